@@ -176,13 +176,13 @@ def test_unknown_arguments_point_to_the_help(deployment: Standalone) -> None:
 def test_invalid_archives_are_refused(tmp_path: Path) -> None:
     run = Redkeep(tmp_path)
     run.write(f"mode: standalone\nengine: {{flavor: redis, source: tarball, path: x.tar.gz}}\n{LOCAL}")
-    run("plan").error(1, "cannot be read: No such file", str(tmp_path / "x.tar.gz"), "correct path:")
+    run("plan").error(1, "cannot be read: No such file", str(tmp_path / "x.tar.gz"), "`engine.path`")
     (tmp_path / "x.tar.gz").write_bytes(b"hello")
-    run("plan").error(1, "not a source archive", "correct path:")
+    run("plan").error(1, "not a source archive", "`engine.path`")
     (tmp_path / "README").write_text("no server")
     with tarfile.open(tmp_path / "x.tar.gz", "w:gz") as archive:
         archive.add(tmp_path / "README", "thing-1.0/README")
-    run("plan").error(1, "no source tree of Redis or Valkey", "correct path:")
+    run("plan").error(1, "no source tree of Redis or Valkey", "`engine.path`")
 
 
 # --- the first apply, unusual states, and confirmation --------------------------------------------------------------
@@ -204,7 +204,7 @@ def test_server_path_is_relative_to_the_deployment_file(deployment: Standalone) 
     deployment.configure("engine: {flavor: valkey, source: binary, path: ./valkey-server}")
     deployment("plan").ok()
     deployment.configure("engine: {flavor: valkey, source: binary, path: ~nobody-of-that-name/valkey-server}")
-    deployment("apply", "--yes").error(1, "no server program at", "host local", "correct path:")
+    deployment("apply", "--yes").error(1, "no server program at", "host local", "`engine.path`")
 
 
 def test_allow_from_without_a_firewall_is_refused(deployment: Standalone) -> None:

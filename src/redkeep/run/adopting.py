@@ -27,7 +27,7 @@ UNIT = "redkeep-takeover-{}-{}"
 #: Seconds for a server to save its data, and for copying that file.
 REPLACE_LIMIT = 3600.0
 
-#: ``down PORT FILE`` stops the old server on PORT, and prints its data folder. It stops nothing if FILE (the node's own
+#: ``down PORT FILE`` stops the old server on PORT, and prints its data folder. It stops nothing if FILE (the new node's
 #: configuration file) exists, because Redkeep's service has then replaced the old one. The old server is recognized by
 #: Redkeep's user in its files; for any other server, ``down`` only prints a message.
 _STOP_OLD = r"""
@@ -62,7 +62,7 @@ def stop_old_script(nodes: Iterable[NodePaths]) -> str:
 
 
 async def wait_for_replacements(hosts: Mapping[str, Host], name: str) -> None:
-    """Waits for replacements that a killed run started. The hosts finish them on their own."""
+    """Waits until the hosts have finished replacing old servers, if a killed ``redkeep apply`` started that work."""
     busy = f"systemctl list-units --no-legend --plain '{UNIT.format(name, '*')}' | grep -q ."
     await asyncio.gather(
         *(host.run(f"while {busy}; do sleep 0.2; done", timeout=REPLACE_LIMIT) for host in hosts.values())
@@ -72,7 +72,10 @@ async def wait_for_replacements(hosts: Mapping[str, Host], name: str) -> None:
 def old_nodes(
     membership: Membership, layout: Layout, hosts: Mapping[str, HostFacts | Unreachable]
 ) -> frozenset[str]:
-    """Returns the nodes not yet taken over. Raises ``RefusedError`` if one is down: its replacement would be empty."""
+    """Returns the nodes not yet taken over.
+
+    Raises ``RefusedError`` if such a node is down, because the server that replaces it would start without data.
+    """
     old = set()
     for node in membership.nodes:
         facts = hosts[node.host]
@@ -82,9 +85,9 @@ def old_nodes(
             continue
         if not any(sock.port == node.port for sock in facts.listeners):
             raise RefusedError(
-                f"no {node.kind} listens on port {node.port} of {node.host}, and the deployment file has one there",
+                f"no {node.kind} listens on port {node.port} of {node.host}, but the deployment file has one there",
                 where=node.name,
-                next="start it, or correct hosts:, port:, replicas: and sentinels: in the file",
+                next="start it, or correct the keys `hosts`, `port`, `replicas` and `sentinels` in the file",
             )
         old.add(node.name)
     return frozenset(old)

@@ -21,15 +21,16 @@ async def backup_times(deployment: Deployment, hosts: Mapping[str, Host]) -> Bac
     async def read_all(name: str) -> list[str]:
         return await asyncio.gather(*(_read(host, f"{folder}/{name}") for host in hosts.values()))
 
-    # proved: the time of the newest verified snapshot
+    # the file "proved" holds the time of the newest verified snapshot
     snapshots = [times[0] for text in await read_all("proved") if (times := _times(text))]
-    if not deployment.systemd and not snapshots:  # no timer, and nothing else runs the script
+    if not deployment.systemd and not snapshots:  # without systemd, no timer runs the backup script
         return None
     write_problems, snapshot_problems = await asyncio.gather(
         read_all("problem-writes"), read_all("problem-due")
     )
     problems = zip(hosts, write_problems, snapshot_problems, strict=True)
-    # writes: the time until which writes are stored and, if some are not verified yet, the time of the oldest of those
+    # The file "writes" holds the time up to which writes are backed up. If some of these writes are not verified yet,
+    # it also holds the time of the oldest unverified write.
     writes = [times for text in await read_all("writes") if (times := _times(text))]
     return BackupTimes(
         snapshot=max(snapshots, default=0),
@@ -42,7 +43,7 @@ async def backup_times(deployment: Deployment, hosts: Mapping[str, Host]) -> Bac
 
 
 async def _read(host: Host, path: str) -> str:
-    """Returns the printable start of the file, or an empty string."""
+    """Returns the printable characters in the file's first 500 bytes, or an empty string if it cannot be read."""
     try:
         content = await host.read(path) or b""
     except RedkeepError:

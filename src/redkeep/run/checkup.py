@@ -31,7 +31,10 @@ from redkeep.wire.client import Login, Opener, direct
 async def survey(
     deployment: Deployment, removed: RemovedHosts, *, allow_clear_text: bool, points: VantagePoints
 ) -> Checkup:
-    """Raises ``HostUnreachable`` if none of several hosts is reachable, and ``UsageError`` before the first apply."""
+    """Collects the data that the rules of ``redkeep check`` need. ``points``: other places to test connections from.
+
+    Raises ``HostUnreachable`` if none of several hosts is reachable, and ``UsageError`` before the first apply.
+    """
     failed = deployment.fleet.failed
     if len(failed) > 1 and not deployment.fleet.answering:
         raise deployment.fleet.unreachable()
@@ -61,7 +64,7 @@ async def survey(
         SkippedHost(n, "host", e.what, e.next) for n, e in deployment.fleet.failed.items() if n in hosts
     ]
     steps: tuple[Step, ...] = ()
-    # after an edit of the file or during a migration, the steps are not repairs
+    # The planned steps are reported as repairs. That would be wrong after an edit of the file, or during a migration.
     if deployment.unfinished.applied(spec) and MIGRATE not in deployment.unfinished.requests:
         with suppress(RedkeepError):
             steps = steps_left(state.desired, state.observed)
@@ -80,13 +83,13 @@ async def survey(
             name: tuple(
                 Address(address, sock.port) for sock in facts.listeners for address in facts.addresses
             )
-            for name, (_, facts) in (await removed.returned(state)).items()
+            for name, (_, facts) in (await removed.with_old_servers(state)).items()
         },
     )
 
 
 async def _examine(deployment: Deployment, state: State, node: DesiredNode) -> NodeReport:
-    """Returns the node's view with the details that the doctor needs."""
+    """Returns the node's view with the details that the rules of ``redkeep check`` need."""
     view = state.observed.nodes[node.name]
     if isinstance(view, Unreachable):
         return NodeReport(view)
@@ -97,7 +100,10 @@ async def _examine(deployment: Deployment, state: State, node: DesiredNode) -> N
 
 
 def _visitor(deployment: Deployment, named: set[Address], route: Route, allow_clear_text: bool) -> Visitor:
-    """Returns a visitor with only the application's password, which is enough to read a run ID."""
+    """Returns a ``Visitor``, which tests whether a client can connect to the nodes.
+
+    It gets only the application's password, which is enough to read a server's run ID.
+    """
     password = deployment.secrets.app
     policy = PasswordPolicy(frozenset(a.host for a in named), allow_clear_text=allow_clear_text)
     tls = deployment.fleet.tls

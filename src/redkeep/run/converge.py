@@ -1,4 +1,4 @@
-"""The one loop: observe, plan, approve, execute the next stage, observe again, until the plan is empty."""
+"""The loop that applies changes: observe, plan, approve, execute the next stage, observe again, until the plan is empty."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ from redkeep.run.tasks import raise_first_error
 ONE_BY_ONE = frozenset({"restart", "in-turn", "switchover", "reset"})
 #: Maximum number of concurrent steps, so that a large deployment does not overload the operator's machine.
 MAX_PARALLEL = 64
-#: Maximum number of runs of one step. If it is needed again, other stages keep undoing it.
+#: Maximum number of runs of one step. A step that is planned more often is being undone by other stages.
 _MAX_RUNS = 2
 
 C = TypeVar("C")

@@ -82,7 +82,7 @@ class Deployment:
     temporary: bool = False
     #: node -> the run ID of the process that is to be restarted
     to_restart: Mapping[str, str] = field(default_factory=dict)
-    #: hosts that the file does not name and whose removal the operator confirmed by name
+    #: hosts that are not in the deployment file, and whose removal the operator confirmed (--remove HOST)
     confirmed_removals: frozenset[str] = frozenset()
     #: hosts that the operator declared permanently lost
     lost_hosts: frozenset[str] = frozenset()
@@ -136,8 +136,9 @@ class Deployment:
             raise UsageError("this deployment does not exist yet", where=str(self.file), next="redkeep apply")
 
     def save_secrets(self) -> None:
-        """Saves passwords and certificates from now on. Raises ``RefusedError`` if another command saved its own
-        first.
+        """Saves the passwords, and sets ``keep``, so that new certificates are saved too.
+
+        Raises ``RefusedError`` if another command has already saved the secrets of a different deployment there.
         """
         if not self.keep or self.vault.contents() != self.secrets_file:
             self.vault.save(self.secrets_file)
@@ -153,7 +154,7 @@ class Deployment:
         return bool(rotating_roles(self.secrets_file))
 
     def advance_rotation(self) -> bool:
-        """Advances the rotation and saves it. Returns whether there is anything to change on the hosts."""
+        """Saves the next phase of the password or CA rotation. Returns whether there is anything to change on the hosts."""
         contents = advance(self.secrets_file)
         if contents is None:
             return False
@@ -176,8 +177,8 @@ class Deployment:
 
     @asynccontextmanager
     async def locked(self, command: str, hosts: Collection[str] | None = None) -> AsyncIterator[None]:
-        """Locks these hosts (default: all reachable hosts in the deployment file). Reads the unfinished requests
-        again, since another command may have changed them.
+        """Locks these hosts (default: all reachable hosts in the deployment file). Then reads the record of
+        unfinished commands again, because another command may have changed it.
         """
         wanted = self.fleet.answering if hosts is None else hosts
         names = [h.name for h in self.spec.hosts if h.name in wanted]
@@ -243,7 +244,7 @@ class Deployment:
         return State(observed, self._installed, address_plan, tls, desired, inputs.identity)
 
     async def _observe_nodes(self, desired: Desired) -> dict[str, NodeView | Unreachable]:
-        """Skips nodes that were never set up: another program may listen on the port and would get our password."""
+        """Queries the nodes, except those that were never set up: another program on that port would get our password."""
         old_nodes = self._old_nodes
         self.fleet.logins = dict.fromkeys(old_nodes, self.app_login)
         views = await self.fleet.views(
@@ -285,7 +286,7 @@ class Deployment:
             self.fleet.failed |= sessions.failed
         for host in unknown.keys() - trusted.keys():
             self.unconfirmed_hosts.add(host)
-            reason = "not contacted: no deployment file on this computer names it"
+            reason = "not contacted: no deployment file on this computer lists this host"
             self.fleet.failed[host] = HostUnreachable(reason)
         await self._observe_hosts(engine=False)
         return True
@@ -321,7 +322,10 @@ class Deployment:
             self._expected_engine = await engines.expected(self.engine_request)
 
     def _plan_addresses(self) -> AddressPlan:
-        """If this fails while a host is unreachable, the error names the host and not the deployment file."""
+        """Decides which addresses the nodes announce.
+
+        If that fails while a host is unreachable, reports the unreachable host instead of an error in the deployment file.
+        """
         try:
             return addresses(self.spec, self._facts, self.expected_engine, stored_decisions(self._facts))
         except SpecError as error:
@@ -358,7 +362,7 @@ class Deployment:
     def expected_engine(self) -> Engine:
         """The installed engine or, before installation, the engine that the source is expected to provide.
 
-        If versions differ, this is the oldest: only its features can be used.
+        If the hosts have different versions, returns the oldest, because all hosts must support a feature.
         """
         installed = (i.engine for i in self._installed.values())
         return min(installed, key=lambda e: e.version, default=self._expected_engine)
@@ -400,7 +404,9 @@ class Deployment:
         self.fleet.host_tls = {}
         for name, facts in self._facts.items() if tls else ():
             if isinstance(facts, HostFacts) and facts.certificates:
-                with suppress(ssl.SSLError, ValueError):  # damaged files: fall back to the deployment's CA
+                with suppress(
+                    ssl.SSLError, ValueError
+                ):  # if the files are damaged, fall back to the deployment's CA
                     self.fleet.host_tls[name] = client_context(ca + facts.certificates.encode(), names=True)
 
     def _compose_inputs(

@@ -14,7 +14,7 @@ _FOLDER = "drills"
 
 
 def save_drill(vault_folder: Path, drill: Drill, began: datetime) -> Drill:
-    """Saves the drill, and returns it with the path of its report. ``vault_folder`` is ``.redkeep/NAME``."""
+    """Saves the drill, and returns it with the path of the saved file. ``vault_folder`` is ``.redkeep/NAME``."""
     folder = vault_folder / _FOLDER
     folder.mkdir(mode=0o700, parents=True, exist_ok=True)
     path = folder / f"{began:%Y%m%d-%H%M%S}-{drill.fault}.json"

@@ -14,8 +14,9 @@ from redkeep.run.deployment import Deployment, State
 from redkeep.run.tasks import in_background
 from redkeep.wire.client import Client
 
-#: Seconds between two polls of a node, and until the node counts as unreachable.
+#: Seconds between two polls of a node.
 INTERVAL = 0.03
+#: Seconds without an answer after which a node counts as unreachable.
 TIMEOUT = 1.0
 #: The Sentinel events that a report shows.
 _SENTINEL_EVENTS = (

@@ -1,8 +1,9 @@
 """``BASE/secrets.json`` on each host (root only), which lets any computer operate the deployment.
 
 It holds the deployment ID, passwords and rotation phases (``secretsfile.py``), and the CA with its key. Root on a
-host can read the passwords from the servers' configuration anyway. ``apply`` writes it before anything that depends
-on it. Each change increases its generation. ``.redkeep/`` on the operator's computer is only a cache.
+host can read the passwords from the servers' configuration anyway. ``apply`` writes this file before all files that
+depend on it. Each change increases the file's generation (a counter). The vault (``.redkeep/`` on the operator's
+computer) is only a cache.
 """
 
 from __future__ import annotations
@@ -25,7 +26,7 @@ from redkeep.run.vault import AUTHORITY, Vault
 
 
 class HostRecord(Value):
-    """``authority``: the contents of the CA files, by their name in the vault."""
+    """The contents of ``secrets.json`` on a host. ``authority``: name of a CA file in the vault -> its contents."""
 
     contents: SecretsFile
     authority: Mapping[str, str]
@@ -68,8 +69,10 @@ def newest(records: Mapping[str, HostRecord], local: HostRecord | None) -> HostR
     """Returns the record that supersedes this computer's (``local``), or ``None``.
 
     The highest generation that at least half of the hosts have reached wins. A change interrupted before that point
-    has not affected any server, and a host that was down is outvoted. A change that only this computer has is
-    continued. Raises ``RefusedError`` if two computers made different changes at the same time.
+    has not affected any server. The old record of a host that was down is ignored. If this computer has a higher
+    generation, its record stays, so that its change is continued.
+
+    Raises ``RefusedError`` if two computers made different changes at the same time.
     """
     matching = {
         host: record

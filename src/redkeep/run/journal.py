@@ -47,7 +47,7 @@ class Journal(Value):
             truncated = size > 0 and os.pread(descriptor, 1, size - 1) != b"\n"
             os.write(descriptor, b"\n" + line if truncated else line)
         except OSError as error:
-            error.filename = str(self.path)  # the error of a full disk names no file
+            error.filename = str(self.path)  # the error for a full disk does not include the file name
             raise
         finally:
             os.close(descriptor)

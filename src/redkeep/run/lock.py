@@ -1,7 +1,7 @@
 """A lock on every host, so that only one operator changes a deployment at a time.
 
-The lock ends with its session, so a killed command never leaves it behind. The holder sends heartbeats: if its
-network fails, it loses the lock after 30 seconds.
+The lock is released when its shell session ends, so a killed command never leaves a lock behind. The command that
+holds the lock sends heartbeats. If the network fails, the hosts release the lock after 30 seconds.
 """
 
 from __future__ import annotations
@@ -23,9 +23,9 @@ from redkeep.run.tasks import raise_first_error
 
 _HEARTBEAT_SECONDS = 10.0
 
-#: The flock lasts as long as the shell. The file names the current or last holder, and its modification time is the
+#: The flock lasts as long as the shell. The file contains the current or last holder. Its modification time is the
 #: time of release. ``redkeep watch`` uses both to distinguish planned interruptions from faults.
-_HOLD = r"""
+_LOCK_SCRIPT = r"""
 umask 022; mkdir -p {folder} && umask 077 && exec 9>>{lock} || exit 3
 flock -n 9 || {{ echo "held $(cat {lock})"; exit 4; }}
 printf '%s' {holder} >{lock}; echo locked
@@ -73,7 +73,10 @@ def lock_holder(observed: Observed) -> tuple[str, str]:
 
 
 def require_free(observed: Observed) -> None:
-    """Raises ``LockedError`` if a host is locked. Call it before any prompt: a running change looks interrupted."""
+    """Raises ``LockedError`` if a host is locked.
+
+    Call this before asking the user anything, because another operator's running change looks like an interrupted one.
+    """
     host, holder = lock_holder(observed)
     if holder:
         raise _locked_error(host, holder)
@@ -95,7 +98,7 @@ def _user() -> str:
 
 
 async def _acquire(host: Host, base: str, holder: str) -> Session:
-    script = _HOLD.format(
+    script = _LOCK_SCRIPT.format(
         folder=shlex.quote(base), lock=shlex.quote(f"{base}/{OPERATOR_LOCK}"), holder=shlex.quote(holder)
     )
     session = await host.session(f"bash -c {shlex.quote(script)}")

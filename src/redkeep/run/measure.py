@@ -32,7 +32,7 @@ _BATCH = 1000
 
 
 async def primaries(deployment: Deployment, state: State) -> dict[str, tuple[DesiredNode, int | None]]:
-    """Returns ``shard 1`` -> its current primary and its first slot (``None`` outside a Cluster), in the order of shards."""
+    """Returns shard name -> its current primary and its first slot (``None`` outside a Cluster), sorted by shard."""
     servers = state.desired.servers
     now = replace(state.observed, nodes=await deployment.fleet.views(servers))
     by_shard = {}
@@ -108,8 +108,8 @@ async def until(
 
 @contextlib.asynccontextmanager
 async def primary_clients(deployment: Deployment, state: State) -> AsyncIterator[dict[str, Client]]:
-    """Yields ``shard 1`` -> a connection to its current primary, as the application's user. These connections are
-    independent of the writer's, and are used to count and remove its keys.
+    """Yields shard name -> a connection to its current primary, as the application's user. These connections are
+    separate from those of ``Load``, and are used to count and remove the test keys.
     """
     clients: dict[str, Client] = {}
     try:
@@ -126,7 +126,7 @@ async def read(clients: dict[str, Client], stream: WriteStream, keys: list[str])
     answers: list[Any] = []
     for client in [c for s, c in clients.items() if s == stream.shard] + list(clients.values()):
         answers = await client.pipeline([("GET", k) for k in keys])
-        if not any(isinstance(a, ReplyError) for a in answers):  # else MOVED: another shard has them
+        if not any(isinstance(a, ReplyError) for a in answers):  # MOVED means that another shard has the keys
             return answers
     return answers
 
@@ -145,7 +145,10 @@ async def remove(clients: dict[str, Client], streams: list[WriteStream]) -> None
 async def cleanup_on_error(
     deployment: Deployment, state: State, streams: list[WriteStream], *, keep: bool
 ) -> AsyncIterator[None]:
-    """Tries briefly to remove the keys if the block fails or is cancelled. Remaining keys expire."""
+    """If the block fails or is cancelled, tries briefly to remove the test keys, unless ``keep`` is set.
+
+    Test keys that remain expire later.
+    """
     try:
         yield
     except BaseException:
@@ -170,7 +173,7 @@ async def probing(
 ) -> AsyncIterator[ProbeResult]:
     """Writes to keys of these hash slots (``None`` without a Cluster) while the block runs, and then reads them back.
 
-    The client is on one of the hosts, so it works wherever ``status`` does.
+    The client is on one of the hosts, so this works even if this computer reaches the hosts only over SSH.
     """
     result, host = ProbeResult(), next(iter(deployment.fleet.answering))
     load = Load(_connect_from(deployment, access(deployment, state), host), tags(slots))

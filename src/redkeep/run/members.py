@@ -1,8 +1,8 @@
-"""``.redkeep/NAME/members.json``: the nodes and hosts that deployment files on this computer have named.
+"""``.redkeep/NAME/members.json``: the nodes and hosts that have appeared in deployment files on this computer.
 
 The hosts also store the members, but a host may be compromised, and the deployment file may be outdated. So Redkeep
-neither connects to hosts that only other hosts name, nor removes servers added from another computer, unless the
-operator confirms the host (``redkeep apply --remove HOST``).
+does not connect to a host that appears only in other hosts' records, and does not remove servers that were added from
+another computer. The operator can allow both for one host (``redkeep apply --remove HOST``).
 """
 
 from __future__ import annotations

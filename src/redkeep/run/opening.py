@@ -102,5 +102,5 @@ def _unknown_keys(refused: list[RefusedError]) -> RefusedError:
         f"the SSH host keys of {len(refused)} hosts are unknown, and this is not an interactive terminal",
         where="; ".join(error.where for error in refused),
         next="check each key on its host (ssh-keygen -lf /etc/ssh/ssh_host_ed25519_key.pub), "
-        "then write them as fingerprint: into the file",
+        "then add `fingerprint: SHA256:...` to each host in the deployment file",
     )

@@ -1,4 +1,4 @@
-"""A deployment's passwords: generated, or read from the sources named in the deployment file."""
+"""A deployment's passwords: generated, or read from an environment variable or a command, as the deployment file says."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ BACKUP, BACKUP_KEY_VARIABLE = "backup", "REDKEEP_BACKUP_KEY"
 
 
 def resolve(sources: Passwords, file: str) -> dict[str, str]:
-    """Reads the passwords for which the deployment file names a source. Returns them by role."""
+    """Reads the passwords for which the deployment file gives a source. Returns them by role."""
     passwords = {}
     for role, source in sources:
         where = f"{file}: passwords.{role}"
@@ -60,7 +60,7 @@ def with_backup_key(contents: SecretsFile) -> SecretsFile:
 
 
 def secrets_of(contents: SecretsFile, *, auth: bool = True) -> Secrets:
-    """Returns the passwords for planning. ``auth=False`` is ``auth: none``: the application needs no password."""
+    """Returns the passwords for planning. With ``auth=False`` (``auth: none`` in the file), applications need none."""
     app = contents.passwords["app"] if auth else None
     # a user added by a newer Redkeep version gets its password at the next apply
     others = {role: contents.passwords.get(role, "") for role in ROLES[1:]}

@@ -49,7 +49,7 @@ NOT_BEFORE = datetime(2000, 1, 1, tzinfo=UTC)
 #: Added to the subject of host certificates while two CAs are trusted. A server loads its certificate and the CA file
 #: together but presents only the certificate, so this marker shows which CA file it has loaded.
 TWO_CAS_MARKER = "trusts the former and the new CA"
-#: Names for local connections: health checks, the start gate, redis-cli on the host.
+#: Names for local connections: health checks, the script that runs before each start (gate.sh), and redis-cli.
 LOOPBACK_NAMES = ("127.0.0.1", "::1", "localhost")
 
 
@@ -113,7 +113,7 @@ class Pki:
         """Updates the CA files for the rotation phase that the vault already holds. Idempotent; does nothing without
         a CA.
 
-        Safe to interrupt: only ``accept`` writes two files, and its new key is not used without the certificate.
+        Safe to interrupt: only the phase ``accept`` writes two files, and the new key is not used without its certificate.
         """
         with self._vault.locked():
             trusted, keys = self._authorities(), self._authority_keys()

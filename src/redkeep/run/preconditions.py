@@ -36,14 +36,14 @@ def check_adopted(deployment: Deployment, state: State) -> None:
         raise RefusedError(
             "Redkeep already operates these servers with a different deployment file; nothing was changed",
             where=f"{deployment.file}: adopted: true",
-            next="use the file that was applied last. To use this file instead, delete its adopted: line, "
+            next="use the file that was applied last. To use this file instead, delete its `adopted: true` line, "
             "then redkeep plan",
         )
 
 
 def require_majority(deployment: Deployment, state: State, *, migrating: bool = False) -> None:
     """Raises ``RefusedError`` if too few hosts are reachable, if the hosts' records conflict, or if a migration is in
-    progress (unless the command is ``migrating``).
+    progress (unless the caller is the migration itself: ``migrating``).
 
     An unreachable host may have newer passwords and members. Hosts declared lost and hosts without a record (a new
     host or a new disk) do not count.
@@ -130,7 +130,7 @@ def check_duplicate_hosts(state: State) -> None:
 
 
 def check_hosts(state: State) -> None:
-    """Raises ``RefusedError`` if a host cannot run servers, and ``SpecError`` if one is listed twice."""
+    """Raises ``RefusedError`` if a host cannot run servers, and ``SpecError`` if a machine is listed twice."""
     check_duplicate_hosts(state)
     for name, facts in state.observed.facts.items():
         if state.desired.hosts[name].systemd and not facts.systemd:

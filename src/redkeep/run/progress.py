@@ -11,7 +11,7 @@ _MIB = 1 << 20
 
 
 class ProgressMeter:
-    """``total``: the size of the job in bytes or, with ``keys``, in keys."""
+    """``total``: the size of the job in bytes or, if ``keys`` is true, its number of keys."""
 
     def __init__(self, what: str, total: int, emit: Emit, *, keys: bool = False) -> None:
         self._what, self._total, self._emit, self._keys = what, total, emit, keys
@@ -19,7 +19,7 @@ class ProgressMeter:
         self.done = 0
 
     def add(self, count: int) -> bool:
-        """Returns whether progress was reported."""
+        """Counts finished bytes or keys. Returns whether this call reported the progress."""
         self.done += count
         now = time.monotonic()
         if now - self._reported < _INTERVAL:

@@ -18,9 +18,10 @@ from redkeep.planning.identity import still_serving
 from redkeep.run import members
 from redkeep.run.deployment import Deployment, State
 
-#: Seconds to wait for such a host. Short, because most never answer and every command waits.
+#: Seconds to wait for a removed host. Short, because most of these hosts never answer, and the command has to wait.
 ANSWER_LIMIT = 5.0
 
+#: Host name -> the session with that host, and its facts.
 ReachedHosts = Mapping[str, tuple[Host, HostFacts]]
 
 
@@ -29,24 +30,26 @@ class RemovedHosts:
     """The removed hosts. Redkeep tries to connect to them while it observes the other hosts."""
 
     names: frozenset[str]
-    _confirmed: frozenset[str]
+    #: the hosts that were removed by a command on this computer
+    _removed_here: frozenset[str]
     _results: asyncio.Future[list[tuple[str, Host, HostFacts] | None]] = field(repr=False)
 
     async def answering(self) -> ReachedHosts:
+        """Waits for all connection attempts, and returns the removed hosts that answered."""
         return {result[0]: result[1:] for result in await self._results if result}
 
-    async def returned(self, state: State) -> ReachedHosts:
-        """Returns the hosts that still have their old servers."""
+    async def with_old_servers(self, state: State) -> ReachedHosts:
+        """Returns the removed hosts that are reachable again and still have their old servers."""
         hosts = {n: entry for n, entry in (await self.answering()).items() if n not in state.desired.hosts}
         old = still_serving(
-            {n: facts for n, (_, facts) in hosts.items()}, state.observed.hosts, self._confirmed
+            {n: facts for n, (_, facts) in hosts.items()}, state.observed.hosts, self._removed_here
         )
         return {name: entry for name, entry in hosts.items() if name in old}
 
 
 @contextlib.asynccontextmanager
 async def contact_removed(deployment: Deployment) -> AsyncIterator[RemovedHosts]:
-    """Starts connecting to removed hosts, but only to those that a deployment file on this computer has named."""
+    """Starts connecting to removed hosts, but only to those that were once in a deployment file on this computer."""
     named = {h.name for h in deployment.spec.hosts}
     entries = {n: e for n, e in members.read(deployment.vault).hosts.items() if n not in named}
     query = FactsQuery(deployment.layout.base, systemd=deployment.systemd, user=deployment.layout.user)

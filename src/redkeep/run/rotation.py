@@ -1,12 +1,15 @@
-"""Rotates passwords and the CA without downtime: pure functions from one state of the vault to the next.
+"""Rotates passwords and the CA without downtime: pure functions from one ``SecretsFile`` to the next.
+
+A role is the purpose of a password, such as ``app`` or ``admin``. The rotation of a password has these phases:
 
     accept   servers accept the old and the new password; the deployment itself still uses the old one
     use      the deployment uses the new password; servers still accept the old one
     end      servers accept only the new password
     done     the rotation is removed from the hosts' records, and then from this computer's
 
-The application's old password works until ``finish`` is called, since only the operator knows when it is no longer
-used. A CA rotation waits earlier: applications must trust the new CA before servers use it (``pki``).
+The application's old password works until ``finish`` is called, because only the operator knows when applications no
+longer use it. A CA rotation waits for ``finish`` in an earlier phase, because applications must trust the new CA before
+servers use it (``pki.py``). Its phases are:
 
     accept   a second CA is created; servers, Sentinels and Redkeep trust both
     wait     until ``finish`` is called; the operator gives applications the file with both CAs
@@ -14,9 +17,9 @@ used. A CA rotation waits earlier: applications must trust the new CA before ser
     end      the old CA is no longer trusted
     done     as above
 
-In each phase the files on the hosts match the running servers, so a server may restart at any time. The vault is
-written first, so the next run continues an interrupted one. A phase ends only when every node is observed to be in
-it.
+In each phase the files on the hosts match the running servers, so a server may restart at any time. Each phase is
+first saved on this computer, so the next run can continue an interrupted rotation. The next phase starts only when
+every node is observed to be in the current phase.
 """
 
 from __future__ import annotations

@@ -13,9 +13,9 @@ from redkeep.errors import RefusedError
 from redkeep.model.values import Value
 from redkeep.planning.hostfiles.acl import ROLES
 
-#: The phases of a rotation, which ``rotation`` explains.
+#: The phases of a rotation, which ``rotation.py`` explains.
 ACCEPT, WAIT, USE, END, DONE = "accept", "wait", "use", "end", "done"
-#: The CA's name in ``phases``, next to the password roles. Its keys are in separate files.
+#: The CA's name in ``phases``, next to the password roles. The CA's private keys are in separate files.
 CA = "ca"
 
 _FORMAT = 1
@@ -25,9 +25,11 @@ class SecretsFile(Value):
     """The deployment's random ID and its passwords.
 
     ``passwords``: the current passwords by role.
-    ``external_roles``: the roles whose password comes from a source that the deployment file names.
-    ``previous``: passwords that are also accepted. ``phases``: see ``rotation``.
-    ``generation`` increases with each change of passwords or the CA; the highest wins.
+    ``external_roles``: the roles whose password comes from an environment variable or a command.
+    ``previous``: role -> a second password that servers accept during a rotation. In the phase ``accept`` this is the
+    new password, and later the old one.
+    ``phases``: role -> the phase of its rotation (see ``rotation.py``).
+    ``generation`` increases with each change of passwords or the CA. If copies differ, the highest generation wins.
     """
 
     name: str

@@ -41,7 +41,7 @@ async def in_background(*coroutines: Coroutine[Any, Any, Any]) -> AsyncIterator[
 
 
 def raise_first_error(results: Iterable[object]) -> None:
-    """Checks the replies of a pipeline, or the results of ``gather`` with ``return_exceptions=True``."""
+    """Raises the first error among the replies of a pipeline, or the results of ``gather(return_exceptions=True)``."""
     for result in results:
         if isinstance(result, BaseException):
             raise result

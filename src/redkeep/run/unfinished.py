@@ -1,8 +1,8 @@
 """``BASE/unfinished.json`` on each host (root only): the requests of commands that have not finished.
 
 A request is relative ("another primary", "1,000 more slots", "restart"), so its concrete goal is stored before the
-work starts and removed afterwards. ``apply``, or the same command, can continue it from any computer. Each change
-increases the generation, as in ``hostrecord``, so the stale copy of a host that was down is ignored.
+work starts and removed afterwards. ``apply``, or the same command, can continue the work from any computer. Each change
+increases a counter (the generation, as in ``hostrecord.py``), so the stale copy of a host that was down is ignored.
 
 The file also holds the digest of the last applied deployment file. Two digests in one generation mean that two
 computers made changes, and neither could reach the other's hosts.
@@ -52,7 +52,7 @@ class Unfinished:
         self._generation = 0
         self.requests: dict[str, Any] = {}
         self._applied_digest = ""
-        #: groups of hosts with different digests in one generation, if the largest groups are tied
+        #: the hosts, grouped by the deployment file that was applied to them; empty unless the two largest groups are tied
         self.conflict: tuple[tuple[str, ...], ...] = ()
 
     async def read(self) -> None:

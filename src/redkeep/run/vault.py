@@ -9,7 +9,7 @@ Every file is replaced in one rename, so an interrupted write leaves the old fil
 (``flock``, which ends with the process) keeps two first runs from making two sets of passwords.
 
 Every host stores identity, passwords and the CA with its key as well (``hostrecord``), so that a deployment can be
-operated from any computer, and deleting this folder changes nothing.
+operated from any computer, and deleting this folder loses no secret.
 """
 
 from __future__ import annotations
@@ -29,7 +29,7 @@ from redkeep.run.rotation import for_hosts
 from redkeep.run.secretsfile import SecretsFile, make_password
 
 FOLDER = ".redkeep"
-#: The CA: shared by all computers that operate the deployment, through its hosts.
+#: The files of the CA. The hosts store them too, so all computers that operate the deployment use the same CA.
 AUTHORITY = ("pki/ca.key", "pki/ca.crt")
 
 _NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9_.-]*")
@@ -39,7 +39,7 @@ class Vault:
     """The secrets of one deployment on the operator's machine. ``notes``: messages about repaired permissions."""
 
     def __init__(self, deployment_file: Path, name: str) -> None:
-        if not _NAME.fullmatch(name):  # validated before; this guards the path itself
+        if not _NAME.fullmatch(name):  # checked again here, because the name becomes part of a path
             raise UsageError(
                 f"not a valid deployment name: {name!r}", next="use only letters, digits, dots and dashes"
             )
@@ -47,8 +47,8 @@ class Vault:
         self.folder = self.root / name
         self.name = name
         self.notes: list[str] = []
-        self._holding = False
-        #: Files from the hosts by name (empty: absent).
+        self._holds_lock = False
+        #: File name -> the contents that the hosts have. Empty contents mean that the file does not exist.
         self._from_hosts: dict[str, bytes] = {}
 
     @property
@@ -67,7 +67,7 @@ class Vault:
     def contents(self) -> SecretsFile | None:
         """Returns the secrets, or ``None`` before the first apply. Changes nothing except unsafe permissions."""
         text = self.read("secrets.json")
-        return None if text is None else self._checked(SecretsFile.from_json(text, str(self.path)))
+        return None if text is None else self._require_same_name(SecretsFile.from_json(text, str(self.path)))
 
     def ensure(self) -> SecretsFile:
         """Returns the secrets, after generating and saving any that are missing."""
@@ -92,7 +92,7 @@ class Vault:
             if old is not None and for_hosts(old) == for_hosts(contents):
                 self._write("secrets.json", replace(contents, generation=old.generation).to_json())
             else:
-                self._save_next_generation(self._checked(contents))
+                self._save_next_generation(self._require_same_name(contents))
 
     def _save_next_generation(self, contents: SecretsFile) -> SecretsFile:
         old = self.contents()
@@ -104,10 +104,10 @@ class Vault:
         """Reads a file in this deployment's folder. Repairs its permissions if other users can access it."""
         if name in self._from_hosts:
             return self._from_hosts[name] or None
-        self._secure(self.root, 0o700)
-        self._secure(self.folder, 0o700)
-        path = self._inside(name)
-        self._secure(path, 0o600)
+        self._restrict_permissions(self.root, 0o700)
+        self._restrict_permissions(self.folder, 0o700)
+        path = self._path_of(name)
+        self._restrict_permissions(path, 0o600)
         try:
             return path.read_bytes()
         except FileNotFoundError:
@@ -116,15 +116,16 @@ class Vault:
     def write(self, name: str, content: bytes, *, new_generation: bool = True) -> None:
         """Atomically replaces a file in this deployment's folder, with mode 0600.
 
-        Writing a CA file starts a new generation. Pass ``new_generation=False`` if ``save`` has already started one:
-        a change that never reached a host must not look newer than another computer's later change.
+        Writing a CA file increases the generation (the counter of changes in ``secrets.json``).
+        Pass ``new_generation=False`` if ``save`` has already increased it: a change that never reached a host
+        must not look newer than another computer's later change.
         """
         with self.locked():
             self._write(name, content)
             if new_generation and name in AUTHORITY and (contents := self.contents()):
                 self._save_next_generation(contents)
 
-    def _checked(self, contents: SecretsFile) -> SecretsFile:
+    def _require_same_name(self, contents: SecretsFile) -> SecretsFile:
         if contents.name != self.name:
             raise RefusedError(
                 f"these are the secrets of the deployment {contents.name!r}, not of {self.name!r}",
@@ -134,22 +135,22 @@ class Vault:
         return contents
 
     def _write(self, name: str, content: bytes) -> None:
-        path = self._inside(name)
+        path = self._path_of(name)
         path.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
         _replace(path, content)
 
     @contextmanager
     def locked(self) -> Iterator[None]:
         """Locks the folder against other processes, creating it if necessary. May be nested."""
-        if self._holding:
+        if self._holds_lock:
             yield
             return
         self.root.mkdir(mode=0o700, exist_ok=True)
-        self._secure(self.root, 0o700)
+        self._restrict_permissions(self.root, 0o700)
         folder = os.open(self.root, os.O_RDONLY)
         try:
             fcntl.flock(folder, fcntl.LOCK_EX)
-            self._holding = True
+            self._holds_lock = True
             if not (self.root / ".gitignore").exists():
                 _replace(self.root / ".gitignore", b"# Passwords and keys: never commit them.\n*\n")
             self.folder.mkdir(mode=0o700, exist_ok=True)
@@ -158,14 +159,14 @@ class Vault:
                 if content:
                     self._write(name, content)
                 else:
-                    self._inside(name).unlink(missing_ok=True)
+                    self._path_of(name).unlink(missing_ok=True)
             self._from_hosts = {}
             yield
         finally:
-            self._holding = False
+            self._holds_lock = False
             os.close(folder)
 
-    def _inside(self, name: str) -> Path:
+    def _path_of(self, name: str) -> Path:
         """Returns the file's path. The name may contain a host name, and must not escape the folder."""
         if ".." in Path(name).parts or Path(name).is_absolute():
             raise UsageError(
@@ -173,7 +174,7 @@ class Vault:
             )
         return self.folder / name
 
-    def _secure(self, path: Path, mode: int) -> None:
+    def _restrict_permissions(self, path: Path, mode: int) -> None:
         """Removes group and other permissions. Raises ``RefusedError`` if that fails or another user owns the path."""
         try:
             status = path.stat()
@@ -210,6 +211,6 @@ def _replace(path: Path, content: bytes) -> None:
             file.flush()
             os.fsync(descriptor)
     except OSError as error:
-        error.filename = str(path)  # the error of a full disk names no file
+        error.filename = str(path)  # the error for a full disk does not include the file name
         raise
     temporary.replace(path)

@@ -1,5 +1,7 @@
-"""Verifies that a deployment is ready: all nodes are healthy and agree, replicas have their links, and a key can be
-written and read on every shard, at the announced addresses and from where clients are.
+"""Verifies that a deployment is ready for applications.
+
+All nodes must be healthy and agree on the primaries, and every replica must be connected to its primary. Then a test
+key is written and read on every shard, at the address that the primary announces to clients.
 """
 
 from __future__ import annotations
@@ -40,7 +42,7 @@ class Check(Value):
 
 
 class Verified:
-    """The result of a command that ends with a verification."""
+    """Base class for the result of a command that ends with a verification."""
 
     checks: tuple[Check, ...]
 
@@ -50,6 +52,7 @@ class Verified:
 
     @property
     def verified(self) -> dict[str, Any]:
+        """The results of the checks, for the command's JSON output."""
         return {"ok": self.ok, "checks": [c.as_json() for c in self.checks]}
 
 
@@ -131,8 +134,11 @@ async def _check_writes(
     return await asyncio.gather(*(check(node) for node in desired.servers if is_primary(observed, node)))
 
 
-def _vantage(deployment: Deployment) -> tuple[Host, str]:
-    """Returns the host to connect from, and its name: this computer for public clients, else one of the hosts."""
+def _client_machine(deployment: Deployment) -> tuple[Host, str]:
+    """Returns the machine to connect from, and its name for messages.
+
+    Uses this computer if the deployment is local or the file sets ``clients: public``. Otherwise uses one of the hosts.
+    """
     name = deployment.placement.servers[-1].host
     if deployment.spec.is_local:
         return deployment.fleet.hosts[name], "here"
@@ -142,14 +148,15 @@ def _vantage(deployment: Deployment) -> tuple[Host, str]:
 
 
 async def _check_write(deployment: Deployment, node: DesiredNode, slots: Sequence[SlotRange]) -> Check:
-    host, host_name = _vantage(deployment)
+    host, host_name = _client_machine(deployment)
     address = f"{node.network.for_clients}:{node.port}"
     title = f"written and read at {address} from {host_name}"
     keys = (f"{PREFIX}:{secrets.token_hex(4)}" for _ in itertools.count())
     key = next(k for k in keys if not slots or any(key_slot(k.encode()) in span for span in slots))
     value = secrets.token_hex(8)
     opener = partial(host.connect, node.network.for_clients, node.port, timeout=5.0)
-    # trusts the deployment's CA, as a client with its CA file would; the names were checked when they were issued
+    # Trusts the deployment's CA, like a client that has the CA file. The addresses in a server's certificate are not
+    # checked here: they were checked when the certificate was issued.
     tls = deployment.fleet.tls if node.network.tls else None
     try:
         async with await Client.open(opener, where=address, login=deployment.app_login, tls=tls) as client:

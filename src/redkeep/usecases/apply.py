@@ -122,7 +122,7 @@ async def apply(
         deployment.require_all(state)
         check_applicable(deployment, state)
         plan = whole_plan(state.desired, state.observed)
-        returned = await removed.returned(state)
+        returned = await removed.with_old_servers(state)
         uncleaned = removed.names - (await removed.answering()).keys()
         shown_plan = None
         if returned or deployment.returned_hosts:

@@ -103,7 +103,7 @@ async def plan(spec: Spec, file: Path, *, approve: Approve, adopt: str | None = 
             raise risk
         check_passwordless(spec, state.addresses)
         check_firewall(state.desired, state.observed.hosts, state.addresses)
-        report = plan_report(deployment, state, tuple(await removed.returned(state)))
+        report = plan_report(deployment, state, tuple(await removed.with_old_servers(state)))
         problems = [*await run_preflight(deployment, state, report.plan), *_unresponsive(state, report.plan)]
         return replace(report, problems=tuple(problems))
 

@@ -119,7 +119,7 @@ async def status(spec: Spec, file: Path, *, approve: Approve) -> Status:
         problems += [fault for _, fault in vote_faults(desired, observed.nodes) if fault and not reshaped]
         problems += [
             f"{host} is not in the deployment file any more, and its old servers run: redkeep apply stops them"
-            for host in await removed.returned(state)
+            for host in await removed.with_old_servers(state)
         ]
         holder = lock_holder(observed)[1]
         advice = [f"another command is changing the deployment now: {holder}"] if holder else []

@@ -32,7 +32,7 @@ _MIRROR_EXAMPLE = "export REDKEEP_MIRROR=https://mirrors.tuna.tsinghua.edu.cn/an
 
 
 class Program(Value):
-    """``packages``: for each, its path in the channel, SHA-256, size, and the files to use."""
+    """One version of a program. ``packages``: each package's path in the conda channel, SHA-256, size and needed files."""
 
     name: str
     version: str
@@ -56,7 +56,7 @@ def pinned(architecture: str) -> tuple[Program, ...]:
 
 
 def cache_path(program: Program) -> Path:
-    """Returns the program's cache folder. Root uses /var/cache, since its servers run as other users."""
+    """Returns the program's cache folder. Root uses /var/cache, because the servers then run as other users."""
     user_cache = os.environ.get("XDG_CACHE_HOME") or "~/.cache"
     cache = Path("/var/cache" if os.geteuid() == 0 else user_cache).expanduser()
     return cache / "redkeep/programs" / program.folder

@@ -20,9 +20,9 @@ from pathlib import Path
 from typing import Any
 
 #: Seconds to download one package over a slow connection.
-_LIMIT = 1800
+_DOWNLOAD_LIMIT = 1800
 #: Replaces the prefix that is compiled into the packages, which is in the home folder of a user "conda". libcrypto
-#: reads a configuration file in ``PREFIX/ssl``, which can load code, so only root may be able to create the prefix.
+#: reads a configuration file in ``PREFIX/ssl``, which can load code. So this must be a path that only root can create.
 _PREFIX = b"/opt/redkeep"
 
 
@@ -34,7 +34,7 @@ async def _download(package: dict[str, Any], folder: Path) -> Path:
     mirror = os.environ.get("REDKEEP_MIRROR") or Channel("conda-forge").base_url
     url = f"{mirror.rstrip('/')}/{package['path']}"
     file = folder / Path(package["path"]).name
-    await download_to_path(Client.default_client(timeout=_LIMIT), url, file)
+    await download_to_path(Client.default_client(timeout=_DOWNLOAD_LIMIT), url, file)
     # download_and_extract of the same library ignores the digest that it is given
     with file.open("rb") as stream:
         digest = hashlib.file_digest(stream, "sha256").hexdigest()

@@ -9,7 +9,7 @@ from collections.abc import Sequence
 from redkeep.hosts.shell import fill_script
 from redkeep.run.engines.common import ABSENT
 
-#: Exists during an installation. Holds the original policy-rc.d and the units to disable afterwards.
+#: A folder that exists only during an installation. It holds the original policy-rc.d and the units to disable afterwards.
 _STATE = "/var/lib/redkeep-apt"
 _POLICY = "/usr/sbin/policy-rc.d"
 
@@ -35,7 +35,7 @@ rm -f "$log"
 """
 
 #: policy-rc.d keeps the package from starting its service (invoke-rc.d, deb-systemd-invoke); other services are not
-#: affected. Newly installed units are then disabled, which later upgrades respect. deb-systemd-helper does that if
+#: affected. New units are then disabled, and stay disabled after upgrades. deb-systemd-helper disables them if
 #: systemd is not running. Output goes to a file, so that a lost SSH session does not break a running dpkg.
 _INSTALL = """\
 new_policy() {

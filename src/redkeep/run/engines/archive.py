@@ -85,5 +85,5 @@ def _read(path: Path, checksum: str) -> SourceArchive:
 
 def _unusable(path: Path, what: str) -> EngineError:
     return EngineError(
-        what, where=str(path), next="correct path: under engine: (an archive: .tar.gz, .tgz or .tar.xz)"
+        what, where=str(path), next="set the key `engine.path` to a source archive (.tar.gz, .tgz or .tar.xz)"
     )

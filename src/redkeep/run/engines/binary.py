@@ -1,4 +1,4 @@
-"""``source: binary``: a server that is on the host already, at the path that the deployment file names."""
+"""``source: binary``: a server that is on the host already, at the path given in the deployment file."""
 
 from __future__ import annotations
 
@@ -22,14 +22,14 @@ async def install(job: Installation) -> Installed:
         raise EngineError(
             f"no server program at {path}",
             where=where,
-            next="correct path: under engine:, or install the server at that path on every host",
+            next="correct the key `engine.path`, or install the server at that path on every host",
         )
     check_engine(host, request, installed.engine, job.note)
     if not fits(request, installed.engine):
         raise EngineError(
             f"{path} is {installed.engine}, but version {request.version} was requested",
             where=where,
-            next="correct version: or path: under engine:",
+            next="correct the key `engine.version` or `engine.path`",
         )
     return installed
 
@@ -37,8 +37,8 @@ async def install(job: Installation) -> Installed:
 def _path(host: Host, request: EngineRequest) -> str:
     if not request.path or not request.path.startswith("/"):
         raise EngineError(
-            f"source: binary needs the absolute path of a server, not {request.path!r}",
+            f"`source: binary` needs the absolute path of a server, not {request.path!r}",
             where=f"engine.path, for host {host.name}",
-            next="write path: /usr/local/bin/redis-server under engine:",
+            next="write `path: /usr/local/bin/redis-server` under the key `engine`",
         )
     return request.path

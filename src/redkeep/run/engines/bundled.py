@@ -1,6 +1,6 @@
 """``source: bundled``: conda-forge's build of the server, downloaded to this computer and copied to the hosts.
 
-The demo runs it from the download cache. Services use a copy, so they survive when the cache is cleared.
+The demo runs it from the download cache. Services use a copy, so they still work after the cache is cleared.
 """
 
 from __future__ import annotations

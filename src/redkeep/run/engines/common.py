@@ -15,7 +15,7 @@ from redkeep.model.values import Value
 
 #: Shows the operator a one-line message.
 Notify = Callable[[str], None]
-#: Asks the operator for an ordinary approval.
+#: Asks the operator for a confirmation.
 Ask = Callable[[str], Awaitable[bool]]
 
 #: Our scripts' exit status for "there is no such server".
@@ -23,10 +23,12 @@ ABSENT = 66
 
 #: Prints the banner, ``server=PATH``, ``tls=yes|no`` and ``cli=PATH`` of the first file that matches PATTERN.
 #:
-#: TLS support is detected from the linked libraries (1 ms; ``--version`` is for loaders without tracing). If OpenSSL
-#: is not linked, the server is started with TLS and a missing certificate. With TLS support it prints "Failed to
-#: configure TLS"; without, "Bad directive" (Redis, Valkey 8) or "Failed finding TLS support" (Valkey 9). It always
-#: exits before it listens.
+#: TLS support is detected from the linked libraries (1 ms). ``--version`` keeps the server from starting if the
+#: dynamic loader ignores LD_TRACE_LOADED_OBJECTS.
+#:
+#: If OpenSSL is not linked, the server is started with TLS and a missing certificate. A server with TLS support prints
+#: "Failed to configure TLS". Other servers print "Bad directive" (Redis, Valkey 8) or "Failed finding TLS support"
+#: (Valkey 9). The server always exits before it listens.
 _IDENTITY = """\
 export LC_ALL=C
 set -- PATTERN
@@ -118,7 +120,7 @@ def check_engine(host: Host, request: EngineRequest, engine: Engine, note: Notif
         raise EngineError(
             f"{request.flavor} was requested, but this is {engine}",
             where=where,
-            next=f"write flavor: {engine.flavor} under engine:, or choose another source",
+            next=f"write `flavor: {engine.flavor}` under the key `engine`, or choose another source",
         )
     if reason := engine.refusal(from_source=request.source == "tarball"):
         raise EngineError(reason, where=where, next=alternatives(request))
@@ -127,7 +129,7 @@ def check_engine(host: Host, request: EngineRequest, engine: Engine, note: Notif
 
 
 def fits(request: EngineRequest, engine: Engine) -> bool:
-    """Whether the server has the requested flavor and version. A pin that is not a version number is ignored."""
+    """Whether the server has the requested flavor and version. Ignores a requested version that is not a number."""
     if engine.flavor != request.flavor:
         return False
     pin = request.version
@@ -135,10 +137,11 @@ def fits(request: EngineRequest, engine: Engine) -> bool:
 
 
 def matches(pin: str, version: str) -> bool:
-    """Whether a version matches a pin: ``7.0`` and ``7.0.15`` both match 7.0.15 and ``5:7.0.15-1~deb12u1``.
+    """Whether a version matches the requested one (``pin``): ``7.0`` and ``7.0.15`` both match 7.0.15 and
+    ``5:7.0.15-1~deb12u1``.
 
-    Epochs are ignored. Revisions (``-1~deb12u1``) are compared only if both have one: a server does not report its
-    own.
+    Package epochs (``5:``) are ignored. Package revisions (``-1~deb12u1``) are compared only if both versions have
+    one, because a server does not report its revision.
     """
     offer, wanted = (text.partition(":")[2] or text for text in (version, pin))
     if "-" in offer and "-" in wanted:
@@ -153,10 +156,10 @@ def alternatives(request: EngineRequest) -> str:
     if request.source == "tarball":
         return "use the sources of a newer release"
     hints = {
-        "package": "source: package",
-        "bundled": "source: bundled",
-        "tarball": "source: tarball with path: to its sources",
-        "binary": "source: binary with path: to a server",
+        "package": "`source: package`",
+        "bundled": "`source: bundled`",
+        "tarball": "`source: tarball` with the `path` of a source archive",
+        "binary": "`source: binary` with the `path` of a server program",
     }
     del hints[request.source]
-    return "alternatives under engine: " + ", or ".join(hints.values())
+    return "alternatives under the key `engine`: " + ", or ".join(hints.values())

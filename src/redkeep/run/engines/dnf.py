@@ -9,7 +9,8 @@ from collections.abc import Sequence
 from redkeep.hosts.shell import fill_script
 from redkeep.model.values import Value
 
-#: Fedora's presets neither start nor enable a server, but a derivative's may. So new units are disabled afterwards.
+#: Fedora's presets neither start nor enable a server, but those of a derived distribution may do so.
+#: So new units are disabled afterwards.
 _INSTALL = """\
 set -eu
 export LC_ALL=C
@@ -37,7 +38,7 @@ class Dnf(Value):
         return f"LC_ALL=C {self.tool} -q {'--refresh ' if refresh else ''}list --showduplicates {shlex.quote(package)}"
 
     def parse(self, output: str) -> tuple[str, ...]:
-        """Returns the available versions, newest first (dnf lists it last)."""
+        """Returns the available versions, newest first (dnf lists the newest last)."""
         return tuple(dict.fromkeys(re.findall(r"^\S+\.\S+ +(\d\S*) +\S+", output, re.MULTILINE)[::-1]))
 
     def install(self, packages: Sequence[str], version: str | None, units: Sequence[str]) -> str:

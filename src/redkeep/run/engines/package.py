@@ -26,7 +26,7 @@ from redkeep.run.engines.common import (
 )
 from redkeep.run.engines.dnf import Dnf
 
-#: Seconds for a package list, and for an installation that may wait for another one to end.
+#: Timeouts in seconds for listing packages, and for an installation, which may have to wait for another installation.
 _LIST_LIMIT, _INSTALL_LIMIT = 300.0, 1200.0
 
 #: Builds a package manager's scripts and parses their output. Both classes have the same methods.
@@ -49,11 +49,11 @@ async def install(job: Installation) -> Installed:
     """Installs the pinned version, or else the default one. Needs root on the host."""
     host, flavor, tool = job.host, job.request.flavor, manager(job.facts)
     if tool is None:
-        raise job.failure(f"source: package is not possible: {host.name} has neither apt nor dnf")
+        raise job.failure(f"`source: package` is not possible: {host.name} has neither apt nor dnf")
     if not job.facts.root:
         # on this computer, the installed package can be used without root
         by_hand = f"as root: {tool.command(tool.packages(flavor))}, then run redkeep apply again; "
-        what = f"source: package is not possible: {host.name} gives Redkeep no root access"
+        what = f"`source: package` is not possible: {host.name} gives Redkeep no root access"
         raise job.failure(what, by_hand if host.is_local else "")
     installed = await find(host, job.facts, job.request)
     if installed is None:
@@ -73,7 +73,8 @@ async def _install_server(job: Installation, tool: Manager) -> None:
         raise EngineError(
             f"{flavor} runs as the distribution's own instance, which installing {version} would restart",
             where=job.where,
-            next="leave version: out to use the installed version, stop that instance, or use source: tarball",
+            next="remove the key `engine.version` to use the installed version, or stop that instance, "
+            "or use `source: tarball`",
         )
     packages = tool.packages(flavor)
     job.note(f"installing {packages[0]} {version}")
@@ -82,7 +83,7 @@ async def _install_server(job: Installation, tool: Manager) -> None:
 
 
 async def _choose_version(job: Installation, tool: Manager) -> str:
-    """Raises ``EngineError`` with the available versions if none matches."""
+    """Returns the package version to install. If none matches, raises ``EngineError`` with the available versions."""
     request, package = job.request, tool.packages(job.request.flavor)[0]
     for refresh in (False, True):
         listed = await job.host.run(tool.offers(package, refresh=refresh), check=False, timeout=_LIST_LIMIT)
@@ -103,7 +104,7 @@ async def _choose_version(job: Installation, tool: Manager) -> str:
 
 
 async def install_build_tools(job: Installation, tool: Manager, packages: Sequence[str]) -> None:
-    """Updates the package lists first if they lack the first package."""
+    """Installs these packages. Updates the package lists first if ``packages[0]`` is not in the lists."""
     listed = await job.host.run(tool.offers(packages[0], refresh=False), check=False, timeout=_LIST_LIMIT)
     if not tool.parse(listed.stdout):
         await job.host.run(tool.offers(packages[0], refresh=True), check=False, timeout=_LIST_LIMIT)

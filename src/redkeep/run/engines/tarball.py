@@ -1,8 +1,9 @@
 """``source: tarball``: builds Redis or Valkey on the host from the operator's source archive.
 
-The host needs a compiler but no internet. The result is tested, then installed with its log by one rename. The build
-runs in a temporary folder, as a user ID that neither distributions nor systemd assign (https://systemd.io/UIDS-GIDS).
-``nobody`` is not safe: other services run as that user and could change the files that root installs.
+The host needs a compiler but no internet. The new server is tested. Then one rename installs it, with the build log.
+The build runs in a temporary folder, under a UID that neither distributions nor systemd assign
+(https://systemd.io/UIDS-GIDS). The user ``nobody`` is not safe: other services run as that user and could change the
+files that root installs.
 """
 
 from __future__ import annotations
@@ -21,7 +22,7 @@ from redkeep.run.engines.archive import SourceArchive, digest, read
 from redkeep.run.engines.common import Installation, alternatives, check_engine, fits, identify, prefix
 from redkeep.run.engines.toolchain import Toolchain, prepare
 
-#: Seconds for a build on a small machine.
+#: Timeout in seconds for a build, long enough for a small machine.
 _BUILD_LIMIT = 3600.0
 
 #: Messages by the exit status of the build script.
@@ -104,7 +105,7 @@ async def install(job: Installation) -> Installed:
         raise EngineError(
             f"the sources are {sources.engine}, but version {request.version} was requested",
             where=str(sources.path),
-            next="correct version: or path: under engine:",
+            next="correct the key `engine.version` or `engine.path`",
         )
     if installed := await find(host, facts, request):
         return installed
@@ -121,7 +122,7 @@ async def install(job: Installation) -> Installed:
 
 
 async def expected(request: EngineRequest) -> Engine:
-    """Returns the engine that the sources declare. Assumes TLS, although that depends on the host's headers."""
+    """Returns the engine that the sources declare. Assumes TLS support, which needs OpenSSL's headers on the host."""
     return (await asyncio.to_thread(read, _path(request))).engine
 
 
@@ -166,8 +167,8 @@ async def _build(job: Installation, sources: SourceArchive, tools: Toolchain) ->
 def _path(request: EngineRequest) -> Path:
     if not request.path:
         raise EngineError(
-            "source: tarball needs the sources",
+            "`source: tarball` needs the sources",
             where="engine.path",
-            next="write path: redis-7.2.5.tar.gz under engine:",
+            next="write `path: redis-7.2.5.tar.gz` under the key `engine`",
         )
     return Path(request.path).expanduser()

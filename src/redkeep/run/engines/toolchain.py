@@ -61,7 +61,7 @@ async def prepare(job: Installation, archive: SourceArchive) -> Toolchain:
         raise EngineError(
             f"{archive.engine} cannot be built there: {what} is missing",
             where=job.where,
-            next=f"install it: {command}; or use source: package or bundled, which need no compiler",
+            next=f"install it: {command}; or use `source: package` or `source: bundled`, which need no compiler",
         )
     if not detected.get("openssl"):
         job.note(f"{job.host.name} has no OpenSSL headers: {archive.engine} is built without TLS")
@@ -77,9 +77,9 @@ async def _detect(job: Installation, archive: SourceArchive) -> tuple[dict[str, 
         raise EngineError(
             f"the compiler is too old for {archive.engine}: {detected['version']}; it needs C11 atomics, gcc 4.9 or later",
             where=job.where,
-            next="install gcc 5 or later as cc; or use source: package or bundled, which need no compiler",
+            next="install gcc 5 or later as cc; or use `source: package` or `source: bundled`, which need no compiler",
         )
-    # a compiler without the C library's headers also fails that test
+    # a compiler without the C library's headers also fails the C11 test
     missing = [] if detected.get("c11") else ["cc"]
     others = ("make", "c++") if archive.cplusplus else ("make",)
     return detected, missing + [name for name in others if not detected.get(name)]

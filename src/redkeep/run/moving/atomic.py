@@ -17,7 +17,7 @@ from redkeep.errors import EngineError, ReplyError
 from redkeep.model.engine import Capability
 from redkeep.model.slots import to_ranges
 from redkeep.model.values import Value
-from redkeep.run.moving.transfer import MoveNode, open_node, until_ok
+from redkeep.run.moving.transfer import MoveNode, open_node, wait_for_cluster_ok
 from redkeep.wire.replies import flat_map, text
 
 if TYPE_CHECKING:
@@ -29,7 +29,7 @@ _POLL = 0.01
 _BUSY_LIMIT = 600.0
 #: Seconds until a server lists a migration that it has accepted.
 _APPEAR_LIMIT = 10.0
-#: Seconds until the source agrees, once the target owns the slots.
+#: Seconds until the source also reports the migration as ended, after the target owns the slots.
 _AGREE_LIMIT = 60.0
 #: Valkey's and Redis's commands that list a node's running and finished migrations.
 _STATUS_COMMANDS = (("CLUSTER", "GETSLOTMIGRATIONS"), ("CLUSTER", "MIGRATION", "STATUS", "ALL"))
@@ -58,7 +58,7 @@ async def move_atomically(
     Raises ``EngineError`` if the migration fails; the source then still owns the slots.
     """
     async with open_node(context.fleet, source) as sender, open_node(context.fleet, target) as receiver:
-        await until_ok(receiver)
+        await wait_for_cluster_ok(receiver)
         keys = sum((await sender.counts(slots)).values())
         ranges = [edge for r in to_ranges(slots) for edge in (r.first, r.last)]
         view = context.observed.views.get(target.name)
@@ -85,7 +85,7 @@ async def move_atomically(
                 await initiator.client.pipeline([by_source if job.direction == "out" else by_target])
             await asyncio.sleep(_POLL)
         if job.state in _DONE:
-            await until_idle(sender, seconds=_AGREE_LIMIT)
+            await wait_for_migrations(sender, seconds=_AGREE_LIMIT)
             context.move_state.moved_keys += keys
             context.move_state.add_moved(len(slots), context.emit)
         elif not cancelled:
@@ -111,8 +111,8 @@ async def _begin(initiator: MoveNode, command: Sequence[str | int]) -> str:
         await asyncio.sleep(_POLL)
 
 
-async def until_idle(source: MoveNode, *, seconds: float) -> None:
-    """Waits until no migration from this node runs. The server continues those of a killed command by itself."""
+async def wait_for_migrations(source: MoveNode, *, seconds: float) -> None:
+    """Waits until no migration from this node runs. A migration continues even if Redkeep was killed."""
     deadline = time.monotonic() + seconds
     while any(job.direction == "out" and not job.ended for job in await _jobs(source)):
         if time.monotonic() > deadline:

@@ -19,18 +19,18 @@ from redkeep.run.moving import duplicates
 from redkeep.run.moving.largekeys import SCAN_LIMIT, LargeKey, filter_large_keys
 from redkeep.run.moving.state import MoveState
 from redkeep.run.moving.throttle import Throttle
-from redkeep.run.moving.transfer import COMMAND_TIMEOUT, Transfer, until_answers, until_ok
+from redkeep.run.moving.transfer import COMMAND_TIMEOUT, Transfer, answers_within, wait_for_cluster_ok
 from redkeep.wire.client import Client
 from redkeep.wire.replies import seconds, text
 
-#: MIGRATE commands per batch, and the timeout of each in milliseconds. A hung target blocks the source for their
-#: product.
+#: MIGRATE commands per batch, and the timeout of each in milliseconds. If the target hangs, a batch blocks the source
+#: for the sum of these timeouts.
 _SLOTS_PER_BATCH = 4
 _TIMEOUT_MS = 500
 #: Seconds to wait for an unreachable target, and the maximum number of consecutive failures.
 _TARGET_LIMIT = 20.0
 _MAX_FAILURES = 5
-#: Maximum number of connections, and the seconds of round-trip time for which one more is added.
+#: Maximum number of connections. One connection is added for each ``_RTT_PER_CONNECTION`` seconds of round-trip time.
 _MAX_CONNECTIONS, _RTT_PER_CONNECTION = 8, 0.005
 
 _HINTS = {
@@ -101,7 +101,7 @@ class Drain:
     async def _worker(self, client: Client, queue: deque[tuple[int, int]]) -> None:
         batch: list[tuple[int, list[bytes]]] = []
         while queue or batch:
-            wanted = self._take(queue)
+            wanted = self._take_batch(queue)
             commands = [self.transfer.migrate(keys, timeout=_TIMEOUT_MS) for _, keys in batch]
             queries = [
                 ("CLUSTER", "GETKEYSINSLOT", s, n + len(self._large_keys.get(s, ()))) for s, n, _ in wanted
@@ -119,7 +119,7 @@ class Drain:
             if self.throttle.gap:
                 await asyncio.sleep(self.throttle.gap)
 
-    def _take(self, queue: deque[tuple[int, int]]) -> list[tuple[int, int, int]]:
+    def _take_batch(self, queue: deque[tuple[int, int]]) -> list[tuple[int, int, int]]:
         """Takes one batch from the queue: (slot, number of keys to move, number of keys left in the slot)."""
         taken: list[tuple[int, int, int]] = []
         room = self.throttle.keys
@@ -176,11 +176,11 @@ class Drain:
         if message.startswith("BUSYKEY"):
             await self._resolve_duplicates(slot, keys)
         elif message.startswith("CLUSTERDOWN"):
-            await until_ok(self.transfer.target)
+            await wait_for_cluster_ok(self.transfer.target)
         elif message.startswith("IOERR"):
             # The target may have stored the keys anyway. The next attempt then gets BUSYKEY.
             self._failures += 1
-            if self._failures > _MAX_FAILURES or not await until_answers(
+            if self._failures > _MAX_FAILURES or not await answers_within(
                 self.fleet, self.transfer.target, seconds=_TARGET_LIMIT
             ):
                 raise EngineError(
@@ -197,7 +197,7 @@ class Drain:
             )
 
     async def _resolve_duplicates(self, slot: int, keys: Sequence[bytes]) -> None:
-        """Keeps the slot owner's value. Checks the owner again before removing anything."""
+        """For keys that exist on both nodes, keeps the slot owner's value. Checks the owner again before removing any."""
         source, target = self.transfer.source, self.transfer.target
         both = await duplicates.present(target, keys)
         if not both:

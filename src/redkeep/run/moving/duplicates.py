@@ -49,8 +49,8 @@ async def save(move_state: MoveState, keys: Sequence[bytes], *, winner: MoveNode
             "at": datetime.now(UTC).isoformat(timespec="milliseconds"),
             "slot": key_slot(key),
             "key": base64.b64encode(key).decode(),
-            "kept": _side(winner, kept_dump, kept_ttl),
-            "given_up": _side(loser, other_dump, other_ttl),
+            "kept": _saved_value(winner, kept_dump, kept_ttl),
+            "given_up": _saved_value(loser, other_dump, other_ttl),
             "differ": kept_dump != other_dump,
         }
         lines.append((json.dumps(document) + "\n").encode())
@@ -85,5 +85,5 @@ async def _asking(node: MoveNode, commands: Sequence[tuple[Any, ...]]) -> list[A
     return answers
 
 
-def _side(node: MoveNode, dump: bytes, ttl: int) -> dict[str, Any]:
+def _saved_value(node: MoveNode, dump: bytes, ttl: int) -> dict[str, Any]:
     return {"node": node.name, "dump": base64.b64encode(dump).decode(), "ttl_ms": int(ttl)}

@@ -24,7 +24,8 @@ async def keep_empty_shards(
 ) -> AsyncIterator[None]:
     """Turns replica migration off on these primaries and their replicas while the block runs.
 
-    If Redkeep is killed, it stays off until the server restarts or, after a CONFIG REWRITE, until it is set again.
+    If Redkeep is killed, the setting stays off until the server restarts. If a CONFIG REWRITE has saved the setting,
+    it stays off until it is set again.
     """
     changed: list[DesiredNode] = []
     for name in primaries:

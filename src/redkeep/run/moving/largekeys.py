@@ -19,7 +19,7 @@ LARGE = 64 * 1024
 #: Maximum number of keys per script call. Each key blocks the server for about a microsecond.
 SCAN_LIMIT = 2000
 #: Slots in one pipeline.
-_SLOTS = 16
+_SLOTS_PER_PIPELINE = 16
 #: Seconds that DUMP, the transfer and RESTORE take per element and per byte. Measured with Redis 7.0 on two cores:
 #: 1.4 s for a hash with a million fields, and 30 microseconds for a string of 10 KB.
 _PER_ELEMENT, _PER_BYTE = 1.4e-6, 3e-9
@@ -37,7 +37,7 @@ end
 return found
 """
 _IN_SLOT = _SCRIPT % "redis.call('CLUSTER', 'GETKEYSINSLOT', ARGV[2], ARGV[3])"
-_NAMED = _SCRIPT % "KEYS"
+_AMONG_KEYS = _SCRIPT % "KEYS"
 
 
 class LargeKey(Value):
@@ -64,8 +64,8 @@ async def find_large_keys(source: MoveNode, counts: Mapping[int, int]) -> list[L
     """Returns the large keys of these slots. ``counts``: the number of keys in each slot."""
     large: list[LargeKey] = []
     slots = [slot for slot, count in counts.items() if count]
-    for start in range(0, len(slots), _SLOTS):
-        batch = slots[start : start + _SLOTS]
+    for start in range(0, len(slots), _SLOTS_PER_PIPELINE):
+        batch = slots[start : start + _SLOTS_PER_PIPELINE]
         calls = [("EVAL", _IN_SLOT, 0, LARGE, slot, min(counts[slot], SCAN_LIMIT)) for slot in batch]
         for slot, answer in zip(batch, await source.client.pipeline(calls), strict=True):
             large += _parse(slot, answer)
@@ -74,11 +74,11 @@ async def find_large_keys(source: MoveNode, counts: Mapping[int, int]) -> list[L
 
 async def filter_large_keys(source: MoveNode, slot: int, keys: Sequence[bytes]) -> list[LargeKey]:
     """Returns the large keys among these keys of one slot."""
-    (answer,) = await source.client.pipeline([("EVAL", _NAMED, len(keys), *keys, LARGE)])
+    (answer,) = await source.client.pipeline([("EVAL", _AMONG_KEYS, len(keys), *keys, LARGE)])
     return _parse(slot, answer)
 
 
 def _parse(slot: int, answer: Any) -> list[LargeKey]:
     if isinstance(answer, ReplyError):
-        return []  # EVAL is not allowed: the measured time limits the batches instead
+        return []  # EVAL is not allowed: the throttle still limits batches by their measured duration
     return [LargeKey(key, slot, text(kind), int(size), int(count)) for key, size, count, kind in answer]

@@ -1,7 +1,7 @@
 """Repairs slots whose move was interrupted, so that each has one owner with all its keys.
 
 Every primary is queried for its slot states and key counts. ``planning/openslots.py`` decides which node gets each
-slot, and the keys on other nodes move there. No key is dropped; if one exists twice, both values are saved first.
+slot, and the keys on other nodes move there. If a key exists on two nodes, both values are saved to a file first.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ from redkeep.planning.reshard import unsettled_slots
 from redkeep.run.moving.drain import Drain
 from redkeep.run.moving.largekeys import find_large_keys
 from redkeep.run.moving.throttle import throttled
-from redkeep.run.moving.transfer import MoveNode, Transfer, open_node, until_ok
+from redkeep.run.moving.transfer import MoveNode, Transfer, open_node, wait_for_cluster_ok
 from redkeep.run.moving.windows import confirm_large_keys
 
 if TYPE_CHECKING:
@@ -43,7 +43,7 @@ class _Primaries(Value):
 
 
 async def settle(context: Context, slots: Sequence[int]) -> None:
-    """Repairs the slots. Afterwards raises ``EngineError`` for those whose owner cannot be determined."""
+    """Repairs the slots. Then raises ``EngineError`` if the owner of some slots could not be determined."""
     async with contextlib.AsyncExitStack() as stack:
         nodes = await _connect_primaries(context, stack)
         views = await _views(nodes)
@@ -91,10 +91,10 @@ async def _views(nodes: Mapping[str, MoveNode]) -> dict[str, ClusterView]:
 async def _finish_move(
     context: Context, cluster: _Primaries, decision: SlotDecision, slots: Sequence[int]
 ) -> None:
-    """Finishes the move. Keys on third nodes move last, so that the values on the owner and the target win."""
+    """Finishes the move. Keys on other nodes move last, so that the owner's and the target's values are kept."""
     source, target = cluster.nodes[decision.owner], cluster.nodes[decision.destination]
     transfer = Transfer(source, target, context.fleet.login)
-    await until_ok(target)
+    await wait_for_cluster_ok(target)
     await transfer.mark(slots)
     await _move_keys(context, transfer, slots, owner_is_source=True)
     for name in cluster.nodes.keys() - {decision.owner, decision.destination}:
@@ -105,12 +105,13 @@ async def _finish_move(
 async def _keep_owner(context: Context, cluster: _Primaries, owner: str, slots: Sequence[int]) -> None:
     """Keeps the slots with their owner, and moves their keys back from other nodes."""
     destination = cluster.nodes[owner]
-    await until_ok(destination)
+    await wait_for_cluster_ok(destination)
     migrating = [s for s in slots if s in cluster.views[owner].me.migrating]
     await destination.all([("CLUSTER", "SETSLOT", s, "STABLE") for s in migrating])
     unclaimed = [s for s in slots if not cluster.owns(owner, s)]
     other_id = next((node.id for name, node in cluster.nodes.items() if name != owner), "")
-    # Only a slot that was marked as importing gets a new config epoch, without which the other nodes ignore it.
+    # Only a slot that was marked as importing gets a new config epoch.
+    # Without a new epoch, the other nodes ignore the new owner.
     unmarked = [s for s in unclaimed if s not in cluster.views[owner].me.importing]
     await destination.all([("CLUSTER", "SETSLOT", s, "IMPORTING", other_id) for s in unmarked])
     await destination.all([("CLUSTER", "SETSLOT", s, "NODE", destination.id) for s in unclaimed])

@@ -16,8 +16,8 @@ from redkeep.planning.reshard import MoveMethod
 #: Default p99 latency in seconds for clients of a source.
 MAX_LATENCY = 0.005
 #: Maximum number of sources that send to one target. With two, one prepares a batch while the target loads the
-#: other's; a third mostly delays clients. Measured on two cores: with three, p99 6.4 to 8.1 ms and 9 to 11 s in total;
-#: with two, 4.0 to 5.1 ms and 9.4 to 12.3 s.
+#: other's; a third mostly delays clients. Measured on two cores: with three sources, the clients' p99 was 6.4 to
+#: 8.1 ms and the move took 9 to 11 s. With two sources, p99 was 4.0 to 5.1 ms and the move took 9.4 to 12.3 s.
 MAX_SOURCES = 2
 
 
@@ -31,13 +31,13 @@ class MoveState:
     max_latency: float = MAX_LATENCY
     max_pause: float | None = None
     folder: Path | None = None
-    #: by source: only one move runs at a time
+    #: source node -> a lock, so that each source runs only one move at a time
     source_locks: dict[str, asyncio.Lock] = field(default_factory=lambda: defaultdict(asyncio.Lock))
-    #: by target: limits the number of sources that send keys with MIGRATE
+    #: target node -> a semaphore that limits the number of sources that send keys with MIGRATE
     target_semaphores: dict[str, asyncio.Semaphore] = field(
         default_factory=lambda: defaultdict(lambda: asyncio.Semaphore(MAX_SOURCES))
     )
-    #: by target: held while functions are copied to it
+    #: target node -> a lock that is held while functions (FUNCTION LOAD) are copied to the node
     function_locks: dict[str, asyncio.Lock] = field(default_factory=lambda: defaultdict(asyncio.Lock))
     planned_slots: int = 0
     moved_slots: int = 0
@@ -50,8 +50,8 @@ class MoveState:
     duplicates_file: Path | None = None
     _reserved: dict[MoveMethod, Counter[str]] = field(default_factory=lambda: defaultdict(Counter))
     _ended: asyncio.Condition = field(default_factory=asyncio.Condition)
-    _begun: float = 0.0
-    _shown: float = 0.0
+    _started_at: float = 0.0
+    _reported_at: float = 0.0
 
     @contextlib.asynccontextmanager
     async def reserve(self, method: MoveMethod, *nodes: str) -> AsyncIterator[None]:
@@ -78,17 +78,17 @@ class MoveState:
 
     def add_planned(self, slots: int) -> None:
         self.planned_slots += slots
-        self._begun = self._begun or time.monotonic()
+        self._started_at = self._started_at or time.monotonic()
 
     def add_moved(self, slots: int, emit: Emit) -> None:
         """Counts moved slots. Reports the progress, rate and remaining time a few times per second."""
         self.moved_slots += slots
         now = time.monotonic()
         done = self.moved_slots >= self.planned_slots
-        if not done and now - self._shown < 0.2:
+        if not done and now - self._reported_at < 0.2:
             return
-        self._shown = now
-        seconds = max(now - self._begun, 1e-3)
+        self._reported_at = now
+        seconds = max(now - self._started_at, 1e-3)
         left = seconds * (self.planned_slots / self.moved_slots - 1) if self.moved_slots else 0.0
         rate = f"{self.moved_keys / seconds:,.0f} keys/s" + ("" if done else f", about {left:.0f} s left")
         emit(Progress(f"moving hash slots ({rate})", self.moved_slots, self.planned_slots, "slots"))

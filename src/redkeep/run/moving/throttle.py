@@ -5,8 +5,8 @@ batches or are redirected to the busy target, and for other load. Measured p99 o
 if a batch may take half of the limit, 4.8 to 5.9 ms with a fifth, and 4.3 to 5.1 ms with a sixth.
 
 A probe on a separate connection also measures the latency. It uses p95, because the p99 of 80 samples is their
-maximum, which is often a delay in Redkeep itself. Above the limit, batches get smaller and pauses longer, unless that
-has no effect.
+maximum, which is often a delay in Redkeep itself. Above the limit, batches get smaller and pauses get longer. If that
+does not lower the latency, the move returns to its normal speed.
 """
 
 from __future__ import annotations
@@ -27,10 +27,10 @@ from redkeep.wire.client import Client
 INTERVAL = 0.005
 _SAMPLES = 80
 #: A batch may take at most the latency limit divided by this number.
-SHARE = 6
+LIMIT_DIVISOR = 6
 #: Initial and maximum number of keys per batch.
 _FIRST_BATCH, _MAX_BATCH = 32, 2000
-#: A batch gets fewer keys than this only if the keys are slow, and not because of its fixed overhead.
+#: A batch gets fewer keys than this only if each key is slow to move, never because of the fixed time per batch.
 _SMALL_BATCH = 8
 #: Number of recent batches used to estimate the cost per key.
 _HISTORY = 20
@@ -47,7 +47,7 @@ class Throttle:
         self.limit = limit
         self.keys = _FIRST_BATCH
         self.gap = 0.0
-        self._budget = limit / SHARE
+        self._budget = limit / LIMIT_DIVISOR
         self._samples: list[float] = []
         self._batches: deque[tuple[int, float]] = deque(maxlen=_HISTORY)
         self._fastest = float("inf")
@@ -102,7 +102,7 @@ class Throttle:
         limit = max(self.limit, 2 * self._baseline)
         if latency <= limit:
             if latency < 0.7 * limit:
-                self._budget = min(self.limit / SHARE, self._budget * 1.3)
+                self._budget = min(self.limit / LIMIT_DIVISOR, self._budget * 1.3)
                 self.gap = 0.0 if self.gap < _SHORTEST_GAP else self.gap * 0.6
             self._baseline *= 0.95
             self._slowdowns = 0
@@ -113,7 +113,7 @@ class Throttle:
         if self._slowdowns > _MAX_SLOWDOWNS and latency > 0.8 * self._first_latency:
             # Going slower does not help, so the machine is busy with something else.
             self._baseline, self._slowdowns = latency, 0
-            self._budget, self.gap = self.limit / SHARE, 0.0
+            self._budget, self.gap = self.limit / LIMIT_DIVISOR, 0.0
             return
         self._budget = max(self.limit / 10, self._budget * 0.7)
         self.keys = max(1, int(self.keys * 0.7))

@@ -28,12 +28,12 @@ from redkeep.wire.replies import cluster_view, info, text
 #: Seconds for commands that may have to wait for others in the server.
 COMMAND_TIMEOUT = 60.0
 #: Number of slots assigned per batch, and seconds between batches. The target broadcasts each assignment
-#: (``clusterBroadcastPong`` in SETSLOT NODE), and every node then scans all slots: 64 at once blocked every node for 5
-#: ms.
+#: (``clusterBroadcastPong`` in SETSLOT NODE), and every node then scans all slots: assigning 64 slots at once blocked
+#: every node for 5 ms.
 ASSIGN_BATCH = 8
 ASSIGN_PAUSE = 0.002
 #: Seconds to wait for ``cluster_state:ok`` on a target that has just joined or received its first slot.
-OK_LIMIT = 30.0
+CLUSTER_OK_LIMIT = 30.0
 
 
 @dataclass
@@ -49,7 +49,7 @@ class MoveNode:
         return self.node.name
 
     async def all(self, commands: Sequence[Sequence[Any]]) -> list[Any]:
-        """Runs a pipeline. Raises an error reply with the node's name."""
+        """Runs the commands in one pipeline. If one fails, raises ``ReplyError`` with the node's name."""
         try:
             return await self.client.all(commands, timeout=COMMAND_TIMEOUT)
         except ReplyError as error:
@@ -71,8 +71,8 @@ class MoveNode:
     async def set_owner(self, owner: str, slots: Sequence[int]) -> None:
         """Sets the owner of the slots on this node, unless the node already has that owner or owns them itself.
 
-        A node ignores updates for slots that it imports (``clusterUpdateSlotsConfigWith``). After a failover of their
-        owner, it has no owner for them and answers CLUSTERDOWN.
+        A node ignores updates for slots that it imports (``clusterUpdateSlotsConfigWith``). If the owner of these
+        slots then fails over, the node has no owner for them and answers CLUSTERDOWN.
         """
         view = await self.view()
         known = {s for n in view.nodes if n.id == owner for s in in_ranges(n.slots)}
@@ -133,9 +133,9 @@ async def open_node(fleet: Fleet, node: DesiredNode) -> AsyncIterator[MoveNode]:
         yield MoveNode(node, text(await client.call("CLUSTER", "MYID")), client)
 
 
-async def until_ok(target: MoveNode) -> None:
+async def wait_for_cluster_ok(target: MoveNode) -> None:
     """Waits for ``cluster_state:ok``. Until then, the target answers CLUSTERDOWN."""
-    deadline = time.monotonic() + OK_LIMIT
+    deadline = time.monotonic() + CLUSTER_OK_LIMIT
     while info(await target.client.call("CLUSTER", "INFO")).get("cluster_state") != "ok":
         if time.monotonic() > deadline:
             raise EngineError(
@@ -146,7 +146,7 @@ async def until_ok(target: MoveNode) -> None:
         await asyncio.sleep(0.02)
 
 
-async def until_answers(fleet: Fleet, target: MoveNode, *, seconds: float) -> bool:
+async def answers_within(fleet: Fleet, target: MoveNode, *, seconds: float) -> bool:
     """Returns whether the node answers within ``seconds``. Reconnects if necessary."""
 
     async def answers() -> bool:

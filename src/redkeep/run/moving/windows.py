@@ -1,7 +1,7 @@
 """Moves slots with MIGRATE in groups (windows): marks the slots, moves their keys, then assigns them to the target.
 
-While one window's keys move, the next window is marked and the previous one is assigned. Stopping takes up to two
-windows, and leaves no slot open.
+While one window's keys move, the next window is marked and the previous one is assigned. After a request to stop,
+up to two windows are still finished, so that no slot stays marked as migrating or importing.
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ from redkeep.model.slots import SLOTS
 from redkeep.run.moving.drain import Drain
 from redkeep.run.moving.largekeys import LargeKey, find_large_keys
 from redkeep.run.moving.throttle import throttled
-from redkeep.run.moving.transfer import Transfer, open_node, until_ok
+from redkeep.run.moving.transfer import Transfer, open_node, wait_for_cluster_ok
 
 if TYPE_CHECKING:
     from redkeep.planning.desired import DesiredNode
@@ -35,7 +35,7 @@ async def move_in_windows(
     """Moves the slots to the target. If ``stop`` is set, returns after finishing the open windows."""
     move_state, fleet = context.move_state, context.fleet
     async with open_node(fleet, source) as sender, open_node(fleet, target) as receiver:
-        await until_ok(receiver)
+        await wait_for_cluster_ok(receiver)
         async with throttled(fleet, source, move_state.max_latency) as throttle:
             counts = await sender.counts(slots)
             large_keys = await find_large_keys(sender, counts)

@@ -1,4 +1,4 @@
-"""Closes client connections, as root on the host, when a server is too full to accept even Redkeep's connection."""
+"""Closes client connections, as root on the host, when a server has reached ``maxclients`` and rejects even Redkeep."""
 
 from __future__ import annotations
 

@@ -19,7 +19,7 @@ from redkeep.wire import replies
 
 #: Seconds to wait until all nodes know each other.
 MEET_LIMIT = 120.0
-#: Seconds until all nodes have forgotten a node. Well below the 60 s for which CLUSTER FORGET bans it.
+#: Seconds until all nodes have forgotten a node. Well below the 60 s for which CLUSTER FORGET bans the node.
 FORGET_LIMIT = 40.0
 
 
@@ -27,7 +27,8 @@ async def assign_slots(context: Context, step: Step) -> None:
     """Assigns slots and a unique config epoch. The epoch can be set only while the node knows no other node."""
     client = await context.fleet.client(context.desired.node(step.node))
     slots = in_ranges(step.args["slots"])
-    # Slots first: a node that evaluates its state between the two commands, without slots, would become ready later.
+    # ADDSLOTS comes first. The node may evaluate its state between the two commands. If it had no slots at that
+    # moment, it would become ready later.
     added, _ = await client.pipeline(
         [("CLUSTER", "ADDSLOTS", *slots), ("CLUSTER", "SET-CONFIG-EPOCH", int(step.args["epoch"]))]
     )
@@ -86,10 +87,10 @@ async def meet(context: Context, step: Step) -> None:
 
 
 async def _share_functions(context: Context, nodes: Sequence[DesiredNode]) -> None:
-    """Copies functions to the primaries that have none. A Cluster does not do that for nodes that join."""
+    """Copies functions (FUNCTION LOAD) to the primaries that have none. A Cluster does not copy them to new nodes."""
     try:
         listings = await _call_all(context, nodes, "FUNCTION", "LIST")
-    except ReplyError:  # Redis 6.2 has none
+    except ReplyError:  # Redis 6.2 has no functions
         return
     source = next((node for node, functions in zip(nodes, listings, strict=True) if functions), None)
     if source is None:

@@ -13,7 +13,7 @@ from redkeep.model.plan import Step
 from redkeep.model.slots import in_ranges
 from redkeep.planning.desired import DesiredNode
 from redkeep.planning.reshard import ATOMIC_PAUSE, move_method
-from redkeep.run.moving.atomic import move_atomically, until_idle
+from redkeep.run.moving.atomic import move_atomically, wait_for_migrations
 from redkeep.run.moving.largekeys import find_large_keys
 from redkeep.run.moving.settle import settle
 from redkeep.run.moving.transfer import MoveNode, open_node
@@ -24,15 +24,15 @@ from redkeep.run.steps.context import Context
 _IDLE_LIMIT, _STOP_LIMIT = 600.0, 60.0
 #: Valkey's moves are split into parts of about this number of keys; parts grow if there would be too many. After each
 #: part, the source and its replicas block while they delete its keys (delKeysNotOwnedByMyself): about 10 µs per key on
-#: a busy machine. But each part costs a fork.
+#: a busy machine. Smaller parts block for less time, but each part costs a fork.
 _KEYS_PER_PART, _MAX_PARTS = 5_000, 100
 
 
 async def move_slots(context: Context, step: Step) -> None:
     """Moves ``args["slots"]`` from node ``args["from"]`` to node ``args["to"]``, with their keys.
 
-    Skips slots that the source does not own. Returns when both nodes agree on the new owner. Cancellation leaves no
-    slot open; after any other interruption, ``settle-slots`` finishes the open slots.
+    Skips slots that the source does not own. Returns when both nodes agree on the new owner. After Ctrl-C, no slot
+    stays marked as migrating or importing. After any other interruption, the step ``settle-slots`` repairs such slots.
     """
     await _with_graceful_stop(lambda stop: _move(context, step, stop))
 
@@ -64,7 +64,7 @@ async def _move(context: Context, step: Step, stop: asyncio.Event) -> None:
     context.move_state.add_planned(len(wanted))
     async with context.move_state.source_locks[source.name]:
         async with open_node(context.fleet, source) as sender:
-            await until_idle(sender, seconds=_IDLE_LIMIT)
+            await wait_for_migrations(sender, seconds=_IDLE_LIMIT)
             owned = set(in_ranges((await sender.view()).me.slots))
             slots = [slot for slot in wanted if slot in owned]
             context.move_state.planned_slots -= len(wanted) - len(slots)
@@ -106,8 +106,8 @@ async def _split_by_method(
 ) -> tuple[list[int], list[int]]:
     """Returns the slots to move atomically, and the slots to move key by key.
 
-    If an atomic move's pause exceeds the user's limit, it is used only for slots with a key that would block even
-    longer.
+    If an atomic move's pause exceeds the user's limit, only some slots move atomically: those with a key whose
+    MIGRATE would block the server for even longer.
     """
     if move_method(context.observed, source.name, target.name, context.move_state.max_pause) == "atomic":
         return slots, []

@@ -1,4 +1,7 @@
-"""Which replica Sentinels promote: they choose by priority, then by offset (``sentinelSelectSlave`` in sentinel.c)."""
+"""Sets ``replica-priority`` so that the Sentinels promote a chosen replica.
+
+Sentinels choose by priority, then by replication offset (``sentinelSelectSlave`` in sentinel.c).
+"""
 
 from __future__ import annotations
 

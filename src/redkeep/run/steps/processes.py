@@ -1,4 +1,8 @@
-"""Starts and stops servers and Sentinels, and reads their logs when a start fails."""
+"""Starts and stops servers and Sentinels, and reads their logs when a start fails.
+
+The start gate is a script on the host that delays a server's start until the start cannot lose data
+(``planning/hostfiles/hooks/gate.sh``).
+"""
 
 from __future__ import annotations
 
@@ -17,7 +21,7 @@ from redkeep.run.steps.context import Context
 from redkeep.run.steps.validate import rejected_setting
 from redkeep.run.tasks import becomes_true
 
-#: Seconds for a server to answer after its start (it may have data to load), and for a stop to end.
+#: Seconds for a server to answer after its start (it may have data to load), and for a server to stop.
 START_LIMIT = 120.0
 STOP_LIMIT = 150.0
 #: Seconds that a start waits for a replica's first sync. A longer sync continues in the background.
@@ -73,7 +77,7 @@ async def launch(context: Context, node: DesiredNode) -> None:
 
 
 async def spawn_gate(context: Context, node: DesiredNode, option: str) -> None:
-    """Runs the start gate script with ``option`` for a running server. It continues if Redkeep exits."""
+    """Runs the start gate script with ``option`` for a running server. The script continues if Redkeep exits."""
     command = shlex.join([context.fleet.layout.gate, option, node.paths.folder])
     script = (
         f"systemd-run --quiet --collect {command}" if context.fleet.systemd else _DETACHED.format(command)
@@ -82,7 +86,7 @@ async def spawn_gate(context: Context, node: DesiredNode, option: str) -> None:
 
 
 async def ping_error(context: Context, node: DesiredNode) -> WireError | None:
-    """Sends PING. After an error, the next call makes a new connection."""
+    """Sends PING, and returns the error or ``None``. After an error, the next call makes a new connection."""
     try:
         await context.fleet.call(node, "PING")
     except WireError as error:
@@ -159,7 +163,7 @@ async def is_linked(context: Context, node: DesiredNode) -> bool:
 
 
 def stop_supervised(data: str) -> str:
-    """Returns a script that stops a supervised server and waits for it to exit."""
+    """Returns a script that stops a server that runs without systemd, and waits for it to exit."""
     pid = shlex.quote(f"{data}/supervisor.pid")
     return (
         f"p=$(cat {pid} 2>/dev/null) || exit 0; kill -TERM $p 2>/dev/null || exit 0; "

@@ -86,7 +86,10 @@ def _prepare_script(host: DesiredHost, nodes: tuple[DesiredNode, ...]) -> str:
 
 
 def _activate_script(host: DesiredHost) -> str:
-    """Returns a script that applies kernel settings and the firewall. Kernel settings may fail, as in a container."""
+    """Returns a script that applies kernel settings and the firewall.
+
+    The script ignores kernel settings that cannot be changed, for example in a container.
+    """
     paths = {f.path for f in host.files}
     layout = host.layout
     lines = [f"[ -x {shlex.quote(layout.gate)} ] || exit {_NOT_RUNNABLE}"]

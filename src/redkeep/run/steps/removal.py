@@ -58,13 +58,13 @@ async def _wait_until_removable(context: Context, node: DesiredNode) -> None:
         or (view.role == "primary" and view.cluster is None and view.replicas)
     ):
         raise EngineError(
-            f"{node.name} is to be removed and is still a primary with replicas or slots",
+            f"{node.name} is to be removed, but is still a primary with replicas or slots",
             where=node.host,
             next="run redkeep apply again; it does a switchover first",
         )
     if not await becomes_true(partial(_is_empty, context, node), within=EMPTY_LIMIT):
         raise EngineError(
-            f"{node.name} owns no hash slots any more, and still has keys",
+            f"{node.name} owns no hash slots any more, but still has keys",
             where=node.host,
             next="run redkeep reshard to move the keys to the owners of their slots, then run redkeep apply again",
         )
@@ -91,7 +91,7 @@ async def _is_synced(context: Context, node: DesiredNode) -> bool:
 def _move_aside_script(layout: Layout, node: DesiredNode) -> str:
     """Returns a script that moves the node's folder aside and prints the new path. A folder without data is deleted."""
     folder, data = shlex.quote(node.paths.folder), shlex.quote(node.paths.data)
-    aside = _aside_folder(layout)
+    aside = _removed_data_folder(layout)
     return (
         f"[ -e {folder} ] || exit 0\n"
         f'if [ -n "$(ls -d {_data_files(data)} 2>/dev/null)" ]; then\n'
@@ -101,15 +101,15 @@ def _move_aside_script(layout: Layout, node: DesiredNode) -> str:
 
 
 def remove_user_script(layout: Layout) -> str:
-    """Returns a script that removes the deployment's system user, unless it still owns kept data: a new user could
-    get the same UID and read that data.
+    """Returns a script that removes the deployment's system user, unless data of removed nodes is still on the host.
+    A new user could get the same UID and read that data.
     """
     if not layout.user:
         return "true"
     return f"ls -d {shlex.quote(layout.base)}.* >/dev/null 2>&1 || userdel {layout.user} 2>/dev/null || true"
 
 
-def _aside_folder(layout: Layout) -> str:
+def _removed_data_folder(layout: Layout) -> str:
     """Returns the quoted path of a new folder for the data of removed nodes."""
     return shlex.quote(f"{layout.base}.removed-{datetime.now(UTC):%Y%m%d-%H%M%S}")
 
@@ -148,7 +148,7 @@ async def reset_sentinel(context: Context, step: Step) -> None:
 
     if not await becomes_true(rediscovered, within=DISCOVERY_LIMIT, poll=0.1):
         raise EngineError(
-            f"{node.name} was reset, and has not found all Sentinels and replicas again",
+            f"{node.name} was reset, but has not found all Sentinels and replicas again",
             where=node.host,
             next="run redkeep check to see which nodes it cannot reach, then run redkeep apply again",
         )
@@ -157,7 +157,7 @@ async def reset_sentinel(context: Context, step: Step) -> None:
 async def clean_host(context: Context, step: Step) -> None:
     """Removes identity, passwords, scripts and firewall rules from a host without nodes. Keeps the data."""
     layout = context.fleet.layout
-    base, aside = shlex.quote(layout.base), _aside_folder(layout)
+    base, aside = shlex.quote(layout.base), _removed_data_folder(layout)
     script = [
         *([remove_units_script(layout)] if context.fleet.systemd else []),
         f"if ls {_data_files(f'{base}/*/data')} 2>/dev/null | grep -q .; then mv {base} {aside}; else rm -rf {base}; fi",

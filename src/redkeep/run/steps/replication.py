@@ -45,8 +45,10 @@ async def replicate(context: Context, step: Step) -> None:
 
 
 async def promote(context: Context, step: Step) -> None:
-    """Promotes a server when all servers are replicas. Leaves that to the Sentinels unless no other server is
-    running: they could promote another server at the same time, which would give two primaries.
+    """Promotes a server when all servers are replicas.
+
+    If there are Sentinels, waits for them to promote a replica, and promotes the server itself only if no other server
+    is running. Otherwise the Sentinels could promote another server at the same time, which would give two primaries.
     """
     node = context.desired.node(step.node)
 
@@ -68,7 +70,8 @@ async def promote(context: Context, step: Step) -> None:
     if await has_primary():
         return  # a former primary has come back meanwhile
     client = await context.fleet.client(node)
-    if await in_failover(context, node):  # its target died; REPLICAOF is refused until the abort
+    # If the target of a FAILOVER has died, the server refuses REPLICAOF until FAILOVER ABORT.
+    if await in_failover(context, node):
         await client.call("FAILOVER", "ABORT")
     await client.all([("MULTI",), ("REPLICAOF", "NO", "ONE"), ("CONFIG", "REWRITE"), ("EXEC",)])
     if not context.desired.sentinels:
@@ -82,14 +85,17 @@ async def _is_only_candidate(context: Context, node: DesiredNode) -> bool:
         return False
     sentinels = context.desired.sentinels
     entries = context.desired.sentinel_entries(await context.fleet.views(sentinels)).values()
-    all_name_node = all(context.desired.at(e.address) == node for e in entries)
-    return all_name_node and len(entries) >= majority(len(sentinels))
+    all_report_node = all(context.desired.at(e.address) == node for e in entries)
+    return all_report_node and len(entries) >= majority(len(sentinels))
 
 
 async def start_anyway(context: Context, step: Step) -> None:
-    """Lets a former primary that waits at its start gate become the primary again, with the data that it has."""
+    """Lets a former primary that is waiting to start become the primary again, with the data that it has.
+
+    The start gate (``gate.sh``) makes a server wait if its start could lose data.
+    """
     node = context.desired.node(step.node)
-    # Otherwise the Sentinels would still name the lost primary, and this server would replicate from it.
+    # Otherwise the Sentinels would still report the lost primary, and this server would replicate from it.
     await point_sentinels_to(context, node, reset=True)
     file = shlex.quote(f"{node.paths.data}/start-anyway")
     await context.run_as_server_user(node, f"touch {file}")

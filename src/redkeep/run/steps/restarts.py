@@ -1,7 +1,7 @@
 """Restarts one server or Sentinel with its new files, only while all other nodes are healthy.
 
 Before a primary with a replica is restarted, the plan does a switchover (``planning/rolling.py``). Files for another
-engine are written while the node is stopped, so that a start at any other moment finds matching files.
+engine are written while the node is stopped, so that an unplanned start always finds files that match its engine.
 """
 
 from __future__ import annotations
@@ -21,12 +21,12 @@ from redkeep.run.tasks import becomes_true
 
 #: Seconds to wait until the other nodes are healthy.
 HEALTHY_LIMIT = 120.0
-#: Seconds after which a Sentinel is restarted even if servers are unhealthy. It may be the cause: Sentinels with
-#: expired certificates reach no server and promote no replica.
+#: Seconds after which a Sentinel is restarted even if servers are unhealthy. The Sentinel may be the cause:
+#: Sentinels with expired certificates reach no server and promote no replica.
 SENTINEL_WAIT = 15.0
 #: Seconds until the restarted node has its replication link.
 SYNC_LIMIT = 600.0
-#: A save point that makes a clean shutdown save the data, and triggers at most hourly otherwise.
+#: A save point that makes a clean shutdown save the data, and otherwise causes at most one snapshot per hour.
 SAVE_AT_SHUTDOWN = "3600 1"
 
 
@@ -44,7 +44,7 @@ async def restart(context: Context, step: Step) -> None:
     await wait_until_ready(context, node)
     if not await becomes_true(lambda: is_linked(context, node), within=SYNC_LIMIT):
         raise _error(f"{node.name} runs again, but is not in sync", node)
-    if saved:  # later starts must be empty, and not load this snapshot
+    if saved:  # without persistence, later starts must not load this snapshot
         await context.run_as_server_user(node, f"rm -f {shlex.quote(node.paths.data)}/dump.rdb")
     await wait_for_others(context, node)
 
@@ -72,7 +72,7 @@ async def wait_for_others(context: Context, node: DesiredNode) -> None:
 def _sentinel_problem(
     desired: Desired, views: Mapping[str, NodeView | Unreachable], restarted: DesiredNode
 ) -> str:
-    """Returns a message if a Sentinel names another primary or is in a failover. Until the failover ends, SENTINEL
+    """Returns a message if a Sentinel reports another primary or is in a failover. Until the failover ends, SENTINEL
     MASTERS (used by redis-py) returns the old primary, although GET-MASTER-ADDR-BY-NAME already returns the new one.
     """
     primaries = (n for n, v in views.items() if isinstance(v, NodeView) and v.role == "primary")
@@ -80,7 +80,7 @@ def _sentinel_problem(
     for sentinel, entry in desired.sentinel_entries(views).items():
         named = desired.at(entry.address)
         if named is None or named.name != primary:
-            return f"{sentinel} still names {entry.address} as the primary"
+            return f"{sentinel} still reports {entry.address} as the primary"
         if "failover_in_progress" in entry.flags:
             return f"{sentinel} has a failover in progress"
     return ""

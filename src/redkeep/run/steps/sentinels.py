@@ -37,7 +37,10 @@ async def _configure(context: Context, node: DesiredNode, primary: DesiredNode) 
 
 
 async def watch_again(context: Context, step: Step) -> None:
-    """With the argument ``keep``, the Sentinels are not reset: after a reset, they list no replica for ten seconds."""
+    """Makes all Sentinels monitor ``args["primary"]``, and resets them unless ``args["keep"]`` is set.
+
+    After a reset, a Sentinel lists no replica for ten seconds.
+    """
     await point_sentinels_to(
         context, context.desired.node(step.args["primary"]), reset=not step.args.get("keep")
     )
@@ -48,15 +51,15 @@ async def point_sentinels_to(context: Context, primary: DesiredNode, *, reset: b
 
     A Sentinel accepts the address in a hello message that has a higher config epoch (``sentinelProcessHelloMessage``
     in sentinel.c, Redis 7.0). So Redkeep sends each Sentinel the hello messages of the others, with a new highest
-    epoch. SENTINEL REMOVE and MONITOR would start at epoch 0: a removed host that came back then made its old server
-    the primary again (measured).
+    epoch. SENTINEL REMOVE and MONITOR would start at epoch 0. In a test with these commands, a removed host came back
+    and made its old server the primary again.
     """
     name = context.spec.name
     nodes = [n for n in context.desired.all_nodes if n.sentinel and n.name in context.observed.views]
     if not nodes:
         return
     await asyncio.gather(*(_configure(context, node, primary) for node in nodes))
-    epoch = max(await asyncio.gather(*(_epoch(context, node) for node in nodes))) + _EPOCH_MARGIN
+    epoch = max(await asyncio.gather(*(_current_epoch(context, node) for node in nodes))) + _EPOCH_MARGIN
     if epoch > HIGHEST_EPOCH:
         raise EngineError(
             f"the Sentinels' epoch {epoch} did not come from failovers, and keeps them from accepting a new address",
@@ -80,7 +83,7 @@ async def point_sentinels_to(context: Context, primary: DesiredNode, *, reset: b
     await asyncio.gather(*(send_hellos(number, node) for number, node in enumerate(nodes)))
 
 
-async def _epoch(context: Context, node: DesiredNode) -> int:
+async def _current_epoch(context: Context, node: DesiredNode) -> int:
     """Reads the Sentinel's current epoch from its file. No command shows it."""
     await context.fleet.call(node, "SENTINEL", "FLUSHCONFIG")
     command = f"sed -n 's/^sentinel current-epoch //p' {shlex.quote(node.paths.own_config)}"
@@ -101,7 +104,8 @@ async def set_sentinel(context: Context, step: Step) -> None:
 
 
 async def set_sentinel_password(context: Context, step: Step) -> None:
-    """Sets the password for servers, then the one for other Sentinels. Planning checks only the second.
+    """Sets the password that the Sentinel sends to servers, and then the one that it sends to other Sentinels.
+    The order matters, because planning checks only the second password.
 
     Connections to servers stay open; those to other Sentinels are reopened.
     """

@@ -1,12 +1,12 @@
 """A switchover through Sentinels that loses no acknowledged write, even if Redkeep is killed.
 
-SENTINEL FAILOVER alone leaves the old primary writable for about ten seconds, and those writes are lost (measured:
-17,500). So the old primary becomes a replica *before* another server is promoted:
+SENTINEL FAILOVER alone leaves the old primary writable for about ten seconds, and those writes are lost (17,500 writes in
+one test). So the old primary becomes a replica *before* another server is promoted:
 
 1. Pause writes on the old primary until all replicas have its offset. Up to here the switchover can be refused.
 2. Make it a replica of an address where nothing listens. It now refuses writes, even after a restart, but still
-   feeds its replicas. Sentinels treat a primary that reports itself as a replica as down: if Redkeep is killed
-   now, they promote a replica after 20 s plus ``down-after-milliseconds``.
+   sends data to its replicas. If a primary reports itself as a replica, Sentinels consider it down. So if Redkeep is
+   killed now, they promote a replica after 20 s plus ``down-after-milliseconds``.
 3. When the candidate has the same offset, make the old primary its replica, to receive all writes after the
    promotion. If done earlier, a full sync from a lagging candidate could lose writes.
 4. Run SENTINEL FAILOVER. The Sentinels do not vote on that command, so Redkeep checks the quorum beforehand.
@@ -41,8 +41,8 @@ CATCH_UP_MS = 1000
 #: Milliseconds that writers are paused after step 2, instead of failing with READONLY.
 PAUSE_MS = 3000
 #: Seconds after which SENTINEL FAILOVER must no longer reach the Sentinel. By then the Sentinels may have promoted a
-#: replica, and a second failover would lose its writes (measured: 1,450). They wait at least 20 s after writes stop
-#: (``sentinelCheckSubjectivelyDown``: two INFO periods).
+#: replica, and a second failover would lose its writes (1,450 writes in one test). The Sentinels wait at least 20 s
+#: after writes stop (``sentinelCheckSubjectivelyDown``: two INFO periods).
 COMMAND_EXPIRY = 20
 #: Seconds to wait for an earlier failover, which ends when all replicas replicate from the new primary.
 IDLE_LIMIT = 60.0
@@ -130,8 +130,8 @@ async def _align_with_info(context: Context, leader: DesiredNode, new: DesiredNo
 
     ``overhead``: seconds that the old primary's role changes will take.
 
-    Clients learn of the new primary only after that INFO. During a failover, the Sentinel sends it one second after
-    the previous one (``sentinelSendPeriodicCommands``), so bad timing costs clients a full second.
+    Clients learn of the new primary only after that INFO. During a failover, the Sentinel sends each INFO one second
+    after the previous one (``sentinelSendPeriodicCommands``), so bad timing costs clients a full second.
     """
     deadline = time.monotonic() + ALIGN_LIMIT
     while time.monotonic() < deadline:
@@ -160,7 +160,7 @@ async def disconnect_clients(context: Context, old: DesiredNode) -> None:
 
 
 async def sentinels_agree(context: Context, new: DesiredNode) -> bool:
-    """Whether all reachable Sentinels name ``new`` as the primary."""
+    """Whether all reachable Sentinels report ``new`` as the primary."""
     for sentinel in context.desired.sentinels:
         with contextlib.suppress(WireError):  # an unreachable Sentinel is updated by the others later
             if await _reported_primary(context, sentinel) != new:
@@ -177,7 +177,7 @@ async def _reported_primary(context: Context, sentinel: DesiredNode) -> DesiredN
 
 async def sentinels_idle(context: Context) -> bool:
     """Whether no reachable Sentinel is in a failover. If two failovers overlap, one Sentinel ends up with a different
-    address in the same epoch, and nothing corrects that (measured).
+    primary than the others in the same epoch, and nothing corrects that (measured).
     """
     for sentinel in context.desired.sentinels:
         with contextlib.suppress(WireError):

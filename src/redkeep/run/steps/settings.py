@@ -16,7 +16,7 @@ from redkeep.run.steps.context import Context
 from redkeep.run.tasks import POLL
 from redkeep.wire.replies import cluster_view, text
 
-#: Seconds to wait for a new Cluster to settle.
+#: Seconds to wait until a node of a new Cluster reports ``cluster_state:ok`` and the roles of all nodes.
 SETTLE_LIMIT = 10.0
 
 
@@ -25,7 +25,7 @@ async def set_settings(context: Context, step: Step) -> None:
     node = context.desired.node(step.node)
     client = await context.fleet.client(node)
     names = step.args["settings"]
-    # The short node timeout of a new Cluster is replaced only when the Cluster has settled.
+    # A new Cluster starts with a short node timeout. Keep that timeout until the node is ready.
     timeout = "cluster-node-timeout"
     short_timeout = creation_settings(node.settings, len(context.desired.servers)).get(timeout)
     view = context.observed.views.get(node.name)
@@ -45,7 +45,7 @@ async def _wait_until_settled(context: Context, node: DesiredNode) -> None:
     """Waits up to ``SETTLE_LIMIT`` until the node reports ``cluster_state:ok`` and the roles of all nodes.
 
     The normal, longer node timeout would delay both: a primary joins after one node timeout, and changes reach all
-    nodes within half of one.
+    nodes within half a node timeout.
     """
     client = await context.fleet.client(node)
     deadline = time.monotonic() + SETTLE_LIMIT

@@ -38,14 +38,14 @@ FOLLOW_LIMIT = 60.0
 POLL = 0.001
 #: Seconds without queries after the switchover: observing all nodes delays clients that look for the new primary.
 #: Measured with six Cluster nodes on two cores: writes stop for 28 ms with this wait, and for 35 ms without it.
-QUIET = 0.2
+QUIET_SECONDS = 0.2
 #: Seconds between two requests for an acknowledgement.
 ACK_INTERVAL = 0.002
 
 
 async def switch_over(context: Context, step: Step) -> None:
-    """Args: ``from`` and ``to`` (node names); ``one_way`` allows a new primary with a newer version, whose
-    snapshots the old primary cannot load.
+    """Moves the primary role from node ``args["from"]`` to node ``args["to"]``. ``args["one_way"]`` allows a new
+    primary with a newer version, whose snapshots the old primary cannot load.
 
     Raises ``RefusedError`` if it fails before any change, else ``EngineError``.
     """
@@ -64,13 +64,13 @@ async def switch_over(context: Context, step: Step) -> None:
             if any(isinstance(view, Unreachable) for view in views.values()):
                 # the unreachable node may be a former primary that still runs
                 await spawn_gate(context, new, "--fence")
-        await asyncio.sleep(QUIET)
+        await asyncio.sleep(QUIET_SECONDS)
     if context.spec.mode != "cluster":
         if not await becomes_true(lambda: sentinels_agree(context, new), within=FOLLOW_LIMIT):
             raise _replicas_error(old, new)
         await _repoint_replicas(context, new)
     if context.desired.sentinels:
-        # a Sentinel that was not yet updated may have sent clients back
+        # a Sentinel that was not yet updated may have sent clients back to the old primary
         await disconnect_clients(context, old)
     await _wait_for_replicas(context, old, new)
 
@@ -88,12 +88,12 @@ async def _cluster_failover(context: Context, old: DesiredNode, new: DesiredNode
 
 
 async def _wait_for_voters(context: Context, old: DesiredNode) -> None:
-    """Waits until the other primaries can vote. They vote once per two node timeouts about the same primary
+    """Waits until the other primaries can vote. A primary votes only once in two node timeouts to replace a given node
     (``clusterSendFailoverAuthIfNeeded`` in cluster.c), and an election without votes pauses writes for 5 s.
 
     No recent vote can have taken place if the node was never promoted, or if a replica has been connected long enough.
     """
-    # during an upgrade, it runs another engine than the desired one
+    # during an upgrade, the old primary runs another engine than the desired one
     view = context.observed.views.get(old.name)
     if (view.engine if view else old.engine).supports(Capability.VOTES_AT_ONCE):
         return
@@ -123,7 +123,7 @@ async def _failover_to(context: Context, old: DesiredNode, new: DesiredNode) -> 
     """Runs FAILOVER TO, which waits until the replica has acknowledged all writes."""
 
     async def request_acks() -> None:
-        """A replica otherwise acknowledges once per second (measured: a pause of 7 ms instead of 787 ms)."""
+        """Makes the replica acknowledge at once, and not once per second. This cut the pause from 787 ms to 7 ms."""
         client = await context.fleet.client(new)
         while True:
             await client.send("REPLCONF", "GETACK", "*")
@@ -154,7 +154,7 @@ async def _failover_to(context: Context, old: DesiredNode, new: DesiredNode) -> 
 
 
 async def _repoint_replicas(context: Context, new: DesiredNode) -> None:
-    """Points all replicas to the new primary, and saves the roles for the start gate and the next start."""
+    """Points all replicas to the new primary, and saves each server's role in its file for the next start."""
     await context.fleet.call(new, "CONFIG", "REWRITE")
     for node in context.desired.all_servers:
         if node == new:

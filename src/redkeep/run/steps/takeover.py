@@ -54,7 +54,7 @@ systemctl disable -q "$old" || true
 systemctl start --no-block "$new"
 """
 
-#: Copies the snapshot that the old server wrote at shutdown. An older one would lack writes.
+#: Copies the snapshot that the old server wrote at shutdown. An older snapshot would lack the last writes.
 _COPY_DATA = """\
 [ {dump} -nt "$rule" ] || {{ echo "$old has not saved its data"; exit 1; }}
 read_old {dump} | as_new sh -c 'cat >data.new/{name}'"""
@@ -92,7 +92,10 @@ async def add_users(context: Context, step: Step) -> None:
 
 
 async def take_over(context: Context, step: Step) -> None:
-    """Raises ``EngineError`` if other nodes are unhealthy, or if the new service does not become healthy."""
+    """Replaces one old server or Sentinel with Redkeep's service.
+
+    Raises ``EngineError`` if other nodes are unhealthy, or if the new service does not become healthy.
+    """
     node, host = context.desired.node(step.node), context.host(step.host)
     user = context.fleet.layout.user
     process, view = context.observed.adopted[node.name], context.observed.views[node.name]
@@ -147,7 +150,7 @@ async def take_over(context: Context, step: Step) -> None:
         )
     await wait_for_others(context, node)
     if not node.sentinel and context.spec.persistence == "none":
-        # later starts must be empty, and not load this snapshot
+        # without persistence, later starts must not load this snapshot
         await context.run_as_server_user(node, f"rm -f {shlex.quote(node.paths.data)}/dump.rdb")
 
 
@@ -168,7 +171,8 @@ async def _copy_data_script(context: Context, node: DesiredNode, view: NodeView)
     """Returns a script that copies the data. Raises ``RefusedError`` if the disk is too full.
 
     The data always comes from the shutdown snapshot. A server with AOF reads only the append-only file, so the
-    snapshot gets that name, and is marked as complete for the start gate (``record_start`` in gate.sh).
+    snapshot is copied to ``appendonly.aof``. It is also marked as complete for the script that checks the data before
+    each start (``record_start`` in gate.sh).
     """
     facts, spec = context.observed.facts[node.host], context.spec
     if facts.disk_free < 2 * view.memory:
