@@ -41,7 +41,7 @@ _REFUSALS = {
 async def examine(
     targets: Sequence[Target], access: Access, points: VantagePoints | None = None, spec: Spec | None = None
 ) -> tuple[Checkup, Visitor]:
-    """Observes the targets and their hosts. Raises as ``check`` does. ``spec`` provides the host names."""
+    """Observes the targets and their hosts. Raises the same errors as ``check``. ``spec`` provides the host names."""
     points = points or VantagePoints()
     visitor = visitor_for(targets, access)
     visitors = Visitors(visitor, points.visitors(visitor))
@@ -127,7 +127,7 @@ class CheckSource(Value):
 
 
 async def check(source: AbstractAsyncContextManager[CheckSource]) -> CheckResult:
-    """Raises ``WireError`` if no node answered, ``RefusedError`` if only the user's consent is missing."""
+    """Raises ``WireError`` if no node answered, ``RefusedError`` if a password was withheld for safety."""
     async with source as opened:
         return (await opened.check())[0]
 

@@ -30,13 +30,13 @@ _USUAL = {
     "save": SAVE_POINTS,
     "client-output-buffer-limit": "normal 0 0 0 slave 268435456 67108864 60 pubsub 33554432 8388608 60",
 }
-_UNREAD = "could not be read. Write it here before redkeep apply, or the default replaces it"
+_UNREADABLE = "could not be read. Write it here before redkeep apply, or the default replaces it"
 _NAME = re.compile(r"[a-z][a-z0-9-]{0,30}", re.ASCII)
-_COLUMN = 32
+_COMMENT_COLUMN = 32
 
 
 async def describe(targets: Sequence[Target], access: Access) -> str:
-    """Returns the file's text. Raises as ``check`` does, or ``UsageError`` if no valid file can describe the servers."""
+    """Returns the file's text. Raises the errors of ``check``, or ``UsageError`` if no file can describe the servers."""
     checkup, _ = await examine(targets, access)
     if not checkup.answering:
         raise_unreachable(checkup)
@@ -80,7 +80,7 @@ def _line(key: str, value: str = "", comment: str = "") -> str:
     if not value:
         return f"# {key}: {comment}"
     text = f"{key}: {value}"
-    return f"{text:<{_COLUMN - 1}} # {comment}" if comment else text
+    return f"{text:<{_COMMENT_COLUMN - 1}} # {comment}" if comment else text
 
 
 def _render(checkup: Checkup) -> str:
@@ -159,29 +159,31 @@ def _engine(checkup: Checkup) -> str:
 
 
 def _settings(checkup: Checkup) -> Iterable[str]:
-    memory = _common(checkup, "maxmemory")
+    memory = _shared_value(checkup, "maxmemory")
     if number(memory) >= 1024**2:
         yield _line("maxmemory", str(number(memory)), "bytes, of each node")
     else:
         yield _line("maxmemory", comment=_why_unset(checkup, "maxmemory", "no limit is set"))
-    eviction = _common(checkup, "maxmemory-policy")
+    eviction = _shared_value(checkup, "maxmemory-policy")
     if eviction in get_args(Eviction):
         yield _line("eviction", str(eviction))
     else:
-        yield _line("eviction", comment=_why_unset(checkup, "maxmemory-policy", _UNREAD))
+        yield _line("eviction", comment=_why_unset(checkup, "maxmemory-policy", _UNREADABLE))
     yield _persistence(checkup)
-    fsync = _common(checkup, "appendfsync")
+    fsync = _shared_value(checkup, "appendfsync")
     if fsync in ("everysec", "always", "no"):
         yield _line("appendfsync", str(fsync))
     usual = DEFAULTS | _USUAL
-    others = {k: v for k, default in usual.items() if (v := _common(checkup, k)) not in (None, "", default)}
+    others = {
+        k: v for k, default in usual.items() if (v := _shared_value(checkup, k)) not in (None, "", default)
+    }
     if others:
         yield _line("settings", "{" + ", ".join(f"{k}: {scalar(v)}" for k, v in others.items()) + "}")
     encrypted = any(visit.tls for n, _ in checkup.answering if (visit := checkup.visit(n)))
     yield _line("tls", "true" if encrypted else "false")
 
 
-def _common(checkup: Checkup, setting: str) -> str | None:
+def _shared_value(checkup: Checkup, setting: str) -> str | None:
     """Returns the value that all servers share; ``None`` if they differ or it is unknown."""
     values = {n.setting(setting) for n, _ in checkup.servers}
     return values.pop() if len(values) == 1 else None
@@ -192,7 +194,7 @@ def _why_unset(checkup: Checkup, setting: str, otherwise: str) -> str:
     values = sorted(value for value in settings if value is not None)
     if len(values) > 1:
         return f"it differs: {', '.join(values[:4])}"
-    return _UNREAD if None in settings or not settings else otherwise
+    return _UNREADABLE if None in settings or not settings else otherwise
 
 
 def _persistence(checkup: Checkup) -> str:
@@ -203,9 +205,9 @@ def _persistence(checkup: Checkup) -> str:
         if n.setting("appendonly") is not None
     )
     if not counts:
-        return _line("persistence", comment=_UNREAD)
-    (most, _), *others = counts.most_common()
-    return _line("persistence", most, f"some have {', '.join(o for o, _ in others)}" if others else "")
+        return _line("persistence", comment=_UNREADABLE)
+    (most_common, _), *others = counts.most_common()
+    return _line("persistence", most_common, f"some have {', '.join(o for o, _ in others)}" if others else "")
 
 
 def _failover(checkup: Checkup, mode: str) -> str:

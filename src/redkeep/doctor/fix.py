@@ -50,7 +50,7 @@ class RepairContext(Value):
 
 
 async def repair(context: RepairContext, step: Step) -> None:
-    """Raises ``EngineError`` if a guard does not hold, the server refuses, or the repair has no effect."""
+    """Raises ``EngineError`` if a precondition fails, the server refuses a command, or the repair has no effect."""
     planned = context.repairs[step.id]
     assert isinstance(planned, Repair)
     node = context.case.checkup.by_name[planned.node]
@@ -185,7 +185,7 @@ def _plan_repairs(
     checked: CheckResult, checkup: Checkup, visitor: Visitor, source: CheckSource, emit: Emit
 ) -> Round[RepairContext]:
     login, given = visitor.logins.get(None), None
-    # with several logins, it is not known which one fits a node that was not named
+    # with several logins, it is not known which one is valid for a node that the user did not list
     if login is not None and login.password and len(set(visitor.logins.values())) == 1:
         given = ReplicaLogin("" if login.user == "default" else login.user, login.password)
     here = source.spec is not None and source.spec.is_local
@@ -205,7 +205,7 @@ async def fix(
     emit: Emit,
     show: Show = lambda _: None,
 ) -> FixResult:
-    """Runs the safe repairs. For a Redkeep deployment, these are only local kernel settings: ``apply`` does the rest.
+    """Runs the safe repairs. In a Redkeep deployment, it changes only local kernel settings: ``apply`` does the rest.
 
     ``show`` receives the repairs that need approval. Raises ``RefusedError`` without approval, and passes on the
     errors of the check and the repairs.
@@ -218,9 +218,9 @@ async def fix(
         nonlocal checked
         checked, checkup, visitor = await opened.check()
         current = _plan_repairs(checked, checkup, visitor, opened, emit)
-        if fresh := current.plan.ids - approved:
-            show([current.context.repairs[step.id] for step in current.plan if step.id in fresh])
-            question = f"carry out {len(fresh)} repair{'s' * (len(fresh) != 1)}?"
+        if unapproved := current.plan.ids - approved:
+            show([current.context.repairs[step.id] for step in current.plan if step.id in unapproved])
+            question = f"carry out {len(unapproved)} repair{'s' * (len(unapproved) != 1)}?"
             if not await approve(Approval("ordinary", question)):
                 what = (
                     "the rest was not approved"
@@ -228,7 +228,7 @@ async def fix(
                     else "nothing was done: the repairs were not approved"
                 )
                 raise RefusedError(what, next="redkeep check shows the findings, and changes nothing")
-            approved.update(fresh)
+            approved.update(unapproved)
         return current
 
     done: list[StepResult] = []
@@ -236,7 +236,7 @@ async def fix(
         initial = await replan()
         try:
             await converge(initial, replan, emit=emit, journal=Journal(None), done=done, actions=ACTIONS)
-        except StuckError as error:  # its usual next step names the journal, but there is none here
+        except StuckError as error:  # its usual hint refers to the journal, but repairs write no journal
             error.next = (
                 "another program undoes or ignores the repair: fix the problem by hand, as redkeep check says"
             )

@@ -264,7 +264,7 @@ def test_redkeep_deployment_recovers_from_full_memory(tmp_path: Path) -> None:
             for key in range(1000):
                 client.set(key, "x" * 50_000)
         fix = first_fix(site, "memory-full")
-        assert "write maxmemory: 64MiB" in fix
+        assert "write `maxmemory: 64MiB`" in fix
         site.run.write(site.run.file.read_text().replace("32MiB", "64MiB"))
         run_commands(site, fix)
         assert site.client().set("new", "x" * 1_000_000)

@@ -52,7 +52,7 @@ def figures(
 
 
 class Figures(Value):
-    """``about``: a sentence that names the deployment. ``lines``: each figure with its sentence."""
+    """``about``: a sentence that says which deployment is meant. ``lines``: each figure with its sentence."""
 
     source: ShapeSource
     heading: str
@@ -79,7 +79,7 @@ def of_example(topic: str, lang: str) -> Figures:
 
 
 async def of_targets(topic: str, targets: Sequence[Target], access: Access, lang: str) -> Figures:
-    """Returns the figures for the deployment at these addresses. Raises as ``check`` does."""
+    """Returns the figures for the deployment at these addresses. Raises the same errors as ``check``."""
     from redkeep.doctor.check import examine
 
     checkup, _ = await examine(targets, access)

@@ -54,8 +54,8 @@ def _sentinel_gossip(shape: DeploymentShape) -> Iterator[Figure]:
     yield figure(
         "gossip.sentinels", sentinels=sentinels, servers=servers, hello=_HELLO_S, info=_INFO_S, ping=ping
     )
-    agree = shape.quorum or majority(sentinels)
-    yield figure("gossip.suspicion", timeout=shape.detection_ms, quorum=agree, sentinels=sentinels)
+    must_agree = shape.quorum or majority(sentinels)
+    yield figure("gossip.suspicion", timeout=shape.detection_ms, quorum=must_agree, sentinels=sentinels)
 
 
 def election(shape: DeploymentShape) -> Iterator[Figure]:
@@ -129,8 +129,10 @@ def _election_time(shape: DeploymentShape) -> Iterator[Figure]:
         first = 0 if shape.elects_at_once else _WAIT_MS
         yield figure(key, timeout=timeout, first=first, soonest=timeout + first, needed=needed, voters=voters)
     else:
-        agree = shape.quorum or needed
-        yield figure("election.sentinel-time", timeout=timeout, quorum=agree, needed=needed, sentinels=voters)
+        must_agree = shape.quorum or needed
+        yield figure(
+            "election.sentinel-time", timeout=timeout, quorum=must_agree, needed=needed, sentinels=voters
+        )
     if shape.hook:
         yield figure(f"election.{shape.mode}-hook")
 
@@ -146,9 +148,9 @@ def quorum(shape: DeploymentShape) -> Iterator[Figure]:
         enough = voters - 1 >= needed
         yield figure("quorum.one-dead" if enough else "quorum.one-dead-stops", left=voters - 1, needed=needed)
     else:
-        agree = shape.quorum or needed
-        spare = voters - max(agree, needed)
-        yield figure("quorum.sentinel", sentinels=voters, quorum=agree, needed=needed, spare=spare)
+        must_agree = shape.quorum or needed
+        spare = voters - max(must_agree, needed)
+        yield figure("quorum.sentinel", sentinels=voters, quorum=must_agree, needed=needed, spare=spare)
     if voters % 2 == 0:
         yield figure("quorum.even", voters=voters, fewer=voters - 1, spare=voters - needed)
     for host, count in sorted(Counter(shape.voters.values()).items()):
@@ -180,14 +182,14 @@ def consistency(shape: DeploymentShape, drills: Sequence[Mapping[str, Any]]) -> 
 
 def _isolated_primary(shape: DeploymentShape) -> Iterator[Figure]:
     """Yields figures for a primary that is reachable by clients but not by other servers."""
-    least = number(shape.settings.get("min-replicas-to-write"), 0)
+    min_replicas = number(shape.settings.get("min-replicas-to-write"), 0)
     lag = number(shape.settings.get("min-replicas-max-lag"), _MAX_LAG_S)
     if shape.mode != "standalone":
         yield figure(f"consistency.{shape.mode}-cut-off", timeout=shape.detection_ms)
     if not any(shape.replicas_of(p) for p in shape.primaries):
         return
-    if least and lag:
-        yield figure("consistency.bounded", least=least, lag=lag, most=lag + _ACK_S)
+    if min_replicas and lag:
+        yield figure("consistency.bounded", least=min_replicas, lag=lag, most=lag + _ACK_S)
     else:
         yield figure("consistency.unbounded", lag=lag)
 

@@ -37,7 +37,7 @@ def compare_hashing(shards: int, wanted: int) -> dict[str, Spread]:
         return [servers[h % len(servers)] for h in hashes]
 
     def ring(servers: Sequence[str]) -> list[str]:
-        """Each key belongs to the next point. A server keeps its points when other servers are added or removed."""
+        """A key belongs to the next point on the ring. A server keeps its points when other servers come or go."""
         points = sorted((_hash(f"{s}-{i}".encode()), s) for s in servers for i in range(POINTS))
         positions = [position for position, _ in points]
         return [points[bisect_right(positions, h) % len(points)][1] for h in hashes]
@@ -74,7 +74,7 @@ def _hash(key: bytes) -> int:
     return int.from_bytes(hashlib.blake2b(key, digest_size=8).digest())
 
 
-#: The second and third share a hash tag, so they share a slot.
+#: Example keys. The second and third have the same hash tag, so they are in the same slot.
 _KEYS = ("user:1000", "{user:1000}.cart", "{user:1000}.orders", "user:1001")
 #: Maximum number of shards to list, and of slot ranges per shard.
 _MAX_SHARDS, _MAX_RANGES = 12, 4

@@ -21,7 +21,7 @@ if TYPE_CHECKING:
 
 
 class Figure(Value):
-    """``key`` names the sentence; ``values`` fill it in."""
+    """``key`` selects a sentence in figures.txt. ``values`` fill the placeholders of that sentence."""
 
     key: str
     values: Mapping[str, object] = field(default_factory=dict)
@@ -40,7 +40,7 @@ ShapeSource = Literal["seen", "planned", "example"]
 
 #: Both engines' default of replica-priority.
 _PRIORITY = 100
-#: Both engines' defaults of detection in milliseconds: (cluster-node-timeout, down-after-milliseconds).
+#: Both engines' default failure detection times in milliseconds: (cluster-node-timeout, down-after-milliseconds).
 _CLUSTER_DEFAULT_MS, _SENTINEL_DEFAULT_MS = DETECTION_MS["patient"]
 
 
@@ -66,7 +66,10 @@ class Member(Value):
 
 
 class DeploymentShape(Value):
-    """``voters``: node name -> host, for the primaries with slots or the Sentinels. ``hook``: the crash hook is on."""
+    """``voters``: node name -> host, for the primaries with slots or the Sentinels.
+
+    ``hook``: a crashed server process starts a failover at once (``Spec.crash_failover``).
+    """
 
     name: str
     mode: Literal["standalone", "sentinel", "cluster"]

@@ -18,7 +18,7 @@ from redkeep.model.plan import Plan
 
 def repairs(case: RepairInput) -> tuple[Repair, ...]:
     """Returns the server repairs that are possible now. Repairs that depend on them are planned after the next check."""
-    if case.checkup.spec is not None:  # redkeep apply does it
+    if case.checkup.spec is not None:  # in Redkeep deployments, ``redkeep apply`` repairs the servers
         return ()
     planned = [
         Repair(

@@ -1,6 +1,6 @@
 """Repairs of announced addresses: each server and Sentinel announces the address at which it answered.
 
-A finding names one wrong address, but several nodes may announce it (127.0.0.1), and other nodes pass it on. So these
+A finding reports one wrong address, but several nodes may announce it (127.0.0.1), and other nodes pass it on. So these
 repairs go through all nodes.
 """
 
@@ -56,7 +56,7 @@ def _replica(checkup: Checkup, node: Node, view: NodeView, ip: str) -> Repairs:
             if primary is (checkup.by_id(entry.settings.get("runid", "")) or checkup.at(entry.address))
         )
         yield Repair(
-            rule_of(Address(announced, port)),
+            rule_for_address(Address(announced, port)),
             node.name,
             f"announce {ip} instead of {announced}, which others cannot use",
             (*commands, _RECONNECT) if primary else commands,
@@ -93,7 +93,7 @@ def repair_sentinels(case: RepairInput) -> Repairs:
             continue
         listing = tuple(sorted({n.name for a in announced if a.audience == "clients" for n in a.advertisers}))
         yield Repair(
-            rule_of(bad),
+            rule_for_address(bad),
             node.name,
             f"announce {ip} instead of {bad.host}, which other nodes cannot use",
             (("SENTINEL", "CONFIG", "SET", "announce-ip", ip),),
@@ -123,7 +123,7 @@ def _cluster_node(checkup: Checkup, cluster: Cluster, node_id: str, ip: str) -> 
     bad = next((a for a in sorted(announced, key=str) if is_unusable(checkup, a, node)), None)
     if bad is None or bad.port != node.address.port:
         return
-    # a separate address for clients is safer to change than that of the bus, but all nodes must support it
+    # changing only the address for clients is safer than changing the bus address, but all nodes must support that
     client_only = all(
         n.live_view and n.live_view.engine.supports(Capability.CLIENT_ADDRESS) for n, _ in cluster.members
     )
@@ -136,7 +136,7 @@ def _cluster_node(checkup: Checkup, cluster: Cluster, node_id: str, ip: str) -> 
     undo, _ = config_set(node, (setting, before))
     others = tuple(n.name for n, _ in cluster.members if n is not node)
     yield Repair(
-        rule_of(bad),
+        rule_for_address(bad),
         node.name,
         f"advertise {ip} instead of {bad.host}, which clients cannot use",
         commands,
@@ -163,6 +163,6 @@ def is_unusable(checkup: Checkup, address: Address, owner: Node) -> bool:
     return False
 
 
-def rule_of(address: Address) -> str:
+def rule_for_address(address: Address) -> str:
     """Returns the ID of the rule that reports this unusable address."""
     return "announce-loopback" if is_loopback(address.host) else "announce-unroutable"

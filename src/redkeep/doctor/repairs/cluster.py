@@ -9,7 +9,7 @@ from redkeep.model.checkup import Node
 
 
 def cancel_move(cluster: Cluster, target: Node, slot: int, case: RepairInput) -> Repairs:
-    """Cancels the import of a slot if the target has no key of it yet: first on the source, then on the target."""
+    """Cancels the import of a slot, first on the source, then on the target. Only if the target has no key in it."""
     if target.cluster is None or target.details.open_slot_keys.get(slot) != 0:
         return
     target_id, source_id = target.cluster.my_id, target.cluster.me.importing[slot]
@@ -21,20 +21,23 @@ def cancel_move(cluster: Cluster, target: Node, slot: int, case: RepairInput) ->
     lines = [view.by_id(source_id) for view in (source.cluster, target.cluster)]
     if not all(line and any(slot in part for part in line.slots) for line in lines):
         return  # the two nodes do not agree that the source owns the slot
-    goes_to, keys = source.cluster.me.migrating.get(slot), source.details.open_slot_keys.get(slot)
-    if goes_to is not None and (goes_to != target_id or keys is None):
+    migrating_to, keys = source.cluster.me.migrating.get(slot), source.details.open_slot_keys.get(slot)
+    if migrating_to is not None and (migrating_to != target_id or keys is None):
         return
     stable: tuple[ServerCommand, ...] = (("CLUSTER", "SETSLOT", str(slot), "STABLE"),)
     count: ServerCommand = ("CLUSTER", "COUNTKEYSINSLOT", str(slot))
     why = f"slot {slot} stays with {source.name}: {target.name} has no keys in this slot"
-    if goes_to is not None:
+    if migrating_to is not None:
         guards = ((count, str(keys)),)
         yield Repair("slots-open", source.name, why, stable, IN_NODES_CONF, stage="slots", guards=guards)
     yield Repair("slots-open", target.name, why, stable, IN_NODES_CONF, guards=((count, "0"),))
 
 
 def forget_node(cluster: Cluster, node_id: str, case: RepairInput) -> Repairs:
-    """Makes all nodes forget an entry without slots that has no address, or that failed and only some nodes list."""
+    """Makes all nodes forget a node that owns no slots.
+
+    The node must have no address, or be marked as failed and be listed by only some nodes.
+    """
     # a running node that this check cannot reach would spread the entry again by gossip
     unasked = [line for line in cluster.distinct_lines if line.id not in cluster.ids]
     if not all(line.flags & {"handshake", "noaddr", "fail"} for line in unasked):

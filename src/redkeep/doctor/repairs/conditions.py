@@ -40,7 +40,10 @@ class AddressListed(Value):
 
 
 class LinkUp(Value):
-    """A replica's link is up. With ``address``: its primary lists it there, and the ``sentinels`` reach it there."""
+    """A replica's link is up.
+
+    If ``address`` is given, the primary must list the replica at that address, and the ``sentinels`` must reach it there.
+    """
 
     replica: str
     primary: str
@@ -71,7 +74,7 @@ class LinkUp(Value):
 
 
 class SentinelReady(Value):
-    """A Sentinel sees its primary up, and at least this number of replicas and other Sentinels."""
+    """A Sentinel reports that the primary ``name`` is up, and lists at least ``replicas`` and ``sentinels`` peers."""
 
     sentinel: str
     name: str

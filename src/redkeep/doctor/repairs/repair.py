@@ -23,7 +23,7 @@ class Secret(Value):
     """A reference to a password. It is resolved when the command is sent, and never shown.
 
     Sources: ``setting`` (the node's masterauth), ``file`` (a Sentinel's auth-pass for ``name``), ``given`` (the
-    user's).
+    password that the user gave to the check).
     """
 
     source: Literal["setting", "file", "given"]
@@ -41,7 +41,8 @@ ServerCommand = tuple[Word, ...]
 class Repair(Value):
     """Commands for one node. ``keeps``: how the change is persisted. ``stage``: its stage in the plan.
 
-    ``guards``: (command, expected reply) pairs to check first. ``undo`` is sent if ``settled`` does not hold in time.
+    ``guards``: (command, expected reply) pairs to check first.
+    ``settled``: the condition that confirms the repair. If it does not become true in time, ``undo`` is sent.
     """
 
     rule: str
@@ -73,7 +74,8 @@ class Repair(Value):
 class RepairInput(Value):
     """The input for planning repairs. ``findings`` excludes suppressed ones.
 
-    ``given``: the user's login for all nodes. ``policy`` and ``named`` decide which nodes may receive a password.
+    ``given``: the user's login for all nodes. ``named``: the addresses that the user gave.
+    ``policy`` and ``named`` decide which nodes may receive a password.
     """
 
     checkup: Checkup
@@ -86,7 +88,7 @@ class RepairInput(Value):
     is_here: bool = False
 
     def trusts(self, node: Node) -> bool:
-        """Whether this node may receive a password: it already accepted the user's, or the policy allows it."""
+        """Whether this node may receive a password: it accepted the user's password before, or the policy allows it."""
         visit = self.checkup.visit(node)
         if visit is None or node.live_view is None:
             return False

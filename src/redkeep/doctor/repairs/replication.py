@@ -35,9 +35,9 @@ def log_in_to_primary(replica: Node, primary: Node, case: RepairInput) -> Repair
 def _change_login(
     case: RepairInput, node: Node, replicas: list[Node], accepted_by: list[Node]
 ) -> tuple[tuple[ServerCommand, ...], str] | None:
-    """Gives the node a login that these servers accept: that of one of the ``replicas``, or else the user's."""
+    """Gives the node a login that the servers in ``accepted_by`` accept: a replica's login, or else the user's login."""
     current = login_of(node)
-    # without a refusal of the current login, the servers' users are unknown, so that no other login can be verified
+    # if no server refuses the current login, it works or the servers' users are unknown: no other login can be verified
     if current is None or not any(refusal(s, current) for s in accepted_by) or not case.trusts(node):
         return None
     candidates = [(Secret("setting", replica.name), login_of(replica)) for replica in replicas]
@@ -56,7 +56,10 @@ def log_in_sentinel(refused: RefusedSentinel, case: RepairInput) -> Repairs:
 
 
 def save_replicaof(node: Node, case: RepairInput) -> Repairs:
-    """Runs CONFIG REWRITE if the primary is trusted. It saves all settings, so only ``replicaof`` may differ."""
+    """Runs CONFIG REWRITE if the primary is trusted.
+
+    That command saves all settings, so it runs only if no other setting differs from the configuration file.
+    """
     view, primary = node.live_view, case.checkup.primary_of(node)
     if (
         view

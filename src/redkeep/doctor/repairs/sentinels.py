@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from redkeep.doctor.repairs.announce import is_unusable, rule_of
+from redkeep.doctor.repairs.announce import is_unusable, rule_for_address
 from redkeep.doctor.repairs.conditions import DOWN, SentinelReady
 from redkeep.doctor.repairs.repair import (
     IN_SENTINELS_FILE,
@@ -22,17 +22,17 @@ from redkeep.model.checkup import Checkup, Node, number
 from redkeep.model.topology import Address, SentinelEntry, SentinelPeer
 
 #: SENTINEL RESET takes a pattern: a name with these characters would match others, too.
-_PATTERN = frozenset("*?[\\")
+_GLOB_CHARACTERS = frozenset("*?[\\")
 #: Maximum age of a live Sentinel's last hello message. It sends one every two seconds.
-_HELLO_MS = 10_000
-#: Scripts, which SENTINEL SET refuses by default.
+_MAX_HELLO_AGE_MS = 10_000
+#: Settings for scripts. By default, SENTINEL SET refuses to change them.
 _SCRIPTS = ("notification-script", "client-reconfig-script")
 
 
 def reset_sentinel(node: Node, entry: SentinelEntry, case: RepairInput) -> Repairs:
-    """Makes the Sentinel drop its stale peers. SENTINEL RESET drops all peers; it finds the running ones again."""
+    """Makes the Sentinel drop its stale peers. After SENTINEL RESET, the Sentinel finds the running peers again."""
     checkup, primary = case.checkup, _primary(case.checkup, entry)
-    if primary is None or set(entry.name) & _PATTERN or reset_risk(checkup, entry):
+    if primary is None or set(entry.name) & _GLOB_CHARACTERS or reset_risk(checkup, entry):
         return
     stale = [peer for _, peer, _ in stale_peers(checkup, entry)]
     if gone := [str(peer.address) for peer in stale if not _is_rediscovered(checkup, entry, primary, peer)]:
@@ -56,7 +56,7 @@ def _is_rediscovered(checkup: Checkup, entry: SentinelEntry, primary: Node, peer
         return False
     if node := peer_node(checkup, peer):
         return any(sentinel is node and e.name == entry.name for sentinel, e in checkup.monitored)
-    return 0 <= number(peer.fields.get("last-hello-message"), -1) < _HELLO_MS
+    return 0 <= number(peer.fields.get("last-hello-message"), -1) < _MAX_HELLO_AGE_MS
 
 
 def _primary(checkup: Checkup, entry: SentinelEntry) -> Node | None:
@@ -114,12 +114,12 @@ def monitor_usable_address(case: RepairInput) -> Repairs:
         if not ip or login is None or not _can_monitor_again(checkup, node, entry):
             continue
         correct = Address(ip, primary.address.port)
-        # it can discover only the Sentinels that already monitor the correct address
+        # this Sentinel can discover only the Sentinels that already monitor the correct address
         peers = sum(
             n is not node and (e.name, e.address) == (entry.name, correct) for n, e in checkup.monitored
         )
         yield Repair(
-            rule_of(entry.address),
+            rule_for_address(entry.address),
             node.name,
             f"watch {correct} instead of {entry.address}, and advertise it to clients",
             _monitor_again(entry, correct, login),
@@ -131,7 +131,10 @@ def monitor_usable_address(case: RepairInput) -> Repairs:
 
 
 def _can_monitor_again(checkup: Checkup, node: Node, entry: SentinelEntry) -> bool:
-    """Whether SENTINEL REMOVE and MONITOR is safe. They reset the epoch to 0, so a higher epoch would undo them."""
+    """Whether SENTINEL REMOVE and MONITOR is safe.
+
+    They reset the epoch to 0, so another Sentinel with a higher epoch would undo the change.
+    """
     no_failover_yet = all(e.config_epoch == 0 for _, e in checkup.monitored if e.name == entry.name)
     # a Sentinel marks a monitored replica as down; that is no real failover, and nothing can be lost
     server = checkup.by_id(entry.settings.get("runid", ""))

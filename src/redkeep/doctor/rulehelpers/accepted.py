@@ -27,7 +27,9 @@ def accepted_reason(rule: str, spec: Spec | None) -> str:
     no_password = f"{file} says auth: none, with allow_from" if spec.auth == "none" else ""
     limited = f"{file} limits who may connect (allow_from)" if spec.allow_from else risk
     clear_text = f"{file} says tls: false" if spec.tls is False else limited
-    here = f"{file} says hosts: [local], and apply does not change this computer" if spec.is_local else ""
+    local_only = (
+        f"{file} says hosts: [local], and apply does not change this computer" if spec.is_local else ""
+    )
     return {
         "colocated-replica": one_host,
         "host-majority": f"{file} has two hosts" if len(spec.hosts) == 2 else one_host,
@@ -43,6 +45,6 @@ def accepted_reason(rule: str, spec: Spec | None) -> str:
         "public-exposure": clear_text,
         "bus-exposed": clear_text,
         "maxmemory-unset": "" if spec.maxmemory else f"{file} sets no maxmemory",
-        **dict.fromkeys(("overcommit", "transparent-huge-pages", "listen-backlog", "swapping"), here),
-        **dict.fromkeys(("file-limit", "disk-low", "not-supervised"), here),
+        **dict.fromkeys(("overcommit", "transparent-huge-pages", "listen-backlog", "swapping"), local_only),
+        **dict.fromkeys(("file-limit", "disk-low", "not-supervised"), local_only),
     }.get(rule, "")

@@ -31,7 +31,7 @@ def listens_to_others(node: Node) -> bool:
 
 
 def listen_setting(node: Node, name: str) -> str | None:
-    """Returns ``bind`` or ``protected-mode``. Sentinels have no CONFIG GET for these, so their file is read."""
+    """Returns ``bind`` or ``protected-mode``. Sentinels have no CONFIG GET, so their configuration file is read."""
     if node.role != "sentinel" or node.process is None or node.process.settings is None:
         return node.setting(name)
     default = {"bind": "", "protected-mode": "no"}[name]  # initSentinelConfig in sentinel.c

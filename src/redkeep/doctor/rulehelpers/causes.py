@@ -86,8 +86,8 @@ def with_causes(checkup: Checkup, findings: list[Finding]) -> list[Finding]:
 
     refusals = [(f, cause_of(f)) for f in findings if kind(f) == "NOREPLICAS"]
 
-    def linked(finding: Finding) -> Finding:
-        """The report shows only the names of effects. So the cause of NOREPLICAS gets its explanation and its fix."""
+    def with_cause(finding: Finding) -> Finding:
+        """The report shows only the rule names of effects. So this adds the texts of NOREPLICAS to its cause."""
         cause, why, fix = cause_of(finding), finding.why, finding.fix
         for refusal in (f for f, its_cause in refusals if its_cause is finding):
             why = f"{refusal.subject} refuses all writes (NOREPLICAS). {why}"
@@ -95,4 +95,4 @@ def with_causes(checkup: Checkup, findings: list[Finding]) -> list[Finding]:
                 fix += "\nto accept writes with fewer copies until then:\n" + refusal.fix.partition("\n")[2]
         return replace(finding, why=why, fix=fix, cause=f"{cause.rule} {cause.subject}" if cause else "")
 
-    return [linked(f) for f in findings]
+    return [with_cause(f) for f in findings]

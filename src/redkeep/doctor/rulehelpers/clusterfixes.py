@@ -47,7 +47,7 @@ def orphaned_replicas(cluster: Cluster) -> list[Address]:
 
 
 def cover_fix(checkup: Checkup, cluster: Cluster) -> Fix:
-    """``--cluster fix`` gives a slot to the primary that has its keys. It does not search other servers for them."""
+    """``--cluster fix`` gives a slot to the primary that has its keys. It does not look for keys on other servers."""
     if len(clusters(checkup)) > 1:
         return "first check which nodes belong together (see foreign-node): they may have the keys of these slots"
     first = cluster.first_node
@@ -68,14 +68,14 @@ def cover_fix(checkup: Checkup, cluster: Cluster) -> Fix:
             "a new owner first, the old owner deletes these keys when it returns"
         )
     # servers with keys that are neither a primary here nor the replica of one
-    holders = []
+    servers_with_keys = []
     for node, view in checkup.servers:
         primary_id = (view.cluster.me.primary_id or view.cluster.my_id) if view.cluster else ""
         if primary_id and view.keys and (node.name not in cluster.names or primary_id not in cluster.ids):
-            holders.append(f"{node} ({view.keys} keys)")
-    if holders:
+            servers_with_keys.append(f"{node} ({view.keys} keys)")
+    if servers_with_keys:
         return (
-            f"first save the data of {listed(holders)}: it may contain the keys of these slots, and no "
+            f"first save the data of {listed(servers_with_keys)}: it may contain the keys of these slots, and no "
             "primary of this Cluster has them",
             explain_command("slots-uncovered"),
         )

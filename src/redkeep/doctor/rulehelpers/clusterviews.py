@@ -62,7 +62,7 @@ class Cluster(Value):
 
     @cached_property
     def ids(self) -> Mapping[str, list[Node]]:
-        """Node ID -> the members with this ID. An ID that is missing here did not answer."""
+        """Node ID -> the members with this ID. If an ID is missing here, its node did not answer."""
         return by_key((view.my_id, node) for node, view in self.members)
 
     @cached_property
@@ -83,11 +83,11 @@ class Cluster(Value):
             id(line): claims.setdefault((line.id, line.slots), len(claims)) if line.slots else -1
             for line in self.distinct_lines
         }
-        alike = by_key(
+        by_claims = by_key(
             (frozenset(map(claim_of_line.__getitem__, map(id, view.nodes))) - {-1}, (node, view))
             for node, view in self.members
         )
-        groups = sorted(alike.values(), key=len, reverse=True)
+        groups = sorted(by_claims.values(), key=len, reverse=True)
         return [SlotMap(_owners(same[0][1]), tuple(node for node, _ in same)) for same in groups]
 
     @cached_property
@@ -161,6 +161,6 @@ def _owners(view: ClusterView) -> tuple[str, ...]:
 def slots_text(slots: Iterable[int]) -> str:
     """``slot 5``, ``slots 0-99, 200 and 3 more ranges``"""
     ranges = to_ranges(slots)
-    many = sum(r.size for r in ranges) > 1
+    plural = sum(r.size for r in ranges) > 1
     more = f" and {len(ranges) - _MAX_RANGES} more ranges" if len(ranges) > _MAX_RANGES else ""
-    return f"slot{'s' if many else ''} {', '.join(map(str, ranges[:_MAX_RANGES]))}{more}"
+    return f"slot{'s' if plural else ''} {', '.join(map(str, ranges[:_MAX_RANGES]))}{more}"

@@ -108,12 +108,14 @@ def on_host(checkup: Checkup, node: Node, command: str) -> Command:
     host = checkup.hosts.get(node.host)
     if host is None or host.here:
         return Command(command)
-    named = next((h.ssh for h in checkup.spec.hosts if h.name == node.host), "") if checkup.spec else ""
-    login = named or host.login or node.host
+    login_in_file = (
+        next((h.ssh for h in checkup.spec.hosts if h.name == node.host), "") if checkup.spec else ""
+    )
+    login = login_in_file or host.login or node.host
     if login == "local":
         return Command(command)
-    place = f"ssh://{login}" if ":" in login else login  # ssh takes a port in this form only
-    return Command(shlex.join(["ssh", *checkup.ssh_options, place, command]))
+    destination = f"ssh://{login}" if ":" in login else login  # ssh takes a port in this form only
+    return Command(shlex.join(["ssh", *checkup.ssh_options, destination, command]))
 
 
 def config_file_of(node: Node) -> str:
@@ -126,7 +128,7 @@ RESTART_ORDER = "restart the servers: replicas first, and a primary only after a
 
 
 def save_role(checkup: Checkup, node: Node) -> tuple[Command, ...]:
-    """Keeps a REPLICAOF over a restart, if the server has a configuration file."""
+    """Returns the command that saves the server's role for its next start, if the server has a configuration file."""
     return (cli(checkup, node, "CONFIG", "REWRITE"),) if node.info.get("config_file") else ()
 
 

@@ -32,7 +32,7 @@ def forget_risk(cluster: Cluster, node_id: str) -> str:
 def newest_copy(replicas: Iterable[Node]) -> Node | None:
     """Returns the replica with the newest data; never one that started empty and has not reached its primary since.
 
-    Keys count before the offset: a server that loaded an append-only file has no offset.
+    Replicas with keys are preferred, even with a lower offset: a server that loaded an append-only file has no offset.
     """
     copies = [
         (node, view)
@@ -93,8 +93,8 @@ def reset_risk(checkup: Checkup, entry: SentinelEntry) -> str:
     """
     if entry.flags & {"s_down", "o_down", "failover_in_progress"}:
         return "the primary is down, and its replicas can only be found through it"
-    off = [str(peer.address) for peer in entry.replica_details if may_come_back(checkup, peer)]
-    return f"{', '.join(off)} would come back as a second primary" if off else ""
+    down = [str(peer.address) for peer in entry.replica_details if may_come_back(checkup, peer)]
+    return f"{', '.join(down)} would come back as a second primary" if down else ""
 
 
 def may_come_back(checkup: Checkup, replica: SentinelPeer) -> bool:

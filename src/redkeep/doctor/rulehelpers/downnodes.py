@@ -15,7 +15,7 @@ _RECENT_MS, _RECENT_S = 3000, 10
 
 
 def down_nodes(checkup: Checkup) -> list[Node]:
-    """Returns the nodes that answer neither this check nor any other node; none if no node answered."""
+    """Returns the nodes that answer neither this check nor any other node; an empty list if no node answered."""
     return checkup.cached(_find_down_nodes)
 
 

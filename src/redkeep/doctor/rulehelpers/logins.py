@@ -92,7 +92,7 @@ def refusal(node: Node, login: ReplicaLogin) -> str:
 
 
 class RefusedSentinel(Value):
-    """A Sentinel that cannot log in to a server of the primary ``name``, for ``milliseconds`` now."""
+    """A Sentinel that cannot log in to a server of the primary ``name``. ``milliseconds``: how long this has lasted."""
 
     sentinel: Node
     name: str

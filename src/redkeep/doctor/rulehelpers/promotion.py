@@ -189,12 +189,12 @@ def obstacle(checkup: Checkup, node: Node, sentinel: Node, entry: SentinelEntry)
     fail_over = cli(checkup, sentinel, "SENTINEL", "FAILOVER", entry.name)
     with_retries = sentinel_failover(checkup, sentinel, entry)
     # if the server refuses the Sentinel's commands, the failover waits; REPLICAOF NO ONE completes it
-    at_once = (fail_over, cli(checkup, node, "REPLICAOF", "NO", "ONE"))
+    forced_failover = (fail_over, cli(checkup, node, "REPLICAOF", "NO", "ONE"))
     if missing := renamed_commands(checkup, node):
-        return Obstacle(f"{node} has no command {listed(missing).upper()} (rename-command)", at_once)
+        return Obstacle(f"{node} has no command {listed(missing).upper()} (rename-command)", forced_failover)
     for user, rights in missing_sentinel_rights(node).items():
         evidence = f"{node} refuses {listed(rights)} to {user}, the user of the Sentinels"
-        return Obstacle(evidence, (*grant_fix(checkup, node, user, rights), *at_once))
+        return Obstacle(evidence, (*grant_fix(checkup, node, user, rights), *forced_failover))
     refused = [r.sentinel for r in refused_sentinels(checkup) if r.server is node and r.name == entry.name]
     if refused:
         evidence = f"they cannot log in to {node} (last-ok-ping-reply of SENTINEL REPLICAS {entry.name})"

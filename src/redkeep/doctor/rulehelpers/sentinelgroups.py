@@ -1,4 +1,4 @@
-"""The Sentinels of a checkup, groups by the primary that they monitor."""
+"""The Sentinels of a checkup, grouped by the primary that they monitor."""
 
 from __future__ import annotations
 

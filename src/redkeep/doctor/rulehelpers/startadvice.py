@@ -50,8 +50,10 @@ def how_to_start(checkup: Checkup, addresses: Iterable[Address]) -> str:
     """Returns advice that depends on how the connection failed. It does not protect replicas: see ``start_advice``."""
     by_failure = by_key((_failure(checkup.visits.get(address)), address) for address in addresses)
     parts = []
-    if off := by_failure.get("host off"):
-        parts.append(f"switch host {listed(a.host for a in off)} on, or let this computer connect to it")
+    if hosts_off := by_failure.get("host off"):
+        parts.append(
+            f"switch host {listed(a.host for a in hosts_off)} on, or let this computer connect to it"
+        )
     if unknown := by_failure.get("unknown name"):
         parts.append(
             f"correct the name {listed(a.host for a in unknown)}, or add it to DNS or /etc/hosts of every host; "

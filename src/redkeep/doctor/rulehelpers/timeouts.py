@@ -5,7 +5,7 @@ from __future__ import annotations
 from redkeep.model.checkup import Checkup, Node, number
 from redkeep.model.topology import SentinelEntry
 
-#: Limits for that time: the maximum, and the minimum for Sentinel and for Cluster.
+#: Limits for the failure detection time: the maximum, and the minimum for Sentinel and for Cluster.
 SLOW_MS, SENTINEL_MIN_MS, CLUSTER_MIN_MS = 10_000, 1_000, 500
 
 
@@ -19,7 +19,7 @@ def down_after_ms(entry: SentinelEntry, default: int = 30_000) -> int:
 
 
 def detection_seconds(checkup: Checkup, primary: Node) -> float | None:
-    """Returns ``None`` if there is no automatic failover, or if the time is unknown."""
+    """Returns the failure detection time; ``None`` if it is unknown, or if there is no automatic failover."""
     if primary.cluster:
         longest = node_timeout_ms(primary, 0)
     else:

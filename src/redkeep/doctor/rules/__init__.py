@@ -17,13 +17,13 @@ their deployment files, so the name must not change::
                 )
 
 The finding takes its explanation from the first paragraph of "What it means" on that page. Many nodes with the same
-problem are one finding: group them with ``by_key``, and name them with ``listed``. If the deployment file can accept
+problem are one finding: group them with ``by_key``, and list them with ``listed``. If the deployment file can accept
 the risk, add the reason to rulehelpers/accepted.py.
 
 Rules do no I/O. ``Checkup`` (model/checkup.py) has everything that was observed. To observe more, extend
 observe/discovery.py or wire/examine.py.
 
-Its test (tests/live/doctor/test_rules_*.py) makes the mistake on real servers (tests/live/deployments.py has the usual
+A rule's test (tests/live/doctor/test_rules_*.py) makes the mistake on real servers (tests/live/deployments.py has the usual
 deployments), checks the finding, applies its fix, and checks that the finding is gone::
 
     with running(binary, tmp_path / "a", "tcp-keepalive 0\\n") as server:
@@ -92,7 +92,7 @@ URGENT = (
 #: Rules about where servers run. They are listed after the other obstacles to a failover.
 _PLACEMENT = ("no-replica", "sentinels-too-few", "colocated-replica", "host-majority", "zone-majority")
 
-#: Rules that apply while a migration has changed the servers' roles on purpose. The fixes of the others could make the
+#: Rules that apply while a migration has changed the servers' roles on purpose. The fixes of other rules could make the
 #: new server a second primary.
 _DURING_MIGRATION = (
     *("deployment-degraded", "signs-of-intrusion", "start-failed", "oom-killed", "memory-full"),
@@ -102,7 +102,7 @@ _DURING_MIGRATION = (
 
 class CheckResult(Value):
     """The result of a check. ``suppressed``: findings that the deployment file suppresses, each with the reason.
-    ``vantages``: where addresses were tested from. ``failed``: errors of hosts that the user named.
+    ``vantages``: where addresses were tested from. ``failed``: errors from connecting to the hosts that the user gave.
     ``needs_password``: the commands in the fixes read a password from REDISCLI_AUTH.
     """
 

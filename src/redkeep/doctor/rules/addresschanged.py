@@ -57,7 +57,7 @@ def _primary_moved(checkup: Checkup) -> Iterator[Issue]:
         ]
         if len(candidates) != 1:
             continue
-        new, users = candidates[0], [*(node for node, _ in sentinels), *orphans]
+        new, dependents = candidates[0], [*(node for node, _ in sentinels), *orphans]
         peers = [
             p.address for _, entry in sentinels for p in (*entry.replica_details, *entry.sentinel_details)
         ]
@@ -65,16 +65,16 @@ def _primary_moved(checkup: Checkup) -> Iterator[Issue]:
         more = f" ({unasked} more Sentinels need the same: add them to redkeep check)" if unasked > 0 else ""
         yield Issue(
             new.name,
-            f"the primary is now at {new.address}, but its old address {old} is still used by {listed(users)}",
+            f"the primary is now at {new.address}, but its old address {old} is still used by {listed(dependents)}",
             (f"point these nodes to the new address{more}:", *follow_fix(checkup, new, orphans, sentinels)),
-            about=(new, old, *users, *filter(checkup.connection_failed_at, peers)),
+            about=(new, old, *dependents, *filter(checkup.connection_failed_at, peers)),
             why="The primary got a new address, or a replica was promoted by hand. Nothing answers at the old address. "
             "Replicas that use it get no data, and Sentinels that use it send applications there.",
         )
 
 
 def _has_moved(checkup: Checkup, node: Node, old: Address, orphans: list[Node]) -> bool:
-    """Whether ``node`` is the primary from ``old``. ``orphans``: the replicas that still use that address."""
+    """Whether ``node`` is the primary that ran at the address ``old``. ``orphans``: the replicas that still use ``old``."""
     if node.cluster:
         return False
     has_their_writes = not any(replicaof_risk(orphan, node) for orphan in orphans)
@@ -94,10 +94,10 @@ def _meet_fix(checkup: Checkup, cluster: Cluster, first: Node) -> Fix:
             f"redkeep check {first.address} NEW_ADDRESS:PORT ...",
         )
     client = f"{loop_cli(checkup, [first])} CLUSTER MEET"
-    meetings: list[Command] = []
+    meet_commands: list[Command] = []
     for node, view in cluster.members:
         others = [other for other, _ in cluster.members if other is not node]
         meet = f"{client} {checkup.ip_of(node)} {node.address.port} {view.me.bus_port}"
-        meetings += shell_loop(others, meet)
+        meet_commands += shell_loop(others, meet)
     advice = "introduce the nodes to each other at their new addresses, and check again after a minute:"
-    return advice, *meetings
+    return advice, *meet_commands

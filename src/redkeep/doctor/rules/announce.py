@@ -20,7 +20,7 @@ from redkeep.planning.analysis.advertised import AdvertisedAddress, advertised_a
 from redkeep.planning.analysis.trust import is_loopback
 from redkeep.planning.placing.probes import HERE, THE_HOSTS
 
-#: One wrong address can come from any of these places.
+#: One wrong address can come from a replica, a Sentinel, a Cluster node or a Sentinel's entry, so all repairs are tried.
 _REPAIRS = (repair_replicas, repair_sentinels, repair_cluster_nodes, monitor_usable_address)
 
 
@@ -40,7 +40,7 @@ def _announce_fix(checkup: Checkup, rule_id: str, owner: Node | None) -> tuple[s
     one node at a time, and reverts the change if they lose contact.
     """
     if checkup.spec is not None:
-        return "check private: and public: in the deployment file, then:", Command("redkeep apply")
+        return "check the keys `private` and `public` in the deployment file, then:", Command("redkeep apply")
     if owner is None or not reachable_address(checkup, owner):
         advice = (
             "to fix this automatically, run redkeep check with the address that clients should use. By hand:"
@@ -82,12 +82,12 @@ def announce_unroutable(checkup: Checkup) -> Iterator[Issue]:
             owner = next(iter(_owners(checkup, announced)), None)
             # Docker's networks (default-address-pools); clouds use other parts of 172.16.0.0/12
             docker = any(address.host.startswith(f"172.{part}.") for part in range(17, 29))
-            inside = ": it exists only inside Docker on that host" if docker else ""
+            in_docker = ": it exists only inside Docker on that host" if docker else ""
             yield Issue(
                 str(owner or address),
                 f"{address} ({_sources(announced) or 'announced'}), from {listed(places)}: {problem}",
                 _address_fix(checkup, address, owner, connects, SILENT in problem),
-                why=f"Clients get this address and cannot use it{inside}. They hang or fail when they need this server.",
+                why=f"Clients get this address and cannot use it{in_docker}. They hang or fail when they need this server.",
                 accepted="" if connects else accepted,
                 about=(address, owner or address),
                 repairs=_REPAIRS,
@@ -106,8 +106,12 @@ def _address_fix(checkup: Checkup, address: Address, owner: Node | None, connect
             "if it still hangs, promote a replica and then restart this server",
         )
     if owner:
-        only_port = owner.address.host == address.host and owner.address.port != address.port
-        if only_port and not checkup.spec and owner.setting("cluster-announce-port") == str(address.port):
+        only_port_differs = owner.address.host == address.host and owner.address.port != address.port
+        if (
+            only_port_differs
+            and not checkup.spec
+            and owner.setting("cluster-announce-port") == str(address.port)
+        ):
             change = set_and_save(checkup, owner, "cluster-announce-port", str(owner.address.port))
             return f"{open_port}, or announce the port that answers:", change
         return f"{open_port}, or:", *_announce_fix(checkup, "announce-unroutable", owner)

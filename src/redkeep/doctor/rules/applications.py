@@ -69,14 +69,16 @@ def _slow_readers(checkup: Checkup, node: Node, view: NodeView) -> Iterator[Issu
     limit = next((number(words[i + 1]) for i, word in enumerate(words[:-1]) if word == "pubsub"), 0)
     if not count or not limit or number(view.info.get("sync_full")) > len(view.replicas):
         return
-    larger = max(128, limit * 4 // 1024**2)
+    larger_mib = max(128, limit * 4 // 1024**2)
     yield Issue(
         node.name,
         f"{count} clients were disconnected because they read too slowly (client_output_buffer_limit_disconnections "
         f"of INFO); the limit for subscribers is {limit // 1024**2} MiB",
         (
             "raise the output buffer limit for subscribers, and find out why the application reads slowly:",
-            set_now(checkup, node, "client-output-buffer-limit", f"pubsub {larger}mb {larger // 4}mb 60"),
+            set_now(
+                checkup, node, "client-output-buffer-limit", f"pubsub {larger_mib}mb {larger_mib // 4}mb 60"
+            ),
             cli(checkup, node, "CONFIG", "REWRITE"),
         ),
         why="Subscribers lose all messages until they are connected again, and no error reports that.",
@@ -159,8 +161,8 @@ def data_flushed(checkup: Checkup) -> Iterator[Issue]:
 def _flush_fix(checkup: Checkup, node: Node) -> Fix:
     if checkup.spec:
         return (
-            "if you need the keys, restore a backup (redkeep restore). To deny flushes to applications: application: {deny: "
-            "[flushall, flushdb]} in the deployment file, then run redkeep apply",
+            "if you need the keys, restore a backup (redkeep restore). To deny flushes to applications, write "
+            "`application: {deny: [flushall, flushdb]}` into the deployment file, then run redkeep apply",
             Command("redkeep backup list"),
         )
     return (

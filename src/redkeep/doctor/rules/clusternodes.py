@@ -78,12 +78,12 @@ def _leftovers(checkup: Checkup, cluster: Cluster) -> Iterator[Issue]:
     lines = [pair for pairs in cluster.lines.values() for pair in pairs] if cluster.flags & _LEFTOVER else []
     # by address, because the ID changes at every attempt of a handshake
     in_handshake = by_key((str(line.address), node.name) for node, line in lines if "handshake" in line.flags)
-    for nodes, addresses in _inverted(in_handshake).items():
+    for nodes, addresses in _group_by_nodes(in_handshake).items():
         fix = "open the bus port there; if no node should be there, the entry expires: redkeep explain node-stale"
         evidence = f"in handshake for {listed(nodes)} (CLUSTER NODES)"
         yield Issue(listed(addresses), evidence, fix, why, about=addresses)
     without_address = by_key((line.id, node.name) for node, line in lines if "noaddr" in line.flags)
-    for nodes, ids in _inverted(without_address).items():
+    for nodes, ids in _group_by_nodes(without_address).items():
         yield Issue(
             listed(ids),
             f"without address for {listed(nodes)} (CLUSTER NODES)",
@@ -94,7 +94,7 @@ def _leftovers(checkup: Checkup, cluster: Cluster) -> Iterator[Issue]:
         )
 
 
-def _inverted(nodes_by_entry: dict[str, list[str]]) -> dict[tuple[str, ...], list[str]]:
+def _group_by_nodes(nodes_by_entry: dict[str, list[str]]) -> dict[tuple[str, ...], list[str]]:
     """Groups the entries that have the same nodes: node names -> entries."""
     return by_key((tuple(nodes), entry) for entry, nodes in nodes_by_entry.items() if nodes)
 
@@ -106,7 +106,7 @@ def _partly_listed(checkup: Checkup, cluster: Cluster) -> Iterator[Issue]:
         if not leftover and sum(len(nodes) for _, nodes in reports) != total:
             listed_by = {node.name for _, nodes in reports for node in nodes}
             unknown_to[node_id] = [node.name for node, _ in cluster.members if node.name not in listed_by]
-    for names, ids in _inverted(unknown_to).items():
+    for names, ids in _group_by_nodes(unknown_to).items():
         alive, first = [i for i in ids if i in cluster.ids], checkup.by_name[names[0]]
         yield Issue(
             listed(map(cluster.name, ids)),
@@ -177,7 +177,7 @@ def _not_in_file(checkup: Checkup, cluster: Cluster) -> Iterator[Issue]:
         and not all(line.flags & _LEFTOVER for _, line in lines)
         and not any(line.address in in_file for _, line in lines)
     }
-    for names, ids in _inverted(foreign).items():
+    for names, ids in _group_by_nodes(foreign).items():
         advice = (
             "if these nodes belong here, add them to the file. Otherwise block the Cluster bus to them, then:"
         )
@@ -195,7 +195,7 @@ def _other_clusters(checkup: Checkup, main: Cluster, *others: Cluster) -> Iterat
     for node, view in (member for cluster in others for member in cluster.members):
         expected_id = id_at.get(node.address, "")
         if not (expected_id or checkup.spec or (main.voters and is_blank(node))):
-            continue  # two Clusters are fine if the user named both
+            continue  # two Clusters are fine if the user gave addresses of both
         peers = len(view.nodes) - 1
         knows = f"it knows {peers} other nodes, none of this Cluster" if peers else "it knows no other node"
         expected = f", where {listed(n for n, _ in main.members)} expect {expected_id[:12]}"

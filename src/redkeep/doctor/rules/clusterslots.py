@@ -93,11 +93,13 @@ def _never_met(checkup: Checkup) -> Issue | None:
     nodes = [node for group in groups for node, _ in group.members]
     introduce = partial(cli, checkup, nodes[0], "CLUSTER", "MEET")
     others = [group.members[0] for group in groups[1:]]
-    meetings = [introduce(checkup.ip_of(n), str(n.address.port), str(view.me.bus_port)) for n, view in others]
+    meet_commands = [
+        introduce(checkup.ip_of(n), str(n.address.port), str(view.me.bus_port)) for n, view in others
+    ]
     return Issue(
         listed(nodes),
         f"together they own all slots, but they form {len(groups)} groups that do not list each other (CLUSTER NODES)",
-        ("open the bus ports between the nodes, and introduce them:", *meetings),
+        ("open the bus ports between the nodes, and introduce them:", *meet_commands),
         about=(*nodes, *(line.address for group in groups for line in group.distinct_lines)),
         why="The Cluster was not created completely: a bus port was closed, or it is not the port plus 10000. "
         "Applications get CLUSTERDOWN.",
@@ -245,7 +247,7 @@ def _disputes(cluster: Cluster) -> Iterator[tuple[list[int], list[tuple[list[str
         for slot, owners in enumerate(zip(*(m.owners for m in cluster.maps), strict=True))
         if owners.count(owners[0]) != len(owners)
     )
-    # if the same maps only lack the owner, that is one dispute, even for slots of different owners
+    # slots that have no owner in the same slot maps form one dispute, even if they belong to different nodes
     merged: dict[tuple[str, ...], list[tuple[str, ...]]] = defaultdict(list)
     for owners in disputed:
         single_owner = len(set(owners) - {""}) == 1

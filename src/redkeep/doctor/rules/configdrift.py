@@ -16,7 +16,7 @@ from redkeep.planning.analysis.drift import Difference, differences
 #: Tolerance for comparing uptime with file times: both are in whole seconds.
 _PRECISION_S = 2.0
 
-#: Stands in for the file name, so that nodes with the same drift in different files are groups.
+#: Replaces the file name, so that nodes with the same drift in different files are grouped together.
 _FILE_PLACEHOLDER = "\0"
 
 

@@ -1,4 +1,4 @@
-"""Rules on client connections: a server that accepts no more, and dead connections that stay open."""
+"""Rules on client connections: a server that has reached maxclients, and dead connections that stay open."""
 
 from __future__ import annotations
 

@@ -49,7 +49,7 @@ def disk_slow(checkup: Checkup) -> Iterator[Issue]:
             node.name,
             f"its disk was too slow {delayed} times in {duration(uptime)}: it waited more than 2 s for an fsync "
             "(aof_delayed_fsync of INFO persistence)",
-            "use a faster disk. Until then, write appendfsync: no into the deployment file (if the host fails, up to 30 s "
+            "use a faster disk. Until then, write `appendfsync: no` into the deployment file (if the host fails, up to 30 s "
             "of writes are lost), and run redkeep apply"
             if checkup.spec
             else (

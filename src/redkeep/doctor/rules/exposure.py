@@ -33,7 +33,9 @@ def protected_mode_off(checkup: Checkup) -> Iterator[Issue]:
         ):
             bind = node.setting("bind") or "(all)"
             evidence = f"protected-mode no (CONFIG GET), bind {bind}, and the host has a public address"
-            yield Issue(node.name, evidence, fix, safe=bool(visit and visit.ping))  # it asked for a password
+            yield Issue(
+                node.name, evidence, fix, safe=bool(visit and visit.ping)
+            )  # safe if a password is set
 
 
 @rule("bus-exposed", "error", needs=("vantage", "cluster"))

@@ -149,7 +149,7 @@ def no_replica(checkup: Checkup) -> Iterator[Issue]:
 
 def _add_replica_fix(checkup: Checkup, primary: Node) -> Fix:
     if checkup.spec is not None:
-        return "write replicas: 1 (or more) into the deployment file, then run redkeep apply"
+        return "write `replicas: 1` (or more) into the deployment file, then run redkeep apply"
     if primary.cluster is None:
         follow = f"REPLICAOF {primary.address.host} {primary.address.port}"
         return "on an empty server on another host (its data is replaced):", follow, "CONFIG REWRITE"

@@ -93,7 +93,7 @@ def _listens_only_on_loopback(checkup: Checkup, node: Node) -> Issue | None:
 
 
 def down_issue(checkup: Checkup, subject: str, name: str, nodes: list[Node]) -> Issue:
-    """Describes these nodes of one host, which are down. ``name`` is the name for them in the evidence."""
+    """Describes these nodes of one host, which are down. The evidence refers to them as ``name``."""
     addresses, visit = [n.address for n in nodes], checkup.visit(nodes[0])
     reason = (visit.detail or visit.outcome) if visit else getattr(nodes[0].view, "reason", "")
     reason = reason.replace("no answer in time", "timeout")
@@ -113,12 +113,12 @@ def down_issue(checkup: Checkup, subject: str, name: str, nodes: list[Node]) -> 
     else:
         role, writes = "the primary", "stopped"
         why, fix = (_sentinel_outage if checkup.sentinels else _standalone_outage)(checkup, shard, addresses)
-    strict = [n for n in shard.replicas if required_replicas(n) >= len(shard.replicas)]
-    if strict and not isinstance(fix, str) and newest_copy(shard.replicas):
+    needing_more_replicas = [n for n in shard.replicas if required_replicas(n) >= len(shard.replicas)]
+    if needing_more_replicas and not isinstance(fix, str) and newest_copy(shard.replicas):
         fix = (
             *fix,
             "the new primary will have too few replicas for min-replicas-to-write. To accept writes with fewer copies:",
-            *fewer_replicas_fix(checkup, strict, len(shard.replicas) - 1),
+            *fewer_replicas_fix(checkup, needing_more_replicas, len(shard.replicas) - 1),
         )
     evidence = f"{name}, {role}, {since}: {reason}.{also} Writes: {writes}."
     return Issue(subject, evidence, fix, why, about=nodes)
@@ -158,7 +158,7 @@ def _replace_host_fix(checkup: Checkup, host: str, addresses: list[Address]) -> 
 
 
 def _missing_votes(checkup: Checkup, entries: list[SentinelEntry]) -> str:
-    """Returns an explanation if too few Sentinels are left for a failover, even before the others notice that."""
+    """Returns an explanation if too few Sentinels are left for a failover, even before they notice it themselves."""
     down = {node.address for node in down_nodes(checkup)}
     for same_name in by_key((entry.name, entry) for entry in entries).values():
         entry = max(same_name, key=lambda e: votes(e)[0])
@@ -300,7 +300,10 @@ def _why_no_failover(checkup: Checkup, cluster: Cluster, owners: list[str]) -> s
 def _promote_or_start(
     checkup: Checkup, addresses: Sequence[Address], promote: str, *steps: str
 ) -> tuple[str, ...]:
-    """Returns both ways to end the outage of a primary, in a safe order. ``promote`` introduces the ``steps``."""
+    """Returns both ways to end the outage of a primary, in a safe order: start it, or promote a replica.
+
+    ``promote``: the sentence that is printed before the ``steps`` of the promotion.
+    """
     advice = how_to_start(checkup, addresses)
     if not start_risks_data(checkup, addresses):
         return f"{advice}. Or {promote}", *steps

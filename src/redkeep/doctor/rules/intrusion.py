@@ -23,11 +23,11 @@ _CRON = re.compile(
 _SSH_KEY = re.compile(r"^\s*(?:ssh-(?:rsa|ed25519|dss)|ecdsa-sha2-\S+) AAAA[0-9A-Za-z+/]{40,}", re.MULTILINE)
 
 #: Folders and file names that make the system execute or trust a snapshot.
-_FOLDERS = re.compile(
+_DANGEROUS_FOLDERS = re.compile(
     r"/(?:var/spool/cron(?:/.*)?|etc/cron(?:\.[a-z]+|tab)?(?:/.*)?|etc/(?:profile|init|rc\d?)\.d|(?:.*/)?\.ssh|etc"
     r"|usr/(?:local/)?(?:s?bin|lib(?:64)?)(?:/.*)?|s?bin|lib(?:64)?|var/www(?:/.*)?|etc/systemd(?:/.*)?)/?"
 )
-_FILES = re.compile(
+_DANGEROUS_FILES = re.compile(
     r"(?:authorized_keys\d?|crontab|root|.*\.so|ld\.so\.preload|.*\.(?:php|jsp|jspx|asp|aspx|sh|service))"
 )
 
@@ -53,7 +53,7 @@ def signs_of_intrusion(checkup: Checkup) -> Iterator[Issue]:
         signs = [*_signs_in_data(node), *signs_in_settings(node), *([module] if unknown else [])]
         for evidence in (*signs, *_unknown_peers(checkup, node, view)):
             yield Issue(node.name, evidence, _FIX)
-        if _follows_stranger(checkup, node, view):
+        if _follows_suspicious_primary(checkup, node, view):
             yield Issue(
                 node.name,
                 f"it has no password, and was made a replica of {view.primary}, a public address with an unusual port "
@@ -73,7 +73,7 @@ def signs_of_intrusion(checkup: Checkup) -> Iterator[Issue]:
 _USUAL_PORTS = (*range(6379, 6400), *range(7000, 7010))
 
 
-def _follows_stranger(checkup: Checkup, node: Node, view: NodeView) -> bool:
+def _follows_suspicious_primary(checkup: Checkup, node: Node, view: NodeView) -> bool:
     visit, primary = checkup.visit(node), checkup.primary_of(node)
     if view.cluster or checkup.spec or checkup.sentinels or (primary and primary.live_view):
         return False
@@ -103,9 +103,9 @@ def signs_in_settings(node: Node) -> Iterator[str]:
     program = node.info.get("executable", "")
     # the server was started by hand in the folder of its program, where a dump.rdb is harmless
     harmless = program.rpartition("/")[0] == folder.rstrip("/") != "" and file.endswith(".rdb")
-    if _FOLDERS.fullmatch(folder) and not harmless:
+    if _DANGEROUS_FOLDERS.fullmatch(folder) and not harmless:
         yield f"dir is {folder} (CONFIG GET), where the system may run or trust a snapshot file"
-    if _FILES.fullmatch(file):
+    if _DANGEROUS_FILES.fullmatch(file):
         yield f"dbfilename is {file} (CONFIG GET), which is not a snapshot name"
 
 

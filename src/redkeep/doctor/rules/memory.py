@@ -64,21 +64,21 @@ def _overhead(checkup: Checkup, node: Node, threshold: int) -> tuple[str, Fix]:
     """Returns evidence and a fix if something other than keys holds more than ``threshold`` bytes."""
     clients, scripts = (number(node.info.get(k)) for k in ("mem_clients_normal", "used_memory_scripts"))
     backlog = min(number(node.info.get(k)) for k in ("mem_replication_backlog", "repl_backlog_size"))
-    most = max(clients, scripts, backlog)
-    if most <= threshold:
+    largest = max(clients, scripts, backlog)
+    if largest <= threshold:
         return "", ()
-    if most == backlog:
+    if largest == backlog:
         smaller = set_and_save(checkup, node, "repl-backlog-size", str(threshold // 2))
         by_hand = "raise maxmemory, or make the backlog smaller:", smaller
-        evidence = f". The replication backlog holds {human(most)}"
+        evidence = f". The replication backlog holds {human(largest)}"
         return evidence, _raise_limit_fix(checkup, node) if checkup.spec else by_hand
-    if most == scripts:
-        return f". {node.info.get('number_of_cached_scripts')} cached Lua scripts hold {human(most)}", (
+    if largest == scripts:
+        return f". {node.info.get('number_of_cached_scripts')} cached Lua scripts hold {human(largest)}", (
             "empty the script cache. Clients that use EVALSHA get NOSCRIPT and must load their scripts again:",
             cli(checkup, node, "SCRIPT", "FLUSH"),
             "then change the application: pass values as KEYS and ARGV, not in the text of the script",
         )
-    evidence, large = f". Buffers of clients hold {human(most)}", node.details.large_clients
+    evidence, large = f". Buffers of clients hold {human(largest)}", node.details.large_clients
     prevent = "limit these buffers with maxmemory-clients (since 7.0) or client-output-buffer-limit"
     if not large:
         advice = f"{prevent}. tot-mem shows the memory of each client:"
@@ -92,22 +92,22 @@ def _overhead(checkup: Checkup, node: Node, threshold: int) -> tuple[str, Fix]:
 
 
 def _higher_limit_mib(checkup: Checkup, primary: Node) -> int:
-    """Returns twice the limit, or the current use plus headroom, as far as the hosts' memory allows; 0 without room."""
+    """Returns twice the limit, or the current use plus headroom, as far as the hosts' memory allows; 0 if it does not."""
     shard, limit = checkup.shard_of(primary), _limit(primary)
     used = max(n.live_view.memory for n in shard if n.live_view)
-    larger = min(max(limit * 2, int(used * _HEADROOM)), _available_bytes(checkup, shard)) // 1024**2
-    return 0 if larger * 1024**2 < max(limit, used) * 1.1 else larger
+    larger_mib = min(max(limit * 2, int(used * _HEADROOM)), _available_bytes(checkup, shard)) // 1024**2
+    return 0 if larger_mib * 1024**2 < max(limit, used) * 1.1 else larger_mib
 
 
 def _raise_limit_fix(checkup: Checkup, node: Node) -> Fix:
-    larger, big_keys = _higher_limit_mib(checkup, node), cli(checkup, node, "--bigkeys")
+    larger_mib, big_keys = _higher_limit_mib(checkup, node), cli(checkup, node, "--bigkeys")
     delete = "see which keys take most memory, and delete what is not needed:"
-    if not larger:
+    if not larger_mib:
         return f"the host has no room for a higher limit. {delete.capitalize()}", big_keys
     if checkup.spec:
-        advice = f"write maxmemory: {larger}MiB into the deployment file, then:"
+        advice = f"write `maxmemory: {larger_mib}MiB` into the deployment file, then:"
         return advice, Command("redkeep apply"), delete, big_keys
-    commands = set_on_each(checkup, checkup.shard_of(node)[::-1], "maxmemory", f"{larger}mb")
+    commands = set_on_each(checkup, checkup.shard_of(node)[::-1], "maxmemory", f"{larger_mib}mb")
     return "raise the limit, replicas first:", *commands, delete, big_keys
 
 
@@ -141,28 +141,30 @@ def evicting_jobs(checkup: Checkup) -> Iterator[Issue]:
 
 
 def _stop_evicting_fix(checkup: Checkup, node: Node, view: NodeView) -> Fix:
-    """A server that evicts is full, so with noeviction alone it would refuse all writes at once."""
+    """A server that evicts is full. With noeviction and no higher limit, it would refuse all writes at once."""
     group, limit = [*(n for n, _ in checkup.replicas_of(node)), node], _limit(node)
     full = 0 < limit * _NEARLY_FULL <= view.memory
-    larger = _higher_limit_mib(checkup, node) if full else 0
+    larger_mib = _higher_limit_mib(checkup, node) if full else 0
     advice = "with noeviction no job is lost, but writes are refused when memory is full"
-    if full and not larger:
+    if full and not larger_mib:
         return (
             f"{advice}, and the host has no room for a higher limit. First move the cache to a server of its own, "
             "then set maxmemory-policy noeviction here"
         )
     advice += ": give the cache a server of its own"
     if checkup.spec:
-        keys = f"eviction: noeviction and maxmemory: {larger}MiB" if full else "eviction: noeviction"
+        keys = (
+            f"`eviction: noeviction` and `maxmemory: {larger_mib}MiB`" if full else "`eviction: noeviction`"
+        )
         return advice, f"write {keys} into the deployment file, then:", Command("redkeep apply")
     return (
         f"{advice}. Until then, a higher limit makes room:" if full else f"{advice}:",
-        *set_on_each(checkup, group if full else [], "maxmemory", f"{larger}mb"),
+        *set_on_each(checkup, group if full else [], "maxmemory", f"{larger_mib}mb"),
         *set_on_each(checkup, group, "maxmemory-policy", "noeviction"),
     )
 
 
-#: Maximum age of a reported kill, and maximum time between the kill and the restart.
+#: Maximum age of a reported OOM kill, and maximum time between the kill and the restart.
 _DAY_S, _RESTART_S = 86_400, 600
 
 
@@ -218,7 +220,7 @@ def _set_limit(checkup: Checkup, nodes: list[Node], limit: int) -> Sequence[str]
             "refuses writes or evicts keys"
         ]
     if checkup.spec:
-        return [f"write maxmemory: {mib}MiB or less into the deployment file, then run redkeep apply"]
+        return [f"write `maxmemory: {mib}MiB` or less into the deployment file, then run redkeep apply"]
     return set_on_each(checkup, nodes, "maxmemory", f"{mib}mb")
 
 

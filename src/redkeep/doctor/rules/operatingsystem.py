@@ -43,7 +43,7 @@ def transparent_huge_pages(checkup: Checkup) -> Iterator[Issue]:
 
 
 def _kernel_issues(
-    checkup: Checkup, name: str, file: str, affected: list[Machine], script: str, then: str = ""
+    checkup: Checkup, name: str, file: str, affected: list[Machine], script: str, next_step: str = ""
 ) -> Iterator[Issue]:
     groups = by_key(
         ((m.facts.kernel[name], m.facts.root and f"{name}:read-only" in m.facts.kernel), m) for m in affected
@@ -52,7 +52,7 @@ def _kernel_issues(
         yield Issue(
             listed(m.name for m in hosts),
             f"{name} {value} ({file})",
-            _as_root(checkup, hosts, script, then),
+            _as_root(checkup, hosts, script, next_step),
             accepted="the container's host sets this, and it cannot be changed inside" if read_only else "",
             safe=not read_only and value != "2",  # vm.overcommit_memory 2 is a deliberate choice
         )
@@ -81,11 +81,11 @@ def listen_backlog(checkup: Checkup) -> Iterator[Issue]:
         if capped:
             largest = max(wanted.values())
             script = f"sysctl -q -w {name}={largest}; echo {name} = {largest} >/etc/sysctl.d/90-redkeep-check-backlog.conf"
-            then = f"then {RESTART_ORDER}. Or write tcp-backlog {limit} into their files"
+            next_step = f"then {RESTART_ORDER}. Or write tcp-backlog {limit} into their files"
             yield Issue(
                 machine.name,
                 f"{name} {limit} (/proc/sys/net/core/somaxconn), and tcp-backlog {largest} of {listed(capped)} (CONFIG GET)",
-                _as_root(checkup, [machine], script, then),
+                _as_root(checkup, [machine], script, next_step),
                 safe=largest <= _MAX_BACKLOG and f"{name}:read-only" not in machine.facts.kernel,
             )
 
@@ -118,9 +118,9 @@ def clocks(checkup: Checkup) -> Iterator[Issue]:
         yield Issue(skew.fast, f"{skew} (date on both)", fix)
 
 
-def _as_root(checkup: Checkup, on: Sequence[Machine], script: str, then: str = "") -> Fix:
+def _as_root(checkup: Checkup, on: Sequence[Machine], script: str, next_step: str = "") -> Fix:
     """Returns a fix that runs the script as root on these hosts."""
     command = HostCommand(script)
     command.machines = on
     by_apply = "redkeep apply does this; by hand, " if checkup.spec and not checkup.spec.is_local else ""
-    return f"{by_apply}as root on {listed(m.name for m in on)}:", command, *([then] if then else [])
+    return f"{by_apply}as root on {listed(m.name for m in on)}:", command, *([next_step] if next_step else [])

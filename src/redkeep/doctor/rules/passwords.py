@@ -51,7 +51,7 @@ _OPEN_SENTINEL = (
 
 def _password_fix(checkup: Checkup, node: Node) -> Fix:
     if checkup.spec is not None:
-        return "write auth: password into the deployment file, then run redkeep apply"
+        return "write `auth: password` into the deployment file, then run redkeep apply"
     if node.live_view and node.live_view.role == "sentinel":
         lines = "requirepass PASSWORD"
         if node.live_view.engine.supports(Capability.SENTINEL_ACL):
@@ -78,7 +78,9 @@ def weak_password(checkup: Checkup) -> Iterator[Issue]:
 
 def _weak_password_fix(checkup: Checkup, reason: str) -> Fix:
     if checkup.spec:
-        return "point passwords: in the deployment file to a stronger password, then run redkeep apply"
+        return (
+            "point the key `passwords` in the deployment file to a stronger password, then run redkeep apply"
+        )
     if reason.startswith("user ") or any(locked_by_protected_mode(n) for n, _ in checkup.servers):
         return (
             "add a new password on every server:",

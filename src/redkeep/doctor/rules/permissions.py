@@ -35,11 +35,11 @@ def dangerous_commands(checkup: Checkup) -> Iterator[Issue]:
 
 
 def _too_many_rights(checkup: Checkup, node: Node, names: list[str], allowed: list[str]) -> Issue:
-    """CONFIG REWRITE stays allowed: it saves this change, and Sentinels run it in every failover, like REPLICAOF."""
+    """CONFIG REWRITE stays allowed: it saves this change, and Sentinels need it in every failover."""
     evidence = (
         f"the user{'s' * (len(names) > 1)} {listed(names)} may run {listed(allowed).upper()} (ACL LIST)"
     )
-    # without CLIENT LIST, Sentinels may use any user
+    # if CLIENT LIST is refused, it is unknown which user the Sentinels log in as
     unknown = "clients" in node.details.refused and checkup.sentinels
     shared = [name for name in names if unknown or name in node.details.sentinel_users]
     revoked = [c for c in allowed if not (shared and c == "replicaof")]
@@ -102,5 +102,5 @@ def _allow_fix(checkup: Checkup, node: Node, user: str, commands: list[str]) -> 
     return (
         "if the application needs this access, add this to the deployment file, and run redkeep apply:",
         f"application: {{allow: [{words}]}}",
-        *([f"and remove {', '.join(denied)} from deny:"] if denied else []),
+        *([f"and remove {', '.join(denied)} from the key `deny`"] if denied else []),
     )

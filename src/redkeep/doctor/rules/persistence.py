@@ -44,7 +44,7 @@ def persistence_failing(checkup: Checkup) -> Iterator[Issue]:
 
 
 def _failover_fix(checkup: Checkup, node: Node, view: NodeView) -> tuple[str, ...]:
-    """Sentinels replace a primary that cannot save, but a Cluster does not. Empty without healthy replicas."""
+    """Sentinels replace a primary that cannot save, but a Cluster does not. Empty unless all replicas are healthy."""
     healthy = [v.link_up and not any(_failures(checkup, n, v)) for n, v in checkup.replicas_of(node)]
     if not (view.cluster and healthy and all(healthy) and (promote := replace_primary(checkup, node))):
         return ()
@@ -162,7 +162,7 @@ def _persistence_fix(checkup: Checkup, node: Node) -> Fix:
 def _unknown_reason_fix(checkup: Checkup, node: Node, folder: str, save: Command) -> Fix:
     log = node.setting("logfile") or "the server's log"
     accept_writes = (
-        f"{log} names the reason: no space in {folder} (df {folder}), no permission there, or no memory for a fork "
+        f"{log} shows the reason: no space in {folder} (df {folder}), no permission there, or no memory for a fork "
         "(vm.overcommit_memory). To accept writes until it is fixed, in memory only:",
         set_now(checkup, node, "stop-writes-on-bgsave-error", "no"),
     )

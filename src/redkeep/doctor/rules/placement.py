@@ -13,9 +13,9 @@ from redkeep.model.finding import by_key, listed
 from redkeep.planning.placing.placement import majority
 
 
-def _place(checkup: Checkup, node: Node, what: str) -> str:
-    """Returns the name of the node's "host" or "zone"; empty if the zone is unknown."""
-    if what == "host":
+def _host_or_zone(checkup: Checkup, node: Node, domain: str) -> str:
+    """``domain``: the failure domain, "host" or "zone". Returns its name for this node; empty if the zone is unknown."""
+    if domain == "host":
         return host_name(checkup, node)
     return checkup.hosts[node.host].zone if node.host in checkup.hosts else ""
 
@@ -25,30 +25,30 @@ def colocated_replica(checkup: Checkup) -> Iterator[Issue]:
     groups: dict[tuple[str, str], list[list[Node]]] = defaultdict(list)
     for primary, _ in checkup.primaries:
         shard = checkup.shard_of(primary)
-        for what in ("host", "zone"):
-            places = {_place(checkup, node, what) for node in shard}
+        for domain in ("host", "zone"):
+            places = {_host_or_zone(checkup, node, domain) for node in shard}
             if len(shard) > 1 and len(places) == 1 and "" not in places:
-                groups[what, places.pop()].append(shard)
+                groups[domain, places.pop()].append(shard)
                 break
-    for (what, place), shards in groups.items():
+    for (domain, place), shards in groups.items():
         parts = [f"{primary} and its replica {listed(replicas)}" for primary, *replicas in shards]
         yield Issue(
             listed(shard[0] for shard in shards),
-            f"on {what} {place}: {listed(parts, between='; ')}",
-            _colocation_fix(checkup, what, shards[0][0]),
-            severity="error" if what == "host" else "warning",
-            why=f"The replica helps if the process crashes, but not if the {what} is lost: then all copies are lost.",
+            f"on {domain} {place}: {listed(parts, between='; ')}",
+            _colocation_fix(checkup, domain, shards[0][0]),
+            severity="error" if domain == "host" else "warning",
+            why=f"The replica helps if the process crashes, but not if the {domain} is lost: then all copies are lost.",
         )
 
 
-def _colocation_fix(checkup: Checkup, what: str, primary: Node) -> Fix:
+def _colocation_fix(checkup: Checkup, domain: str, primary: Node) -> Fix:
     if checkup.spec is not None:
-        return f"add a host{' in another zone' if what == 'zone' else ''} to the deployment file, then run redkeep apply"
+        return f"add a host{' in another zone' if domain == 'zone' else ''} to the deployment file, then run redkeep apply"
     if primary.cluster:
-        advice = f"add a new replica in another {what}, and only then retire the old replica:"
+        advice = f"add a new replica in another {domain}, and only then retire the old replica:"
         return advice, explain_command("no-replica")
     host, port = primary.address
-    return f"start a replica in another {what} (REPLICAOF {host} {port}, CONFIG REWRITE), then retire the old replica"
+    return f"start a replica in another {domain} (REPLICAOF {host} {port}, CONFIG REWRITE), then retire the old replica"
 
 
 @rule("host-majority", "warning", needs=("cluster",))
@@ -61,24 +61,28 @@ def zone_majority(checkup: Checkup) -> Iterator[Issue]:
     yield from _majority_in(checkup, "zone")
 
 
-def _majority_in(checkup: Checkup, what: str) -> Iterator[Issue]:
+def _majority_in(checkup: Checkup, domain: str) -> Iterator[Issue]:
     voters = [n for n, view in checkup.primaries if view.cluster and view.cluster.me.slots]
     if not any(map(checkup.replicas_of, voters)):
         return  # without replicas, there is no failover to vote on
-    for place, primaries in by_key((_place(checkup, node, what), node) for node in voters).items():
+    for place, primaries in by_key((_host_or_zone(checkup, node, domain), node) for node in voters).items():
         left, needed = len(voters) - len(primaries), majority(len(voters))
         if not place or left >= needed:
             continue
         replicas = [node for primary in primaries for node, _ in checkup.replicas_of(primary)]
         fix: Fix = (
-            f"spread primaries over three {what}s: add a {what} with replicas, and promote them there "
+            f"spread primaries over three {domain}s: add a {domain} with replicas, and promote them there "
             "(CLUSTER FAILOVER)"
         )
-        if elsewhere := [node for node in replicas if _place(checkup, node, what) not in ("", place)]:
-            advice = f"promote replicas elsewhere, one at a time, until no {what} has half of the primaries:"
+        if elsewhere := [
+            node for node in replicas if _host_or_zone(checkup, node, domain) not in ("", place)
+        ]:
+            advice = (
+                f"promote replicas elsewhere, one at a time, until no {domain} has half of the primaries:"
+            )
             fix = advice, cli(checkup, elsewhere[0], "CLUSTER", "FAILOVER")
         evidence = (
             f"{len(primaries)} of {len(voters)} primaries are there: {listed(primaries)}; without them {left} are left, "
             f"and {needed} must agree (CLUSTER NODES)"
         )
-        yield Issue(f"{what} {place}", evidence, fix)
+        yield Issue(f"{domain} {place}", evidence, fix)

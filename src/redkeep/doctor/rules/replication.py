@@ -129,7 +129,7 @@ def replication_not_persisted(checkup: Checkup) -> Iterator[Issue]:
 #: The default of min-replicas-max-lag. Replicas report their offset every second.
 _LAG_S = 10
 
-#: After this time, two reports of a replica are missing.
+#: A replica that has been silent for this many seconds has missed two offset reports.
 _SILENT_S = 2
 
 #: Allowed lag, in seconds of writes at the current rate.
@@ -206,7 +206,7 @@ def backlog_too_small(checkup: Checkup) -> Iterator[Issue]:
 def _backlog_fix(checkup: Checkup, nodes: list[Node], wanted: int) -> Fix:
     if checkup.spec is not None:
         return (
-            f"set repl-backlog-size: {wanted} under settings: in the deployment file, then run redkeep "
+            f"write `repl-backlog-size: {wanted}` under the key `settings` in the deployment file, then run redkeep "
             f"apply, for {listed(nodes)}"
         )
     if wanted > LARGEST_BACKLOG:
@@ -238,13 +238,13 @@ def write_safety(checkup: Checkup) -> Iterator[Issue]:
 
 def _unguarded_writes(node: Node) -> str:
     """Returns evidence that the primary accepts writes without any replica; empty if it does not, or if unknown."""
-    least = node.setting("min-replicas-to-write")
+    min_replicas = node.setting("min-replicas-to-write")
     lag = node.setting("min-replicas-max-lag")
-    if least is None or (least != "0" and lag != "0"):
+    if min_replicas is None or (min_replicas != "0" and lag != "0"):
         return ""
     aof = node.setting("appendonly") == "yes"
     disk = f"appendonly yes, appendfsync {node.setting('appendfsync')}" if aof else "appendonly no"
-    return f"min-replicas-to-write {least}, min-replicas-max-lag {lag}, {disk} (CONFIG GET)"
+    return f"min-replicas-to-write {min_replicas}, min-replicas-max-lag {lag}, {disk} (CONFIG GET)"
 
 
 def _safety_fix(checkup: Checkup, primaries: list[Node]) -> Sequence[str]:
@@ -255,7 +255,7 @@ def _safety_fix(checkup: Checkup, primaries: list[Node]) -> Sequence[str]:
         ]
     if checkup.spec:
         return [
-            "to refuse writes while all replicas are down, set settings: {min-replicas-to-write: 1} in the "
+            "to refuse writes while all replicas are down, set `settings: {min-replicas-to-write: 1}` in the "
             "deployment file"
         ]
     servers = [node for primary in primaries for node in checkup.shard_of(primary)]

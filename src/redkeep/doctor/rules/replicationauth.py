@@ -115,7 +115,7 @@ def replication_auth(checkup: Checkup) -> Iterator[Issue]:
 
 
 def _replicas_with_old_password(checkup: Checkup, primary: Node, view: NodeView) -> list[Node]:
-    """If the primary has lost all its replicas, returns those that refuse the password that it accepts."""
+    """If the primary has lost all its replicas, returns the replicas that refuse the primary's password."""
     login = login_of(primary)
     if checkup.spec or view.replicas or not primary.setting("requirepass") or user_of(checkup, primary):
         return []

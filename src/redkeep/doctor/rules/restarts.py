@@ -66,7 +66,7 @@ def _restarter(process: ProcessFacts, detection_s: float | None) -> str:
 def _restart_fix(checkup: Checkup, nodes: list[Node]) -> Fix:
     delay = "set RestartSec=60 in its unit, so that Sentinel or Cluster (if used) can promote a replica first"
     if checkup.spec is not None:
-        return f"set persistence: aof in the deployment file, then run redkeep apply. Or {delay}"
+        return f"set `persistence: aof` in the deployment file, then run redkeep apply. Or {delay}"
     if full := [n for n in nodes if n.live_view and n.disk and n.disk.free < 2 * n.live_view.memory]:
         return f"{delay}. Or set appendonly yes when there is space on the disk of {listed(full)}"
     # CONFIG REWRITE waits until the AOF is complete; otherwise a restart could find no data
@@ -99,14 +99,16 @@ def not_supervised(checkup: Checkup) -> Iterator[Issue]:
             accepted = "the host has no usable systemd" if facts and not facts.systemd else ""
         else:
             continue
-        gap = "with RestartSec= longer than a failover, so that an old primary does not return too early"
-        fix = f"create a systemd unit: Restart=always, {gap}. Then run: systemctl enable --now UNIT"
+        delay_advice = (
+            "with RestartSec= longer than a failover, so that an old primary does not return too early"
+        )
+        fix = f"create a systemd unit: Restart=always, {delay_advice}. Then run: systemctl enable --now UNIT"
         if accepted:
             fix = "run redkeep apply on a host with systemd"
         elif checkup.spec:
             fix = Command("redkeep apply")
         elif (unit := process.supervisor).endswith(".service"):
-            fix = f"systemctl edit {unit}: [Service] Restart=always, {gap}. Then run: systemctl enable {unit}"
+            fix = f"systemctl edit {unit}: [Service] Restart=always, {delay_advice}. Then run: systemctl enable {unit}"
         groups[evidence, accepted, fix].append(node)
     for (evidence, accepted, fix), nodes in groups.items():
         yield Issue(listed(nodes), evidence, fix, accepted=accepted)

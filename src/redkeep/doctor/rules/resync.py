@@ -142,6 +142,6 @@ def _larger_buffers(checkup: Checkup, primary: Node, view: NodeView, limit: int)
     lines = set_on_each(checkup, [primary], "client-output-buffer-limit", value)
     backlog, rate = number(view.info.get("repl_backlog_size")), input_rate(view)
     if backlog < rate * BACKLOG_S:
-        more = min(int(rate * BACKLOG_S * 2), LARGEST_BACKLOG) // 1024**2 + 1
-        lines += set_on_each(checkup, [primary], "repl-backlog-size", f"{more}mb")
+        backlog_mib = min(int(rate * BACKLOG_S * 2), LARGEST_BACKLOG) // 1024**2 + 1
+        lines += set_on_each(checkup, [primary], "repl-backlog-size", f"{backlog_mib}mb")
     return "raise the output buffer limit for replicas:", *lines

@@ -32,21 +32,21 @@ def sentinels_too_few(checkup: Checkup) -> Iterator[Issue]:
     groups: dict[str, list[SentinelGroup]] = defaultdict(list)
     for group in sentinel_groups(checkup):
         count = len(group.voters)
-        host, most = Counter(group.voters.values()).most_common(1)[0]
+        host, count_on_host = Counter(group.voters.values()).most_common(1)[0]
         where = f"{listed(group.voters)} (SENTINEL SENTINELS)"
         if count < MIN_SENTINELS:
             groups[f"{count} Sentinel{'s' if count > 1 else ''}: {where}"].append(group)
-        elif count - most < group.majority:
-            problem = f"{most} of {count} Sentinels are on host {host}, and {group.majority} must agree"
+        elif count - count_on_host < group.majority:
+            problem = (
+                f"{count_on_host} of {count} Sentinels are on host {host}, and {group.majority} must agree"
+            )
             groups[f"{problem}: {where}"].append(group)
     for evidence, members in groups.items():
         entry = members[0].entries[0][1]
         monitor = f"sentinel monitor {entry.name} {entry.address.host} {entry.address.port} 2"
         fix = f"run three Sentinels on three independent hosts, each with: {monitor}"
         if checkup.spec:
-            fix = (
-                "write sentinels: 3 and at least three hosts into the deployment file, then run redkeep apply"
-            )
+            fix = "write `sentinels: 3` and at least three hosts into the deployment file, then run redkeep apply"
         yield Issue(listed(group.name for group in members), evidence, fix)
 
 
@@ -83,9 +83,7 @@ def sentinel_monitors_replica(checkup: Checkup) -> Iterator[Issue]:
             commands.append(cli(checkup, node, "SENTINEL", "REMOVE", entry.name))
             names = node.live_view.monitored_addresses if node.live_view else {}
             if other := next((name for name, a in names.items() if checkup.at(a) is primary), ""):
-                advice = (
-                    f"{other} already names the primary. Give applications that name, then remove this one:"
-                )
+                advice = f"{other} already refers to the primary. Give applications that name, then remove this one:"
             elif checkup.spec:
                 commands = [Command("redkeep apply")]
             else:
@@ -107,7 +105,7 @@ def _mixed_deployments(checkup: Checkup, group: SentinelGroup) -> Issue | None:
     epochs = {e.config_epoch for _, e in group.entries}
     if checkup.spec or len(parts) < 2 or related or len(epochs) > 1 or any(len(e) < 2 for _, e in parts):
         return None
-    # RESET alone is not enough: Sentinels that still list a reset one announce themselves to it again
+    # RESET alone is not enough: the other Sentinels would announce themselves to the reset Sentinel again
     moved = [(node, entry, primary) for primary, entries in parts[1:] for node, entry in entries]
     risk = next((r for _, e in group.entries if (r := reset_risk(checkup, e))), "")
     return Issue(
@@ -190,7 +188,7 @@ def _disagreement_fix(checkup: Checkup, group: SentinelGroup, differing: Collect
 
 
 def _primary_advice(checkup: Checkup, group: SentinelGroup) -> str:
-    """Never suggests SENTINEL MONITOR: all other servers would become replicas of the named one and lose their data."""
+    """Never suggests SENTINEL MONITOR: all other servers would become replicas of that server and lose their data."""
     primaries = [node for node, _ in monitored_primaries(checkup, group)]
     if len(primaries) > 1:
         sizes = ", ".join(f"{n} has {n.keys} keys" for n in primaries)

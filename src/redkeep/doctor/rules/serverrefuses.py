@@ -146,7 +146,7 @@ def _paused(checkup: Checkup, node: Node) -> Iterator[Issue]:
 
 
 def _readonly_errors(checkup: Checkup, node: Node, view: NodeView) -> Iterator[Issue]:
-    """Reports writes to a replica, but only if the user named it: every failover causes a few READONLY errors."""
+    """Reports writes to a replica, but only if the user gave its address: every failover causes a few READONLY errors."""
     count = node.error_count("READONLY")
     if not count or view.cluster or str(node.address) not in checkup.target:
         return

@@ -53,7 +53,7 @@ def _wrong_names(checkup: Checkup) -> Iterator[Issue]:
         usage = "the server is advertised as" if clients_use_it else "the server was contacted as"
         yield Issue(
             str(owner or address),
-            f"its certificate names {listed(certificate.names) or 'nothing'}, but {usage} {host}",
+            f"its certificate is valid for {listed(certificate.names) or 'no name'}, but {usage} {host}",
             f"issue a certificate with {host} as subjectAltName, then run CONFIG SET tls-cert-file again",
             why="Clients that verify names refuse this server, for example after a redirection. If you switch the "
             "verification off, any other server can pretend to be this one.",

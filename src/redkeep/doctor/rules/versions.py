@@ -67,7 +67,7 @@ def _after_patches(
     if unfixed := [text for text, cve in problems.items() if cve and cve not in package.fixes]:
         return [f"{text}, but is not in the changelog of {name}" for text in unfixed], ""
     fixed = [cve for cve in problems.values() if cve]
-    proof = f", and its changelog names {listed(fixed)}" if fixed else ""
+    proof = f", and its changelog lists {listed(fixed)}" if fixed else ""
     return list(problems), f"{name} comes from the distribution, which provides fixes{proof}"
 
 
@@ -80,10 +80,10 @@ def _upgrade_fix(engine: Engine, distribution_package: Package | None) -> str:
     newer = "the latest release of a maintained series"
     if engine.flavor == "redis":
         newer = "a maintained release series of Valkey or Redis"
-    meanwhile = "for users that need no scripts: ACL SETUSER NAME -@scripting"
+    workaround = "for users that need no scripts: ACL SETUSER NAME -@scripting"
     if engine.version.major < 6:
-        meanwhile = "if you need no scripts, disable EVAL and EVALSHA with rename-command"
-    return f"upgrade to {newer}: {_UPGRADE_ORDER}. Take a snapshot before you start. Until then, {meanwhile}"
+        workaround = "if you need no scripts, disable EVAL and EVALSHA with rename-command"
+    return f"upgrade to {newer}: {_UPGRADE_ORDER}. Take a snapshot before you start. Until then, {workaround}"
 
 
 @rule("versions-mixed", "info")
@@ -93,5 +93,5 @@ def versions_mixed(checkup: Checkup) -> Iterator[Issue]:
         versions = "; ".join(f"{engine} on {listed(names)}" for engine, names in sorted(groups.items()))
         fix = f"finish the upgrade: {_UPGRADE_ORDER}"
         if checkup.spec:
-            fix = "write engine: {source: bundled} into the deployment file, then: redkeep apply"
+            fix = "write `engine: {source: bundled}` into the deployment file, then: redkeep apply"
         yield Issue("deployment", f"{versions} (INFO server)", fix)

@@ -30,8 +30,8 @@ def wrong_primary(checkup: Checkup) -> Iterator[Issue]:
     yield from _unlisted_primaries(checkup, listed_addresses)
     among_replicas = list(_primaries_among_replicas(checkup))
     yield from among_replicas
-    several = len(checkup.primaries) - len(among_replicas) > 1
-    if checkup.spec and checkup.spec.mode != "cluster" and several:
+    several_primaries = len(checkup.primaries) - len(among_replicas) > 1
+    if checkup.spec and checkup.spec.mode != "cluster" and several_primaries:
         names = [n.name for n, _ in checkup.primaries]
         yield Issue(
             listed(names),
@@ -69,7 +69,7 @@ def _primaries_among_replicas(checkup: Checkup) -> Iterator[Issue]:
 
 
 def _primary_mismatch(checkup: Checkup, chain: list[Node], view: NodeView) -> tuple[Node, str] | None:
-    """Returns the correct primary and the evidence, or ``None`` if the first server of the chain follows it."""
+    """Returns the correct primary and the evidence, or ``None`` if ``chain[0]`` already follows the correct primary."""
     if len(chain) > 2:
         return chain[-1], f"follows a replica: {' -> '.join(n.name for n in chain)} (INFO replication)"
     monitored = {(entry.name, entry.address) for _, entry in checkup.monitored}
