@@ -15,7 +15,7 @@ from redkeep.rescue.disk.tree import Skipped, Stat, Tree, data_of, reason, text_
 from redkeep.run.progress import ProgressMeter
 
 MAX_FILES = 200_000
-#: Limit on file size divided by actual data. A large file above it was made to fill disks or stall readers.
+#: Limit on file size divided by actual data. A large file with a higher ratio was made to fill disks or stall readers.
 _MAX_SPARSE_RATIO = 1000
 
 
@@ -48,7 +48,11 @@ class DataDirectory:
         return sum(file.data_bytes for file in self.files)
 
     def select_files(self, tree: Tree, should_copy: Callable[[bytes], bool | str]) -> None:
-        """``should_copy`` gets a relative name. It returns whether to copy the file, or a reason for skipping it."""
+        """Adds the files to copy.
+
+        ``should_copy`` gets a file name relative to the data directory. It returns whether to copy the file, or a
+        reason for skipping it.
+        """
         for path, name, entry in self._walk_with_links(tree, self.path, b""):
             if not (verdict := should_copy(name)):
                 continue

@@ -45,7 +45,11 @@ _OUTPUTS = ("data", "uncertain", "code", "work", "accounts.sql", "verify.sql", "
 
 
 class Options(Value):
-    """The arguments of ``rescue mysql`` and ``rescue postgres``. ``kind``: a key of ``KINDS``."""
+    """The arguments of ``rescue mysql`` and ``rescue postgres``.
+
+    ``kind``: a key of ``KINDS``. ``patience``: seconds without activity after which the server is killed. ``again``:
+    dump even if the output directory already has a result.
+    """
 
     kind: str
     source: str
@@ -60,9 +64,9 @@ class Options(Value):
 def job(emit: Emit, **arguments: Any) -> dict[str, Any]:
     """Takes the fields of ``Options``, and returns the ``--json`` document."""
     began, options = time.monotonic(), Options(**arguments)
-    into = Path(options.out).absolute()
+    out_dir = Path(options.out).absolute()
     with open_disk(Path(options.source), partition=options.partition) as disk:
-        refuse_inside(disk.where, into, "dump")
+        refuse_inside(disk.where, out_dir, "dump")
         server_class, _ = KINDS[options.kind]
         data = _find_datadir(disk, options.datadir, server_class, emit)
         server_class.select_files(disk.tree, data)
@@ -73,34 +77,36 @@ def job(emit: Emit, **arguments: Any) -> dict[str, Any]:
             "files": hashlib.sha256(files).hexdigest(),
             "journal": disk.journal["partitions"] if disk.journal else [],
         }
-        with lock_output(into, identity, "--out"):
+        with lock_output(out_dir, identity, "--out"):
             programs = str(Path(options.server).resolve()) if options.server else ""
-            if (into / RESULT).exists() and not options.again:
-                earlier: dict[str, Any] = json.loads((into / RESULT).read_bytes())
+            if (out_dir / RESULT).exists() and not options.again:
+                earlier: dict[str, Any] = json.loads((out_dir / RESULT).read_bytes())
                 if programs in ("", earlier.get("programs")):
                     return earlier | {"again": True}
             try:
                 for name in _OUTPUTS:
-                    shutil.rmtree(into / name, ignore_errors=True)
-                    (into / name).unlink(missing_ok=True)
+                    shutil.rmtree(out_dir / name, ignore_errors=True)
+                    (out_dir / name).unlink(missing_ok=True)
                 # A dump is text: numbers and escapes make it larger than tables, indexes make it smaller.
                 needed = data.size * 2 + (256 << 20)
-                require_space(into, needed, "choose a directory on a larger disk with --out")
-                document = _rescue(options, data, disk, into, emit)
-                document |= {"source": str(disk.where), "datadir": identity["datadir"], "out": str(into)}
+                require_space(out_dir, needed, "choose a directory on a larger disk with --out")
+                document = _rescue(options, data, disk, out_dir, emit)
+                document |= {"source": str(disk.where), "datadir": identity["datadir"], "out": str(out_dir)}
                 document |= {"programs": programs, "again": False, "unreplayed_journal": disk.journal}
                 document["seconds"] = round(time.monotonic() - began, 2)
-                write_json(into / RESULT, document)
+                write_json(out_dir / RESULT, document)
                 return document
             except OSError as error:
                 what = f"cannot write: {error.strerror or error}"
                 hint = "free some disk space, then run the command again: it starts from the beginning"
-                raise RedkeepError(what, where=str(into), next=hint) from None
+                raise RedkeepError(what, where=str(out_dir), next=hint) from None
             finally:
-                shutil.rmtree(into / "work", ignore_errors=True)
+                shutil.rmtree(out_dir / "work", ignore_errors=True)
 
 
-def _rescue(options: Options, data: DataDirectory, disk: OldDisk, into: Path, emit: Emit) -> dict[str, Any]:
+def _rescue(
+    options: Options, data: DataDirectory, disk: OldDisk, out_dir: Path, emit: Emit
+) -> dict[str, Any]:
     """Recovers and dumps the data."""
     server_class, dump = KINDS[options.kind]
     description, server = data.description, options.server
@@ -116,10 +122,10 @@ def _rescue(options: Options, data: DataDirectory, disk: OldDisk, into: Path, em
     if not (folders := server_class.programs(description, server)):
         what = f"{written_by}, and no server that reads them is {'in this folder' if server else 'installed'}"
         raise EngineError(what, where=server or text_of(data.path) or "/", next=hint)
-    instance = server_class(into / "work", data, folders, options.patience, emit)
-    result = DumpResult(into, left_out=[(text_of(file.path), file.why) for file in data.left_out])
+    instance = server_class(out_dir / "work", data, folders, options.patience, emit)
+    result = DumpResult(out_dir, left_out=[(text_of(file.path), file.why) for file in data.left_out])
     try:
-        refused = instance.recover(disk.tree)
+        failed_modes = instance.recover(disk.tree)
         version = dump(instance, result, emit)
     except ServerError as error:
         where = f"{text_of(data.path) or '/'}: {written_by} ({description['state']})"
@@ -129,23 +135,23 @@ def _rescue(options: Options, data: DataDirectory, disk: OldDisk, into: Path, em
     for path, count in data.unreadable_bytes.items():
         why = f"{count:,} bytes of it cannot be read; they are zeros in the copy"
         result.left_out.append((text_of(path), why))
-    write_atomic(into / "verify.sql", result.verify)
-    write_atomic(into / "verify.expected", result.expected)
+    write_atomic(out_dir / "verify.sql", result.verify)
+    write_atomic(out_dir / "verify.expected", result.expected)
     tables = [(schema, table) for schema in result.schemas for table in schema.tables]
     for schema, table in tables:
         if NOTE_NAME.search(os.fsencode(f"{schema.name}/{table.name}")):
             result.look_at.append((f"table {schema.name}.{table.name}", "its name looks like a ransom note"))
-    top = disk.where / "files" if disk.form == "bundle" else disk.where
-    logs = binlog_command(description["binary_logs"], str(top) if top.is_dir() else "bundle/files")
+    root_dir = disk.where / "files" if disk.form == "bundle" else disk.where
+    logs = binlog_command(description["binary_logs"], str(root_dir) if root_dir.is_dir() else "bundle/files")
     states = [table.state for _, table in tables]
     old_version = f"{description['flavor']} {description['version']}"
     same_version = version.split(".")[:2] == old_version.split(".")[:2]
     return {
         "was": {key: description[key] for key in ("flavor", "version", "state", "why", "bytes")},
         "server": version,
-        "refused": refused,
+        "refused": failed_modes,
         "way": instance.mode,
-        "hint": hint if refused and not server and not same_version else "",
+        "hint": hint if failed_modes and not server and not same_version else "",
         "complete": not result.left_out and set(states) <= {"exact"} and not disk.journal,
         "tables": {state: states.count(state) for state in dict.fromkeys(["exact", *states])},
         "schemas": [schema.as_json() for schema in result.schemas],

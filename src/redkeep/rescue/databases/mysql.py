@@ -17,7 +17,7 @@ import pymysql
 from redkeep.errors import EngineError
 from redkeep.rescue.databases.datadir import DataDirectory
 from redkeep.rescue.databases.server import DatabaseServer, ServerError, Write, find_program, program_folders
-from redkeep.rescue.disk.tree import Tree, is_file, raw_of, text_of
+from redkeep.rescue.disk.tree import Tree, is_file, text_of, to_bytes
 from redkeep.rescue.inspection.databases import BINARY_LOG, data_directory, holds_data, mysql_directories
 from redkeep.rescue.inspection.diskscan import DiskScan
 
@@ -77,7 +77,7 @@ _RAW_CONVERTERS: dict[Any, Any] = dict(pymysql.converters.encoders)
 #: Exceptions caused by a malformed reply.
 _PROTOCOL_ERRORS = (OSError, ValueError, LookupError, TypeError, AssertionError, struct.error)
 #: Matches data files, but no configuration files.
-_FILES = re.compile(
+_DATA_FILES = re.compile(
     rb"ibdata\w*|ib_logfile\d+|undo[\w.]*|aria_log[\w.]*|[\w.-]+\.ib[du]|tc\.log|ddl_recovery[\w.-]*\.log|"
     rb"#ib_\w+\.dblwr|#innodb_redo/#ib_redo\d+(?:_tmp)?|"
     rb"[^/]+/(?:db\.opt|[^/]+\.(?:frm|ibd|MYD|MYI|MAD|MAI|CSV|CSM|ARZ|ARM|ARN|MRG|TRG|TRN|par|sdi|cfg))",
@@ -90,8 +90,8 @@ _OPTIONS_FROM_LOG = {
     "--lower-case-table-names=": r"data dictionary \('([12])'\)",
     "--innodb-page-size=": r"uses page size (\d+), but",
 }
-#: MySQL versions of the data (from, below) -> the series on conda-forge that reads them. 8.4 and 9 also recover
-#: crashed data of earlier versions, except redo logs from before 8.0.30.
+#: A range of MySQL versions (the end is excluded) -> the series on conda-forge that reads their data.
+#: MySQL 8.4 and 9 also recover crashed data of earlier versions, except redo logs from before 8.0.30.
 _CONDA_SERIES = (((5, 7), (5, 8), "5.7"), ((8, 0, 30), (8, 4), "8.4"), ((8, 4), (math.inf,), "9"))
 _PAGE = 16384  # default page size in bytes
 _BIN_DIRS = [Path(p) for p in ("/usr/sbin", "/usr/bin", "/usr/libexec", "/usr/local/sbin", "/usr/local/bin")]
@@ -113,8 +113,9 @@ class MySQL(DatabaseServer):
     @staticmethod
     def select_files(tree: Tree, datadir: DataDirectory) -> None:
         datadir.select_files(tree, _should_copy)
-        # A transaction is committed once it is in the binary log. The redo log records that later (XA recovery).
-        logs = [path for path in map(raw_of, datadir.description["binary_logs"]) if is_file(tree, path)]
+        # Crash recovery needs the last binary logs: a transaction is committed once it is in the binary log, and the
+        # redo log records the commit later (XA recovery).
+        logs = [path for path in map(to_bytes, datadir.description["binary_logs"]) if is_file(tree, path)]
         for path in logs[-2:]:
             directory, _, name = path.rpartition(b"/")
             if directory == logs[-1].rpartition(b"/")[0]:
@@ -249,19 +250,19 @@ class MySQL(DatabaseServer):
     def rows(self, query: str, *arguments: str) -> list[tuple[str, ...]]:
         """Returns the rows of a query as text. ``%s`` marks an argument. Raises ``ServerError``."""
         for argument in arguments:
-            value = raw_of(argument).hex()
+            value = to_bytes(argument).hex()
             query = query.replace("%s", f"X'{value}'" if value else "''", 1)
         with self.reading(), self.watchdog():
             try:
                 if self._connection is None or not self._connection.open:
                     self._connection = self._connect()
                 with self._connection.cursor() as cursor:
-                    cursor.execute(raw_of(query))
-                    return [tuple(map(_text, row)) for row in cursor.fetchall()]
+                    cursor.execute(to_bytes(query))
+                    return [tuple(map(_value_text, row)) for row in cursor.fetchall()]
             except (pymysql.MySQLError, *_PROTOCOL_ERRORS) as error:
                 message = f"the answer was not understood ({type(error).__name__})"
                 if isinstance(error, pymysql.MySQLError) and len(error.args) > 1:
-                    message = " ".join(_text(error.args[1]).split())[:300]
+                    message = " ".join(_value_text(error.args[1]).split())[:300]
                 raise ServerError(self.failure_reason(message)) from None
 
     def dump(self, write: Write, *words: str, size: int | None = None) -> None:
@@ -292,7 +293,7 @@ class MySQL(DatabaseServer):
         super().stop()
 
 
-def _text(value: Any) -> str:
+def _value_text(value: Any) -> str:
     """Converts a value from the server to text without losing bytes."""
     if isinstance(value, bytes):
         return value.decode("utf-8", "surrogateescape")
@@ -302,7 +303,7 @@ def _text(value: Any) -> str:
 def _should_copy(name: bytes) -> bool | str:
     if name.endswith((b".isl", b".sym")):
         return "this file points to another directory, which is not copied"
-    return bool(_FILES.fullmatch(name))
+    return bool(_DATA_FILES.fullmatch(name))
 
 
 def _innodb_options(datadir: DataDirectory) -> list[str]:

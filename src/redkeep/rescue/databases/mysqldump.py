@@ -21,15 +21,15 @@ from redkeep.rescue.databases.result import (
     file_name,
 )
 from redkeep.rescue.databases.server import ServerError
-from redkeep.rescue.disk.tree import raw_of, text_of
+from redkeep.rescue.disk.tree import text_of, to_bytes
 from redkeep.rescue.inspection.databases import decode_name
 from redkeep.rescue.output import open_private
 
-_SYSTEM = ("mysql", "information_schema", "performance_schema", "sys")
+_SYSTEM_SCHEMAS = ("mysql", "information_schema", "performance_schema", "sys")
 #: InnoDB's crash recovery does not cover the tables of these engines, so they are always checked.
 _CHECKED_ENGINES = {"MyISAM", "Aria", "CSV", "ARCHIVE"}
 _NOT_CLOSED = "client is using or hasn't closed the table properly"
-_SESSION = (
+_SESSION_SETUP = (
     "SET NAMES utf8mb4;\nSET time_zone = '+00:00', foreign_key_checks = 0, unique_checks = 0;\n"
     "SET sql_mode = 'NO_AUTO_VALUE_ON_ZERO';\n"
 )
@@ -52,7 +52,7 @@ def dump(server: MySQL, result: DumpResult, emit: Emit) -> str:
     ((version,),) = server.rows("SELECT VERSION()")
     _record_recovery(server, result)
     query = "SELECT schema_name, default_character_set_name, default_collation_name FROM information_schema.schemata"
-    schemas = sorted(row for row in server.rows(query) if row[0].lower() not in _SYSTEM)
+    schemas = sorted(row for row in server.rows(query) if row[0].lower() not in _SYSTEM_SCHEMAS)
     sizes: Counter[tuple[str, str] | None] = Counter()
     partly_unreadable = set()
     for file in server.datadir.files:
@@ -62,7 +62,7 @@ def dump(server: MySQL, result: DumpResult, emit: Emit) -> str:
     for number, (name, charset, collation) in enumerate(schemas):
         schema = Schema(name, result.folder)
         result.schemas.append(schema)
-        header = f"{_SESSION}CREATE DATABASE IF NOT EXISTS {quoted(name)}"
+        header = f"{_SESSION_SETUP}CREATE DATABASE IF NOT EXISTS {quoted(name)}"
         header += f" DEFAULT CHARACTER SET {charset} COLLATE {collation};\nUSE {quoted(name)};\n"
         try:
             rows = server.rows(f"SHOW FULL TABLES FROM {quoted(name)}")
@@ -123,9 +123,9 @@ def _check_table(server: MySQL, schema: str, table: Table, result: DumpResult) -
     if server.recovery_level >= 3 and engine not in _CHECKED_ENGINES:
         table.add_problem("read without the redo log: recent changes may be missing or partial")
     elif server.recovery_level or engine in _CHECKED_ENGINES:
-        problems = _problems(server, f"CHECK TABLE {name}")
+        problems = _table_problems(server, f"CHECK TABLE {name}")
         if any(_NOT_CLOSED not in problem for problem in problems):
-            remaining = _problems(server, f"REPAIR TABLE {name}")
+            remaining = _table_problems(server, f"REPAIR TABLE {name}")
             state = "damaged" if remaining else "damaged, and repaired on the copy"
             table.add_problem(f"{state}: {'; '.join(remaining or problems)[:300]}")
         elif problems and server.datadir.description["state"] != "clean":
@@ -149,7 +149,7 @@ def _check_table(server: MySQL, schema: str, table: Table, result: DumpResult) -
     except ServerError as error:
         table.add_problem(str(error))
     if table.state == "exact":
-        result.verify = (result.verify or _SESSION) + f"{checksum_query};\n"
+        result.verify = (result.verify or _SESSION_SETUP) + f"{checksum_query};\n"
         # The client escapes these characters in --batch mode.
         escapes = str.maketrans({"\\": "\\\\", "\t": "\\t", "\n": "\\n"})
         answer = [display_name(f"{schema}.{table.name}"), count, table.contents]
@@ -172,8 +172,8 @@ def _checksum_query(schema: str, table: str, columns: list[tuple[str, ...]]) -> 
     return f"SELECT {label}, COUNT(*), {sums} FROM {quoted(schema, table)}"  # noqa: S608  all are quoted
 
 
-def _problems(server: MySQL, query: str) -> list[str]:
-    """Returns the problems that CHECK or REPAIR TABLE reports. Ignores engines that do not support it."""
+def _table_problems(server: MySQL, query: str) -> list[str]:
+    """Returns the problems that CHECK or REPAIR TABLE reports. Ignores engines that do not support the statement."""
     texts = [" ".join(row[3].split()) for row in server.rows(query) if row[2].lower() not in ("note", "info")]
     return [
         text for text in texts if text not in ("OK", "Table is already up to date") and "support" not in text
@@ -194,7 +194,7 @@ def _dump_table(
         exact = table.state == "exact"
         with open_private(schema.file(exact=exact), "a+b") as out:
             begin = out.tell()
-            out.write(raw_of(definition if begin else header + definition))
+            out.write(to_bytes(definition if begin else header + definition))
             last_row_end = rows_begin = out.tell()
 
             def write(data: bytes) -> None:
@@ -228,7 +228,7 @@ def _report_unlisted(server: MySQL, result: DumpResult) -> None:
     listed = {(schema.name, table.name) for schema in result.schemas for table in schema.tables}
     files = [file.name for file in server.datadir.files if file.name.endswith((b".ibd", b".MYD", b".MAD"))]
     for schema, name in sorted(set(filter(None, map(_table_of, files))) - listed):
-        if schema not in _SYSTEM and not name.lower().startswith(
+        if schema not in _SYSTEM_SCHEMAS and not name.lower().startswith(
             ("#sql", "fts_")
         ):  # temporary, full-text index
             path = f"{text_of(server.datadir.path)}/{schema}/{name}"
@@ -251,7 +251,7 @@ def _dump_code(server: MySQL, result: DumpResult) -> None:
                 continue
             file = f"code/{file_name(schema.name)}.sql"
             with open_private(result.folder / file, "a+b") as out:
-                out.write(raw_of(f"{_CODE_HEADER}SET NAMES utf8mb4;\nUSE {quoted(schema.name)};\n"))
+                out.write(to_bytes(f"{_CODE_HEADER}SET NAMES utf8mb4;\nUSE {quoted(schema.name)};\n"))
                 if names["views"]:
                     words = ["--force", "--no-data", "--skip-triggers"]
                     server.dump(out.write, *words, "--", schema.name, *names["views"])
@@ -315,5 +315,5 @@ def _dump_accounts(server: MySQL, result: DumpResult) -> None:
         statements.append(f"SET DEFAULT ROLE {account(row, 'default_role_')} TO {account(row)};\n")
     if accounts:
         with open_private(result.folder / "accounts.sql", "a+b") as out:
-            out.write(raw_of(_ACCOUNTS_HEADER + "".join(statements)))
+            out.write(to_bytes(_ACCOUNTS_HEADER + "".join(statements)))
         result.look_at.append(("accounts.sql", f"{len(accounts)} accounts, locked and without passwords"))

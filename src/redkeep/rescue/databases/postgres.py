@@ -22,7 +22,7 @@ from redkeep.rescue.databases.server import (
     first_error,
     program_folders,
 )
-from redkeep.rescue.disk.tree import Tree, raw_of
+from redkeep.rescue.disk.tree import Tree, to_bytes
 from redkeep.rescue.inspection.databases import postgres_directories, postgres_directory
 from redkeep.rescue.output import open_private
 from redkeep.rescue.sandbox import user
@@ -44,17 +44,17 @@ _SAFE_SETTINGS = {
     "logging_collector": "off",
 }
 #: Overrides settings of databases and roles (ALTER DATABASE ... SET) that could load libraries or block the dump.
-_SESSION = (
+_SESSION_OPTIONS = (
     "-c session_preload_libraries= -c local_preload_libraries= -c default_transaction_read_only=off "
     "-c statement_timeout=0 -c search_path=pg_catalog"
 )
 _PAGE = 8192  # bytes
-#: Debian's and PostgreSQL's own packages, by major version.
+#: Program directories of Debian's and PostgreSQL's own packages. ``{}`` is the major version.
 _BIN_DIRS = ("/usr/lib/postgresql/{}/bin", "/usr/pgsql-{}/bin", "/usr/local/pgsql-{}/bin")
 #: Substitute for missing locales. Its different collation affects only text indexes, which a dump does not read.
 _LOCALE = Path("/usr/lib/locale/C.utf8")
 #: Not copied: settings, logs and runtime files. Also ``N_init`` files, which make crash recovery empty the unlogged
-#: tables (``reinit.c``). The WAL still has them for tables created or truncated after the checkpoint.
+#: tables (``reinit.c``). The WAL still has these files for tables created or truncated after the checkpoint.
 _EXCLUDED = re.compile(
     rb"(?:postmaster\.(?:pid|opts)|[^/]+\.(?:conf|signal|crt|key|pem)|log/.*|pg_log/.*|pg_stat_tmp/.*|.*/pgsql_tmp/.*)|"
     rb"(?:.*/)?\d+_init(?:\.\d+)?",
@@ -91,7 +91,10 @@ class Postgres(DatabaseServer):
 
     @staticmethod
     def max_page_lsn(name: bytes, data: bytes, offset: int) -> int:
-        """A page begins with its LSN in two halves, and has its size and version at offset 18 (``bufpage.h``)."""
+        """Returns the highest LSN (log sequence number) of the pages in a chunk of a file.
+
+        A page begins with its LSN in two halves, and has its size and version at offset 18 (``bufpage.h``).
+        """
         if not name.startswith((b"base/", b"global/", b"pg_tblspc/")):
             return 0
         headers = [data[page : page + 20] for page in range(-offset % _PAGE, len(data) - _PAGE + 1, _PAGE)]
@@ -165,9 +168,11 @@ class Postgres(DatabaseServer):
         """Passes the names in environment variables, because a name in an argument could be taken for an option."""
         options = "-c zero_damaged_pages=on -c ignore_checksum_failure=on" if ignore_damage else ""
         variables = {"PGHOST": "/work", "PGUSER": self.user, "PGDATABASE": database}
-        argv = self._command(*words, **variables, PGCLIENTENCODING="UTF8", PGOPTIONS=f"{options} {_SESSION}")
+        argv = self._command(
+            *words, **variables, PGCLIENTENCODING="UTF8", PGOPTIONS=f"{options} {_SESSION_OPTIONS}"
+        )
         with self.reading():
-            self.client(argv, write, raw_of(text))
+            self.client(argv, write, to_bytes(text))
 
     def rows(
         self,
@@ -187,7 +192,9 @@ class Postgres(DatabaseServer):
 
     def dump(self, write: Write, database: str, options: Sequence[str], *, ignore_damage: bool) -> None:
         """Dumps one database. Raises ``ServerError``, possibly after partial output."""
-        if database != "postgres":  # every server has this one, and ``LOAD`` is connected to it
+        if (
+            database != "postgres"
+        ):  # every server has this database, and the command in ``LOAD`` connects to it
             options = ["--create", *options]
         self._run_client(
             ["pg_dump", "--no-tablespaces", *options], database, write, ignore_damage=ignore_damage
@@ -293,24 +300,24 @@ def _dump_database(server: Postgres, name: str, result: DumpResult, *, inconsist
     tables = server.rows(name, TABLES, 2)
     intact = server.rows(name, STABLE_OUTPUT + CONTENTS, 3, skip_errors=True)
     error = first_error(server.errors, 0)
-    sums = {table: (int(rows), contents) for table, rows, contents in intact}
-    readable = set(sums)
-    if len(sums) < len(tables):
+    checksums = {table: (int(rows), contents) for table, rows, contents in intact}
+    readable = set(checksums)
+    if len(checksums) < len(tables):
         salvaged = server.rows(name, STABLE_OUTPUT + CONTENTS, 3, skip_errors=True, ignore_damage=True)
         readable = {table for table, _, _ in salvaged}
     schema = Schema(name, result.folder)
     for table, logged in tables:
-        rows, contents = sums.get(table, (None, ""))
+        rows, contents = checksums.get(table, (None, ""))
         entry = Table(table, rows=rows, contents=contents)
         schema.tables.append(entry)
         if problem:
             entry.add_problem(problem)
-        if table not in sums:
+        if table not in checksums:
             why = f"damaged: {error}; the damaged pages are left out"
             entry.add_problem(why, "uncertain" if table in readable else "lost")
         elif logged == "f" and server.datadir.description["state"] == "crashed":
             entry.add_problem("an unlogged table: recent changes, or all of its rows, may be missing")
-    exact = not problem and len(sums) == len(tables)
+    exact = not problem and len(checksums) == len(tables)
     options = [f"--exclude-table-data={table}" for table, _ in tables if table not in readable]
     with open_private(schema.file(exact=exact), "a+b") as out:
         server.dump(out.write, name, options, ignore_damage=not exact)

@@ -8,7 +8,7 @@ from dataclasses import asdict, dataclass, field
 from pathlib import Path
 from typing import Any, Literal
 
-from redkeep.rescue.disk.tree import raw_of, text_of
+from redkeep.rescue.disk.tree import text_of, to_bytes
 
 TableState = Literal["exact", "uncertain", "incomplete", "lost"]
 INCONSISTENT_COPY = (
@@ -18,12 +18,12 @@ INCONSISTENT_COPY = (
 
 def display_name(name: str) -> str:
     """Returns the name with invalid UTF-8 escaped, for JSON and display."""
-    return text_of(raw_of(name))
+    return text_of(to_bytes(name))
 
 
 def file_name(schema: str) -> str:
     """Returns a unique file name for the schema that cannot escape its directory."""
-    name = urllib.parse.quote(raw_of(schema), safe="")
+    name = urllib.parse.quote(to_bytes(schema), safe="")
     name = name.replace(".", "%2E") if name.startswith(".") else name
     if len(name) > 180:
         name = name[:150] + "-" + hashlib.sha256(name.encode()).hexdigest()[:16]

@@ -45,13 +45,16 @@ def find_program(folders: Sequence[Path], *names: str) -> Path | None:
 
 def program_folders(server: str, defaults: Sequence[Path]) -> list[Path]:
     """Returns the folders to search for programs: those below ``--server``, or else ``defaults``."""
-    top = Path(server).resolve()
-    top = top.parent if top.name in ("bin", "sbin") else top
-    return [top / "bin", top / "sbin", top / "libexec"] if server else list(defaults)
+    install_dir = Path(server).resolve()
+    install_dir = install_dir.parent if install_dir.name in ("bin", "sbin") else install_dir
+    return [install_dir / "bin", install_dir / "sbin", install_dir / "libexec"] if server else list(defaults)
 
 
 class DatabaseServer(ABC):
-    """``folders`` contain the programs. The copy of the data is in ``sandbox_dir/data``."""
+    """A database server in a sandbox. ``folders``: the directories of its programs.
+
+    The copy of the data is in ``sandbox_dir/data``.
+    """
 
     #: Recovery modes to try in order: a normal start, then modes that ignore more and more damage.
     MODES: ClassVar[tuple[str, ...]]
@@ -77,7 +80,8 @@ class DatabaseServer(ABC):
         #: The highest LSN of any page. If it is past the end of the log, that page was copied later than the log.
         self.max_lsn = 0
         self._restart_error = ""  # why the server could not be restarted
-        # These files have no name: in the sandbox, the server could replace them with links to the operator's files.
+        # These files have no name, because the server could replace named files in the sandbox with links to the
+        # operator's files.
         self._log: IO[bytes] = tempfile.TemporaryFile()  # noqa: SIM115
         self._errors: IO[bytes] = tempfile.TemporaryFile()  # noqa: SIM115
 
@@ -132,17 +136,17 @@ class DatabaseServer(ABC):
             self.max_lsn = max(self.max_lsn, self.max_page_lsn(name, data, offset))
         sandbox.chown_to_user(self.sandbox_dir.rglob("*"))
         self._deadline = time.monotonic() + self._patience * (12 + self.datadir.size / 2**30)
-        refused: list[dict[str, str]] = []
+        failed_modes: list[dict[str, str]] = []
         for mode in self.MODES:
             self.mode = mode
             self._emit(Note(f"starting a server on the copy {self.mode}".rstrip()))
             try:
                 self.restart()
-                return refused
+                return failed_modes
             except ServerError as error:
-                refused.append({"how": self.mode or "as it is", "why": str(error)})
+                failed_modes.append({"how": self.mode or "as it is", "why": str(error)})
                 self._emit(Note(f"the server does not start: {error}"))
-        raise ServerError(f"the server does not start on the copy: {refused[0]['why']}")
+        raise ServerError(f"the server does not start on the copy: {failed_modes[0]['why']}")
 
     def restart(self) -> None:
         """Starts the server in a new sandbox."""
@@ -193,8 +197,8 @@ class DatabaseServer(ABC):
 
     def _run(self, argv: Sequence[str], stdin: int, stdout: Any, stderr: Any) -> subprocess.Popen[bytes]:
         # An unpacked archive has its libraries beside the folder of its programs.
-        top = self.folders[0].parent
-        program_dirs = [] if top.is_relative_to("/usr") else [top]
+        install_dir = self.folders[0].parent
+        program_dirs = [] if install_dir.is_relative_to("/usr") else [install_dir]
         return sandbox.start(self.sandbox_dir, argv, program_dirs, stdin=stdin, stdout=stdout, stderr=stderr)
 
     def _check_sandbox(self, errors: str, program: str) -> None:
@@ -255,7 +259,7 @@ class DatabaseServer(ABC):
         return _tail(self._errors)
 
     def failure_reason(self, default: str) -> str:
-        """Returns why a query failed. The death of the server explains more than the client's own error."""
+        """Returns why a query failed. If the server died, reports that instead of the client's error."""
         return self._kill_reason or ("the server died while reading it" if self.has_exited() else default)
 
     def has_exited(self) -> bool:
@@ -329,6 +333,6 @@ def first_error(log: str, status: int) -> str:
         for mark in ("[ERROR]", "PANIC:", "FATAL:", "ERROR:"):
             if mark in line:
                 return " ".join(line.partition(mark)[2].split())[:300]
-    if status > 128:  # bubblewrap's way to report a signal
+    if status > 128:  # bubblewrap reports a signal as 128 plus its number
         return f"it died of {signal.Signals(status - 128).name}"
     return _last_line(log)
