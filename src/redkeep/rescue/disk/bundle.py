@@ -92,7 +92,10 @@ class Bundle:
         return _read_entries(self.directory / MANIFEST) | _read_entries(self.directory / PROGRESS)
 
     def open_progress_log(self) -> TextIO:
-        """If the process is killed, the last few lines are lost, and those files are copied again."""
+        """Opens the log of finished files.
+
+        If the process is killed, the last few lines are lost, and those files are copied again.
+        """
         file = (self.directory / PROGRESS).open("a", encoding="ascii", buffering=1 << 16)
         file.write("\n")  # ends a partial line from a killed run
         return file
@@ -123,15 +126,20 @@ def read_json(path: Path) -> Any:
         return None
 
 
-#: Names allowed in a bundle's directory. A server's root that an intruder made look like a bundle has others too.
-_NAMES = {PROGRESS, "files", *(name + new for name in (MARKER, MANIFEST, NOT_TAKEN) for new in ("", ".new"))}
+#: Names allowed in a bundle's directory. An intruder may make a server's root directory look like a bundle, but that
+#: directory contains other names too.
+_ALLOWED_NAMES = {
+    PROGRESS,
+    "files",
+    *(name + new for name in (MARKER, MANIFEST, NOT_TAKEN) for new in ("", ".new")),
+}
 _MAX_MARKER_BYTES = 1 << 20
 
 
 def is_bundle(where: Path) -> bool:
     """Whether the directory was made by ``extract``, and holds nothing else. Links are not followed."""
     try:
-        if not {MARKER, "files"} <= {path.name for path in where.iterdir()} <= _NAMES:
+        if not {MARKER, "files"} <= {path.name for path in where.iterdir()} <= _ALLOWED_NAMES:
             return False
         files, marker = (where / "files").lstat(), (where / MARKER).lstat()
     except OSError:
@@ -189,7 +197,10 @@ def bundle_tree(where: Path) -> Tree:
 def _apply_manifest(
     directory: bytes, entries: list[Any], items: dict[bytes, ManifestEntry], links: list[ManifestEntry]
 ) -> list[Any]:
-    """Applies the manifest to entries from ``helper.list_directories``. Parent directories may be missing from it."""
+    """Applies the manifest to entries from ``helper.list_directories``.
+
+    Parent directories may be missing from the manifest.
+    """
     merged = []
     for name, mode, uid, gid, size, mtime, *more in entries:
         item = items.get(directory + b"/" + name.encode("latin-1"))

@@ -1,5 +1,5 @@
-"""Cached access to files through ``helper.py``. Paths here are mounted paths: the root of a mounted file system,
-then a path without links. ``tree.py`` resolves the old server's paths to these.
+"""Cached access to files through ``helper.py``. Paths here are "mounted paths": the root of a mounted file system,
+followed by a path without links. ``tree.py`` converts the old server's paths to mounted paths.
 
 SSH round trips are slow, so many directories are listed at once, and small files are read ahead.
 """
@@ -118,13 +118,15 @@ class Files:
             listings, _ = self._call_helper("list_directories", path.decode("latin-1"), root_length)
             for text, entries, error in listings:
                 directory = text.encode("latin-1")
-                self._listings[directory] = OSError(*error) if error else self._cache(directory, entries)
+                self._listings[directory] = (
+                    OSError(*error) if error else self._cache_listing(directory, entries)
+                )
         listing = self._listings[path]
         if isinstance(listing, OSError):
             raise listing
         return listing
 
-    def _cache(self, directory: bytes, entries: Any) -> dict[bytes, Stat]:
+    def _cache_listing(self, directory: bytes, entries: Any) -> dict[bytes, Stat]:
         children = {}
         for text, mode, uid, gid, size, mtime, device, inode, link_or_header in sorted(entries):
             name = text.encode("latin-1")

@@ -1,7 +1,7 @@
 """Mounts and reads a dead server's disks. ``helperhost.py`` sends this program to a helper host as text.
 
 It needs root, Python 3.7 and standard tools. It mounts in a private mount namespace, and loop devices disappear with
-their mounts, so it leaves nothing behind even if killed. It chroots into the directory of the mounts, so links on a
+their mounts, so it leaves nothing behind even if killed. It uses chroot to enter the directory of the mounts, so links on a
 disk cannot reach the host's files. It never executes a file from a disk.
 
 It prints the partitions as a JSON line, then serves the requests of ``HelperConnection``. A request is a JSON line
@@ -85,7 +85,7 @@ class Disks:
                     f"{path} is in use on that host: use its mount point instead, {in_use_at[0]}"
                 )
         else:
-            device = self._image(path)
+            device = self._attach_image(path)
         prefix = "" if disk == 0 else os.path.basename(path) + "-"
         table = ""
         with suppress(HelperError):
@@ -100,37 +100,37 @@ class Disks:
                     "disk": disk,
                     "number": str(number),
                 }
-                self._probe(part, self._loop(device, begin, sectors * 512))
+                self._probe(part, self._attach_loop(device, begin, sectors * 512))
         if not table:
             self._probe({"name": prefix.rstrip("-") or "disk", "disk": disk}, device)
 
-    def _image(self, path: str) -> str:
+    def _attach_image(self, path: str) -> str:
         """Returns a loop device for an image. Formats other than raw are converted first."""
         with open(path, "rb") as file:
             header = file.read(8)
-        for magic, form in FORMATS.items():
+        for magic, image_format in FORMATS.items():
             if not header.startswith(magic):
                 continue
-            info = json.loads(run("qemu-img", "info", "-f", form, "--output=json", path))
+            info = json.loads(run("qemu-img", "info", "-f", image_format, "--output=json", path))
             data = info.get("format-specific", {}).get("data", {})
             other_files = any(extent.get("filename") != path for extent in data.get("extents", ()))
-            # A guest can write such a header to its raw disk to gain access to a file of the host.
+            # A virtual machine can write such a header to its raw disk to gain access to a file of the host.
             if info.get("backing-filename") or data.get("data-file") or other_files:
                 raise HelperError(f"{path} has a backing file: merge both first, with qemu-img convert")
-            return self._copy("qemu-img", "convert", "-f", form, "-O", "raw", path)
-        return self._loop(path, read_only=True)
+            return self._attach_copy("qemu-img", "convert", "-f", image_format, "-O", "raw", path)
+        return self._attach_loop(path, read_only=True)
 
-    def _copy(self, *command: str) -> str:
+    def _attach_copy(self, *command: str) -> str:
         """Returns a loop device for the file that ``command`` writes. The unlinked file disappears with the device."""
         descriptor, copy = tempfile.mkstemp(prefix="redkeep-rescue-", dir="/var/tmp")
         os.close(descriptor)
         try:
             run(*command, copy)
-            return self._loop(copy)
+            return self._attach_loop(copy)
         finally:
             os.unlink(copy)
 
-    def _loop(self, path: str, begin: int = 0, size: int = 0, read_only: bool = False) -> str:
+    def _attach_loop(self, path: str, begin: int = 0, size: int = 0, read_only: bool = False) -> str:
         """Returns a new loop device for a byte range. Size 0 means up to the end."""
         if stat.S_ISBLK(os.stat(path).st_mode) and run("blockdev", "--getro", path).strip() == "1":
             read_only = True
@@ -168,7 +168,7 @@ class Disks:
             except HelperError as error:
                 if "read-only" not in str(error):
                     raise
-                copy = self._copy("cp", "--sparse=always", source[-1])
+                copy = self._attach_copy("cp", "--sparse=always", source[-1])
                 run("mount", "--options", options, *source[:-1], copy, mount_point)
             part["root"] = root
         except HelperError as error:
@@ -209,7 +209,7 @@ class Disks:
             begin = int(segment["pe_start"]) + int(segment["pvseg_start"]) * extent
             size, device = int(segment["pvseg_size"]) * extent, segment["pv_name"]
             if len(segments) == 1:
-                return self._loop(device, begin, size)
+                return self._attach_loop(device, begin, size)
             table += f"{int(segment['seg_start']) // 512} {size // 512} linear {device} {begin // 512}\n"
         name = f"redkeep-rescue-{os.getpid()}-{len(self.mapper_devices)}"
         self.mapper_devices.append(name)

@@ -28,7 +28,7 @@ if TYPE_CHECKING:
 #: scp syntax: a host, then devices, images or directories on it.
 _REMOTE = re.compile(r"(?P<login>[^/]+):(?P<paths>/.*)")
 #: The temporary directory only holds mounts, which other processes cannot see.
-_START = """python=$(command -v python3 || command -v /usr/libexec/platform-python) || {
+_START_SCRIPT = """python=$(command -v python3 || command -v /usr/libexec/platform-python) || {
   echo '{"error": "no Python on that host", "next": "apt-get install python3"}'; exit; }
 top=$(mktemp -d) && unshare --mount --propagation private "$python" -I -c %s "$top" %s; rmdir "$top"
 """
@@ -51,7 +51,7 @@ def absolute(source: Path) -> str:
     return str(source if parse_remote(str(source)) else source.resolve())
 
 
-def _host(source: str, accept: Accept) -> tuple[Host, list[str]]:
+def _host_and_paths(source: str, accept: Accept) -> tuple[Host, list[str]]:
     remote = parse_remote(source)
     if remote is None:
         if os.geteuid() != 0:
@@ -67,12 +67,15 @@ def _host(source: str, accept: Accept) -> tuple[Host, list[str]]:
 
 @asynccontextmanager
 async def connect_helper(source: str, accept: Accept) -> AsyncIterator[socket.socket]:
-    """Yields a socket to the helper program, which exits when it closes. Raises ``HostError`` and ``RefusedError``."""
-    host, paths = _host(source, accept)
+    """Yields a socket to the helper program. The program exits when the socket closes.
+
+    Raises ``HostError`` and ``RefusedError``.
+    """
+    host, paths = _host_and_paths(source, accept)
     program = (files("redkeep.rescue.disk") / "helper.py").read_text()
     pumps = []
     try:
-        session = await host.session(_START % (quote(program), " ".join(map(quote, paths))))
+        session = await host.session(_START_SCRIPT % (quote(program), " ".join(map(quote, paths))))
         parent_end, child_end = socket.socketpair()
         replies, requests = session.streams
         reader, writer = await asyncio.open_connection(sock=parent_end)
@@ -101,7 +104,7 @@ class HelperConnection:
         self._socket = socket.socket(fileno=os.dup(int(os.environ[CONNECTION])))
         self._socket.settimeout(_MOUNT_TIMEOUT)
         self._replies = self._socket.makefile("rb")
-        greeting = json.loads(self._line())
+        greeting = json.loads(self._read_line())
         if "error" in greeting:
             self.close()
             hint = greeting.get("next", "fix this on the helper host, then run the command again")
@@ -120,7 +123,7 @@ class HelperConnection:
             self._socket.sendall(json.dumps([name, arguments]).encode() + b"\n")
         except OSError:
             raise self._connection_lost() from None
-        length = int(self._line())
+        length = int(self._read_line())
         reply = self._replies.read(length)
         if len(reply) < length:
             raise self._connection_lost()
@@ -130,7 +133,7 @@ class HelperConnection:
             raise OSError(document["errno"], document["reason"])
         return document, data
 
-    def _line(self) -> bytes:
+    def _read_line(self) -> bytes:
         with suppress(OSError):
             if line := self._replies.readline():
                 return line

@@ -20,7 +20,10 @@ def journal_warning(partitions: Sequence[str]) -> dict[str, Any]:
 
 
 def directory_journal(directory: Path) -> dict[str, Any] | None:
-    """Returns the journal warning if a dirty disk is mounted here or below with ``noload`` or ``norecovery``."""
+    """Returns the journal warning if a disk that needs a replay is mounted with ``noload`` or ``norecovery``.
+
+    Checks the disk that holds ``directory``, and all disks that are mounted below it.
+    """
     mounts = Path("/proc/self/mountinfo")
     if not mounts.exists():  # macOS
         return None

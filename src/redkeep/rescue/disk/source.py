@@ -20,12 +20,12 @@ from redkeep.rescue.disk.bundle import bundle_tree, is_bundle, journal_of
 from redkeep.rescue.disk.files import Files
 from redkeep.rescue.disk.helperhost import CONNECTION, HelperConnection, parse_remote
 from redkeep.rescue.disk.journal import directory_journal
-from redkeep.rescue.disk.tree import Tree, directory_tree, raw_of, read_text, text_of
+from redkeep.rescue.disk.tree import Tree, directory_tree, read_text, text_of, to_bytes
 
 #: Device names of virtual disks and their partitions.
 _DEVICE = re.compile(r"/dev/(?:[vsxh]+d([a-z])|nvme(\d)n1p?|mmcblk(\d)p?)(\d*)$")
 #: Prefix that Ubuntu's installer uses for LVM volumes.
-_BY_VOLUME = "/dev/disk/by-id/dm-uuid-LVM-"
+_LVM_ID_PREFIX = "/dev/disk/by-id/dm-uuid-LVM-"
 #: Hints for partitions that the kernel cannot mount directly.
 _UNMOUNTABLE = {
     "luks": "it is encrypted: on that host, cryptsetup open DEVICE old, then use /dev/mapper/old",
@@ -69,7 +69,7 @@ def fstab_entries(tree: Tree) -> Iterator[tuple[str, bytes, str, str]]:
     for line in lines:
         device, mount_point, kind, options, *_ = [*line.split("#")[0].split(), "", "", "", ""]
         if mount_point.startswith("/") and mount_point != "/":
-            yield device, raw_of(mount_point.replace("\\040", " ").rstrip("/")), kind, options
+            yield device, to_bytes(mount_point.replace("\\040", " ").rstrip("/")), kind, options
 
 
 def _mounts(root: Tree, others: Sequence[Partition]) -> dict[bytes, Partition]:
@@ -95,8 +95,8 @@ def _matches(spec: str, partition: Partition) -> bool:
         return bool(value) and value.lower() == partition.uuid.lower()
     if kind == "LABEL":
         return bool(value) and value == partition.label
-    if spec.startswith(_BY_VOLUME):
-        return bool(partition.volume) and spec.removeprefix(_BY_VOLUME) == partition.volume
+    if spec.startswith(_LVM_ID_PREFIX):
+        return bool(partition.volume) and spec.removeprefix(_LVM_ID_PREFIX) == partition.volume
     if partition.volume:
         group, _, volume = partition.name.partition("/")
         mapped = "-".join(part.replace("-", "--") for part in (group, volume))
@@ -118,7 +118,7 @@ class OldDisk(Value):
     #: the command-line options that open this source again
     options: list[str]
     partitions: tuple[Partition, ...] = ()
-    #: a warning, if a journal was not replayed
+    #: a warning, if a file system journal was not replayed
     journal: dict[str, Any] | None = None
 
     @property
@@ -182,7 +182,9 @@ def _combine_partitions(
     where: Path, connection: HelperConnection, root_name: str
 ) -> tuple[Tree, tuple[Partition, ...]]:
     """Returns the old server's tree, and all partitions with their mount points."""
-    reported = [Partition(**part | {"root": raw_of(part.get("root", ""))}) for part in connection.partitions]
+    reported = [
+        Partition(**part | {"root": to_bytes(part.get("root", ""))}) for part in connection.partitions
+    ]
     files = Files(connection.call_helper, *(part.root for part in reported if part.root))
     partitions: list[Partition] = []
     for part in reported:
@@ -190,11 +192,11 @@ def _combine_partitions(
         if not subvolumes or _root_score(files, part):
             partitions.append(part)
         partitions += subvolumes
-    system = _root_partition(where, partitions, files, root_name)
-    others = [part for part in partitions if part.root and part is not system]
-    mounts = _mounts(Tree(str(where), files, system.root), others)
-    tree = Tree(str(where), files, system.root, {path: part.root for path, part in mounts.items()})
-    mount_points = {part.name: text_of(path) for path, part in mounts.items()} | {system.name: "/"}
+    root_partition = _root_partition(where, partitions, files, root_name)
+    others = [part for part in partitions if part.root and part is not root_partition]
+    mounts = _mounts(Tree(str(where), files, root_partition.root), others)
+    tree = Tree(str(where), files, root_partition.root, {path: part.root for path, part in mounts.items()})
+    mount_points = {part.name: text_of(path) for path, part in mounts.items()} | {root_partition.name: "/"}
     return tree, tuple(replace(part, mounted_at=mount_points.get(part.name, "")) for part in partitions)
 
 

@@ -22,7 +22,7 @@ from redkeep.rescue.disk.files import Content as Content
 from redkeep.rescue.disk.files import Files, Kind, call_local
 from redkeep.rescue.disk.files import Stat as Stat
 
-#: As in Linux, more links in one path count as a loop (path_resolution(7)).
+#: Maximum number of links in one path. As in Linux, more links count as a loop (path_resolution(7)).
 MAX_LINKS = 40
 #: Limit on unresolved path components, since links can keep adding more.
 MAX_PENDING = 4096
@@ -160,12 +160,16 @@ def walk(
     skipped: Callable[[Skipped], None] = lambda skipped: None,
     enter: Callable[[bytes, Stat], bool] = lambda path, entry: True,
 ) -> Iterator[tuple[bytes, Stat]]:
-    """Yields everything below ``top`` without following links. Each directory is entered once, even in a loop."""
+    """Yields everything below ``top`` without following links.
+
+    Enters each directory once, even if a damaged disk has a directory loop. ``skipped`` is called for each path that
+    cannot be read or followed. ``enter`` returns whether to enter a directory.
+    """
     visited: set[tuple[int, int]] = set()
     pending = [(top.rstrip(b"/"), 0)]
     while pending:
         directory, level = pending.pop()
-        below: list[tuple[bytes, int]] = []
+        subdirectories: list[tuple[bytes, int]] = []
         try:
             for name, entry in tree.entries(directory or b"/"):
                 path = directory + b"/" + name
@@ -180,10 +184,10 @@ def walk(
                     skipped(Skipped(path, f"more than {MAX_DEPTH} directories deep"))
                 else:
                     visited.add(entry.identity)
-                    below.append((path, level + 1))
+                    subdirectories.append((path, level + 1))
         except OSError as error:
             skipped(Skipped(directory, reason(error)))
-        pending += reversed(below)
+        pending += reversed(subdirectories)
 
 
 def read_all(tree: Tree, path: bytes, limit: int = MAX_TEXT) -> bytes:
@@ -208,7 +212,7 @@ def shorten(line: str, limit: int = 76) -> str:
     return line if len(line) <= limit else f"{line[: limit - 3]}..."
 
 
-def raw_of(text: str) -> bytes:
+def to_bytes(text: str) -> bytes:
     """Encodes a path or other text. Bytes that were decoded with ``surrogateescape`` are restored."""
     return text.encode("utf-8", "surrogateescape")
 
