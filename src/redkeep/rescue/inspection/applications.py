@@ -15,9 +15,9 @@ from redkeep.rescue.inspection.settings import read_settings, relevant_settings
 
 #: Limits against zip bombs: entries, unpacked bytes per jar and per entry, size and depth of nested jars.
 _MAX_ENTRIES = 100_000
-_MAX_UNPACKED = 256 << 20
-_MAX_TEXT = 1 << 20
-_MAX_NESTED = 64 << 20
+_MAX_UNPACKED_BYTES = 256 << 20
+_MAX_TEXT_BYTES = 1 << 20
+_MAX_NESTED_BYTES = 64 << 20
 _MAX_DEPTH = 2
 _MAX_JARS, _MAX_CONFIGS = 200, 20
 
@@ -35,7 +35,7 @@ _CONFIG = re.compile(
 
 
 def applications(scan: DiskScan) -> list[dict[str, Any]]:
-    apps = [a for path, _ in scan.index.jars[:_MAX_JARS] if (a := _jar(scan, path))]
+    apps = [a for path, _ in scan.index.jars[:_MAX_JARS] if (a := _describe_jar(scan, path))]
     if len(scan.index.jars) > _MAX_JARS:
         scan.not_looked_at.append(f"{len(scan.index.jars) - _MAX_JARS} more jars")
     directories: dict[bytes, list[bytes]] = {}
@@ -48,20 +48,22 @@ def applications(scan: DiskScan) -> list[dict[str, Any]]:
             configs = [file for file in files if _NODE_CONFIG.fullmatch(file.removeprefix(directory))]
             paths += [config for config in configs[:_MAX_CONFIGS] if config not in paths]
     for directory, paths in directories.items():
-        app = _directory(scan, directory, paths)
+        app = _describe_directory(scan, directory, paths)
         if app["kind"] == "node" or any(part["values"] for part in app["settings"]):
             apps.append(app)
     return apps
 
 
-def _jar(scan: DiskScan, path: bytes) -> dict[str, Any] | None:
+def _describe_jar(scan: DiskScan, path: bytes) -> dict[str, Any] | None:
     """Describes a jar that has settings or a main class. Returns None for libraries."""
     parts: list[dict[str, Any]] = []
     manifest: dict[str, str] = {}
     problem = ""
     try:
         with scan.tree.open(path) as content:
-            for name, text in _texts(cast("IO[bytes]", ArchiveFile(content)), "", [_MAX_UNPACKED], 0):
+            for name, text in _archive_texts(
+                cast("IO[bytes]", ArchiveFile(content)), "", [_MAX_UNPACKED_BYTES], 0
+            ):
                 if not name.endswith("MANIFEST.MF"):
                     parts.append(_settings_entry(name, text))
                 elif "!/" not in name:
@@ -93,7 +95,9 @@ class _ZipBomb(Exception):
     pass
 
 
-def _texts(file: IO[bytes], inside: str, remaining: list[int], depth: int) -> Iterator[tuple[str, str]]:
+def _archive_texts(
+    file: IO[bytes], prefix: str, remaining: list[int], depth: int
+) -> Iterator[tuple[str, str]]:
     """Yields settings and manifests of an archive and its nested ones. ``remaining``: bytes that may still be unpacked.
 
     The sizes that entries declare are not trusted.
@@ -105,10 +109,10 @@ def _texts(file: IO[bytes], inside: str, remaining: list[int], depth: int) -> It
         for entry in entries:
             name = entry.filename
             is_app = name.endswith((".jar", ".war")) and not _LIBRARY_JAR.match(name.rpartition("/")[2])
-            nested = is_app and depth < _MAX_DEPTH and entry.file_size <= _MAX_NESTED
+            nested = is_app and depth < _MAX_DEPTH and entry.file_size <= _MAX_NESTED_BYTES
             if not nested and not _CONFIG.search(name):
                 continue
-            limit = min(_MAX_NESTED if nested else _MAX_TEXT, remaining[0])
+            limit = min(_MAX_NESTED_BYTES if nested else _MAX_TEXT_BYTES, remaining[0])
             with archive.open(entry) as opened:
                 data = opened.read(limit + 1)
             if len(data) > limit:
@@ -116,9 +120,9 @@ def _texts(file: IO[bytes], inside: str, remaining: list[int], depth: int) -> It
             remaining[0] -= len(data)
             if nested:
                 with suppress(*_ZIP_ERRORS):
-                    yield from _texts(io.BytesIO(data), f"{inside}{name}!/", remaining, depth + 1)
+                    yield from _archive_texts(io.BytesIO(data), f"{prefix}{name}!/", remaining, depth + 1)
             else:
-                yield inside + name, text_of(data)
+                yield prefix + name, text_of(data)
 
 
 class ArchiveFile(io.RawIOBase):
@@ -145,12 +149,12 @@ class ArchiveFile(io.RawIOBase):
         return True
 
 
-def _directory(scan: DiskScan, directory: bytes, paths: list[bytes]) -> dict[str, Any]:
+def _describe_directory(scan: DiskScan, directory: bytes, paths: list[bytes]) -> dict[str, Any]:
     parts: list[dict[str, Any]] = []
     kind, title = "settings", ""
     for path in sorted(paths):
         try:
-            text = read_text(scan.tree, path, _MAX_TEXT)
+            text = read_text(scan.tree, path, _MAX_TEXT_BYTES)
         except OSError as error:
             scan.note_unread(path, error)
             continue

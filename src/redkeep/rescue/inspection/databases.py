@@ -15,7 +15,7 @@ from collections.abc import Iterator
 from shlex import quote
 from typing import Any
 
-from redkeep.rescue.disk.tree import Tree, first_bytes, is_directory, is_file, names, raw_of, text_of, walk
+from redkeep.rescue.disk.tree import Tree, first_bytes, is_directory, is_file, names, text_of, to_bytes, walk
 from redkeep.rescue.inspection.diskscan import DiskScan
 from redkeep.rescue.inspection.settings import from_lines, masked_setting
 
@@ -73,14 +73,17 @@ def data_directory(scan: DiskScan, directory: bytes) -> dict[str, Any]:
             schemas.append(schema)
     state, why = _mysql_state(tree, directory)
     version, flavor = _mysql_version(scan, directory, frm_versions)
-    shared = [n for n in names(tree, directory) if n.startswith((b"ib", b"undo", b"aria_log", b"mysql.ibd"))]
+    shared_files = [
+        n for n in names(tree, directory) if n.startswith((b"ib", b"undo", b"aria_log", b"mysql.ibd"))
+    ]
     return {
         "path": text_of(directory),
         "flavor": flavor,
         "version": version,
         "state": state,
         "why": why,
-        "bytes": sum(_size(tree, directory + b"/" + n) for n in shared) + sum(s["bytes"] for s in schemas),
+        "bytes": sum(_size(tree, directory + b"/" + n) for n in shared_files)
+        + sum(s["bytes"] for s in schemas),
         "schemas": schemas,
         "settings": _mysql_settings(scan),
         "binary_logs": [text_of(path) for path in _binary_logs(scan, directory)],
@@ -90,7 +93,7 @@ def data_directory(scan: DiskScan, directory: bytes) -> dict[str, Any]:
 def _binary_logs(scan: DiskScan, directory: bytes) -> list[bytes]:
     """Returns the binary logs, oldest first, from the data directory and the ``log_bin`` directory."""
     log_bin = [s.get("value", "") for s in _mysql_settings(scan) if re.search(r"\.log[-_]bin$", s["key"])]
-    places = [directory, *(raw_of(value).rpartition(b"/")[0] for value in log_bin if value.startswith("/"))]
+    places = [directory, *(to_bytes(value).rpartition(b"/")[0] for value in log_bin if value.startswith("/"))]
     return [
         place + b"/" + name
         for place in dict.fromkeys(places)
@@ -100,7 +103,7 @@ def _binary_logs(scan: DiskScan, directory: bytes) -> list[bytes]:
 
 
 def binlog_command(logs: list[str], top: str) -> str:
-    """Returns a command that prints the binary logs below ``top``, or "" if there are none."""
+    """Returns a command that prints the binary logs, or "" if there are none. ``top``: the local path of the old root."""
     series = dict.fromkeys(path.rpartition(".")[0] for path in logs if path.isprintable())
     files = " ".join(f"{quote(top + path)}.[0-9]*" for path in series)
     return f"mariadb-binlog --verbose {files} | less" if files else ""
@@ -114,7 +117,7 @@ def _schema(tree: Tree, path: bytes, max_tables: int, frm_versions: set[int]) ->
         if base not in tables and (suffix not in (b".frm", *_ENGINES) or len(tables) >= max_tables):
             continue
         table = tables.setdefault(
-            base, {"name": text_of(raw_of(decode_name(base))), "engine": "", "bytes": 0}
+            base, {"name": text_of(to_bytes(decode_name(base))), "engine": "", "bytes": 0}
         )
         table["bytes"] += _size(tree, path + b"/" + name)
         table["engine"] = _ENGINES.get(suffix, table["engine"])
@@ -126,14 +129,17 @@ def _schema(tree: Tree, path: bytes, max_tables: int, frm_versions: set[int]) ->
             elif header[:9] == b"TYPE=VIEW":
                 table["engine"] = "view"
     return {
-        "name": text_of(raw_of(decode_name(path.rpartition(b"/")[2]))),
+        "name": text_of(to_bytes(decode_name(path.rpartition(b"/")[2]))),
         "tables": list(tables.values()),
         "bytes": sum(table["bytes"] for table in tables.values()),
     }
 
 
 def _mysql_state(tree: Tree, directory: bytes) -> tuple[str, str]:
-    """Returns ``crashed`` or ``unknown``, and why. Equal LSNs do not prove a clean shutdown: the log may continue."""
+    """Returns ``crashed`` or ``unknown``, and why.
+
+    Equal LSNs (log sequence numbers) do not prove a clean shutdown: the redo log may continue after its checkpoint.
+    """
     if pid := next((n for n in names(tree, directory) if n.endswith(b".pid")), b""):
         return "crashed", f"{text_of(pid)} still exists: the server was not shut down"
     ibdata = first_bytes(tree, directory + b"/ibdata1", 64)
@@ -191,7 +197,7 @@ _MARKER_FILES = {
     b"neostore": ("Neo4j", "neo4j", "/data"),
 }
 #: ``DBState`` values in pg_control (``pg_control.h``) for a clean shutdown of a primary or a standby.
-_SHUT_DOWN = (1, 2)
+_CLEAN_STATES = (1, 2)
 
 
 def databases(scan: DiskScan) -> list[dict[str, Any]]:
@@ -213,7 +219,7 @@ def postgres_directory(scan: DiskScan, directory: bytes) -> dict[str, Any] | Non
             state = int.from_bytes(control.read(16, 4), "little")
     except OSError:
         return None
-    clean = state in _SHUT_DOWN
+    clean = state in _CLEAN_STATES
     why = "it had been shut down" if clean else "it was running: its log has the latest changes"
     version = scan.text(directory + b"/PG_VERSION", 100).strip()
     return _describe(scan, directory, "PostgreSQL", version, "clean" if clean else "crashed", why)

@@ -20,10 +20,10 @@ from redkeep.rescue.disk.tree import (
     is_directory,
     is_file,
     names,
-    raw_of,
     read_text,
     reason,
     text_of,
+    to_bytes,
     walk,
 )
 from redkeep.rescue.redis.aof import is_aof
@@ -101,7 +101,7 @@ def index(tree: Tree, on_progress: Callable[[int], None]) -> Index:
         if result.files % 20_000 == 0:
             on_progress(result.files)
         if entry.mode & 0o6000 and entry.mode & 0o111:
-            _keep(result.suid, path, entry)
+            _append_limited(result.suid, path, entry)
         _classify(result, path, name, entry)
         if name.endswith((b".rdb", b".aof", b".aof.manifest")) or _has_redis_header(tree, path, entry):
             manifest = name.endswith(b".manifest")  # small, but lists the other files
@@ -121,38 +121,38 @@ def _has_redis_header(tree: Tree, path: bytes, entry: Stat) -> bool:
 
 def _classify(result: Index, path: bytes, name: bytes, entry: Stat) -> None:
     if name in _DATABASE_MARKERS:
-        _keep(result.databases, path, entry)
+        _append_limited(result.databases, path, entry)
     if path.startswith(_PACKAGE_DIRS) and not path.startswith(_WEB_ROOT):
         return
     if name.endswith((b".jar", b".war")):
-        _keep(result.jars, path, entry)
+        _append_limited(result.jars, path, entry)
     elif name == b"nginx.conf":
-        _keep(result.nginx_conf, path, entry)
+        _append_limited(result.nginx_conf, path, entry)
     elif name == b"package.json" and b"/node_modules/" not in path:
-        _keep(result.package_jsons, path, entry)
+        _append_limited(result.package_jsons, path, entry)
     elif name.endswith(b".conf") and re.search(rb"redis|valkey|sentinel|^\d+\.conf$", name):
-        _keep(result.redis_conf, path, entry)
+        _append_limited(result.redis_conf, path, entry)
     elif _SETTINGS.fullmatch(name) and not _LIBRARY_DIRS.search(path):
-        _keep(result.settings, path, entry)
+        _append_limited(result.settings, path, entry)
     if name.endswith(b".sh") or path.endswith(b"/.git/config"):
-        _keep(result.scripts, path, entry)
+        _append_limited(result.scripts, path, entry)
     if _DUMP.match(name) and entry.size >= 1 << 10:
-        _keep(result.dumps, path, entry)
+        _append_limited(result.dumps, path, entry)
     if path.startswith((b"/tmp/", b"/var/tmp/", b"/dev/shm/")) and entry.mode & 0o111 and entry.size:
-        _keep(result.temp_programs, path, entry)
+        _append_limited(result.temp_programs, path, entry)
 
 
-def _keep(into: list[tuple[bytes, Stat]], path: bytes, entry: Stat) -> None:
+def _append_limited(into: list[tuple[bytes, Stat]], path: bytes, entry: Stat) -> None:
     if len(into) < MAX_PATHS:
         into.append((path, entry))
 
 
-#: CPU seconds per file: until the file is skipped, and until the process is killed.
+#: CPU seconds for one file. After ``SECONDS`` the file is skipped. After ``KILL_SECONDS`` the process is killed.
 SECONDS, KILL_SECONDS = 60, 240
 
 
 class TimeLimitExceeded(BaseException):
-    """Not an ``Exception``, because readers catch those for damaged files."""
+    """Not an ``Exception``, because parsers catch ``Exception`` to handle damaged files."""
 
 
 def _raise_time_limit(number: int, frame: object) -> None:
@@ -191,7 +191,7 @@ class TimeLimit:
 
 #: In bytes. Normal crontabs, authorized_keys and profiles are shorter.
 LONG_FILE = 1 << 20
-#: Limit for one ``include`` pattern.
+#: Maximum number of files for one ``include`` pattern.
 _MAX_FILES = 2_000
 
 
@@ -248,7 +248,7 @@ class DiskScan:
             return []
 
     def files(self, directory: bytes) -> Iterator[bytes]:
-        """The files in a directory, sorted, links followed inside the root."""
+        """Yields the files in a directory, sorted. Follows links inside the old server's root."""
         for name in names(self.tree, directory):
             path = directory.rstrip(b"/") + b"/" + name
             if is_file(self.tree, path):
@@ -257,21 +257,24 @@ class DiskScan:
     def matching(self, pattern: str, directory: bytes) -> list[bytes]:
         """Returns the files that match an ``include`` pattern (glob(7)), relative to ``directory``."""
         paths = [b"" if pattern.startswith("/") else directory.rstrip(b"/")]
-        for part in filter(None, raw_of(pattern).split(b"/")):
+        for part in filter(None, to_bytes(pattern).split(b"/")):
             if re.search(rb"[*?\[]", part):
                 paths = [
-                    above + b"/" + name
-                    for above in paths
-                    for name in names(self.tree, above or b"/")
+                    parent + b"/" + name
+                    for parent in paths
+                    for name in names(self.tree, parent or b"/")
                     if fnmatchcase(name.decode("latin-1"), part.decode("latin-1"))
                     and (part.startswith(b".") or not name.startswith(b"."))
                 ][:_MAX_FILES]
             else:
-                paths = [above + b"/" + part for above in paths]
+                paths = [parent + b"/" + part for parent in paths]
         return [path for path in paths if is_file(self.tree, path)]
 
     def configurations(self, entries: list[tuple[bytes, Stat]]) -> dict[bytes, bytes]:
-        """Maps real paths to the paths that servers read. Prefers links, since relative paths resolve from the link."""
+        """Maps real paths to the paths that servers read.
+
+        Prefers the path of a link, because a server resolves relative paths from the link's directory.
+        """
         links_first = sorted(entries, key=lambda entry: entry[1].kind == "file")
         paths = [path for path, _ in links_first if is_file(self.tree, path)]
         return {self.tree.real(path): path for path in reversed(paths)}

@@ -12,7 +12,7 @@ from typing import Any
 
 import yaml
 
-from redkeep.rescue.disk.tree import names, raw_of, text_of
+from redkeep.rescue.disk.tree import names, text_of, to_bytes
 from redkeep.rescue.inspection.diskscan import DiskScan
 from redkeep.rescue.inspection.settings import from_yaml, masked_command
 
@@ -31,13 +31,16 @@ class Container:
 
 
 def containers(scan: DiskScan) -> list[dict[str, Any]]:
-    """Describes the containers. ``files`` is the writable layer, which ``extract`` copies; it skips images."""
+    """Describes the containers.
+
+    ``files`` is the path of a container's writable layer. ``extract`` copies that layer, but not the images.
+    """
     entries = []
     for name, compose, container in _read_containers(scan):
         directory = _DOCKER_ROOT + b"/containers/" + name
         mount_id_file = _DOCKER_ROOT + b"/image/overlay2/layerdb/mounts/" + name + b"/mount-id"
         mount = scan.text(mount_id_file, 200).strip()
-        files = _DOCKER_ROOT + b"/overlay2/" + raw_of(mount) + b"/diff"
+        files = _DOCKER_ROOT + b"/overlay2/" + to_bytes(mount) + b"/diff"
         scan.mark_to_extract(*(path for path in scan.files(directory) if path.endswith(b".json")))
         has_layer = bool(mount) and scan.is_directory(files)
         if has_layer:
@@ -69,8 +72,8 @@ def _read_containers(scan: DiskScan) -> Iterator[tuple[bytes, str, Container]]:
             for at, mount in document.get("MountPoints", {}).items():
                 volume = f"{text_of(_DOCKER_ROOT)}/volumes/{mount.get('Name')}/_data"
                 container.volumes[str(at)] = str(mount.get("Source") or volume)
-            for port, places in (document.get("NetworkSettings", {}).get("Ports") or {}).items():
-                for place in places or ():
+            for port, bindings in (document.get("NetworkSettings", {}).get("Ports") or {}).items():
+                for place in bindings or ():
                     container.published[port.partition("/")[0]] = f"{place['HostIp']}:{place['HostPort']}"
             yield name, str(labels.get("com.docker.compose.project.config_files", "")), container
 
@@ -80,7 +83,7 @@ def all_containers(scan: DiskScan) -> Iterator[Container]:
     (docs.docker.com/reference/compose-file/services).
     """
     for _, compose_file, container in _read_containers(scan):
-        if not scan.text(raw_of(compose_file)):
+        if not scan.text(to_bytes(compose_file)):
             yield container
     for path, _ in scan.index.settings:
         if not re.search(rb"/(?:docker-)?compose[\w.-]*\.ya?ml$", path):
@@ -96,16 +99,19 @@ def all_containers(scan: DiskScan) -> Iterator[Container]:
                 elif part[2] == "command":
                     container.command = f"{container.command} {value}".strip()
                 elif part[2] == "volumes" and ":" in value:
-                    place, inside = value.split(":")[:2]
-                    container.volumes[inside] = _volume(scan, text_of(path), place)
+                    place, container_path = value.split(":")[:2]
+                    container.volumes[container_path] = _volume_path(scan, text_of(path), place)
                 elif part[2] == "ports" and ":" in value:
-                    outside, _, port = value.rpartition(":")
-                    container.published[port.partition("/")[0]] = outside
+                    host_address, _, port = value.rpartition(":")
+                    container.published[port.partition("/")[0]] = host_address
         yield from services.values()
 
 
-def _volume(scan: DiskScan, file: str, name: str) -> str:
-    """Returns the path of a directory relative to the file, or of a volume (prefixed with the project name)."""
+def _volume_path(scan: DiskScan, file: str, name: str) -> str:
+    """Returns the path on the disk for the source of a mount in a Compose file.
+
+    ``name`` is a directory, relative to ``file``, or a volume. Compose puts the project name before a volume's name.
+    """
     if name.startswith((".", "/", "~")):
         return normpath(join(dirname(file), name))
     volumes = [text_of(v) for v in names(scan.tree, _DOCKER_ROOT + b"/volumes")]

@@ -8,7 +8,7 @@ from collections.abc import Iterable, Iterator
 from dataclasses import replace
 from typing import Any
 
-from redkeep.rescue.disk.tree import Content, is_file, names, raw_of, text_of
+from redkeep.rescue.disk.tree import Content, is_file, names, text_of, to_bytes
 from redkeep.rescue.inspection import docker
 from redkeep.rescue.inspection.diskscan import DiskScan
 from redkeep.rescue.inspection.settings import masked_setting, without_quotes
@@ -19,7 +19,7 @@ from redkeep.rescue.redis.rdb import is_rdb, read_rdb
 from redkeep.rescue.redis.reader import DamagedRdb
 
 #: Only an intruder makes Redis save here: cron directories, SSH keys, startup scripts, pages that a web server runs.
-#: A web root alone is no sign: a Redis that was started in an application's directory saves there.
+#: A web root alone does not show an attack: a Redis that was started in an application's directory saves there.
 _SUSPICIOUS_DIRS = re.compile(
     rb"^/(?:var/spool/cron|etc/cron|etc/init\.d|etc/profile\.d|root/\.ssh|home/[^/]+/\.ssh|.*\.(?:php|jsp)$)"
 )
@@ -31,7 +31,7 @@ def in_suspicious_dir(path: bytes) -> bool:
 
 def saved_for_intruder(configurations: list[dict[str, Any]], files: Iterable[bytes]) -> bool:
     """Whether Redis saved its data where cron, sshd or a web server reads it, or was configured to."""
-    return any(map(in_suspicious_dir, (*files, *(raw_of(config["dir"]) for config in configurations))))
+    return any(map(in_suspicious_dir, (*files, *(to_bytes(config["dir"]) for config in configurations))))
 
 
 _REPORTED_SETTINGS = tuple(
@@ -49,7 +49,7 @@ _MAX_CONFIGURATIONS = 200
 def redis(scan: DiskScan) -> dict[str, Any]:
     configs, files, data = redis_data(scan)
     for config in configs:
-        scan.mark_to_extract(*(raw_of(path) for path in (config["path"], *config["includes"])))
+        scan.mark_to_extract(*(to_bytes(path) for path in (config["path"], *config["includes"])))
     ranked = [d.as_json() for d in sorted(data, key=lambda d: d.recoverable, reverse=True)]
     sentinels = [
         {"path": text_of(path), "name": monitor[1], "port": monitor[2]}
@@ -77,7 +77,7 @@ def redis_data(scan: DiskScan) -> tuple[list[dict[str, Any]], list[dict[str, Any
         what = f"{len(paths) - _MAX_FILES} smaller files of Redis: there are more than {_MAX_FILES}"
         scan.not_looked_at.append(what)
 
-    def place(path: bytes) -> dict[str, Any]:
+    def location_fields(path: bytes) -> dict[str, Any]:
         return {"configuration": configured_by.get(path, ""), "strange_place": in_suspicious_dir(path)}
 
     attacked = saved_for_intruder(configs, paths)
@@ -85,22 +85,28 @@ def redis_data(scan: DiskScan) -> tuple[list[dict[str, Any]], list[dict[str, Any
     for dataset in group_files(scan.tree, paths[:_MAX_FILES]):
         keys = KeyCounter()
         documents = [
-            document | place(path)
+            document | location_fields(path)
             for path in dataset.files
             if (document := _describe_file(scan, path, keys, multipart=len(dataset.files) > 1))
         ]
         files += documents
         if any(document["keys"] is not None for document in documents):
-            data.append(_data_set(dataset, documents, keys, attacked))
+            data.append(_with_key_counts(dataset, documents, keys, attacked))
         elif not keys.count_complete:  # unreadable, but it could still be the best data set
-            data.append(replace(dataset, kind="rdb", whole=False, **place(dataset.files[0])))
+            data.append(replace(dataset, kind="rdb", whole=False, **location_fields(dataset.files[0])))
         if documents or not keys.count_complete:
-            scan.mark_to_extract(*dataset.files, raw_of(dataset.path))
+            scan.mark_to_extract(*dataset.files, to_bytes(dataset.path))
     return configs, files, data
 
 
-def _data_set(dataset: DataSet, documents: list[dict[str, Any]], keys: KeyCounter, attacked: bool) -> DataSet:
-    """``attacked``: the disk shows an attack through Redis, so "file to plant" values count as the intruder's."""
+def _with_key_counts(
+    dataset: DataSet, documents: list[dict[str, Any]], keys: KeyCounter, attacked: bool
+) -> DataSet:
+    """Returns the data set with its key counts.
+
+    ``attacked``: the disk shows an attack through Redis. Then keys whose values are cron or sshd lines (the kind ``file
+    to plant``) count as the intruder's.
+    """
     suspects = {
         suspect["key"]
         for document in documents
@@ -142,23 +148,27 @@ def _container_config(scan: DiskScan, container: docker.Container) -> dict[str, 
         return None
     file, *options = re.split(r"\s--(?=[a-z])", f" {words}")
     mounts = {f"{at}/": f"{place}/" for at, place in container.volumes.items()}
-    inside = f"{file.split()[0]}/" if file.strip() else ""
-    on_disk = (place + inside.removeprefix(at) for at, place in mounts.items() if inside.startswith(at))
-    path = raw_of(next(on_disk, "").rstrip("/"))
+    container_path = f"{file.split()[0]}/" if file.strip() else ""
+    on_disk = (
+        place + container_path.removeprefix(at)
+        for at, place in mounts.items()
+        if container_path.startswith(at)
+    )
+    path = to_bytes(next(on_disk, "").rstrip("/"))
     settings, files = _read_configuration(scan, path) if path else ({}, [])
     for option in options:
         name, _, value = option.partition(" ")
         settings.setdefault(name, []).append(value.strip(" \"'"))
     port = settings.get("port", ["6379"])[-1]
     # The images turn protected-mode off. Only published ports are reachable from outside.
-    address, _, outside = container.published.get(port, f"127.0.0.1:{port}").rpartition(":")
-    settings |= {"protected-mode": ["no"], "bind": [address or "0.0.0.0"], "port": [outside]}
+    address, _, host_port = container.published.get(port, f"127.0.0.1:{port}").rpartition(":")
+    settings |= {"protected-mode": ["no"], "bind": [address or "0.0.0.0"], "port": [host_port]}
     directory = settings.get("dir", ["/data"])[-1]
     settings["dir"] = [container.volumes.get(directory.rstrip("/"), directory)]
     return _configuration(container.title, settings, [path, *files] if path else []) | {"container": True}
 
 
-def _lines(text: str) -> Iterator[tuple[str, str]]:
+def _directives(text: str) -> Iterator[tuple[str, str]]:
     """Yields the name and value of each redis.conf directive."""
     for line in text.splitlines():
         name, value, *_ = [*line.split(maxsplit=1), "", ""]
@@ -167,7 +177,7 @@ def _lines(text: str) -> Iterator[tuple[str, str]]:
 
 
 def _read_configuration(scan: DiskScan, path: bytes) -> tuple[dict[str, list[str]], list[bytes]]:
-    """Returns the settings, with includes and ACL file users, and the extra files that were read.
+    """Returns the settings and the extra files that were read: included files, and the ACL file with its users.
 
     A repeated directive keeps all its values.
     """
@@ -182,7 +192,7 @@ def _read_configuration(scan: DiskScan, path: bytes) -> tuple[dict[str, list[str
 
     def read(include_chain: tuple[bytes, ...]) -> None:
         nonlocal lines_left
-        for name, value in _lines(scan.text(include_chain[-1], _MAX_BYTES)):
+        for name, value in _directives(scan.text(include_chain[-1], _MAX_BYTES)):
             lines_left -= 1
             if lines_left < 0:
                 return
@@ -196,7 +206,7 @@ def _read_configuration(scan: DiskScan, path: bytes) -> tuple[dict[str, list[str
     read((path,))
     for file in matching(settings["aclfile"][-1]) if "aclfile" in settings else ():
         files.append(file)
-        users = [value for name, value in _lines(scan.text(file, _MAX_BYTES)) if name == "user"]
+        users = [value for name, value in _directives(scan.text(file, _MAX_BYTES)) if name == "user"]
         settings.setdefault("user", []).extend(users)
     return settings, files
 
@@ -224,7 +234,7 @@ def _configuration(path: str, settings: dict[str, list[str]], includes: list[byt
 
 
 def _open_reason(settings: dict[str, str], users: list[str]) -> str:
-    """Returns why the server was open to anyone, or "". Without ``bind`` a server listens on all addresses."""
+    """Returns why the server was open to anyone, or "". Without the setting ``bind``, a server listens on all addresses."""
     addresses = [a.lstrip("-") for a in settings.get("bind", "*").split()]
     reachable = [a for a in addresses if not a.startswith("127.") and a not in ("::1", "localhost")]
     default_user = [user.split() for user in users if user.split()[:1] == ["default"]]
@@ -242,18 +252,19 @@ def _open_reason(settings: dict[str, str], users: list[str]) -> str:
 
 
 def _data_files(scan: DiskScan, config: dict[str, Any]) -> list[bytes]:
-    directory = raw_of(config["dir"])
+    directory = to_bytes(config["dir"])
     if not directory.startswith(b"/"):
-        directory = b"/" + raw_of(config["path"]).rpartition(b"/")[0].lstrip(b"/")
-    paths = [directory + b"/" + raw_of(config[key]) for key in ("dbfilename", "appendfilename")]
-    parts = directory + b"/" + raw_of(config["appenddirname"])
+        directory = b"/" + to_bytes(config["path"]).rpartition(b"/")[0].lstrip(b"/")
+    paths = [directory + b"/" + to_bytes(config[key]) for key in ("dbfilename", "appendfilename")]
+    parts = directory + b"/" + to_bytes(config["appenddirname"])
     paths += [parts + b"/" + n for n in names(scan.tree, parts)]
     return [path for path in paths if is_file(scan.tree, path)]
 
 
 def _describe_file(scan: DiskScan, path: bytes, keys: KeyCounter, multipart: bool) -> dict[str, Any] | None:
-    """Describes a Redis file, or returns None if it is unreadable or not one. ``keys`` accumulates over the files of
-    a data set; ``multipart``: the data set has more than one file.
+    """Describes a Redis file, or returns None if it is unreadable or is not a Redis file.
+
+    ``keys`` accumulates over the files of a data set; ``multipart``: the data set has more than one file.
     """
     try:
         with scan.tree.open(path) as content:

@@ -1,4 +1,4 @@
-"""Finds what the old server started by itself: services, timers and cron jobs."""
+"""Finds what the old server started automatically: services, timers and cron jobs."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ import re
 from collections.abc import Iterator
 from typing import Any
 
-from redkeep.rescue.disk.tree import names, raw_of, text_of
+from redkeep.rescue.disk.tree import names, text_of, to_bytes
 from redkeep.rescue.inspection.diskscan import DiskScan
 from redkeep.rescue.inspection.settings import from_lines, masked_command
 from redkeep.rescue.inspection.system import accounts
@@ -38,7 +38,7 @@ _CRON_DIRECTORIES = (
 
 def services(scan: DiskScan) -> list[dict[str, Any]]:
     """Returns enabled or locally created systemd units, pm2 and Supervisor programs, cron jobs and SysV scripts."""
-    result = [*_units(scan), *_pm2(scan), *_supervisor(scan)]
+    result = [*_units(scan), *_pm2_processes(scan), *_supervisor_programs(scan)]
     result += [_service(text_of(path), "cron", line, True, path) for path, line in cron_lines(scan)]
     for name in names(scan.tree, b"/etc/init.d"):
         if name not in (b"functions", b"netconsole", b"network", b"README", b"skeleton"):
@@ -52,10 +52,10 @@ def _service(name: str, kind: str, runs: str, enabled: bool | None, file: bytes)
     return about | {"enabled": enabled, "file": text_of(file)}
 
 
-def _pm2(scan: DiskScan) -> Iterator[dict[str, Any]]:
+def _pm2_processes(scan: DiskScan) -> Iterator[dict[str, Any]]:
     """Yields each user's processes saved by ``pm2 save``."""
     for user in accounts(scan):
-        file = raw_of(f"{user['home'].rstrip('/')}/.pm2/dump.pm2")
+        file = to_bytes(f"{user['home'].rstrip('/')}/.pm2/dump.pm2")
         try:
             for process in json.loads(scan.text(file) or "[]"):
                 words = [str(process["pm_exec_path"]), *map(str, process.get("args") or [])]
@@ -64,7 +64,7 @@ def _pm2(scan: DiskScan) -> Iterator[dict[str, Any]]:
             continue
 
 
-def _supervisor(scan: DiskScan) -> Iterator[dict[str, Any]]:
+def _supervisor_programs(scan: DiskScan) -> Iterator[dict[str, Any]]:
     for place in _SUPERVISOR_DIRS:
         for path in scan.files(place):
             for key, value in from_lines(scan.text(path)).items():
@@ -86,17 +86,19 @@ def _units(scan: DiskScan) -> Iterator[dict[str, Any]]:
             path = directory + b"/" + name
             if text := scan.text(path):
                 runs = (
-                    _setting(text, "ExecStart") or _setting(text, "OnCalendar") or _setting(text, "OnBootSec")
+                    _unit_setting(text, "ExecStart")
+                    or _unit_setting(text, "OnCalendar")
+                    or _unit_setting(text, "OnBootSec")
                 )
                 kind = text_of(name.rpartition(b".")[2])
                 service = _service(text_of(name), kind, runs, name in enabled, path)
                 yield service | {
-                    "user": _setting(text, "User"),
-                    "directory": _setting(text, "WorkingDirectory"),
+                    "user": _unit_setting(text, "User"),
+                    "directory": _unit_setting(text, "WorkingDirectory"),
                 }
 
 
-def _setting(text: str, key: str) -> str:
+def _unit_setting(text: str, key: str) -> str:
     match = re.search(rf"^[ \t]*+{key}[ \t]*+=[ \t]*+((?:\\[\s\S]|[^\\\n])++)$", text, re.MULTILINE)
     return re.sub(r"\\\n\s*", "", match[1]).strip()[:500] if match else ""
 

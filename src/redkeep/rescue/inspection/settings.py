@@ -39,7 +39,7 @@ _PARAMETER = re.compile(
     r"(?P<before>(?:^|[?&;])(?:password|pwd|token|secret)=)(?!\(\d+ characters\))(?P<secret>[^&;\s]+)",
     re.IGNORECASE,
 )
-#: Lettuce's older form: a password alone.
+#: The older URL form of the Lettuce client: a password without a user name or colon.
 _PASSWORD_ONLY_URL = re.compile(
     r"(?P<before>rediss?(?:-[a-z]+)?://)(?P<secret>[^\s:/@]++)(?=@)", re.IGNORECASE
 )
@@ -114,12 +114,14 @@ def read_settings(name: str, text: str) -> dict[str, str]:
     except (yaml.YAMLError, ValueError, RecursionError, TypeError):
         pass
     if name.endswith(".properties"):
-        return {k: _ESCAPED.sub(_unescaped, v) for k, v in from_lines(_CONTINUED.sub(r"\1", text)).items()}
+        return {
+            k: _ESCAPED.sub(_unescaped, v) for k, v in from_lines(_LINE_CONTINUATION.sub(r"\1", text)).items()
+        }
     return from_lines(text)
 
 
 #: Line continuations and escapes of java.util.Properties.
-_CONTINUED = re.compile(r"(?<!\\)((?:\\\\)*+)\\\r?\n[ \t\f]*+")
+_LINE_CONTINUATION = re.compile(r"(?<!\\)((?:\\\\)*+)\\\r?\n[ \t\f]*+")
 _ESCAPED = re.compile(r"\\(?:u([0-9A-Fa-f]{4})|(.))")
 
 
@@ -130,14 +132,16 @@ def _unescaped(match: re.Match[str]) -> str:
 
 _PROFILE_KEYS = ("spring.profiles", "spring.config.activate.on-profile")
 #: YAML forbids a value that starts with ``@`` or a backquote, but Maven placeholders start with ``@``.
-_RESERVED = re.compile(
+_RESERVED_START = re.compile(
     r"^( *+(?:- ++)?(?:[^\s:#\"'][^:#\n]*+: ++)?)([@`](?:[^ \n]++| ++(?!#))*+)( ++#[^\n]*+)?$", re.MULTILINE
 )
 
 
 def from_yaml(text: str) -> dict[str, str]:
     """Merges all documents. A key repeated in a profile becomes ``key (profile)``. Raises ``YAMLError``."""
-    quoted = _RESERVED.sub(lambda m: m[1] + "'" + m[2].replace("'", "''") + "'", text.replace("\t", "  "))
+    quoted = _RESERVED_START.sub(
+        lambda m: m[1] + "'" + m[2].replace("'", "''") + "'", text.replace("\t", "  ")
+    )
     settings: dict[str, str] = {}
     for document in yaml.load_all(quoted, Loader=_BoundedLoader):
         flat = dict(_leaves(document, "", count(1)))
@@ -170,11 +174,11 @@ def _leaves(value: Any, key: str, counter: Iterator[int], depth: int = 0) -> Ite
     if next(counter) > MAX_KEYS or depth > MAX_DEPTH:
         return
     if isinstance(value, Mapping):
-        for name, below in value.items():
-            yield from _leaves(below, f"{key}.{name}" if key else str(name), counter, depth + 1)
+        for name, child in value.items():
+            yield from _leaves(child, f"{key}.{name}" if key else str(name), counter, depth + 1)
     elif isinstance(value, list):
-        for i, below in enumerate(value):
-            yield from _leaves(below, f"{key}[{i}]", counter, depth + 1)
+        for i, child in enumerate(value):
+            yield from _leaves(child, f"{key}[{i}]", counter, depth + 1)
     elif key:
         yield key, "" if value is None else value if isinstance(value, str) else json.dumps(value)
 
@@ -219,7 +223,7 @@ def _from_code(text: str) -> dict[str, str]:
 
 
 #: Settings to report: where an application listens, what it connects to, and where it keeps files.
-_RELEVANT = re.compile(
+_RELEVANT_KEY = re.compile(
     r"redis|valkey|datasource|jdbc|database|mysql|mongo|rabbit|kafka|elastic|nacos|consul|server\.port|(^|[._])port$|"
     r"(^|[._-])(host|url|uri|addr|endpoint|name|profiles?)\b|upload|path|dir|bucket|oss|cos|profile|user|db_",
     re.IGNORECASE,
@@ -227,5 +231,5 @@ _RELEVANT = re.compile(
 
 
 def relevant_settings(settings: Mapping[str, str]) -> list[dict[str, Any]]:
-    chosen = [(k, v) for k, v in settings.items() if _RELEVANT.search(k) or is_secret(k) or cloud_of(v)]
+    chosen = [(k, v) for k, v in settings.items() if _RELEVANT_KEY.search(k) or is_secret(k) or cloud_of(v)]
     return [masked_setting(k, v) for k, v in chosen[:200]]

@@ -8,7 +8,7 @@ from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any
 
-from redkeep.rescue.disk.tree import is_file, raw_of, text_of
+from redkeep.rescue.disk.tree import is_file, text_of, to_bytes
 from redkeep.rescue.inspection.diskscan import DiskScan
 
 _MAX_CONFIGURATIONS = 100
@@ -22,15 +22,15 @@ _INHERITED = {"root", "index", "ssl_certificate", "ssl_certificate_key", "proxy_
 Directive = dict[str, Any]
 
 
-def _prefix(scan: DiskScan, main: bytes) -> bytes:
+def _guess_prefix(scan: DiskScan, main: bytes) -> bytes:
     """Guesses nginx's build-time ``--prefix`` from common layouts, since no configuration file records it."""
     directory = main.rpartition(b"/")[0]
-    above, _, last = directory.rpartition(b"/")
+    parent, _, last = directory.rpartition(b"/")
     if last == b"conf":
-        return above
-    usual = b"/usr/share/nginx"
+        return parent
+    default_prefix = b"/usr/share/nginx"
     has_html = scan.is_directory(directory + b"/html")
-    return usual if not has_html and scan.is_directory(usual + b"/html") else directory
+    return default_prefix if not has_html and scan.is_directory(default_prefix + b"/html") else directory
 
 
 def sites(scan: DiskScan) -> list[dict[str, Any]]:
@@ -40,9 +40,9 @@ def sites(scan: DiskScan) -> list[dict[str, Any]]:
         scan.mark_to_extract(*(path for path in config.files if is_file(scan.tree, path)))
     for site in result:
         for path in filter(None, [*site["roots"], *(a["path"] for a in site["aliases"])]):
-            if scan.is_directory(raw_of(path)) and path.count("/") > 1:
-                scan.mark_to_extract(raw_of(path))
-        scan.mark_to_extract(*map(raw_of, (*site["certificates"], *site["keys"])))
+            if scan.is_directory(to_bytes(path)) and path.count("/") > 1:
+                scan.mark_to_extract(to_bytes(path))
+        scan.mark_to_extract(*map(to_bytes, (*site["certificates"], *site["keys"])))
     return result
 
 
@@ -53,8 +53,8 @@ def configurations(scan: DiskScan) -> list[NginxConfig]:
     except ImportError:
         scan.not_looked_at.append("nginx: crossplane is not installed (pip install 'redkeep[rescue]')")
         return []
-    mains = sorted(scan.configurations(scan.index.nginx_conf).values())[:_MAX_CONFIGURATIONS]
-    configs = [NginxConfig(scan, main, crossplane.parse) for main in mains]
+    main_files = sorted(scan.configurations(scan.index.nginx_conf).values())[:_MAX_CONFIGURATIONS]
+    configs = [NginxConfig(scan, main, crossplane.parse) for main in main_files]
     for config in configs:
         if config.over_limit:
             scan.note_unread(config.main, "too many files or directives; not all were read")
@@ -65,24 +65,24 @@ class NginxConfig:
     """An nginx.conf with its includes expanded. Each file is parsed separately, so the parser never opens another.
 
     ``parsed``: the directives, each with ``file`` and ``line``. ``files``: each file's own directives. Roots and
-    aliases are relative to ``prefix``; includes, certificates and keys to ``directory``.
+    aliases are relative to ``prefix``; includes, certificates and keys are relative to ``directory``.
     """
 
     def __init__(self, scan: DiskScan, main: bytes, parse: Callable[..., Any]) -> None:
         self._scan, self._parse = scan, parse
         self.main, self.directory = main, main.rpartition(b"/")[0]
-        self.prefix = _prefix(scan, main)
+        self.prefix = _guess_prefix(scan, main)
         self.files: dict[bytes, list[Directive]] = {}
         self._include_chain: list[bytes] = []
         self._includes = self._directives = 0
-        self.parsed = self._file(main, 0)
+        self.parsed = self._read_file(main, 0)
         self.servers = list(_servers(self.parsed))
 
     @property
     def over_limit(self) -> bool:
         return self._includes > _MAX_FILES or self._directives > _MAX_DIRECTIVES
 
-    def _file(self, path: bytes, depth: int) -> list[Directive]:
+    def _read_file(self, path: bytes, depth: int) -> list[Directive]:
         """Returns a file's directives. A file may be included several times, but not recursively."""
         self._includes += 1
         if depth > 20 or self._includes > _MAX_FILES or path in self._include_chain:
@@ -122,10 +122,10 @@ class NginxConfig:
             if directive["directive"] == "include" and directive["args"]:
                 pattern = directive["args"][0]
                 # A path inside a container does not exist here, so also look next to the main file.
-                beside = "/".join(pattern.split("/")[-2:])
+                relative_pattern = "/".join(pattern.split("/")[-2:])
                 matches = self._scan.matching(pattern, self.directory)
-                for path in matches or self._scan.matching(beside, self.directory):
-                    expanded += self._file(path, depth + 1)
+                for path in matches or self._scan.matching(relative_pattern, self.directory):
+                    expanded += self._read_file(path, depth + 1)
                 continue
             if directive.get("block"):
                 directive = {**directive, "block": self._expand(directive["block"], depth + 1)}
@@ -144,7 +144,7 @@ def _servers(block: list[Directive], upstreams: dict[str, list[str]] | None = No
     for directive in block:
         if directive["directive"] in ("http", "stream"):
             inner = directive.get("block", [])
-            defined = {
+            upstream_servers = {
                 d["args"][0]: [
                     s["args"][0] for s in d.get("block", []) if s["directive"] == "server" and s["args"]
                 ]
@@ -152,7 +152,7 @@ def _servers(block: list[Directive], upstreams: dict[str, list[str]] | None = No
                 if d["directive"] == "upstream" and d["args"]
             }
             inheritable = [d for d in inner if d["directive"] in _INHERITED]
-            for server in _servers(inner, defined):
+            for server in _servers(inner, upstream_servers):
                 overridden = {d["directive"] for d in server["block"]}
                 inherited = [d for d in inheritable if d["directive"] not in overridden]
                 yield server | {"block": inherited + server["block"]}
@@ -173,12 +173,12 @@ def _find_all(block: list[Directive], name: str) -> Iterator[tuple[Directive, li
 def _site(server: Directive, config: NginxConfig) -> dict[str, Any]:
     block = server["block"]
 
-    def absolute(path: str, below: bytes) -> str:
-        return path if path.startswith("/") else f"{text_of(below)}/{path}"
+    def absolute(path: str, base_dir: bytes) -> str:
+        return path if path.startswith("/") else f"{text_of(base_dir)}/{path}"
 
-    def paths(name: str, below: bytes) -> list[str]:
+    def paths(name: str, base_dir: bytes) -> list[str]:
         unique = dict.fromkeys(d["args"][0] for d, _ in _find_all(block, name) if d["args"])
-        return [absolute(path, below) for path in unique]
+        return [absolute(path, base_dir) for path in unique]
 
     aliases = [
         {"location": " ".join(where), "path": absolute(d["args"][0], config.prefix)}
@@ -186,7 +186,7 @@ def _site(server: Directive, config: NginxConfig) -> dict[str, Any]:
         if d["args"]
     ]
     proxies = [
-        {"location": " ".join(where), "to": d["args"][0], "servers": _upstream(server, d["args"][0])}
+        {"location": " ".join(where), "to": d["args"][0], "servers": _upstream_servers(server, d["args"][0])}
         for name in ("proxy_pass", "fastcgi_pass", "uwsgi_pass")
         for d, where in _find_all(block, name)
         if d["args"]
@@ -204,7 +204,7 @@ def _site(server: Directive, config: NginxConfig) -> dict[str, Any]:
     }
 
 
-def _upstream(server: Directive, to: str) -> list[str]:
+def _upstream_servers(server: Directive, to: str) -> list[str]:
     host = re.sub(r"^\w+://", "", to)
     host = host if host.startswith("unix:") else host.split("/")[0]
     return list(server["upstreams"].get(host, [])) or [host]
@@ -227,7 +227,7 @@ def apache_sites(scan: DiskScan) -> Iterator[dict[str, Any]]:
             values = {name.lower(): value.strip().strip('"') for name, value in words}
             names = f"{values.get('servername', '')} {values.get('serveralias', '')}".split()
             files = [values[key] for key in ("sslcertificatefile", "sslcertificatekeyfile") if key in values]
-            scan.mark_to_extract(path, *(raw_of(file) for file in files))
+            scan.mark_to_extract(path, *(to_bytes(file) for file in files))
             yield {
                 "server": "apache",
                 "names": names,

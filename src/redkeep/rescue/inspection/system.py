@@ -14,7 +14,7 @@ from pathlib import Path
 from typing import Any
 
 from redkeep.rescue import sandbox
-from redkeep.rescue.disk.tree import Tree, is_file, names, raw_of, read_all, text_of, walk
+from redkeep.rescue.disk.tree import Tree, is_file, names, read_all, text_of, to_bytes, walk
 from redkeep.rescue.inspection.diskscan import DiskScan
 
 #: Program directories, used by packages and administrators. /bin may be a link to /usr/bin.
@@ -23,14 +23,17 @@ _PROGRAMS = re.compile(rb"(?:/usr)?(/s?bin/.+|/src/.+)", re.DOTALL)
 _RPM_DATABASES = (b"/var/lib/rpm", b"/usr/lib/sysimage/rpm")
 _ALWAYS_EXTRACTED = (b"/etc", b"/var/spool/cron", b"/var/lib/dpkg/status", *_RPM_DATABASES)
 _SSH_KEY = re.compile(r"\b(ssh-\w+|(?:ecdsa|sk)-[\w@.-]{1,60})\s++([A-Za-z0-9+/=]{40,})\s*(.*)$")
-_QUERY = r"%{NAME} %{VERSION}-%{RELEASE}\n[ %{FILENAMES}\n]"
+_RPM_QUERY = r"%{NAME} %{VERSION}-%{RELEASE}\n[ %{FILENAMES}\n]"
 #: Limits for running rpm.
-_SECONDS, _MAX_BYTES = 300, 256 << 20
+_RPM_SECONDS, _MAX_BYTES = 300, 256 << 20
 
 
 @dataclass(frozen=True)
 class Packages:
-    """``programs``: paths without ``/usr``. ``note``: why the lists could not be read."""
+    """The installed packages. ``programs``: the paths of their programs, without the prefix ``/usr``.
+
+    ``note``: why the lists could not be read.
+    """
 
     manager: str = ""
     installed: tuple[str, ...] = ()
@@ -41,19 +44,19 @@ class Packages:
 def _packages(tree: Tree) -> Packages:
     if names(tree, b"/var/lib/dpkg"):
         return Packages("dpkg", tuple(sorted(_dpkg_packages(tree))), _programs(_dpkg_files(tree)))
-    for place in _RPM_DATABASES:
-        if any(is_file(tree, place + b"/" + name) for name in names(tree, place)):
-            return _rpm_packages(tree, place)
+    for directory in _RPM_DATABASES:
+        if any(is_file(tree, directory + b"/" + name) for name in names(tree, directory)):
+            return _rpm_packages(tree, directory)
     return Packages()
 
 
 def _unpackaged_programs(tree: Tree, packaged: frozenset[bytes]) -> Iterator[bytes]:
     """Yields the programs that no package installed, or nothing if the package lists are unreadable."""
-    for place in _PROGRAM_DIRS if packaged else ():
+    for directory in _PROGRAM_DIRS if packaged else ():
         with suppress(OSError):
-            if tree.real(place) != place:
+            if tree.real(directory) != directory:
                 continue
-            for path, entry in walk(tree, place):
+            for path, entry in walk(tree, directory):
                 if entry.kind == "file" and path.removeprefix(b"/usr") not in packaged:
                     yield path
 
@@ -77,20 +80,33 @@ def _dpkg_files(tree: Tree) -> Iterator[bytes]:
                 yield from read_all(tree, b"/var/lib/dpkg/info/" + name).splitlines()
 
 
-def _rpm_packages(tree: Tree, place: bytes) -> Packages:
+def _rpm_packages(tree: Tree, directory: bytes) -> Packages:
     """Lists packages by running the local rpm on a copy of the database."""
     rpm = shutil.which("rpm")
     if not rpm or not shutil.which("bwrap"):
         note = "unpackaged programs cannot be identified: install rpm and bubblewrap on this computer"
         return Packages("rpm", note=note)
     with tempfile.TemporaryDirectory(prefix="redkeep-rescue-") as folder:
-        box = Path(folder)
-        for name in names(tree, place):
+        work_dir = Path(folder)
+        for name in names(tree, directory):
             with suppress(OSError):
-                (box / os.fsdecode(name)).write_bytes(read_all(tree, place + b"/" + name, _MAX_BYTES))
-        sandbox.chown_to_user([box, *box.iterdir()])
-        argv = ["timeout", "-s", "KILL", str(_SECONDS), rpm, "--dbpath", "/work", "-qa", "--qf", _QUERY]
-        with sandbox.start(box, argv, stdout=subprocess.PIPE, stderr=subprocess.DEVNULL) as process:
+                (work_dir / os.fsdecode(name)).write_bytes(
+                    read_all(tree, directory + b"/" + name, _MAX_BYTES)
+                )
+        sandbox.chown_to_user([work_dir, *work_dir.iterdir()])
+        argv = [
+            "timeout",
+            "-s",
+            "KILL",
+            str(_RPM_SECONDS),
+            rpm,
+            "--dbpath",
+            "/work",
+            "-qa",
+            "--qf",
+            _RPM_QUERY,
+        ]
+        with sandbox.start(work_dir, argv, stdout=subprocess.PIPE, stderr=subprocess.DEVNULL) as process:
             assert process.stdout is not None
             lines = process.stdout.read(_MAX_BYTES).splitlines()
             process.kill()
@@ -110,7 +126,7 @@ def system(scan: DiskScan) -> dict[str, Any]:
         if len(scan.not_looked_at) > skipped_before:
             user["keys"].append("perhaps more, in a file that was not read in full")
         for name in (b"authorized_keys", b"authorized_keys2"):
-            path = raw_of(user["home"]) + b"/.ssh/" + name
+            path = to_bytes(user["home"]) + b"/.ssh/" + name
             if names(scan.tree, path.rpartition(b"/")[0]) and scan.text(path):
                 scan.mark_to_extract(path)
     packages = _packages(scan.tree)
@@ -180,6 +196,6 @@ def keys_of(scan: DiskScan, home: str) -> Iterator[dict[str, str]]:
     """Yields a user's authorized SSH keys, as sshd(8) reads them."""
     for name in ("authorized_keys", "authorized_keys2"):
         path = f"{home.rstrip('/')}/.ssh/{name}"
-        for line in scan.lines(raw_of(path)):
+        for line in scan.lines(to_bytes(path)):
             if (match := _SSH_KEY.search(line)) and not line.lstrip().startswith("#"):
                 yield {"file": path, "kind": match[1], "comment": match[3].strip()}
