@@ -1,4 +1,4 @@
-"""Finds an intruder's persistence: preloaded libraries, cron jobs, services, and boot or login scripts."""
+"""Finds how an intruder keeps access to a server: preloaded libraries, cron jobs, services, and boot or login scripts."""
 
 from __future__ import annotations
 
@@ -7,27 +7,27 @@ from collections.abc import Iterator
 from fnmatch import fnmatchcase
 from typing import Any
 
-from redkeep.rescue.disk.tree import first_bytes, kind_at, raw_of, text_of
+from redkeep.rescue.disk.tree import first_bytes, kind_at, text_of, to_bytes
 from redkeep.rescue.inspection.diskscan import DiskScan
 from redkeep.rescue.inspection.services import cron_lines
 from redkeep.rescue.inspection.settings import masked_command
 from redkeep.rescue.intrusion.rules import Sign
 
 #: Captures a program's path: at the start of a line, after a separator, or after a wrapper such as sudo.
-_RUN = re.compile(
+_PROGRAM_PATH = re.compile(
     r"(?:^|[;&|({`])\s*(?:(?:nohup|setsid|exec|sudo|nice|env|time|timeout\s+\S+|then|do|else|!)\s+(?:-\S+\s+)*)*"
     r"(?:(?:/\S*/)?(?:(?:ba|da|z|k)?sh|python[\d.]*|perl|php|env)\s+(?:-\w+\s+)*)?[\"']?"
     r"(/[^\s;&|()<>]+)"
 )
 _WORLD_WRITABLE = re.compile(r"/(?:tmp|var/tmp|dev/shm)/")
 #: Hidden directories of legitimate tools.
-_TOOLS = re.compile(
+_TOOL_DIRS = re.compile(
     r"/\.(?:acme\.sh|asdf|bin|bun|cache|cargo|composer|conda|config|deno|docker|dotnet|env|fzf|gem|git|go|goenv|jenkins|"
     r"jenv|kube|linuxbrew|local|m2|nodenv|npm(?:-global)?|nvm|phpbrew|pm2|pnpm|poetry|pyenv|rbenv|rustup|rvm|sdkman|ssh|"
     r"v?env[\w.-]*|virtualenvs?|vscode-server|volta|yarn)/"
 )
 #: A command that runs downloaded or encoded code, or opens a reverse shell.
-_FETCHES = re.compile(
+_RUNS_REMOTE_CODE = re.compile(
     r"(?:curl|wget|lwp-download|cd1)\b.*(?:\|\s*+(?:sudo\s++(?:-[^\s|]++\s++)*+)?(?:/[^\s|]*/)?"
     r"(?:(?:ba|da|z)?sh|python[\d.]*|perl)\b|;\s*+(?:ba)?sh\b)|"
     r"\b(?:sh|bash|eval|source)\s++(?:-c\s++)?[\"']?(?:\$\(|`|<\()\s*+(?:curl|wget)\b|"
@@ -38,14 +38,14 @@ _FETCHES = re.compile(
     re.IGNORECASE,
 )
 #: A download to a file. The file on the disk, or a later command, shows whether it is a program.
-_SAVES = re.compile(
+_SAVES_DOWNLOAD = re.compile(
     r"(?:curl|wget|lwp-download|cd1)\b[^\n;|]*?\s(?:-\w*[oO]|--output(?:-document)?|>)[\s=]*+[\"']?(/[^\s;&|\"']+)"
 )
 #: ``/etc`` contains no programs (Filesystem Hierarchy Standard, 3.7.2), except the legacy rc.local.
 _IN_ETC = re.compile(r"/etc/(?!rc\.local$)[^/]+")
 _LIBRARY = re.compile(r"/(?!ld[-.])[^/]+\.so(?:\.\d+)*$")
 #: Copying a library to run it as a program, or aliasing a program that asks for passwords.
-_REPLACES = re.compile(
+_REPLACES_PROGRAM = re.compile(
     r"\bcp\s+(?:-\S+\s+)*/(?:usr/)?lib\S*\.so\S*\s+/(?:usr/)?(?:lib|s?bin)|\balias\s+(?:sudo|su|ssh)=[\"']?/"
 )
 #: The start of a command in a udev(7) rule.
@@ -53,8 +53,10 @@ _UDEV = re.compile(r"^.*\bRUN(?:\{\w+\})?\+?=\"")
 #: Packages do not put programs in subdirectories of bin, and normal drivers are among the kernel's own modules.
 _BIN_SUBDIR = re.compile(r"/(?:usr/)?s?bin/(?!X11/|\w+_perl/)[^/]+/")
 _LOADS_MODULE = re.compile(r"\binsmod\s+\S*/")
-#: Cloud agents and panels, whose scripts legitimately download updates.
-_AGENTS = re.compile(r"/usr/local/(?:qcloud|aegis|cloudmonitor|share/(?:aliyun|assist))|/www/server/panel/")
+#: Cloud agents and server control panels, whose scripts legitimately download updates.
+_AGENT_DIRS = re.compile(
+    r"/usr/local/(?:qcloud|aegis|cloudmonitor|share/(?:aliyun|assist))|/www/server/panel/"
+)
 _SCRIPT_BYTES = 64 << 10
 _PRELOADED = re.compile(r"^[^#\n]*\bLD_PRELOAD=[\"']?([^\s\"':;]+)", re.MULTILINE)
 #: The command of an Exec line in a systemd unit.
@@ -117,7 +119,7 @@ def commands(scan: DiskScan, services: list[dict[str, Any]], users: list[dict[st
         files["service", path] = _EXEC.findall("\n".join(scan.lines(path)))
     for service in services:
         if service["kind"] in ("pm2", "supervisor"):
-            files.setdefault(("service", raw_of(service["file"])), []).append(service["runs"])
+            files.setdefault(("service", to_bytes(service["file"])), []).append(service["runs"])
     for path in _startup_files(scan, users):
         files["startup", path] = scan.lines(path)
     for (rule, path), lines in files.items():
@@ -136,9 +138,12 @@ _SYSTEM_PROGRAM = re.compile(
 
 
 def own_services(scan: DiskScan, services: list[dict[str, Any]]) -> Iterator[Sign]:
-    """Yields locally created services that start a program from a system directory. Used only with other signs."""
+    """Yields locally created services that start a program from a system directory.
+
+    Called only if other signs show an intrusion.
+    """
     for service in services:
-        path = raw_of(service["file"])
+        path = to_bytes(service["file"])
         local = service["kind"] == "service" and path.startswith(b"/etc/systemd/system/")
         linked = kind_at(scan.tree, path, follow=False) == "symlink"
         if local and not linked and _SYSTEM_PROGRAM.match(service["runs"]):
@@ -146,7 +151,7 @@ def own_services(scan: DiskScan, services: list[dict[str, Any]]) -> Iterator[Sig
 
 
 def fetches_and_runs(line: str) -> bool:
-    return bool(_FETCHES.search(line[:_MAX_LINE]))
+    return bool(_RUNS_REMOTE_CODE.search(line[:_MAX_LINE]))
 
 
 def _risk_level(scan: DiskScan, line: str) -> str:
@@ -158,10 +163,10 @@ def _risk_level(scan: DiskScan, line: str) -> str:
     line = _UDEV.sub("", line[:_MAX_LINE])
     if line.lstrip().startswith("#"):
         return ""
-    if _FETCHES.search(line) or _REPLACES.search(line):
+    if _RUNS_REMOTE_CODE.search(line) or _REPLACES_PROGRAM.search(line):
         return "high"
     level = "medium" if _LOADS_MODULE.search(line) else ""
-    for match in _RUN.finditer(line):
+    for match in _PROGRAM_PATH.finditer(line):
         program = re.sub("[\"']", "", match[1])
         hidden_file = program.rpartition("/")[2].startswith(".")
         if hidden_file or _WORLD_WRITABLE.match(program) or _LIBRARY.search(program):
@@ -170,47 +175,53 @@ def _risk_level(scan: DiskScan, line: str) -> str:
             level = "medium"
             if _is_program(scan, program):
                 return "high"
-        if not _TOOLS.search(program) and not _AGENTS.match(program) and _is_downloader(scan, program):
+        if (
+            not _TOOL_DIRS.search(program)
+            and not _AGENT_DIRS.match(program)
+            and _is_downloader(scan, program)
+        ):
             return "high"
-        in_hidden_dir = "/." in program and "/.." not in program and not _TOOLS.search(program)
+        in_hidden_dir = "/." in program and "/.." not in program and not _TOOL_DIRS.search(program)
         if in_hidden_dir or _BIN_SUBDIR.match(program):
             level = "medium"
     return level
 
 
 def _is_program(scan: DiskScan, path: str) -> bool:
-    return first_bytes(scan.tree, raw_of(path))[:4] == b"\x7fELF"
+    return first_bytes(scan.tree, to_bytes(path))[:4] == b"\x7fELF"
 
 
 def _is_downloader(scan: DiskScan, path: str) -> bool:
     """Whether the script runs a download, or downloads a program to a suspicious place."""
-    if first_bytes(scan.tree, raw_of(path))[:2] != b"#!":
+    if first_bytes(scan.tree, to_bytes(path))[:2] != b"#!":
         return False
-    lines = [line.strip()[:_MAX_LINE] for line in scan.text(raw_of(path), _SCRIPT_BYTES).splitlines()]
-    run = {match[1] for line in lines for match in _RUN.finditer(line)}
+    lines = [line.strip()[:_MAX_LINE] for line in scan.text(to_bytes(path), _SCRIPT_BYTES).splitlines()]
+    programs_run = {match[1] for line in lines for match in _PROGRAM_PATH.finditer(line)}
     for line in lines:
         if line.startswith("#"):
             continue
         if line.startswith(("echo ", "printf ")):  # quoted text is only a message
             line = re.sub(r"'[^']*'|\"[^\"]*\"", "", line)
-        if _FETCHES.search(line):
+        if _RUNS_REMOTE_CODE.search(line):
             return True
-        for saved in _SAVES.findall(line):
+        for saved in _SAVES_DOWNLOAD.findall(line):
             suspicious = _IN_ETC.fullmatch(saved) or _WORLD_WRITABLE.match(saved) or "/." in saved
-            if suspicious and (saved in run or _is_program(scan, saved)):
+            if suspicious and (saved in programs_run or _is_program(scan, saved)):
                 return True
     return False
 
 
 def _unit_files(scan: DiskScan, services: list[dict[str, Any]], users: list[dict[str, Any]]) -> list[bytes]:
-    files = [raw_of(str(s["file"])) for s in services if s["kind"] == "service"]
+    files = [to_bytes(str(s["file"])) for s in services if s["kind"] == "service"]
     for user in users:
-        own = raw_of(f"{str(user['home']).rstrip('/')}/.config/systemd/user")
-        files += [path for path in scan.files(own) if user["logs_in"] and path.endswith(b".service")]
+        user_unit_dir = to_bytes(f"{str(user['home']).rstrip('/')}/.config/systemd/user")
+        files += [
+            path for path in scan.files(user_unit_dir) if user["logs_in"] and path.endswith(b".service")
+        ]
     return files
 
 
 def _startup_files(scan: DiskScan, users: list[dict[str, Any]]) -> list[bytes]:
     paths = [*_STARTUP_FILES, *(path for directory in _STARTUP_DIRS for path in scan.files(directory))]
     homes = {"/root", "/etc/skel", *(str(u["home"]).rstrip("/") for u in users if u["logs_in"])}
-    return paths + [raw_of(home) + b"/" + name for home in sorted(homes) for name in _SHELL_PROFILES]
+    return paths + [to_bytes(home) + b"/" + name for home in sorted(homes) for name in _SHELL_PROFILES]

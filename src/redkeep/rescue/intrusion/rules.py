@@ -27,7 +27,7 @@ RULES: dict[str, tuple[Severity, str, str]] = {
     ),
     "docker-api": (
         "warning",
-        "Anybody who reaches the port can start a container that is root on this host.",
+        "Anybody who reaches the port can start a container that has root access to this host.",
         "Docker documentation, Protect the Docker daemon socket",
     ),
     "empty-password": ("warning", "Anyone can log in to this account without a password.", "shadow(5)"),

@@ -9,52 +9,54 @@ from dataclasses import replace
 from typing import Any
 
 from redkeep.planning.analysis.trust import is_public
-from redkeep.rescue.disk.tree import raw_of
+from redkeep.rescue.disk.tree import to_bytes
 from redkeep.rescue.inspection.diskscan import DiskScan
 from redkeep.rescue.inspection.redis import in_suspicious_dir, saved_for_intruder
 from redkeep.rescue.intrusion.persistence import fetches_and_runs
 from redkeep.rescue.intrusion.rules import RULES, Sign
 
-_DAEMON = b"/etc/docker/daemon.json"
-_ON_HOST = re.compile(r"\b(?:chroot|nsenter)\b")
-_REMOTE = re.compile(r"tcp://(?!127\.|localhost\b|\[::1\])[^\s\"',]*")
+_DAEMON_JSON = b"/etc/docker/daemon.json"
+_ENTERS_HOST = re.compile(r"\b(?:chroot|nsenter)\b")
+_REMOTE_LISTENER = re.compile(r"tcp://(?!127\.|localhost\b|\[::1\])[^\s\"',]*")
 
 
 def containers(entries: list[dict[str, Any]]) -> Iterator[Sign]:
     for container in entries:
-        disk = next((mount["at"] for mount in container["mounts"] if mount["from"] == "/"), "")
-        if disk and (_ON_HOST.search(container["command"]) or fetches_and_runs(container["command"])):
-            what = f"{container['name']} has the host's disk in {disk} and runs {container['command'][:200]}"
-            yield Sign("container", raw_of(container["configuration"]), what)
+        host_root_mount = next((mount["at"] for mount in container["mounts"] if mount["from"] == "/"), "")
+        if host_root_mount and (
+            _ENTERS_HOST.search(container["command"]) or fetches_and_runs(container["command"])
+        ):
+            what = f"{container['name']} has the host's disk in {host_root_mount} and runs {container['command'][:200]}"
+            yield Sign("container", to_bytes(container["configuration"]), what)
 
 
 def open_docker(scan: DiskScan, services: list[dict[str, Any]], broken_into: bool) -> Iterator[Sign]:
     """Reports a Docker API without TLS, set by ``hosts`` in daemon.json or ``-H`` in a service."""
     sources = []
     try:
-        daemon = json.loads(scan.text(_DAEMON) or "{}")
+        daemon = json.loads(scan.text(_DAEMON_JSON) or "{}")
         if not daemon.get("tlsverify"):
-            sources = [(_DAEMON, str(host)) for host in daemon.get("hosts", [])]
+            sources = [(_DAEMON_JSON, str(host)) for host in daemon.get("hosts", [])]
     except (ValueError, TypeError, AttributeError, RecursionError):
-        scan.note_unread(_DAEMON, "not JSON")
+        scan.note_unread(_DAEMON_JSON, "not JSON")
     for service in services:
         if "dockerd" in service["runs"] and "--tlsverify" not in service["runs"]:
-            sources.append((raw_of(service["file"]), service["runs"]))
+            sources.append((to_bytes(service["file"]), service["runs"]))
     for path, text in sources:
-        if host := _REMOTE.search(text):
+        if host := _REMOTE_LISTENER.search(text):
             why = f"This is a likely way in. {RULES['docker-api'][1]}"
             sign = Sign("docker-api", path, f"the Docker API listens on {host[0]} without TLS")
             yield replace(sign, severity="error", why=why) if broken_into else sign
 
 
-#: Directories where packages and panels install Redis modules.
+#: Directories where packages and server control panels install Redis modules.
 _MODULE_DIRS = ("/usr/", "/opt/", "/snap/", "/www/server/")
 
 
 def redis_files(files: list[dict[str, Any]], redis_configurations: list[dict[str, Any]]) -> Iterator[Sign]:
-    attacked = saved_for_intruder(redis_configurations, [raw_of(file["path"]) for file in files])
+    attacked = saved_for_intruder(redis_configurations, [to_bytes(file["path"]) for file in files])
     for file in files:
-        path = raw_of(file["path"])
+        path = to_bytes(file["path"])
         if file["strange_place"]:
             what = f"a file of Redis among cron jobs, SSH keys, start scripts or web pages ({file['bytes']} bytes)"
             yield Sign("redis-file", path, what)
@@ -76,8 +78,8 @@ def redis_files(files: list[dict[str, Any]], redis_configurations: list[dict[str
 
 def redis_configurations(configs: list[dict[str, Any]]) -> Iterator[Sign]:
     for config in configs:
-        path = raw_of(config["path"])
-        if in_suspicious_dir(raw_of(config["dir"])):
+        path = to_bytes(config["path"])
+        if in_suspicious_dir(to_bytes(config["dir"])):
             yield Sign("redis-dir", path, f"dir {config['dir']}")
         for setting in config["settings"]:
             key, value = setting["key"], str(setting.get("value", ""))
@@ -92,5 +94,5 @@ def open_redis(configs: list[dict[str, Any]], broken_into: bool) -> Iterator[Sig
     for config in configs:
         if config["open"]:
             why = f"This is the likely way in. {RULES['open-redis'][1]}"
-            sign = Sign("open-redis", raw_of(config["path"]), config["open"])
+            sign = Sign("open-redis", to_bytes(config["path"]), config["open"])
             yield replace(sign, severity="error", why=why) if broken_into else sign

@@ -9,7 +9,7 @@ from redkeep.rescue.intrusion import persistence, servers, traces
 from redkeep.rescue.intrusion.rules import RULES
 
 _NOT_CHECKED = (
-    "memory and running processes: they ended with the server",
+    "memory and running processes: they were lost when the host stopped",
     "programs are not compared with their packages, so a replaced sshd, PAM module or kernel module is not detected",
     "deleted files, and changes that are only in a file system journal",
     "web shells among the sites' own files; files of containers, except programs in their /tmp",
@@ -19,7 +19,7 @@ _NOT_CHECKED = (
 
 
 def signs(scan: DiskScan, document: dict[str, Any]) -> list[dict[str, Any]]:
-    """Returns the signs for the ``inspect`` document, most severe first."""
+    """Returns the signs of intrusion for the ``inspect`` document, most severe first."""
     users, services = document["system"]["users"], document["services"]
     detected = [
         *persistence.preload(scan, services, users),

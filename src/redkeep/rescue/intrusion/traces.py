@@ -11,7 +11,7 @@ from collections.abc import Iterator
 from contextlib import suppress
 from typing import Any
 
-from redkeep.rescue.disk.tree import first_bytes, is_file, names, raw_of, text_of, walk
+from redkeep.rescue.disk.tree import first_bytes, is_file, names, text_of, to_bytes, walk
 from redkeep.rescue.inspection.diskscan import DiskScan
 from redkeep.rescue.inspection.system import keys_of
 from redkeep.rescue.intrusion.rules import Sign
@@ -46,13 +46,13 @@ def suid(scan: DiskScan) -> Iterator[Sign]:
 def in_tmp(scan: DiskScan, containers: list[dict[str, Any]]) -> Iterator[Sign]:
     """Reports programs in the temporary directories of the system and of each container."""
     files = [(path, path, entry) for path, entry in scan.index.temp_programs]
-    for top in filter(None, (raw_of(c["files"]) for c in containers)):
+    for root_dir in filter(None, (to_bytes(c["files"]) for c in containers)):
         for place in (b"/tmp", b"/var/tmp"):
-            for path, entry in walk(scan.tree, top + place):
+            for path, entry in walk(scan.tree, root_dir + place):
                 if entry.kind == "file" and entry.mode & 0o111:
-                    files.append((path, path.removeprefix(top), entry))
-    for path, inside, entry in files:
-        if not _HARMLESS_IN_TMP.fullmatch(inside) and first_bytes(scan.tree, path)[:4] == b"\x7fELF":
+                    files.append((path, path.removeprefix(root_dir), entry))
+    for path, inner_path, entry in files:
+        if not _HARMLESS_IN_TMP.fullmatch(inner_path) and first_bytes(scan.tree, path)[:4] == b"\x7fELF":
             what = f"a program of {entry.size} bytes in a directory that all users can write to"
             if _MINERS.search(path):
                 yield Sign("program-in-tmp", path, what, "error", "A known miner has this name.")
@@ -61,7 +61,7 @@ def in_tmp(scan: DiskScan, containers: list[dict[str, Any]]) -> Iterator[Sign]:
 
 
 #: Rule -> the pattern of the lines to report, and the file and the directory to search.
-_LINES = {
+_REPORTED_LINES = {
     "sudo": (r"\s*[^#\s].*\bNOPASSWD:", b"/etc/sudoers", b"/etc/sudoers.d"),
     "key-file": (
         r"\s*AuthorizedKeys(?:File\s+(?!(?:(?:%h/)?\.ssh/authorized_keys2?\s*)+$)|Command\s+(?!none)/)",
@@ -79,7 +79,7 @@ def accounts(scan: DiskScan, users: list[dict[str, Any]]) -> Iterator[Sign]:
             yield Sign("root-user", b"/etc/passwd", f"{user['name']} has uid 0")
         if user["password"] == "empty" and user["logs_in"]:
             yield Sign("empty-password", b"/etc/shadow", f"{user['name']} logs in without a password")
-        directory = raw_of(f"{user['home']}/.ssh")
+        directory = to_bytes(f"{user['home']}/.ssh")
         for name in names(scan.tree, directory):
             path = directory + b"/" + name
             if name.startswith(b"authorized_keys") and is_rdb(first_bytes(scan.tree, path)):
@@ -87,16 +87,16 @@ def accounts(scan: DiskScan, users: list[dict[str, Any]]) -> Iterator[Sign]:
 
 
 def ssh_keys(scan: DiskScan, users: list[dict[str, Any]]) -> Iterator[Sign]:
-    """Reports every authorized SSH key. Used only if there are other signs."""
+    """Reports every authorized SSH key. Called only if there are other signs of intrusion."""
     for user in users:
         for key in keys_of(scan, str(user["home"])):
-            path = raw_of(key["file"])
+            path = to_bytes(key["file"])
             what = f"{user['name']} logs in with the key {key['comment'][:80] or key['kind']}"
             yield Sign("key", path, _with_date(scan, path, what))
 
 
 def system_settings(scan: DiskScan) -> Iterator[Sign]:
-    for rule, (pattern, *places) in _LINES.items():
+    for rule, (pattern, *places) in _REPORTED_LINES.items():
         for place in places:
             for path in scan.files(place) if scan.is_directory(place) else [place]:
                 for line in scan.lines(path):
@@ -121,7 +121,7 @@ NOTE_NAME = re.compile(
 )
 _CRON_DIRS = (b"/etc/cron.d", b"/var/spool/cron", b"/var/spool/cron/crontabs")
 #: Files that intruders make immutable after they have changed them.
-_OFTEN_LOCKED = (
+_OFTEN_IMMUTABLE = (
     b"/etc/ld.so.preload",
     b"/etc/passwd",
     b"/etc/shadow",
@@ -138,10 +138,10 @@ _LOGS = (b"wtmp", b"btmp", b"lastlog", b"secure", b"auth.log", b"messages", b"sy
 
 def immutable(scan: DiskScan, users: list[dict[str, Any]], suspects: list[bytes]) -> Iterator[Sign]:
     """Reports immutable and append-only files. ``suspects``: files from other signs, which are also checked."""
-    paths = [*_OFTEN_LOCKED, *_CRON_DIRS, *(path for place in _CRON_DIRS for path in scan.files(place))]
+    paths = [*_OFTEN_IMMUTABLE, *_CRON_DIRS, *(path for place in _CRON_DIRS for path in scan.files(place))]
     for user in users:
         if user["logs_in"]:
-            directory = raw_of(f"{str(user['home']).rstrip('/')}/.ssh")
+            directory = to_bytes(f"{str(user['home']).rstrip('/')}/.ssh")
             paths += [directory, *scan.files(directory)]
     for path in dict.fromkeys([*paths, *filter(None, suspects)]):
         if flags := scan.tree.flags(path):
@@ -150,15 +150,15 @@ def immutable(scan: DiskScan, users: list[dict[str, Any]], suspects: list[bytes]
 
 def wiped_logs(scan: DiskScan, users: list[dict[str, Any]]) -> Iterator[Sign]:
     logs = [b"/var/log/" + name for name in _LOGS]
-    histories = [raw_of(f"{user['home']}/.bash_history") for user in users if user["logs_in"]]
+    histories = [to_bytes(f"{user['home']}/.bash_history") for user in users if user["logs_in"]]
     for path in (*logs, *histories):
         with suppress(OSError):
             if scan.tree.target(path) == b"/dev/null":
                 yield Sign("wiped-log", path, "it leads to /dev/null")
     empty = [path for path in logs if is_file(scan.tree, path) and not scan.tree.stat(path).size]
     uses_rsyslog = scan.text(b"/etc/rsyslog.conf") and not names(scan.tree, b"/var/log/journal")
-    logins = {b"/var/log/secure", b"/var/log/auth.log"} & set(empty)
-    if uses_rsyslog and len(empty) >= 3 and b"/var/log/wtmp" in empty and logins:
+    empty_login_logs = {b"/var/log/secure", b"/var/log/auth.log"} & set(empty)
+    if uses_rsyslog and len(empty) >= 3 and b"/var/log/wtmp" in empty and empty_login_logs:
         listing = ", ".join(text_of(p) for p in empty)
         yield Sign("wiped-log", b"/var/log", f"empty: {listing}", "warning")
 
@@ -166,14 +166,14 @@ def wiped_logs(scan: DiskScan, users: list[dict[str, Any]]) -> Iterator[Sign]:
 def ransom_notes(scan: DiskScan, databases: list[dict[str, Any]]) -> Iterator[Sign]:
     """Reports tables named like a ransom note or containing a demand for money. For MongoDB, checks only names."""
     for database in databases:
-        top = raw_of(database["path"])
+        root_dir = to_bytes(database["path"])
         if database["flavor"] == "MongoDB":
-            if note := NOTE_NAME.search(_read_start(scan, top + b"/_mdb_catalog.wt")):
-                yield Sign("ransom", top + b"/_mdb_catalog.wt", f"a collection {text_of(note[0][:80])}")
+            if note := NOTE_NAME.search(_read_start(scan, root_dir + b"/_mdb_catalog.wt")):
+                yield Sign("ransom", root_dir + b"/_mdb_catalog.wt", f"a collection {text_of(note[0][:80])}")
             continue
-        for schema in names(scan.tree, top):
-            for name in names(scan.tree, top + b"/" + schema):
-                path = top + b"/" + schema + b"/" + name
+        for schema in names(scan.tree, root_dir):
+            for name in names(scan.tree, root_dir + b"/" + schema):
+                path = root_dir + b"/" + schema + b"/" + name
                 if not name.endswith((b".ibd", b".MYD", b".MAD")) or not _SUSPICIOUS_NAME.search(
                     schema + b"/" + name
                 ):
