@@ -28,8 +28,11 @@ _NO_CONFIGURATION: Configuration = {"path": "", "open": "", "settings": []}
 
 @dataclass
 class RescuedDeployment:
-    """``configurations``: from ``inspect``. ``changes`` and ``notes``: text for the user. ``data``: each server's
-    data set with the most keys. ``undecided``: data sets that the user must choose from.
+    """A deployment that replaces an old Redis.
+
+    ``configurations``: the old Redis configurations, as ``rescue inspect`` reports them. ``changes`` and ``notes``:
+    text for the user. ``data``: each server's data set with the most keys. ``undecided``: data sets that the user must
+    choose from.
     """
 
     mode: str
@@ -71,7 +74,11 @@ class RescuedDeployment:
 
 
 def deployments(facts: dict[str, Any], hosts: Sequence[dict[str, str]]) -> list[RescuedDeployment]:
-    """``hosts`` come from ``init.parse_host``; placeholders are used if empty. Raises ``UsageError`` if unsuitable."""
+    """Returns a deployment for each Redis on the disk.
+
+    ``hosts`` come from ``init.parse_host``. If there are no hosts, the files contain placeholders. Raises
+    ``UsageError`` if the hosts do not suit a deployment.
+    """
     redis = facts["inspect"]["redis"]
     data = [DataSet(**document) for document in redis["data"]]
     size: Counter[str] = Counter()
@@ -98,13 +105,13 @@ def deployments(facts: dict[str, Any], hosts: Sequence[dict[str, str]]) -> list[
             d.kind == "aof" and (d.configuration in deployment.sources or not deployment.sources)
             for d in data
         )
-        deployment.text = "\n".join([*_lines(deployment, hosts, has_aof=has_aof), ""])
-        _describe(
+        deployment.text = "\n".join([*_file_lines(deployment, hosts, has_aof=has_aof), ""])
+        _add_notes(
             deployment, [file for file in redis["files"] if file["configuration"] in deployment.sources]
         )
         try:
             load(deployment.text, deployment.file)
-        except SpecError as error:  # only --host can cause this
+        except SpecError as error:  # only the option --host can cause this
             what = f"{deployment.file}, mode {deployment.mode}: {error.what}"
             raise UsageError(what, where="--host", next=error.next.split("\n")[0]) from None
     _assign_data(data, planned)
@@ -173,7 +180,7 @@ def _assign_data(data: Sequence[DataSet], planned: Sequence[RescuedDeployment]) 
 def _group_configs(redis: Mapping[str, Any]) -> Iterator[RescuedDeployment]:
     """Groups the configurations into deployments."""
     rest = list(redis["configurations"])
-    if members := [config for config in rest if _last(config, "cluster-enabled") == "yes"]:
+    if members := [config for config in rest if _last_value(config, "cluster-enabled") == "yes"]:
         notes = [
             "3 shards with one replica each are a guess: the old nodes.conf lists the real members",
             "one disk of a Cluster holds a part of the keys: rescue the disks of all its primaries",
@@ -181,64 +188,72 @@ def _group_configs(redis: Mapping[str, Any]) -> Iterator[RescuedDeployment]:
         yield RescuedDeployment("cluster", members, replicas=1, notes=notes)
     rest = [config for config in rest if config not in members]
     for sentinel in redis["sentinels"]:
-        monitored = [c for c in rest if sentinel["port"] in (str(_port(c)), _primary(c)[1])]
+        monitored = [c for c in rest if sentinel["port"] in (str(_port(c)), _primary_address(c)[1])]
         rest = [config for config in rest if config not in monitored]
         notes = [f"{one_line(sentinel['path'])} watched it: a replica and 3 Sentinels are planned"]
         yield RescuedDeployment("sentinel", monitored, replicas=1, name=sentinel["name"], notes=notes)
     for config in rest:
-        host, port = _primary(config)
+        host, port = _primary_address(config)
         note = f"this server was a replica of {host} {port}: if it still runs, it has newer data and was exposed too"
         notes = [note] if host else []
         yield RescuedDeployment("standalone", [config], replicas=1 if host else 0, notes=notes)
 
 
-def _values(config: Configuration, key: str) -> list[str]:
+def _setting_values(config: Configuration, key: str) -> list[str]:
     """Returns the values of a setting, except those with unsafe characters."""
     values = [str(setting.get("value", "\n")) for setting in config["settings"] if setting["key"] == key]
     return [value for value in values if re.fullmatch(r"[\w .:/%+-]{0,200}", value, re.ASCII)]
 
 
-def _last(config: Configuration, key: str) -> str:
-    return (_values(config, key) or [""])[-1]
+def _last_value(config: Configuration, key: str) -> str:
+    return (_setting_values(config, key) or [""])[-1]
 
 
-def _number(config: Configuration, key: str) -> str:
+def _numeric_value(config: Configuration, key: str) -> str:
     """Returns the setting, or "0" if it is not a number."""
-    return _last(config, key) if re.fullmatch(r"\d{1,9}", _last(config, key)) else "0"
+    return _last_value(config, key) if re.fullmatch(r"\d{1,9}", _last_value(config, key)) else "0"
 
 
 def _port(config: Configuration) -> int:
     """Returns the port, or 0 if the server listened only on a Unix socket."""
-    only_socket = _last(config, "port") == "0" and any(s["key"] == "unixsocket" for s in config["settings"])
-    return int(_number(config, "port")) or int(_number(config, "tls-port")) or (0 if only_socket else 6379)
+    only_socket = _last_value(config, "port") == "0" and any(
+        s["key"] == "unixsocket" for s in config["settings"]
+    )
+    return (
+        int(_numeric_value(config, "port"))
+        or int(_numeric_value(config, "tls-port"))
+        or (0 if only_socket else 6379)
+    )
 
 
-def _primary(config: Configuration) -> tuple[str, str]:
+def _primary_address(config: Configuration) -> tuple[str, str]:
     """Returns the host and port that the server replicated from; empty for a primary."""
-    words = (_last(config, "replicaof") or _last(config, "slaveof")).split()
+    words = (_last_value(config, "replicaof") or _last_value(config, "slaveof")).split()
     return (words[0], words[1]) if len(words) == 2 and words != ["no", "one"] else ("", "")
 
 
-def _memory(config: Configuration) -> int:
+def _maxmemory(config: Configuration) -> int:
     try:
-        size = parse_size(_last(config, "maxmemory"))
+        size = parse_size(_last_value(config, "maxmemory"))
     except ValueError:
         return 0
     return size if _MIN_BYTES <= size <= _MAX_BYTES else 0
 
 
 def _persistence(config: Configuration, *, has_aof: bool = False) -> str:
-    """Returns the persistence mode. Without a ``save`` line, every version saves at its defaults (redis.conf).
+    """Returns the persistence mode. Without a ``save`` line, every Redis version writes RDB snapshots by default.
 
     ``has_aof``: an append-only file exists, so AOF was enabled on the command line if the configuration omits it.
     """
-    saves = _values(config, "save")
+    saves = _setting_values(config, "save")
     rdb = not saves or any(value.strip() for value in saves)
-    aof = (_last(config, "appendonly") or ("yes" if has_aof else "no")) == "yes"
+    aof = (_last_value(config, "appendonly") or ("yes" if has_aof else "no")) == "yes"
     return "+".join(["rdb"] * rdb + ["aof"] * aof) or "none"
 
 
-def _lines(deployment: RescuedDeployment, hosts: Sequence[dict[str, str]], *, has_aof: bool) -> Iterator[str]:
+def _file_lines(
+    deployment: RescuedDeployment, hosts: Sequence[dict[str, str]], *, has_aof: bool
+) -> Iterator[str]:
     """Yields the lines of the deployment file."""
     first, port = deployment.first, deployment.port
     sources = ", ".join(deployment.sources)
@@ -247,7 +262,7 @@ def _lines(deployment: RescuedDeployment, hosts: Sequence[dict[str, str]], *, ha
     elif not sources:
         sources = "its data alone; it had no configuration file"
     yield f"# The Redis that was on the rescued disk, with access secured. From: {one_line(sources)}"
-    yield "# What changed, and what applications must change: REBUILD.md. redkeep plan says what apply will do."
+    yield "# What changed, and what applications must change: REBUILD.md. `redkeep plan` shows what will be done."
     yield f"\nname: {scalar(deployment.name)}"
     yield f"mode: {deployment.mode}"
     if [host.get("ssh") for host in hosts] != ["local"]:
@@ -256,24 +271,24 @@ def _lines(deployment: RescuedDeployment, hosts: Sequence[dict[str, str]], *, ha
         yield "shards: 3"
     if deployment.replicas or deployment.mode != "standalone":
         yield f"replicas: {deployment.replicas}"
-    if memory := _memory(first):
+    if memory := _maxmemory(first):
         yield f"maxmemory: {format_size(memory)}"
     else:
-        yield "# maxmemory: 2GiB           # it had none: set one"
-    if (eviction := _last(first, "maxmemory-policy")) in get_args(Eviction):
+        yield "# maxmemory: 2GiB           # the old server had no limit: set one"
+    if (eviction := _last_value(first, "maxmemory-policy")) in get_args(Eviction):
         yield f"eviction: {eviction}"
     yield f"persistence: {_persistence(first, has_aof=has_aof)}"
-    if _last(first, "appendfsync") in ("always", "no"):
-        yield f"appendfsync: {scalar(_last(first, 'appendfsync'))}"
+    if _last_value(first, "appendfsync") in ("always", "no"):
+        yield f"appendfsync: {scalar(_last_value(first, 'appendfsync'))}"
     if 1024 <= port <= 55535:
         yield f"port: {port}"
     else:
         yield f"# port: {port} is not allowed here; applications must use 6379"
     yield _SECURE_SETTINGS
-    settings = {key: _last(first, key) for key in _KEPT_SETTINGS if _last(first, key)}
+    settings = {key: _last_value(first, key) for key in _KEPT_SETTINGS if _last_value(first, key)}
     if deployment.mode == "cluster":
         settings.pop("databases", None)
-    saves = " ".join(_values(first, "save")).split()
+    saves = " ".join(_setting_values(first, "save")).split()
     if saves and len(saves) % 2 == 0 and all(re.fullmatch(r"\d{1,9}", word) for word in saves):
         settings["save"] = " ".join(saves)
     if settings:
@@ -282,16 +297,16 @@ def _lines(deployment: RescuedDeployment, hosts: Sequence[dict[str, str]], *, ha
             yield f"  {key}: {value if re.fullmatch(r'[0-9]{1,15}', value) else scalar(value)}"
         yield ""
     if not hosts:
-        yield "# Fill in the NEW hosts: user@address. Add private: and public: addresses if Redkeep does not detect them."
+        yield "# Fill in the NEW hosts: user@address. Add the keys `private` and `public` for undetected addresses."
         host_count = deployment.replicas + 1 if deployment.mode == "standalone" else 3
         hosts = [{"name": f"h{n}", "ssh": f"root@fill-in-{n}.invalid"} for n in range(1, host_count + 1)]
     yield host_lines(tuple(hosts))
 
 
 _SECURE_SETTINGS = """
-# Every connection needs a password, which Redkeep generates. clients: selects the addresses to listen on.
+# Every connection needs a password, which Redkeep generates. The key `clients` selects the addresses to listen on.
 auth: password
-clients: private              # or public, if applications connect over the internet: then use TLS and allow_from
+clients: private              # or `public`, if applications connect over the internet: then use TLS and `allow_from`
 # allow_from: [10.0.0.7]      # the applications' addresses: all others are blocked
 tls: auto
 """
@@ -299,14 +314,14 @@ tls: auto
 #: Settings that are not carried over, and the effect on applications.
 _CHANGES = {
     "requirepass": "its password was exposed: applications get a new one",
-    "aclfile user": "its users are not carried over: applications authenticate as the user default, with only a password",
+    "aclfile user": "its users are not carried over: applications authenticate as the user `default`, with only a password",
     "rename-command": "renamed commands have their own names again; applications may use them if their ACL allows it",
     "loadmodule": "modules are not loaded: an intruder may have installed them. Keys of module types need their module",
     "unixsocket": "it had a Unix socket; applications that used it need the address and port",
 }
 
 
-def _describe(deployment: RescuedDeployment, files: Sequence[Mapping[str, Any]]) -> None:
+def _add_notes(deployment: RescuedDeployment, files: Sequence[Mapping[str, Any]]) -> None:
     """Adds the changes and notes that follow from the old configurations and data files."""
     changes, notes = deployment.changes, deployment.notes
     for configuration in deployment.configurations:
@@ -316,8 +331,8 @@ def _describe(deployment: RescuedDeployment, files: Sequence[Mapping[str, Any]])
         present = {setting["key"] for setting in configuration["settings"]}
         changes += [f"{where}: {text}" for keys, text in _CHANGES.items() if present & set(keys.split())]
         if _persistence(configuration) == "none":
-            notes.append("it did not save its data to disk: set persistence: rdb unless it is only a cache")
-        if not _memory(configuration):
+            notes.append("it did not save its data to disk: set `persistence: rdb` unless it is only a cache")
+        if not _maxmemory(configuration):
             notes.append("it had no maxmemory, so it could exhaust the host's memory: set one")
     if any(file.get("flushes") for file in files):
         notes.append("its append-only file holds a FLUSHALL or FLUSHDB, from a worm or from the application")

@@ -1,6 +1,6 @@
 """Renders REBUILD.md from the template of the same name in this folder.
 
-Names from the disk are untrusted. Each becomes inline code with a fence longer than any run of backticks in it.
+Names from the disk are untrusted. Each name becomes inline code with a fence longer than any run of backticks in it.
 Commands are indented, and omit names that cannot be printed on one line.
 """
 
@@ -41,7 +41,7 @@ _ROTATION: dict[str, str] = {
 }
 #: Secrets that give access beyond the old server.
 _URGENT = ("cloud key", "account elsewhere", "SSH key", "VPN key")
-#: Lines per list. The rest are only counted.
+#: Maximum number of lines per list. The rest are only counted.
 _MAX_LINES = 40
 #: Cron jobs of Debian, Ubuntu and CentOS packages, which a new system already has.
 _PACKAGE_JOBS = re.compile(
@@ -70,7 +70,7 @@ class RebuildPaths:
 
     def file(self, path: str) -> str:
         """Returns the path of an old file inside the bundle, as inline code."""
-        return _code(f"{self.bundle}/files{path}")
+        return _inline_code(f"{self.bundle}/files{path}")
 
 
 def rebuild(facts: dict[str, Any], planned: Sequence[RescuedDeployment], paths: RebuildPaths) -> str:
@@ -82,37 +82,39 @@ def rebuild(facts: dict[str, Any], planned: Sequence[RescuedDeployment], paths: 
     linked = " ".join(map(quote, published["linked"]))
     programs = "-type f -iregex '.*\\.\\(php[0-9]*\\|phtml\\|phar\\|jsp\\|sh\\|py\\|pl\\)'"
     values = {
-        "hostname": _code(str(system.get("hostname") or "the server")),
-        "source": _code(paths.source),
-        "system": _code(str(system.get("name") or "no known system")),
-        "signs": [f"{_code(s['subject'])}: {_text(s['evidence'][:200])}" for s in signs[:_MAX_LINES]],
+        "hostname": _inline_code(str(system.get("hostname") or "the server")),
+        "source": _inline_code(paths.source),
+        "system": _inline_code(str(system.get("name") or "no known system")),
+        "signs": [
+            f"{_inline_code(s['subject'])}: {_escaped(s['evidence'][:200])}" for s in signs[:_MAX_LINES]
+        ],
         "more_signs": max(0, len(signs) - _MAX_LINES),
-        "journal": _text(journal["what"]),
-        "journal_next": _text(journal["next"]),
-        "missing": list(map(_text, missing(inspected["not_taken"]))),
-        "name_all_disks": _text(NAME_ALL_DISKS),
+        "journal": _escaped(journal["what"]),
+        "journal_next": _escaped(journal["next"]),
+        "missing": list(map(_escaped, missing(inspected["not_taken"]))),
+        "name_all_disks": _escaped(NAME_ALL_DISKS),
         "bundle": paths.quoted_bundle,
-        "bundle_name": _code(paths.bundle),
+        "bundle_name": _inline_code(paths.bundle),
         "extract": "" if paths.is_bundle else quote(one_line(paths.source)),
-        "urgent": [f"{s['kind']}: {_where(s)}" for s in exposed if s["kind"] in _URGENT][:50],
+        "urgent": [f"{s['kind']}: {_secret_location(s)}" for s in exposed if s["kind"] in _URGENT][:50],
         "deployments": [_deployment(deployment, len(planned), paths) for deployment in planned],
-        "users": list(map(_on_new_host, _users(facts["owners"]))),
-        "not_copied": list(map(_code, published["not_copied"])),
+        "users": list(map(_on_new_host, _create_user_commands(facts["owners"]))),
+        "not_copied": list(map(_inline_code, published["not_copied"])),
         "published": _copy_command(published["linked"], paths) if linked else "",
         "find_programs": _on_new_host(f"find {linked} {programs}"),
         "other": "other " if published["not_copied"] else "",
-        "programs": list(map(_code, system["packages"]["own"][:_MAX_LINES])),
+        "programs": list(map(_inline_code, system["packages"]["own"][:_MAX_LINES])),
         "applications": [
-            f"{_code(app['path'])}: {', '.join(map(_code, app['settings'][:12]))}"
+            f"{_inline_code(app['path'])}: {', '.join(map(_inline_code, app['settings'][:12]))}"
             for app in redis_settings(facts)
         ],
         "jobs": list(_jobs(inspected["services"])),
         "exposed": [
             {"kind": kind, "count": len(places), "how": how, "places": places}
             for kind, how in _ROTATION.items()
-            if (places := [_where(secret) for secret in exposed if secret["kind"] == kind])
+            if (places := [_secret_location(secret) for secret in exposed if secret["kind"] == kind])
         ],
-        "not_looked_at": list(map(_text, facts["not_looked_at"][:100])),
+        "not_looked_at": list(map(_escaped, facts["not_looked_at"][:100])),
         **_databases(inspected, paths),
         **_sites(facts["nginx"], inspected["sites"], paths),
         **_not_extracted(inspected["not_taken"], paths),
@@ -121,7 +123,7 @@ def rebuild(facts: dict[str, Any], planned: Sequence[RescuedDeployment], paths: 
     return render(template, values).rstrip("\n") + "\n"
 
 
-def _code(text: str) -> str:
+def _inline_code(text: str) -> str:
     """Returns the text as literal inline code (CommonMark, code spans)."""
     shown = one_line(text) or " "
     fence = "`" * (max((len(run) for run in re.findall("`+", shown)), default=0) + 1)
@@ -129,13 +131,13 @@ def _code(text: str) -> str:
     return f"{fence}{pad}{shown}{pad}{fence}"
 
 
-def _text(text: str) -> str:
+def _escaped(text: str) -> str:
     """Escapes Markdown and HTML in a sentence that contains text from the disk."""
     return re.sub(r"([\\`*_{}\[\]<>#|~&!])", r"\\\1", one_line(text))
 
 
-def _where(secret: dict[str, str]) -> str:
-    return _code(secret["where"]) + (f": {_code(secret['what'])}" if secret["what"] else "")
+def _secret_location(secret: dict[str, str]) -> str:
+    return _inline_code(secret["where"]) + (f": {_inline_code(secret['what'])}" if secret["what"] else "")
 
 
 def _deployment(deployment: RescuedDeployment, count: int, paths: RebuildPaths) -> dict[str, Any]:
@@ -153,9 +155,9 @@ def _deployment(deployment: RescuedDeployment, count: int, paths: RebuildPaths) 
         "file": deployment.file,
         "option": "" if deployment.file == "redkeep.yaml" else f" -f {deployment.file}",
         "imports": imports,
-        "undecided": [_code(data.title) for data in deployment.undecided],
-        "data": [_code(data.title) for data in deployment.data],
-        "notes": list(map(_text, deployment.changes + deployment.notes)),
+        "undecided": [_inline_code(data.title) for data in deployment.undecided],
+        "data": [_inline_code(data.title) for data in deployment.data],
+        "notes": list(map(_escaped, deployment.changes + deployment.notes)),
     }
 
 
@@ -163,45 +165,49 @@ def _databases(inspected: dict[str, Any], paths: RebuildPaths) -> dict[str, Any]
     databases, containers = [], []
     for number, database in enumerate(inspected["databases"], start=1):
         path, flavor = database["path"], database["flavor"]
-        about = " ".join(map(_text, filter(None, [flavor, database["version"]])))
+        about = " ".join(map(_escaped, filter(None, [flavor, database["version"]])))
         kind = {"MySQL": "mysql", "MariaDB": "mysql", "PostgreSQL": "postgres"}.get(flavor)
         dump = f"{kind} {paths.quoted_bundle} --datadir {quote(path)} --out dumps-{number}"
         changes = binlog_command(database["binary_logs"], f"{one_line(paths.bundle)}/files") if kind else ""
         replay = changes.replace("--verbose", "--stop-datetime='DATE TIME'").replace("| less", "| mariadb")
         databases.append(
             {
-                "path": _code(path),
+                "path": _inline_code(path),
                 "about": about + (", which had crashed" if kind and database["state"] == "crashed" else ""),
                 "files": "" if kind else paths.file(path),
-                "why": _text(database["why"]),
+                "why": _escaped(database["why"]),
                 "dump": dump if kind and path.isprintable() else "",
                 "changes": changes,
                 "repeat": replay,
             }
         )
     for container in inspected["containers"][:50]:
-        line = f"{_code(container['name'])}: {_code(container['image'])}"
-        line += "".join(f", {_code(m['at'])} is {_code(m['from'])}" for m in container["mounts"][:20])
+        line = f"{_inline_code(container['name'])}: {_inline_code(container['image'])}"
+        line += "".join(
+            f", {_inline_code(m['at'])} is {_inline_code(m['from'])}" for m in container["mounts"][:20]
+        )
         if container["files"]:
             line += f"; files that it wrote elsewhere are in {paths.file(container['files'])}"
         containers.append(line)
     compose = dict.fromkeys(c["compose"] for c in inspected["containers"] if c["compose"])
     return {
         "databases": databases,
-        "dumps": [f"{_code(d['path'])}: {human(d['bytes'])}, {d['date']}" for d in inspected["dumps"][:20]],
+        "dumps": [
+            f"{_inline_code(d['path'])}: {human(d['bytes'])}, {d['date']}" for d in inspected["dumps"][:20]
+        ],
         "containers": containers,
         "compose": list(map(paths.file, list(compose)[:20])),
     }
 
 
-def _users(owners: dict[str, Any]) -> Iterator[str]:
+def _create_user_commands(owners: dict[str, Any]) -> Iterator[str]:
     """Yields commands that create missing groups and users on the new host. The users cannot log in."""
     for name, number in owners["groups"].items():
         yield f"getent group {name} || groupadd -g {number} {name} || groupadd {name}"
     for name, user in owners["users"].items():
-        make = "useradd -M -s /usr/sbin/nologin" + (f" -g {user['group']}" if user["group"] else "")
-        numbered = f" || {make} -u {user['uid']} {name}" if user["uid"] else ""
-        yield f"getent passwd {name}{numbered} || {make} {name}"
+        useradd = "useradd -M -s /usr/sbin/nologin" + (f" -g {user['group']}" if user["group"] else "")
+        with_old_uid = f" || {useradd} -u {user['uid']} {name}" if user["uid"] else ""
+        yield f"getent passwd {name}{with_old_uid} || {useradd} {name}"
 
 
 def _copy_command(sources: Iterable[str], paths: RebuildPaths) -> str:
@@ -233,9 +239,9 @@ def _jobs(services: Iterable[dict[str, Any]]) -> Iterator[str]:
         file, command = service["file"], service["runs"]
         own = service["kind"] in ("cron", "pm2", "supervisor") or file.startswith("/etc/systemd/system/")
         if own and not re.search(r"\brun-parts\b", command) and not _PACKAGE_JOBS.fullmatch(file):
-            jobs.setdefault(file, []).append(_code(shorten(command)))
+            jobs.setdefault(file, []).append(_inline_code(shorten(command)))
     for file, runs in jobs.items():
-        yield f"{_code(file)}: {', '.join(runs[:10])}"
+        yield f"{_inline_code(file)}: {', '.join(runs[:10])}"
 
 
 def _sites(nginx: dict[str, Any], sites: Sequence[dict[str, Any]], paths: RebuildPaths) -> dict[str, Any]:
@@ -246,21 +252,21 @@ def _sites(nginx: dict[str, Any], sites: Sequence[dict[str, Any]], paths: Rebuil
     look_at, modules, shown = [], [], []
     for note in nginx["look_at"]:
         line = f" line {note['line']}" if note["line"] else ""
-        directive = f": {_code(note['directive'])}" if note["directive"] else ""
-        look_at.append(f"{_code(note['file'])}{line}{directive}: {_text(note['why'])}")
+        directive = f": {_inline_code(note['directive'])}" if note["directive"] else ""
+        look_at.append(f"{_inline_code(note['file'])}{line}{directive}: {_escaped(note['why'])}")
     if nginx["modules"]:
         packages = " ".join(f"libnginx-mod-{name}" for name in nginx["modules"])
         modules.append(_on_new_host(f"apt-get install -y nginx {packages}"))
         main = quote(f"nginx{nginx['directory']}/nginx.conf")
         modules += [f"sed -i '1i load_module modules/{module_file(m)};' {main}" for m in nginx["modules"]]
     for site in sites:
-        title, ports = (", ".join(map(_code, site[key][:10])) for key in ("names", "listens"))
+        title, ports = (", ".join(map(_inline_code, site[key][:10])) for key in ("names", "listens"))
         backends = dict.fromkeys(server for proxy in site["proxies"] for server in proxy["servers"])
-        to = f", in front of {', '.join(map(_code, list(backends)[:20]))}" if backends else ""
-        shown.append(f"{title or 'no name'} on {ports or '80'}{to}; defined in {_code(site['file'])}")
+        to = f", in front of {', '.join(map(_inline_code, list(backends)[:20]))}" if backends else ""
+        shown.append(f"{title or 'no name'} on {ports or '80'}{to}; defined in {_inline_code(site['file'])}")
     return {
         "apache": _copy_command(apache, paths) if apache else "",
-        "nginx": list(_install(nginx, paths)) if nginx["files"] else [],
+        "nginx": list(_nginx_install_commands(nginx, paths)) if nginx["files"] else [],
         "look_at": look_at,
         "modules": modules,
         "certbot": certbot.replace("ssh", "ssh -t", 1) if nginx["files"] and hosts else "",
@@ -268,7 +274,7 @@ def _sites(nginx: dict[str, Any], sites: Sequence[dict[str, Any]], paths: Rebuil
     }
 
 
-def _install(nginx: dict[str, Any], paths: RebuildPaths) -> Iterator[str]:
+def _nginx_install_commands(nginx: dict[str, Any], paths: RebuildPaths) -> Iterator[str]:
     if nginx["directories"]:
         yield _on_new_host(f"mkdir -p {' '.join(map(quote, nginx['directories']))}")
     install = "cd old-nginx/nginx && find . -type f -exec install -D -m 644 {} /{} \\;"
@@ -288,12 +294,12 @@ def _not_extracted(not_taken: dict[str, Any] | None, paths: RebuildPaths) -> dic
     shown, count, rest_bytes = largest_entries(not_taken, _MAX_LINES)
     checklist = []
     for entry in shown:
-        about = filter(None, [human(entry["bytes"]) if entry["bytes"] else "", _text(entry["what"])])
-        checklist.append(f"{_code(entry['path'])}: {', '.join(about)}")
+        about = filter(None, [human(entry["bytes"]) if entry["bytes"] else "", _escaped(entry["what"])])
+        checklist.append(f"{_inline_code(entry['path'])}: {', '.join(about)}")
     if count:
         where = "`not-taken.json` of the bundle" if paths.is_bundle else "`redkeep rescue inspect --json`"
         checklist.append(f"{count:,} more, {human(rest_bytes)} in all: listed in {where}")
     if not_taken["installed"]:
         what = "Programs, logs, caches, temporary files and container images"
-        checklist.append(f"{what}: {_text(skipped_summary(not_taken))}")
+        checklist.append(f"{what}: {_escaped(skipped_summary(not_taken))}")
     return {"left": checklist, "take": extract_command(not_taken)}

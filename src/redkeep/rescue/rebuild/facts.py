@@ -12,7 +12,7 @@ from typing import Any
 
 from redkeep.model.events import Emit
 from redkeep.rescue.disk.source import open_disk
-from redkeep.rescue.disk.tree import is_file, names, raw_of, text_of, walk
+from redkeep.rescue.disk.tree import is_file, names, text_of, to_bytes, walk
 from redkeep.rescue.inspection.databases import configurations
 from redkeep.rescue.inspection.diskscan import DiskScan
 from redkeep.rescue.inspection.redis import sentinel_files
@@ -88,24 +88,31 @@ def _exposed_secrets(scan: DiskScan, document: dict[str, Any]) -> list[dict[str,
 def _app_secrets(document: dict[str, Any]) -> Iterator[Secret]:
     for application in document["applications"]:
         for part in application["settings"]:
-            inside = part["file"]
-            where = inside if inside.startswith("/") else f"{application['path']}!/{inside}"
+            file_name = part["file"]
+            where = file_name if file_name.startswith("/") else f"{application['path']}!/{file_name}"
             for value in part["values"]:
                 if value.get("secret") or re.search(r"\(\d+ characters\)", str(value.get("value", ""))):
-                    yield where, value["key"], "cloud key" if value.get("cloud") else _kind(value["key"])
+                    yield (
+                        where,
+                        value["key"],
+                        "cloud key" if value.get("cloud") else _secret_kind(value["key"]),
+                    )
 
 
 def _env_secrets(scan: DiskScan) -> Iterator[Secret]:
-    """Treats every .env value as a secret, since names are unreliable. Skips numbers, booleans and addresses."""
+    """Treats every .env value as a secret, since a variable's name does not reliably show a secret.
+
+    Skips numbers, booleans and addresses.
+    """
     for path, _ in scan.index.settings:
         if b"/.env" in path and not path.endswith((b".example", b".sample", b".php")):
             for key, value in from_lines(scan.text(path, 1 << 20)).items():
                 harmless = re.fullmatch(r"|\d{1,5}|true|false|null|on|off|yes|no", value, re.IGNORECASE)
                 if not harmless and not re.search(r"(?:HOST|PORT|ENV|DRIVER|CONNECTION|NAME|TZ)$", key):
-                    yield text_of(path), key, "cloud key" if cloud_of(value) else _kind(key)
+                    yield text_of(path), key, "cloud key" if cloud_of(value) else _secret_kind(key)
 
 
-def _kind(key: str) -> str:
+def _secret_kind(key: str) -> str:
     kinds = (kind for kind, pattern in _KINDS_BY_NAME.items() if re.search(pattern, key.lower()))
     return next(kinds, "application secret")
 
@@ -131,7 +138,7 @@ def _database_secrets(scan: DiskScan, document: dict[str, Any]) -> Iterator[Secr
 def _web_secrets(scan: DiskScan, document: dict[str, Any]) -> Iterator[Secret]:
     for site in document["sites"]:
         for key in site["keys"]:
-            if "PRIVATE KEY-----" in scan.text(raw_of(key), 1 << 20):
+            if "PRIVATE KEY-----" in scan.text(to_bytes(key), 1 << 20):
                 yield key, ", ".join(site["names"]) or "a certificate's key", "TLS key"
     for directory in (b"/etc/nginx", b"/etc/httpd", b"/etc/apache2"):
         for path in scan.files(directory):
@@ -148,7 +155,7 @@ def _account_secrets(scan: DiskScan, document: dict[str, Any]) -> Iterator[Secre
         if re.search(rb"/ssh_host_\w+_key$", path):
             yield text_of(path), "this host's own key", "SSH host key"
     homes = {b"/root", *(b"/home/" + name for name in names(scan.tree, b"/home"))}
-    homes |= {raw_of(u["home"].rstrip("/")) for u in system["users"] if u.get("logs_in")}
+    homes |= {to_bytes(u["home"].rstrip("/")) for u in system["users"] if u.get("logs_in")}
     for home in sorted(home for home in homes if home.count(b"/") > 0):
         yield from _home_secrets(scan, home)
     for place, kind in _SYSTEM_SECRETS.items():
@@ -160,11 +167,11 @@ def _account_secrets(scan: DiskScan, document: dict[str, Any]) -> Iterator[Secre
 def _command_secrets(scan: DiskScan, document: dict[str, Any]) -> Iterator[Secret]:
     """Yields cron files, services and scripts that pass passwords in options or environment variables."""
     files = [str(service["file"]) for service in document["services"]]
-    for service in document["services"]:  # the scripts that they run, whatever their names
+    for service in document["services"]:  # add the scripts that services run, even without .sh
         files += re.findall(r"(?<!\S)/[\w./-]+", service["runs"])
     files += [text_of(path) for path, _ in scan.index.scripts]
     for file in dict.fromkeys(files):
-        text = _script(scan, raw_of(file))
+        text = _script_text(scan, to_bytes(file))
         if file.endswith("/.git/config"):
             if re.search(r"://(?:[^\s:/@]*:[^\s/@]+|[^\s:/@]{20,})@", text):
                 yield file, "a password or token in a URL", "account elsewhere"
@@ -172,7 +179,7 @@ def _command_secrets(scan: DiskScan, document: dict[str, Any]) -> Iterator[Secre
             yield file, "a password passed to a command", "application secret"
 
 
-def _script(scan: DiskScan, path: bytes) -> str:
+def _script_text(scan: DiskScan, path: bytes) -> str:
     """Returns a script's text, or "" for a binary."""
     with suppress(OSError):
         if scan.tree.stat(path).size <= 256 << 10:
@@ -200,15 +207,16 @@ def _home_secrets(scan: DiskScan, home: bytes) -> Iterator[Secret]:
 _USER_NAME = re.compile(r"[a-z_][a-z0-9_.-]{0,31}", re.ASCII | re.IGNORECASE)
 
 
-def _owners(scan: DiskScan, paths: Iterable[str], named: Iterable[str]) -> dict[str, Any]:
-    """Returns the owners of all files below ``paths``, plus the ``named`` users, except root. ``groups``: name ->
-    GID. ``users``: name -> UID and group.
+def _owners(scan: DiskScan, paths: Iterable[str], extra_users: Iterable[str]) -> dict[str, Any]:
+    """Returns the owners of all files below ``paths``, plus ``extra_users``. Leaves out root.
+
+    ``groups``: name -> GID. ``users``: name -> UID and group.
     """
     uids, gids = set(), set()
-    for path in map(raw_of, paths):
+    for path in map(to_bytes, paths):
         with suppress(OSError):
-            itself = scan.tree.stat(path, follow=False)
-            for _, entry in [(path, itself), *walk(scan.tree, path)]:
+            top_entry = scan.tree.stat(path, follow=False)
+            for _, entry in [(path, top_entry), *walk(scan.tree, path)]:
                 uids.add(entry.uid)
                 gids.add(entry.gid)
     groups = {}
@@ -216,7 +224,7 @@ def _owners(scan: DiskScan, paths: Iterable[str], named: Iterable[str]) -> dict[
         name, _, number, *_ = [*line.split(":"), "", ""]
         if number.isdecimal() and int(number) and _USER_NAME.fullmatch(name):
             groups[int(number)] = name
-    users = {name: {"uid": None, "group": ""} for name in named if _USER_NAME.fullmatch(name)}
+    users = {name: {"uid": None, "group": ""} for name in extra_users if _USER_NAME.fullmatch(name)}
     for user in accounts(scan):
         if (
             user["uid"]

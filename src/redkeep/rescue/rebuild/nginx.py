@@ -11,7 +11,7 @@ from pathlib import PurePosixPath
 from posixpath import dirname, join, normpath
 from typing import Any
 
-from redkeep.rescue.disk.tree import Tree, is_directory, raw_of, text_of, walk
+from redkeep.rescue.disk.tree import Tree, is_directory, text_of, to_bytes, walk
 from redkeep.rescue.inspection.diskscan import DiskScan
 from redkeep.rescue.inspection.sites import Directive, NginxConfig, configurations, flatten
 
@@ -95,13 +95,15 @@ def nginx(scan: DiskScan) -> dict[str, Any]:
         else:
             files[text_of(path)] = scan.text(path)
     directives = list(flatten(config.parsed))
-    naming = [d for d in directives if d["directive"] in ("server_name", "upstream") and d["file"] in files]
-    notes += _review_notes(config.parsed, {name.lower() for d in naming for name in d["args"]})
+    name_directives = [
+        d for d in directives if d["directive"] in ("server_name", "upstream") and d["file"] in files
+    ]
+    notes += _review_notes(config.parsed, {name.lower() for d in name_directives for name in d["args"]})
     loaded = " ".join(word for d in directives if d["directive"] == "load_module" for word in d["args"])
     users = {d["args"][0] for d in directives if d["directive"] == "user" and d["args"]}
     used = {d["directive"] for d in directives}
     logs = {
-        _directory(d["args"][0])
+        _log_directory(d["args"][0])
         for d in directives
         if re.fullmatch(r"(access|error)_log|\w+_(temp|cache)_path", d["directive"]) and d["args"]
     }
@@ -152,15 +154,17 @@ def site_directories(scan: DiskScan, sites: Sequence[dict[str, Any]]) -> dict[st
     """Returns the sites' directories. ``linked``: paths for ``rescue tar``, including links and their targets.
     ``not_copied``: system directories, and those missing from this disk.
     """
-    named = {path.rstrip("/") for s in sites for path in (*s["roots"], *(a["path"] for a in s["aliases"]))}
+    site_paths = {
+        path.rstrip("/") for s in sites for path in (*s["roots"], *(a["path"] for a in s["aliases"]))
+    }
     copies: list[str] = []
     not_copied = []
-    for path in sorted(named):
-        raw = raw_of(path)
+    for path in sorted(site_paths):
+        raw = to_bytes(path)
         real = text_of(scan.tree.real(raw)) if scan.is_directory(raw) else ""
         if not (_may_be_copied(path) and _may_be_copied(real)):  # a link may lead to a system directory
             not_copied.append(path)
-        elif not any(path.startswith(f"{above}/") for above in copies):
+        elif not any(path.startswith(f"{parent}/") for parent in copies):
             copies.append(path)
     return {"linked": _with_links(scan.tree, copies), "not_copied": not_copied}
 
@@ -170,12 +174,12 @@ def _with_links(
 ) -> list[str]:
     """Returns the real paths and the links that lead to them, and recursively the targets of links below them."""
     result: list[bytes] = []
-    pending = [raw_of(path) for path in paths]
+    pending = [to_bytes(path) for path in paths]
     for path in pending:  # the loop appends to this list
         with suppress(OSError):
             *links, real = _link_chain(tree, path)
             for step in (*links, real):
-                inside = any(step == above or step.startswith(above + b"/") for above in result)
+                inside = any(step == parent or step.startswith(parent + b"/") for parent in result)
                 if inside or not allowed(text_of(step)) or len(result) >= _MAX_LINKED:
                     continue
                 result.append(step)
@@ -192,20 +196,20 @@ def _link_chain(tree: Tree, path: bytes, depth: int = 0) -> Iterator[bytes]:
     names = [name for name in normpath(path).split(b"/") if name]
     at = b""
     for number, name in enumerate(names, start=1):
-        above, at = at, at + b"/" + name
+        parent, at = at, at + b"/" + name
         if tree.stat(at, follow=False).kind == "symlink" and depth < _MAX_DEPTH:
             yield at
-            yield from _link_chain(tree, join(above or b"/", tree.target(at), *names[number:]), depth + 1)
+            yield from _link_chain(tree, join(parent or b"/", tree.target(at), *names[number:]), depth + 1)
             return
     yield at
 
 
 def _certificates(scan: DiskScan, config: NginxConfig, directives: list[Directive]) -> Iterator[str]:
-    """Yields only PEM files, because the configuration could name any file to get it onto the new host."""
+    """Yields only PEM files, because an intruder could list any file as a certificate to get it copied to the new host."""
     for directive in directives:
         if directive["directive"] in ("ssl_certificate", "ssl_certificate_key") and directive["args"]:
             path = str(PurePosixPath(text_of(config.directory), directive["args"][0]))
-            if _may_be_certificate(path) and scan.text(raw_of(path)).lstrip().startswith("-----BEGIN "):
+            if _may_be_certificate(path) and scan.text(to_bytes(path)).lstrip().startswith("-----BEGIN "):
                 yield path
 
 
@@ -214,7 +218,7 @@ def _may_be_certificate(path: str) -> bool:
     return plain and bool(_CERTIFICATE_DIRS.match(path) or _may_be_copied(path))
 
 
-def _directory(log: str) -> str:
+def _log_directory(log: str) -> str:
     """Returns the directory that a log or cache needs; "" for ``off``, syslog and paths with variables."""
     if not re.fullmatch(r"[\w./-]*/[\w./-]*", log, re.ASCII) or ".." in log:
         return ""
@@ -222,7 +226,11 @@ def _directory(log: str) -> str:
 
 
 def _review_notes(block: list[Directive], own_names: set[str], inside: str = "") -> Iterator[dict[str, Any]]:
-    """``own_names``: of servers and upstreams. ``inside``: the enclosing location, or the enclosing block's name."""
+    """Yields the directives that the user must review, each with the reason.
+
+    ``own_names``: the server names and upstream names in this configuration. ``inside``: the enclosing location, or the
+    enclosing block's name.
+    """
     for directive in block:
         name, words = directive["directive"], directive["args"]
         if why := _review_reason(directive, inside, own_names):
