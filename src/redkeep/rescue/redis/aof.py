@@ -20,7 +20,7 @@ from redkeep.rescue.redis.payloads import Suspect, add_suspect
 from redkeep.rescue.redis.rdb import TOO_LONG, RdbRecord
 from redkeep.rescue.redis.reader import Reader, UnexpectedEnd
 
-#: Limit on stored key hashes, at about 100 bytes each. Beyond it, the count is a lower bound.
+#: Limit on stored key hashes, at about 100 bytes each. Above this limit, the key count is a lower bound.
 _MAX_KEYS = 10_000_000
 _MAX_WORD_BYTES, _MAX_SEARCH_BYTES = 64 << 10, 1 << 30
 _MAX_LISTED = 1000
@@ -30,14 +30,14 @@ TRUNCATED = "it ends in the middle of a command"
 #: RESP: an array of strings (https://redis.io/docs/latest/develop/reference/protocol-spec/)
 _HEADER = re.compile(rb"\*[1-9]\d{0,6}\r\n\$\d{1,9}\r\n|#TS:\d+\r\n")
 #: The start of a command, used to resume after damage.
-_BEGIN = re.compile(rb"\r\n(\*[1-9]\d{0,6}\r\n\$\d{1,9}\r\n)")
+_COMMAND_START = re.compile(rb"\r\n(\*[1-9]\d{0,6}\r\n\$\d{1,9}\r\n)")
 
 #: Write commands, plus PFCOUNT, which updates a counter. Migrated hash slots arrive by RESTORE-ASKING.
-_WRITES = {name.partition("|")[0] for name in commands_in("@write")} | {"pfcount"}
-_WRITES -= {"cluster", "function", "migrate", "pfdebug"}
+_WRITE_COMMANDS = {name.partition("|")[0] for name in commands_in("@write")} | {"pfcount"}
+_WRITE_COMMANDS -= {"cluster", "function", "migrate", "pfdebug"}
 SCRIPT_COMMANDS = frozenset({"eval", "evalsha", "script", "function", "fcall"})
 #: Commands that can be dropped without losing data.
-_HARMLESS = frozenset({"publish", "spublish", "ping", "replconf"})
+_HARMLESS_COMMANDS = frozenset({"publish", "spublish", "ping", "replconf"})
 
 
 class KeyCounter:
@@ -112,7 +112,7 @@ def commands(content: Content, begin: int, state: ParseState) -> Iterator[tuple[
             count = int(line[1:])
             if not line.startswith(b"*") or not 0 < count <= 1 << 20:
                 raise ValueError
-            words = [_word(reader) for _ in range(count)]
+            words = [_read_word(reader) for _ in range(count)]
         except UnexpectedEnd:
             state.problem = f"{TRUNCATED} that begins at {offset}"
             return
@@ -122,7 +122,7 @@ def commands(content: Content, begin: int, state: ParseState) -> Iterator[tuple[
         yield offset, reader.at, words
 
 
-def _word(reader: Reader) -> bytes:
+def _read_word(reader: Reader) -> bytes:
     header = reader.line()
     if not header:
         raise UnexpectedEnd
@@ -138,8 +138,10 @@ def _word(reader: Reader) -> bytes:
 
 @dataclass(frozen=True)
 class Flush:
-    """A FLUSHALL or FLUSHDB. ``number`` starts at 1. ``keys``: roughly how many it removed. ``commands``, ``copied``
-    (bytes) and ``damaged`` (ranges) are the counts before it. ``at``: seconds since 1970, or 0 if unknown.
+    """A FLUSHALL or FLUSHDB. ``number`` starts at 1. ``keys``: roughly how many keys it removed.
+
+    ``commands``, ``copied`` and ``damaged``: the numbers of commands, copied bytes and damaged ranges before the flush.
+    ``at``: the time of the flush in seconds since 1970, or 0 if unknown.
     """
 
     number: int
@@ -155,7 +157,12 @@ class Flush:
 
 @dataclass
 class AofSummary:
-    """Totals for all files of a data set. ``damaged``: the damaged ranges. ``problem``: the first damage."""
+    """Totals for all files of a data set.
+
+    ``left_out``: command name -> number of such commands that were not copied. ``damaged``: the damaged byte ranges.
+    ``cut_tail_bytes``: the size of incomplete commands at the end of files. ``transactions_cut``: the number of
+    transactions without EXEC. ``problem``: a description of the first damage.
+    """
 
     commands: int = 0
     left_out: dict[str, int] = field(default_factory=dict)
@@ -176,7 +183,7 @@ class AofReader:
     """Reads and optionally copies the files of a data set.
 
     ``keys``: the count so far. ``write`` writes the copy. ``keep_script`` receives the code of scripts and functions,
-    which are copied only ``with_scripts``. ``seconds``: time limit per file.
+    which are copied only if ``with_scripts`` is true. ``seconds``: time limit per file.
     """
 
     keys: KeyCounter
@@ -198,7 +205,7 @@ class AofReader:
         while True:
             state = ParseState()
             for offset, end, words in commands(content, at, state):
-                self._handle(offset, end, words, state.timestamp)
+                self._handle_command(offset, end, words, state.timestamp)
                 at = end
                 if self.summary.commands % 4096 == 0:
                     self.on_progress(end)
@@ -214,14 +221,14 @@ class AofReader:
                     self.summary.cut_tail_bytes += content.size - at
                     self.summary.problem = self.summary.problem or state.problem
                 else:
-                    self._damaged(at, content.size)
+                    self._record_damage(at, content.size)
                 break
-            self._damaged(at, resume_at)
+            self._record_damage(at, resume_at)
             at = resume_at
         self._drop_transaction()
         self._write_pending()
 
-    def _handle(self, offset: int, end: int, words: list[bytes], timestamp: int) -> None:
+    def _handle_command(self, offset: int, end: int, words: list[bytes], timestamp: int) -> None:
         summary = self.summary
         name = text_of(words[0][:32]).lower()
         summary.commands += 1
@@ -238,28 +245,28 @@ class AofReader:
             transaction, self._in_transaction = self._in_transaction, None
             if transaction:  # an EXEC without MULTI results from damage
                 for piece in (*transaction, (offset, end)):
-                    self._keep(*piece)
+                    self._keep_range(*piece)
         elif name == "select" and len(words) > 1 and words[1].isdigit() and len(words[1]) < 9:
             self._database = int(words[1])
             summary.databases = max(summary.databases, self._database + 1)
-            self._keep(offset, end)
-        elif name in _WRITES:
+            self._keep_range(offset, end)
+        elif name in _WRITE_COMMANDS:
             self.keys.add_command(self._database, name, words)
-            self._keep(offset, end)
+            self._keep_range(offset, end)
             if len(words) > 2:
                 add_suspect(summary.suspects, self._database, words[1], words[2], string=name == "set")
         elif name in SCRIPT_COMMANDS:
-            self._script(name, words, offset, end)
-        elif name not in _HARMLESS:
+            self._handle_script(name, words, offset, end)
+        elif name not in _HARMLESS_COMMANDS:
             self._leave_out(name)
 
-    def _script(self, name: str, words: list[bytes], offset: int, end: int) -> None:
+    def _handle_script(self, name: str, words: list[bytes], offset: int, end: int) -> None:
         self.summary.scripts_and_functions += 1
         code = words[-1] if name in ("script", "function") else words[1] if len(words) > 1 else b""
         if name in ("eval", "script", "function"):
             self.keep_script(name, code)
         if self.with_scripts:
-            self._keep(offset, end)
+            self._keep_range(offset, end)
         else:
             self._leave_out(name)
 
@@ -268,7 +275,7 @@ class AofReader:
         if name in counts or len(counts) < 100:
             counts[name] = counts.get(name, 0) + 1
 
-    def _keep(self, begin: int, end: int) -> None:
+    def _keep_range(self, begin: int, end: int) -> None:
         ranges = self._pending_ranges if self._in_transaction is None else self._in_transaction
         self._copied += end - begin if ranges is self._pending_ranges else 0
         if ranges and ranges[-1][1] == begin:
@@ -284,7 +291,7 @@ class AofReader:
             self.summary.transactions_cut += 1
             self._in_transaction = None
 
-    def _damaged(self, begin: int, end: int) -> None:
+    def _record_damage(self, begin: int, end: int) -> None:
         self.summary.problem = self.summary.problem or f"damaged at {begin}"
         self.summary.damaged_bytes += end - begin
         if len(self.summary.damaged) < _MAX_LISTED:
@@ -306,7 +313,7 @@ def _next_command(content: Content, after: int) -> int | None:
     at = after + 1
     while at < min(content.size, after + _MAX_SEARCH_BYTES):
         piece = content.read(at, CHUNK)
-        for match in _BEGIN.finditer(piece):
+        for match in _COMMAND_START.finditer(piece):
             if _is_command(content, begin := at + match.start(1)):
                 return begin
         if len(piece) < CHUNK:
@@ -321,5 +328,5 @@ def _is_command(content: Content, begin: int) -> bool:
         return False
     _, end, words = first
     name = text_of(words[0][:32]).lower()
-    known = name in _WRITES or name in ("select", "multi", "exec")
+    known = name in _WRITE_COMMANDS or name in ("select", "multi", "exec")
     return known and (end == content.size or content.read(end, 1) in (b"*", b"#"))

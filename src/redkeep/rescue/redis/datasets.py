@@ -16,7 +16,7 @@ from shlex import quote
 from typing import Any
 
 from redkeep.errors import UnreadableData, UsageError
-from redkeep.rescue.disk.tree import Content, Tree, is_file, names, raw_of, read_text, reason, text_of
+from redkeep.rescue.disk.tree import Content, Tree, is_file, names, read_text, reason, text_of, to_bytes
 from redkeep.rescue.redis.aof import is_aof
 from redkeep.rescue.redis.rdb import is_rdb, read_rdb
 
@@ -25,9 +25,11 @@ from redkeep.rescue.redis.rdb import is_rdb, read_rdb
 class DataSet:
     """An RDB file, or an append-only file with all its parts. ``files`` are in reading order.
 
-    ``whole``: the key count is complete. ``before_flush``: the most keys that one FLUSHALL or FLUSHDB removed; an
-    append-only file still has them. ``configuration``: the file that refers to this data. ``strange_place``: it is
-    where only an intruder makes Redis save. ``suspects``: the number of the intruder's keys. ``notes``: for the user.
+    ``whole``: the key count is complete.
+    ``before_flush``: the most keys that one FLUSHALL or FLUSHDB removed. An append-only file still has these keys.
+    ``configuration``: the path of the configuration file that refers to this data.
+    ``strange_place``: the data is at a path where only an intruder makes Redis save, such as a cron directory.
+    ``suspects``: the number of the intruder's keys. ``notes``: messages for the user.
     """
 
     path: str
@@ -49,7 +51,7 @@ class DataSet:
 
     @property
     def flushed(self) -> bool:
-        """Whether it has more keys before a flush than at its end."""
+        """Whether one flush removed more keys than the data set has at its end."""
         return self.before_flush > self.keys
 
     @property
@@ -67,7 +69,9 @@ class DataSet:
 
 def choose(datasets: Iterable[DataSet]) -> list[DataSet]:
     """Returns the data set with the most keys, followed by alternatives that need the user's decision: newer ones
-    with fewer keys, and incompletely counted ones. Ties go to a configured one in a normal directory, then the
+    with fewer keys, and incompletely counted ones.
+
+    If key counts are equal, prefers a data set in a normal directory, then one that a configuration refers to, then the
     newest.
     """
 
@@ -82,7 +86,7 @@ def choose(datasets: Iterable[DataSet]) -> list[DataSet]:
 
     best, *others = sorted(datasets, key=rank, reverse=True)
     others = [data for data in others if data.recoverable != best.recoverable and not data.strange_place]
-    # A newer data set with less than half the keys is no alternative: it dates from after the loss.
+    # A newer data set with less than half the keys is not offered: it was written after the data was lost.
     newer = [d for d in others if d.modified > best.modified and d.recoverable * 2 >= best.recoverable]
     return [best, *(data for data in others if not data.whole or data in newer)]
 
@@ -227,7 +231,7 @@ def _from_manifest(tree: Tree, path: bytes) -> DataSet:
         if match is None:
             notes.append(f"an invalid line in the manifest: {line[:80]}")
             continue
-        name = raw_of(match["name"].strip('"'))
+        name = to_bytes(match["name"].strip('"'))
         if b"/" in name or name in (b"", b".", b".."):
             notes.append(f"a name in the manifest that leads elsewhere: {line[:80]}")
         elif match["type"] == "b":

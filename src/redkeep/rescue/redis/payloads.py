@@ -33,7 +33,11 @@ _MAX_SUSPECTS, _MAX_PLANTED = 50, 1000
 
 
 class Suspect(NamedTuple):
-    """A suspicious value. A ``file to plant`` consists only of cron or sshd lines, surrounded by line breaks."""
+    """A suspicious value.
+
+    The kind ``file to plant`` is a value that an intruder wants Redis to save as a crontab or authorized_keys file.
+    Such a value consists only of cron or sshd lines, surrounded by line breaks.
+    """
 
     database: int
     key: bytes
@@ -44,19 +48,22 @@ class Suspect(NamedTuple):
 def payload_in(data: bytes) -> str:
     """Returns the suspicious line in the data, or ""."""
     match = _PAYLOAD.search(data) or _RANSOM_NOTE.search(data)
-    return _line(data[match.start() :]) if match else ""
+    return _first_line(data[match.start() :]) if match else ""
 
 
-def _line(data: bytes) -> str:
+def _first_line(data: bytes) -> str:
     return text_of(re.split(rb"[\n\0]", data[:160].lstrip())[0])
 
 
 def classify_value(value: bytes, *, string: bool = True) -> tuple[str, Kind] | None:
-    """Returns the suspicious line and its kind. Only a key's whole value (``string``) can be a file to plant."""
+    """Returns the suspicious line and its kind.
+
+    ``string``: ``value`` is the whole value of a string key. Only such a value can have the kind ``file to plant``.
+    """
     if len(value) <= 12:
         return None
     if string and _is_file_to_plant(value):
-        return _line(value.lstrip()), "file to plant"
+        return _first_line(value.lstrip()), "file to plant"
     if line := payload_in(value):
         return line, "ransom note" if _RANSOM_NOTE.search(value) else "text"
     return None
@@ -77,7 +84,10 @@ def _is_file_to_plant(value: bytes) -> bool:
 def add_suspect(
     suspects: list[Suspect], database: int, key: bytes, value: bytes, string: bool = True
 ) -> None:
-    """Records a suspicious value. Other kinds have a lower limit, so that they cannot crowd out files to plant."""
+    """Records a suspicious value.
+
+    The kind ``file to plant`` has a higher limit, so that values of other kinds cannot fill the list.
+    """
     match = classify_value(value, string=string) if len(suspects) < _MAX_PLANTED else None
     if match and (match[1] == "file to plant" or len(suspects) < _MAX_SUSPECTS):
         suspects.append(Suspect(database, key, *match))

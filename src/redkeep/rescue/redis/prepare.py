@@ -22,7 +22,7 @@ from typing import IO, Any
 from redkeep.errors import RedkeepError, UnreadableData, UsageError
 from redkeep.model.events import Emit, Note
 from redkeep.rescue.disk.source import open_disk
-from redkeep.rescue.disk.tree import Content, Tree, chunks, raw_of, reason, text_of
+from redkeep.rescue.disk.tree import Content, Tree, chunks, reason, text_of, to_bytes
 from redkeep.rescue.inspection.diskscan import DiskScan, index
 from redkeep.rescue.inspection.redis import redis_data, saved_for_intruder
 from redkeep.rescue.output import open_private, refuse_inside, require_space
@@ -51,7 +51,8 @@ def job(
 ) -> dict[str, Any]:
     """Runs in the isolated process. Writes the copy to ``work`` and returns a description of it.
 
-    ``flush``: cut an append-only file before this flush (0: do not cut, -1: the flush that removed the most keys).
+    ``flush``: the number of the FLUSHALL or FLUSHDB before which an append-only file is cut
+    (0: do not cut, -1: the flush that removed the most keys).
     ``find_attack``: search the disk for files that an intruder made Redis save, even if ``path`` is given.
 
     Raises ``UsageError`` if the choice of data is ambiguous, ``UnreadableData`` if it is unreadable, and
@@ -80,8 +81,8 @@ def job(
         notes = [*data.notes, *(f"there is also {d.title}; pass that path to use it" for d in others[:5])]
         if data.kind == "rdb" and not data_path and any(c["appendonly"] == "yes" for c in configurations):
             notes.append(
-                "the old configuration says appendonly yes: a server with that setting and only an RDB file starts empty. "
-                "Start it with appendonly no, then CONFIG SET appendonly yes"
+                "the old configuration has `appendonly yes`: a server with that setting and only an RDB file starts empty. "
+                "Start the server with `appendonly no`, then run CONFIG SET appendonly yes"
             )
         preparation = _Preparation(tree, data, Path(work), with_scripts, with_modules, notes)
         try:
@@ -94,7 +95,7 @@ def job(
         return prepared | {
             "unreplayed_journal": disk.journal,
             "other_data": [other.as_json() for other in others],
-            "attacked": saved_for_intruder(configurations, [raw_of(file["path"]) for file in files]),
+            "attacked": saved_for_intruder(configurations, [to_bytes(file["path"]) for file in files]),
         }
 
 
@@ -120,7 +121,7 @@ class _ReadablePrefix(Content):
 
 @dataclass
 class _Preparation:
-    """``notes``: for the user. ``done``: bytes in the files that are already copied."""
+    """Copies one data set. ``notes``: messages for the user. ``done``: bytes in the files that are already copied."""
 
     tree: Tree
     data: DataSet
@@ -172,15 +173,15 @@ class _Preparation:
                 begin = file.tell()
                 aof = self._copy_commands(contents, rdb, file)
                 if flush:
-                    flush, copied = self._cut(aof, flush)
+                    flush, copied = self._cut_before_flush(aof, flush)
                     file.truncate(begin + copied)
         if aof:
             self.notes += _aof_notes(aof, self.with_scripts)
-        lost = rdb is not None and bool(rdb.problem) and (append_only or not rdb.newer_format)
+        rdb_damaged = rdb is not None and bool(rdb.problem) and (append_only or not rdb.newer_format)
         databases = max(16, aof.databases if aof else 0, max(rdb.keys, default=0) + 1 if rdb else 0)
         if databases > _MAX_DATABASES:
             raise UnreadableData(
-                f"it names database {databases - 1}, which is implausibly high",
+                f"it uses database {databases - 1}, which is implausibly high",
                 where="the data",
                 next="the file is damaged: try an older copy",
             )
@@ -195,7 +196,7 @@ class _Preparation:
             "flavor_types": sorted(rdb.flavor_types) if rdb else [],
             "dropped": dropped,
             "databases": databases,
-            "damaged": lost or bool(aof and aof.damaged),
+            "damaged": rdb_damaged or bool(aof and aof.damaged),
         }
 
     def _open(self, path: bytes) -> _ReadablePrefix:
@@ -264,7 +265,7 @@ class _Preparation:
             self.done += content.size
         return reader.summary
 
-    def _cut(self, aof: AofSummary, number: int) -> tuple[int, int]:
+    def _cut_before_flush(self, aof: AofSummary, number: int) -> tuple[int, int]:
         """Returns the number of the chosen flush, and the number of bytes copied before it."""
         largest = max(aof.flushes, key=lambda f: f.keys, default=None)
         flush = largest if number < 0 else next((f for f in aof.flushes if f.number == number), None)

@@ -1,8 +1,8 @@
 """Reads the version, origin and key count of RDB files without a server, skipping the values. Copies them without the
 records that an engine must not load.
 
-The format follows ``rdb.h`` and ``rdb.c`` of Redis 2.4 to 8 and Valkey 7.2 to 9. Types from 22 up differ between the
-two. An unknown type from a later version stops the count and marks it incomplete.
+The format follows ``rdb.h`` and ``rdb.c`` of Redis 2.4 to 8 and Valkey 7.2 to 9. Value types from 22 up differ between
+Redis and Valkey. At an unknown type from a later version, counting stops and the count is marked as incomplete.
 """
 
 from __future__ import annotations
@@ -72,7 +72,11 @@ class RdbRecord(NamedTuple):
 
 @dataclass
 class Rdb:
-    """``keys``: count per database. ``end``: the offset at which reading stopped. ``aux``: the file's metadata."""
+    """The summary of an RDB file.
+
+    ``keys``: the number of keys per database. ``end``: the offset at which reading stopped. ``aux``: the file's
+    metadata.
+    """
 
     version: int
     flavor: Literal["redis", "valkey"] = "redis"
@@ -86,7 +90,7 @@ class Rdb:
     declared_keys: dict[int, int] = field(default_factory=dict)
     end: int = 0
     modules: set[str] = field(default_factory=set)
-    #: value types that only recent versions of the writer's flavor can read
+    #: value types that only recent versions of the same flavor (Redis or Valkey) can read
     flavor_types: set[int] = field(default_factory=set)
 
     @property
@@ -170,15 +174,15 @@ class _BodyParser:
             "s": reader.skip_string,
             "n": reader.count,
             "8": lambda: reader.skip(8),
-            "d": self._old_number,
+            "d": self._skip_old_double,
         }
         layouts = _LAYOUTS | (_VALKEY_LAYOUTS if rdb.flavor == "valkey" else _REDIS_LAYOUTS)
         self._layouts = {code: self._parse_layout(iter(text)) for code, text in layouts.items()}
 
     def _parse_layout(self, text: Iterator[str]) -> ValueLayout:
         return tuple(
-            self._parse_layout(text) if sign == "(" else self._steps[sign]
-            for sign in iter(lambda: next(text, ")"), ")")
+            self._parse_layout(text) if symbol == "(" else self._steps[symbol]
+            for symbol in iter(lambda: next(text, ")"), ")")
         )
 
     def _skip(self, layout: ValueLayout) -> None:
@@ -202,14 +206,14 @@ class _BodyParser:
                 rdb.reached_end = True
                 return
             if code >= 0xF4:
-                self._opcode(code)
+                self._read_opcode(code)
                 continue
             key = reader.string(1024)
             if code == _STRING and find_suspects:
                 if value := reader.string(_MAX_CHECKED_BYTES):
                     add_suspect(rdb.suspects, self._database, key or b"?", value)
             elif code == _MODULE:
-                self._module()
+                self._skip_module_value()
             elif code in self._layouts:
                 self._skip(self._layouts[code])
             else:
@@ -225,27 +229,27 @@ class _BodyParser:
         if self._on_record is not None:
             self._on_record(RdbRecord(kind, begin, self._begin, self._database, name))
 
-    def _opcode(self, code: int) -> None:
+    def _read_opcode(self, code: int) -> None:
         """Handles an opcode. Expiry, idle time and frequency belong to the next key; others are separate records."""
         reader = self._reader
-        if code in (0xFC, 0xFD):  # expiry in milliseconds, in seconds
+        if code in (0xFC, 0xFD):  # expiry in milliseconds or in seconds
             reader.skip(8 if code == 0xFC else 4)
             self._rdb.expiring += 1
-        elif code == 0xF9:  # frequency
+        elif code == 0xF9:  # access frequency (LFU)
             reader.skip(1)
         elif code == 0xF8:  # idle time
             reader.count()
         elif code == 0xFA:
-            self._aux_field()
+            self._read_aux_field()
         elif code == 0xFE:
             self._database = reader.count()
             self._end_record("database")
         elif code == 0xF7:
-            self._end_record("module", self._module().encode())
+            self._end_record("module", self._skip_module_value().encode())
         elif code == 0xF5:
-            self._script("function")
+            self._read_script("function")
             self._rdb.functions += 1
-        elif code in (0xFB, 0xF4):  # the size of a database, of a hash slot
+        elif code in (0xFB, 0xF4):  # the size of a database or of a hash slot
             counts = [reader.count() for _ in range(2 if code == 0xFB else 3)]
             if code == 0xFB:
                 self._rdb.declared_keys[self._database] = counts[0]
@@ -253,25 +257,25 @@ class _BodyParser:
         else:
             raise DamagedRdb(f"an unknown opcode {code:#x}, at {reader.at}")
 
-    def _script(self, kind: RecordKind) -> None:
+    def _read_script(self, kind: RecordKind) -> None:
         self._end_record(kind, self._reader.string(_MAX_SCRIPT_BYTES if self._on_record else 0) or b"")
 
-    def _aux_field(self) -> None:
+    def _read_aux_field(self) -> None:
         key = self._reader.string(256)
         if key == b"lua":  # in files of Redis 4 to 6
-            self._script("script")
+            self._read_script("script")
             return
         value = self._reader.string(256)
         if key is not None and value is not None and len(self._rdb.aux) < 64:
             self._rdb.aux[text_of(key)] = text_of(value)
         self._end_record("other")
 
-    def _old_number(self) -> None:
+    def _skip_old_double(self) -> None:
         size = self._reader.byte()
         if size < 253:
             self._reader.skip(size)
 
-    def _module(self) -> str:
+    def _skip_module_value(self) -> str:
         """Skips a module value and returns the module's name."""
         reader = self._reader
         number = reader.count()

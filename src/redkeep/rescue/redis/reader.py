@@ -26,6 +26,7 @@ class Reader:
 
     @property
     def at(self) -> int:
+        """The file offset of the next byte."""
         return self._start + self._position
 
     def _fill(self, begin: int, count: int) -> None:
@@ -85,6 +86,7 @@ class Reader:
         raise DamagedRdb(f"an invalid length, at {self.at}")
 
     def count(self) -> int:
+        """Reads a number in the RDB length encoding."""
         value, special = self.length()
         if special:
             raise DamagedRdb(f"an invalid length, at {self.at}")
@@ -100,7 +102,7 @@ class Reader:
             return None
         if size in (0, 1, 2):  # an integer of 1, 2 or 4 bytes
             return str(int.from_bytes(self.take(1 << size), "little", signed=True)).encode()
-        if size != 3:  # 3: compressed
+        if size != 3:  # encoding 3 is a compressed string
             raise DamagedRdb(f"an invalid string, at {self.at}")
         packed, unpacked = self.count(), self.count()
         if unpacked > limit or packed > limit:
@@ -128,9 +130,9 @@ def lzf_decompress(data: bytes, size: int) -> bytes:
             if length == 7:
                 length += data[at]
                 at += 1
-            back = ((control & 0x1F) << 8) + data[at] + 1
+            distance = ((control & 0x1F) << 8) + data[at] + 1
             at += 1
-            begin = len(out) - back
+            begin = len(out) - distance
             if begin < 0:
                 raise IndexError
             for i in range(length + 2):

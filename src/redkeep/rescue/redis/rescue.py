@@ -28,7 +28,7 @@ from redkeep.rescue.output import lock_output, open_private, refuse_inside, requ
 from redkeep.rescue.redis.datasets import DataSet, is_redis_file
 from redkeep.rescue.redis.payloads import classify_value
 
-#: Values that the engine rejects are dropped one at a time. Give up on the file after this many.
+#: Values that the engine rejects are dropped one at a time. Give up on the file after this many values.
 _MAX_REFUSED = 32
 _MAX_LISTED, _MAX_DIFFERING = 100, 1000
 #: Files in the working directory.
@@ -46,7 +46,10 @@ class LoadState:
 
 
 def _plan_load(prepared: dict[str, Any], engine: Engine) -> LoadState:
-    """Chooses load options. Raises ``UnreadableData``, naming a suitable version, if the engine cannot read the file."""
+    """Chooses load options.
+
+    If the engine cannot read the file, raises ``UnreadableData`` with a hint at a suitable version.
+    """
     loading = LoadState(LoadOptions(prepared["kind"] == "aof", prepared["databases"]))
     rdb = prepared["rdb"]
     if rdb is None:
@@ -55,8 +58,8 @@ def _plan_load(prepared: dict[str, Any], engine: Engine) -> LoadState:
     if rdb["rdb_version"] <= max_version:
         return loading
     origin = f"RDB version {rdb['rdb_version']}, written by {flavor} {rdb['written_by'] or '(unknown)'}"
-    nothing_new = not prepared["flavor_types"] and not prepared["damaged"] and rdb["keys_exact"]
-    if nothing_new and engine.supports(Capability.RELAXED_RDB):
+    only_known_types = not prepared["flavor_types"] and not prepared["damaged"] and rdb["keys_exact"]
+    if only_known_types and engine.supports(Capability.RELAXED_RDB):
         note = f"{origin}, is newer than {engine.name} supports, but uses no new features; it was loaded"
         return LoadState(replace(loading.options, relaxed=True), notes=[note])
     oldest = oldest_that_reads(rdb["flavor"], rdb["rdb_version"])
@@ -77,7 +80,7 @@ async def _load_copy(
         try:
             return await stack.enter_async_context(run_engine(folder, binary, loading.options, emit))
         except ReadingFailed as failed:
-            # Since 7.0, a server moves a single append-only file into a folder before reading it.
+            # Since Redis 7.0, a server moves a single append-only file into a folder before reading it.
             if (moved := folder / "appendonlydir" / "appendonly.aof").exists():
                 moved.replace(folder / "appendonly.aof")
             shutil.rmtree(folder / "appendonlydir", ignore_errors=True)
@@ -104,11 +107,16 @@ async def _load_copy(
 
 @dataclass(frozen=True)
 class RescueOptions:
-    """``data``: a path in the source (default: search for it). ``server``: replaces the bundled engine.
+    """The options of ``rescue redis``.
 
-    ``flush``: cut an append-only file before this flush (0: do not cut, -1: the flush that removed the most keys).
+    ``data``: a path in the source (default: search for it). ``server``: a server program to use instead of the bundled
+    one.
+
+    ``flush``: the number of the FLUSHALL or FLUSHDB before which an append-only file is cut
+    (0: do not cut, -1: the flush that removed the most keys).
     ``flush_intended``: the user confirms that the application flushed on purpose.
-    ``databases``: the databases to import (default: all).
+    ``without_intruders``: leave out the keys that an intruder wrote.
+    ``databases``: the databases to import (default: all). ``replace``: overwrite keys that exist in the target.
     """
 
     source: Path
@@ -200,12 +208,12 @@ async def _rescue(
         source = await engine.primaries()
         info = source.nodes[0].info
         expired = int(info.get("rdb_last_load_keys_expired", 0)) + int(info.get("expired_keys", 0))
-        suspects = await _suspects(options, source, prepared)
+        suspects = await _suspicious_keys(options, source, prepared)
         await source.refresh()
         await engine.save(options.work / RESULT)
         document = _document(options, binary.engine, prepared, loading, expired, source, suspects)
         if target:
-            document["into"] = await _import(options, source, target, emit)
+            document["into"] = await _import_keys(options, source, target, emit)
         return document
 
 
@@ -222,15 +230,18 @@ async def _report_crash(engine: CleanEngine) -> AsyncIterator[None]:
         raise
 
 
-async def _suspects(
+async def _suspicious_keys(
     options: RescueOptions, source: Primaries, prepared: dict[str, Any]
 ) -> list[dict[str, Any]]:
-    """Returns suspicious keys. ``planted`` marks payloads for cron or sshd, which are deleted on request."""
+    """Returns suspicious keys.
+
+    ``planted`` marks an intruder's lines for cron or sshd. Those keys are deleted if --without-intruders is given.
+    """
     suspects = []
     for suspect in prepared["suspects"]:
         await source.select(suspect["database"])
         client, key = source.nodes[0].client, base64.b64decode(suspect["key_base64"])
-        [value] = await client.pipeline([("GET", key)])  # later commands may have changed it
+        [value] = await client.pipeline([("GET", key)])  # later commands may have changed the value
         if not (match := classify_value(value) if isinstance(value, bytes) else None):
             continue
         planted = prepared["attacked"] and match[1] == "file to plant"
@@ -242,7 +253,9 @@ async def _suspects(
     return suspects
 
 
-async def _import(options: RescueOptions, source: Primaries, target: Primaries, emit: Emit) -> dict[str, Any]:
+async def _import_keys(
+    options: RescueOptions, source: Primaries, target: Primaries, emit: Emit
+) -> dict[str, Any]:
     """Copies and verifies the keys, and returns the document's ``into`` part. A rerun resumes after an error."""
     await source.refresh()
     available = sorted(source.databases)
@@ -313,7 +326,7 @@ def _document(
     others = [s for s in suspects if not s["planted"]]
     left_out = len(planted) if options.without_intruders else 0
     keys = sum(source.databases.values())
-    missing = list(_missing(options, prepared, keys + left_out + expired))
+    missing = list(_missing_key_notes(options, prepared, keys + left_out + expired))
     notes = [*missing, *prepared["notes"], *loading.notes]
     if not engine.supports(Capability.SANITIZE):
         notes.append(f"{engine.name} does not check values when it loads them; 6.2 and later do")
@@ -351,7 +364,7 @@ def _document(
             "bytes": result.stat().st_size,
             "sha256": digest,
             "rdb_version": engine.rdb_version,
-            "loads_on": _loads_on(engine),
+            "loads_on": _compatible_servers(engine),
         },
         "into": None,
     }
@@ -361,7 +374,7 @@ def _list_keys(keys: list[dict[str, Any]]) -> list[dict[str, Any]]:
     return [{name: key[name] for name in ("database", "key", "line")} for key in keys[:_MAX_LISTED]]
 
 
-def _missing(options: RescueOptions, prepared: dict[str, Any], keys: int) -> Iterator[str]:
+def _missing_key_notes(options: RescueOptions, prepared: dict[str, Any], keys: int) -> Iterator[str]:
     """Yields a note for each place where the disk has more of the owner's keys than the result."""
     flushes = prepared["aof"]["flushes"] if prepared["aof"] else []
     most_flushed = max((flush["keys"] for flush in flushes), default=0)
@@ -375,7 +388,7 @@ def _missing(options: RescueOptions, prepared: dict[str, Any], keys: int) -> Ite
             yield f"the result has {keys:,} keys, and there are more in {data.title}; pass that path to use it"
 
 
-def _loads_on(engine: Engine) -> str:
+def _compatible_servers(engine: Engine) -> str:
     """Describes the servers that can load this engine's RDB files."""
     if engine.rdb_version <= 11:
         return f"{engine.flavor.capitalize()} {engine.version.major}.{engine.version.minor} and later, Valkey 7.2 and later"
