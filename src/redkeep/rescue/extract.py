@@ -42,10 +42,13 @@ _FATAL_ERRNOS = (errno.ENOSPC, errno.EDQUOT, errno.EROFS)
 def job(
     source: str, bundle: str, only: list[str], also: list[str], partition: str, emit: Emit
 ) -> dict[str, Any]:
-    """Runs in the isolated process and returns the ``--json`` document. ``only``: extract just these paths.
+    """Runs in the isolated process and returns the ``--json`` document.
+
+    ``only``: extract just these paths (--only). ``also``: extract these paths in addition (--also).
 
     A rerun resumes an interrupted extraction, or verifies a complete one without changing it. Raises ``RefusedError``
-    if the bundle is inside the old disk or its disk is too small, and ``RedkeepError`` if that disk fills up.
+    if the bundle is inside the old disk or the bundle's disk is too small. Raises ``RedkeepError`` if the bundle's disk
+    fills up.
     """
     for given in (*only, *also):
         if not given.startswith("/"):
@@ -70,7 +73,11 @@ def job(
 def _extract(
     disk: OldDisk, extractor: _Extractor, command: list[str], not_finished: list[str]
 ) -> dict[str, Any]:
-    """``command`` repeats this extraction. ``not_finished``: files that the survey skipped as too slow to read."""
+    """Copies and verifies the files, and returns the ``--json`` document.
+
+    ``command``: the command line that repeats this extraction. ``not_finished``: files that the inspection skipped
+    because they took too long to read.
+    """
     began, bundle = time.monotonic(), extractor.bundle
     extractor.entries.pop(b"/", None)
     if not extractor.entries:
@@ -81,11 +88,11 @@ def _extract(
     with suppress(OSError):
         disk_id = disk_id or read_text(disk.tree, b"/etc/machine-id").strip()
     identity: dict[str, Any] = {"source": absolute(disk.where), "disk": disk_id or disk.form}
-    if disk.journal:  # so that commands on the bundle also warn about it
+    if disk.journal:  # so that commands on the bundle also warn about the journal
         identity["unreplayed_journal"] = disk.journal["partitions"]
     is_new = not (bundle.directory / MARKER).exists()
     try:
-        to_copy = extractor.compare(bundle.begin(identity))
+        to_copy = extractor.files_to_copy(bundle.begin(identity))
         if is_new:  # a resumed run overwrites the files of the interrupted one
             hint = "choose a directory on a larger disk, or extract less with --only"
             require_space(bundle.directory, extractor.bytes_needed(to_copy), hint)
@@ -127,7 +134,7 @@ class _Extractor:
         self.problems: list[Skipped] = []
 
     def add_path(self, path: bytes, *, requested: bool = False) -> None:
-        """Adds a path recursively, by its real path to avoid duplicates.
+        """Adds a path and everything below it. Resolves links first, so that no file is added twice.
 
         ``requested``: the user asked for the path, so program and log directories are included.
         """
@@ -149,32 +156,32 @@ class _Extractor:
         if entry.kind == "directory":
             excluded: frozenset[bytes] = frozenset() if requested else LEFT_OUT | NOT_ENTERED
             children = walk(tree, real, skipped=self.problems.append, enter=lambda p, _: p not in excluded)
-            for below, child in children:
-                if child.kind == "directory" or below not in excluded:  # swap files are excluded, too
-                    self._add(below, child)
+            for child_path, child in children:
+                if child.kind == "directory" or child_path not in excluded:  # swap files are excluded, too
+                    self._add(child_path, child)
 
     def _add(self, path: bytes, entry: Stat) -> None:
         if path not in self.entries and entry.kind in ("file", "directory", "symlink"):
             metadata = entry.kind, entry.size, entry.mode, entry.uid, entry.gid, entry.mtime
             self.entries[path] = ManifestEntry(path, *metadata)
 
-    def compare(self, earlier: Mapping[bytes, ManifestEntry]) -> list[ManifestEntry]:
+    def files_to_copy(self, earlier_entries: Mapping[bytes, ManifestEntry]) -> list[ManifestEntry]:
         """Returns the files that are missing or outdated in the bundle. Keeps the entries of earlier runs."""
         to_copy = []
         for path, entry in self.entries.items():
-            old = earlier.get(path)
+            old = earlier_entries.get(path)
             if old and old.hash and not old.problem and (old.size, old.mtime) == (entry.size, entry.mtime):
                 self.entries[path] = replace(entry, hash=old.hash)
             elif entry.kind == "file":
                 to_copy.append(entry)
-        for path in earlier.keys() - self.entries.keys():
-            self.entries[path] = earlier[path]
-            if earlier[path].problem:
-                self.problems.append(Skipped(path, earlier[path].problem))
+        for path in earlier_entries.keys() - self.entries.keys():
+            self.entries[path] = earlier_entries[path]
+            if earlier_entries[path].problem:
+                self.problems.append(Skipped(path, earlier_entries[path].problem))
         return to_copy
 
     def bytes_needed(self, files: Sequence[ManifestEntry]) -> int:
-        needed = len(self.entries) * 600  # manifest, progress log and directories
+        needed = len(self.entries) * 600  # bytes per entry for the manifest, progress log and directories
         for file in files:
             if file.size <= 1 << 20:
                 needed += (file.size + 4095) & ~4095  # whole blocks
@@ -246,7 +253,7 @@ class _Extractor:
 
 
 def _progress_bytes(file: ManifestEntry) -> int:
-    """Limits the size, so that one huge sparse file does not dominate the progress display."""
+    """Returns the file's size up to a limit, so that one huge sparse file does not dominate the progress display."""
     return min(file.size, MAX_HOLE_BYTES)
 
 

@@ -37,8 +37,8 @@ async def run_isolated(
 ) -> Any:
     """Calls ``job`` (``module:function``) with the arguments and ``emit``. Its result must be JSON-serializable.
 
-    Re-raises the job's Redkeep errors, and raises ``UnreadableData`` if the process dies.
-    ``approve`` confirms the host key of an unknown helper host; without it, such a host is refused.
+    Re-raises the job's Redkeep errors, and raises ``UnreadableData`` if the process dies. ``approve`` confirms the SSH
+    host key of an unknown helper host (the host that mounts the disk). Without ``approve``, such a host is refused.
     """
     source = str(arguments.get("source", ""))
     mount = arguments.get("mount", False) and not Path(source).is_dir()  # noqa: ASYNC240

@@ -42,7 +42,10 @@ def write_json(file: Path, document: Mapping[str, Any]) -> None:
 
 @contextmanager
 def lock_output(folder: Path, identity: Mapping[str, Any], option: str) -> Iterator[None]:
-    """Creates or reuses the directory, and locks it. A directory with another ``identity`` is never overwritten.
+    """Creates or reuses the directory, and locks it.
+
+    ``identity``: the source and options of this rescue. A directory from a rescue with other values is never
+    overwritten.
 
     ``option``: the command-line option to suggest in errors. Raises ``RefusedError`` for an unrelated directory, and
     ``LockedError`` while another command uses it.
@@ -76,16 +79,19 @@ def require_same(file: Path, identity: Mapping[str, Any], hint: str) -> None:
     """Raises ``RefusedError`` unless the JSON file has the values of ``identity``."""
     try:
         stored = json.loads(file.read_bytes())
-        differ = sorted(key for key in identity if stored.get(key) != identity[key])
+        differing_keys = sorted(key for key in identity if stored.get(key) != identity[key])
     except (OSError, ValueError, AttributeError):
         raise RefusedError("its state cannot be read", where=str(file), next=hint) from None
-    if differ:
-        what = f"the directory belongs to another rescue ({', '.join(differ)})"
+    if differing_keys:
+        what = f"the directory belongs to another rescue ({', '.join(differing_keys)})"
         raise RefusedError(what, where=str(file.parent), next=f"{hint}, or remove that one")
 
 
 def refuse_inside(source: Path, output: Path, what: str) -> None:
-    """Raises ``RefusedError`` if the output is inside the old disk, and ``UsageError`` if it is not a directory."""
+    """Raises ``RefusedError`` if the output is inside the old disk, and ``UsageError`` if it is not a directory.
+
+    ``what``: the name of the output in error messages, such as "bundle".
+    """
     if source.is_dir() and is_inside(output, source):
         hint = "choose a directory on another disk"
         raise RefusedError(

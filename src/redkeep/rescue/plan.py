@@ -10,7 +10,7 @@ from typing import Any
 from redkeep.errors import RedkeepError, RefusedError, UsageError
 from redkeep.model.events import Emit
 from redkeep.rescue.disk.helperhost import absolute
-from redkeep.rescue.disk.tree import raw_of
+from redkeep.rescue.disk.tree import to_bytes
 from redkeep.rescue.isolation import run_isolated
 from redkeep.rescue.output import refuse_inside, write_atomic
 from redkeep.rescue.rebuild.deployments import deployments
@@ -32,7 +32,7 @@ async def plan(
 ) -> dict[str, Any]:
     """Returns the ``--json`` document, whose ``written`` lists the new or changed files.
 
-    ``hosts``: as for ``redkeep init``. A rerun overwrites edited files only with ``force``.
+    ``hosts``: the new hosts, written as for ``redkeep init``. A rerun overwrites edited files only with ``force``.
     Raises ``UsageError``, ``RefusedError`` (output inside the old disk, or an edited file) and ``UnreadableData``.
     """
     new_hosts = [parse_host(text, index) for index, text in enumerate(hosts, start=1)]
@@ -43,9 +43,9 @@ async def plan(
 
     inspected = facts["inspect"]
     planned = deployments(facts, new_hosts)
-    places = RebuildPaths(absolute(source), absolute(out), facts["form"] == "bundle")
+    paths = RebuildPaths(absolute(source), absolute(out), facts["form"] == "bundle")
     texts = {
-        "REBUILD.md": rebuild(facts, planned, places),
+        "REBUILD.md": rebuild(facts, planned, paths),
         **{d.file: d.text for d in planned},
         **{f"nginx{path}": text for path, text in facts["nginx"]["files"].items()},
         **{name: security_group(name, address) for name in SECURITY_GROUPS},
@@ -64,7 +64,7 @@ async def plan(
         "not_looked_at": facts["not_looked_at"],
         "not_finished": facts["not_finished"],
         "not_taken": inspected["not_taken"],
-        "written": _write(out, texts, force=force),
+        "written": _write_files(out, texts, force=force),
     }
 
 
@@ -80,17 +80,19 @@ def _ssh_source(text: str) -> str:
     return str(network)
 
 
-def _write(out: Path, texts: dict[str, str], *, force: bool) -> list[str]:
+def _write_files(out: Path, texts: dict[str, str], *, force: bool) -> list[str]:
     """Writes the missing or different files. Without ``force``, writes nothing if an existing file differs."""
     hint = "choose another directory with --out"
     try:
-        to_write = [n for n in texts if not (out / n).exists() or (out / n).read_bytes() != raw_of(texts[n])]
+        to_write = [
+            n for n in texts if not (out / n).exists() or (out / n).read_bytes() != to_bytes(texts[n])
+        ]
         changed = [name for name in to_write if (out / name).exists()]
         if changed and not force:
             what = f"{len(changed)} existing files differ from this plan: {', '.join(changed[:5])}"
             raise RefusedError(what, where=str(out), next=f"{hint}, or replace them with --force")
         for name in to_write:
-            for folder in reversed([above for above in (out / name).parents if not above.exists()]):
+            for folder in reversed([parent for parent in (out / name).parents if not parent.exists()]):
                 folder.mkdir(mode=0o700)  # a plan reveals a lot about the system
             write_atomic(out / name, texts[name])
     except OSError as error:

@@ -25,7 +25,7 @@ _ID = re.compile(r"[a-z][a-z0-9-]{1,60}", re.ASCII)
 
 
 class RunbookPart(Value):
-    """A paragraph, or commands with their expected output."""
+    """Either a paragraph (``text``), or commands (``run``) with their ``name`` and expected output (``shows``)."""
 
     text: str = ""
     name: str = ""
@@ -50,7 +50,10 @@ class Runbook(Value):
 
 
 def runbook(cloud: str, lang: str, **ids: str) -> Runbook:
-    """``ids``: the cloud's IDs for region, zone, instance and disk. The commands look up any that are empty."""
+    """Returns the instructions for one cloud in one language.
+
+    ``ids``: the cloud's IDs for region, zone, instance and disk. The commands look up any IDs that are empty.
+    """
     if cloud not in CLOUDS:
         hint = f"one of {', '.join(CLOUDS)}"
         raise UsageError(f"no runbook for {cloud[:60]!r}", where="--cloud", next=hint)
@@ -58,9 +61,9 @@ def runbook(cloud: str, lang: str, **ids: str) -> Runbook:
         if value and not _ID.fullmatch(value):
             hint = "lower-case letters, digits and hyphens, as the console shows it"
             raise UsageError(f"invalid {name}: {value[:60]}", where=f"--{name}", next=hint)
-    commands: dict[str, str] = tomllib.loads(_page(f"{cloud}.toml"))
+    commands: dict[str, str] = tomllib.loads(_read_runbook_file(f"{cloud}.toml"))
     values = {name: value or commands[f"{name}-default"] for name, value in ids.items()}
-    header, *paragraphs = re.split(r"\n{2,}", _page(f"{lang}.md").strip())
+    header, *paragraphs = re.split(r"\n{2,}", _read_runbook_file(f"{lang}.md").strip())
     title, _, shows = header.removeprefix("# ").partition("\nshows: ")
     steps = [RunbookStep("", "")]
     for paragraph in paragraphs:
@@ -82,10 +85,13 @@ def runbook(cloud: str, lang: str, **ids: str) -> Runbook:
 
 
 def security_group(name: str, address: str) -> str:
-    """Returns the script that creates the security group. Without ``address``, the script asks for the SSH source."""
-    text = _page(name)
+    """Returns the script that creates the security group.
+
+    ``address``: the address that may connect by SSH. If it is empty, the script asks for the address.
+    """
+    text = _read_runbook_file(name)
     return text.replace("set -eu\n", f"set -eu\nSSH_FROM={address}\n", 1) if address else text
 
 
-def _page(name: str) -> str:
+def _read_runbook_file(name: str) -> str:
     return files("redkeep").joinpath("runbooks", name).read_text(encoding="utf-8")

@@ -22,7 +22,10 @@ _MAX_TASKS = 1000
 
 
 def user() -> int:
-    """Returns the sandbox's UID. For root, it is from the DynamicUser range (systemd.exec(5)), which owns no files."""
+    """Returns the sandbox's UID.
+
+    If Redkeep runs as root, uses a UID from systemd's DynamicUser range (systemd.exec(5)). Such UIDs own no files.
+    """
     return 61184 + os.getpid() % 4000 if os.geteuid() == 0 else os.geteuid()
 
 
@@ -35,7 +38,10 @@ def chown_to_user(paths: Iterable[Path]) -> None:
 def start(
     work_dir: Path, argv: Sequence[str], program_dirs: Iterable[Path] = (), **streams: Any
 ) -> subprocess.Popen[bytes]:
-    """``program_dirs``: extra program directories to mount. ``streams``: as for Popen."""
+    """Starts ``argv`` in the sandbox.
+
+    ``program_dirs``: extra program directories to mount. ``streams``: stdin, stdout and stderr for ``Popen``.
+    """
     reader, writer = os.pipe()
     try:
         size = os.write(writer, syscalls.program())  # fits into the pipe buffer
@@ -49,13 +55,13 @@ def start(
 def _command(
     work_dir: Path, argv: Sequence[str], program_dirs: Iterable[Path], seccomp_options: list[str]
 ) -> list[str]:
-    root = os.geteuid() == 0
+    is_root = os.geteuid() == 0
     # Unpacked programs find their libraries by $ORIGIN. Without /proc, that needs LD_ORIGIN_PATH (ld.so).
-    # In ``argv``, env and its variables may come before the program.
+    # In ``argv``, the command ``env`` and its variables may come before the program.
     program = next((word for word in argv if word.startswith("/")), "/usr/bin/env")
     words = "env -i PATH=/usr/sbin:/usr/bin:/sbin:/bin LC_ALL=C HOME=/work TMPDIR=/work TZ=UTC".split()  # noqa: SIM905
     words += [f"LD_ORIGIN_PATH={Path(program).parent}", "choom", "-n", "1000", "--"]
-    words += ["prlimit", "--core=0", f"--as={MEMORY}", *([f"--nproc={_MAX_TASKS}"] if root else [])]
+    words += ["prlimit", "--core=0", f"--as={MEMORY}", *([f"--nproc={_MAX_TASKS}"] if is_root else [])]
     words += ["bwrap", "--die-with-parent", "--new-session", *seccomp_options]
     words += ["--unshare-pid", "--unshare-net", "--unshare-ipc", "--unshare-uts"]
     for path in dict.fromkeys([*map(Path, _SYSTEM_DIRS), *program_dirs, Path("/etc/ld.so.cache")]):
@@ -67,9 +73,9 @@ def _command(
         words += ["--ro-bind-try", str(path), str(path)]
     words += ["--symlink", "/work/passwd", "/etc/passwd"]  # PostgreSQL looks up its user name
     words += ["--dev", "/dev", "--bind", str(work_dir), "/work", "--chdir", "/work", "--remount-ro", "/"]
-    if root:  # bubblewrap itself would map the user to UID 0 on the host
+    if is_root:  # bubblewrap itself would map the user to UID 0 on the host
         words += ["--cap-drop", "ALL"]
-        for capability in ("SETUID", "SETGID", "DAC_READ_SEARCH"):  # gone once setpriv has changed the user
+        for capability in ("SETUID", "SETGID", "DAC_READ_SEARCH"):  # dropped when setpriv changes the user
             words += ["--cap-add", f"CAP_{capability}"]
         words += ["--", "setpriv", f"--reuid={user()}", f"--regid={user()}"]
         words += ["--clear-groups", "--no-new-privs"]

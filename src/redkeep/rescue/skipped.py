@@ -1,7 +1,7 @@
 """Lists what ``rescue extract`` does not copy, so that no data is lost silently.
 
-``extract`` copies every file outside ``LEFT_OUT``, which identifies programs, caches, logs, temporary files and
-container images by path only. The skipped paths are reported with their sizes.
+``extract`` copies every file outside ``LEFT_OUT``, a fixed list of the paths of programs, caches, logs, temporary files
+and container images. The skipped paths are reported with their sizes.
 """
 
 from __future__ import annotations
@@ -16,11 +16,11 @@ from typing import Any
 
 from redkeep.model.sizes import human
 from redkeep.rescue.disk.source import OldDisk, fstab_entries
-from redkeep.rescue.disk.tree import Tree, names, raw_of, read_text, text_of, walk
+from redkeep.rescue.disk.tree import Tree, names, read_text, text_of, to_bytes, walk
 from redkeep.rescue.inspection.databases import configurations
 
 #: These directories hold unrelated things, so their subdirectories are listed separately.
-_SHARED = frozenset(
+_SHARED_DIRS = frozenset(
     b"/home /root /srv /opt /data /mnt /media /backup /backups /usr /usr/local /var /var/lib /var/opt /var/spool "
     b"/var/www /var/lib/docker /var/lib/docker/volumes /var/lib/containers /www".split()
 )
@@ -38,10 +38,21 @@ LEFT_OUT = frozenset(
 )
 #: The default web root of nginx on CentOS. It is extracted, although it is inside a ``LEFT_OUT`` directory.
 WEB_ROOT = b"/usr/share/nginx/html"
-#: Entries listed in JSON. The rest are only counted.
+#: Maximum number of entries listed in JSON. The rest are only counted.
 _MAX_ENTRIES = 1_000
-#: File systems without data to rescue (fstab(5)). vfat is the boot loader's.
-_NO_DISKS = ("swap", "tmpfs", "proc", "sysfs", "devpts", "devtmpfs", "cgroup", "hugetlbfs", "debugfs", "vfat")
+#: File systems without data to rescue (fstab(5)). vfat is used for the boot loader's partition.
+_NO_DATA_FS = (
+    "swap",
+    "tmpfs",
+    "proc",
+    "sysfs",
+    "devpts",
+    "devtmpfs",
+    "cgroup",
+    "hugetlbfs",
+    "debugfs",
+    "vfat",
+)
 #: File systems whose data, if any, is not lost with the server.
 _EXTERNAL_FS = ("nfs", "nfs4", "cifs", "iso9660", "udf", "udf,iso9660", "auto")
 _DATA_DIRECTORY = re.compile(
@@ -51,7 +62,9 @@ NAME_ALL_DISKS = "Attach that disk, too, and list all disks of the server: root@
 
 
 def not_taken(disk: OldDisk, taken: Iterable[bytes] | None) -> dict[str, Any]:
-    """``taken``: real paths of the extracted files and directory trees, or None for the default of ``extract``.
+    """Describes what is on the disk but is not extracted.
+
+    ``taken``: real paths of the extracted files and directory trees, or None for what ``extract`` copies by default.
 
     Returns ``entries`` (``path``, ``bytes``, ``files``, ``what``, and ``missing`` for an absent disk or database),
     ``more`` (totals of unlisted entries) and ``installed`` (sizes of the ``LEFT_OUT`` paths).
@@ -99,7 +112,10 @@ def _entry(path: str, what: str, size: int = 0, files: int = 0) -> dict[str, Any
 
 def _grouping(extracted: frozenset[bytes]) -> Callable[[bytes], bytes]:
     """Returns a function that maps a directory to the directory whose entry includes it."""
-    split = {b"", *_SHARED}  # the entries of these directories cover their own files, but no subdirectories
+    split = {
+        b"",
+        *_SHARED_DIRS,
+    }  # the entries of these directories cover their own files, but no subdirectories
     for path in extracted:
         while (path := path.rpartition(b"/")[0]) not in split:
             split.add(path)
@@ -129,10 +145,10 @@ def _missing_disks(disk: OldDisk) -> Iterator[dict[str, Any]]:
     """Yields the disks in fstab(5) that are not mounted here. Their size is unknown."""
     tree = disk.tree
     for device, path, kind, options in fstab_entries(tree):
-        if not kind or kind in _NO_DISKS:
+        if not kind or kind in _NO_DATA_FS:
             continue
         empty = _is_empty(tree, path)
-        # A bundle is a single file system, so there only an empty mount point shows a missing disk.
+        # A bundle is a single file system, so in a bundle only an empty mount point shows a missing disk.
         # Compare the device with that of /etc, because the root directory has a synthetic device number.
         if empty or (disk.form != "bundle" and tree.stat(path).identity[0] == tree.stat(b"/etc").identity[0]):
             what = "a disk that is not here" if empty else "perhaps a disk that is not here"
@@ -148,13 +164,13 @@ def _missing_databases(tree: Tree) -> Iterator[dict[str, Any]]:
     """
     files = [b"/etc/mongod.conf", *configurations(tree)]
     for version in names(tree, b"/etc/postgresql"):
-        above = b"/etc/postgresql/" + version
-        files += [above + b"/" + cluster + b"/postgresql.conf" for cluster in names(tree, above)]
+        version_dir = b"/etc/postgresql/" + version
+        files += [version_dir + b"/" + cluster + b"/postgresql.conf" for cluster in names(tree, version_dir)]
     reported = set()
     for file in files:
         with suppress(OSError):
             for match in _DATA_DIRECTORY.finditer(read_text(tree, file)):
-                path = raw_of(match[1].rstrip("/"))
+                path = to_bytes(match[1].rstrip("/"))
                 if path not in reported and not path.startswith(b"/var/lib/") and _is_empty(tree, path):
                     reported.add(path)
                     what = f"the databases of {text_of(file)}, which are not here"

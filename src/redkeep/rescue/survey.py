@@ -23,11 +23,11 @@ from redkeep.rescue.inspection.system import system
 from redkeep.rescue.intrusion.signs import signs
 from redkeep.rescue.skipped import WEB_ROOT, not_taken
 
-#: A section is abandoned after this many files time out.
+#: A section of the report is abandoned after this many files time out.
 _MAX_TIMEOUTS = 5
 #: Errors that a damaged file can cause in a parser.
 _PARSE_ERRORS = (OSError, ValueError, KeyError, IndexError, TypeError, ArithmeticError, RecursionError)
-#: The contents of sections that failed.
+#: Empty results for sections of the report that failed.
 _NO_REDIS: dict[str, Any] = {"configurations": [], "files": [], "data": [], "sentinels": []}
 _NO_SYSTEM = {
     "name": "",
@@ -49,7 +49,7 @@ def survey(disk: OldDisk, emit: Emit) -> tuple[dict[str, Any], DiskScan]:
         "partitions": [p.as_json() for p in disk.partitions],
     }
     scan.mark_to_extract(b"/", *filter(scan.is_directory, [WEB_ROOT]))
-    for section, find, fallback in (
+    for section, build_section, fallback in (
         ("system", system, _NO_SYSTEM),
         ("services", services, []),
         ("sites", lambda scan: [*sites(scan), *apache_sites(scan)], []),
@@ -60,7 +60,7 @@ def survey(disk: OldDisk, emit: Emit) -> tuple[dict[str, Any], DiskScan]:
         ("redis", redis, _NO_REDIS),
         ("intrusion", lambda scan: signs(scan, document), []),
     ):
-        document[section] = try_section(scan, section, find, fallback)
+        document[section] = try_section(scan, section, build_section, fallback)
     not_looked_at = [f"{text_of(s.path)}: {s.why}" for s in disk_index.skipped] + scan.not_looked_at
     document["not_looked_at"] = list(dict.fromkeys(not_looked_at))
     document["not_finished"] = scan.not_finished
@@ -83,15 +83,15 @@ def dumps(scan: DiskScan) -> list[dict[str, Any]]:
     return rows
 
 
-def try_section(scan: DiskScan, section: str, find: Callable[[DiskScan], Any], fallback: Any) -> Any:
-    """Builds one section of the report. If damaged files make it fail, records that and returns the fallback.
+def try_section(scan: DiskScan, section: str, build_section: Callable[[DiskScan], Any], fallback: Any) -> Any:
+    """Builds one section of the report. If damaged files cause an error, records the error and returns the fallback.
 
     If a file takes too long, the section is retried without that file.
     """
     for _ in range(_MAX_TIMEOUTS):
         try:
             with scan.time_limit:
-                return find(scan)
+                return build_section(scan)
         except TimeLimitExceeded:
             scan.not_finished.append(text_of(scan.time_limit.last))
             scan.time_limit.skip.add(scan.time_limit.last)

@@ -19,8 +19,8 @@ from redkeep.rescue.disk.tree import Content, Skipped, Stat, Tree, chunks, read_
 def write_tar(bundle: Path, paths: Sequence[str], out: IO[bytes]) -> list[str]:
     """Archives the paths recursively. Returns what was skipped, and why.
 
-    A link that points outside these paths is skipped unless it is one of them: on a new host, an intruder's link
-    could publish any file. Raises ``UsageError`` and ``UnreadableData``.
+    A link that points outside these paths is skipped unless the link itself is in ``paths``. On a new host, an
+    intruder's link could make the web server publish any file. Raises ``UsageError`` and ``UnreadableData``.
     """
     if not is_bundle(bundle):
         hint = "create one: redkeep rescue extract SOURCE BUNDLE"
@@ -46,7 +46,7 @@ def write_tar(bundle: Path, paths: Sequence[str], out: IO[bytes]) -> list[str]:
             raise UsageError(f"not in the bundle: {reason(error)}", where=where, next=hint) from None
         if entries[root].kind == "directory":
             entries.update(walk(tree, root, skipped=left_out.append))
-    users, groups = dict(_names(tree, b"/etc/passwd")), dict(_names(tree, b"/etc/group"))
+    users, groups = dict(_ids_and_names(tree, b"/etc/passwd")), dict(_ids_and_names(tree, b"/etc/group"))
     # Links come last, so that no file is written through one.
     ordered = sorted(entries, key=lambda path: (entries[path].kind == "symlink", path))
     with tarfile.open(fileobj=out, mode="w|", format=tarfile.GNU_FORMAT, encoding="utf-8") as archive:
@@ -61,7 +61,7 @@ def write_tar(bundle: Path, paths: Sequence[str], out: IO[bytes]) -> list[str]:
                 archive.addfile(info)
             elif entry.kind == "symlink":
                 target = tree.target(path)
-                if path not in roots and not _within(path, target, roots):
+                if path not in roots and not _points_inside(path, target, roots):
                     why = f"a link to {text_of(target)}, which is outside the given paths"
                     left_out.append(Skipped(path, why))
                     continue
@@ -112,17 +112,19 @@ class _ChunkReader:
         return data
 
 
-def _within(link: bytes, target: bytes, roots: Iterable[bytes]) -> bool:
+def _points_inside(link: bytes, target: bytes, roots: Iterable[bytes]) -> bool:
     """Whether a link points inside one of ``roots``. Rejects ``..`` after a name, since that name may be a link."""
     names = target.split(b"/")
     while names and names[0] == b"..":
         names.pop(0)
-    place = normpath(join(dirname(link), target))
-    return b".." not in names and any(place == root or place.startswith(root + b"/") for root in roots)
+    destination = normpath(join(dirname(link), target))
+    return b".." not in names and any(
+        destination == root or destination.startswith(root + b"/") for root in roots
+    )
 
 
-def _names(tree: Tree, file: bytes) -> Iterator[tuple[int, str]]:
-    """Yields ID and name from passwd(5) or group(5)."""
+def _ids_and_names(tree: Tree, file: bytes) -> Iterator[tuple[int, str]]:
+    """Yields the ID and name of each user or group in passwd(5) or group(5)."""
     with suppress(OSError):
         for line in read_text(tree, file).splitlines():
             name, _, number, *_ = [*line.split(":"), "", "", ""]
