@@ -17,6 +17,7 @@ _METRICS = {
     "p50_ms": "median latency, ms",
     "p99_ms": "99th percentile of latency, ms",
 }
+#: Latency percentile -> CSS variable with its color in the plot.
 _LATENCIES = {"p50_ms": "--good", "p99_ms": "--ack", "p999_ms": "--bad"}
 _WIDTH, _HEIGHT = 1000, 300
 #: Key in ``host`` -> (label, format).
@@ -39,11 +40,17 @@ _HOST = {
 
 
 def measured_text(result: dict[str, Any]) -> str:
+    # "most": the measurement at unlimited load. "engine": one measurement for each load step.
+    # "knee": the last load step with low latency.
     maximum, knee, source = result["most"], result["knee"], result["load_from"]
     source = "this computer" if source == "local" else source
-    late = max(step["generator_late_p99_ms"] for step in result["engine"])
+    send_delay_ms = max(step["generator_late_p99_ms"] for step in result["engine"])
     text = f"At most {maximum['throughput']:,} operations a second. "
-    text += f"Latency stays low up to {knee['load']:,}." if knee else "Latency is high under any load."
+    text += (
+        f"Latency stays low up to {knee['load']:,} operations a second."
+        if knee
+        else "Latency is high under any load."
+    )
     lines = [wrapped(f"{result['name']}, {result['server']}, with load from {source}:"), wrapped(text), ""]
     lines.append(f"{'operations/s':>12}{'median':>12}{'99 %':>12}{'99.9 %':>12}")
     for step in result["engine"]:
@@ -52,9 +59,9 @@ def measured_text(result: dict[str, Any]) -> str:
         text = f"The server was busy only {maximum['server_busy']:.0%} of the time, so something else sets the limit: "
         text += "other programs, the network, or the computer that generates the load (change it with --from HOST)."
         lines += ["", wrapped(text)]
-    if late > 1:
+    if send_delay_ms > 1:
         text = (
-            f"Requests were sent up to {late:.0f} ms late, because other programs kept {source} busy. The "
+            f"Requests were sent up to {send_delay_ms:.0f} ms late, because other programs kept {source} busy. The "
             "latencies include this delay."
         )
         lines += ["", wrapped(text)]
@@ -70,6 +77,7 @@ def _host_rows(host: dict[str, Any]) -> list[tuple[str, str]]:
 
 
 def _install_hint(*hosts: dict[str, Any]) -> list[str]:
+    # Tools that are not installed. "missing": for the host tests. "missing_between": for the network test.
     tools = {t for host in hosts for key in ("missing", "missing_between") for t in host.get(key, ())}
     text = f"For more measurements, run on the tested host: apt-get install {' '.join(sorted(tools))}"
     return ["", wrapped(text)] if tools else []

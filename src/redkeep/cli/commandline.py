@@ -48,7 +48,7 @@ class Command(TyperCommand):
         try:
             return super().parse_args(ctx, args)
         except typer.TyperException as error:
-            cast(Any, error).ctx = ctx  # not every error names the command
+            cast(Any, error).ctx = ctx  # some errors do not say which command failed
             raise
 
 

@@ -46,7 +46,7 @@ def checked_text(checked: CheckResult) -> str:
     parts = [wrapped(heading, "", "    ")]
     for severity, group in groupby(findings, key=lambda f: f.severity):
         causes = [f for f in group if not f.cause and f not in unchecked and f not in accepted]
-        # while applications get errors, less urgent findings are only named
+        # while applications get errors, less urgent findings are listed without details
         if in_detail := [f for f in causes if _is_outage(f) or not has_outage]:
             parts += [f"\n{_TITLES[severity]}", *_with_consequences(in_detail, findings)]
         if only_named := [f.rule for f in causes if f not in in_detail]:
@@ -80,7 +80,7 @@ def _short_list(title: str, names: Sequence[str]) -> str:
 
 
 def _with_consequences(causes: list[Finding], all_findings: Sequence[Finding]) -> Iterator[str]:
-    """Formats the causes in full. Their consequences are only named, because fixing the cause also fixes them."""
+    """Formats the causes in full. Consequences get no details, because fixing the cause also fixes them."""
     last_why = ""
     for cause in merge_findings(causes):
         yield _finding(replace(cause, why="") if cause.why == last_why else cause)
@@ -110,7 +110,7 @@ def with_time(text: str) -> str:
 def merge_findings(findings: list[Finding]) -> list[Finding]:
     """Merges the findings of nodes with the same problem, and keeps the fix for the first node.
 
-    Their values may differ: six servers that announce a wrong address are one mistake.
+    The values in the findings may differ: six servers that announce a wrong address are one mistake.
     """
     groups: dict[tuple[str, str, str], list[Finding]] = {}
     similar = Counter((f.rule, f.why) for f in findings)

@@ -24,7 +24,7 @@ def main(argv: list[str] | None = None) -> None:
         if getattr(sys, stream) is None:  # closed by the calling program (>&-)
             setattr(sys, stream, open(os.devnull, mode, encoding="utf-8"))  # noqa: PTH123, SIM115  stays open
     if sys.stdout.encoding.lower() != "utf-8" and hasattr(sys.stdout, "reconfigure"):
-        sys.stdout.reconfigure(errors="backslashreplace")  # as standard error always does
+        sys.stdout.reconfigure(errors="backslashreplace")  # standard error has this setting by default
     if not sys.warnoptions:  # warnings of libraries do not help users; python -W shows them
         warnings.simplefilter("ignore")
     # Garbage collection takes a twelfth of the startup time, and frees almost nothing.

@@ -21,13 +21,16 @@ YesOption = Annotated[
     bool,
     typer.Option(
         "--yes",
-        help="Skip routine confirmations. Unknown SSH host keys, risks and application changes still need confirmation.",
+        help="Skip routine confirmations. You must still confirm unknown SSH host keys, risks, and changes that "
+        "applications must adapt to.",
     ),
 ]
 ReadyOption = Annotated[
     bool,
     typer.Option(
-        "--applications-ready", help="With --yes: confirm that the applications are ready for the change."
+        "--applications-ready",
+        help="With --yes: also accept changes that applications must adapt to. For example, after a switchover in "
+        "standalone mode, they must write to another address.",
     ),
 ]
 ProbeOption = Annotated[
@@ -101,7 +104,8 @@ SourceArgument = Annotated[
     typer.Argument(
         metavar="SOURCE",
         readable=False,  # an unreadable path gets our own error message, with the next step
-        help="Disk on a helper host (root@HOST:/dev/vdb), mounted folder, or bundle.",
+        help="The old disk attached to another host (root@HOST:/dev/vdb), a folder where the disk is mounted, or a "
+        "folder from redkeep rescue extract.",
     ),
 ]
 PartitionOption = Annotated[

@@ -67,7 +67,7 @@ def err(text: str) -> None:
 def show_error(error: RedkeepError, *, as_json: bool) -> None:
     if as_json:
         out_json({"error": {"what": error.what, "where": error.where, "next": error.next}})
-    elif sys.stderr.isatty():  # wrapped, the three parts need labels
+    elif sys.stderr.isatty():  # wrapped parts can take several lines, so they need labels
         parts = (("", error.what), ("where: ", error.where), ("next:  ", error.next))
         err(wrapped_lines("\n".join(label + text for label, text in parts if text)))
     else:
@@ -88,7 +88,8 @@ _COMMAND = re.compile(r"(?<=: )(?:redkeep|sudo|sysctl|systemctl|ssh|apt-get|redi
 def wrapped(text: str, first: str = "", rest: str = "") -> str:
     """Wraps text at 80 columns. ``first`` and ``rest`` are the prefixes of the first and following lines.
 
-    Words are not broken, and a trailing command that does not fit gets its own line, so that both can be copied.
+    Words are not broken, and a trailing command that does not fit gets its own line, so that paths and commands
+    can be copied.
     """
     text = clean(text)
     command = _COMMAND.search(text) if len(first) + len(text) > WIDTH else None

@@ -27,7 +27,7 @@ ADOPTED = re.compile(r"^adopted: *true\b.*\n?", re.MULTILINE)
 
 
 def load_to_change(file: Path) -> tuple[Spec, str | None]:
-    """Returns the deployment and, if it is to be taken over, its application password. For ``plan`` and ``apply``."""
+    """Loads the file for ``plan`` and ``apply``. If it says ``adopted: true``, also returns the application password."""
     spec = load_spec(file)
     if not spec.adopted:
         return spec, None
@@ -109,7 +109,7 @@ def read_password(file: Path | None) -> str:
 
 
 def with_adopted_password(access: Access, spec: Spec, file: Path) -> Access:
-    """Adds the password of an adopted deployment, unless one was given."""
+    """If the file says ``adopted: true`` (Redkeep does not manage the servers), adds a missing password to ``access``."""
     if access.password or not spec.adopted:
         return access
     return replace(access, password=_adopted_password(spec, file))

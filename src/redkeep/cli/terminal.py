@@ -15,7 +15,7 @@ from redkeep.model.plan import STAGES, Step
 if TYPE_CHECKING:
     from rich.status import Status
 
-#: Maximum number of nodes that one line names.
+#: Maximum number of node names in one line.
 _MAX_NAMES = 4
 
 
@@ -116,19 +116,19 @@ def view() -> PlainView:
 
 
 class Terminal:
-    """Answers approvals: by ``--yes`` if that is enough, else by asking. Refuses if there is no terminal.
+    """Asks the user for confirmation, unless ``--yes`` is enough. Refuses if it must ask but there is no terminal.
 
-    With ``ready`` (``--applications-ready``), ``--yes`` also answers questions about applications.
+    With ``ready`` (``--applications-ready``), ``--yes`` also accepts changes that applications must adapt to.
     """
 
     def __init__(self, view: PlainView, *, yes: bool = False, ready: bool = False) -> None:
         self._view = view
         self._yes = yes
-        self._ordinary = {"ordinary", "applications"} if ready else {"ordinary"}
+        self._kinds_accepted_by_yes = {"ordinary", "applications"} if ready else {"ordinary"}
         self._prompt_lock = asyncio.Lock()
 
     async def approve(self, approval: Approval) -> bool:
-        ordinary = approval.kind in self._ordinary
+        ordinary = approval.kind in self._kinds_accepted_by_yes
         if self._yes and ordinary:
             return True
         if not (sys.stdin.isatty() and sys.stderr.isatty()):
@@ -145,7 +145,10 @@ class Terminal:
 
 
 def _no_terminal(approval: Approval, *, ordinary: bool) -> RefusedError:
-    """Builds the error for a question that cannot be asked. The detail of a risk is already an error of three lines."""
+    """Builds the error for a question that cannot be asked.
+
+    For a risk, ``approval.detail`` already has the three lines of an error: what, where, and the next step.
+    """
     if approval.applications and not ordinary:
         return RefusedError(
             "applications must be changed for this, and --yes does not approve that",
@@ -172,11 +175,11 @@ async def _read_line() -> str:
     loop = asyncio.get_running_loop()
     answer: asyncio.Future[str] = loop.create_future()
 
-    def ready() -> None:
+    def on_readable() -> None:
         if not answer.done():
             answer.set_result(sys.stdin.readline())
 
-    loop.add_reader(sys.stdin, ready)
+    loop.add_reader(sys.stdin, on_readable)
     try:
         return await answer
     finally:

@@ -26,7 +26,8 @@ def apply(
         None,
         "--lost",
         metavar="HOST",
-        help="Continue without this host, which will not come back. Data stored only there is lost. Repeatable.",
+        help="Continue without this host, which will not come back. Data that only this host has is lost. "
+        "Repeatable.",
     ),
     file: FileOption = DEFAULT_FILE,
     json: JsonOption = False,

@@ -41,7 +41,7 @@ def now(file: FileOption = DEFAULT_FILE, json: JsonOption = False) -> None:
 
 @backup.command("list")
 def list_(file: FileOption = DEFAULT_FILE, json: JsonOption = False) -> None:
-    """List the backups in the store, newest first.
+    """List the stored backups, newest first.
 
     Example: redkeep backup list
     """
@@ -66,9 +66,9 @@ def verify(
     file: FileOption = DEFAULT_FILE,
     json: JsonOption = False,
 ) -> None:
-    """Read a backup again, and load it into a clean server on a host.
+    """Test a backup: load it into a temporary, empty server.
 
-    That server is temporary, and needs as much memory as the keys of one shard.
+    That server runs on one of the hosts, and needs as much memory as the keys of one shard.
 
     Example: redkeep backup verify
     """

@@ -24,7 +24,7 @@ def client(
 ) -> None:
     """Print settings for an application's client library.
 
-    With these settings the application follows a failover. Without NAME, the
+    With these settings the application finds the new primary after a failover. Without NAME, the
     command lists the libraries.
 
     Example: redkeep client spring-boot

@@ -65,7 +65,7 @@ def drill(
     file: FileOption = DEFAULT_FILE,
     json: JsonOption = False,
 ) -> None:
-    """Cause a failure on purpose, and measure the outage.
+    """Cause a fault on purpose, and measure the outage.
 
     The fault ends after --hold seconds, even if this command is stopped.
 

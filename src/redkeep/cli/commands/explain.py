@@ -33,7 +33,9 @@ _FOOTERS = {
 
 @with_access()
 def explain(
-    rule: str | None = typer.Argument(None, help="Rule name of a finding, or a topic."),
+    rule: str | None = typer.Argument(
+        None, help="Name of a problem that redkeep check reported, or a topic."
+    ),
     about: str | None = typer.Argument(
         None,
         metavar="[FILE|ADDRESS]",

@@ -28,8 +28,8 @@ def history(
 ) -> None:
     """Show when writes failed, for how long, and why.
 
-    Shows what redkeep watch has recorded on this machine for the same deployment file or URL. If the watch was not
-    running for a while, events from the logs of the servers and hosts fill the gap.
+    Shows what redkeep watch has recorded on this computer for the same deployment file or URL. For times when redkeep
+    watch was not running, it shows events from the server and host logs.
 
     Example: redkeep history --days 7
     """

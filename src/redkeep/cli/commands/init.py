@@ -1,4 +1,4 @@
-"""``redkeep init``: writes a deployment file, from answers or for servers that run already."""
+"""``redkeep init``: writes a deployment file, from the user's answers or from servers that are already running."""
 
 from __future__ import annotations
 
@@ -39,8 +39,9 @@ def init(
     ),
     host: list[str] | None = typer.Option(
         None,
-        help="Host to deploy to: user@address, an SSH alias, or 'local' for this computer. Long form: "
-        "NAME=root@address,public=IP,private=IP,zone=CLOUD/ZONE. Repeatable.",
+        help="Host to deploy to: user@address, an SSH alias, or 'local' for this computer. You can add a name "
+        "before it, and public=IP, private=IP or zone=CLOUD/ZONE after it: h1=root@10.0.0.5,public=203.0.113.11. "
+        "Repeatable.",
     ),
     mode: str | None = typer.Option(None, help="standalone, sentinel or cluster."),
     name: str = typer.Option("main", help="Name of the deployment."),

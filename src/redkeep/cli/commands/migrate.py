@@ -84,14 +84,14 @@ def migrate(
         result = run(
             lambda approve, emit: action(spec, into, approve=approve, emit=emit), yes=yes, ready=ready
         )
-    option = "" if into == DEFAULT_FILE else f" --into {into}"
-    show(result, json, lambda migrated: _text(migrated, option, cluster=spec.mode == "cluster"))
+    into_option = "" if into == DEFAULT_FILE else f" --into {into}"
+    show(result, json, lambda migrated: _text(migrated, into_option, cluster=spec.mode == "cluster"))
     return 1 if result.different and not result.copied else 0
 
 
-def _text(result: MigrationResult, option: str, *, cluster: bool) -> str:
+def _text(result: MigrationResult, into_option: str, *, cluster: bool) -> str:
     pause = "" if result.writes_held_ms is None else f" Writes stopped for {result.writes_held_ms:,} ms."
-    file_option = option.replace("--into", "--file")
+    file_option = into_option.replace("--into", "--file")
     needs_apply = cluster and not result.copied  # only one server of the Cluster took part
     match result.phase:
         case "cancelled":
@@ -106,9 +106,9 @@ def _text(result: MigrationResult, option: str, *, cluster: bool) -> str:
                 text += f"\nSpread the keys over them:  redkeep reshard --rebalance{file_option}"
             return text
         case "back":
-            return f"{result.source} is the primary.{pause}\nTo cut over again: redkeep migrate --cut-over{option}"
+            return f"{result.source} is the primary.{pause}\nTo cut over again: redkeep migrate --cut-over{into_option}"
         case "following":
-            return _copy_text(result, option)
+            return _copy_text(result, into_option)
     lines = [
         f"The new deployment is the primary.{pause}",
         "Restart your applications with the new address: redkeep url --reveal",
@@ -118,15 +118,15 @@ def _text(result: MigrationResult, option: str, *, cluster: bool) -> str:
         lines += [f"  {client}" for client in result.clients[:_MAX_LINES]]
         if len(result.clients) > _MAX_LINES:
             lines.append("  (--json lists all)")
-    lines.append(f"List the old server's clients:      redkeep migrate --cut-over{option}")
+    lines.append(f"List the old server's clients:      redkeep migrate --cut-over{into_option}")
     if result.way_back:
-        lines.append(f"Return to the old server:           redkeep migrate --back{option}")
+        lines.append(f"Return to the old server:           redkeep migrate --back{into_option}")
     else:
         lines.append("There is no way back to the old server: it does not replicate from the new one.")
-    return "\n".join([*lines, f"End the migration:                  redkeep migrate --finish{option}"])
+    return "\n".join([*lines, f"End the migration:                  redkeep migrate --finish{into_option}"])
 
 
-def _copy_text(result: MigrationResult, option: str) -> str:
+def _copy_text(result: MigrationResult, into_option: str) -> str:
     """Formats the state before the cutover."""
     if result.copied:
         first = (
@@ -145,5 +145,5 @@ def _copy_text(result: MigrationResult, option: str) -> str:
         first = f"All {result.keys:,} keys are here and equal. New writes follow within {behind} ms."
     return (
         f"{first}\nPrepare your applications:  redkeep url --reveal\n"
-        f"Then cut over:              redkeep migrate --cut-over{option}"
+        f"Then cut over:              redkeep migrate --cut-over{into_option}"
     )

@@ -82,11 +82,13 @@ def plan_text(planned: PlanReport, *, before_question: bool = True, everything: 
         ]
         parts.append(f"\n{title}:\n" + bullets(lines))
     parts += _network(planned, everything=everything)
-    fatal = [s for s in planned.survives if s.loss.startswith("host ") and not (s.writes and s.data)]
+    fatal_host_losses = [
+        s for s in planned.survives if s.loss.startswith("host ") and not (s.writes and s.data)
+    ]
     if is_new or everything:
         parts.append("\nWhat it survives:\n" + _survival(planned.survives, everything=everything))
-    elif steps and fatal:
-        parts.append("\nWhat it does not survive:\n" + _survival(fatal, everything=False))
+    elif steps and fatal_host_losses:
+        parts.append("\nWhat it does not survive:\n" + _survival(fatal_host_losses, everything=False))
     if planned.suggestions:
         parts.append("\nSuggestions:\n" + bullets(planned.suggestions))
     if notes := [*(planned.detected_addresses if everything else ()), *planned.notes]:

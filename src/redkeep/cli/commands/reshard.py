@@ -47,7 +47,8 @@ def reshard(
     max_pause: str = typer.Option(
         "",
         metavar="TIME",
-        help="Longest pause allowed for a shard during a move. Below 200ms, keys move in small batches, which is slower.",
+        help="Longest pause allowed for a shard during a move. If you set less than 200ms, keys move in small "
+        "batches, and the reshard takes longer.",
     ),
     probe: ProbeOption = False,
     yes: YesOption = False,
@@ -63,11 +64,11 @@ def reshard(
     names = tuple(name for part in from_ or () for name in part.split(",") if name)
     if (by or weight) and not rebalance:
         raise _usage_error("--by and --weight are for --rebalance", "add --rebalance")
-    explicit = bool(names or to or slots)
-    if sum((explicit, rebalance, bool(empty), abandon)) > 1:
+    explicit_move = bool(names or to or slots)
+    if sum((explicit_move, rebalance, bool(empty), abandon)) > 1:
         hint = "use one of: --from with --to and --slots, --rebalance, --empty, --abandon"
         raise _usage_error("these options cannot be combined", hint)
-    if explicit and not (names and to and slots):
+    if explicit_move and not (names and to and slots):
         hint = "--from NODE,... --to NODE --slots N"
         raise _usage_error("--from, --to and --slots must be used together", hint)
     weights = {}

@@ -20,7 +20,8 @@ def restore(
         "",
         metavar="[ID]",
         help="Backup to restore (see redkeep backup list). Default: the newest verified backup that is not empty. "
-        "If all old hosts were lost, the default also includes the writes that were backed up after it.",
+        "Redkeep can also back up single writes between two backups. If all old hosts were lost and you give no ID, "
+        "these newer writes are restored too.",
     ),
     at: str = typer.Option(
         "",
@@ -82,15 +83,15 @@ def restore(
         raise UsageError(
             "the file exists, or its folder is not writable", where=str(output), next="name another file"
         )
-    second = parse_time(at, date.today()) if at else None
-    other = (load_spec(into), into) if into else None
-    options = RestoreOptions(backup_id, second, keys, prefix, other, output, server)
+    point_in_time = parse_time(at, date.today()) if at else None
+    other_deployment = (load_spec(into), into) if into else None
+    options = RestoreOptions(backup_id, point_in_time, keys, prefix, other_deployment, output, server)
     result = run(lambda approve, emit: use_case(spec, file, options, approve=approve, emit=emit), yes=yes)
-    missing = bool(keys) and not result.keys
+    no_key_matched = bool(keys) and not result.keys
     if json:
         out_json(result.as_json())
-        return 1 if result.different or missing else 0
-    if missing:
+        return 1 if result.different or no_key_matched else 0
+    if no_key_matched:
         out(f"The backup of {local_time(result.backup.time)} has no key {keys}. Nothing was changed.")
         return 1
     if result.different:

@@ -18,8 +18,9 @@ def rotate(
     roles: list[str] | None = typer.Argument(
         None,
         metavar="SECRET...",
-        help="What to replace: the password of a user (app, admin, replication, sentinel, gate, watch), ca, or all. "
-        "Use all after a break-in.",
+        help="The user whose password to replace: app (applications), admin, replication, sentinel, watch (monitoring), "
+        "or gate (the script that looks for a newer primary before a server starts). 'ca' replaces the certificate "
+        "authority and the TLS certificates. 'all' replaces everything: use it after a break-in.",
     ),
     finish: bool = typer.Option(False, "--finish", help="Stop accepting the old password and CA."),
     yes: YesOption = False,

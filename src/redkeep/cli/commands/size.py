@@ -102,7 +102,7 @@ def size(
     return 0 if result.options[0].fits else ERRORS_FOUND
 
 
-def _times(number: float) -> str:
+def _factor_text(number: float) -> str:
     """Rounds down, so that 0.98 of the required capacity is not shown as 1.0."""
     return f"{math.floor(number * 10) / 10:.1f}x"
 
@@ -132,7 +132,7 @@ def _text(result: SizingResult) -> str:
         type_, (limit, times) = option.type, option.limits[0]
         price = "unknown" if option.price is None else f"{option.price:,.0f} {type_.currency}"
         name, cores = f"{option.servers} x {type_.name}", f"{type_.vcpu}/{type_.memory / 2**30:g}"
-        rows.append((name, option.mode, cores, price, f"{_times(times)} ({limit})"))
+        rows.append((name, option.mode, cores, price, f"{_factor_text(times)} ({limit})"))
     lines += ["", table(rows if priced else [row[:3] + row[4:] for row in rows])]
     used = human(sum(best.memory.values()))
     lines += ["", f"Memory of one {best.type.name}, {used} of {human(best.type.memory)}:"]
@@ -142,7 +142,7 @@ def _text(result: SizingResult) -> str:
     fill = f"Data may fill 90 % of maxmemory, {human(best.maxmemory)} for each server."
     lines.append(wrapped(f"{fill} Snapshots then need {human(best.disk)} of free disk space."))
     load = f"{demand.reads:,.0f} reads and {demand.writes:,.0f} writes a second"
-    headroom = ", ".join(f"{name} {_times(times)}" for name, times in best.limits if times < math.inf)
+    headroom = ", ".join(f"{name} {_factor_text(times)}" for name, times in best.limits if times < math.inf)
     lines += ["", wrapped(f"With {load} (--reads, --writes), usage can grow by these factors: {headroom}.")]
     lines += [f"This load needs the setting {key}: {value}" for key, value in best.settings.items()]
     if best.mode != "standalone" and (seconds := best.data / SNAPSHOT_RATE) > 300:

@@ -19,8 +19,8 @@ if TYPE_CHECKING:
 def status(access: Access = FROM_OPTIONS, file: FileOption = DEFAULT_FILE, json: JsonOption = False) -> int:
     """Show servers, roles, memory and replication lag.
 
-    Exit status 3: clients cannot write. The options for passwords and
-    certificates are for deployments that Redkeep did not create (adopted: true).
+    Exit status 3: clients cannot write. You need the password and
+    certificate options only if the deployment file says 'adopted: true'.
 
     Example: redkeep status
     """
@@ -99,7 +99,7 @@ def _state(node: NodeStatus, result: Status) -> str:
     if node.role != "replica" or node.link != "up":
         texts = {"up": "ok", "down": "no connection to its primary"}
         return texts.get(node.link, clean(node.link.removesuffix(" (connection refused)")))
-    # a replica notices a power cut of its primary only after a minute
+    # if the primary's host loses power, the replica still reports its link as up for a minute
     if any(n.name == node.primary and n.role == "unreachable" for n in result.nodes):
         return "its primary does not answer"
     behind = node.lag_bytes or 0

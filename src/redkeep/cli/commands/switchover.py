@@ -37,9 +37,9 @@ def switchover(
 ) -> int:
     """Make a replica the primary, without losing a write.
 
-    Name the primary to replace, or use --to to name the replica to promote. After an interruption, run the command
-    again. If you named a node or host, it skips finished switchovers. If you named a shard number, every run starts a
-    new switchover.
+    Give the primary to replace, or use --to to choose the replica to promote. After an interruption, run the command
+    again to finish. With a node or host, a second run does only what is left. With a shard number, a run after a
+    finished switchover changes the primary again.
 
     Example: redkeep switchover --to sz-2
     """

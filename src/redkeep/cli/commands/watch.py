@@ -29,7 +29,7 @@ def watch(
     once: bool = typer.Option(False, "--once", help="Check once, and exit."),
     test: bool = typer.Option(False, "--test", help="Send a test message, and exit."),
     install: bool = typer.Option(
-        False, "--install", help="Install and start the watch as a systemd service on this machine."
+        False, "--install", help="Run redkeep watch as a systemd service on this computer."
     ),
     page: int = typer.Option(
         0, metavar="PORT", help="Also serve a status page at http://127.0.0.1:PORT.", min=0, max=65535
@@ -37,7 +37,7 @@ def watch(
     listen: str = typer.Option(
         "127.0.0.1",
         metavar="ADDRESS",
-        help="IPv4 address of the page. An address other than the default needs --page-cert.",
+        help="IPv4 address of the status page. An address other than the default needs --page-cert.",
     ),
     page_cert: Path | None = typer.Option(
         None, metavar="FILE", help="Serve the page with this TLS certificate, and require a token."
@@ -48,7 +48,7 @@ def watch(
         metavar="DIR",
         help="Write settings, alert rules and a Grafana dashboard for Prometheus, and exit.",
     ),
-    # for the running watch; see watch/deployments.py
+    # Internal: a running watch calls this in a subprocess to read the file. See watch/deployments.py.
     describe: bool = typer.Option(False, "--describe", hidden=True),
     access: Access = FROM_OPTIONS,
     file: FileOption = DEFAULT_FILE,
@@ -56,8 +56,8 @@ def watch(
 ) -> int:
     """Send a message when writes fail, and when they work again.
 
-    Tries a write on each shard ten times a second, without changing data. Messages go to the recipients under
-    'alerts:' in the deployment file. If you watch a URL, put the recipients into REDKEEP_ALERTS.
+    Ten times a second, tests whether each shard accepts writes. The test changes no data. Messages go to the
+    recipients under 'alerts:' in the deployment file. If you watch a URL, put the recipients into REDKEEP_ALERTS.
     Exit status 3 (with --once): a shard accepts no writes.
 
     Example: redkeep watch --install

@@ -92,6 +92,7 @@ def _text(document: dict[str, Any]) -> str:
 def _heading(document: dict[str, Any]) -> str:
     original, count = document["was"], document["tables"]
     total = sum(count.values())
+    # "way": how the server had to be started, such as its recovery level
     server = f"{clean(document['server'])} {document['way']}".rstrip()
     lines = [
         f"{clean(document['datadir'])}: written by {original['flavor']} {clean(original['version'])}, "

@@ -15,7 +15,7 @@ from redkeep.errors import UsageError
 
 
 def run_job(job: str, source: Path, partition: str, mount: bool, **arguments: object) -> Any:
-    """Runs ``job`` (``module:function``) on the source, in the isolated process."""
+    """Runs ``job`` (``module:function``) on the source. It runs in an isolated process, because the disk is untrusted."""
     from redkeep.rescue.isolation import run_isolated
 
     arguments |= {"source": str(source), "partition": partition, "mount": mount}
@@ -47,7 +47,10 @@ def inspect(
 
 def extract(
     source: SourceArgument,
-    bundle: Annotated[Path, typer.Argument(metavar="BUNDLE", help="New folder, outside the source disk.")],
+    bundle: Annotated[
+        Path,
+        typer.Argument(metavar="BUNDLE", help="New folder for the copy. It must not be on the source disk."),
+    ],
     only: list[str] | None = typer.Option(
         None, "--only", metavar="PATH", help="Copy only this path. Repeatable."
     ),
@@ -89,7 +92,7 @@ def tar(
     Use it to copy files to a new host. Permissions, owners and links are kept. Links that point outside the given
     paths are left out. Exit status 1: something was left out.
 
-    Example: redkeep rescue tar bundle /var/www/blog | ssh root@203.0.113.20 tar -x -C /
+    Example: redkeep rescue tar bundle /var/www | ssh root@10.0.0.5 tar -x -C /
     """
     from redkeep.rescue.tar import write_tar
 

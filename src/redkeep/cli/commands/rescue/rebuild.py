@@ -18,7 +18,12 @@ if TYPE_CHECKING:
 
 def plan(
     source: Annotated[
-        Path, typer.Argument(metavar="BUNDLE", readable=False, help="Bundle, folder, device or image.")
+        Path,
+        typer.Argument(
+            metavar="BUNDLE",
+            readable=False,
+            help="A folder from redkeep rescue extract, or the old disk: a device, an image, or a mounted folder.",
+        ),
     ],
     out: Path = typer.Option(Path("rebuild"), "--out", help="Folder for the files."),
     host: list[str] | None = typer.Option(
@@ -28,7 +33,8 @@ def plan(
         "",
         "--ssh-from",
         metavar="ADDRESS",
-        help="IP address that may connect to the new hosts by SSH. Default: the security group scripts ask for it.",
+        help="IP address that may connect to the new hosts by SSH. If you leave it out, the generated scripts for "
+        "the cloud firewall ask for the address.",
     ),
     force: bool = typer.Option(False, "--force", help="Overwrite files of an earlier plan."),
     partition: PartitionOption = "",

@@ -37,7 +37,8 @@ def redis(
         typer.Argument(
             metavar="SOURCE",
             readable=False,
-            help="Folder, device, image, bundle, RDB file or append-only file.",
+            help="The old disk (a device, an image, or a folder where it is mounted), a folder from redkeep rescue "
+            "extract, an RDB file, or an append-only file.",
         ),
     ],
     data: str = typer.Argument(
@@ -54,15 +55,15 @@ def redis(
     before_flush: bool = typer.Option(
         False,
         "--before-flush",
-        help="Recover the data as it was before a FLUSHALL or FLUSHDB (the one that deleted the most keys). Needs an "
-        "append-only file.",
+        help="Recover the data as it was before a FLUSHALL or FLUSHDB. If there were several, uses the one that "
+        "deleted the most keys. Needs an append-only file.",
     ),
     flush: int | None = typer.Option(
         None,
         "--flush",
         metavar="N",
-        help="Recover the data as it was before flush N. This command lists the flushes by number. Use "
-        "0 to replay all flushes.",
+        help="Recover the data as it was before flush number N. Run without this option to see the numbered "
+        "FLUSHALL and FLUSHDB commands. With 0, no flush is undone.",
         min=0,
         show_default=False,
     ),
@@ -121,13 +122,13 @@ def redis(
         tuple(db or ()),
         replace,
     )
-    result = run(lambda approve, emit: rescue_redis(options, _target(into, access, approve), emit))
+    result = run(lambda approve, emit: rescue_redis(options, _open_target(into, access, approve), emit))
     show(result, json, _text)
     complete = result["complete"] and (not result["into"] or result["into"]["complete"])
     return 0 if complete else INCOMPLETE
 
 
-def _target(
+def _open_target(
     into: str, access: Access, approve: Approve
 ) -> contextlib.AbstractAsyncContextManager[Primaries] | None:
     """Opens ``--into``, which is a URL or a deployment file."""
@@ -147,7 +148,7 @@ def _text(document: dict[str, Any]) -> str:
     result = f"{clean(file['rdb'])}: {size(file['bytes'])}, sha256 {file['sha256']}"
     result += f"\n  loads on {file['loads_on']} (with appendonly no)"
     parts = [_heading(document), _contents(document), _losses(document), _intruders(document)]
-    return paragraphs([missing_data_text(document), *parts, result, _into(document)])
+    return paragraphs([missing_data_text(document), *parts, result, _copy_result(document)])
 
 
 def _heading(document: dict[str, Any]) -> str:
@@ -207,7 +208,7 @@ def _key(entry: dict[str, Any], max_length: int | None = None) -> str:
     return f"{clean(entry['key'][:max_length])} in database {entry['database']}"
 
 
-def _into(document: dict[str, Any]) -> str:
+def _copy_result(document: dict[str, Any]) -> str:
     into = document["into"]
     if not into:
         return ""

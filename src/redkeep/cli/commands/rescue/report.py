@@ -1,4 +1,4 @@
-"""Formats the results of ``inspect`` and ``extract``, and parts that all rescue commands print.
+"""Formats the results of ``inspect`` and ``extract``, and the messages that all rescue commands share.
 
 All text from the untrusted disk is escaped.
 """
@@ -69,14 +69,14 @@ def _not_finished_lines(files: list[str]) -> list[str]:
 
 def _not_taken_lines(skipped: dict[str, Any]) -> list[str]:
     """Lists the paths that were not copied, largest first, and the command that copies them."""
-    shown, count, rest = largest_entries(skipped, _MAX_LINES)
+    shown, count, other_bytes = largest_entries(skipped, _MAX_LINES)
     title = "\nNOT TAKEN. These files are lost with the disk, unless you extract them or have a copy:"
     lines = [title if shown else ""]
     for entry in shown:
         amount = "?" if "missing" in entry else size(entry["bytes"])
         lines.append(f"  {amount:>10}  {clean(entry['path'])}  {clean(entry['what'])}".rstrip())
     if count:
-        lines.append(f"  {size(rest):>10}  in {count:,} more, listed by --json")
+        lines.append(f"  {size(other_bytes):>10}  in {count:,} more, listed by --json")
     if command := extract_command(skipped):
         lines += ["To extract the largest of these as well:", *(f"  {clean(line)}" for line in command)]
     if skipped["installed"]:
@@ -172,9 +172,9 @@ def _sections(report: dict[str, Any]) -> dict[str, list[list[str]]]:
 def _skipped_rows(skipped: dict[str, Any] | None) -> list[list[str]]:
     if skipped is None:
         return [["unknown: the bundle has no not-taken.json", "run redkeep rescue extract on the disk again"]]
-    shown, count, rest = largest_entries(skipped, _MAX_LINES)
+    shown, count, other_bytes = largest_entries(skipped, _MAX_LINES)
     rows = [[entry["path"], size(entry["bytes"]) if entry["bytes"] else "", entry["what"]] for entry in shown]
-    return [*rows, [f"{count:,} more, listed by --json", size(rest)]] if count else rows
+    return [*rows, [f"{count:,} more, listed by --json", size(other_bytes)]] if count else rows
 
 
 def _partition_row(partition: dict[str, Any]) -> list[str]:
