@@ -56,7 +56,8 @@ from redkeep.usecases.url import Endpoint, application_lines, endpoints
 READY_LIMIT = 90.0
 #: Seconds between observations during that wait.
 _OBSERVE_INTERVAL = 5.0
-#: Maximum number of extra rounds for steps that appear during that wait. More means that something undoes them.
+#: Maximum number of extra rounds for steps that become necessary during that wait. If more rounds are needed,
+#: something else is undoing the steps.
 _MAX_EXTRA_ROUNDS = 3
 
 #: Stages after which hosts must be observed again; the others change only servers. "" is before the first stage.
@@ -103,7 +104,7 @@ async def apply(
 ) -> ApplyResult:
     """Plans the changes, asks for confirmation, and runs them.
 
-    ``remove``: hosts whose removal was confirmed by name. ``lost``: permanently lost hosts. For ``sessions``, ``base``
+    ``remove``: the hosts given to ``--remove``. ``lost``: permanently lost hosts. For ``sessions``, ``base``
     and ``adopt``, see ``open_deployment``. Raises ``RefusedError``, ``LockedError``, ``HostUnreachable``, or a step's error.
     """
     started = sessions.begun if sessions else time.monotonic()
@@ -122,14 +123,16 @@ async def apply(
         deployment.require_all(state)
         check_applicable(deployment, state)
         plan = whole_plan(state.desired, state.observed)
-        returned = await removed.with_old_servers(state)
-        uncleaned = removed.names - (await removed.answering()).keys()
+        with_old_servers = await removed.with_old_servers(state)  # removed hosts that are reachable again
+        not_cleaned_up = removed.names - (await removed.answering()).keys()
         shown_plan = None
-        if returned or deployment.returned_hosts:
+        if with_old_servers or deployment.returned_hosts:
             shown_plan = plan
-            show(plan_report(deployment, state, tuple(returned)))
+            show(plan_report(deployment, state, tuple(with_old_servers)))
             _check_removals(deployment, state)
-            uncleaned = uncleaned | await _clean_returned(deployment, state, returned, approve, emit)
+            not_cleaned_up = not_cleaned_up | await _stop_old_servers(
+                deployment, state, with_old_servers, approve, emit
+            )
             state = await deployment.observe()
             plan = whole_plan(state.desired, state.observed)
         if not plan and not deployment.rotating:
@@ -139,7 +142,7 @@ async def apply(
                 for request in deployment.unfinished.requests.keys() & {"apply", "restart"}:
                     async with deployment.locked("apply"):
                         await deployment.unfinished.put(request, None)
-                members.save(deployment.vault, state.identity, done=True, unreachable=uncleaned)
+                members.save(deployment.vault, state.identity, done=True, unreachable=not_cleaned_up)
                 if after:
                     await after(deployment, state, emit)
                 return _result(deployment, state, started, [], checks)
@@ -150,7 +153,7 @@ async def apply(
         members.save(deployment.vault, state.identity, done=False)
         _fence_lost_hosts(deployment, state, emit)
         done, state, checks = await run_plan(deployment, approve, emit, command="apply")
-        members.save(deployment.vault, state.identity, done=True, unreachable=uncleaned)
+        members.save(deployment.vault, state.identity, done=True, unreachable=not_cleaned_up)
         if after and all(c.ok for c in checks):
             await after(deployment, state, emit)
         return _result(deployment, state, started, done, checks)
@@ -300,8 +303,8 @@ async def _converge(
 def _check_removals(deployment: Deployment, state: State) -> None:
     """Prevents an outdated copy of the deployment file from removing servers that were added later.
 
-    Raises ``RefusedError`` for the removal of a server that this computer has never seen, unless its host was
-    confirmed by name.
+    Raises ``RefusedError`` for the removal of a server that this computer has never seen, unless the user
+    gave its host to ``--remove`` or ``--lost``.
     """
     known_nodes = members.read(deployment.vault).nodes
     unknown = [
@@ -328,8 +331,8 @@ def _fence_lost_hosts(deployment: Deployment, state: State, emit: Emit) -> None:
     """Rotates the replication password if a host that is being removed is unreachable.
 
     The host may only be partitioned. If it returns, its servers cannot replicate, so no Sentinel can promote them.
-    The passwords of Sentinels and start gates stay the same: a former primary needs them to detect the new primary
-    and stop accepting writes (measured: 10 s after the network was repaired).
+    The passwords of the users ``sentinel`` and ``gate`` stay the same: a former primary needs them to detect the new
+    primary and stop accepting writes (measured: 10 s after the network was repaired).
     """
     hosts = sorted({n.host for n in state.desired.leaving})
     lost = [host for host in hosts if host not in state.observed.facts]
@@ -339,24 +342,25 @@ def _fence_lost_hosts(deployment: Deployment, state: State, emit: Emit) -> None:
         emit(Note(f"the replication password changes, since {', '.join(lost)} may still be running"))
 
 
-async def _clean_returned(
-    deployment: Deployment, state: State, returned: ReachedHosts, approve: Approve, emit: Emit
+async def _stop_old_servers(
+    deployment: Deployment, state: State, with_old_servers: ReachedHosts, approve: Approve, emit: Emit
 ) -> set[str]:
     """Stops the old servers on hosts that were unreachable when they were removed, and moves their data aside.
 
-    Such hosts are in ``deployment.returned_hosts`` if the deployment file names them again, otherwise in ``returned``.
-    Returns those of ``returned`` where this failed: a removed host with a broken disk must not block other changes.
+    Such hosts are in ``deployment.returned_hosts`` if they are in the deployment file again, otherwise in
+    ``with_old_servers``. Returns the hosts of ``with_old_servers`` whose servers could not be stopped. That is not an
+    error, because a removed host with a broken disk must not block other changes.
     """
     failed = set()
     hosts = {name: (deployment.fleet.hosts[name], facts) for name, facts in deployment.returned_hosts.items()}
-    targets = {**hosts, **returned}
+    targets = {**hosts, **with_old_servers}
     names = ", ".join(targets)
     approval = Approval("ordinary", f"stop the old servers of {names}? Their data is kept")
     await confirm(approve, approval, where=names, next="to see the plan again: redkeep plan")
     async with deployment.locked("apply"):
         # forget the nodes before stopping them, so that the next run still finds them after an interruption
         context = Context(deployment.fleet, state.desired, state.observed, approve, emit)
-        addresses = {a for name in returned for a in state.identity.retired.get(name, ())}
+        addresses = {a for name in with_old_servers for a in state.identity.retired.get(name, ())}
         for step in forget_rejoined(state.desired, state.observed, addresses):
             await ACTIONS["forget"](context, step)
         for name, (host, facts) in targets.items():
@@ -364,7 +368,7 @@ async def _clean_returned(
             try:
                 output = await take_down(deployment, host, facts, move_to)
             except HostError as error:
-                if name not in returned:
+                if name not in with_old_servers:
                     raise
                 failed.add(name)
                 emit(Note(f"warning  {name}: its old servers could not be removed: {error.what}"))

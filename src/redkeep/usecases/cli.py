@@ -23,7 +23,7 @@ from redkeep.run.engines import bundled
 from redkeep.run.fleet import Fleet
 from redkeep.run.opening import open_deployment
 
-#: Seconds for a connection from the host to its server.
+#: Timeout in seconds for connecting from the host to its server.
 _CONNECT_TIMEOUT = 10.0
 
 
@@ -62,7 +62,10 @@ async def cli(
 
 
 async def _pick_node(state: State, words: Sequence[str], fleet: Fleet) -> tuple[DesiredNode, Sequence[str]]:
-    """Returns (node, command). Picks the node named by the first word, else the primary of the key, else any primary."""
+    """Returns (node, command).
+
+    Picks the node or host in the first word, else the primary that owns the command's key, else any primary.
+    """
     nodes = state.desired.all_nodes
     for node in nodes:
         if words and words[0] in (node.name, node.host):

@@ -32,7 +32,7 @@ from redkeep.run.steps.removal import remove_units_script, remove_user_script
 class DestroyResult(Value):
     #: host -> the folder that its data was moved to; empty if the data was deleted
     kept: dict[str, str]
-    #: host -> reason. Its servers start again when the host does, so destroy must be run again.
+    #: host -> why it was unreachable. Its servers start again when the host boots, so destroy must be run again.
     unreached: dict[str, str]
     #: host -> data folders from earlier removals of servers or an earlier destroy; never deleted
     earlier: dict[str, list[str]]
@@ -118,7 +118,8 @@ async def _old_data_folders(deployment: Deployment, hosts: list[str]) -> dict[st
 async def take_down(deployment: Deployment, host: Host, facts: HostFacts, move_to: str) -> list[str]:
     """Stops every server of the deployment on a host, and moves its folder to ``move_to`` (empty: deletes it).
 
-    Also stops servers that were set up by hand and not yet replaced. Returns their data folders, and warnings.
+    Also stops servers that were set up by hand and not yet replaced. Returns the data folders of those servers, and
+    warnings.
     """
     layout = deployment.layout
     nodes = _nodes(deployment, host.name, facts)

@@ -1,4 +1,4 @@
-"""``redkeep init``: a commented deployment file from a few answers."""
+"""``redkeep init``: writes a deployment file, with comments, from the user's answers."""
 
 from __future__ import annotations
 

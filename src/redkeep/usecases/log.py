@@ -29,7 +29,7 @@ from redkeep.run.vault import Vault
 
 #: Maximum bytes read from each server's log, and sent by each host. One day of logs is a few kilobytes.
 _TAIL_BYTES, _MAX_BYTES = 2_000_000, 400_000
-#: Maximum time by which a host's clock may be ahead of ours.
+#: Maximum time by which a host's clock may be ahead of this computer's clock.
 _MAX_SKEW = timedelta(minutes=1)
 
 
@@ -61,10 +61,10 @@ async def log(spec: Spec, file: Path, *, hours: float, approve: Approve) -> Time
                 *(_host_events(name, host, deployment.layout, since) for name, host in hosts.items()),
                 return_exceptions=True,
             )
-        owners = defaultdict(set)
+        hosts_by_address = defaultdict(set)
         for host in spec.hosts:
             for address in filter(None, (host.private, host.public, host.ssh_host)):
-                owners[address].add(host.name)
+                hosts_by_address[address].add(host.name)
         for name, result in zip(hosts, results, strict=True):
             if isinstance(result, RedkeepError):
                 missing.append(f"{name}: {result.what}")
@@ -74,15 +74,15 @@ async def log(spec: Spec, file: Path, *, hours: float, approve: Approve) -> Time
                 host_events, addresses = result
                 events += host_events
                 for address in addresses:
-                    owners[address].add(name)
-        events = [event._replace(text=_with_names(event.text, owners)) for event in events]
+                    hosts_by_address[address].add(name)
+        events = [event._replace(text=_with_names(event.text, hosts_by_address)) for event in events]
     recent = sorted(e for e in events if since <= e.time < datetime.now(UTC) + _MAX_SKEW)
     return Timeline(entries, recent, missing)
 
 
-def _with_names(text: str, owners: Mapping[str, set[str]]) -> str:
+def _with_names(text: str, hosts_by_address: Mapping[str, set[str]]) -> str:
     """Replaces addresses with host names, except addresses that several hosts have."""
-    for address, (name, *others) in owners.items():
+    for address, (name, *others) in hosts_by_address.items():
         if not others:
             text = re.sub(rf"(?<![\w.:]){re.escape(address)}(?=:\d)", name, text)
     return text

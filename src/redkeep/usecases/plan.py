@@ -52,7 +52,7 @@ class PlanReport(Value):
     address_reason: str
     tls: str
     clear_text: tuple[str, ...]
-    #: addresses that the file does not name, and where they were found
+    #: addresses that are not in the deployment file, and where they were found
     detected_addresses: tuple[str, ...]
     notes: tuple[str, ...]
     suggestions: tuple[str, ...]
@@ -117,13 +117,13 @@ async def observe_with_restarts(deployment: Deployment) -> State:
     return state
 
 
-def plan_report(deployment: Deployment, state: State, returned: Sequence[str] = ()) -> PlanReport:
-    """``returned``: hosts that the file does not name, and that still have their old servers."""
+def plan_report(deployment: Deployment, state: State, removed_hosts: Sequence[str] = ()) -> PlanReport:
+    """``removed_hosts``: hosts that are no longer in the deployment file, but still have their old servers."""
     spec, desired, observed = deployment.spec, state.desired, state.observed
     steps = whole_plan(desired, observed)
-    # released servers run without an identity file
+    # after redkeep release, servers run but the hosts have no identity file
     existing = stored_membership(observed.hosts) is not None or bool(observed.views)
-    old_servers = (*deployment.returned_hosts, *returned)
+    old_servers = (*deployment.returned_hosts, *removed_hosts)
     # A takeover stores its own last step as an unfinished switchover.
     switchovers = () if observed.adopted else deployment.unfinished.switchover
     roles = _roles(state, steps) or None
@@ -187,7 +187,7 @@ def _notes(
             )
             yield f"backup: snapshots only ({why}). Losing all hosts loses the writes since the last snapshot"
     yield from rotation_lines(deployment.secrets_file)
-    for old, new in _authorities(state):
+    for old, new in _ca_pairs(state):
         if old != new and old.public_key() == new.public_key():
             yield (
                 f"the CA file is renewed: give applications the new {deployment.vault.ca_file}. The old CA expires on "
@@ -206,8 +206,8 @@ def application_impact(deployment: Deployment, state: State, plan: Plan) -> tupl
     """Returns the changes that applications must adapt to. Omits a rotation in progress, which was already approved."""
     rotating = deployment.secrets_file.phases
     lines = application_changes(state.desired, state.observed, plan, rotating=rotating)
-    authorities = _authorities(state)
-    if CA in rotating or not authorities or any(a.public_key() == b.public_key() for a, b in authorities):
+    ca_pairs = _ca_pairs(state)
+    if CA in rotating or not ca_pairs or any(a.public_key() == b.public_key() for a, b in ca_pairs):
         # If any host already has the desired CA, the others were restored from an old copy. Applications have that CA.
         return lines
     return (*lines, f"applications need the new CA file: {deployment.vault.ca_file}")
@@ -253,7 +253,7 @@ def _unresponsive(state: State, plan: Plan) -> Iterator[Finding]:
             )
 
 
-def _authorities(state: State) -> list[tuple[Certificate, Certificate]]:
+def _ca_pairs(state: State) -> list[tuple[Certificate, Certificate]]:
     """Returns (current CA, desired CA) for each host with TLS."""
     pairs = []
     for name, facts in state.observed.facts.items():

@@ -15,7 +15,7 @@ from redkeep.run.deployment import Deployment, State
 from redkeep.run.engines.common import fits
 
 #: Conflicts with software that Redkeep does not own. They raise ``RefusedError``, not ``EngineError``.
-_NOT_OURS = frozenset({"preflight-port-taken", "preflight-other-redis"})
+_CONFLICT_RULES = frozenset({"preflight-port-taken", "preflight-other-redis"})
 #: Maximum number of additional errors in one message.
 _MAX_LISTED = 5
 
@@ -23,8 +23,10 @@ _MAX_LISTED = 5
 async def run_preflight(deployment: Deployment, state: State, plan: Plan) -> list[Finding]:
     """Returns the problems that affect the plan. If the plan starts no new process, checks only memory."""
     hosts, facts = state.desired.hosts, state.observed.facts
-    up = {n.name for n in state.desired.nodes if n.host in facts and started(n, hosts[n.host], facts[n.host])}
-    starting = {s.node for s in plan if s.action == "start"} - up
+    already_running = {
+        n.name for n in state.desired.nodes if n.host in facts and started(n, hosts[n.host], facts[n.host])
+    }
+    starting = {s.node for s in plan if s.action == "start"} - already_running
     if not starting:
         growing = {s.host for s in plan if "maxmemory" in s.args.get("settings", ())}
         return memory_findings(deployment.spec, deployment.placement, state.observed.hosts, growing)
@@ -32,7 +34,7 @@ async def run_preflight(deployment: Deployment, state: State, plan: Plan) -> lis
         w
         for w in wanted_probes(deployment.spec, deployment.placement, state.addresses)
         if w.target not in deployment.returned_hosts  # its old firewall is removed with its old servers
-        and not _closed_by_us(state, plan, w.source, w.target, w.purpose)
+        and not _blocked_by_own_firewall(state, plan, w.source, w.target, w.purpose)
     )
     probes = await probe(deployment.fleet.hosts, wanted)
     by_hand = starting & state.observed.views.keys()
@@ -44,7 +46,7 @@ async def run_preflight(deployment: Deployment, state: State, plan: Plan) -> lis
 
 
 def _started_by_hand(node: str) -> Finding:
-    """Returns the finding for a server that accepts our password but does not run under systemd."""
+    """Returns the finding for a server that accepts the deployment's password but does not run under systemd."""
     return Finding(
         rule="preflight-started-by-hand",
         severity="error",
@@ -70,8 +72,8 @@ def _engine_mismatch(deployment: Deployment) -> Iterator[Finding]:
     )
 
 
-def _closed_by_us(state: State, plan: Plan, source: str, target: str, purpose: str) -> bool:
-    """Whether our own firewall on ``target`` blocks the new host ``source`` until the plan updates its rules."""
+def _blocked_by_own_firewall(state: State, plan: Plan, source: str, target: str, purpose: str) -> bool:
+    """Whether Redkeep's firewall on ``target`` blocks the new host ``source`` until the plan updates its rules."""
     facts, host = state.observed.facts.get(target), state.desired.hosts[target]
     source_facts = state.observed.facts.get(source)
     return (
@@ -91,5 +93,5 @@ def raise_for_errors(findings: list[Finding]) -> None:
         return
     first, rest = errors[0], errors[1:]
     also = f"; also {listed((f'{f.subject}: {f.evidence}' for f in rest), _MAX_LISTED, '; ')}" if rest else ""
-    error_type = RefusedError if first.rule in _NOT_OURS else EngineError
+    error_type = RefusedError if first.rule in _CONFLICT_RULES else EngineError
     raise error_type(f"{first.evidence}; {first.why}", where=f"{first.subject}{also}", next=first.fix)

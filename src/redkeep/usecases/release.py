@@ -57,7 +57,7 @@ async def release(spec: Spec, file: Path, *, approve: Approve) -> tuple[str, ...
 
 
 def _was_interrupted(state: State) -> bool:
-    """Whether an earlier release was interrupted: it has already deleted the start gate's settings of a server."""
+    """Whether an earlier release was interrupted: it has already deleted the settings of a server's start script."""
     return any(
         n.paths.gate_env not in facts.digests
         for n in state.desired.servers
@@ -85,7 +85,7 @@ async def _install_plain_units(
     for node in nodes:
         paths = node.paths
         lines.append(f"rm -f {shlex.join([paths.managed, paths.gate_env])}")
-        # the server writes its users there from its next start on (ACL SAVE)
+        # after its next start, the server writes its users to the ACL file itself (ACL SAVE)
         lines.append(f"chmod 600 {shlex.quote(paths.acl)}; chown {user}: {shlex.quote(paths.conf)}")
     await machine.run("\n".join(lines))
 

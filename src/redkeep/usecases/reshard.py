@@ -67,7 +67,7 @@ class ReshardRequest(Value):
     probe: bool = False
 
     def __str__(self) -> str:
-        """Returns the options as they are typed. Equal requests have equal texts."""
+        """Returns the options as they are typed. The text also identifies the request in a later run."""
         if self.empty:
             return f"--empty {self.empty}"
         if self.rebalance:
@@ -178,7 +178,10 @@ async def _converge(
     approve: Approve,
     emit: Emit,
 ) -> ReshardResult:
-    """Runs the converge loop under the lock. Only the first round repairs the ``stray`` slots."""
+    """Runs the converge loop under the lock. Only the first round repairs the ``stray`` slots.
+
+    A stray slot has keys on a node that does not own the slot.
+    """
     move_state = MoveState(request.max_latency, request.max_pause, deployment.vault.folder)
     state: State
 
@@ -326,7 +329,7 @@ async def _wait_until_healthy(deployment: Deployment, emit: Emit) -> State:
     """Returns the first observation in which slots can move. Waits for servers that are starting or failing over."""
     state = await observe_for_change(deployment)
     deadline, notified = time.monotonic() + _HEALTHY_LIMIT, False
-    while problem := _problem(state.desired, state.observed):
+    while problem := _why_slots_cannot_move(state.desired, state.observed):
         what, where = problem
         if time.monotonic() > deadline:
             hint = "run redkeep check for advice, or redkeep apply if nothing is deployed yet"
@@ -341,7 +344,7 @@ async def _wait_until_healthy(deployment: Deployment, emit: Emit) -> State:
     return state
 
 
-def _problem(desired: Desired, observed: Observed) -> tuple[str, str] | None:
+def _why_slots_cannot_move(desired: Desired, observed: Observed) -> tuple[str, str] | None:
     """Returns (what, where) if no slot can be moved now, else ``None``."""
     views = views_of(desired, observed)
     unreachable = ", ".join(n for n in observed.nodes if n not in observed.views)

@@ -151,7 +151,7 @@ def _finish_question(roles: Sequence[str]) -> Approval:
 
 
 def _app_secrets(roles: Sequence[str], age: str) -> str:
-    """Names the secrets in ``roles`` that applications use: ``the old password and CA file``."""
+    """Describes the secrets in ``roles`` that applications use: ``the old password and CA file``."""
     labels = {"app": "password", CA: "CA file"}
     texts = [text for role, text in labels.items() if role in roles]
     return f"the {age} {' and '.join(texts)}" if texts else ""

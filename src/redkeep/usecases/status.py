@@ -113,7 +113,7 @@ async def status(spec: Spec, file: Path, *, approve: Approve) -> Status:
         check_owner(desired, observed, state.identity)
         nodes = tuple(_node(n, desired, observed) for n in desired.all_nodes)
         migration = migration_status(deployment.unfinished, observed)
-        # A migration can change the layout on purpose. Then differences from the file are no problems.
+        # A migration can change the layout on purpose. Then differences from the file are expected.
         reshaped = migration is not None and migration.reshaped
         problems = [*second_primary(spec, observed), *problems_of(observed)]
         problems += [fault for _, fault in vote_faults(desired, observed.nodes) if fault and not reshaped]
@@ -201,7 +201,7 @@ def _node(node: DesiredNode, desired: Desired, observed: Observed) -> NodeStatus
 
 
 def _health(desired: Desired, observed: Observed) -> Health:
-    """``down``: some data cannot be written; ``degraded``: it can, but something that was planned is missing."""
+    """``down``: some keys cannot be written. ``degraded``: writes work, but a node or a replication link is missing."""
     if not writable(desired, observed):
         return "down"
     views = [v for n in desired.all_servers if (v := observed.views.get(n.name))]

@@ -3,7 +3,7 @@
 A request such as "shard 2" is first resolved to pairs of primary and replica, which are stored on the hosts
 (``unfinished``) until they are done. After an interruption, the next run continues with these pairs.
 
-A request that names a node (``switchover local:7000`` or ``--to local:7003``) is idempotent, and overrides an
+A request for a specific node (``switchover local:7000`` or ``--to local:7003``) is idempotent, and overrides an
 unfinished switchover.
 """
 
@@ -215,7 +215,7 @@ def _requested_moves(
         primary = _primary(state, node.shard)
         candidate = choose_candidate(desired, observed, primary, to=node.name)
         return (PrimaryChange(node.shard, primary.name, candidate.name),)
-    elsewhere = request.target in desired.hosts
+    elsewhere = request.target in desired.hosts  # whether the new primaries must be on other hosts
     return tuple(
         PrimaryChange(p.shard, p.name, choose_candidate(desired, observed, p, elsewhere=elsewhere).name)
         for p in _select_primaries(state, request.target)
@@ -299,8 +299,8 @@ async def _converge(
         promoted = {d.step.args["to"] for d in done if d.status == "done"}
         for move in list(remaining):
             # always run an interrupted switchover once more, to complete its final part
-            again = move in unfinished and move.replica not in promoted
-            if is_primary(state.observed, state.desired.node(move.replica)) and not again:
+            must_repeat = move in unfinished and move.replica not in promoted
+            if is_primary(state.observed, state.desired.node(move.replica)) and not must_repeat:
                 remaining.remove(move)
         await deployment.unfinished.put_switchover(remaining)
         plan = Plan.of(switchover_step(state.desired, m.primary, m.replica, "requested") for m in remaining)

@@ -119,7 +119,7 @@ async def url(spec: Spec, file: Path, *, approve: Approve, user: User = "app", r
     """Raises ``UsageError`` before the first apply: there are no passwords yet."""
     async with open_deployment(spec, file, keep=False, approve=approve) as deployment:
         deployment.require_created()
-        deployment.vault.ensure()  # the CA file must exist, because we print its path
+        deployment.vault.ensure()  # the CA file must exist, because its path is printed
         state = await deployment.observe()
         # once the hosts have stored the addresses, one reachable host is enough
         if stored_decisions(state.observed.hosts) is None:
