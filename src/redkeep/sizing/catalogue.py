@@ -17,7 +17,7 @@ SHIPPED = Path(__file__).with_name("types.csv")
 
 
 class ServerType(Value):
-    """A type of cloud server. A limit of 0 is unknown."""
+    """A type of cloud server. ``memory`` is in bytes. A limit of 0 means that the limit is unknown."""
 
     provider: str
     name: str

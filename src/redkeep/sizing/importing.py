@@ -15,7 +15,7 @@ Row = dict[str, str]
 def rows(response: Any, name: str) -> list[Row]:
     """Converts a response to rows like those of ``types.csv``. Raises ``ValueError``.
 
-    ``name``: the file's name. It is used as the type for DescribePrice, whose response has none.
+    ``name``: the file's name. It is used as the server type for DescribePrice, whose response does not have the type.
     """
     if isinstance(response, Mapping):
         response = response.get("Response", response)
@@ -49,7 +49,7 @@ def _tencent(items: list[dict[str, Any]]) -> list[Row]:
             row["bandwidth_gbps"] = str(item["InstanceBandwidth"])
         if item.get("Status") == "SELL":
             row["for_sale"] = "yes"
-            price = _tencent_month(item.get("Price") or {})
+            price = _tencent_monthly_price(item.get("Price") or {})
             # Skip spot prices: such a server can be reclaimed at any time.
             if price and item.get("InstanceChargeType") != "SPOTPAID":
                 prices.setdefault(name, []).append(price)
@@ -58,7 +58,7 @@ def _tencent(items: list[dict[str, Any]]) -> list[Row]:
     return list(by_name.values())
 
 
-def _tencent_month(price: Mapping[str, Any]) -> float:
+def _tencent_monthly_price(price: Mapping[str, Any]) -> float:
     """Returns the monthly price: prepaid, or for 730 hours, with cheaper tiers after 96 and 360 hours."""
     if price.get("DiscountPrice"):
         return float(price["DiscountPrice"])

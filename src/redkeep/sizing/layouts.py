@@ -1,4 +1,4 @@
-"""Computes which server layouts fit the demand, and their bottlenecks. Pure; docs/size.md has the formulas."""
+"""Computes which server layouts fit the demand, and their bottlenecks. Does no I/O. docs/size.md has the formulas."""
 
 from __future__ import annotations
 
@@ -14,11 +14,11 @@ from redkeep.sizing.measuring import MemoryModel
 
 _MIB = 1 << 20
 #: Operations per second of one Redis or Valkey process, which runs all commands on one CPU core. Used for types that
-#: were not measured. It is the lower end of what clouds state for one shard, and of what we measured.
+#: were not measured. It is the lower end of what cloud providers state for one shard, and of our measurements.
 _CORE_OPERATIONS = 80_000
 #: Bytes per second at which a snapshot is written and sent.
 SNAPSHOT_RATE = 100e6
-#: Default hard and soft ``client-output-buffer-limit`` of a replica. Above it, a full synchronization starts again.
+#: Default hard and soft ``client-output-buffer-limit`` of a replica. Above a limit, a full synchronization restarts.
 _HARD_BUFFER, _SOFT_BUFFER = 256 * _MIB, 64 * _MIB
 #: Default ``maxclients``, and assumed bytes for the query and reply buffers of one connection.
 _MAX_CLIENTS, _CLIENT_BYTES = 10_000, 40 << 10
@@ -43,11 +43,11 @@ class Demand(Value):
     data: MemoryModel
     #: extra memory in a Cluster, per shard and per key
     cluster: MemoryModel
-    #: operations per second, and the value bytes of each
+    #: operations per second, and the size of one value in bytes
     reads: float
     writes: float
     size: float
-    #: per primary; 0 if unknown
+    #: client connections per primary; 0 if unknown
     connections: int = 0
 
     def bytes_per_node(self, shards: int, *, cluster: bool) -> int:
@@ -77,7 +77,7 @@ class ServerLayout(Value):
 
     @property
     def disk(self) -> int:
-        """Bytes that one host needs when its memory is full: each server's snapshot, and the next one beside it."""
+        """Bytes that one host needs when its memory is full: two snapshots per server, the old and the new."""
         return LEAST_DISK + 2 * self.maxmemory * (2 if self.mode == "cluster" else 1)
 
     @property
@@ -131,16 +131,19 @@ def _best(demand: Demand, types: Sequence[ServerType], mode: Mode) -> list[Serve
 
 
 def _layout(demand: Demand, type_: ServerType, mode: Mode, servers: int) -> ServerLayout:
-    """In a Cluster, each host has a primary and the replica of another; when a host fails, one has two primaries."""
+    """In a Cluster, each host has one shard's primary and another shard's replica.
+
+    After a host fails, another host has two primaries.
+    """
     cluster = mode == "cluster"
     shards, nodes = (servers, 2) if cluster else (1, 1)
     replicas = {"standalone": 0, "sentinel": 2, "cluster": 1}[mode]
     data = demand.bytes_per_node(shards, cluster=cluster)
-    share = math.ceil(demand.keys / shards) / demand.keys  # of the busiest shard: one key is on one shard
+    share = math.ceil(demand.keys / shards) / demand.keys  # the busiest shard's share of the keys
     writes, operations = demand.writes * share, (demand.reads + demand.writes) * share
 
     # During a snapshot, each write copies two 4 KiB pages, unless they were copied before.
-    copied = 1 - math.exp(-2 * 4096 * writes / SNAPSHOT_RATE)
+    copied_share = 1 - math.exp(-2 * 4096 * writes / SNAPSHOT_RATE)
     # The primary buffers all writes during a full synchronization.
     buffered_writes = writes * (demand.size + _COMMAND) * data / SNAPSHOT_RATE
     replication = round(BACKLOG + buffered_writes) if replicas else 0
@@ -154,7 +157,7 @@ def _layout(demand: Demand, type_: ServerType, mode: Mode, servers: int) -> Serv
     clients = demand.connections * _CLIENT_BYTES
     system = round(_KERNEL * type_.memory) + _SERVICES
     for_data = max(0, type_.memory - system - nodes * (replication + clients))
-    available = for_data / (nodes * (1 + copied + _FRAGMENTATION))
+    available = for_data / (nodes * (1 + copied_share + _FRAGMENTATION))
     maxmemory = int(min(available, (1 - _KERNEL) * type_.memory * MEMORY_SHARE / nodes) / _MIB) * _MIB
 
     # One packet each way; for larger values, every third packet is acknowledged.
@@ -172,7 +175,7 @@ def _layout(demand: Demand, type_: ServerType, mode: Mode, servers: int) -> Serv
     }
     memory = {
         "data": nodes * data,
-        "copy-on-write in a save": round(nodes * data * copied),
+        "copy-on-write in a save": round(nodes * data * copied_share),
         "replication buffers": nodes * replication,
         "connection buffers": nodes * clients,
         "fragmentation": round(nodes * data * _FRAGMENTATION),

@@ -1,7 +1,8 @@
 """Estimates the memory of a data set by loading a sample into the engine that will be deployed.
 
 Two samples of equal size are loaded one after the other. The second one shows the cost per key, without fixed costs.
-For N keys, a sample has N / 2^k keys: hash tables grow by doubling, so they are then as full as with all keys.
+For N keys, a sample has N / 2^k keys: hash tables grow by doubling, so the sample fills its table to the same
+percentage as all N keys would.
 """
 
 from __future__ import annotations
@@ -27,7 +28,7 @@ from redkeep.wire.client import Client
 
 #: Limits of one sample: enough keys for a stable mean, and few enough bytes to load quickly.
 _KEYS, _BYTES = 8192, 8 << 20
-#: Commands, and bytes, that are sent together.
+#: Maximum number of commands, and of bytes, in one pipeline.
 _BATCH, _BATCH_BYTES = 1000, 4 << 20
 
 
@@ -60,7 +61,7 @@ async def cluster_node(binary: Binary, emit: Emit) -> AsyncIterator[CleanEngine]
         with socket.socket() as probe:
             probe.bind(("127.0.0.1", 0))
             port = probe.getsockname()[1]
-        # The hyphen makes the address optional: when we run as root, the engine's network has no addresses.
+        # The hyphen makes the address optional: if Redkeep runs as root, the server runs without a network.
         settings += [f"cluster-port {port}", "bind -127.0.0.1"]
     async with empty_engine(binary, emit, *settings) as engine:
         client = await engine.client()

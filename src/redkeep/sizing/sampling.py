@@ -21,11 +21,11 @@ from redkeep.model.values import Value
 from redkeep.sizing.measuring import MemoryModel, empty_engine, fit_model, sample_size, used_memory
 from redkeep.wire.client import Client
 
-#: Maximum number of keys whose size is read, and of keys that the sample is chosen from.
+#: Maximum number of keys whose size is read, and maximum number of keys from which the sample is chosen.
 _SCAN_KEYS, _CANDIDATES = 1_000_000, 40_000
 _SCAN_COUNT = 500
 _DESCRIBE_INSTEAD = "describe your keys instead: redkeep size --keys 10M --value 200B"
-#: Larger keys are not copied into the sample. They count with the size that the source reports.
+#: Larger keys are not copied into the sample. For them, the size that the source reports is used.
 _LARGE_BYTES = 1 << 20
 
 
@@ -38,8 +38,8 @@ class _Key(Value):
 async def measure_deployment(url: str, access: Access, binary: Binary, emit: Emit) -> tuple[int, MemoryModel]:
     """Returns the number of keys, and the memory that they need in the engine ``binary``.
 
-    The sample is chosen evenly by size. It still misses most of a few giant keys, so the result is corrected by the
-    difference between the mean size of all keys and that of the sample.
+    The sample is chosen evenly by size. If a few keys are very large, the sample probably misses them. So the result
+    is corrected by the difference between the mean size of all keys and that of the sample.
     """
     async with primaries_at_url(url, access) as source:
         await source.refresh()
@@ -94,7 +94,7 @@ async def _scan_keys(source: Primaries, total: int, emit: Emit) -> tuple[list[_K
     mean, largest_slot = slots.total() / count, max(slots.values())
     if total <= _SCAN_KEYS:
         return candidates, mean, largest_slot
-    # The scan may have missed a giant key, or met one by chance. The servers' own totals limit both errors.
+    # The scan may have missed a giant key, or met one by chance. The memory totals from INFO limit both errors.
     lower_bound, upper_bound = (
         sum(int(node.info.get(field, 0)) for node in source.nodes) / total
         for field in ("used_memory_dataset", "used_memory")
