@@ -27,15 +27,16 @@ CHECKPOINTS = (12, 24, 48)
 ERROR_PROBABILITY = 0.01
 #: Differences below this percentage count as equal.
 EQUAL_PERCENT = 5.0
-#: Seconds of full load in each round. With these, the longest comparison takes just under a minute.
+#: Seconds of full load in each round. With this value, the longest comparison takes just under a minute.
 _SECONDS = 0.2
 #: Number of requests whose latency is measured in each round. Fewer if they would take longer than ``_SECONDS``.
 _LATENCY_REQUESTS = 600
 #: Load at which latency is compared, as a fraction of the slower server's throughput.
 _LATENCY_LOAD = 0.25
-#: A server below this CPU utilization was not saturated. One that shares a CPU with the load generator reaches 0.5.
+#: A server below this CPU utilization was not saturated. A saturated server that shares a CPU with the load
+#: generator reaches only 0.5.
 _MIN_UTILIZATION = 0.4
-#: For ``cpu_us`` and latencies, lower is better.
+#: ``cpu_us``: the server's CPU time per operation, in microseconds. For it and for latencies, lower is better.
 _DECIDING_METRICS, _LATENCIES = ("throughput", "cpu_us"), ("p50_ms", "p99_ms")
 
 
@@ -75,7 +76,7 @@ def _means_outside(count: int, error: float) -> int:
 
 @dataclass
 class BenchComparison:
-    """Measurements of two servers. ``rounds`` come in groups of four; their key ``of`` is "a" or "b"."""
+    """Measurements of two servers. ``rounds`` come in groups of four; a round's key ``of`` is its server: "a" or "b"."""
 
     a: BenchTarget
     b: BenchTarget
@@ -96,7 +97,7 @@ class BenchComparison:
 
     @property
     def steady(self) -> bool:
-        """Whether the control passes: A does not differ from itself."""
+        """Whether the test conditions are stable: repeated measurements of A do not differ."""
         controls = [interval(self.ratios(name, control=True)).verdict for name in _DECIDING_METRICS]
         return not {"a", "b"} & set(controls)
 

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Any
 if TYPE_CHECKING:
     from redkeep.hosts.base import Host
 
-#: Seconds for each tool.
+#: Duration of each tool's test, in seconds.
 _SECONDS = 2
 _FACTS_SCRIPT = r"""sys=/sys/devices/system
 sed -n 's/^model name[^:]*: //p' /proc/cpuinfo | head -n 1
@@ -63,7 +63,10 @@ async def measure_host(host: Host, cli: str) -> dict[str, Any]:
 
 
 async def measure_network(source: Host, host: Host, address: str, port: int) -> dict[str, Any]:
-    """Measures bandwidth, packet rate and round-trip time from ``source`` to ``host`` at ``address``."""
+    """Measures bandwidth, packet rate and round-trip time from ``source`` to ``host`` at ``address``.
+
+    In the result, ``missing_between`` lists the network tools that are not installed on ``source``.
+    """
     metrics: dict[str, Any] = {}
     client = f"-c {address} -p {port} -t {_SECONDS}"
     session = await host.session(f"""

@@ -1,7 +1,7 @@
 """The load generator. ``target.py`` sends this source to a local or remote Python (3.6 or later).
 
 It reads JSON lines: first the connection settings, then ``{"seconds": 1, "rate": 5000}`` for each measurement. Rate 0
-means unlimited. It answers each with one line.
+means unlimited. It answers each input line with one JSON line.
 
 Requests are encoded in advance and replies are only counted, so an operation takes no more CPU time here than in the
 server (both 9 µs with Valkey 9.1).
@@ -207,7 +207,7 @@ def main(lines: "Iterator[str]") -> None:
     processes = max(1, min(4, len(os.sched_getaffinity(0)) - is_local))
     config["connections"] = max(1, config["connections"] // processes)
     pipes = []
-    multiprocessing.set_start_method("fork")  # the default of Python 3.14 needs this program in a file
+    multiprocessing.set_start_method("fork")  # Python 3.14's default method needs a source file
     for number in range(processes):
         parent_end, child_end = multiprocessing.Pipe()
         multiprocessing.Process(

@@ -9,13 +9,13 @@ from redkeep.model.events import Emit, Progress
 
 #: Number of load steps up to the maximum throughput, and seconds per step.
 _STEPS, _SECONDS = 10, 2.0
-#: Latency counts as low until p99 exceeds that of the first step by this factor.
+#: Latency counts as low until p99 exceeds the first step's p99 by this factor.
 _KNEE_FACTOR = 5
 
 
 async def measure(target: BenchTarget, emit: Emit) -> dict[str, Any]:
     """Returns the JSON document. Its keys: ``most`` is the result at unlimited load, ``engine`` has the result of each
-    load step, and ``knee`` is the last step that was served in full with low latency.
+    load step, and ``knee`` is the last step in which the server handled the whole load with low latency.
     """
     maximum = sorted([await target.measure(1) for _ in range(3)], key=lambda r: r["throughput"])[1]
     steps: list[dict[str, Any]] = []

@@ -32,9 +32,11 @@ PORT = 16379
 _CONNECTIONS = 50
 #: Seconds that a measurement may overrun its duration.
 _GRACE_SECONDS = 60.0
-#: Runs the program in the first line of standard input; the program reads the remaining lines.
+#: Starts Python, which reads the source code of ``load.py`` from the first line of standard input (a JSON string) and
+#: runs it. ``load.py`` then reads its settings and requests from the following lines.
 _START = "exec {python} -u -c 'import sys, json; exec(json.loads(sys.stdin.readline()))'"
-#: Reads the configuration up to an empty line, and ends the server when its input ends.
+#: Shell script that runs a temporary server. It reads the server's configuration from standard input, up to an empty
+#: line, and stops the server when standard input is closed.
 _SERVER = """d=$(mktemp -d) && chmod 755 "$d" && cd "$d" || exit
 conf=; while IFS= read -r line && [ "$line" ]; do conf="$conf$line
 "; done
@@ -50,7 +52,10 @@ cat >/dev/null
 
 
 class BenchOptions(Value):
-    """``value``: value size in bytes. ``writes``: fraction of operations that write. ``allow_keys``: --with-data."""
+    """``value``: value size in bytes. ``writes``: fraction of operations that write.
+
+    ``allow_keys``: test even if the server already has keys (--with-data).
+    """
 
     access: Access
     value: int = 100
@@ -97,15 +102,15 @@ async def open_target(
 ) -> AsyncIterator[BenchTarget]:
     """Prepares the server and starts the load generator. ``number``: the target's index in a comparison.
 
-    ``load_host``: the generator's host. Default: the target if it is a host, otherwise this machine.
+    ``load_host``: the generator's host. If empty, the load comes from the target host, or for a URL from this computer.
     """
     metrics: dict[str, Any] = {}
     async with contextlib.AsyncExitStack() as stack:
-        source = await _host(load_host or ("local" if _is_server(name) else name), approve, stack)
+        source = await _connect_host(load_host or ("local" if _is_server(name) else name), approve, stack)
         if _is_server(name):
             engine, config = await _connect_server(name, options, source, stack)
         else:
-            host = await _host(name, approve, stack) if load_host else source
+            host = await _connect_host(name, approve, stack) if load_host else source
             engine, config, metrics = await _start_server(
                 host, PORT + number, stack, remote=bool(load_host), emit=emit
             )
@@ -125,7 +130,7 @@ async def open_target(
         yield target
 
 
-async def _host(login: str, approve: Approve, stack: contextlib.AsyncExitStack) -> Host:
+async def _connect_host(login: str, approve: Approve, stack: contextlib.AsyncExitStack) -> Host:
     if login == "local":
         return LocalHost(sudo=False)
     selection = HostSelection(vantages=(login,))
@@ -138,13 +143,16 @@ async def _host(login: str, approve: Approve, stack: contextlib.AsyncExitStack) 
 async def _connect_server(
     url: str, options: BenchOptions, source: Host, stack: contextlib.AsyncExitStack
 ) -> tuple[str, dict[str, Any]]:
-    """Returns a running server's engine, and the settings for ``load.py``. In a Cluster, all keys go to that node."""
+    """Returns a running server's engine, and the settings for ``load.py``.
+
+    In a Cluster, only one primary is tested: all test keys get a hash tag that belongs to it.
+    """
     access = options.access
 
-    def way(ip: str, port: int) -> Opener:
+    def opener_for(ip: str, port: int) -> Opener:
         return lambda: source.connect(ip, port, timeout=10.0)
 
-    primaries = await stack.enter_async_context(primaries_at_url(url, access, write=True, route=way))
+    primaries = await stack.enter_async_context(primaries_at_url(url, access, write=True, route=opener_for))
     if primaries.databases and not options.allow_keys:
         raise RefusedError(
             f"the server has {sum(primaries.databases.values()):,} keys: the test would slow applications down",
@@ -203,7 +211,7 @@ async def _start_server(
         raise EngineError(
             what, where=host.name, next=f"if another program uses port {port} there, stop it: ss -ltnp"
         )
-    note(f"Measuring {host.name}: processor, disk, pauses.")
+    note(f"Measuring {host.name}: CPU speed, disk latency, and how long the system pauses programs.")
     metrics = await measure_host(host, f"{folder}/bin/valkey-cli")
     config = {"host": address, "port": port, "user": "default", "password": password, "tls": False}
     return str(program), {**config, "prefix": "redkeep-bench:"}, metrics
