@@ -1,1 +1,1 @@
-"""Settings with which client libraries follow a failover. Start reading at ``settings.py``."""
+"""Settings with which client libraries find the new primary after a failover. Start reading at ``settings.py``."""

@@ -28,13 +28,13 @@ def _render_lines(text: Iterable[str], values: Mapping[str, Any]) -> Iterator[st
             continue
         word, *condition = line.split()[1:]
         if word == "if":
-            yes, end = _read_block(lines, "else", "end")
-            no, _ = _read_block(lines, "end") if end == "else" else ([], "")
+            if_lines, end = _read_block(lines, "else", "end")
+            else_lines, _ = _read_block(lines, "end") if end == "else" else ([], "")
             if condition[0] == "not":
                 holds = not values[condition[1]]
             else:
                 holds = any(values[name] for name in condition if name != "or")
-            yield from _render_lines(yes if holds else no, values)
+            yield from _render_lines(if_lines if holds else else_lines, values)
         elif word == "each":
             body, _ = _read_block(lines, "end")
             items = values[condition[0]]

@@ -1,7 +1,7 @@
 """Client timeouts and retries, derived from the deployment's failure detection time.
 
 A failover ends some time after ``detection_ms``. A client that stops retrying earlier fails needlessly. A client that
-waits longer than that for one reply blocks its threads needlessly.
+waits longer than ``detection_ms`` for one reply blocks its threads needlessly.
 """
 
 from __future__ import annotations
@@ -9,16 +9,16 @@ from __future__ import annotations
 from redkeep.model.timing import Timing
 
 _MIN_REPLY_MS, _MAX_REPLY_MS = 1_000, 3_000
-#: Time for election, promotion and notification after the detection. Measured: 1-2 s with every profile.
+#: Time for election, promotion and notification after the detection. Measured: 1-2 s with every timing profile.
 _ELECTION_MS = 3_000
-#: Maximum reply timeout for clients that are notified of a failover, and so may wait until it ends.
+#: Maximum reply timeout for clients that are notified of a failover, and so may wait until the failover ends.
 _OUTLAST_MS = 10_000
 #: Delay between retries.
 _PAUSE_MS = 250
 #: Time for which a starting application retries to connect: longer than a failover, and well below systemd's start
 #: timeout of 90 s (DefaultTimeoutStartSec).
 _START_MS = 30_000
-#: TCP keepalive idle time. All systems take it in whole seconds.
+#: TCP keepalive idle time. The unit is seconds, because all systems accept only whole seconds.
 _KEEPALIVE_S = 15
 
 

@@ -1,4 +1,4 @@
-"""Writers for each hash tag, and their counters (see README.md in the folder above)."""
+"""Writes keys with redis-py during a drill, and counts successes and errors (see README.md in the folder above)."""
 
 from __future__ import annotations
 
@@ -10,15 +10,17 @@ import threading
 import time
 from typing import Any
 
+#: Seconds: the interval that one count covers, and the interval between two writes of a thread.
 BUCKET, PAUSE = 0.01, 0.02
 START = time.time()
 
 _reported: set[str] = set()
 _lock = threading.Lock()
+#: Hash tag -> (successes, errors), each by interval number.
 _counters: dict[str, tuple[dict[int, int], dict[int, int]]] = {}
 
 
-def naive() -> Any:
+def connect_with_defaults() -> Any:
     """Connects with the library's defaults, as in its quick start."""
     from redis.cluster import ClusterNode, RedisCluster
     from redis.sentinel import Sentinel
@@ -32,7 +34,7 @@ def naive() -> Any:
     return sentinel.master_for(os.environ["LOAD_NAME"])
 
 
-def say(line: str) -> None:
+def print_line(line: str) -> None:
     with _lock:
         print(line, flush=True)
 
@@ -50,7 +52,7 @@ def write(client: Any, tag: str, key: str) -> None:
             shape = re.sub("[0-9]+", "N", text)
             if len(_reported) < 20 and shape not in _reported:
                 _reported.add(shape)
-                say(f"E {tag} {text}")
+                print_line(f"E {tag} {text}")
         number += 1
         bucket = int((time.time() - START) / BUCKET)
         with _lock:
@@ -66,12 +68,16 @@ def report() -> None:
         last = int((time.time() - START) / BUCKET) - 1
         for tag, kinds in _counters.items():
             lists = (",".join(str(counter.get(i, 0)) for i in range(first, last)) for counter in kinds)
-            say(f"B {int(START * 1000) + first * 10} {tag} {' '.join(lists)}")
+            print_line(f"B {int(START * 1000) + first * 10} {tag} {' '.join(lists)}")
         first = last
 
 
 def main() -> None:
-    client = naive() if sys.argv[1] == "naive" else importlib.import_module("redis_settings").connect()
+    client = (
+        connect_with_defaults()
+        if sys.argv[1] == "naive"
+        else importlib.import_module("redis_settings").connect()
+    )
     for tag in os.environ["LOAD_TAGS"].split(","):
         _counters[tag] = ({}, {})
         for worker in range(int(os.environ["LOAD_WORKERS"])):
