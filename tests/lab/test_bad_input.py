@@ -282,7 +282,7 @@ def test_ports_used_by_other_programs_are_refused(site: Site) -> None:
             "port 6379 is taken",
             f"redis-server, pid {pid} listens on 10.77.0.11",
             "a11:6379",
-            "different port:",
+            "`port` to a different port",
         )
         site.run("apply", "--yes").error(4, *words)
         site.run("status")
@@ -342,11 +342,11 @@ def test_closed_port_is_reported_with_the_security_group_rule_to_add(site: Site)
 
 def test_unroutable_missing_or_wrong_addresses_are_reported(site: Site) -> None:
     write(site, PAIR, ("a11", "b21"), host_options=", network: one")
-    site.run("apply", "--yes").error(1, "cannot reach 10.", "10.88.0.21", "network:", "public:")
+    site.run("apply", "--yes").error(1, "cannot reach 10.", "10.88.0.21", "`network`", "`public`")
     lines = "".join(f"  - {{name: {n}, ssh: root@{site.lab[n].public}}}\n" for n in ("a11", "b21"))
     site.run.write(f"name: {NAME}\n{PAIR}\nhosts:\n{lines}")
     site.run("apply", "--yes").error(
-        2, "no public address is known for a11", "redkeep.yaml: hosts: a11", "add public:"
+        2, "no public address is known for a11", "redkeep.yaml: hosts: a11", "add the key `public`"
     )
     write(site, STANDALONE)
     site.run.write(site.run.file.read_text().replace("private: 10.77.0.11", "private: 10.77.0.99"))
@@ -454,7 +454,7 @@ def test_invalid_changes_leave_a_running_deployment_alone(site: Site) -> None:
     second = site.run.file.read_text().replace(f"name: {NAME}\n", "name: second\n")
     site.run.write(second)
     site.run("apply", "--yes").error(
-        4, "port 6379 is taken: redis-server", "leaves it alone", "different port:"
+        4, "port 6379 is taken: redis-server", "leaves it alone", "`port` to a different port"
     )
     assert lab.exec("a11", "ls /var/lib/redkeep").stdout.split() == [NAME]
     write(site, f"{CLUSTER}\nsettings: {{nonsense: 1}}", THREE)

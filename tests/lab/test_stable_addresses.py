@@ -54,7 +54,7 @@ def test_addresses_and_tls_stay_when_the_other_cloud_is_removed(
 
     smaller = "replicas: 1\nsentinels: 2\naccept_risk: true\n"
     write(site, smaller, "a11", "a12")
-    assert "remove public:" in site.run("plan").ok().text
+    assert "remove the key `public`" in site.run("plan").ok().text
     applied = site.apply()  # without a question about applications
     assert applied["verified"]["ok"], applied["verified"]
     with site.lab.inside("cli"):

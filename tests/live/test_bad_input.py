@@ -300,7 +300,7 @@ def test_port_of_another_program_is_refused(deployment: Standalone) -> None:
             f"port {deployment.port} is taken",
             f"pid {os.getpid()}",
             f"local:{deployment.port}",
-            "different port:",
+            "`port` to a different port",
         )
         deployment("apply", "--yes").error(4, *words)
         deployment("apply", "--yes", "--json").error(4, *words)
@@ -362,7 +362,7 @@ def test_second_deployment_on_the_same_port_is_refused(deployment: Standalone, t
     second = Standalone(tmp_path / "second")
     second.port = deployment.port
     second.configure()
-    second("apply", "--yes").error(4, f"port {deployment.port} is taken", "different port:")
+    second("apply", "--yes").error(4, f"port {deployment.port} is taken", "`port` to a different port")
     assert not second.base.exists()
     deployment.assert_unchanged()
 

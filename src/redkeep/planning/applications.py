@@ -44,7 +44,7 @@ def _client_address(node: DesiredNode) -> Address:
 
 
 def _changed_addresses(desired: Desired, observed: Observed) -> Iterator[str]:
-    """Compares with the addresses that the hosts have on record, so a manual change on a server does not count."""
+    """Compares with the addresses that the hosts have on record, so a manual change on a server is ignored."""
     recorded = recorded_addresses(observed.hosts)
     for node in desired.nodes:
         if (view := observed.views.get(node.name)) is None:
@@ -90,7 +90,7 @@ def _lost_rights(
 
 
 def _lost_settings(desired: Desired, observed: Observed) -> Iterator[str]:
-    """Yields closed ports and dropped keyspace events. Both were usually set by hand, for an application."""
+    """Yields closed ports and dropped keyspace events. Such settings were usually made by hand, for an application."""
     for node in desired.servers:
         if (view := observed.views.get(node.name)) is None:
             continue

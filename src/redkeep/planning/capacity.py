@@ -45,8 +45,9 @@ def memory_overflows(
 ) -> tuple[MemoryOverflow, ...]:
     """Returns the primaries that would exceed ``maxmemory``.
 
-    ``wanted``: moves with their keys and bytes, checked against the running limits. ``None`` checks the moves of
-    ``apply`` against the file's limits, since ``apply`` changes settings before any keys leave.
+    ``wanted``: slot moves with their number of keys and bytes, checked against the servers' current limits. If it is
+    ``None``, checks the moves of ``apply`` against the limits in the deployment file, because ``apply`` changes
+    settings before it moves keys.
     """
     applying = wanted is None
     if wanted is None:

@@ -13,9 +13,9 @@ from redkeep.model.plan import Step
 from redkeep.model.topology import Observed, Unreachable
 from redkeep.planning.desired import Desired, DesiredNode
 
-#: ``maxclients`` where the file does not set it.
+#: The value of ``maxclients`` if the deployment file does not set it.
 _DEFAULT_LIMIT = 10_000
-#: A server that disconnects without a reply counts as full if it has at least this fraction of ``maxclients``.
+#: A server that disconnects without a reply counts as full if its connections reach this fraction of ``maxclients``.
 _NEARLY_FULL = 0.9
 
 

@@ -15,8 +15,8 @@ from redkeep.model.topology import ClusterNode, ClusterView, Observed
 from redkeep.planning.desired import Desired, DesiredNode
 from redkeep.planning.provision import is_removed
 
-#: Up to this number of nodes, every pair is introduced. Above it, a sparse pattern is faster. Measured for 100 nodes
-#: on two cores: ring with shortcuts 3-4 s, plain ring or eight hubs 4 s, star 5 s, full mesh 8 s.
+#: Up to this number of nodes, every pair gets a CLUSTER MEET. With more nodes, fewer pairs are faster. Measured for
+#: 100 nodes on two cores: ring with shortcuts 3-4 s, plain ring or eight hubs 4 s, star 5 s, full mesh 8 s.
 FULL_MESH = 30
 
 
@@ -24,10 +24,10 @@ def cluster_steps(desired: Desired, observed: Observed) -> Iterator[Step]:
     """Yields the steps that join running nodes into a Cluster. Yields nothing if the Cluster is complete."""
     views, down = views_of(desired, observed), _down_members(desired, observed)
     if all(n.name in views or is_removed(n, observed) for n in desired.leaving):
-        yield from _slots(desired, views, down)
-    if not _formed(desired, views, down):
+        yield from _assign_slot_steps(desired, views, down)
+    if not _is_formed(desired, views, down):
         yield Step("meet", "meet", "", why=f"not all of the {len(desired.servers)} nodes know each other")
-    yield from _replicas(desired, views, down)
+    yield from _replicate_steps(desired, views, down)
     yield from _forget_stale(desired, views, down)
 
 
@@ -37,7 +37,7 @@ def in_creation(desired: Desired, observed: Observed) -> bool:
         return False
     views = views_of(desired, observed)
     serving = any(v.slots_assigned == SLOTS for v in views.values())
-    return not serving and not _formed(desired, views, _down_members(desired, observed))
+    return not serving and not _is_formed(desired, views, _down_members(desired, observed))
 
 
 def views_of(desired: Desired, observed: Observed) -> dict[str, ClusterView]:
@@ -65,7 +65,7 @@ def lines_at(node: DesiredNode, view: ClusterView) -> list[ClusterNode]:
     return [n for n in view.nodes if n.address == node.announced and "handshake" not in n.flags]
 
 
-def _formed(desired: Desired, views: Mapping[str, ClusterView], down: AbstractSet[str]) -> bool:
+def _is_formed(desired: Desired, views: Mapping[str, ClusterView], down: AbstractSet[str]) -> bool:
     """Whether every server answers or is a known member, and all that answer list each other."""
     if not all(n.name in views or n.name in down for n in desired.servers):
         return False
@@ -86,7 +86,9 @@ def _is_unassigned(view: ClusterView | None) -> bool:
     return view is None or (view.me.is_primary and not view.me.slots)
 
 
-def _slots(desired: Desired, views: Mapping[str, ClusterView], down: AbstractSet[str]) -> Iterator[Step]:
+def _assign_slot_steps(
+    desired: Desired, views: Mapping[str, ClusterView], down: AbstractSet[str]
+) -> Iterator[Step]:
     """Assigns unowned slots to the planned primaries that have none. A slot is owned if any node reports an owner."""
     ranges = {r for view in views.values() for n in view.nodes for r in n.slots}
     owned = {slot for r in ranges for slot in r}
@@ -101,7 +103,9 @@ def _slots(desired: Desired, views: Mapping[str, ClusterView], down: AbstractSet
             yield node.step("slots", "assign-slots", why, slots=share, epoch=node.shard + 1)
 
 
-def _replicas(desired: Desired, views: Mapping[str, ClusterView], down: AbstractSet[str]) -> Iterator[Step]:
+def _replicate_steps(
+    desired: Desired, views: Mapping[str, ClusterView], down: AbstractSet[str]
+) -> Iterator[Step]:
     """Makes each node that has neither slots nor a primary a replica in its shard."""
     primaries = primaries_of(desired, views)
     for node in desired.servers:
@@ -142,9 +146,9 @@ def forget_step(node_id: str, why: str, node: str = "") -> Step:
 
 
 def forget_rejoined(desired: Desired, observed: Observed, addresses: Collection[str]) -> Iterator[Step]:
-    """Plans CLUSTER FORGET for nodes at ``addresses``, which belong to a host that was removed while cut off.
+    """Plans CLUSTER FORGET for nodes at ``addresses``, which belong to a host that was removed while unreachable.
 
-    Since Valkey 8.1, such nodes rejoin by themselves when their ban expires.
+    Since Valkey 8.1, such nodes rejoin by themselves when the 60 s ban of CLUSTER FORGET expires.
     """
     views = views_of(desired, observed)
     lines = {n.id: n for view in views.values() for n in view.nodes if n.address.host in addresses}

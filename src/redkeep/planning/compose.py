@@ -57,7 +57,7 @@ class ComposeInputs(Value):
     lost_hosts: frozenset[str] = frozenset()
     #: node -> aclfile lines of users that Redkeep did not create
     unmanaged_users: Mapping[str, tuple[str, ...]] = field(default_factory=dict, repr=False)
-    #: host -> net.core.somaxconn now
+    #: host -> its current value of net.core.somaxconn
     somaxconn: Mapping[str, int] = field(default_factory=dict)
     #: hosts where nftables works
     nft_hosts: frozenset[str] = frozenset()
@@ -210,7 +210,7 @@ def _node(inputs: ComposeInputs, placed: PlacedNode) -> DesiredNode:
 
 
 def _expected_software(inputs: ComposeInputs) -> Installed:
-    """Stands in for software that is not installed yet. Only a package's paths are known in advance."""
+    """Returns a placeholder for software that is not installed yet. Only a package's paths are known in advance."""
     engine = inputs.expected_engine
     cli = f"/usr/bin/{engine.cli}" if inputs.engine_request.source == "package" else None
     return Installed(f"/usr/bin/{engine.server}", cli, engine)

@@ -63,7 +63,7 @@ class DesiredHost(Value):
 class Desired(Value):
     """The desired state of the whole deployment. Node names are unique, and nodes are in placement order.
 
-    While nodes leave or shards join, ``final`` is the state after that change, in which no file names a removed
+    While nodes leave or shards join, ``final`` is the state after that change, in which no file mentions a removed
     node. A file on a host is up to date if it matches either state.
     """
 

@@ -35,7 +35,7 @@ class Identity(Value):
     tls: bool = False
     leaving: NodeRoles = field(default_factory=dict)
     joining: frozenset[int] = frozenset()
-    #: ``port`` and ``sentinel_port`` of the file
+    #: the values of ``port`` and ``sentinel_port`` in the deployment file
     ports: tuple[int, int] = (0, 0)
     #: increases with each change of this record, to show which hosts are outdated
     serial: int = 0
@@ -80,13 +80,13 @@ class Identity(Value):
 
     def text(self) -> str:
         record = dict(vars(self))
-        record["places"], record["way"] = record.pop("nodes"), record.pop("address_mode")  # the keys on hosts
+        record["places"], record["way"] = record.pop("nodes"), record.pop("address_mode")  # stored key names
         return json.dumps(record, default=sorted, sort_keys=True)  # sets become sorted lists
 
     def after(
         self, former: Iterable[Identity], lost: Iterable[str], cleaned: Collection[str] = ()
     ) -> Identity:
-        """Returns this identity as the successor of the ``former`` ones. The serial increases only if it differs.
+        """Returns this identity as the successor of the ``former`` ones. The serial increases only after a change.
 
         ``lost``: leaving hosts that are unreachable. ``cleaned``: removed hosts whose old servers have been stopped.
         """
@@ -319,7 +319,7 @@ def _unknown_path(desired: Desired, host: str, facts: HostFacts, *, known: bool)
 
 
 def _check_ports(desired: Desired, stored: tuple[int, int]) -> None:
-    """Existing nodes keep their port, so refuse a changed ``port:`` instead of ignoring it."""
+    """Existing nodes keep their port, so refuse a change of the key ``port`` instead of ignoring it."""
     for key, before, nodes in zip(
         ("port", "sentinel_port"), stored, (desired.servers, desired.sentinels), strict=True
     ):
@@ -335,15 +335,15 @@ def _check_change(host: str, old: Identity, new: Identity) -> None:
         raise _unsupported(
             f"the mode changed from {old.mode} to {new.mode}",
             host,
-            "restore the old mode; or give the new deployment another name: and port:, and use redkeep migrate",
+            "restore the old mode; or give the new deployment other values for `name` and `port`, and use redkeep migrate",
         )
     if old.tls != new.tls:
         # Servers with and without TLS cannot talk to each other, so a rolling restart is impossible.
         if old.tls:
             raise _unsupported("TLS would be turned off", host, "write tls: true")
         hint = (
-            "write tls: false (traffic over public addresses is then not encrypted), or put clients: and hosts: back "
-            "as they were"
+            "write tls: false (traffic over public addresses is then not encrypted), or restore the old values of "
+            "the keys `clients` and `hosts`"
         )
         raise _unsupported("TLS would be turned on", host, hint)
 

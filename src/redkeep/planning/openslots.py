@@ -17,7 +17,7 @@ from redkeep.model.values import Value
 
 
 class SlotDecision(Value):
-    """``owner`` has the current values; ``destination`` gets the slot and all of its keys."""
+    """The node ``owner`` has the current values of the slot's keys; ``destination`` gets the slot and all its keys."""
 
     owner: str
     destination: str
@@ -33,7 +33,7 @@ def decide_slots(
     primaries: Mapping[str, ClusterView], slots: frozenset[int]
 ) -> dict[int, SlotDecision | UndecidedSlot]:
     """Returns a decision for each slot. ``primaries``: the views of all primaries, by name."""
-    names = _shard_names(primaries)
+    names = _primary_names(primaries)
     known_ids = {n.id for view in primaries.values() for n in view.nodes}
     claims: dict[int, dict[str, int]] = defaultdict(dict)  # slot -> the config epoch of each claiming primary
     reports: dict[int, Counter[str]] = defaultdict(Counter)  # slot -> its owners according to other primaries
@@ -47,7 +47,7 @@ def decide_slots(
     return {s: _decide(s, primaries, names, known_ids, claims[s], reports[s]) for s in slots}
 
 
-def _shard_names(primaries: Mapping[str, ClusterView]) -> dict[str, str]:
+def _primary_names(primaries: Mapping[str, ClusterView]) -> dict[str, str]:
     """Returns node ID -> the name of the current primary of its shard."""
     replicas = {
         n.id: name

@@ -24,7 +24,7 @@ class Pressure(NamedTuple):
 def pressures(observed: Observed) -> Iterator[Pressure]:
     for name, view in observed.views.items():
         if view.role == "primary":
-            yield from _of_server(name, view)
+            yield from _server_pressures(name, view)
     for host, facts in observed.facts.items():
         data = sum(v.memory for n, v in observed.views.items() if host_of(n) == host)
         if facts.disk_free < data:
@@ -32,7 +32,7 @@ def pressures(observed: Observed) -> Iterator[Pressure]:
             yield Pressure(False, text)
 
 
-def _of_server(name: str, view: NodeView) -> Iterator[Pressure]:
+def _server_pressures(name: str, view: NodeView) -> Iterator[Pressure]:
     info, limit = view.info, limit_of(view)
     policy = info.get("maxmemory_policy", "noeviction")
     # volatile-* policies evict only keys with a TTL
@@ -43,11 +43,13 @@ def _of_server(name: str, view: NodeView) -> Iterator[Pressure]:
         state = "refuses writes: its memory is" if full else "soon refuses writes: its memory is nearly"
         used = f"{human(view.memory)} of {human(limit)}"
         yield Pressure(
-            full, f"{name} {state} full ({used}). Raise maxmemory: in the file, then redkeep apply"
+            full, f"{name} {state} full ({used}). Raise `maxmemory` in the file, then run redkeep apply"
         )
     saves = view.config.get("save", "") != ""
-    stops = saves and view.config.get("stop-writes-on-bgsave-error", "yes") == "yes"
-    if info.get("aof_last_write_status") == "err" or (info.get("rdb_last_bgsave_status") == "err" and stops):
+    stops_on_error = saves and view.config.get("stop-writes-on-bgsave-error", "yes") == "yes"
+    if info.get("aof_last_write_status") == "err" or (
+        info.get("rdb_last_bgsave_status") == "err" and stops_on_error
+    ):
         yield Pressure(True, f"{name} refuses writes: it cannot save to its disk. For details: redkeep check")
 
 

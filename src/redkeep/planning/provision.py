@@ -40,7 +40,7 @@ def provision_steps(
     for host in desired.hosts.values():
         facts = observed.facts.get(host.name)
         if not desired.on(host.name):
-            # A host with only leaving nodes must accept connections from new nodes until its own are removed.
+            # A host with only leaving nodes must accept connections from new nodes until its own nodes are removed.
             rules = tuple(f for f in host.files if f.path == host.layout.firewall)
             if facts and facts.identity and changed_files(rules, facts):
                 yield Step("host", "prepare-host", host.name, why="the firewall lets new nodes in")
@@ -56,7 +56,7 @@ def provision_steps(
 
 
 def locked_out(view: Unreachable) -> bool:
-    """Whether the server has other passwords or another CA, after a manual change or a restore of its host."""
+    """Whether the server's passwords or CA differ from ours, after a manual change or a restore of its host."""
     refused = view.reason.startswith(("WRONGPASS", "NOAUTH", "ERR invalid password"))
     return refused or "CERTIFICATE_VERIFY_FAILED" in view.reason
 
@@ -66,7 +66,7 @@ def _node_steps(desired: Desired, observed: Observed, node: DesiredNode) -> Iter
     new = facts is None or node.paths.own_config not in facts.existing_paths
     changed = changed_files(node.files, facts, desired.final.node(node.name).files if desired.final else ())
     if (new or changed) and not awaits_engine(desired, observed, node):
-        yield node.step("files", "write-files", "the node is new" if new else _contents(changed))
+        yield node.step("files", "write-files", "the node is new" if new else _describe_update(changed))
     if facts is None or not running(node, host, facts):
         disabled = facts is not None and started(node, host, facts)
         why = "it would not start after a reboot" if disabled else "it is not running"
@@ -101,7 +101,7 @@ def changed_files(
     )
 
 
-def _contents(files: tuple[RemoteFile, ...]) -> str:
+def _describe_update(files: tuple[RemoteFile, ...]) -> str:
     names = {_CONTENTS.get(f.path.rsplit("/", 1)[-1], "system files") for f in files}
     return f"update {', '.join(sorted(names))}"
 
@@ -127,7 +127,7 @@ def _host_reasons(
         return ["the host is new"]
     reasons = []
     if changed := changed_files(host.files, facts, final_files):
-        reasons.append(_contents(changed))
+        reasons.append(_describe_update(changed))
     if any(n.paths.data not in facts.existing_paths for n in nodes):
         reasons.append("folders of new nodes")
     if host.systemd:

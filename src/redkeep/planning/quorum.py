@@ -25,7 +25,7 @@ def epoch_of(entry: SentinelEntry) -> int:
 
 
 def vote_faults(desired: Desired, views: Mapping[str, NodeView | Unreachable]) -> Iterator[tuple[str, str]]:
-    """Yields each condition for a failover, and the problem with its fix. The problem is empty if there is none."""
+    """Yields each condition for a failover, with a text on the problem and its fix (empty if the condition holds)."""
     entries = desired.sentinel_entries(views).values()
     unknown = {a: None for e in entries for a in e.sentinels if desired.at(a) is None}
     if any(not node.network.announce for node in desired.sentinels):

@@ -45,7 +45,7 @@ def reconfigure_steps(desired: Desired, observed: Observed) -> Iterator[Step]:
             yield node.step("certificates", "reload-tls", "it still presents an older certificate")
         at_run_time, at_restart = differences(node, view)
         if at_run_time or temporary:
-            why = _changes(node, view, at_run_time) if at_run_time else _AFTER_CREATION
+            why = _describe_changes(node, view, at_run_time) if at_run_time else _AFTER_CREATION
             yield node.step("settings", "set", why, settings=tuple(sorted({*at_run_time, *temporary})))
         if outdated and node.sentinel:
             restarts[node.name] = (
@@ -69,7 +69,7 @@ def differences(node: DesiredNode, view: NodeView) -> tuple[list[str], list[str]
     return [k for k in changed if k not in immutable], [k for k in changed if k in immutable]
 
 
-def _changes(node: DesiredNode, view: NodeView, names: list[str]) -> str:
+def _describe_changes(node: DesiredNode, view: NodeView, names: list[str]) -> str:
     parts = [
         k if k in SECRET_SETTINGS else f"{k} {view.config[k] or '(empty)'} -> {node.settings[k] or '(empty)'}"
         for k in names

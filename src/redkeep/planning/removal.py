@@ -1,7 +1,7 @@
 """Plans the removal of nodes: switchover, stop, forget, clean up. Their data is moved aside and kept.
 
-A node is stopped before it is forgotten. A running node would keep contacting the others, which ban a forgotten node
-for only 60 s. So an interrupted removal leaves a known node that is down, as any crash does.
+A node is stopped before it is forgotten. A running node would keep contacting the other nodes, which ignore a
+forgotten node for only 60 s. An interrupted removal therefore leaves a known node that is down, as a crash does.
 """
 
 from __future__ import annotations
@@ -59,7 +59,7 @@ def successors(desired: Desired, observed: Observed) -> dict[str, DesiredNode]:
     leaving = {n.name for n in desired.leaving}
     for shard, name in primaries.items():
         view = observed.views.get(name)
-        # An unreachable primary was already refused, or a failover is about to replace it.
+        # If the primary is unreachable, check_leaving_nodes has refused the change, or a failover will replace it.
         if name not in leaving or shard in desired.joining or view is None:
             continue
         if candidates := [n for n in desired.servers if n.shard == shard]:

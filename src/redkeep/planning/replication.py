@@ -68,7 +68,7 @@ def replication_steps(desired: Desired, observed: Observed) -> Iterator[Step]:
         if view is None:
             continue
         if node == primary or _has_valid_source(desired, observed, view, primary):
-            yield from _unsaved_role(node, view, observed)
+            yield from _save_role_steps(node, view, observed)
             continue
         # Sentinels demote a former primary that comes back, unless its address changed while it was down.
         left_to_sentinels = desired.sentinels and (not entries or node.announced in known)
@@ -81,7 +81,7 @@ def replication_steps(desired: Desired, observed: Observed) -> Iterator[Step]:
 
 
 def _unreachable_copies(desired: Desired, observed: Observed) -> list[DesiredNode]:
-    """Returns the unreachable servers that may have data, if hosts are lost and no reachable server has any.
+    """Returns the unreachable servers that may have data, if hosts are lost and no reachable server has data.
 
     In that case a new, empty server must not become the primary.
     """
@@ -106,7 +106,7 @@ def _last_copy(desired: Desired, observed: Observed) -> DesiredNode | None:
     return down[0] if saved_primary == "" else None
 
 
-def _unsaved_role(node: DesiredNode, view: NodeView, observed: Observed) -> Iterator[Step]:
+def _save_role_steps(node: DesiredNode, view: NodeView, observed: Observed) -> Iterator[Step]:
     """Plans saving the server's role if node.conf would give it a different one at the next start."""
     facts = observed.facts.get(node.host)
     saved = facts.saved_primaries.get(node.paths.name) if facts else None

@@ -40,7 +40,7 @@ _ATOMIC = (Capability.ATOMIC_MIGRATION_SOURCE, Capability.ATOMIC_MIGRATION_TARGE
 
 
 class Shard(Value):
-    """A primary's slots and data. ``sizes``: keys (or bytes) per slot, if counted; otherwise the average is used."""
+    """A primary's slots and data. ``sizes``: keys (or bytes) per slot. If it is empty, the average is used."""
 
     name: str
     slots: tuple[SlotRange, ...]
@@ -101,11 +101,11 @@ def rebalance(
     if sum(weight.values()) <= 0:
         raise ValueError("all weights are 0")
     if by == "slots" or not sum(s.size(by) for s in current):
-        # whole slots; the remainder stays where it is
+        # Shares are whole numbers of slots. Slots left over by rounding stay on their shard.
         total = sum(s.count for s in current)
-        shares = _apportion(total, weight, {s.name: s.count for s in current}, bound=False)
+        shares = _apportion(total, weight, {s.name: s.count for s in current}, capped=False)
         return distribute(current, shares)
-    return distribute(current, _shares(current, weight, by), by=by)
+    return distribute(current, _wanted_sizes(current, weight, by), by=by)
 
 
 def drain_shard(current: Sequence[Shard], name: str) -> tuple[SlotMove, ...]:
@@ -233,7 +233,8 @@ def primary_of_node(name: str, desired: Desired, observed: Observed) -> DesiredN
 def move_method(observed: Observed, source: str, target: str, max_pause: float | None) -> MoveMethod:
     """Chooses atomic migration if both nodes support it and ``max_pause`` (seconds; ``None``: no limit) allows it.
 
-    Otherwise keys move with MIGRATE. That handles only one database, so with several ``max_pause`` is ignored.
+    Otherwise keys move with MIGRATE. That handles only one database, so ``max_pause`` is ignored if a node
+    has several databases.
     """
     views = [observed.views.get(name) for name in (source, target)]
     supported = any(all(v and v.engine.supports(c) for v in views) for c in _ATOMIC)
@@ -246,9 +247,9 @@ def move_method(observed: Observed, source: str, target: str, max_pause: float |
 
 
 def _apportion(
-    count: int, weight: Mapping[str, float], slots_now: Mapping[str, int], *, bound: bool = True
+    count: int, weight: Mapping[str, float], slots_now: Mapping[str, int], *, capped: bool = True
 ) -> dict[str, int]:
-    """Splits ``count`` into integers in proportion to the weights. ``bound``: no shard gives more than it has."""
+    """Splits ``count`` into integers in proportion to the weights. ``capped``: no result exceeds ``slots_now``."""
     total = sum(weight.values()) or 1.0
     exact = {name: count * w / total for name, w in weight.items()}
     shares = {name: int(part) for name, part in exact.items()}
@@ -256,17 +257,19 @@ def _apportion(
     # The rest goes to the largest remainders. But a shard already above its rounded share keeps its extra slot.
     order = sorted(
         (n for n in weight if weight[n] > 0),
-        key=lambda n: (bound or slots_now[n] <= shares[n], shares[n] - exact[n]),
+        key=lambda n: (capped or slots_now[n] <= shares[n], shares[n] - exact[n]),
     )
     while left:
         for name in order:
-            if left and (not bound or shares[name] < slots_now[name]):
+            if left and (not capped or shares[name] < slots_now[name]):
                 shares[name] += 1
                 left -= 1
     return shares
 
 
-def _shares(current: Sequence[Shard], weight: Mapping[str, float], by: BalanceBy) -> Mapping[str, float]:
+def _wanted_sizes(
+    current: Sequence[Shard], weight: Mapping[str, float], by: BalanceBy
+) -> Mapping[str, float]:
     """Returns the size that each shard should have. Keeps the current sizes if all are within the tolerance."""
     total, all_weights = sum(s.size(by) for s in current), sum(weight.values())
     wanted = {s.name: total * weight[s.name] / all_weights for s in current}

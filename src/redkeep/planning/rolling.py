@@ -24,7 +24,7 @@ def rolling_restart(desired: Desired, observed: Observed, reasons: Mapping[str, 
         return
     current = [n for n in desired.servers if is_primary(observed, n)]
     primaries = sorted((*current, *successors(desired, observed).values()), key=lambda n: n.shard)
-    left = [n for n in desired.servers if n.name in reasons]
+    remaining = [n for n in desired.servers if n.name in reasons]
     final_primaries = {n.name: n for n in primaries}  # updated with each planned switchover
     for primary in primaries:
         # Its current replicas, plus nodes of its shard that are new or down, since those are started first.
@@ -44,10 +44,10 @@ def rolling_restart(desired: Desired, observed: Observed, reasons: Mapping[str, 
                 yield step
                 final_primaries[primary.name] = desired.node(step.args["to"])
             yield primary.step("restart", "restart", why)
-        left = [n for n in left if n != primary and n not in replicas]
+        remaining = [n for n in remaining if n != primary and n not in replicas]
     # servers without a primary and without slots, then Sentinels
-    left += [n for n in desired.sentinels if n.name in reasons]
-    yield from (n.step("restart", "restart", reasons[n.name]) for n in left)
+    remaining += [n for n in desired.sentinels if n.name in reasons]
+    yield from (n.step("restart", "restart", reasons[n.name]) for n in remaining)
 
 
 def _switchover(

@@ -18,7 +18,7 @@ from redkeep.model.values import Value
 from redkeep.planning.desired import Desired, DesiredNode
 from redkeep.planning.placing.placement import majority
 
-#: Nothing listens there. A replica of this address accepts no writes, and keeps what it has.
+#: No server listens at this address. A replica of this address accepts no writes, and keeps its data.
 NOWHERE = Address("127.0.0.1", 1)
 #: Maximum lag of a candidate in bytes: what it can catch up while writes are paused.
 LAG_LIMIT = 16 * 1024**2
@@ -59,9 +59,9 @@ def primary_of_shard(desired: Desired, observed: Observed, shard: int) -> Desire
 def replica_to_promote(desired: Desired, observed: Observed) -> DesiredNode | None:
     """Returns the server to promote if all servers are replicas and no failover will come.
 
-    Normally this is the replica with the highest offset. There is none if a replica's primary is unreachable but not
-    declared lost, or may be a foreign server that still sends data. Exception: the old primary of an interrupted
-    switchover is returned if its candidate is unreachable.
+    Normally this is the replica with the highest offset. Returns ``None`` if a replica's primary is unreachable but not
+    declared lost, or if that primary may be a foreign server that still sends data. Exception: the old primary of an
+    interrupted switchover is returned if its candidate is unreachable.
     """
     views = desired.answering_servers(observed)
     if any(view.primary is None for _, view in views):
@@ -80,11 +80,11 @@ def replica_to_promote(desired: Desired, observed: Observed) -> DesiredNode | No
 
 
 def _was_in_switchover(desired: Desired, observed: Observed, node: DesiredNode, view: NodeView) -> bool:
-    """Whether the Sentinels still name this replica as primary, or it is in FAILOVER TO. It then has every write."""
+    """Whether the Sentinels still report this replica as primary, or it runs FAILOVER TO. It then has every write."""
     if view.info.get("master_failover_state") == "failover-in-progress":
         return True
-    named = [desired.at(entry.address) for entry in desired.sentinel_entries(observed.nodes).values()]
-    return bool(named) and all(n == node for n in named)
+    reported = [desired.at(entry.address) for entry in desired.sentinel_entries(observed.nodes).values()]
+    return bool(reported) and all(n == node for n in reported)
 
 
 def is_primary(observed: Observed, node: DesiredNode) -> bool:

@@ -65,15 +65,15 @@ def takeover_steps(desired: Desired, observed: Observed) -> Iterator[Step]:
     yield from (
         n.step("restart", "take-over", reasons[n.name]) for n in desired.sentinels if n.name in reasons
     )
-    back = None
+    switch_back = None
     servers = {n.name: reasons[n.name] for n in desired.servers if n.name in reasons}
     for step in rolling_restart(desired, observed, servers):
         yield replace(step, action="take-over") if step.action == "restart" else step
         if step.action == "switchover":
             reason = "the original primary gets its role back"
-            back = switchover_step(desired, step.args["to"], step.args["from"], reason)
-    if back:  # runs as a pending switchover: see final_switchover
-        yield replace(back, stage="restart")
+            switch_back = switchover_step(desired, step.args["to"], step.args["from"], reason)
+    if switch_back:  # runs as a pending switchover: see final_switchover
+        yield replace(switch_back, stage="restart")
 
 
 def final_switchover(desired: Desired, observed: Observed) -> PrimaryChange | None:
@@ -126,7 +126,7 @@ def check_takeover(desired: Desired, observed: Observed) -> None:
         raise _refused(
             f"more servers run than the deployment file has: {names}",
             spec.name,
-            "correct replicas: and sentinels:",
+            "correct the keys `replicas` and `sentinels` in the deployment file",
         )
     for node in (n for n in desired.nodes if n.name in observed.adopted):
         view = observed.nodes[node.name]
@@ -141,7 +141,7 @@ def check_takeover(desired: Desired, observed: Observed) -> None:
     if undecided := [name for name, missing in _exposed_commands(desired, observed).items() if missing]:
         names = ", ".join(undecided)
         raise _refused(
-            f"rename-command hides {names.upper()}, and Redkeep's servers have these commands",
+            f"rename-command hides {names.upper()}, but Redkeep's servers have these commands",
             spec.name,
             f"write application: {{deny: [{names}]}}. Or, if applications may use them, {{allow: [{names}]}}",
         )
@@ -170,9 +170,9 @@ def _obstacles(spec: Spec, node: DesiredNode, view: NodeView, supervisor: str) -
     if node.sentinel:
         if [e.name for e in view.monitored] != [spec.name]:
             names = ", ".join(e.name for e in view.monitored) or "nothing"
-            yield f"it watches {names}, and the deployment file has name: {spec.name}"
+            yield f"it watches {names}, but the deployment file has `name: {spec.name}`"
     elif open_to_all(APP, view.acl) != (spec.auth == "none"):
-        yield "applications send no password: write auth: none and allow_from:, or set a password first"
+        yield "applications send no password: write `auth: none` and set the key `allow_from`, or set a password first"
     databases = int(node.settings.get("databases", "16"))
     used = [int(key[2:]) for key in view.info if key[:2] == "db" and key[2:].isdigit()]
     if used and max(used) >= databases:

@@ -1,8 +1,8 @@
 """Handles a change of engine version, flavor or source: finds the servers to restart, and refuses unsafe changes.
 
-Servers are restarted for a version that the user asked for (by ``flavor``, ``version``, or a source that only the
-operator changes). If the host's package manager upgraded the package instead, the server keeps its files and a
-restart is only suggested.
+Servers are restarted for a version that the user asked for: with the keys ``flavor`` or ``version``, or with an engine
+``source`` that only the user changes. If the host's package manager upgraded the package instead, the server keeps its
+files, and a restart is only suggested.
 """
 
 from __future__ import annotations
@@ -39,8 +39,8 @@ def upgrade_reason(host: DesiredHost, node: DesiredNode, view: NodeView) -> str:
     if host.engine is None and request.source not in ("bundled", "tarball"):
         # The exact version is unknown until the package is installed.
         pinned = re.search(r"\d+(\.\d+)+", (request.version or "").rpartition(":")[2])
-        fits = pinned is None or f"{running.version}.".startswith(f"{pinned[0]}.")
-        return "" if fits else f"it runs {running}, and {request} is wanted"
+        version_matches = pinned is None or f"{running.version}.".startswith(f"{pinned[0]}.")
+        return "" if version_matches else f"it runs {running}, and {request} is wanted"
     if not _same_version(node.engine, running):
         return f"it runs {running}, and {node.engine} is wanted"
     path = view.info.get("executable", "")

@@ -180,7 +180,7 @@ def test_decisions_are_kept_when_hosts_fail_leave_or_join() -> None:
         plan = addresses(later, facts, REDIS, before)
         assert [entry.announce for entry in plan.hosts.values()] == [h["public"] for h in hosts]
         assert decide_tls(later, plan, REDIS, before).on
-    assert "remove public:" in plan.suggestion
+    assert "remove the key `public`" in plan.suggestion
     private = tuple({k: v for k, v in h.items() if k != "public"} for h in TWO_NETWORKS[:2])
     assert addresses(spec_of(private, "sentinel"), facts, REDIS, before).address_mode == "private"
 
@@ -284,7 +284,7 @@ def test_unknown_address_must_be_in_the_file(facts: dict[str, HostFacts | Unreac
     assert str(caught.value).split("\n") == [
         "the private address of h1 could not be found on the host",
         "hosts: h1",
-        "add private: with the host's address inside its network",
+        "add the key `private` with the host's address inside its network",
     ]
 
 
@@ -300,7 +300,7 @@ def test_several_networks_need_public_addresses() -> None:
         SpecError, match="no public address is known for h2, and the other hosts use public addresses"
     ) as caught:
         addresses(spec_of(hosts, "standalone", replicas=1))
-    assert "network:" in caught.value.next
+    assert "`network`" in caught.value.next
     assert "bastion.example" in caught.value.next
 
 

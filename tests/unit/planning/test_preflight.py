@@ -139,8 +139,8 @@ def test_unreachable_private_address_is_a_routing_error() -> None:
     assert [r for r in rules(findings) if r[2] == "h3"] == [("private-route", "error", "h3")]
     (finding,) = [f for f in findings if f.subject == "h3"]
     assert finding.evidence == "h1, h2 cannot reach 10.0.0.3, ports 6379, 6380, 16379, 16380: timeout"
-    assert "network:" in finding.fix
-    assert "public:" in finding.fix
+    assert "`network`" in finding.fix
+    assert "`public`" in finding.fix
 
 
 def test_one_closed_private_port_is_no_routing_problem() -> None:

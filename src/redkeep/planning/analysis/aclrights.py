@@ -18,7 +18,8 @@ _HARMLESS = frozenset().union(*map(commands_in, _HARMLESS_WORDS.split()))
 class AclUser(Value):
     """One line of ACL LIST. ``digests``: SHA-256 of the passwords. ``rules``: the command rules, in order.
 
-    ``selectors``: the command rules of each selector (7.0). A command is allowed if any set of rules allows it.
+    ``selectors``: the command rules of each selector (Redis 7.0 or later). A command is allowed if any set of
+    rules allows it.
     """
 
     name: str
@@ -36,10 +37,12 @@ def users(lines: Iterable[str]) -> tuple[AclUser, ...]:
 
 @lru_cache(maxsize=64)
 def _users(lines: tuple[str, ...]) -> tuple[AclUser, ...]:
-    return tuple(_user(words) for line in lines if len(words := line.split()) > 1 and words[0] == "user")
+    return tuple(
+        _parse_user(words) for line in lines if len(words := line.split()) > 1 and words[0] == "user"
+    )
 
 
-def _user(words: list[str]) -> AclUser:
+def _parse_user(words: list[str]) -> AclUser:
     rule_sets: list[list[str]] = [[]]
     in_selector = False
     for word in words[2:]:
@@ -54,14 +57,14 @@ def _user(words: list[str]) -> AclUser:
         "on" in rules,
         "nopass" in rules,
         tuple(w[1:] for w in rules if w.startswith("#")),
-        _commands(rules),
-        tuple(map(_commands, rule_sets[1:])),
+        _command_rules(rules),
+        tuple(map(_command_rules, rule_sets[1:])),
     )
 
 
-def _commands(words: Iterable[str]) -> tuple[str, ...]:
-    spelled = ({"allcommands": "+@all", "nocommands": "-@all"}.get(word, word) for word in words)
-    return tuple(word for word in spelled if word[:1] in ("+", "-"))
+def _command_rules(words: Iterable[str]) -> tuple[str, ...]:
+    normalized = ({"allcommands": "+@all", "nocommands": "-@all"}.get(word, word) for word in words)
+    return tuple(word for word in normalized if word[:1] in ("+", "-"))
 
 
 def harmless(user: AclUser) -> bool:

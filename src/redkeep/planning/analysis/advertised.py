@@ -41,7 +41,7 @@ def advertised_addresses(checkup: Checkup) -> tuple[AdvertisedAddress, ...]:
 
 
 def live_addresses(checkup: Checkup) -> tuple[AdvertisedAddress, ...]:
-    """Returns the advertised addresses, except those of nodes marked as down. Other rules report those."""
+    """Returns the advertised addresses, except those of nodes marked as down. Other checks report such nodes."""
     return checkup.cached(_live_addresses)
 
 
@@ -116,7 +116,7 @@ def _by_sentinel(node: Node, view: NodeView) -> Iterator[AdvertisedAddress]:
 
 
 def _in_cluster_slots(members: Sequence[tuple[Node, ClusterView]]) -> Iterator[AdvertisedAddress]:
-    """N nodes advertise N addresses each. Identical entries are one object (``cluster_node``) and are yielded once."""
+    """N nodes advertise N addresses each. Identical entries are the same Python object, and are yielded once."""
     ids = {node.name: view.my_id for node, view in members}
     owners: dict[int, SlotOwner] = {}
     reporters: dict[int, list[Node]] = defaultdict(list)

@@ -1,7 +1,7 @@
 """Matches additional addresses to known nodes. Behind a NAT, each server has several addresses.
 
 Example: a Sentinel lists ``10.0.0.12:6379`` with a run ID, and a server reports the same run ID at its public
-address. Both are one server, so ``10.0.0.12:6379`` must not be reported as unreachable.
+address. Both addresses belong to one server, so ``10.0.0.12:6379`` must not be reported as unreachable.
 """
 
 from __future__ import annotations
@@ -17,10 +17,12 @@ from redkeep.planning.analysis.trust import is_loopback
 
 
 def merge_aliases(checkup: Checkup, named: Collection[Address]) -> Checkup:
-    """Drops unreachable nodes that are only aliases of other nodes, unless the user ``named`` them."""
-    known = aliases(checkup)
-    nodes = tuple(n for n in checkup.nodes if n.live_view or n.address not in known or n.address in named)
-    return replace(checkup, nodes=nodes, aliases=known)
+    """Drops unreachable nodes that are only aliases of other nodes, unless the user gave their address (``named``)."""
+    node_of_alias = aliases(checkup)
+    nodes = tuple(
+        n for n in checkup.nodes if n.live_view or n.address not in node_of_alias or n.address in named
+    )
+    return replace(checkup, nodes=nodes, aliases=node_of_alias)
 
 
 def aliases(checkup: Checkup) -> Mapping[Address, str]:
@@ -35,8 +37,8 @@ def aliases(checkup: Checkup) -> Mapping[Address, str]:
     for node, view in reachable.replicas:
         primary = reachable.primary_of(node)
         if primary is not None and view.primary and view.link_up and not view.cluster:
-            if line := listed_address(reachable, primary, node):
-                owners[line].add(node.name)
+            if replica_address := listed_address(reachable, primary, node):
+                owners[replica_address].add(node.name)
             owners[view.primary].add(primary.name)
     return {
         address: next(iter(names))
@@ -46,19 +48,22 @@ def aliases(checkup: Checkup) -> Mapping[Address, str]:
 
 
 def listed_address(checkup: Checkup, primary: Node, replica: Node) -> Address | None:
-    """Returns the address at which the primary lists this replica, or ``None`` if that is unclear."""
+    """Returns the address of this replica in the primary's INFO replication, or ``None`` if that is unclear."""
     view, primary_view = replica.live_view, primary.live_view
     if view is None or primary_view is None or not view.link_up:
         return None
     port = replica.setting("replica-announce-port") or "0"
     port = port if port != "0" else view.info.get("tcp_port", "")
-    lines = {line.address for line in primary_view.replicas if str(line.address.port) == port}
+    listed_by_primary = {r.address for r in primary_view.replicas if str(r.address.port) == port}
     entries = [entry for _, sentinel in checkup.sentinels for entry in sentinel.monitored]
-    listed = {(peer.address, peer.run_id) for entry in entries for peer in entry.replica_details}
-    matches = {replica.address, *{a for a, run_id in listed if run_id == view.run_id}} & lines
+    listed_by_sentinels = {(peer.address, peer.run_id) for entry in entries for peer in entry.replica_details}
+    matches = {
+        replica.address,
+        *{a for a, run_id in listed_by_sentinels if run_id == view.run_id},
+    } & listed_by_primary
     if len(matches) == 1:
         return matches.pop()
-    # The replica's link is up, so one of these lines must belong to it.
-    others = {a for a, run_id in listed if run_id and run_id != view.run_id}
-    left = {a for a in lines - others if checkup.at(a) in (None, replica)}
-    return left.pop() if len(left) == 1 else None
+    # The replica's link is up, so one of the addresses that the primary lists must belong to this replica.
+    of_other_servers = {a for a, run_id in listed_by_sentinels if run_id and run_id != view.run_id}
+    candidates = {a for a in listed_by_primary - of_other_servers if checkup.at(a) in (None, replica)}
+    return candidates.pop() if len(candidates) == 1 else None

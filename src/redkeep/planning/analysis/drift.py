@@ -9,7 +9,7 @@ from redkeep.model.values import Value
 from redkeep.planning.hostfiles.redisconf import SECRET_SETTINGS, same_value
 
 #: Directives that do not predict the running value: lists of other things, values that depend on the start or the
-#: role, and values that the operating system lowers (rule file-limit).
+#: role, and values that the operating system lowers (see the check ``file-limit``).
 _NOT_COMPARED = frozenset(
     {"user", "loadmodule", "rename-command", "replicaof", "sentinel", "daemonize", "supervised", "maxclients"}
 )
@@ -20,7 +20,8 @@ _MAX_CHARS = 60
 class Difference(Value):
     """A setting whose ``running`` value differs from the configuration ``file``, or from the ``wanted`` value.
 
-    Those two are ``None`` if they are unknown or equal to ``running``. ``by_server``: the server wrote the file's line.
+    ``file`` and ``wanted`` (from the deployment file) are ``None`` if they are unknown or equal to ``running``.
+    ``by_server``: the server itself wrote this line of the configuration file.
     """
 
     name: str
@@ -44,7 +45,7 @@ class Difference(Value):
 
 
 def differences(node: Node) -> Iterator[Difference]:
-    """Yields the differences by name. Skips settings that could not be read or that this version lacks."""
+    """Yields the differences, sorted by setting name. Skips settings that could not be read or that this version lacks."""
     view, process = node.live_view, node.process
     if view is None or not view.config:
         return

@@ -77,7 +77,7 @@ VULNERABILITIES = (
             "valkey": {(7, 2): 11, (8, 0): 6, (8, 1): 4},
         },
     ),
-    # CVE record of CISA, August 2026: without a password, where TLS is on.
+    # CVE record of CISA, August 2026: can be exploited without a password if TLS is on.
     Vulnerability(
         "CVE-2026-81934",
         "anyone can run code on the host through the TLS port",
@@ -96,7 +96,7 @@ VULNERABILITIES = (
         tls=True,
         pre_auth=True,
     ),
-    # Release notes of July 2026. They do not name the fixed 7.2 release, so 7.2 is not checked (patch 0).
+    # Release notes of July 2026. They do not mention the fixed 7.2 release, so 7.2 is not checked (patch 0).
     Vulnerability(
         "CVE-2026-56684",
         "a client that may kill other connections can run code on the host through the TLS port",

@@ -22,7 +22,7 @@ _COMMON = """
 """
 COMMON = frozenset(_COMMON.split())
 
-#: In the form that ACL LIST shows.
+#: The SHA-256 of each common password, in the form that ACL LIST shows.
 COMMON_DIGESTS = frozenset(hashlib.sha256(word.encode()).hexdigest() for word in COMMON)
 
 

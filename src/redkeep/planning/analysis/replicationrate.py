@@ -17,27 +17,27 @@ def needs_second_sample(view: NodeView) -> bool:
         return False
     behind = max(view.offset - line.offset for line in view.replicas)
     backlog = number(view.info.get("repl_backlog_size"))
-    return behind > MAX_LAG_BYTES or _average(view) * BACKLOG_S > backlog
+    return behind > MAX_LAG_BYTES or _average_write_rate(view) * BACKLOG_S > backlog
 
 
 def write_rate(primary: Node, view: NodeView) -> float:
     """Returns the bytes per second sent to a replica, capped by the server's own average to ignore a single burst.
 
-    That average covers about 1.6 s. It measures replication output since 7.0, and all input before.
+    That average covers about 1.6 s. Since Redis 7.0 it measures replication output; in older versions, all input.
     """
     details = primary.details
     written = number(details.second_sample.get("master_repl_offset")) - view.offset
     if not details.second_sample or details.sample_seconds <= 0 or written <= 0:
         return 0.0
-    return min(written / details.sample_seconds, _average(view))
+    return min(written / details.sample_seconds, _average_write_rate(view))
 
 
 def input_rate(view: NodeView) -> float:
-    """Returns the bytes per second that the server receives. Stands in for the write rate if no replica is connected."""
+    """Returns the bytes per second that the server receives. Used as the write rate if no replica is connected."""
     return _bytes_per_second(view.info.get("instantaneous_input_kbps", "0"))
 
 
-def _average(view: NodeView) -> float:
+def _average_write_rate(view: NodeView) -> float:
     sent = view.info.get("instantaneous_output_repl_kbps")
     return input_rate(view) if sent is None else _bytes_per_second(sent) / max(1, len(view.replicas))
 

@@ -9,11 +9,12 @@ from collections.abc import Callable
 from redkeep.model.nodedetails import ServerLog
 from redkeep.model.values import Value
 
+#: The groups that a regular expression captured in the log.
 Groups = tuple[str, ...]
 #: Returns the commands that repair a cause, given the groups of its log pattern.
 Fix = Callable[[ServerLog, Groups], tuple[str, ...]]
 #: Log text that is safe to put into a command.
-_SAFE = re.compile(r"[\w./:*-]*", re.ASCII)
+_SAFE_IN_COMMAND = re.compile(r"[\w./:*-]*", re.ASCII)
 
 
 class StartFailure(Value):
@@ -52,13 +53,15 @@ def start_failure(log: ServerLog) -> StartFailure:
         return StartFailure("its program is missing", advice, (restart_command(log),))
     if result == "timeout" and log.properties.get("Type") == "notify":
         return StartFailure(
-            "it did not notify systemd that it is ready (Type=notify, and supervised is not systemd)",
+            "it did not notify systemd that it is ready (Type=notify, but `supervised systemd` is not set)",
             "make the server notify systemd:",
             (f"echo 'supervised systemd' >> {shlex.quote(log.config_file)}", restart_command(log)),
         )
-    last = next((line for line in reversed((*log.lines, *log.journal)) if line.strip()), "its log is empty")
+    last_line = next(
+        (line for line in reversed((*log.lines, *log.journal)) if line.strip()), "its log is empty"
+    )
     advice = "read the end of its log, fix the cause, and start it again:"
-    return StartFailure(_one_line(last), advice, (_log_command(log), restart_command(log)))
+    return StartFailure(_one_line(last_line), advice, (_log_command(log), restart_command(log)))
 
 
 def _from_log_line(log: ServerLog, match: re.Match[str], advice: str, fix: Fix | None) -> StartFailure:
@@ -70,7 +73,7 @@ def _from_log_line(log: ServerLog, match: re.Match[str], advice: str, fix: Fix |
             "container again. Its volume keeps the data",
         )
     groups = match.groups(default="")
-    if not all(map(_SAFE.fullmatch, groups)):  # applications can write any text into the log
+    if not all(map(_SAFE_IN_COMMAND.fullmatch, groups)):  # applications can write any text into the log
         return StartFailure(line, "read the end of its log:", (_log_command(log), restart_command(log)))
     return StartFailure(line, advice, (*(fix(log, groups) if fix else ()), restart_command(log)))
 
@@ -97,11 +100,11 @@ def _one_line(text: str) -> str:
     return " ".join(filter(None, lines))[:500]
 
 
-def _user(log: ServerLog) -> str:
+def _quoted_user(log: ServerLog) -> str:
     return shlex.quote(log.properties.get("User") or "root")
 
 
-def _folder(log: ServerLog) -> str:
+def _data_folder(log: ServerLog) -> str:
     return log.settings.get("dir") or DEFAULT_DATA_DIR
 
 
@@ -110,7 +113,7 @@ DEFAULT_DATA_DIR = "/var/lib/redis"
 
 
 def is_dedicated_folder(path: str) -> bool:
-    """Whether the folder may safely be given to the server's user, unlike ``/``, ``/root`` or ``/etc``."""
+    """Whether it is safe to make the server's user the owner of this folder. False for ``/``, ``/root`` or ``/etc``."""
     if ".." in path or re.match(r"/etc/+(?!redis|valkey|keydb)", path):
         return False
     return bool(
@@ -118,32 +121,32 @@ def is_dedicated_folder(path: str) -> bool:
     )
 
 
-def _chown(log: ServerLog, path: str, *, make: bool = False) -> tuple[str, ...]:
+def _chown(log: ServerLog, path: str, *, create: bool = False) -> tuple[str, ...]:
     """Returns the command that makes the server's user own the path. Empty for paths that other programs need."""
     if not is_dedicated_folder(path):
         return ()
     quoted = shlex.quote(path)
-    return (f"{f'mkdir -p {quoted} && ' if make else ''}chown -R {_user(log)}: {quoted}",)
+    return (f"{f'mkdir -p {quoted} && ' if create else ''}chown -R {_quoted_user(log)}: {quoted}",)
 
 
-def _label(folder: str) -> tuple[str, ...]:
+def _set_selinux_label(folder: str) -> tuple[str, ...]:
     """Returns the command that sets the SELinux label for server data, which a custom disk or folder lacks."""
     if not is_dedicated_folder(folder):
         return ()
     name, pattern = shlex.quote(folder), shlex.quote(f"{folder.rstrip('/')}(/.*)?")
-    labelled = f"semanage fcontext -a -t redis_var_lib_t {pattern}; restorecon -R {name}"
-    return (f"if selinuxenabled 2>/dev/null; then {labelled}; fi",)
+    commands = f"semanage fcontext -a -t redis_var_lib_t {pattern}; restorecon -R {name}"
+    return (f"if selinuxenabled 2>/dev/null; then {commands}; fi",)
 
 
 #: Directives that must not be commented out: the server would accept every client, or start without its data.
-_NEEDED = re.compile(
+_ESSENTIAL_DIRECTIVES = re.compile(
     r"requirepass|masterauth|primaryauth|user|aclfile|append|save|db|dir|tls|bind|protected|rename|port", re.I
 )
 
 
 def _comment_out(log: ServerLog, groups: Groups) -> tuple[str, ...]:
     number, directive = groups
-    if _NEEDED.match(directive) or not log.config_file:
+    if _ESSENTIAL_DIRECTIVES.match(directive) or not log.config_file:
         return ()
     return (f"sed -i '{int(number)}s/^/# /' {shlex.quote(log.config_file)}",)
 
@@ -155,27 +158,27 @@ def allow_write_command(unit: str, folder: str) -> str:
     return f"mkdir -p {drop_in} && printf {line} > {drop_in}/data.conf && systemctl daemon-reload"
 
 
-def _let_write(log: ServerLog, groups: Groups) -> tuple[str, ...]:
-    folder = _folder(log)
+def _allow_data_writes(log: ServerLog, groups: Groups) -> tuple[str, ...]:
+    folder = _data_folder(log)
     return (
         (allow_write_command(log.unit, folder), *_chown(log, folder)) if is_dedicated_folder(folder) else ()
     )
 
 
-def _log_file(log: ServerLog, groups: Groups) -> tuple[str, ...]:
+def _allow_log_writes(log: ServerLog, groups: Groups) -> tuple[str, ...]:
     path = log.file
     folder = path.rpartition("/")[0] or "/"
     if not is_dedicated_folder(path):
         return ()
     return (
-        *_chown(log, folder, make=True),
-        f"touch {shlex.quote(path)} && chown {_user(log)}: {shlex.quote(path)}",
+        *_chown(log, folder, create=True),
+        f"touch {shlex.quote(path)} && chown {_quoted_user(log)}: {shlex.quote(path)}",
     )
 
 
 def _repair_aof(log: ServerLog, groups: Groups) -> tuple[str, ...]:
-    """Since 7.0 the append-only file is a folder with a manifest."""
-    folder = _folder(log).rstrip("/")
+    """Returns the command that copies and repairs the append-only file. Since Redis 7.0, it is a folder with a manifest."""
+    folder = _data_folder(log).rstrip("/")
     multipart = ".aof." in groups[0]
     name = log.settings.get("appendfilename", "appendonly.aof")
     entry = log.settings.get("appenddirname", "appendonlydir") if multipart else name
@@ -191,26 +194,26 @@ def _repair_in_container(log: ServerLog, file: str) -> tuple[str, ...]:
     """Uses the image's repair tool, since the host may have none. ``file`` is relative to the working directory."""
     image, name = shlex.quote(log.properties["Image"]), shlex.quote(log.unit)
     tool = "valkey-check-aof" if "valkey" in image else "redis-check-aof"
-    folder = shlex.quote(_folder(log))
+    folder = shlex.quote(_data_folder(log))
     run = f"{log.container} run --rm -i --volumes-from {name} --entrypoint {tool} {image}"
     return (f"cp -a {folder} {folder}.damaged-$(date +%s) && yes | {run} --fix {shlex.quote(file)}",)
 
 
-def _repair_nodes(log: ServerLog, groups: Groups) -> tuple[str, ...]:
-    """Keeps the intact node lines and resets the epochs, which the server learns again.
+def _repair_nodes_conf(log: ServerLog, groups: Groups) -> tuple[str, ...]:
+    """Keeps the intact lines of nodes.conf and resets the epochs. The server gets them again from the other nodes.
 
-    Drops shard IDs, which may conflict (github.com/valkey-io/valkey/issues/2171). If its own line is lost, the server
-    starts as a new node.
+    Drops shard IDs, which may conflict (github.com/valkey-io/valkey/issues/2171). If the server's own line is lost,
+    the server starts as a new node.
     """
-    file = shlex.quote(f"{_folder(log)}/{log.settings.get('cluster-config-file', 'nodes.conf')}")
+    file = shlex.quote(f"{_data_folder(log)}/{log.settings.get('cluster-config-file', 'nodes.conf')}")
     return (
         f"f={file}; mv $f $f.damaged; grep -aE '^[0-9a-f]{{40}} .*connected' $f.damaged | sed 's/,shard-id=[0-9a-f]*//' > $f"
         "; echo 'vars currentEpoch 0 lastVoteEpoch 0' >> $f; chown --reference=$f.damaged $f; grep -q myself $f || rm $f",
     )
 
 
-def _bind(log: ServerLog, groups: Groups) -> tuple[str, ...]:
-    """Prefixes the address with ``-``, which lets the server start without it (6.2)."""
+def _make_bind_optional(log: ServerLog, groups: Groups) -> tuple[str, ...]:
+    """Prefixes the address with ``-``, so the server starts even if the host lacks this address (Redis 6.2 or later)."""
     address = re.escape(groups[0])
     return (f"sed -i -E '/^ *bind /s/(^| )({address})( |$)/\\1-\\2\\3/' {shlex.quote(log.config_file)}",)
 
@@ -226,12 +229,12 @@ _CAUSES: tuple[tuple[str, str, Fix | None], ...] = (
     (
         r"Can't open the log file: .*",
         "give the server write access to its log:",
-        _log_file,
+        _allow_log_writes,
     ),
     (
         r">>> 'dir .*'\n.*",
-        "give the server access to this folder (or correct dir, if the path is wrong):",
-        lambda log, groups: _chown(log, _folder(log), make=True),
+        "give the server access to this folder (or correct the setting `dir`, if the path is wrong):",
+        lambda log, groups: _chown(log, _data_folder(log), create=True),
     ),
     (
         r"at line (\d+)\n>>> '(\S*).*'\n.*",
@@ -262,17 +265,17 @@ _CAUSES: tuple[tuple[str, str, Fix | None], ...] = (
     (
         r".*: Read-only file system.*",
         "systemd keeps the server from writing there (ProtectSystem). Allow its data folder:",
-        _let_write,
+        _allow_data_writes,
     ),
     (
         r"/run/systemd/unit-root(/[^:\s]+): No such file or directory",
-        "its unit names a folder that is gone:",
-        lambda log, groups: _chown(log, groups[0], make=True),
+        "its systemd unit refers to a folder that no longer exists:",
+        lambda log, groups: _chown(log, groups[0], create=True),
     ),
     (
         r"Unrecoverable error: corrupted cluster config file.*",
         "its nodes.conf is damaged. Keep a copy, and start with the intact lines. The node gets the rest from the Cluster:",
-        _repair_nodes,
+        _repair_nodes_conf,
     ),
     (
         r"Can't resolve (?:instance|master) hostname.*",
@@ -287,12 +290,12 @@ _CAUSES: tuple[tuple[str, str, Fix | None], ...] = (
     (
         r".*: Permission denied.*",
         "let the server's user write into its data folder, and set the SELinux label if needed:",
-        lambda log, groups: (*_chown(log, _folder(log)), *_label(_folder(log))),
+        lambda log, groups: (*_chown(log, _data_folder(log)), *_set_selinux_label(_data_folder(log))),
     ),
     (
         r".*socket (\S+?):?\d*: bind: Cannot assign requested address",
-        "this host has no such address (any more). To start without it:",
-        _bind,
+        "this host has no such address (any more). To start the server without this address:",
+        _make_bind_optional,
     ),
     (
         r".*:(\d+): bind: Address already in use",

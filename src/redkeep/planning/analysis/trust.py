@@ -1,7 +1,8 @@
 """Decides which servers may be sent a password. A foreign node must not get it just because another node lists it.
 
-Addresses that the user named get the password. A discovered node gets it in these cases:
-- a server that got the password lists it, and it is on the machine or in the private subnet of a named address;
+Addresses that the user gave (``named``) get the password. A discovered node gets it in these cases:
+- a server that got the password lists the node, and the node is on the same machine or in the same private subnet
+  as an address that the user gave;
 - its certificate was signed by a CA that the user gave;
 - the user trusts all discovered nodes.
 The password is never sent in clear text to a public address, unless the user allows it.
@@ -23,8 +24,9 @@ _SUBNET_PREFIX = {4: 24, 6: 64}
 class Peer(Value):
     """A server that could get a password. ``address`` is an IP address (names are already resolved).
 
-    ``named``: the user named it. ``from_trusted``: a server that got the password lists it. ``encrypted``: uses TLS with a
-    verified certificate. ``own_ca``: verified against the user's own CA, which signs no foreign servers.
+    ``named``: the user gave this address. ``from_trusted``: a server that got the password lists this peer.
+    ``encrypted``: the peer uses TLS with a verified certificate. ``own_ca``: the certificate was verified against the
+    user's own CA, which signs no foreign servers.
     """
 
     address: str
@@ -35,7 +37,7 @@ class Peer(Value):
 
 
 class PasswordPolicy(Value):
-    """Decides which peers get the password. ``named``: the IP addresses that the user named."""
+    """Decides which peers get the password. ``named``: the IP addresses that the user gave."""
 
     named: frozenset[str] = frozenset()
     trust_discovered: bool = False

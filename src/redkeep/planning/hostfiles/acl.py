@@ -15,7 +15,7 @@ as SHA-256. Every line begins with ``reset``, so it works both in an aclfile and
 ``acl_changes`` compares the lines with ACL LIST. Since 7.2, a server prints the command rules as given, except those
 that a later rule overrides. Up to 7.0, it stores a bitmap and derives new rules from that (``ACLDescribe...Rules`` in
 acl.c). So we compare the commands that the rules allow. For 6.2 and older, we write the rules as the server prints
-them. Selectors (7.0) are printed last, in parentheses.
+them. Selectors (7.0 or later) are printed last, in parentheses.
 """
 
 from __future__ import annotations
@@ -45,9 +45,9 @@ ROLES = ("app", "admin", "replication", "sentinel", "gate", "watch")
 
 
 class Secrets(Value):
-    """The passwords. ``app`` is ``None`` where the file says ``auth: none``.
+    """The passwords. ``app`` is ``None`` if the deployment file sets ``auth: none``.
 
-    ``previous`` (by the same names) are passwords that still work while a rotation is under way.
+    ``previous``: field name -> the old password, which still works during a rotation.
     """
 
     app: str | None = field(repr=False)
@@ -60,8 +60,8 @@ class Secrets(Value):
 
 
 #: Sentinels trust every message on this channel of a monitored server (``sentinelProcessHelloMessage`` in sentinel.c).
-#: A forged one can name another primary, which then gets all replicas and passwords, or an epoch that blocks
-#: failovers.
+#: A forged message can announce another primary, which then gets all replicas and passwords. It can also announce
+#: an epoch that blocks failovers.
 HELLO = "__sentinel__:hello"
 
 #: Patterns that match every channel except HELLO, since an ACL rule cannot exclude a channel: names that differ in a
@@ -86,14 +86,15 @@ _EVENTS = " ".join(
 #: Redis documentation, "ACL rules for Sentinel and replicas"; SYNC for Valkey's dual-channel replication (measured on 8.1).
 _REPLICATION = "+psync +sync +replconf +ping"
 
-#: The same page, and sentinel.c: monitoring, hello messages, REPLICAOF in a transaction with CONFIG REWRITE and
-#: CLIENT KILL, and SCRIPT KILL for a primary that hangs in a script.
+#: From the same documentation page, and sentinel.c: monitoring, hello messages, REPLICAOF in a transaction with
+#: CONFIG REWRITE and CLIENT KILL, and SCRIPT KILL for a primary that hangs in a script.
 _SENTINEL_ON_SERVER = (
     "+ping +info +role +publish +subscribe +multi +exec +slaveof +replicaof +config|rewrite "
     "+client|setname +client|kill +script|kill"
 )
 
-#: A write that changes nothing, and what redis_exporter reads. No access to keys and values, or to the slow log.
+#: Allows a test write that changes nothing, and the commands of redis_exporter. No access to the application's keys
+#: and values, or to the entries of the slow log.
 _WATCH = "+ping +info +setrange +cluster|nodes +cluster|info +client|setname +latency|latest +slowlog|len"
 PROBE = "redkeep:probe"
 
@@ -282,7 +283,7 @@ def unmanaged_users(listed: Iterable[str], saved: Iterable[str] = ()) -> tuple[s
 
 #: Words that state a default, or that only some versions print (``alldbs``: Valkey 9.1.0, not 9.1.2).
 _IGNORED_WORDS = frozenset(("reset", "resetchannels", "resetkeys", "sanitize-payload", "alldbs", "-@all"))
-_SPELLINGS = {"allkeys": "~*", "allchannels": "&*", "allcommands": "+@all", "nocommands": "-@all"}
+_SYNONYMS = {"allkeys": "~*", "allchannels": "&*", "allcommands": "+@all", "nocommands": "-@all"}
 
 
 #: A Sentinel has few commands, so up to 7.0 it describes users by these categories (seen on 6.2.14 and 7.0.15).
@@ -295,7 +296,10 @@ _SENTINEL_CATEGORIES = {
 
 
 def _canonical(line: str, engine: Engine | None = None) -> tuple[tuple[tuple[str, ...], frozenset[str]], ...]:
-    """Returns the permissions of the user and each selector in comparable form. ``engine`` expands rules to commands."""
+    """Returns the permissions of the user and each selector in comparable form.
+
+    With ``engine``, expands rules to commands.
+    """
     parts = (part.rstrip(")").split() for part in " ".join(line.split()[2:]).split(" ("))
     return tuple(_rights(words, engine) for words in parts)
 
@@ -305,13 +309,13 @@ def _rights(words: list[str], engine: Engine | None) -> tuple[tuple[str, ...], f
 
     Older servers print single commands in hash table order, which changes at every start.
     """
-    spelled = [_SPELLINGS.get(word, word) for word in words]
-    rules = [word for word in spelled if word not in _IGNORED_WORDS]
+    normalized = [_SYNONYMS.get(word, word) for word in words]
+    rules = [word for word in normalized if word not in _IGNORED_WORDS]
     if any(rule.startswith("+sentinel|") for rule in rules):
         return (), _sentinel_commands(rules)
     if engine:
         others = (r for r in rules if r[0] not in "+-" or not commands_in(r[1:], engine))
-        return tuple(sorted(allowed(spelled, engine))), frozenset(others)
+        return tuple(sorted(allowed(normalized, engine))), frozenset(others)
     categories = tuple(word for word in rules if word[1:2] == "@")
     return categories, frozenset(rules) - frozenset(categories)
 

@@ -26,8 +26,8 @@ class GateSettings(Value):
 
     ``address`` is what this node announces (what Sentinels report when it is the primary); ``aliases`` are its other
     addresses. ``peers`` are all other servers of the deployment, since in a Cluster they may change shards.
-    ``server`` is the engine's binary. Without a ``cli`` the gate speaks the protocol itself, which does not work with
-    TLS.
+    ``server`` is the engine's binary. ``cli`` is the path of redis-cli or valkey-cli. Without it, the gate sends
+    RESP over a socket itself, which does not work with TLS.
     """
 
     mode: Mode

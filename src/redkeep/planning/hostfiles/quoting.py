@@ -71,7 +71,8 @@ def url_word(value: str) -> str:
 def redis_url(address: Address, *, user: str = "", password: str | None = None, tls: bool = False) -> str:
     """Returns ``redis://user:password@host:port``.
 
-    Name the default user too: ``redis-cli -u`` (7.0.15) reads ``:password@`` as an empty user name, which is refused.
+    Pass ``user`` even for the default user: ``redis-cli -u`` (7.0.15) reads ``:password@`` as an empty user name,
+    which is refused.
     """
     login = "" if password is None else f"{url_word(user)}:{url_word(password)}@"
     return f"{'rediss' if tls else 'redis'}://{login}{address}"

@@ -2,7 +2,8 @@
 
 Two files, node.conf and managed.conf, replace the usual valkey.conf or redis.conf.
 A server starts as ``SERVER data/node.conf --include conf/managed.conf``. Redkeep writes managed.conf, which is read
-last. The server rewrites node.conf. This survives CONFIG REWRITE and failovers (tested on Redis 7.0 and Valkey 9.1).
+last. The server rewrites node.conf. So Redkeep's settings survive CONFIG REWRITE and failovers (tested on Redis 7.0
+and Valkey 9.1).
 Redkeep writes a Sentinel's file only once, and later changes it with SENTINEL commands.
 """
 
@@ -18,7 +19,7 @@ from redkeep.model.values import Value
 from redkeep.planning.hostfiles.layout import Layout, NodePaths
 from redkeep.planning.hostfiles.quoting import quote
 
-#: Snapshots after 1 change in an hour, 100 in five minutes, 10,000 in one: the engines' own default since 7.0.
+#: Snapshots after 1 change in an hour, 100 in five minutes, 10,000 in one minute: the engines' own default since 7.0.
 SAVE_POINTS = "3600 1 300 100 60 10000"
 
 #: Seconds. Some cloud networks drop idle connections sooner than the engines' default of 300 s.
@@ -38,7 +39,7 @@ CREATION_SETTINGS = {
 #: Milliseconds of timeout per node. All nodes ping each other twice per timeout, which would overload a large Cluster.
 CREATION_TIMEOUT_PER_NODE = 30
 
-#: Second names of settings in ``DEFAULTS``, except those that ``model/managedsettings.py`` converts.
+#: Aliases of settings in ``DEFAULTS``, except those that ``model/managedsettings.py`` converts.
 _OTHER_NAMES = {
     "lua-time-limit": "busy-reply-threshold",
     "repl-ping-replica-period": "repl-ping-slave-period",
@@ -219,7 +220,7 @@ def sentinel_settings(spec: Spec) -> dict[str, str]:
     return {
         "quorum": str(spec.quorum),
         "down-after-milliseconds": str(spec.timing.detection_ms),
-        # A Sentinel that lost a vote tries again after twice this: the default means six minutes without a primary.
+        # A Sentinel that lost a vote retries after twice this timeout. The default means six minutes without a primary.
         "failover-timeout": str(spec.timing.failover_timeout_ms),
         "parallel-syncs": "1",
     }
@@ -251,7 +252,7 @@ def event_flags(flags: str) -> set[str]:
 
 
 def _buffer_limits(value: str) -> dict[str, tuple[int | str, ...]]:
-    """Parses ``replica 256mb 64mb 60`` into limits by client class, in bytes. Unnamed classes keep their limits."""
+    """Parses ``replica 256mb 64mb 60`` into limits by client class, in bytes. The value may omit classes."""
     words = value.lower().split()
     limits: dict[str, tuple[int | str, ...]] = {}
     for kind, hard, soft, seconds in zip(words[::4], words[1::4], words[2::4], words[3::4], strict=False):

@@ -7,7 +7,7 @@ from redkeep.planning.hostfiles.layout import Layout, NodePaths
 #: A server needs a descriptor for each client and some of its own; the engines ask for maxclients (10,000) + 32.
 OPEN_FILES = 65536
 
-#: The kernel's own default since 5.4; a server asks for 511.
+#: Maximum length of the queue of new connections. The default since Linux 5.4; a server asks for 511 (tcp-backlog).
 SOMAXCONN = 4096
 
 

@@ -1,8 +1,8 @@
 """Decides which addresses each node binds and announces, and lists the traffic that crosses public networks.
 
-A server announces the same address to peers and clients; only newer engines in Cluster mode can announce two. So if
-an application or server is outside the network, all servers announce public addresses. Hosts in the same network then
-reach each other through the provider's NAT (hairpin).
+A server announces the same address to peers and clients; only newer versions in Cluster mode can announce two. So if
+an application or a server is in another network, all servers announce public addresses. Hosts in the same network
+then reach each other through the provider's NAT (hairpin).
 """
 
 from __future__ import annotations
@@ -35,10 +35,11 @@ class NetworkDecisions(Value):
     """The decisions made when the deployment was created, as stored on its hosts.
 
     Applications depend on the addresses, so the decisions stay when hosts are added, removed or down. They change
-    only with the deployment file, or with a host that the others cannot reach by its private address.
+    only if the deployment file changes, or if the other hosts cannot reach a new host by its private address.
     """
 
     address_mode: str
+    #: the value of the key ``clients`` in the deployment file at that time: ``private`` or ``public``
     clients: str
     tls: bool
     #: host -> the address that its servers announce
@@ -50,7 +51,7 @@ class NetworkDecisions(Value):
 
 
 class AddressPlan(Value):
-    """The addresses of all hosts, and the reason for them.
+    """The addresses of all hosts, and the reason (``why``) for the address mode.
 
     ``notes``: what was discovered on the hosts. ``suggestion``: a hint on how to switch to private addresses.
     """
@@ -83,7 +84,7 @@ class AddressPlan(Value):
 
 
 class TlsDecision(Value):
-    """``clear_text``: the unencrypted traffic over public addresses, which the user has to accept."""
+    """Whether TLS is on, and why. ``clear_text``: unencrypted traffic over public addresses, which the user must accept."""
 
     on: bool
     why: str
@@ -98,36 +99,48 @@ def addresses(
 ) -> AddressPlan:
     """Chooses the addresses of all hosts. Without ``engine``, assumes no support for a separate client address.
 
-    ``decided``: the decisions of an existing deployment. A Cluster keeps announcing public addresses after an
-    upgrade, too. Otherwise, during the rolling restart, old nodes would give clients the private addresses of
-    upgraded nodes (measured: 16 s without writes for such a client).
+    ``decided``: the decisions of an existing deployment. A Cluster keeps announcing public addresses even after an
+    upgrade to a version that supports a separate client address. Otherwise, during the rolling restart, old nodes would
+    give clients the private addresses of upgraded nodes (measured: such a client could not write for 16 s).
 
     Raises ``SpecError`` if a required address is neither in the deployment file nor found on the host. Unreachable
-    hosts are exempt.
+    hosts are not checked.
     """
-    only = spec.hosts[0]
-    if spec.is_local and not (only.private or only.public):
-        here = HostAddresses(LOOPBACK, announce=LOOPBACK, bind=(LOOPBACK,))
+    first_host = spec.hosts[0]
+    if spec.is_local and not (first_host.private or first_host.public):
+        loopback = HostAddresses(LOOPBACK, announce=LOOPBACK, bind=(LOOPBACK,))
         return AddressPlan(
-            {only.name: here}, "private", "everything is on this machine, and announces 127.0.0.1", ()
+            {first_host.name: loopback},
+            "private",
+            "everything is on this machine, and announces 127.0.0.1",
+            (),
         )
     facts = facts or {}
     known = {name: f for name, f in facts.items() if isinstance(f, HostFacts)}
-    before = decided.announced if decided else {}
-    detected = {h.name: detect_addresses(h, known.get(h.name), before.get(h.name, "")) for h in spec.hosts}
-    if any(not addrs.public for host, addrs in detected.items() if host in known and host not in before):
+    announced_before = decided.announced if decided else {}
+    detected = {
+        h.name: detect_addresses(h, known.get(h.name), announced_before.get(h.name, "")) for h in spec.hosts
+    }
+    if any(
+        not addrs.public for host, addrs in detected.items() if host in known and host not in announced_before
+    ):
         decided = None  # a new host has no public address, so the others may have to announce private ones
     mode, why = _choose_mode(spec, detected, engine, decided)
     # The addresses of an unreachable host cannot be detected now.
-    _require(spec, {h: a for h, a in detected.items() if not isinstance(facts.get(h), Unreachable)}, mode)
-    plan = {host: _choose_addresses(addrs, mode, before.get(host, "")) for host, addrs in detected.items()}
+    _require_addresses(
+        spec, {h: a for h, a in detected.items() if not isinstance(facts.get(h), Unreachable)}, mode
+    )
+    plan = {
+        host: _choose_addresses(addrs, mode, announced_before.get(host, ""))
+        for host, addrs in detected.items()
+    }
     notes = tuple(addrs.note for addrs in detected.values() if addrs.note)
     suggestion = ""
-    one_network_with_nat = len(_networks(detected)) == 1 and not _all_direct(detected)
+    one_network_with_nat = len(_hosts_per_network(detected)) == 1 and not _no_host_behind_nat(detected)
     if mode != "private" and spec.clients == "private" and one_network_with_nat:
         suggestion = (
-            "all hosts are in one network now. If all applications are there too, remove public: from the hosts: then "
-            "servers announce private addresses"
+            "all hosts are in one network now. If all applications are there too, remove the key `public` "
+            "from each host. Then servers announce private addresses"
         )
     return AddressPlan(plan, mode, why, tuple(_public_traffic(spec, plan, mode)), notes, suggestion)
 
@@ -150,7 +163,7 @@ def decide_tls(
     public_traffic = plan.public_traffic
     if spec.tls is True and not engine.tls:
         raise SpecError(
-            f"tls: true, and {engine} was built without TLS",
+            f"the file sets `tls: true`, but {engine} was built without TLS",
             where=f"engine: source: {spec.engine.source}",
             next="use the distribution's package or a tarball, or write tls: false",
         )
@@ -169,8 +182,8 @@ def decide_tls(
     return TlsDecision(False, f"{engine} was built without TLS", public_traffic)
 
 
-def _networks(hosts: Mapping[str, HostAddresses]) -> Counter[str]:
-    """Counts the hosts in each network. A host whose network is unknown does not add one."""
+def _hosts_per_network(hosts: Mapping[str, HostAddresses]) -> Counter[str]:
+    """Counts the hosts in each network. Ignores hosts whose network is unknown."""
     return Counter(host.network for host in hosts.values() if host.network)
 
 
@@ -180,64 +193,73 @@ def _choose_mode(
     engine: Engine | None,
     decided: NetworkDecisions | None,
 ) -> tuple[AddressMode, str]:
-    networks = _networks(detected)
-    several = len(networks) > 1
-    outside = spec.clients == "public"
+    networks = _hosts_per_network(detected)
+    several_networks = len(networks) > 1
+    public_clients = spec.clients == "public"
     was_public = decided is not None and decided.public and any(addrs.public for addrs in detected.values())
-    if decided and was_public and not several and decided.clients == spec.clients == "private":
+    if decided and was_public and not several_networks and decided.clients == spec.clients == "private":
         return "public", "servers announce public addresses, unchanged since the first apply"
-    if not several and not outside:
+    if not several_networks and not public_clients:
         return "private", "private, because applications and servers are in one network"
-    if several:
-        prefix = "applications are outside, and " if outside else ""
+    if several_networks:
+        prefix = "applications are outside the hosts' networks, and " if public_clients else ""
         why = f"public, because {prefix}the hosts are in {len(networks)} networks"
         shared = [name for name, count in networks.items() if count > 1]
         hairpin = (
             f"; hosts within {', '.join(shared[:4])} reach each other through their provider's NAT (hairpin)"
         )
-        return "public", why + (hairpin if shared and not _all_direct(detected) else "")
+        return "public", why + (hairpin if shared and not _no_host_behind_nat(detected) else "")
     has_client_address = spec.mode == "cluster" and engine and engine.supports(Capability.CLIENT_ADDRESS)
     if has_client_address and not was_public:
         return (
             "client-address",
             f"servers use private addresses, and {engine} announces a separate public address to clients",
         )
-    if _all_direct(detected) or spec.nodes_total + spec.sentinels == 1:
-        return "public", "applications are outside: servers announce their public addresses"
-    reason = f", as {engine} has no separate address for clients" if spec.mode == "cluster" and engine else ""
+    if _no_host_behind_nat(detected) or spec.nodes_total + spec.sentinels == 1:
+        return (
+            "public",
+            "applications are outside the hosts' network: servers announce their public addresses",
+        )
+    reason = (
+        f", because {engine} has no separate address for clients" if spec.mode == "cluster" and engine else ""
+    )
     if has_client_address:
         reason = ", unchanged since the first apply"
-    why = f"applications are outside: servers announce public addresses, to each other as well{reason}"
+    why = f"applications are outside the hosts' network: servers announce public addresses, to each other as well{reason}"
     return "hairpin", f"{why}; hosts reach each other through their provider's NAT (hairpin)"
 
 
-def _all_direct(detected: Mapping[str, HostAddresses]) -> bool:
+def _no_host_behind_nat(detected: Mapping[str, HostAddresses]) -> bool:
     return all(host.direct for host in detected.values())
 
 
-def _require(spec: Spec, detected: Mapping[str, HostAddresses], mode: AddressMode) -> None:
+def _require_addresses(spec: Spec, detected: Mapping[str, HostAddresses], mode: AddressMode) -> None:
     """Raises one ``SpecError`` for all hosts that lack a required address, so that one edit fixes them all."""
     no_private = [host for host, addrs in detected.items() if not addrs.private]
     if no_private and mode in ("private", "client-address"):
         raise SpecError(
             f"the private address of {listed(no_private, 4)} could not be found on the host",
             where=f"hosts: {listed(no_private, 4)}",
-            next="add private: with the host's address inside its network",
+            next="add the key `private` with the host's address inside its network",
         )
     no_public = [host for host, addrs in detected.items() if not addrs.public]
     if no_public and mode != "private":
         reason = (
-            "applications are outside" if spec.clients == "public" else "the other hosts use public addresses"
+            "applications are outside the hosts' network"
+            if spec.clients == "public"
+            else "the other hosts use public addresses"
         )
         logins = {host: spec.host(host).ssh_host for host in no_public}
-        guess = ", ".join(f"{host}: {ssh}" for host, ssh in logins.items() if ssh not in (host, "local"))
+        ssh_addresses = ", ".join(
+            f"{host}: {ssh}" for host, ssh in logins.items() if ssh not in (host, "local")
+        )
         raise SpecError(
             f"no public address is known for {listed(no_public, 4)}, and {reason}",
             where=f"hosts: {listed(no_public, 4)}",
-            next="add public: with the host's public address"
-            + (f" (ssh uses {guess})" if guess else "")
-            + ". Or, if private addresses are routed between all hosts, write the same network: for all of them, "
-            "and no public:",
+            next="add the key `public` with the host's public address"
+            + (f" (ssh uses {ssh_addresses})" if ssh_addresses else "")
+            + ". Or, if private addresses are routed between all hosts, give all hosts the same value for the key "
+            "`network`, and remove the key `public`",
         )
 
 
@@ -269,16 +291,16 @@ def _public_traffic(spec: Spec, hosts: Mapping[str, HostAddresses], mode: Addres
     ]
     if public_hosts and len(hosts) > 1 and spec.nodes_total + spec.sentinels > 1:
         traffic = _SERVER_TRAFFIC[spec.mode]
-        networks = _networks(hosts)
+        networks = _hosts_per_network(hosts)
         if len(networks) > 1:
             yield f"hosts of {listed(sorted(networks), 4)}: {traffic}, over the internet"
         shared = sorted(name for name, count in networks.items() if count > 1)
         if shared or not networks:
             within = f"hosts within {listed(shared, 4)}" if shared else "hosts"
-            route = "their network" if _all_direct(hosts) else "their provider's NAT"
+            route = "their network" if _no_host_behind_nat(hosts) else "their provider's NAT"
             yield f"{within}: {traffic}, over {route}, by public addresses"
-    outside = spec.clients == "public"
-    if outside or public_hosts:
-        names = listed(hosts if outside else public_hosts, 4)
-        route = "the internet" if outside or mode == "public" else "their network, by public addresses"
+    public_clients = spec.clients == "public"
+    if public_clients or public_hosts:
+        names = listed(hosts if public_clients else public_hosts, 4)
+        route = "the internet" if public_clients or mode == "public" else "their network, by public addresses"
         yield f"applications and {names}: commands, replies and passwords, over {route}"

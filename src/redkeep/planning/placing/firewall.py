@@ -92,8 +92,8 @@ def open_ports_warning(spec: Spec, rules: Iterable[InboundRule]) -> str:
 def _client_sources(spec: Spec, address: str) -> list[tuple[str, str]]:
     if spec.allow_from:
         return [(source, "applications (allow_from)") for source in merge_cidrs(spec.allow_from)]
-    if (inside := private_range(address)) and spec.clients == "private":
-        return [(inside, "applications; narrow it to their subnet, or set allow_from")]
+    if (private_network := private_range(address)) and spec.clients == "private":
+        return [(private_network, "applications; narrow it to their subnet, or set allow_from")]
     return [(ANYWHERE[":" in address], "applications, from anywhere; set allow_from to narrow it")]
 
 
@@ -110,11 +110,12 @@ def firewall(
 ) -> str:
     """Returns the host's nftables table, or an empty string if it needs none.
 
-    The table covers only our ports and replaces itself when reloaded. ``allow_from`` closes all of them to other
-    sources. The Cluster bus has no password, and an attacker's MEET can take all slots (measured). So without TLS the
-    bus is open only to the deployment's hosts, and closed to other users of these hosts.
+    The table covers only our ports and replaces itself when reloaded. If the file sets ``allow_from``, these ports are
+    closed to all other sources. The Cluster bus has no password, and an attacker who sends MEET can take all slots
+    (measured). So without TLS the bus is open only to the deployment's hosts, and closed to other users of these hosts.
 
-    ``nft``: the host supports nftables. Without TLS it then always gets a table. ``user``: the system user of the servers.
+    ``nft``: the host supports nftables. Without TLS, such a host always gets a table.
+    ``user``: the system user of the servers.
     ``former``: addresses of hosts that were removed while unreachable. They may connect, because a former primary there
     accepts writes until its Sentinel reaches the new primary and demotes it (measured).
     """
@@ -130,23 +131,23 @@ def firewall(
     chains: dict[str, list[str]] = {}
     if filters_sources:
         peers = {a for h in plan.hosts.values() for a in (h.private, h.public) if a}
-        accepted = [f'{m} accept comment "the deployment\'s hosts"' for m in _matches("saddr", peers)]
+        accepted = [f'{m} accept comment "the deployment\'s hosts"' for m in _address_matches("saddr", peers)]
         if spec.allow_from:
             for why, sources in (("allow_from", spec.allow_from), ("former hosts", former)):
-                action = f'tcp dport {_set(ports)} accept comment "{why}"'
-                accepted += [f"{m} {action}" for m in _matches("saddr", sources)]
+                action = f'tcp dport {_port_set(ports)} accept comment "{why}"'
+                accepted += [f"{m} {action}" for m in _address_matches("saddr", sources)]
         filtered = ports | bus_ports if spec.allow_from else bus_ports
         chains["ours"] = ['iifname "lo" accept', *accepted, "drop"]
-        chains["input"] = [_HOOK.format("input"), f"tcp dport {_set(filtered)} jump ours"]
+        chains["input"] = [_HOOK.format("input"), f"tcp dport {_port_set(filtered)} jump ours"]
         if bus_ports:
             # Every node trusts this host's address, so other local users must not reach the bus.
-            targets = _matches("daddr", (*peers, "127.0.0.0/8", "::1"))
-            rejected = [f"{m} tcp dport {_set(bus_ports)} {other_users} reject" for m in targets]
+            targets = _address_matches("daddr", (*peers, "127.0.0.0/8", "::1"))
+            rejected = [f"{m} tcp dport {_port_set(bus_ports)} {other_users} reject" for m in targets]
             chains["output"] = [_HOOK.format("output"), *rejected]
     if guards_listeners:
         # While a server is stopped, any local user could listen on its port and collect the passwords of
         # applications, replicas, Sentinels and Redkeep. So drop the SYN-ACK of such a listener.
-        syn_ack = f"tcp sport {_set(ports | bus_ports)} tcp flags & (syn | ack) == syn | ack"
+        syn_ack = f"tcp sport {_port_set(ports | bus_ports)} tcp flags & (syn | ack) == syn | ack"
         chains["answers"] = [_HOOK.format("output"), f"{syn_ack} {other_users} drop"]
     table = f"table inet {units.table(spec.name)}"
     header = (
@@ -158,7 +159,7 @@ def firewall(
     return "\n".join([*lines, "}", ""])
 
 
-def _matches(direction: str, addresses: Iterable[str]) -> Iterator[str]:
+def _address_matches(direction: str, addresses: Iterable[str]) -> Iterator[str]:
     """Yields one nftables match per address family. ``direction`` is ``saddr`` or ``daddr``."""
     networks = merge_cidrs(addresses)  # nftables refuses ranges that overlap
     for family, is_ipv6 in (("ip", False), ("ip6", True)):
@@ -166,5 +167,5 @@ def _matches(direction: str, addresses: Iterable[str]) -> Iterator[str]:
             yield f"{family} {direction} {{ {', '.join(members)} }}"
 
 
-def _set(ports: Iterable[int]) -> str:
+def _port_set(ports: Iterable[int]) -> str:
     return f"{{ {', '.join(map(str, to_ranges(ports)))} }}"

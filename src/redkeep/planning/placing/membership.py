@@ -16,8 +16,9 @@ from redkeep.model.topology import NodeView, Role, Unreachable
 from redkeep.model.values import Value
 from redkeep.planning.placing.placement import NodeRoles, PlacedNode, Placement, host_of, place, port_of
 
-#: The stored record of a host, used to find it after it leaves the deployment file. Keys: ``entry`` (its part of the
-#: file), ``private`` and ``public`` (configured or detected addresses), ``announce`` (the address its nodes announce).
+#: The stored record of a host, used to find the host after it is removed from the deployment file. Keys: ``entry`` (its
+#: part of the file), ``private`` and ``public`` (configured or detected addresses), ``announce``
+#: (the address its nodes announce).
 HostEntry = Mapping[str, Any]
 
 
@@ -63,7 +64,7 @@ class Membership(Value):
 def plan_membership(
     spec: Spec, stored: StoredMembership | None, actual_roles: Mapping[str, ObservedRole] | None = None
 ) -> Membership:
-    """Returns the nodes that stay, join and leave. ``actual_roles`` count only if the membership changes."""
+    """Returns the nodes that stay, join and leave. ``actual_roles`` are used only if the membership changes."""
     if stored is None:
         return Membership(place(spec))
     staying, leaving_names = _split_nodes(spec, stored, {})
@@ -80,7 +81,7 @@ def plan_membership(
     removed = {n.host for n in leaving} - {h.name for h in spec.hosts}
     entries = {h: stored.entries.get(h, {}) for h in sorted(removed)}
     return Membership(
-        placement, leaving, _joining(spec, stored, staying, leaving_names, actual_roles or {}), entries
+        placement, leaving, _joining_shards(spec, stored, staying, leaving_names, actual_roles or {}), entries
     )
 
 
@@ -152,7 +153,7 @@ def _removal_rank(
     )
 
 
-def _joining(
+def _joining_shards(
     spec: Spec,
     stored: StoredMembership,
     staying: NodeRoles,

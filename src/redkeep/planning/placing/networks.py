@@ -29,11 +29,11 @@ class HostAddresses(Value):
     private: str = ""
     public: str = ""
     network: str = ""
-    #: The public address is on an interface: no NAT in between.
+    #: Whether the public address is on one of the host's own interfaces, so that there is no NAT.
     direct: bool = False
-    #: The source address of its traffic to the internet.
+    #: The source address of the host's traffic to the internet.
     outgoing_address: str = ""
-    #: For the user: where the private address was found, if the deployment file does not name it.
+    #: For the user: where the private address was found, if the deployment file does not set it.
     note: str = ""
 
     # Chosen in addresses.py:
@@ -41,7 +41,7 @@ class HostAddresses(Value):
     announce: str = ""
     #: A separate address for clients, if the engine supports one.
     client_announce: str = ""
-    #: The first one is also the source of outgoing connections (Redis 6.2).
+    #: The addresses to listen on. The first one is also the source address of outgoing connections (Redis 6.2).
     bind: tuple[str, ...] = ()
 
     @property
@@ -66,7 +66,8 @@ def cidr(address: str) -> str:
 def detect_addresses(host: HostSpec, facts: HostFacts | None, announced: str = "") -> HostAddresses:
     """Returns the host's addresses from the deployment file, or else from its facts.
 
-    ``announced``: the address that its servers announce now. It stays if the host gets an additional address.
+    ``announced``: the address that the host's servers announce now. This address is kept if the host gets an
+    additional address.
     """
     private, note = host.private or "", ""
     if facts:
@@ -74,7 +75,7 @@ def detect_addresses(host: HostSpec, facts: HostFacts | None, announced: str = "
             raise SpecError(
                 f"{private} is not an address of {host.name}",
                 where=f"hosts: {host.name}: private",
-                next=f"the host has {', '.join(facts.addresses)}: write one of these, or leave private out",
+                next=f"the host has {', '.join(facts.addresses)}: write one of these, or remove the key `private`",
             )
         if not private and (private := _internal_address(facts, announced)):
             source = (
@@ -83,7 +84,7 @@ def detect_addresses(host: HostSpec, facts: HostFacts | None, announced: str = "
                 else "its only private address"
             )
             note = f"{host.name}: address {private} was found on the host, {source}"
-    on_interfaces = [a for a in facts.addresses if _usable(a) and not is_private(a)] if facts else []
+    on_interfaces = [a for a in facts.addresses if _is_usable(a) and not is_private(a)] if facts else []
     public = host.public or (private if private and not is_private(private) else "")
     if not public and (announced in on_interfaces or len(on_interfaces) == 1):
         public = announced if announced in on_interfaces else on_interfaces[0]
@@ -113,7 +114,7 @@ def _internal_address(facts: HostFacts, announced: str) -> str:
     This is usually the source of the default route. If that is public and the host has exactly one private address,
     the host has a second interface for the private network.
     """
-    usable = [address for address in facts.addresses if _usable(address)]
+    usable = [address for address in facts.addresses if _is_usable(address)]
     outgoing = facts.outgoing_address if facts.outgoing_address in usable else ""
     privates = [address for address in usable if is_private(address)]
     if announced in privates:
@@ -123,6 +124,6 @@ def _internal_address(facts: HostFacts, announced: str) -> str:
     return privates[0] if len(privates) == 1 else ""
 
 
-def _usable(address: str) -> bool:
+def _is_usable(address: str) -> bool:
     parsed = ipaddress.ip_address(address)
     return not (parsed.is_loopback or parsed.is_link_local or address == _DOCKER_BRIDGE)

@@ -1,7 +1,7 @@
 """Decides which node runs on which host.
 
-``PlacementSolver`` first puts each server on its cheapest host. It then moves or swaps badly placed servers while
-that lowers the cost. Sentinels are placed last.
+``PlacementSolver`` first puts each server on the host with the lowest cost (see solver.py). It then moves or swaps
+badly placed servers as long as that lowers the cost. Sentinels are placed last.
 
 The same deployment file gives the same placement, so an interrupted creation can continue.
 """
@@ -96,9 +96,9 @@ def majority(members: int) -> int:
 def place(spec: Spec, existing: NodeRoles | None = None, *, taken: Collection[str] = ()) -> Placement:
     """Places the deployment's nodes. Existing nodes keep their host and role; missing nodes are added around them.
 
-    ``existing``: the nodes whose shard is known. Those on hosts no longer in the file are replaced. If the rest match
-    a fresh placement, that placement is returned, so an interrupted creation continues as planned. ``taken``: names
-    of leaving nodes, whose ports are still in use.
+    ``existing``: the nodes whose shard is known. Nodes on hosts that are no longer in the file are replaced. If the
+    other nodes match a fresh placement, that placement is returned, so an interrupted creation continues as planned.
+    ``taken``: names of leaving nodes, whose ports are still in use.
     """
     hosts = {host.name for host in spec.hosts}
     kept = {name: entry for name, entry in (existing or {}).items() if host_of(name) in hosts}

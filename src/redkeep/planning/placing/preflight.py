@@ -21,8 +21,9 @@ _MIB, _GIB = 1024**2, 1024**3
 MEMORY_SHARE = 0.75
 #: Minimum free disk space: room for the server software, logs, and small data.
 LEAST_DISK = 256 * _MIB
-#: Seconds. Larger clock jumps put Sentinels into TILT mode and break leases, and logs cannot be compared.
-_CLOCK_SKEW = 0.5
+#: Maximum clock difference in seconds. Larger jumps put Sentinels into TILT mode and break leases, and logs
+#: cannot be compared.
+_MAX_CLOCK_SKEW_SECONDS = 0.5
 #: The bundled servers are for this architecture, and built against this C library.
 _ARCHITECTURE, LEAST_GLIBC = "x86_64", (2, 17)
 #: The oldest versions that can run the start gate. Before systemd 231, ``ExecStartPre=+...`` is ignored, and the server
@@ -49,13 +50,13 @@ def preflight(
     for host, host_facts in known.items():
         nodes = placement.on(host)
         findings += chain(
-            _ports(spec, nodes, plan[host].bind, host_facts, running),
-            _ephemeral_ports(spec, host, nodes, host_facts),
-            _memory(spec, host, nodes, host_facts),
-            _disk(spec, host, nodes, host_facts, running),
-            _kernel(host, host_facts),
-            _old_system(host, host_facts),
-            _bundled(spec, host, host_facts),
+            _check_ports(spec, nodes, plan[host].bind, host_facts, running),
+            _check_ephemeral_ports(spec, host, nodes, host_facts),
+            _check_memory(spec, host, nodes, host_facts),
+            _check_disk(spec, host, nodes, host_facts, running),
+            _check_kernel(host, host_facts),
+            _check_old_system(host, host_facts),
+            _check_bundled(spec, host, host_facts),
         )
     return findings
 
@@ -67,11 +68,11 @@ def memory_findings(
     findings: list[Finding] = []
     for host, host_facts in facts.items():
         if isinstance(host_facts, HostFacts) and host in hosts:
-            findings += _memory(spec, host, placement.on(host), host_facts)
+            findings += _check_memory(spec, host, placement.on(host), host_facts)
     return findings
 
 
-def _ports(
+def _check_ports(
     spec: Spec,
     nodes: tuple[PlacedNode, ...],
     bind: tuple[str, ...],
@@ -102,11 +103,11 @@ def _port_conflict(node: PlacedNode, port: int, listener: Listener) -> Finding:
         why="that Redis or Valkey server is not part of this deployment, so Redkeep leaves it alone"
         if redis
         else f"{node.name} needs this port{'' if port == node.port else ' for the Cluster bus'}",
-        fix=f"write a different {key}: in the deployment file",
+        fix=f"set the key `{key}` to a different port in the deployment file",
     )
 
 
-def _ephemeral_ports(
+def _check_ephemeral_ports(
     spec: Spec, host: str, nodes: tuple[PlacedNode, ...], facts: HostFacts
 ) -> Iterator[Finding]:
     """Reports node ports inside the kernel's ephemeral port range (see ip-sysctl in the kernel documentation)."""
@@ -133,7 +134,7 @@ def _ephemeral_ports(
         + (f"; so are {len(at_risk) - 1} more" if at_risk[1:] else ""),
         why="the server cannot start while an outgoing connection uses its port",
         fix=f"reserve the ports: sysctl -w net.ipv4.ip_local_reserved_ports={to_reserve}, and add the setting to "
-        "/etc/sysctl.d, or write another port: in the deployment file",
+        "/etc/sysctl.d, or change the key `port` in the deployment file",
     )
 
 
@@ -141,13 +142,15 @@ def _node_ports(spec: Spec, node: PlacedNode) -> tuple[int, ...]:
     return (node.port, node.bus_port) if spec.mode == "cluster" else (node.port,)
 
 
-def _memory(spec: Spec, host: str, nodes: tuple[PlacedNode, ...], facts: HostFacts) -> Iterator[Finding]:
+def _check_memory(
+    spec: Spec, host: str, nodes: tuple[PlacedNode, ...], facts: HostFacts
+) -> Iterator[Finding]:
     servers = sum(node.kind == "server" for node in nodes)
     wanted = servers * (spec.maxmemory or 0)
     if wanted <= facts.memory * MEMORY_SHARE:
         return
     severity: Severity = "error" if wanted > facts.memory else "warning"
-    fitting = int(facts.memory * MEMORY_SHARE / servers) // _MIB
+    suggested_mib = int(facts.memory * MEMORY_SHARE / servers) // _MIB
     yield Finding(
         rule="preflight-memory",
         severity=severity,
@@ -155,11 +158,11 @@ def _memory(spec: Spec, host: str, nodes: tuple[PlacedNode, ...], facts: HostFac
         evidence=f"{servers} x maxmemory {_size(spec.maxmemory or 0)} = {_size(wanted)}, host has {_size(facts.memory)}",
         why="snapshots and full synchronisations fork, and every page written meanwhile is copied. Buffers need memory too. "
         "When memory runs out, the kernel kills the server",
-        fix=f"write maxmemory: {fitting}MiB or less, or use hosts with more memory",
+        fix=f"write maxmemory: {suggested_mib}MiB or less, or use hosts with more memory",
     )
 
 
-def _disk(
+def _check_disk(
     spec: Spec, host: str, nodes: tuple[PlacedNode, ...], facts: HostFacts, running: Collection[str]
 ) -> Iterator[Finding]:
     """Reports too little disk space. A server writes a new snapshot or append-only file while the old one exists."""
@@ -204,10 +207,14 @@ def clock_skew(known: Mapping[str, HostFacts]) -> Skew | None:
     fast = max(known, key=lambda host: known[host].clock_offset)
     difference = known[fast].clock_offset - known[slow].clock_offset
     uncertainty = known[fast].clock_uncertainty + known[slow].clock_uncertainty
-    return Skew(fast, slow, difference, uncertainty) if difference - uncertainty > _CLOCK_SKEW else None
+    return (
+        Skew(fast, slow, difference, uncertainty)
+        if difference - uncertainty > _MAX_CLOCK_SKEW_SECONDS
+        else None
+    )
 
 
-def _kernel(host: str, facts: HostFacts) -> Iterator[Finding]:
+def _check_kernel(host: str, facts: HostFacts) -> Iterator[Finding]:
     """Reports bad kernel settings that ``apply`` cannot change: without root, without systemd, or in a container."""
     reasons = {
         "vm.overcommit_memory": "a fork fails when half the memory is in use, so snapshots and full synchronisations fail",
@@ -227,7 +234,7 @@ def _kernel(host: str, facts: HostFacts) -> Iterator[Finding]:
         )
 
 
-def _old_system(host: str, facts: HostFacts) -> Iterator[Finding]:
+def _check_old_system(host: str, facts: HostFacts) -> Iterator[Finding]:
     old = [name for name, minimum in _MIN_VERSIONS.items() if facts.versions.get(name, minimum) < minimum]
     if not old:
         return
@@ -244,7 +251,7 @@ def _old_system(host: str, facts: HostFacts) -> Iterator[Finding]:
     )
 
 
-def _bundled(spec: Spec, host: str, facts: HostFacts) -> Iterator[Finding]:
+def _check_bundled(spec: Spec, host: str, facts: HostFacts) -> Iterator[Finding]:
     """Reports a host whose architecture or C library cannot run the bundled server."""
     if spec.engine.source != "bundled":
         return

@@ -48,7 +48,8 @@ class Probe(Value):
 def wanted_probes(spec: Spec, placement: Placement, plan: AddressPlan) -> tuple[Probe, ...]:
     """Returns probes from every host to every node's announced ports, and from this machine if clients are public.
 
-    In a large deployment, each host is probed from the hosts at distances 1, 2, 4, ... and from one host per network.
+    In a large deployment, each host is probed from the hosts 1, 2, 4, ... places after it in the list, and from one
+    host per network.
     """
     hosts = list(dict.fromkeys(node.host for node in placement.nodes))
     if all(plan[host].announce.startswith("127.") for host in hosts):
@@ -85,18 +86,22 @@ def blocked_paths(spec: Spec, plan: AddressPlan, probes: Collection[Probe]) -> I
     for probe in probes:
         if probe.passed:
             continue
-        inside = probe.address == plan[probe.target].private != plan[probe.target].public
-        if inside and (probe.source, probe.target, probe.address) not in passing:
+        to_private_address = probe.address == plan[probe.target].private != plan[probe.target].public
+        if to_private_address and (probe.source, probe.target, probe.address) not in passing:
             unrouted[probe.target].append(probe)
         else:
             closed[probe.target, probe.port, probe.purpose].append(probe)
     for group in unrouted.values():
-        yield _unrouted(group)
+        yield _no_route_finding(group)
     for _, group in sorted(closed.items()):
-        yield _closed_to_clients(spec, group) if group[0].purpose == "client" else _closed(plan, group)
+        yield (
+            _closed_to_clients(spec, group)
+            if group[0].purpose == "client"
+            else _closed_port_finding(plan, group)
+        )
 
 
-def _unrouted(probes: list[Probe]) -> Finding:
+def _no_route_finding(probes: list[Probe]) -> Finding:
     """Returns the finding for a private address at which no port is reachable."""
     target, address = probes[0].target, probes[0].address
     ports = sorted({probe.port for probe in probes})
@@ -107,12 +112,13 @@ def _unrouted(probes: list[Probe]) -> Finding:
         evidence=f"{listed(p.source for p in probes)} cannot reach {address}, ports {', '.join(map(str, ports))}: "
         f"{_outcome(probes[0])}",
         why="hosts of one network talk to each other by private addresses, and this host's address is unreachable",
-        fix=f"if {target} is in a different network, give each side its own network: and a public: address. "
-        "Otherwise let its security group and firewall accept these ports from the hosts in its network",
+        fix=f"if {target} is in a different network, give each side its own value for the key `network`, "
+        "and set the key `public`. Otherwise let its security group and firewall accept these ports from the hosts in "
+        "its network",
     )
 
 
-def _closed(plan: AddressPlan, probes: list[Probe]) -> Finding:
+def _closed_port_finding(plan: AddressPlan, probes: list[Probe]) -> Finding:
     """Returns the finding for a blocked port that other hosts need."""
     first = probes[0]
     sources = list(dict.fromkeys(probe.source for probe in probes))
@@ -134,10 +140,10 @@ def _closed(plan: AddressPlan, probes: list[Probe]) -> Finding:
 
 
 def _closed_to_clients(spec: Spec, probes: list[Probe]) -> Finding:
-    """Returns the finding for a port blocked from this machine. Only a warning if ``allow_from`` may exclude us."""
+    """Returns the finding for a port that this machine cannot reach. It is only a warning if ``allow_from`` is set."""
     first = probes[0]
     anywhere = "::/0" if ":" in first.address else "0.0.0.0/0"
-    why = "applications are outside, and the servers announce this address to them"
+    why = "applications are outside the hosts' network, and the servers announce this address to them"
     return Finding(
         rule="preflight-client-closed",
         severity="warning" if spec.allow_from else "error",

@@ -62,11 +62,11 @@ def check_firewall(desired: Desired, facts: Mapping[str, HostFacts | Unreachable
             raise RefusedError(
                 f"{what} needs a firewall on this machine, which requires root and systemd",
                 where=f"host {name}",
-                next="run it as root on a machine with systemd, or leave private: and public: out of the file",
+                next="run it as root on a machine with systemd, or remove the keys `private` and `public` from the file",
             )
         if "nft" not in host_facts.tools:
             raise RefusedError(
-                f"{what} needs a firewall on the host, and nft does not work there",
+                f"{what} needs a firewall on the host, but nft does not work there",
                 where=f"host {name}",
                 next="install nftables there (apt-get install nftables) and try nft list tables, or use an engine with TLS",
             )
@@ -89,8 +89,8 @@ def check_passwordless(spec: Spec, plan: AddressPlan) -> None:
     }
     if exposed:
         raise RefusedError(
-            "auth: none is for private addresses only, and servers would answer on public ones",
+            "auth: none is for private addresses only, but servers would answer on public ones",
             where=", ".join(f"{host} ({address})" for host, address in list(exposed.items())[:4]),
             next="write auth: password. Or, if private addresses are routed between all hosts, give all of them "
-            "the same network:",
+            "the same value for the key `network`",
         )

@@ -1,9 +1,15 @@
 """Scores and optimizes the assignment of servers to hosts.
 
-Preferences, most important first: the copies of a shard on distinct hosts; no host whose primaries are needed for a
-majority; no host with more than one node above its share; the copies in distinct zones; no zone with too many
-primaries; even load; hosts without a Sentinel first; primaries spread out; the replicas of one host's primaries
-spread out.
+Preferences, most important first:
+1. The copies of a shard (its primary and replicas) are on different hosts.
+2. After the loss of any one host, the remaining primaries are a majority.
+3. No host has more than one server above its equal share.
+4. The copies of a shard are in different zones.
+5. After the loss of any one zone, the remaining primaries are a majority.
+6. All hosts have the same number of servers (even load).
+7. Hosts without a Sentinel are used first.
+8. The primaries are spread over hosts and zones.
+9. The replicas of one host's primaries are spread over the other hosts.
 """
 
 from __future__ import annotations
@@ -19,9 +25,9 @@ from redkeep.model.spec import Spec
 Cost = tuple[int, ...]
 
 #: A node is moved only to improve the first six preferences, up to even load.
-_SIGNIFICANT = 6
+_MAIN_PREFERENCES = 6
 #: Maximum number of moves and swaps to try. Only large deployments without a good arrangement reach it.
-_BUDGET = 1_000
+_MAX_ATTEMPTS = 1_000
 
 
 @dataclass
@@ -71,7 +77,7 @@ class PlacementSolver:
                     range(self._hosts),
                     key=lambda h: (self._cost(server, h), host_pairs[start, h], (h - start) % self._hosts),
                 )
-            self._count(server, 1)
+            self._update_counters(server, 1)
             if server.primary:
                 primary_host.setdefault(server.shard, server.host)
             else:
@@ -92,7 +98,7 @@ class PlacementSolver:
             self._zone_primaries[zone] if primary else 0,
         )
 
-    def _count(self, server: Assignment, step: int) -> None:
+    def _update_counters(self, server: Assignment, step: int) -> None:
         host, zone = server.host, self._zones[server.host]
         self._load[host] += step
         self._copies[server.shard][host] += step
@@ -103,66 +109,66 @@ class PlacementSolver:
 
     def _improve(self) -> None:
         """Moves and swaps badly placed servers until the cost stops falling."""
-        budget = _BUDGET
+        budget = _MAX_ATTEMPTS
         movable = [server for server in self.assignments if not server.name]
-        better = True
-        while better and budget > 0:
-            better = False
+        improved = True
+        while improved and budget > 0:
+            improved = False
             for server in movable:
                 if budget > 0 and self._badly_placed(server):
                     budget -= self._hosts + len(movable)
-                    better |= self._move(server) or self._swap(server, movable)
+                    improved |= self._move(server) or self._swap(server, movable)
 
     def _badly_placed(self, server: Assignment) -> bool:
-        self._count(server, -1)
+        self._update_counters(server, -1)
         same_host, host_votes, full, same_zone, zone_votes, load, *_ = self._cost(server, server.host)
-        self._count(server, 1)
+        self._update_counters(server, 1)
         crowded = load > min(self._load)
         return bool(
             same_host or host_votes or full or same_zone >= self._max_zone_copies or zone_votes or crowded
         )
 
     def _move(self, server: Assignment) -> bool:
-        """Moves the server to its cheapest host. Returns whether it moved."""
+        """Moves the server to the host with the lowest cost. Returns whether it moved."""
         before = server.host
-        self._count(server, -1)
-        here = self._cost(server, before)[:_SIGNIFICANT]
-        cost, best = min((self._cost(server, host)[:_SIGNIFICANT], host) for host in range(self._hosts))
+        self._update_counters(server, -1)
+        here = self._cost(server, before)[:_MAIN_PREFERENCES]
+        cost, best = min((self._cost(server, host)[:_MAIN_PREFERENCES], host) for host in range(self._hosts))
         if cost < here:
             server.host = best
-        self._count(server, 1)
+        self._update_counters(server, 1)
         return server.host != before
 
     def _swap(self, server: Assignment, others: list[Assignment]) -> bool:
         """Swaps hosts with the server that lowers the combined cost most. Returns whether it swapped."""
-        best_change: Cost = (0,) * _SIGNIFICANT
+        best_change: Cost = (0,) * _MAIN_PREFERENCES
         partner: Assignment | None = None
         here = server.host
-        self._count(server, -1)
+        self._update_counters(server, -1)
         for other in others:
             if (there := other.host) != here:
-                self._count(other, -1)
+                self._update_counters(other, -1)
                 before, after = (
                     self._pair_cost(server, here, other, there),
                     self._pair_cost(server, there, other, here),
                 )
-                self._count(other, 1)
+                self._update_counters(other, 1)
                 change = tuple(b - a for a, b in zip(before, after, strict=True))
                 if change < best_change:
                     best_change, partner = change, other
         if partner:
-            self._count(partner, -1)
+            self._update_counters(partner, -1)
             server.host, partner.host = partner.host, here
-            self._count(partner, 1)
-        self._count(server, 1)
+            self._update_counters(partner, 1)
+        self._update_counters(server, 1)
         return partner is not None
 
     def _pair_cost(self, server: Assignment, host: int, other: Assignment, other_host: int) -> Cost:
         """Returns the combined cost of two servers on these hosts. Neither may be in the counters yet."""
         before, server.host = server.host, host
         cost = self._cost(server, host)
-        self._count(server, 1)
+        self._update_counters(server, 1)
         both = tuple(a + b for a, b in zip(cost, self._cost(other, other_host), strict=True))
-        self._count(server, -1)
+        self._update_counters(server, -1)
         server.host = before
-        return both[:_SIGNIFICANT]
+        return both[:_MAIN_PREFERENCES]

@@ -17,11 +17,11 @@ from redkeep.model.values import Value
 from redkeep.planning.placing.placement import PlacedNode, Placement, majority
 
 #: Above this number of hosts, pairs of hosts are summarized in one line per outcome.
-_PAIRS_UP_TO = 12
+_MAX_HOSTS_TO_LIST_PAIRS = 12
 
 
 class Survival(Value):
-    """The outcome of a failure.
+    """The outcome of a failure. ``loss``: what is lost, such as ``host a``.
 
     ``writes``: every shard accepts writes again by itself. ``data``: every shard still has a running copy.
     """
@@ -35,7 +35,7 @@ class Survival(Value):
 def survives(
     spec: Spec, placement: Placement, roles: Mapping[str, Role] | None = None
 ) -> tuple[Survival, ...]:
-    """Returns the outcome of losing each host, each pair of hosts, and each zone and cloud that ``zone:`` names.
+    """Returns the outcome of losing each host, each pair of hosts, and each zone and each cloud in the hosts' ``zone`` keys.
 
     ``roles``: the observed roles; a node missing from them counts as down. Without ``roles``, the planned roles are
     used.
@@ -50,7 +50,7 @@ def survives(
             members = tuple(h.name for h in spec.hosts if h.zone and f"{h.zone}/".startswith(f"{name}/"))
             outcomes.append(model.after(f"{kind} {name}", members))
     pairs = [model.after(f"hosts {a} + {b}", (a, b)) for a, b in combinations(hosts, 2)]
-    return (*outcomes, *(pairs if len(hosts) <= _PAIRS_UP_TO else _summarize(pairs)))
+    return (*outcomes, *(pairs if len(hosts) <= _MAX_HOSTS_TO_LIST_PAIRS else _summarize(pairs)))
 
 
 def after_loss(
@@ -97,14 +97,16 @@ class _LossModel:
         self.voters = len(placement.sentinels if spec.mode == "sentinel" else self.shards)
         self.sentinels = [n for n in placement.sentinels if n.name in self.roles]
         self.nodes_on = {host: placement.on(host) for host in {n.host for n in placement.nodes}}
-        self.intact = {number: self._left(shard, ()) for number, shard in self.shards.items()}
+        self.intact = {number: self._shard_after_loss(shard, ()) for number, shard in self.shards.items()}
 
     def after(self, loss: str, hosts: tuple[str, ...]) -> Survival:
         lost_nodes = [node for host in hosts for node in self.nodes_on.get(host, ())]
         if not lost_nodes and all(s.has_primary for s in self.intact.values()):
             return Survival(loss, True, True, "nothing of this deployment runs there")
         affected = {
-            n.shard: self._left(self.shards[n.shard], hosts) for n in lost_nodes if n.kind == "server"
+            n.shard: self._shard_after_loss(self.shards[n.shard], hosts)
+            for n in lost_nodes
+            if n.kind == "server"
         }
         shards = (self.intact | affected).values()
         if offline := [s for s in shards if not s.has_primary and not s.replicas]:
@@ -136,7 +138,7 @@ class _LossModel:
         successors = f" to {' or '.join(replicas[:2])}" if len(need_failover) == 1 else ""
         return Survival(loss, True, True, f"failover of {which}{successors}: {votes} to vote")
 
-    def _left(self, shard: tuple[PlacedNode, ...], lost_hosts: tuple[str, ...]) -> _ShardLoss:
+    def _shard_after_loss(self, shard: tuple[PlacedNode, ...], lost_hosts: tuple[str, ...]) -> _ShardLoss:
         alive = [n.name for n in shard if n.host not in lost_hosts and n.name in self.roles]
         replicas = tuple(name for name in alive if self.roles[name] == "replica")
         hosts = tuple(dict.fromkeys(n.host for n in shard))
@@ -172,12 +174,12 @@ def _refused_cluster(placement: Placement) -> RefusedError | None:
     if all(len(shard) == 1 for shard in shards):
         return None  # without replicas there is nothing to vote for
     per_host = Counter(n.host for shard in shards for n in shard if n.initial_role == "primary")
-    host, most = max(per_host.items(), key=lambda item: (item[1], item[0]))
-    total, left = len(shards), len(shards) - most
+    host, on_host = max(per_host.items(), key=lambda item: (item[1], item[0]))
+    total, left = len(shards), len(shards) - on_host
     if left >= majority(total):
         return None
     what = f"without {host} the Cluster cannot vote: {left} of {total} primaries are left, {majority(total)} must agree"
-    where = f"host {host}: {most} {'primary' if most == 1 else 'primaries'}"
+    where = f"host {host}: {on_host} {'primary' if on_host == 1 else 'primaries'}"
     return RefusedError(what, where=where, next="add a host, or write an odd number of shards")
 
 

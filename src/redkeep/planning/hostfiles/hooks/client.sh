@@ -102,7 +102,7 @@ may_be_replica_of() {
     [[ ,${4-}, == *,master,* && ,${4-}, != *,myself,* ]] && ! has_slots "${@:2}"
 }
 
-# load_settings WORD...: reads N/conf/gate.env, which the service user may be unable to open. So root only opens the
+# load_settings WORD...: reads NODE/conf/gate.env, which the service user may be unable to open. So root only opens the
 # file, and then runs the hook again as that user, with the same WORDs and the open file.
 load_settings() {
     local owner group text=

@@ -8,7 +8,8 @@
 # Sentinel that has a quorum now (SENTINEL CKQUORUM).
 #
 # Does nothing for a primary that was promoted by force less than ten minutes ago, so that a command that crashes
-# servers cannot crash one after another. BASE/drill-until (Unix time) lifts this limit for drills.
+# servers cannot crash one server after another. For drills, this limit is off until the Unix time in the file
+# drill-until, in the deployment's folder.
 #
 # Needs bash >= 4.4 and coreutils. Settings are in N/conf/gate.env.
 set -u
@@ -95,7 +96,7 @@ promoted_recently() {
     # 1234:M 24 Nov 2026 21:02:19.123 * ...
     read -r _ day month year clock _ <<<"$line"
     when=$(date -d "$day $month $year ${clock%.*}" +%s 2>/dev/null) || return 0
-    [ "$when" -le $((now + 60)) ] || return 1 # applications can write such lines
+    [ "$when" -le $((now + 60)) ] || return 1 # a time in the future: an application may have forged this log line
     [ $((now - when)) -lt 600 ]
 }
 
@@ -193,7 +194,7 @@ crashed_sentinel() {
     skip_failover "no Sentinel has a quorum"
 }
 
-# names_self_as_primary TEXT: true if this reply to SENTINEL MASTER names this node as the primary.
+# names_self_as_primary TEXT: true if this reply to SENTINEL MASTER reports this node as the primary.
 names_self_as_primary() {
     local line lines=() i host='' port='' protocol='^([$*][0-9]+$|[-+][A-Z]|AUTH failed)'
     while IFS= read -r line; do [[ $line =~ $protocol ]] || lines+=("$line"); done <<<"$1"

@@ -47,7 +47,7 @@ rdb_field() {
 # read_disk sets:
 #   EMPTY                     the server will start without data
 #   DISK_COMPLETE             no write is missing, unless the disk is an old copy and the server ran after STOPPED_AT
-#   NEWEST                    the time of our newest data
+#   NEWEST                    the Unix time of the newest data on our disk
 #   DISK_REPLID, DISK_OFFSET  a snapshot's position in the replication stream
 read_disk() {
     local boot='' last_persistence='' log_size=0 file aof=()
@@ -144,8 +144,8 @@ is_ahead() {
         [ "$(field slave_repl_offset "$1")" -gt "$DISK_OFFSET" ] # same replication ID, so offsets are comparable
         return
     fi
-    # -1, or the time since 1970 (Redis 6.0), means no link since the replica started. It then came up together with
-    # this node, and its data is no newer than a snapshot either.
+    # -1, or the time since 1970 (Redis 6.0), means no link since the replica started. So the replica started together
+    # with this node, and its data also comes only from a snapshot.
     if [ "$down" -lt 0 ] || [ "$down" -ge 1000000000 ]; then
         is_maybe_ahead "$replica" || return 1
         down=0
@@ -320,7 +320,7 @@ is_replica() {
     return 1
 }
 
-# was_promoted: true if the primary named in node.conf is now our replica. This means that a switchover (FAILOVER TO)
+# was_promoted: true if the primary given in node.conf is now our replica. This means that a switchover (FAILOVER TO)
 # promoted this node and was interrupted before the role was saved.
 #
 # If the failover is still in progress, this node died before its promotion. The engine checks only the replication
@@ -341,7 +341,7 @@ was_promoted() {
 
 # wait_for_switchover: in a switchover with Sentinels, the primary first becomes a replica of 127.0.0.1:1, then of the
 # candidate (switchover.sh and run/steps/sentinelswitchover.py). If this node died meanwhile, its disk may be outdated, and
-# promoting it would lose the newer writes. So wait until the Sentinels name the new primary, and replicate from it.
+# promoting it would lose the newer writes. So wait until the Sentinels report the new primary, and replicate from it.
 # If no other replica is left, the former primary, which has every write, gets its role back.
 # tests/unit/planning/test_role_change_model.py checks this.
 wait_for_switchover() {
@@ -357,7 +357,7 @@ wait_for_switchover() {
                 continue
                 ;;
             *)
-                # It is down, and the Sentinels may have chosen us just before we died.
+                # That server is down, and the Sentinels may have chosen this node just before it died.
                 read_sentinels
                 [[ $FLAGS == *failover_in_progress* ]] || return
                 delay_start 0.2 "the Sentinels are promoting a replica"
@@ -478,7 +478,8 @@ gate_replication() {
             sync gate.returns 2>/dev/null
             follow "${AHEAD%,*}" "${AHEAD##*,}" "has writes that this node lacks. This node copies them, then is the primary again"
         elif [ -n "$NEW_PRIMARY" ]; then
-            # The operator promoted that server. If this node starts as primary, Sentinels overwrite it with our data.
+            # The operator promoted that server. If this node starts as primary, Sentinels make that server
+            # our replica, and its data is lost.
             delay_start 0.2 "${NEW_PRIMARY/,/:} accepts writes, which are lost if this node starts as the primary;" \
                 "the Sentinels will switch to it ($answering_text); if not, check their quorum and its replica-priority, $ANYWAY"
         elif [[ $FLAGS == *_down* ]] && may_wait_longer; then
@@ -503,7 +504,7 @@ gate_replication() {
 
 # The gate cannot see an election that begins just as the server starts. Sentinels leave such a primary writable for
 # about ten seconds (measured), and those writes are lost. So watch the Sentinels for a while, and demote this node as
-# soon as they name another primary.
+# soon as they report another primary.
 watch_elections() {
     while [ "$SECONDS" -lt $((WAIT_PEERS * 3)) ]; do
         read_sentinels
@@ -618,7 +619,7 @@ has_all_writes() {
 
 # The timeout of FAILOVER TO stops applying once the old primary has become a replica. If the candidate dies at that
 # moment, no server accepts writes until the failover is aborted. The Redkeep command (run/steps/switchover.py) may be
-# gone by then, so this host aborts it. A candidate that only times out gets longer, since it may just be slow.
+# gone by then, so this host aborts it. If the candidate only times out, wait longer: it may just be slow.
 abort_stuck_failover() {
     local info since=0
     sleep_for 5
@@ -771,7 +772,7 @@ CONF
 stop_voter() {
     [ "$VOTER_PID" != 0 ] || return
     kill -KILL "$VOTER_PID" 2>/dev/null
-    wait "$VOTER_PID" 2>/dev/null # its lock on nodes.conf ends with it
+    wait "$VOTER_PID" 2>/dev/null # the voter holds a lock on nodes.conf until it has exited
     VOTER_PID=0
     rm -f voter.pid voter.acl voter.conf voter.rdb
 }

@@ -3,7 +3,7 @@
 #
 # Returns as soon as the supervisor has detached. The supervisor runs the gate, then COMMAND in N/data. When the
 # server exits, it repeats both after 1 s, or up to 5 s if the server keeps failing. It logs to N/data/supervisor.log.
-# On TERM (its ID is in N/data/supervisor.pid) it runs `switchover`, stops the server (KILL after 20 s) and exits.
+# On TERM (the supervisor's pid is in N/data/supervisor.pid) it runs `switchover`, stops the server (KILL after 20 s) and exits.
 #
 # Needs bash, coreutils, and util-linux (flock, setsid).
 set -u
@@ -19,7 +19,8 @@ mkdir -p "$NODE/data" && cd "$NODE/data" || exit 1
 # write_pid FILE PROCESS: writes a pid file atomically.
 write_pid() { echo "$2" >"$1.new" && mv -f "$1.new" "$1"; }
 
-# The supervisor holds the lock through an open file. The lock ends with the process, so stale pid files do no harm.
+# The supervisor holds the lock through an open file. The lock is released when the process exits, so
+# stale pid files do no harm.
 if [ "${SUPERVISOR_STARTS-}" != "$NODE" ]; then
     exec 9>>supervisor.lock
     if ! flock -n 9; then

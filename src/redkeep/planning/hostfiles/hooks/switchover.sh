@@ -4,7 +4,8 @@
 #
 # Always exits with 0 within SWITCHOVER_SECONDS: nothing may block a shutdown. Does nothing for a replica, for a primary
 # without a candidate, in standalone mode (clients use the primary's address), or when the whole deployment is being
-# stopped (BASE/taken-down). In a Cluster, Valkey 9 can do this itself (shutdown-on-sigterm failover, which Redkeep
+# stopped (the file taken-down exists in the deployment's folder).
+# In a Cluster, Valkey 9 can do this itself (shutdown-on-sigterm failover, which Redkeep
 # also sets), but it waits for acknowledgements that replicas send once per second.
 #
 # Needs bash >= 4.4 and coreutils. Settings are in N/conf/gate.env.
