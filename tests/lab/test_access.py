@@ -29,7 +29,7 @@ def reaches(host: str, port: int) -> bool:
 def test_yes_option_does_not_accept_clear_text_over_the_internet(
     fresh_lab: LabFactory, tmp_path: Path
 ) -> None:
-    site = Site.at(fresh_lab(["a11", "a12", "a13"], layers=["redis"]), tmp_path)
+    site = Site.at(fresh_lab(["a11", "a12", "a13"]), tmp_path)
     site.write(f"mode: cluster\n{BUNDLED}\ntls: false\nclients: public\n")
     assert "in clear text" in site.run("plan").ok().text.lower()
     result = site.run("apply", "--yes")
@@ -53,7 +53,7 @@ def test_yes_option_does_not_accept_clear_text_over_the_internet(
 def test_access_without_password_is_limited_to_allowed_addresses(
     fresh_lab: LabFactory, tmp_path: Path
 ) -> None:
-    site = Site.at(fresh_lab(["a11", "a13"], layers=["redis"]), tmp_path)
+    site = Site.at(fresh_lab(["a11", "a13"]), tmp_path)
     head = f"mode: standalone\n{BUNDLED}\nauth: none\n"
     site.write(head)
     site.run("apply", "--yes").error(2, "allow_from")

@@ -21,7 +21,7 @@ def test_replica_is_promoted_after_one_of_two_hosts_is_declared_lost(
     fresh_lab: LabFactory, tmp_path: Path
 ) -> None:
     """Regression: the lost host had the primary, and apply waited for a failover that plain replication lacks."""
-    site = Site.at(fresh_lab(["a11", "a12"], layers=["redis"]), tmp_path)
+    site = Site.at(fresh_lab(["a11", "a12"]), tmp_path)
     text = f"mode: standalone\nreplicas: 1\n{BUNDLED}"
     site.write(text)
     site.apply()
@@ -62,7 +62,7 @@ def test_replica_is_promoted_after_one_of_two_hosts_is_declared_lost(
 @pytest.mark.long
 def test_a_host_is_taken_out_right_after_its_power_is_cut(fresh_lab: LabFactory, tmp_path: Path) -> None:
     """Regression: the primary lists its replica for another minute, so Sentinels rediscovered it after their reset."""
-    site = Site.at(fresh_lab(["a11", "a12", "a13", "a14"], layers=["redis"]), tmp_path)
+    site = Site.at(fresh_lab(["a11", "a12", "a13", "a14"]), tmp_path)
     text = f"mode: sentinel\n{BUNDLED}"
     site.write(text)
     site.apply()

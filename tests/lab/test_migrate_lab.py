@@ -27,7 +27,7 @@ CLUSTER = "mode: cluster\nengine: {flavor: redis, source: package}\nreplicas: 0\
 def test_a_server_in_a_private_network_moves_to_another_host(
     fresh_lab: LabFactory, tmp_path: Path, text: str
 ) -> None:
-    lab = fresh_lab(["a11", "a12"], layers=["redis"])
+    lab = fresh_lab(["a11", "a12"])
     site = Site.at(lab, tmp_path)
     site.write(text, only=["a12"])
     assert site.apply()["verified"]["ok"]

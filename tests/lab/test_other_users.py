@@ -81,7 +81,7 @@ def test_the_bus_is_closed_to_other_users_of_a_host(fresh_lab: LabFactory, tmp_p
     """Regression: the bus has no password, so a CLUSTER MEET with a high epoch took all slots and the replication
     password.
     """
-    site = Site.at(fresh_lab(["a11", "a12", "a13"], layers=["redis"]), tmp_path)
+    site = Site.at(fresh_lab(["a11", "a12", "a13"]), tmp_path)
     site.write("mode: cluster\naccept_risk: true\n")
     assert site.apply()["verified"]["ok"]
     for host in ("a11", "a12"):
@@ -93,7 +93,7 @@ def test_the_bus_is_closed_to_other_users_of_a_host(fresh_lab: LabFactory, tmp_p
 
 def test_host_cannot_change_the_ssh_address_of_another_host(fresh_lab: LabFactory, tmp_path: Path) -> None:
     """Regression: a forged identity file listed a foreign machine as a leaving host, and Redkeep logged in there."""
-    site = Site.at(fresh_lab(["a11", "a12", "a13", "a14"], layers=["redis"]), tmp_path)
+    site = Site.at(fresh_lab(["a11", "a12", "a13", "a14"]), tmp_path)
     site.write("mode: sentinel\naccept_risk: true\n", only=("a11", "a12", "a13"))
     site.apply()
     file = site.lab.root_of("a12") / "var/lib/redkeep/shop/identity"
@@ -117,7 +117,7 @@ def test_no_password_is_sent_to_another_user_who_listens_on_a_servers_port(
     fresh_lab: LabFactory, tmp_path: Path
 ) -> None:
     """Regression: Redkeep, replicas, Sentinels and hooks sent passwords to any listener on a stopped server's port."""
-    site = Site.at(fresh_lab(["a11", "a12", "a13"], layers=["redis"]), tmp_path)
+    site = Site.at(fresh_lab(["a11", "a12", "a13"]), tmp_path)
     site.write(f"mode: sentinel\n{BUNDLED}\naccept_risk: true\n")
     assert site.apply()["verified"]["ok"]
     replica = next(n["name"].partition(":")[0] for n in site.status()["nodes"] if n["role"] == "replica")
