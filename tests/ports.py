@@ -1,4 +1,4 @@
-"""Free ports for tests. Each pytest worker has its own range.
+"""Free ports for tests. Each pytest worker has its own ports.
 
 A port stays free until its server starts, and is free again while a test has stopped that server. With one range for
 all workers, another test could take the port in that time.
@@ -8,28 +8,30 @@ from __future__ import annotations
 
 import os
 import random
+from itertools import cycle, islice
 
 from redkeep.hosts.ports import is_free
 from redkeep.model.topology import BUS_OFFSET
 
-#: Nine workers use the ports 11000 to 19999. ``redkeep demo`` uses the next thousand.
-_FIRST, _PER_WORKER, _WORKERS = 11_000, 1000, 9
+#: Each of nine workers has the same 110 ports in each thousand from 11000 to 16999. So it also owns the derived
+#: ports: the Cluster bus (+10000) and the tunnels of a migration (+2000, +3000). ``redkeep demo`` starts at 20000.
+_WORKER = int(os.environ.get("PYTEST_XDIST_WORKER", "gw8").removeprefix("gw")) % 9
+_PORTS = [thousand + _WORKER * 110 + i for thousand in range(11_000, 17_000, 1000) for i in range(110)]
 #: Ports left unused after each block, for the nodes that a test adds later.
-_SPARE = 8
-_WORKER = int(os.environ.get("PYTEST_XDIST_WORKER", "gw8").removeprefix("gw")) % _WORKERS
+_SPARE = 4
 
-_next = random.randrange(_PER_WORKER)  # random, because another run of pytest may use the same range
+_start = random.randrange(len(_PORTS))  # random, because another run of pytest may use the same ports
+_in_turn = cycle(_PORTS[_start:] + _PORTS[:_start])
 
 
 def free_block(count: int) -> int:
-    """Returns the first of ``count`` consecutive free ports, whose bus ports are free too. Goes through the range in
-    order, so that a port is reused as late as possible.
+    """Returns the first of ``count`` consecutive free ports, whose bus ports are free too.
+
+    Goes through the worker's ports in order, so that a port is reused as late as possible.
     """
-    global _next
-    for _ in range(_PER_WORKER):
-        offset = _next if _next + count + _SPARE <= _PER_WORKER else 0
-        _next = offset + count + _SPARE
-        first = _FIRST + _WORKER * _PER_WORKER + offset
-        if all(is_free(port) and is_free(port + BUS_OFFSET) for port in range(first, first + count)):
-            return first
+    for _ in _PORTS:
+        block = list(islice(_in_turn, count + _SPARE))
+        consecutive = block[-1] - block[0] == len(block) - 1
+        if consecutive and all(is_free(port) and is_free(port + BUS_OFFSET) for port in block):
+            return block[0]
     raise RuntimeError(f"no {count} free ports for this worker")
