@@ -36,7 +36,7 @@ async def test_observation_names_the_lock_holder(tmp_path: Path) -> None:
     users = tmp_path / "6379/conf/users.acl"
     users.parent.mkdir(parents=True)
     users.write_text("user exporter on nopass ~* +info\n")
-    query = FactsQuery(str(tmp_path), owners=False)
+    query = FactsQuery(str(tmp_path))
     free = await gather_facts(LocalHost(), query, root=False)
     async with locked([(LocalHost(), str(tmp_path))], purpose="apply"):
         held = await gather_facts(LocalHost(), query, root=False)

@@ -17,7 +17,7 @@ from pathlib import Path
 import pytest
 
 from redkeep.errors import CommandFailed
-from redkeep.hosts.facts import FactsQuery, gather_facts
+from redkeep.hosts.facts import FactsQuery, gather_facts, listeners
 from redkeep.hosts.local import LocalHost
 from redkeep.hosts.processes import ServerProcess, processes
 from redkeep.model.files import RemoteFile
@@ -192,10 +192,12 @@ def test_process_name_cannot_forge_facts_of_the_host() -> None:
             assert process.stdout
             assert process.stdout.readline() == "ready\n"
             facts = asyncio.run(gather_facts(LocalHost(), FactsQuery("/nowhere")))
+            with_processes = asyncio.run(listeners(LocalHost()))
         finally:
             process.kill()
     assert facts.identity == ""
     assert facts.listeners
+    assert with_processes
 
 
 def test_link_in_a_data_folder_does_not_reveal_a_file_of_root() -> None:

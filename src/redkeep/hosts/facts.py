@@ -59,7 +59,7 @@ echo @address; ip -o addr show 2>/dev/null
 echo @route; ip -o route get 192.0.2.1 2>/dev/null
 echo @kernel; grep -sH . KERNEL_FILES
 echo @writable; for f in KERNEL_FILES; do { true >>$f; } 2>/dev/null && echo $f; done
-echo @listen; ss -HltnOWNERS 2>/dev/null | grep '^LISTEN ' # a process may have line breaks in its name
+echo @listen; ss -Hltn 2>/dev/null
 echo @sockets; command -v ss >/dev/null 2>&1 || cat /proc/net/tcp /proc/net/tcp6 2>/dev/null
 echo @tools; for t in systemctl gcc cc make pkg-config apt-get dnf yum useradd ss flock bash sudo; do
   command -v $t >/dev/null 2>&1 && echo $t
@@ -100,7 +100,6 @@ class FactsQuery(Value):
     ``paths`` exist, and the state of ``units`` (with systemd) or node ``folders`` (without it).
 
     ``systemd``: use systemd if it runs and we are root. ``user``: the owner of the data folders.
-    ``owners``: find the processes of listening ports, which is the slowest part on a host with many processes.
     """
 
     base: str
@@ -109,7 +108,6 @@ class FactsQuery(Value):
     units: Sequence[str] = ()
     folders: Sequence[str] = ()
     systemd: bool = True
-    owners: bool = True
     user: str = ""
 
     def script(self) -> str:
@@ -124,7 +122,6 @@ class FactsQuery(Value):
             FILES=shlex.join(self.files) or "''",
             PRESENT=shlex.join(self.paths) or "''",
             ALLOWED="true" if self.systemd else "false",
-            OWNERS="p" if self.owners else "",
             UNITS=systemd,
             FOLDERS=supervised,
         )
@@ -138,8 +135,12 @@ async def gather_facts(host: Host, wanted: FactsQuery, *, root: bool = True) -> 
 
 
 async def listeners(host: Host) -> tuple[Listener, ...]:
-    """The TCP ports in use, with their owners. Raises ``HostError``."""
-    result = await host.run("ss -Hltnp 2>/dev/null", check=False)
+    """Returns the TCP ports in use, with their processes; nothing without ``ss``. Raises ``HostError``.
+
+    ``HostFacts.listeners`` has no processes, because ``ss`` reads every open file of the host to find them.
+    """
+    # grep, because a process may have line breaks in its name
+    result = await host.run("PATH=$PATH:/usr/sbin:/sbin ss -Hltnp 2>/dev/null | grep '^LISTEN '", check=False)
     return tuple(_listeners(result.stdout.splitlines()))
 
 

@@ -31,7 +31,7 @@ async def this_machine() -> HostFacts | Unreachable:
 async def facts_of(host: Host, *, root: bool = True) -> HostFacts | Unreachable:
     """Returns the host facts that the doctor needs."""
     try:
-        return await gather_facts(host, FactsQuery("/", owners=False), root=root)
+        return await gather_facts(host, FactsQuery("/"), root=root)
     except HostError as error:
         return Unreachable(error.what)
 
@@ -59,14 +59,12 @@ async def with_processes(checkup: Checkup, hosts: Mapping[str, Host], *, root: b
     by_node: dict[str, ProcessFacts] = {}
 
     async def read_processes(name: str, host: Host) -> None:
-        view = checkup.hosts.get(name)
         nodes = [(n, v) for n, v in checkup.answering if n.host == name]
         with contextlib.suppress(HostError):
-            sockets = view.live_facts.listeners if view and view.live_facts else ()
-            by_node.update(await _processes(host, nodes, sockets, root=root))
+            by_node.update(await _processes(host, nodes, (), root=root))
             # in a container, or not readable by this user
             hidden = [(n, v) for n, v in nodes if n.name not in by_node or by_node[n.name].settings is None]
-            if hidden and not (root and any(sock.pid for sock in sockets)):
+            if hidden:
                 by_node.update(await _processes(host, hidden, await listeners(host), root=True))
 
     await asyncio.gather(*(read_processes(name, host) for name, host in hosts.items()))

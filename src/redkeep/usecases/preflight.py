@@ -2,9 +2,13 @@
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Iterator
+from dataclasses import replace
+from functools import partial
 
 from redkeep.errors import EngineError, RefusedError
+from redkeep.hosts.facts import listeners
 from redkeep.model.finding import Finding, listed
 from redkeep.model.plan import Plan
 from redkeep.observe.reachability import probe
@@ -39,9 +43,20 @@ async def run_preflight(deployment: Deployment, state: State, plan: Plan) -> lis
     probes = await probe(deployment.fleet.hosts, wanted)
     by_hand = starting & state.observed.views.keys()
     running = [n.name for n in state.desired.nodes if n.name not in starting - by_hand]
-    findings = preflight(
-        deployment.spec, deployment.placement, state.addresses, probes, state.observed.hosts, running=running
+    check = partial(
+        preflight, deployment.spec, deployment.placement, state.addresses, probes, running=running
     )
+    findings = check(state.observed.hosts)
+    if any(
+        finding.rule in _CONFLICT_RULES for finding in findings
+    ):  # only now find out which programs use the ports
+        sockets = await asyncio.gather(*(listeners(deployment.fleet.hosts[name]) for name in facts))
+        with_processes = {
+            name: replace(facts[name], listeners=ports)
+            for name, ports in zip(facts, sockets, strict=True)
+            if ports
+        }
+        findings = check({**state.observed.hosts, **with_processes})
     return [*_engine_mismatch(deployment), *map(_started_by_hand, sorted(by_hand)), *findings]
 
 

@@ -6,6 +6,7 @@ import asyncio
 
 from redkeep.errors import EngineError
 from redkeep.hosts.connections import TcpConnection, connections
+from redkeep.hosts.facts import listeners
 from redkeep.model.plan import Step
 from redkeep.planning.desired import DesiredNode
 from redkeep.run.steps.context import Context
@@ -60,12 +61,12 @@ async def _node_ports(
     client_addresses, client_ports = {c.address for c in incoming}, {c.peer_port for c in incoming}
 
     async def ports_on(host: str) -> set[int]:
-        facts = context.observed.facts.get(host)
         # the host is unreachable and being removed; a replica that still runs there reconnects
-        if facts is None:
+        if host not in context.observed.facts:
             return set()
         nodes = [n for n in context.desired.all_nodes if n.host == host]
-        pids = {sock.pid for sock in facts.listeners if any(sock.port == n.port for n in nodes)}
+        sockets = await listeners(context.host(host))
+        pids = {sock.pid for sock in sockets if any(sock.port == n.port for n in nodes)}
         outgoing = await connections(context.host(host), f"dport = :{node.port}", owners=True)
         from_nodes = [c for c in outgoing if c.pids & pids]
         # A connection that ``node`` lists with neither its address nor its port may have passed through NAT. Then
@@ -75,7 +76,7 @@ async def _node_ports(
             c.local_address not in client_addresses and c.port not in client_ports for c in from_nodes
         )
         announced = {a for n in nodes for a in (n.network.announce, n.network.client_announce) if a}
-        own_addresses = announced | set(facts.addresses)
+        own_addresses = announced | set(context.observed.facts[host].addresses)
         if 0 in pids or (translated and (address in own_addresses or not own_addresses & client_addresses)):
             raise EngineError(
                 f"servers of {host} may be connected from {address} too, and cannot be distinguished from its clients",
