@@ -55,7 +55,7 @@ class Writer:
     """Sends numbered writes, one thread per hash tag: ``with Writer(connect) as writer: ...; writer.lost()``."""
 
     def __init__(
-        self, connect: Callable[[], Any], tags: Sequence[str] = ("a",), *, interval: float = 0.001
+        self, connect: Callable[[], Any], tags: Sequence[str] = ("a",), *, interval: float = 0.002
     ) -> None:
         self._connect = connect
         self.interval = interval
