@@ -25,7 +25,7 @@ sys.path.insert(0, str(Path(__file__).parent.parent))
 from tests.live.servers import available, running
 from tests.live.test_size import fill_heavy_tail
 
-from redkeep.keys.engine import Binary, CleanEngine
+from redkeep.keys.tempserver import Binary, CleanEngine
 from redkeep.model.events import ignore
 from redkeep.model.targets import Access
 from redkeep.sizing.measuring import (

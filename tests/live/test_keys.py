@@ -14,8 +14,8 @@ import pytest
 from redkeep.errors import RefusedError, ReplyError
 from redkeep.keys.comparing import CompareResult, compare
 from redkeep.keys.copying import CopyResult, copy
-from redkeep.keys.engine import LoadOptions, binary_at, run_engine
 from redkeep.keys.primaries import primaries_at_url
+from redkeep.keys.tempserver import LoadOptions, binary_at, run_engine
 from redkeep.model.events import ignore
 from redkeep.model.targets import Access
 from tests.live.fleets import Fleet, fleet

@@ -13,7 +13,7 @@ from redkeep.errors import NodeUnreachable, ReplyError
 from redkeep.model.slots import SLOTS
 from redkeep.model.topology import NodeView
 from redkeep.wire.client import Client, Login, direct
-from redkeep.wire.observe import observe
+from redkeep.wire.nodeview import observe
 from tests.live.servers import Binary, Server, available, running, until
 
 pytestmark = pytest.mark.live

@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from redkeep.keys.engine import LoadOptions, binary_at, run_engine
+from redkeep.keys.tempserver import LoadOptions, binary_at, run_engine
 from redkeep.model.events import ignore
 from tests.cli import Redkeep
 from tests.live.servers import running

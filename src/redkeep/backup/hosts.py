@@ -23,7 +23,7 @@ from redkeep.model.topology import HostFacts
 from redkeep.planning.hostfiles.gate import expand_includes
 from redkeep.run import condaforge
 from redkeep.run.deployment import Deployment, State
-from redkeep.run.engines.common import prefix
+from redkeep.run.installers.common import prefix
 from redkeep.run.passwords import BACKUP
 
 #: Seconds that one snapshot may take.

@@ -23,7 +23,9 @@ from redkeep.backup.timer import script_path
 from redkeep.errors import RedkeepError, RefusedError, UsageError
 from redkeep.keys.comparing import compare
 from redkeep.keys.copying import copy, copy_functions, require_memory
-from redkeep.keys.engine import (
+from redkeep.keys.primaries import Primaries, Primary, primaries_of_file
+from redkeep.keys.scanning import map_databases
+from redkeep.keys.tempserver import (
     Binary,
     CleanEngine,
     LoadOptions,
@@ -32,8 +34,6 @@ from redkeep.keys.engine import (
     free_memory,
     run_engine,
 )
-from redkeep.keys.primaries import Primaries, Primary, primaries_of_file
-from redkeep.keys.scanning import map_databases
 from redkeep.model.events import Approve, Emit, Note, confirm, question
 from redkeep.model.slots import pattern_slot
 from redkeep.model.spec import Spec

@@ -27,7 +27,7 @@ from redkeep.observe.visits import Visitor
 from redkeep.run.converge import Round, StepResult, converge
 from redkeep.run.journal import Journal
 from redkeep.wire.client import Client
-from redkeep.wire.observe import observe
+from redkeep.wire.nodeview import observe
 from redkeep.wire.replies import text
 
 #: Timeout and polling interval, in seconds, for a repair to take effect.

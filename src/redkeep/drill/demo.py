@@ -22,7 +22,7 @@ from redkeep.model.events import Approval, Emit, Note, ignore
 from redkeep.model.spec import Mode
 from redkeep.model.values import Value
 from redkeep.planning.hostfiles.acl import APP
-from redkeep.run.engines import bundled
+from redkeep.run.installers import bundled
 from redkeep.run.opening import open_deployment
 from redkeep.usecases.apply import apply
 

@@ -22,7 +22,7 @@ from redkeep.errors import EngineError, NodeUnreachable, RedkeepError, ReplyErro
 from redkeep.keys.primaries import Primaries, primaries_of_client
 from redkeep.model.engine import Capability, Engine, Flavor
 from redkeep.model.events import Emit, Note, Progress
-from redkeep.run.engines import bundled
+from redkeep.run.installers import bundled
 from redkeep.wire import replies
 from redkeep.wire.client import Client
 

@@ -14,7 +14,7 @@ from redkeep.model.finding import listed
 from redkeep.model.slots import key_slot
 from redkeep.planning.hostfiles.acl import APP
 from redkeep.wire import replies
-from redkeep.wire.examine import QUEUES, job_queues
+from redkeep.wire.nodedetails import QUEUES, job_queues
 
 #: The client's address (``lua`` inside a script), and the words of its command.
 _Call = tuple[bytes, list[bytes]]

@@ -24,7 +24,7 @@ from redkeep.planning.analysis.aliases import merge_aliases
 from redkeep.planning.analysis.trust import is_loopback, is_public
 from redkeep.planning.placing.probes import HERE
 from redkeep.wire.contact import contact_bus
-from redkeep.wire.examine import hello_sentinels
+from redkeep.wire.nodedetails import hello_sentinels
 
 #: Protects against a server that reports invented nodes.
 _MAX_NODES = 2000

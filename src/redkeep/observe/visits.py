@@ -22,8 +22,8 @@ from redkeep.planning.analysis.replicationrate import needs_second_sample
 from redkeep.planning.analysis.trust import PasswordPolicy, Peer, is_loopback
 from redkeep.wire.client import Client, Login, Opener, direct
 from redkeep.wire.contact import ContactResult, Trust, contact, log_in
-from redkeep.wire.examine import COMMANDS, examine, resample_replication
-from redkeep.wire.observe import observe_with, unreachable
+from redkeep.wire.nodedetails import COMMANDS, examine, resample_replication
+from redkeep.wire.nodeview import observe_with, unreachable
 from redkeep.wire.tls import tls_context
 
 #: Timeout in seconds for connecting to a node, and for each of its answers.

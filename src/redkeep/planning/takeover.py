@@ -32,7 +32,7 @@ _ADMIN_COMMANDS = frozenset(
     ("acl", "config", "replconf", "psync", "sync", "slaveof", "replicaof", "shutdown", "debug", "monitor", "failover")
 )  # fmt: skip
 
-#: Commands that ``redkeep init`` and ``check`` send (``wire/examine.py``). Up to 6.2, statistics omit subcommands.
+#: Commands that ``redkeep init`` and ``check`` send (``wire/nodedetails.py``). Up to 6.2, statistics omit subcommands.
 _REDKEEP_COMMANDS = frozenset(
     ("slowlog|get", "latency|latest", "module|list", "slowlog", "latency", "module")
 )

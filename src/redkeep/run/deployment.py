@@ -40,9 +40,9 @@ from redkeep.planning.replication import current_primary
 from redkeep.planning.switchover import writable
 from redkeep.planning.takeover import existing_members
 from redkeep.planning.upgrade import retained_engines
-from redkeep.run import adopting, engines, members
+from redkeep.run import installers, members, takeover
 from redkeep.run.fleet import Fleet
-from redkeep.run.hostrecord import HostRecord, newer_record
+from redkeep.run.hostsecrets import HostRecord, newer_record
 from redkeep.run.journal import Journal
 from redkeep.run.lock import locked
 from redkeep.run.passwords import secrets_of
@@ -196,7 +196,7 @@ class Deployment:
         Raises ``HostUnreachable`` if the address of an unreachable host cannot be determined.
         """
         if self.takes_over and not self._facts:
-            await adopting.wait_for_replacements(self.fleet.answering, self.spec.name)
+            await takeover.wait_for_replacements(self.fleet.answering, self.spec.name)
         if hosts or not self._facts:
             await self._observe_hosts(engine=engine or not self._installed)
         else:  # drop the cached roles: servers can rewrite their files at any time
@@ -221,7 +221,7 @@ class Deployment:
             inputs = self._compose_inputs(address_plan, wanted_tls, certificates, tls=tls.on)
             desired = compose(inputs)
         not_started = Unreachable("not started", refused=True)
-        old_services = await adopting.services(
+        old_services = await takeover.services(
             self.fleet.hosts, {n: views[n] for n in self._old_nodes if n in views}
         )
         all_views = {n.name: views.get(n.name, not_started) for n in desired.all_nodes}
@@ -254,7 +254,7 @@ class Deployment:
             or node.paths.name in facts.started_folders
             or node.name in old_nodes
         )
-        views = await adopting.with_command_stats(
+        views = await takeover.with_command_stats(
             self.fleet, [n for n in desired.all_nodes if n.name in old_nodes], views
         )
         self.fleet.close_unused()
@@ -296,7 +296,7 @@ class Deployment:
         """Nodes that still run as they were set up by hand."""
         if not self.takes_over:
             return frozenset()
-        return adopting.old_nodes(self.membership, self.layout, self._facts)
+        return takeover.old_nodes(self.membership, self.layout, self._facts)
 
     async def _observe_hosts(self, *, engine: bool) -> None:
         """Reads host facts and installed engines, and connects to servers. Runs all at once, to save round trips."""
@@ -308,7 +308,7 @@ class Deployment:
         }
         self._facts, installed, _ = await asyncio.gather(
             self.fleet.facts(wanted),
-            engines.find_all(reachable if engine else {}, self.engine_request),
+            installers.find_all(reachable if engine else {}, self.engine_request),
             self.fleet.preconnect(self.placement.nodes if first else ()),
         )
         self.returned_hosts = returned_hosts(
@@ -316,10 +316,10 @@ class Deployment:
         )
         self._facts |= {name: without_old_servers(name, facts) for name, facts in self.returned_hosts.items()}
         if engine:
-            installed = installed or await engines.find_all(reachable, self.engine_request, self._facts)
+            installed = installed or await installers.find_all(reachable, self.engine_request, self._facts)
             self._installed = installed or {}
         if not self._installed:
-            self._expected_engine = await engines.expected(self.engine_request)
+            self._expected_engine = await installers.expected(self.engine_request)
 
     def _plan_addresses(self) -> AddressPlan:
         """Decides which addresses the nodes announce.

@@ -25,7 +25,7 @@ from redkeep.planning.desired import DesiredNode
 from redkeep.planning.hostfiles.layout import ROOT_BASE, Layout, service_user
 from redkeep.planning.placing.placement import PlacedNode
 from redkeep.wire.client import Client, Login, Opener
-from redkeep.wire.observe import observe, unreachable
+from redkeep.wire.nodeview import observe, unreachable
 
 #: Seconds a server may take to answer before it counts as unreachable.
 NODE_TIMEOUT = 5.0

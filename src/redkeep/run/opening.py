@@ -18,7 +18,7 @@ from redkeep.planning.hostfiles.quoting import check_secret
 from redkeep.planning.placing.membership import plan_membership
 from redkeep.run.deployment import Deployment
 from redkeep.run.fleet import Fleet, layout_for
-from redkeep.run.hostrecord import refresh
+from redkeep.run.hostsecrets import refresh
 from redkeep.run.passwords import resolve, with_backup_key, with_external
 from redkeep.run.secretsfile import SecretsFile
 from redkeep.run.unfinished import Unfinished

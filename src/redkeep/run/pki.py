@@ -1,6 +1,6 @@
 """The deployment's own certificate authority, and a certificate for each host.
 
-    <vault>/pki/ca.crt  ca.key         the CA; the hosts also store both (``hostrecord``)
+    <vault>/pki/ca.crt  ca.key         the CA; the hosts also store both (``hostsecrets``)
     <vault>/pki/hosts/<host>.crt .key  issued certificates, reused by the next apply
 
 During a CA rotation (``rotation``), ``ca.crt`` holds both certificates, and ``ca.key`` the current key followed by

@@ -2,7 +2,7 @@
 
 A request is relative ("another primary", "1,000 more slots", "restart"), so its concrete goal is stored before the
 work starts and removed afterwards. ``apply``, or the same command, can continue the work from any computer. Each change
-increases a counter (the generation, as in ``hostrecord.py``), so the stale copy of a host that was down is ignored.
+increases a counter (the generation, as in ``hostsecrets.py``), so the stale copy of a host that was down is ignored.
 
 The file also holds the digest of the last applied deployment file. Two digests in one generation mean that two
 computers made changes, and neither could reach the other's hosts.
@@ -29,7 +29,7 @@ from redkeep.model.topology import Observed
 from redkeep.model.values import Value
 from redkeep.planning.hostfiles.layout import Layout
 from redkeep.planning.switchover import PrimaryChange
-from redkeep.run.hostrecord import common_generation, read_from_members
+from redkeep.run.hostsecrets import common_generation, read_from_members
 
 #: The name of a migration among the requests (``migrate/migration.py``).
 MIGRATE = "migrate"

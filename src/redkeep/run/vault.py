@@ -8,7 +8,7 @@
 Every file is replaced in one rename, so an interrupted write leaves the old file or the new one. The folder's own lock
 (``flock``, which ends with the process) keeps two first runs from making two sets of passwords.
 
-Every host stores identity, passwords and the CA with its key as well (``hostrecord``), so that a deployment can be
+Every host stores identity, passwords and the CA with its key as well (``hostsecrets``), so that a deployment can be
 operated from any computer, and deleting this folder loses no secret.
 """
 

@@ -17,7 +17,7 @@ from itertools import count
 from pathlib import Path
 from typing import Any
 
-from redkeep.keys.engine import Binary, CleanEngine, LoadOptions, run_engine
+from redkeep.keys.tempserver import Binary, CleanEngine, LoadOptions, run_engine
 from redkeep.model.engine import Capability
 from redkeep.model.events import Emit
 from redkeep.model.slots import SLOTS, key_slot

@@ -11,8 +11,8 @@ from statistics import fmean
 
 from redkeep.errors import UsageError
 from redkeep.keys.copying import copy_keys
-from redkeep.keys.engine import Binary, LoadOptions, run_engine
 from redkeep.keys.primaries import Primaries, Primary, primaries_at_url
+from redkeep.keys.tempserver import Binary, LoadOptions, run_engine
 from redkeep.keys.values import KeyInfo, key_infos
 from redkeep.model.events import Emit, Note, Progress
 from redkeep.model.slots import key_slot

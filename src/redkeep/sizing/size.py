@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import Any
 
 from redkeep.errors import RefusedError
-from redkeep.keys.engine import binary_at
+from redkeep.keys.tempserver import binary_at
 from redkeep.model.engine import Engine
 from redkeep.model.events import Emit, Note
 from redkeep.model.sizes import human

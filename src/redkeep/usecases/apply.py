@@ -32,12 +32,12 @@ from redkeep.run import members
 from redkeep.run.converge import Round, StepResult, converge
 from redkeep.run.deployment import Deployment, State
 from redkeep.run.lock import require_free
-from redkeep.run.moving.state import MoveState
 from redkeep.run.opening import open_deployment
 from redkeep.run.preconditions import require_majority
 from redkeep.run.removed import ReachedHosts, contact_removed
 from redkeep.run.rotation import begin
 from redkeep.run.secretsfile import make_password
+from redkeep.run.slotmoves.state import MoveState
 from redkeep.run.steps import ACTIONS, Context
 from redkeep.run.verify import Check, Verified, verify
 from redkeep.usecases.destroy import take_down

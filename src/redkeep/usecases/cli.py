@@ -19,8 +19,8 @@ from redkeep.model.spec import Spec
 from redkeep.planning.desired import DesiredNode
 from redkeep.planning.hostfiles.acl import ADMIN, APP
 from redkeep.run.deployment import State
-from redkeep.run.engines import bundled
 from redkeep.run.fleet import Fleet
+from redkeep.run.installers import bundled
 from redkeep.run.opening import open_deployment
 
 #: Timeout in seconds for connecting from the host to its server.

@@ -21,12 +21,12 @@ from redkeep.model.values import Value
 from redkeep.planning.hostfiles.layout import NodePaths
 from redkeep.planning.identity import Identity, identities
 from redkeep.planning.placing.placement import host_of, port_of
-from redkeep.run.adopting import REPLACE_LIMIT, stop_old_script
 from redkeep.run.deployment import Deployment, State
 from redkeep.run.opening import open_deployment
 from redkeep.run.preconditions import duplicate_hosts
 from redkeep.run.steps.processes import stop_supervised
 from redkeep.run.steps.removal import remove_units_script, remove_user_script
+from redkeep.run.takeover import REPLACE_LIMIT, stop_old_script
 
 
 class DestroyResult(Value):

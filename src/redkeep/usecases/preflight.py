@@ -16,7 +16,7 @@ from redkeep.planning.placing.preflight import memory_findings, preflight
 from redkeep.planning.placing.probes import wanted_probes
 from redkeep.planning.provision import started
 from redkeep.run.deployment import Deployment, State
-from redkeep.run.engines.common import fits
+from redkeep.run.installers.common import fits
 
 #: Conflicts with software that Redkeep does not own. They raise ``RefusedError``, not ``EngineError``.
 _CONFLICT_RULES = frozenset({"preflight-port-taken", "preflight-other-redis"})

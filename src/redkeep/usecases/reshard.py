@@ -32,11 +32,11 @@ from redkeep.planning.reshard import (
 from redkeep.run.converge import Round, converge
 from redkeep.run.deployment import Deployment, State
 from redkeep.run.measure import ProbeResult, probing
-from redkeep.run.moving.counting import stray_slots, with_key_counts
-from redkeep.run.moving.emptyshards import keep_empty_shards
-from redkeep.run.moving.state import MAX_LATENCY, MoveState
 from redkeep.run.opening import open_deployment
 from redkeep.run.preconditions import observe_for_change
+from redkeep.run.slotmoves.counting import stray_slots, with_key_counts
+from redkeep.run.slotmoves.emptyshards import keep_empty_shards
+from redkeep.run.slotmoves.state import MAX_LATENCY, MoveState
 from redkeep.run.steps import ACTIONS, Context
 from redkeep.run.unfinished import ReshardGoal
 from redkeep.run.verify import Check, Verified, verify

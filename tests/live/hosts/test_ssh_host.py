@@ -22,7 +22,7 @@ from redkeep.hosts.hostkeys import HostKeys
 from redkeep.hosts.ssh import SshHost
 from redkeep.model.engine import EngineRequest
 from redkeep.model.files import RemoteFile
-from redkeep.run import engines
+from redkeep.run import installers
 from redkeep.wire.client import Client
 from tests.live.servers import available, free_port, running
 from tests.live.sshd import Sshd, fingerprint, keygen
@@ -399,13 +399,13 @@ async def test_user_with_sudo_runs_commands_as_root(
 async def test_the_bundled_server_is_copied_over_ssh(
     operator: Operator, login: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("redkeep.run.engines.bundled.prefix", lambda host, facts: f"{tmp_path}/engines")
+    monkeypatch.setattr("redkeep.run.installers.bundled.prefix", lambda host, facts: f"{tmp_path}/engines")
     request = EngineRequest("valkey", "bundled")
     async with operator.host(login) as host:
         facts = await gather_facts(host, FactsQuery("/var/lib/redkeep"))
-        installed = await engines.install(host, facts, request, print)
+        installed = await installers.install(host, facts, request, print)
         assert installed.server.startswith(f"{tmp_path}/engines/valkey-")
-        assert installed == await engines.find(host, facts, request)
+        assert installed == await installers.find(host, facts, request)
         assert "Valkey server" in (await host.run(f"{installed.server} --version", root=False)).stdout
 
 

@@ -9,7 +9,7 @@ import pytest
 from redkeep.errors import EngineError
 from redkeep.hosts.local import LocalHost
 from redkeep.model.engine import EngineRequest
-from redkeep.run import engines
+from redkeep.run import installers
 from tests.live.engine_help import facts_of
 
 pytestmark = pytest.mark.live
@@ -28,39 +28,39 @@ def script(path: Path, text: str) -> Path:
 
 async def test_server_and_cli_are_found_and_the_flavor_is_checked(host: LocalHost, tmp_path: Path) -> None:
     facts = await facts_of(host)
-    bundled = await engines.install(
+    bundled = await installers.install(
         host, await facts_of(host, root=False), EngineRequest("valkey", "bundled"), print
     )
     server = tmp_path / "valkey-server"
     server.symlink_to(bundled.server)
     request = EngineRequest("valkey", "binary", path=str(server))
-    without_cli = await engines.install(host, facts, request, print)
+    without_cli = await installers.install(host, facts, request, print)
     assert (without_cli.server, without_cli.cli, without_cli.engine) == (str(server), None, bundled.engine)
     cli = script(tmp_path / "valkey-cli", ":")
-    assert (await engines.install(host, facts, request, print)).cli == str(cli)
-    with_cli = await engines.find(host, facts, request)
+    assert (await installers.install(host, facts, request, print)).cli == str(cli)
+    with_cli = await installers.find(host, facts, request)
     assert with_cli is not None
     assert with_cli.cli == str(cli)
     other_flavor = EngineRequest("redis", "binary", path=str(server))
-    assert await engines.find(host, facts, other_flavor) is None
+    assert await installers.find(host, facts, other_flavor) is None
     with pytest.raises(EngineError, match="redis was requested, but this is valkey"):
-        await engines.install(host, facts, other_flavor, print)
+        await installers.install(host, facts, other_flavor, print)
 
 
 async def test_version_must_match_the_pinned_one(host: LocalHost) -> None:
     facts = await facts_of(host)
-    bundled = await engines.install(
+    bundled = await installers.install(
         host, await facts_of(host, root=False), EngineRequest("valkey", "bundled"), print
     )
     major = bundled.engine.version.major
     matching = EngineRequest(
         "valkey", "binary", version=f"{major}.{bundled.engine.version.minor}", path=bundled.server
     )
-    assert await engines.find(host, facts, matching) is not None
+    assert await installers.find(host, facts, matching) is not None
     other = EngineRequest("valkey", "binary", version="8.0", path=bundled.server)
-    assert await engines.find(host, facts, other) is None
+    assert await installers.find(host, facts, other) is None
     with pytest.raises(EngineError, match=r"version 8\.0 was requested"):
-        await engines.install(host, facts, other, print)
+        await installers.install(host, facts, other, print)
 
 
 @pytest.mark.parametrize(
@@ -78,15 +78,15 @@ async def test_invalid_server_programs_are_refused(
     facts = await facts_of(host)
     server = script(tmp_path / "redis-server", text)
     with pytest.raises(EngineError, match=complaint) as refusal:
-        await engines.install(host, facts, EngineRequest("redis", "binary", path=str(server)), print)
+        await installers.install(host, facts, EngineRequest("redis", "binary", path=str(server)), print)
     assert len(str(refusal.value).splitlines()) == 3
 
 
 async def test_missing_server_and_relative_path_are_refused(host: LocalHost, tmp_path: Path) -> None:
     facts = await facts_of(host)
     missing = EngineRequest("redis", "binary", path=f"{tmp_path}/redis-server")
-    assert await engines.find(host, facts, missing) is None
+    assert await installers.find(host, facts, missing) is None
     with pytest.raises(EngineError, match="no server program at"):
-        await engines.install(host, facts, missing, print)
+        await installers.install(host, facts, missing, print)
     with pytest.raises(EngineError, match="absolute path"):
-        await engines.find(host, facts, EngineRequest("redis", "binary", path="redis-server"))
+        await installers.find(host, facts, EngineRequest("redis", "binary", path="redis-server"))

@@ -13,8 +13,8 @@ import pytest
 from redkeep.errors import EngineError
 from redkeep.hosts.local import LocalHost
 from redkeep.model.engine import EngineRequest, Flavor
-from redkeep.run import condaforge, engines
-from redkeep.run.engines.common import identify
+from redkeep.run import condaforge, installers
+from redkeep.run.installers.common import identify
 from tests.live.engine_help import facts_of
 from tests.live.servers import downloaded
 
@@ -31,10 +31,10 @@ def host() -> LocalHost:
 async def test_demo_uses_the_download_in_place(host: LocalHost) -> None:
     facts = await facts_of(host)
     request = replace(REQUEST, in_place=True)
-    installed = await engines.install(host, facts, request, print)
+    installed = await installers.install(host, facts, request, print)
     assert installed.server == downloaded("valkey")
-    assert installed == await engines.find(host, facts, request)
-    assert installed.engine == await engines.expected(request)
+    assert installed == await installers.find(host, facts, request)
+    assert installed.engine == await installers.expected(request)
     assert installed == await identify(host, installed.server)  # as the programs report it, including TLS
 
 
@@ -62,13 +62,13 @@ async def test_download_from_a_mirror_is_verified(tmp_path: Path, monkeypatch: p
 async def test_server_is_copied_once_with_its_aliases(
     host: LocalHost, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("redkeep.run.engines.bundled.prefix", lambda host, facts: f"{tmp_path}/engines")
+    monkeypatch.setattr("redkeep.run.installers.bundled.prefix", lambda host, facts: f"{tmp_path}/engines")
     facts = replace(await facts_of(host), root=True)
-    assert await engines.find(host, facts, REQUEST) is None
+    assert await installers.find(host, facts, REQUEST) is None
     notes: list[str] = []
-    installed = await engines.install(host, facts, REQUEST, notes.append)
-    again = await engines.install(host, facts, REQUEST, notes.append)
-    assert installed == again == await engines.find(host, facts, REQUEST)
+    installed = await installers.install(host, facts, REQUEST, notes.append)
+    again = await installers.install(host, facts, REQUEST, notes.append)
+    assert installed == again == await installers.find(host, facts, REQUEST)
     assert len(notes) == 1
     folder = Path(installed.server).parent
     for name in ("valkey-check-rdb", "valkey-check-aof"):
@@ -81,7 +81,7 @@ async def test_server_is_copied_once_with_its_aliases(
 async def test_an_old_c_library_is_refused(host: LocalHost, libc: str) -> None:
     facts = replace(await facts_of(host), libc=libc)
     with pytest.raises(EngineError, match=r"glibc 2\.17 or later") as refusal:
-        await engines.install(host, facts, REQUEST, print)
+        await installers.install(host, facts, REQUEST, print)
     assert len(str(refusal.value).splitlines()) == 3
     assert "source: tarball" in refusal.value.next
 
@@ -89,7 +89,7 @@ async def test_an_old_c_library_is_refused(host: LocalHost, libc: str) -> None:
 async def test_unsupported_architecture_is_refused(host: LocalHost) -> None:
     facts = replace(await facts_of(host), architecture="riscv64")
     with pytest.raises(EngineError, match="for riscv64 there is none"):
-        await engines.install(host, facts, REQUEST, print)
+        await installers.install(host, facts, REQUEST, print)
 
 
 @pytest.mark.parametrize(("flavor", "version"), [("valkey", "9.0"), ("redis", "7.2"), ("redis", None)])
@@ -97,12 +97,12 @@ async def test_requested_flavor_and_version_are_chosen(
     host: LocalHost, flavor: Flavor, version: str | None
 ) -> None:
     request = EngineRequest(flavor, "bundled", version=version)
-    engine = await engines.expected(request)
+    engine = await installers.expected(request)
     assert str(engine).startswith(f"{flavor} {version or ''}")
 
 
 async def test_unknown_version_is_refused(host: LocalHost) -> None:
     request = EngineRequest("valkey", "bundled", version="7.2")
-    assert await engines.find(host, await facts_of(host), request) is None
+    assert await installers.find(host, await facts_of(host), request) is None
     with pytest.raises(EngineError, match=r"valkey 7\.2 .* only valkey 9"):
-        await engines.install(host, await facts_of(host), request, print)
+        await installers.install(host, await facts_of(host), request, print)

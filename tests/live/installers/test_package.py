@@ -9,7 +9,7 @@ import pytest
 from redkeep.errors import EngineError
 from redkeep.hosts.local import LocalHost
 from redkeep.model.engine import EngineRequest
-from redkeep.run import engines
+from redkeep.run import installers
 from tests.live.engine_help import facts_of
 
 pytestmark = pytest.mark.live
@@ -20,6 +20,6 @@ async def test_missing_package_is_named_without_root() -> None:
     host = LocalHost()
     facts = await facts_of(host, root=False)
     with pytest.raises(EngineError) as refused:
-        await engines.install(host, facts, EngineRequest("redis", "package", version="1.2"), print)
+        await installers.install(host, facts, EngineRequest("redis", "package", version="1.2"), print)
     assert "gives Redkeep no root access" in refused.value.what
     assert "apt-get install -y redis-server redis-tools, then run redkeep apply again" in refused.value.next

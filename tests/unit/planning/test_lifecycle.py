@@ -8,7 +8,7 @@ import pytest
 
 from redkeep.model.engine import Engine, Flavor, Version
 from redkeep.model.process import Package
-from redkeep.planning.analysis.lifecycle import (
+from redkeep.planning.analysis.endoflife import (
     VULNERABILITIES,
     end_of_distribution,
     end_of_fixes,

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from redkeep.model.engine import Engine, EngineRequest, Version
-from redkeep.run.engines.common import fits, matches
+from redkeep.run.installers.common import fits, matches
 
 DEB12 = "5:7.0.15-1~deb12u7"
 

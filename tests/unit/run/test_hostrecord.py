@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from redkeep.errors import RefusedError
-from redkeep.run.hostrecord import HostRecord, newest
+from redkeep.run.hostsecrets import HostRecord, newest
 from redkeep.run.secretsfile import SecretsFile
 from redkeep.run.vault import Vault
 

@@ -19,7 +19,7 @@ from cryptography.x509.oid import NameOID
 
 from redkeep.errors import NodeUnreachable, ReplyError, WireError
 from redkeep.wire.client import Client, Login, direct
-from redkeep.wire.observe import observe, unreachable
+from redkeep.wire.nodeview import observe, unreachable
 from redkeep.wire.tls import client_context
 
 Serve = Callable[[asyncio.StreamReader, asyncio.StreamWriter], Awaitable[None]]

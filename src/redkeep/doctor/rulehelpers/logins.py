@@ -12,7 +12,7 @@ from redkeep.model.finding import Command
 from redkeep.model.topology import Unreachable
 from redkeep.model.values import Value
 from redkeep.planning.analysis.aclrights import AclUser, harmless, permitted, users
-from redkeep.wire.examine import NEEDED_BY_SENTINELS
+from redkeep.wire.nodedetails import NEEDED_BY_SENTINELS
 
 #: Commands that a replica sends to its primary.
 _REPLICA_COMMANDS = ("psync", "replconf", "ping")

@@ -21,7 +21,7 @@ problem are one finding: group them with ``by_key``, and list them with ``listed
 the risk, add the reason to rulehelpers/accepted.py.
 
 Rules do no I/O. ``Checkup`` (model/checkup.py) has everything that was observed. To observe more, extend
-observe/discovery.py or wire/examine.py.
+observe/discovery.py or wire/nodedetails.py.
 
 A rule's test (tests/live/doctor/test_rules_*.py) makes the mistake on real servers (tests/live/deployments.py has the usual
 deployments), checks the finding, applies its fix, and checks that the finding is gone::

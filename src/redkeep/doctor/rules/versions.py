@@ -11,7 +11,7 @@ from redkeep.model.engine import Engine
 from redkeep.model.finding import by_key, listed
 from redkeep.model.process import Package
 from redkeep.model.topology import NodeView
-from redkeep.planning.analysis.lifecycle import (
+from redkeep.planning.analysis.endoflife import (
     VULNERABILITIES,
     end_of_distribution,
     end_of_fixes,

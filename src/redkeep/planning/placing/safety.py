@@ -8,7 +8,7 @@ from redkeep.errors import RefusedError
 from redkeep.model.engine import Engine
 from redkeep.model.spec import Spec
 from redkeep.model.topology import HostFacts, Unreachable
-from redkeep.planning.analysis.lifecycle import VULNERABILITIES
+from redkeep.planning.analysis.endoflife import VULNERABILITIES
 from redkeep.planning.desired import Desired
 from redkeep.planning.placing.addresses import AddressPlan
 from redkeep.planning.placing.networks import LOOPBACK, is_private

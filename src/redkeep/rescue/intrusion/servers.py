@@ -12,7 +12,7 @@ from redkeep.planning.analysis.trust import is_public
 from redkeep.rescue.disk.tree import to_bytes
 from redkeep.rescue.inspection.diskscan import DiskScan
 from redkeep.rescue.inspection.redis import in_suspicious_dir, saved_for_intruder
-from redkeep.rescue.intrusion.persistence import fetches_and_runs
+from redkeep.rescue.intrusion.autostart import fetches_and_runs
 from redkeep.rescue.intrusion.rules import RULES, Sign
 
 _DAEMON_JSON = b"/etc/docker/daemon.json"

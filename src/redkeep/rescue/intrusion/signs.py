@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 from redkeep.rescue.inspection.diskscan import DiskScan
-from redkeep.rescue.intrusion import persistence, servers, traces
+from redkeep.rescue.intrusion import autostart, servers, traces
 from redkeep.rescue.intrusion.rules import RULES
 
 _NOT_CHECKED = (
@@ -22,8 +22,8 @@ def signs(scan: DiskScan, document: dict[str, Any]) -> list[dict[str, Any]]:
     """Returns the signs of intrusion for the ``inspect`` document, most severe first."""
     users, services = document["system"]["users"], document["services"]
     detected = [
-        *persistence.preload(scan, services, users),
-        *persistence.commands(scan, services, users),
+        *autostart.preload(scan, services, users),
+        *autostart.commands(scan, services, users),
         *traces.accounts(scan, users),
         *traces.suid(scan),
         *traces.in_tmp(scan, document["containers"]),
@@ -38,7 +38,7 @@ def signs(scan: DiskScan, document: dict[str, Any]) -> list[dict[str, Any]]:
     if any(s.rule != "redis-text" for s in detected):
         detected += traces.ssh_keys(scan, users)
     if broken_into:
-        detected += persistence.own_services(scan, services)
+        detected += autostart.own_services(scan, services)
     detected += servers.open_redis(document["redis"]["configurations"], broken_into)
     detected += servers.open_docker(scan, services, broken_into)
     detected += traces.system_settings(scan)

@@ -17,8 +17,8 @@ from typing import Any
 from redkeep.errors import RedkeepError, UnreadableData, UsageError, WireError
 from redkeep.keys.comparing import Difference, compare
 from redkeep.keys.copying import copy, copy_functions
-from redkeep.keys.engine import Binary, CleanEngine, LoadOptions, ReadingFailed, binary_at, run_engine
 from redkeep.keys.primaries import Primaries
+from redkeep.keys.tempserver import Binary, CleanEngine, LoadOptions, ReadingFailed, binary_at, run_engine
 from redkeep.model.engine import Capability, Engine, Version, oldest_that_reads
 from redkeep.model.events import Emit, Note
 from redkeep.rescue.disk.helperhost import absolute, parse_remote

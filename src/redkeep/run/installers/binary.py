@@ -6,7 +6,7 @@ from redkeep.errors import EngineError
 from redkeep.hosts.base import Host
 from redkeep.model.engine import EngineRequest, Installed
 from redkeep.model.topology import HostFacts
-from redkeep.run.engines.common import Installation, check_engine, find_usable, fits, identify
+from redkeep.run.installers.common import Installation, check_engine, find_usable, fits, identify
 
 
 async def find(host: Host, _facts: HostFacts | None, request: EngineRequest) -> Installed | None:

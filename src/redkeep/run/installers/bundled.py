@@ -16,7 +16,7 @@ from redkeep.model.topology import HostFacts
 from redkeep.planning.placing.preflight import LEAST_GLIBC
 from redkeep.run import condaforge
 from redkeep.run.condaforge import Program
-from redkeep.run.engines.common import Installation, Notify, check_engine, fits, prefix
+from redkeep.run.installers.common import Installation, Notify, check_engine, fits, prefix
 
 
 async def find(host: Host, facts: HostFacts, request: EngineRequest) -> Installed | None:

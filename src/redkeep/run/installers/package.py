@@ -15,8 +15,8 @@ from redkeep.errors import EngineError
 from redkeep.hosts.base import Host
 from redkeep.model.engine import Engine, EngineRequest, Installed, Version
 from redkeep.model.topology import HostFacts
-from redkeep.run.engines.apt import UNFINISHED, Apt
-from redkeep.run.engines.common import (
+from redkeep.run.installers.apt import UNFINISHED, Apt
+from redkeep.run.installers.common import (
     Installation,
     alternatives,
     check_engine,
@@ -24,7 +24,7 @@ from redkeep.run.engines.common import (
     identify,
     matches,
 )
-from redkeep.run.engines.dnf import Dnf
+from redkeep.run.installers.dnf import Dnf
 
 #: Timeouts in seconds for listing packages, and for an installation, which may have to wait for another installation.
 _LIST_LIMIT, _INSTALL_LIMIT = 300.0, 1200.0

@@ -18,9 +18,9 @@ from redkeep.errors import EngineError
 from redkeep.hosts.base import Host
 from redkeep.model.engine import Engine, EngineRequest, Installed
 from redkeep.model.topology import HostFacts
-from redkeep.run.engines.archive import SourceArchive, digest, read
-from redkeep.run.engines.common import Installation, alternatives, check_engine, fits, identify, prefix
-from redkeep.run.engines.toolchain import Toolchain, prepare
+from redkeep.run.installers.archive import SourceArchive, digest, read
+from redkeep.run.installers.common import Installation, alternatives, check_engine, fits, identify, prefix
+from redkeep.run.installers.toolchain import Toolchain, prepare
 
 #: Timeout in seconds for a build, long enough for a small machine.
 _BUILD_LIMIT = 3600.0

@@ -6,9 +6,9 @@ import re
 
 from redkeep.errors import EngineError
 from redkeep.model.values import Value
-from redkeep.run.engines.archive import SourceArchive
-from redkeep.run.engines.common import Installation
-from redkeep.run.engines.package import install_build_tools, manager
+from redkeep.run.installers.archive import SourceArchive
+from redkeep.run.installers.common import Installation
+from redkeep.run.installers.package import install_build_tools, manager
 
 #: Valkey and Redis 6.0 and later need C11 with <stdatomic.h> (Redis's src/Makefile tests the same include).
 _OLDEST_GCC = (4, 9)

@@ -17,7 +17,7 @@ from redkeep.errors import EngineError, ReplyError
 from redkeep.model.engine import Capability
 from redkeep.model.slots import to_ranges
 from redkeep.model.values import Value
-from redkeep.run.moving.transfer import MoveNode, open_node, wait_for_cluster_ok
+from redkeep.run.slotmoves.transfer import MoveNode, open_node, wait_for_cluster_ok
 from redkeep.wire.replies import flat_map, text
 
 if TYPE_CHECKING:

@@ -15,11 +15,11 @@ from typing import Any
 
 from redkeep.errors import EngineError, ReplyError
 from redkeep.run.fleet import Fleet
-from redkeep.run.moving import duplicates
-from redkeep.run.moving.largekeys import SCAN_LIMIT, LargeKey, filter_large_keys
-from redkeep.run.moving.state import MoveState
-from redkeep.run.moving.throttle import Throttle
-from redkeep.run.moving.transfer import COMMAND_TIMEOUT, Transfer, answers_within, wait_for_cluster_ok
+from redkeep.run.slotmoves import duplicates
+from redkeep.run.slotmoves.largekeys import SCAN_LIMIT, LargeKey, filter_large_keys
+from redkeep.run.slotmoves.state import MoveState
+from redkeep.run.slotmoves.throttle import Throttle
+from redkeep.run.slotmoves.transfer import COMMAND_TIMEOUT, Transfer, answers_within, wait_for_cluster_ok
 from redkeep.wire.client import Client
 from redkeep.wire.replies import seconds, text
 

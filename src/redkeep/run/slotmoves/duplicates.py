@@ -15,8 +15,8 @@ from typing import Any
 
 from redkeep.errors import EngineError, ReplyError
 from redkeep.model.slots import key_slot
-from redkeep.run.moving.state import MoveState
-from redkeep.run.moving.transfer import MoveNode
+from redkeep.run.slotmoves.state import MoveState
+from redkeep.run.slotmoves.transfer import MoveNode
 
 
 async def present(node: MoveNode, keys: Sequence[bytes]) -> list[bytes]:

@@ -11,7 +11,7 @@ from typing import Any
 
 from redkeep.errors import ReplyError
 from redkeep.model.values import Value
-from redkeep.run.moving.transfer import MoveNode
+from redkeep.run.slotmoves.transfer import MoveNode
 from redkeep.wire.replies import text
 
 #: Minimum size of a large key, in bytes.

@@ -17,11 +17,11 @@ from redkeep.model.slots import ranges_text
 from redkeep.model.values import Value
 from redkeep.planning.openslots import SlotDecision, UndecidedSlot, decide_slots
 from redkeep.planning.reshard import unsettled_slots
-from redkeep.run.moving.drain import Drain
-from redkeep.run.moving.largekeys import find_large_keys
-from redkeep.run.moving.throttle import throttled
-from redkeep.run.moving.transfer import MoveNode, Transfer, open_node, wait_for_cluster_ok
-from redkeep.run.moving.windows import confirm_large_keys
+from redkeep.run.slotmoves.drain import Drain
+from redkeep.run.slotmoves.largekeys import find_large_keys
+from redkeep.run.slotmoves.throttle import throttled
+from redkeep.run.slotmoves.transfer import MoveNode, Transfer, open_node, wait_for_cluster_ok
+from redkeep.run.slotmoves.windows import confirm_large_keys
 
 if TYPE_CHECKING:
     from redkeep.model.topology import ClusterView

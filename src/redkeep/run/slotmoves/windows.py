@@ -13,10 +13,10 @@ from typing import TYPE_CHECKING
 from redkeep.errors import RefusedError
 from redkeep.model.events import Approval
 from redkeep.model.slots import SLOTS
-from redkeep.run.moving.drain import Drain
-from redkeep.run.moving.largekeys import LargeKey, find_large_keys
-from redkeep.run.moving.throttle import throttled
-from redkeep.run.moving.transfer import Transfer, open_node, wait_for_cluster_ok
+from redkeep.run.slotmoves.drain import Drain
+from redkeep.run.slotmoves.largekeys import LargeKey, find_large_keys
+from redkeep.run.slotmoves.throttle import throttled
+from redkeep.run.slotmoves.transfer import Transfer, open_node, wait_for_cluster_ok
 
 if TYPE_CHECKING:
     from redkeep.planning.desired import DesiredNode

@@ -11,7 +11,6 @@ from redkeep.model.plan import Step
 from redkeep.run.steps import (
     clients,
     cluster,
-    moving,
     processes,
     provision,
     removal,
@@ -19,6 +18,7 @@ from redkeep.run.steps import (
     restarts,
     sentinels,
     settings,
+    slotmoves,
     switchover,
     takeover,
 )
@@ -50,8 +50,8 @@ ACTIONS: dict[str, Callable[[Context, Step], Awaitable[None]]] = {
     "announce": sentinels.announce,
     "set-sentinel-password": sentinels.set_sentinel_password,
     "switchover": switchover.switch_over,
-    "move-slots": moving.move_slots,
-    "settle-slots": moving.settle_slots,
+    "move-slots": slotmoves.move_slots,
+    "settle-slots": slotmoves.settle_slots,
     "remove-node": removal.remove_node,
     "reset-sentinel": removal.reset_sentinel,
     "clean-host": removal.clean_host,

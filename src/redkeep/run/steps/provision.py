@@ -10,7 +10,7 @@ from redkeep.model.events import Approval
 from redkeep.model.plan import Step
 from redkeep.planning.desired import DesiredHost, DesiredNode
 from redkeep.planning.provision import changed_files
-from redkeep.run import engines
+from redkeep.run import installers
 from redkeep.run.steps.context import Context
 from redkeep.run.steps.validate import validated_changes
 
@@ -25,7 +25,7 @@ async def install_engine(context: Context, step: Step) -> None:
     async def ask(text: str) -> bool:
         return await context.approve(Approval("ordinary", text))
 
-    await engines.install(context.host(step.host), facts, host.engine_request, context.note, ask)
+    await installers.install(context.host(step.host), facts, host.engine_request, context.note, ask)
 
 
 async def prepare_host(context: Context, step: Step) -> None:

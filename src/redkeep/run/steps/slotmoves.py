@@ -13,11 +13,11 @@ from redkeep.model.plan import Step
 from redkeep.model.slots import in_ranges
 from redkeep.planning.desired import DesiredNode
 from redkeep.planning.reshard import ATOMIC_PAUSE, move_method
-from redkeep.run.moving.atomic import move_atomically, wait_for_migrations
-from redkeep.run.moving.largekeys import find_large_keys
-from redkeep.run.moving.settle import settle
-from redkeep.run.moving.transfer import MoveNode, open_node
-from redkeep.run.moving.windows import group_slots, move_in_windows
+from redkeep.run.slotmoves.atomic import move_atomically, wait_for_migrations
+from redkeep.run.slotmoves.largekeys import find_large_keys
+from redkeep.run.slotmoves.settle import settle
+from redkeep.run.slotmoves.transfer import MoveNode, open_node
+from redkeep.run.slotmoves.windows import group_slots, move_in_windows
 from redkeep.run.steps.context import Context
 
 #: Seconds to wait for another program's migration, and for a cancelled move to stop cleanly.
