@@ -52,12 +52,10 @@ check: install
 # the longest files come first, and the quick unit tests come last.
 PYTEST_ALL = $(BIN)/pytest -n 6 --dist loadfile --no-loadscope-reorder --durations=30
 
-# What failed is run once more, alone: it has to pass there, and stands in the output both times. A run that did not come to its end
-# (exit status 2 and up) has failed.
-test: install packages check
-	@$(PYTEST_ALL) -m "not long" || { \
-		[ $$? = 1 ] || exit 1; echo; echo "once more, alone: what failed beside other tests"; \
-		$(BIN)/pytest --exitfirst --last-failed --last-failed-no-failures none -m "not long"; }
+# Collects once before the workers start. Otherwise each worker would compile all test files.
+test: install packages
+	@$(BIN)/pytest --collect-only -qq >/dev/null & $(MAKE) --no-print-directory check; status=$$?; wait; exit $$status
+	$(PYTEST_ALL) -m "not long"
 
 # Also the long ones: whole changes of size, versions and hosts under load.
 test-all: install packages check
