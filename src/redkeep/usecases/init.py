@@ -9,9 +9,9 @@ from pathlib import Path
 
 from redkeep.errors import RefusedError, SpecError, UsageError
 from redkeep.model.deploymentfile import load
+from redkeep.model.privateranges import is_private
 from redkeep.model.spec import Spec
 from redkeep.model.values import Value
-from redkeep.planning.placing.networks import is_private
 
 _HOST_KEYS = ("private", "public", "zone", "network", "fingerprint")
 #: Text that needs no quotes in a YAML flow mapping.

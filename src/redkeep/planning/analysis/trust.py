@@ -14,8 +14,8 @@ import ipaddress
 from collections.abc import Iterable
 from functools import lru_cache
 
+from redkeep.model.privateranges import is_private
 from redkeep.model.values import Value
-from redkeep.planning.placing.networks import is_private
 
 #: IP version -> prefix length of what counts as the same subnet.
 _SUBNET_PREFIX = {4: 24, 6: 64}

@@ -15,10 +15,11 @@ from typing import Any, Literal
 from redkeep.errors import SpecError
 from redkeep.model.engine import Capability, Engine
 from redkeep.model.finding import listed
+from redkeep.model.privateranges import is_private
 from redkeep.model.spec import Spec
 from redkeep.model.topology import HostFacts, Unreachable
 from redkeep.model.values import Value
-from redkeep.planning.placing.networks import LOOPBACK, HostAddresses, detect_addresses, is_private
+from redkeep.planning.placing.networks import LOOPBACK, HostAddresses, detect_addresses
 
 #: Which addresses the servers announce. ``hairpin``: public ones, although all hosts are in one network behind a NAT.
 #: ``client-address``: private ones to each other, and public ones to clients.

@@ -8,12 +8,13 @@ from collections.abc import Iterable, Iterator, Sequence
 from typing import Any
 
 from redkeep.model.hostspec import merge_cidrs
+from redkeep.model.privateranges import private_range
 from redkeep.model.slots import SlotRange, to_ranges
 from redkeep.model.spec import Spec
 from redkeep.model.values import Value
 from redkeep.planning.hostfiles import units
 from redkeep.planning.placing.addresses import AddressPlan
-from redkeep.planning.placing.networks import LOOPBACK, cidr, private_range
+from redkeep.planning.placing.networks import LOOPBACK, cidr
 from redkeep.planning.placing.placement import Placement
 
 #: Every IPv4 address, and every IPv6 address.

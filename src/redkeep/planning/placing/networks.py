@@ -7,18 +7,13 @@ from collections.abc import Mapping
 
 from redkeep.errors import SpecError
 from redkeep.model.hostspec import HostSpec, network_of
+from redkeep.model.privateranges import is_private
 from redkeep.model.spec import Spec
 from redkeep.model.topology import HostFacts, Unreachable
 from redkeep.model.values import Value
 
 LOOPBACK = "127.0.0.1"
 
-#: Not routed on the internet: RFC 1918, shared address space (used by overlay networks), unique local IPv6. Python's
-#: ``is_private`` also includes the documentation ranges, which test labs use as public addresses.
-_PRIVATE = tuple(
-    ipaddress.ip_network(text)
-    for text in ("10.0.0.0/8", "172.16.0.0/12", "192.168.0.0/16", "100.64.0.0/10", "fc00::/7")
-)
 #: Docker's default bridge, the same on every host that has it.
 _DOCKER_BRIDGE = "172.17.0.1"
 
@@ -47,15 +42,6 @@ class HostAddresses(Value):
     @property
     def for_clients(self) -> str:
         return self.client_announce or self.announce
-
-
-def is_private(address: str) -> bool:
-    return private_range(address) is not None
-
-
-def private_range(address: str) -> str | None:
-    parsed = ipaddress.ip_address(address)
-    return next((str(network) for network in _PRIVATE if parsed in network), None)
 
 
 def cidr(address: str) -> str:

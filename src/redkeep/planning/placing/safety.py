@@ -6,12 +6,13 @@ from collections.abc import Mapping
 
 from redkeep.errors import RefusedError
 from redkeep.model.engine import Engine
+from redkeep.model.privateranges import is_private
 from redkeep.model.spec import Spec
 from redkeep.model.topology import HostFacts, Unreachable
 from redkeep.planning.analysis.endoflife import VULNERABILITIES
 from redkeep.planning.desired import Desired
 from redkeep.planning.placing.addresses import AddressPlan
-from redkeep.planning.placing.networks import LOOPBACK, is_private
+from redkeep.planning.placing.networks import LOOPBACK
 
 
 def one_way_failover(engines: Mapping[str, Engine]) -> RefusedError | None:
