@@ -28,6 +28,8 @@ os.environ.pop("PYTHONDONTWRITEBYTECODE", None)
 gc.set_threshold(50_000, 20, 20)
 
 ROOT = Path(__file__).parent.parent
+#: These files take minutes. If they started in alphabetical order, the other workers would be idle at the end.
+START_FIRST = ("tests/live/test_switchover.py", "tests/live/test_reshard.py", "tests/rescue/test_mysql.py")
 
 
 @pytest.fixture(scope="session")
@@ -43,7 +45,8 @@ def pytest_collection_finish() -> None:
 
 @pytest.hookimpl(tryfirst=True)
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
-    """Marks the tests that ``long.txt`` lists."""
+    """Moves the slowest files to the front, and marks the tests that ``long.txt`` lists."""
+    items.sort(key=lambda item: not item.nodeid.startswith(START_FIRST))
     lines = (ROOT / "tests/long.txt").read_text().splitlines()
     patterns = [f"tests/{line}*" for line in lines if line and not line.startswith("#")]
     for item in items:
