@@ -29,7 +29,7 @@ _SHORT_TITLES = {
 }
 #: Indentation of the text after a label such as ``why``.
 _INDENT = " " * 10
-#: Above this number of findings with the same rule and reason, only the evidence of the first is shown.
+#: If more findings than this have the same rule and reason, only the first one's evidence is shown.
 _MAX_SIMILAR = 3
 
 
@@ -168,6 +168,7 @@ def proposed_text(repairs: Sequence[Repair | MachineRepair]) -> str:
     lines = [f"REPAIRS ({len(repairs)})"]
     for repair in repairs:
         lines.append(wrapped(f"{repair.rule}  {repair.node}", "  ", "    "))
+        # "saved": how the change survives a restart of the server
         for label, text in (("why", repair.why), ("run", repair.shown), ("saved", repair.keeps)):
             lines.append(wrapped(text, _label(label), _INDENT))
     return "\n".join(lines)

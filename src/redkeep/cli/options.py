@@ -21,8 +21,8 @@ YesOption = Annotated[
     bool,
     typer.Option(
         "--yes",
-        help="Skip routine confirmations. You must still confirm unknown SSH host keys, risks, and changes that "
-        "applications must adapt to.",
+        help="Skip routine confirmations. Redkeep still asks before it trusts a new SSH host key, before a risky "
+        "step, and before a change that applications must adapt to.",
     ),
 ]
 ReadyOption = Annotated[

@@ -1,4 +1,4 @@
-"""Open sessions with all hosts of a deployment, and connections to all of its nodes through them."""
+"""Holds a session to each host of a deployment, and the connections to nodes that use these sessions."""
 
 from __future__ import annotations
 
@@ -48,8 +48,8 @@ def layout_for(spec: Spec, *, base: str | None, systemd: bool) -> Layout:
 
 @dataclass
 class Fleet:
-    """Open sessions. ``failed``: hosts that could not be connected to. ``fact_errors``: hosts that returned no facts in
-    the last observation.
+    """The sessions to the hosts. ``failed``: hosts that could not be connected to. ``fact_errors``: hosts that
+    returned no facts in the last observation.
     """
 
     layout: Layout

@@ -27,8 +27,10 @@ from redkeep.run.journal import read
 from redkeep.run.opening import open_deployment
 from redkeep.run.vault import Vault
 
-#: Maximum bytes read from each server's log, and sent by each host. One day of logs is a few kilobytes.
-_TAIL_BYTES, _MAX_BYTES = 2_000_000, 400_000
+#: Maximum bytes read from the end of one server's log. One day of logs is a few kilobytes.
+_TAIL_BYTES = 2_000_000
+#: Maximum bytes that one host sends.
+_MAX_BYTES = 400_000
 #: Maximum time by which a host's clock may be ahead of this computer's clock.
 _MAX_SKEW = timedelta(minutes=1)
 

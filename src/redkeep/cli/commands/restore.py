@@ -20,8 +20,8 @@ def restore(
         "",
         metavar="[ID]",
         help="Backup to restore (see redkeep backup list). Default: the newest verified backup that is not empty. "
-        "Redkeep can also back up single writes between two backups. If all old hosts were lost and you give no ID, "
-        "these newer writes are restored too.",
+        "Scheduled backups also store the writes between two backups; --at restores them. After you have lost all "
+        "hosts, a restore without an ID includes these writes automatically.",
     ),
     at: str = typer.Option(
         "",

@@ -19,7 +19,7 @@ def rotate(
         None,
         metavar="SECRET...",
         help="The user whose password to replace: app (applications), admin, replication, sentinel, watch (monitoring), "
-        "or gate (the script that looks for a newer primary before a server starts). 'ca' replaces the certificate "
+        "or gate (the user of the script that runs before each server start). 'ca' replaces the certificate "
         "authority and the TLS certificates. 'all' replaces everything: use it after a break-in.",
     ),
     finish: bool = typer.Option(False, "--finish", help="Stop accepting the old password and CA."),

@@ -55,7 +55,7 @@ def size(
     access: Access = FROM_OPTIONS,
     json: JsonOption = False,
 ) -> int:
-    """Find out which servers your data and load need.
+    """Find out which servers you need for your data and traffic.
 
     Loads a sample into a server on this computer to measure how much memory the data needs. If SOURCE is a running
     deployment, nothing is written to it. Exit status 3: no server type is large enough.

@@ -38,8 +38,8 @@ def switchover(
     """Make a replica the primary, without losing a write.
 
     Give the primary to replace, or use --to to choose the replica to promote. After an interruption, run the command
-    again to finish. With a node or host, a second run does only what is left. With a shard number, a run after a
-    finished switchover changes the primary again.
+    again to finish. If you give a node or host, it is safe to repeat the command. If you give a shard number and the
+    switchover has finished, repeating the command starts a new switchover.
 
     Example: redkeep switchover --to sz-2
     """

@@ -55,5 +55,5 @@ def _text(result: Urls) -> str:
         lines += ["Try it", f"  {shlex.join([*client, 'PING'])}"]
     lines += ["Settings that let your application follow a failover", "  redkeep client"]
     if not result.revealed and result.password is not None:
-        lines = ["PASSWORD stands for the password: redkeep url --reveal", "", *lines]
+        lines = ["The password is shown as PASSWORD. To see it: redkeep url --reveal", "", *lines]
     return "\n".join(lines)

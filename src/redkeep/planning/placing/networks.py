@@ -85,7 +85,7 @@ def detect_addresses(host: HostSpec, facts: HostFacts | None, announced: str = "
 
 
 def with_network_zones(spec: Spec, facts: Mapping[str, HostFacts | Unreachable]) -> Spec:
-    """Returns the spec with each network as a default zone, if the hosts are in several networks (usually clouds)."""
+    """If the hosts are in several networks (usually clouds), gives each host without a zone its network as its zone."""
     known = {name: f for name, f in facts.items() if isinstance(f, HostFacts)}
     networks = {h.name: detect_addresses(h, known.get(h.name)).network for h in spec.hosts}
     if len(set(networks.values()) - {""}) < 2:

@@ -16,8 +16,8 @@ from redkeep.rescue.inspection.diskscan import DiskScan
 from redkeep.rescue.inspection.sites import Directive, NginxConfig, configurations, flatten
 
 _MAX_NOTES = 1_000
-#: Limits for links in site directories: links followed, paths added to a command line, and depth.
-_MAX_LINKS, _MAX_LINKED, _MAX_DEPTH = 10_000, 100, 20
+#: Limits for symbolic links in the directories of sites.
+_MAX_LINKS_FOLLOWED, _MAX_TAR_PATHS, _MAX_DEPTH = 10_000, 100, 20
 #: Result of ``nginx`` for a disk without sites.
 NO_NGINX: dict[str, Any] = {
     "directory": "",
@@ -82,8 +82,9 @@ def nginx(scan: DiskScan) -> dict[str, Any]:
     """Describes the configuration with the most sites. All values are empty if there is no site.
 
     ``directory``: the location of nginx.conf. ``files``: absolute path -> text. ``look_at``: entries with ``file``,
-    ``line``, ``directive`` and ``why``. ``certificates``: includes keys and links. ``users`` and ``directories``:
-    must exist for nginx to start. ``modules``: the ``_MODULES`` that it uses but does not load.
+    ``line``, ``directive`` and ``why``. ``certificates``: paths of certificates, private keys, and links to them.
+    ``users`` and ``directories``: must exist for nginx to start.
+    ``modules``: the ``_MODULES`` that it uses but does not load.
     """
     config = max(configurations(scan), key=lambda c: len(c.servers), default=None)
     if config is None or not config.servers:
@@ -172,7 +173,7 @@ def site_directories(scan: DiskScan, sites: Sequence[dict[str, Any]]) -> dict[st
 def _with_links(
     tree: Tree, paths: Iterable[str], allowed: Callable[[str], bool] = _may_be_copied
 ) -> list[str]:
-    """Returns the real paths and the links that lead to them, and recursively the targets of links below them."""
+    """Returns each real path and the links that lead to it. Does the same for links inside these directories."""
     result: list[bytes] = []
     pending = [to_bytes(path) for path in paths]
     for path in pending:  # the loop appends to this list
@@ -180,13 +181,13 @@ def _with_links(
             *links, real = _link_chain(tree, path)
             for step in (*links, real):
                 inside = any(step == parent or step.startswith(parent + b"/") for parent in result)
-                if inside or not allowed(text_of(step)) or len(result) >= _MAX_LINKED:
+                if inside or not allowed(text_of(step)) or len(result) >= _MAX_TAR_PATHS:
                     continue
                 result.append(step)
                 if step != real or not is_directory(tree, real):
                     continue
                 for below, entry in walk(tree, real):
-                    if entry.kind == "symlink" and len(pending) < _MAX_LINKS:
+                    if entry.kind == "symlink" and len(pending) < _MAX_LINKS_FOLLOWED:
                         pending.append(join(dirname(below), tree.target(below)))
     return [text_of(path) for path in result]
 
@@ -253,7 +254,7 @@ def _review_reason(directive: Directive, inside: str, own_names: set[str]) -> st
         if re.fullmatch(pattern, text, re.DOTALL):
             return why
     if name == "alias" and text.endswith("/") and inside.startswith("/") and not inside.endswith("/"):
-        return f"visitors reach the directory above it through {inside}../: write location {inside}/"
+        return f"visitors can read the parent directory with the URL {inside}../, so write location {inside}/"
     has_fixed_start = not text.partition("$")[0].endswith(" ")
     if name in ("root", "alias") and has_fixed_start and not _may_be_copied(words[0].partition("$")[0]):
         return "visitors would see files of the system, or of every user"

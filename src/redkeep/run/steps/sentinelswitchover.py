@@ -7,8 +7,8 @@ one test). So the old primary becomes a replica *before* another server is promo
 2. Make it a replica of an address where nothing listens. It now refuses writes, even after a restart, but still
    sends data to its replicas. If a primary reports itself as a replica, Sentinels consider it down. So if Redkeep is
    killed now, they promote a replica after 20 s plus ``down-after-milliseconds``.
-3. When the candidate has the same offset, make the old primary its replica, to receive all writes after the
-   promotion. If done earlier, a full sync from a lagging candidate could lose writes.
+3. When the candidate has the same offset, make the old primary a replica of the candidate. The old primary then
+   gets every write after the promotion. If done earlier, a full sync from a lagging candidate could lose writes.
 4. Run SENTINEL FAILOVER. The Sentinels do not vote on that command, so Redkeep checks the quorum beforehand.
 
 Step 2 cannot be undone: REPLICAOF NO ONE could coincide with a promotion and give two primaries. The hosts' stop
@@ -40,18 +40,20 @@ from redkeep.wire.client import Client
 CATCH_UP_MS = 1000
 #: Milliseconds that writers are paused after step 2, instead of failing with READONLY.
 PAUSE_MS = 3000
-#: Seconds after which SENTINEL FAILOVER must no longer reach the Sentinel. By then the Sentinels may have promoted a
-#: replica, and a second failover would lose its writes (1,450 writes in one test). The Sentinels wait at least 20 s
-#: after writes stop (``sentinelCheckSubjectivelyDown``: two INFO periods).
+#: Seconds until the connection to the Sentinel is closed, so that a delayed SENTINEL FAILOVER cannot arrive.
+#: By then the Sentinels may have promoted a replica, and a second failover would lose its writes (1,450 writes in
+#: one test). The Sentinels wait at least 20 s after writes stop (``sentinelCheckSubjectivelyDown``: two INFO periods).
 COMMAND_EXPIRY = 20
 #: Seconds to wait for an earlier failover, which ends when all replicas replicate from the new primary.
 IDLE_LIMIT = 60.0
 #: Seconds for a Sentinel to see that a replica can be promoted. It sends INFO every 10 s.
 PROMOTABLE_LIMIT = 25.0
-#: The failover should start this many milliseconds after the Sentinel's last INFO to the replica. A failover runs in
-#: ticks of 52 to 100 ms. The third tick promotes the replica, and also sends INFO if that is due.
+#: The failover should start this many milliseconds after the Sentinel's last INFO to the replica. The Sentinel
+#: notices the promotion with its next INFO, which is due after 1000 ms. It promotes the replica about 210 ms after the
+#: start (three ticks of 52 to 100 ms), so both then happen in the same tick.
 INFO_AGE_MS = 790
-#: Round trips between reading that age and starting the failover, without the old primary's two role changes.
+#: Number of round trips from reading the age of the last INFO to sending SENTINEL FAILOVER. The old primary's two
+#: role changes are counted separately.
 #: Rounded up: an early start adds only a few milliseconds to the pause, but a late start adds a second.
 ROUND_TRIPS = 8
 #: Seconds to wait until the last INFO is younger than ``INFO_AGE_MS``. That happens every 10 s.
@@ -271,8 +273,8 @@ async def _pause_until_synced(context: Context, old: DesiredNode, new: DesiredNo
 
 
 async def _linked_replicas(context: Context, old: DesiredNode, new: DesiredNode) -> list[DesiredNode]:
-    """Waits until all reachable replicas have a link, and returns them. A replica that is still syncing gets no data
-    after step 2, and the Sentinels would promote it if the candidate died.
+    """Waits until all reachable replicas have a link, and returns them. After step 2, a replica cannot finish its
+    sync. If the candidate died, the Sentinels could promote that incomplete replica.
     """
     others = [n for n in context.desired.all_servers if n != old]
     links: list[tuple[DesiredNode, str]] = []

@@ -44,8 +44,8 @@ async def set_settings(context: Context, step: Step) -> None:
 async def _wait_until_settled(context: Context, node: DesiredNode) -> None:
     """Waits up to ``SETTLE_LIMIT`` until the node reports ``cluster_state:ok`` and the roles of all nodes.
 
-    The normal, longer node timeout would delay both: a primary joins after one node timeout, and changes reach all
-    nodes within half a node timeout.
+    The normal, longer node timeout would delay both: a primary waits one node timeout before it reports
+    ``cluster_state:ok``, and changes reach all nodes within half a node timeout.
     """
     client = await context.fleet.client(node)
     deadline = time.monotonic() + SETTLE_LIMIT
