@@ -12,6 +12,7 @@ import re
 import shlex
 from abc import ABC, abstractmethod
 from collections.abc import Sequence
+from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
@@ -89,7 +90,11 @@ class Session:
             async with asyncio.timeout(GRACE):
                 await self._process.wait()
         except (TimeoutError, OSError):
-            self._process.terminate()
+            with suppress(TimeoutError, OSError):  # OSError: it has ended meanwhile
+                self._process.terminate()
+                # asyncio prints a warning if a local process outlives the event loop
+                if isinstance(self._process, asyncio.subprocess.Process):
+                    await asyncio.wait_for(self._process.wait(), GRACE)
 
 
 class Host(ABC):

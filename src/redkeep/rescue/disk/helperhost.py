@@ -80,9 +80,11 @@ async def connect_helper(source: str, accept: Accept) -> AsyncIterator[socket.so
         replies, requests = session.streams
         reader, writer = await asyncio.open_connection(sock=parent_end)
         pumps = [asyncio.create_task(_pump(replies, writer)), asyncio.create_task(_pump(reader, requests))]
-        with child_end:
-            yield child_end
-        await session.close()
+        try:
+            with child_end:
+                yield child_end
+        finally:
+            await session.close()
     finally:
         for pump in pumps:
             pump.cancel()
