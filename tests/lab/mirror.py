@@ -60,7 +60,8 @@ def fetch_packages(
     Uses the local apt with private directories and the base's list of installed packages, so other suites need no
     chroot. Groups may conflict, so each is downloaded separately. Includes security fixes, as cloud hosts do.
     """
-    with TemporaryDirectory(prefix="redkeep-lab-apt-") as scratch:
+    # The name must not begin with redkeep-lab-: each new lab deletes such folders, unless they are locked.
+    with TemporaryDirectory(prefix="redkeep-apt-") as scratch:
         apt = _private_apt(distribution, base, into, Path(scratch))
         output_of([*apt, "update"], timeout=300)
         for group in groups:

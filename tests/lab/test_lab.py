@@ -356,8 +356,8 @@ def is_running(lab: Lab) -> bool:
 def leftovers(name: str) -> list[str]:
     """Returns the leftovers of a lab on this machine."""
     paths = [str(path) for path in Path(tempfile.gettempdir()).glob(name)]
-    for base in Path("/sys/fs/cgroup").rglob(name):
-        paths.append(str(base))
+    # os.walk skips groups that disappear meanwhile
+    paths += [f"{parent}/{name}" for parent, groups, _ in os.walk("/sys/fs/cgroup") if name in groups]
     for process in Path("/proc").glob("[0-9]*"):
         try:
             text = "".join((process / file).read_text() for file in ("cmdline", "cgroup", "mountinfo"))

@@ -61,7 +61,7 @@ def test_most_primaries_are_down_and_have_no_files(cluster: Fleet, tmp_path: Pat
             < finding.fix.rindex("TAKEOVER")
             < finding.fix.index("start the server")
         )
-        run_fix(finding)
+        run_fix(finding, refused=True)  # after the first takeover, the other replica may be elected by itself
         with restarted(cluster, a), restarted(cluster, b):
             wait_for_sync(a, cluster.replica)
             wait_for_sync(b, replica)
