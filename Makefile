@@ -48,9 +48,9 @@ check: install
 	$(BIN)/mypy
 	$(BIN)/lint-imports
 
-# Runs eight files at a time, also on two cores, because many tests wait for a failover. Files start in the order of their folders:
+# Runs six files at a time, also on two cores, because many tests wait for a failover. Files start in the order of their folders:
 # the longest files come first, and the quick unit tests come last.
-PYTEST_ALL = $(BIN)/pytest -n 8 --dist loadfile --no-loadscope-reorder --durations=30
+PYTEST_ALL = $(BIN)/pytest -n 6 --dist loadfile --no-loadscope-reorder --durations=30
 
 # With RETRY=yes, tests that failed run once more, alone, and must pass then. The output shows both results.
 FAILED_AGAIN = $(BIN)/pytest --exitfirst --last-failed --last-failed-no-failures none -m "not long"
