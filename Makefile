@@ -48,8 +48,8 @@ check: install
 	$(BIN)/mypy
 	$(BIN)/lint-imports
 
-# Runs six files at a time, also on two cores, because many tests wait for a failover. Files start in the order of their folders:
-# the longest files come first, and the quick unit tests come last.
+# Runs six files at a time, also on two cores, because many tests wait for a failover. The slowest files start first
+# (START_FIRST in tests/conftest.py), and the quick unit tests start last.
 PYTEST_ALL = $(BIN)/pytest -n 6 --dist loadfile --no-loadscope-reorder --durations=30
 
 # With RETRY=yes, tests that failed run once more, alone, and must pass then. The output shows both results.

@@ -24,7 +24,7 @@ if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:
 # Always cache bytecode. Otherwise thousands of processes would each compile all modules.
 os.environ.pop("PYTHONDONTWRITEBYTECODE", None)
 
-# As in the command line. With the default threshold, collecting garbage takes a tenth of the tests' time.
+# Collect garbage less often, as the command line does, to save CPU time.
 gc.set_threshold(50_000, 20, 20)
 
 ROOT = Path(__file__).parent.parent

@@ -46,7 +46,8 @@ def socket_owners(server: tuple[Any, ...], client: tuple[Any, ...]) -> set[int]:
     """Returns the user IDs of the socket that listens at ``server``, and of the one that ``client`` is connected to.
 
     The connected socket alone is not enough: it can show user 0 until the server accepts it. Asks the kernel for
-    these two sockets, because reading /proc/net/tcp takes 10 ms or more. Returns no IDs without Linux's sock_diag.
+    these two sockets, because /proc/net/tcp lists all sockets and is slow. Returns an empty set
+    if the kernel does not have sock_diag.
     """
     try:
         kernel = socket.socket(socket.AF_NETLINK, socket.SOCK_DGRAM, _NETLINK_SOCK_DIAG)

@@ -47,9 +47,8 @@ async def run_preflight(deployment: Deployment, state: State, plan: Plan) -> lis
         preflight, deployment.spec, deployment.placement, state.addresses, probes, running=running
     )
     findings = check(state.observed.hosts)
-    if any(
-        finding.rule in _CONFLICT_RULES for finding in findings
-    ):  # only now find out which programs use the ports
+    if any(finding.rule in _CONFLICT_RULES for finding in findings):
+        # The message names the program that uses the port. That lookup is slow, so it runs only after a conflict.
         sockets = await asyncio.gather(*(listeners(deployment.fleet.hosts[name]) for name in facts))
         with_processes = {
             name: replace(facts[name], listeners=ports)

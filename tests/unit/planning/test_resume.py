@@ -39,7 +39,7 @@ ENGINES = (
     Engine("valkey", Version(9, 1, 2)),
 )
 
-#: An example takes up to half a second, so these tests get a tenth of the usual number.
+#: Each example simulates a whole deployment, so these tests get a tenth of the usual number of examples.
 many_examples = settings(
     max_examples=settings().max_examples // 10,
     suppress_health_check=[HealthCheck.too_slow, HealthCheck.data_too_large],

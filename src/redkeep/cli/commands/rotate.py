@@ -18,7 +18,7 @@ def rotate(
     roles: list[str] | None = typer.Argument(
         None,
         metavar="SECRET...",
-        help="The user whose password to replace: app (applications), admin, replication, sentinel, watch (monitoring), "
+        help="Replace the password of this user: app (applications), admin, replication, sentinel, watch (monitoring), "
         "or gate (the user of the script that runs before each server start). 'ca' replaces the certificate "
         "authority and the TLS certificates. 'all' replaces everything: use it after a break-in.",
     ),
