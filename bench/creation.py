@@ -27,7 +27,7 @@ from pathlib import Path
 from redkeep.doctor.check import refuse_all
 from redkeep.errors import RedkeepError
 from redkeep.hosts.ports import free_block
-from redkeep.model.deploymentfile import load
+from redkeep.model.deploymentfile.load import load
 from redkeep.model.events import Event, StageStarted
 from redkeep.model.plan import Plan
 from redkeep.model.slots import SLOTS, even_shares, key_slot

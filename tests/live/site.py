@@ -68,12 +68,12 @@ class Site:
         self.run("destroy", "--yes", "--delete-data").ok()
 
     @property
-    def vault(self) -> dict[str, Any]:
+    def secrets(self) -> dict[str, Any]:
         path = self.run.folder / ".redkeep" / self.name / "secrets.json"
         return dict(json.loads(path.read_text()))
 
     def password(self, user: str = "app") -> str:
-        return str(self.vault["passwords"][user])
+        return str(self.secrets["passwords"][user])
 
     def admin(self, port: int) -> Any:
         return redis.Redis(

@@ -16,8 +16,8 @@ import redis.cluster
 
 from redkeep.model.application import Application
 from redkeep.model.commands import commands as known_commands
+from redkeep.model.deploymentfile.spec import Mode
 from redkeep.model.engine import Capability, Engine
-from redkeep.model.spec import Mode
 from redkeep.model.topology import Address
 from redkeep.planning.hostfiles.acl import (
     HELLO,

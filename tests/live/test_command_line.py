@@ -13,7 +13,7 @@ from pathlib import Path
 
 import pytest
 
-from redkeep.model.deploymentfile import load
+from redkeep.model.deploymentfile.load import load
 
 COMMAND = "from redkeep.cli.main import main; main()"
 #: A sample use case that emits events and asks for confirmation, run through the command line.

@@ -24,8 +24,8 @@ from typing import Any, ClassVar
 import hiredis
 import pytest
 
+from redkeep.model.deploymentfile.spec import Mode, Persistence
 from redkeep.model.engine import Engine
-from redkeep.model.spec import Mode, Persistence
 from redkeep.model.topology import Address
 from redkeep.planning.hostfiles.gate import (
     GateSettings,

@@ -82,11 +82,11 @@ def test_replicas_and_sentinels_come_back_with_the_new_passwords(sentinel_site: 
 def test_rotation_must_finish_before_the_next_one(sentinel_site: Site) -> None:
     sentinel_site.rotate("app")
     assert "the old password of app still works" in sentinel_site.run("status").ok().text
-    before = sentinel_site.vault
+    before = sentinel_site.secrets
     sentinel_site.run("rotate", "app", "--yes").error(4, "still works", "redkeep rotate --finish")
     sentinel_site.run("rotate", "nobody", "--yes").error(2, "no such password: nobody")
     sentinel_site.run("rotate", "--yes").error(2, "rotate which password?")
-    assert sentinel_site.vault == before
+    assert sentinel_site.secrets == before
     sentinel_site.rotate("app", "--finish")
 
 
@@ -137,7 +137,7 @@ def test_killed_rotation_resumes(pair: Site) -> None:
             before = pair.password("replication")
             killed = killed_after(pair.run, ("rotate", "replication", "gate", "sentinel", "--yes"), steps)
             result = pair.rotate("replication", "gate", "sentinel")
-            after = pair.vault
+            after = pair.secrets
             assert after["passwords"]["replication"] != before
             assert after["previous"] == {}
             assert "rotation" not in after

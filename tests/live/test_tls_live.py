@@ -14,8 +14,8 @@ import pytest
 import redis
 import redis.cluster
 
+from redkeep.run.localstate import LocalState
 from redkeep.run.pki import RENEW_BEFORE, VALID, Pki, certificate_names
-from redkeep.run.vault import Vault
 from redkeep.wire.client import Client, direct
 from redkeep.wire.tls import tls_context
 from tests.live.doctor.diagnosis import doctor
@@ -38,7 +38,7 @@ def binary(request: pytest.FixtureRequest) -> Binary:
 
 @pytest.fixture
 def pki(tmp_path: Path) -> Pki:
-    return Pki(Vault(tmp_path / "redkeep.yaml", "shop"))
+    return Pki(LocalState(tmp_path / "redkeep.yaml", "shop"))
 
 
 def settings(pki: Pki, folder: Path, name: str, *, clients: str = "no", now: datetime = NOW) -> str:
@@ -68,7 +68,7 @@ def test_clients_verify_the_server(binary: Binary, pki: Pki, tmp_path: Path) -> 
             arguments = {"ssl_ca_certs": str(folder / "ca.crt"), "ssl_check_hostname": True}
             with CLIENTS.Redis(address, server.port, ssl=True, **arguments) as client:
                 assert client.ping()
-        other_pki = Pki(Vault(tmp_path / "elsewhere" / "redkeep.yaml", "other"))
+        other_pki = Pki(LocalState(tmp_path / "elsewhere" / "redkeep.yaml", "other"))
         (tmp_path / "elsewhere").mkdir()
         (tmp_path / "wrong.crt").write_bytes(other_pki.authority(NOW))
         with (

@@ -11,7 +11,7 @@ import pytest
 import redis
 
 from redkeep.doctor.check import refuse_all
-from redkeep.model.deploymentfile import load
+from redkeep.model.deploymentfile.load import load
 from redkeep.planning.hostfiles.acl import HELLO
 from redkeep.run.opening import open_deployment
 from redkeep.run.steps.processes import stop_supervised

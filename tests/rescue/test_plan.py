@@ -13,7 +13,7 @@ from typing import Any
 import pytest
 import yaml
 
-from redkeep.model.deploymentfile import load
+from redkeep.model.deploymentfile.load import load
 from tests.cli import Redkeep
 from tests.rescue import olddisk, webserver
 from tests.rescue.webserver import commands

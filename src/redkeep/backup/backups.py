@@ -12,8 +12,8 @@ from datetime import UTC, datetime
 from operator import attrgetter
 from typing import Any
 
+from redkeep.model.deploymentfile.spec import Spec
 from redkeep.model.slots import SLOTS, in_ranges, parse_ranges
-from redkeep.model.spec import Spec
 from redkeep.model.values import Value
 
 _ID = re.compile(r"\d{8}-\d{6}", re.ASCII)

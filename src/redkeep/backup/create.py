@@ -14,10 +14,10 @@ from redkeep.backup.backups import Backup, ShardSnapshot, backups
 from redkeep.backup.hosts import applied_settings, call_json, prepare, server_hosts
 from redkeep.errors import RedkeepError, RefusedError, UsageError
 from redkeep.keys.primaries import primaries_of
+from redkeep.model.deploymentfile.spec import Spec
 from redkeep.model.events import Approve, Emit, Note, ignore
 from redkeep.model.finding import listed
 from redkeep.model.sizes import human
-from redkeep.model.spec import Spec
 from redkeep.model.topology import NodeView
 from redkeep.model.values import Value
 from redkeep.planning.desired import DesiredNode

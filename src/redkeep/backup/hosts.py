@@ -16,9 +16,9 @@ from redkeep.backup.store import remotes
 from redkeep.backup.timer import script_path, timer_off, timer_on, units
 from redkeep.errors import RedkeepError, RefusedError, UsageError
 from redkeep.hosts.base import Host
+from redkeep.model.deploymentfile.sections import BackupSpec
 from redkeep.model.events import Emit, Note
 from redkeep.model.files import RemoteFile
-from redkeep.model.specparts import BackupSpec
 from redkeep.model.topology import HostFacts
 from redkeep.planning.hostfiles.gate import expand_includes
 from redkeep.run import condaforge
@@ -39,7 +39,7 @@ def applied_settings(deployment: Deployment) -> BackupSpec:
             where=str(deployment.file),
             next="add `backup: {to: s3:https://ENDPOINT/BUCKET}` to the file, then run redkeep apply",
         )
-    stored = deployment.vault.contents()
+    stored = deployment.local_state.contents()
     if stored is None or stored.passwords.get(BACKUP) != deployment.secrets_file.passwords[BACKUP]:
         raise UsageError(
             "the hosts do not have the current encryption key for backups yet",

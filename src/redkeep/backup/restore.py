@@ -34,9 +34,9 @@ from redkeep.keys.tempserver import (
     free_memory,
     run_engine,
 )
+from redkeep.model.deploymentfile.spec import Spec
 from redkeep.model.events import Approve, Emit, Note, confirm, question
 from redkeep.model.slots import pattern_slot
-from redkeep.model.spec import Spec
 from redkeep.model.values import Value
 from redkeep.run.deployment import Deployment, State
 from redkeep.run.opening import open_deployment
@@ -238,7 +238,7 @@ async def _earlier_saved_keys(deployment: Deployment, arguments: str) -> str | N
     request = deployment.unfinished.requests.get(_REQUEST_KEY) or {}
     if request.get("id") != arguments:
         return None
-    copies = ["", *map(str, deployment.vault.folder.glob("replaced-*.rdb"))]
+    copies = ["", *map(str, deployment.local_state.folder.glob("replaced-*.rdb"))]
     if deployment.spec.backup:
         copies += [backup.id for backup in await read_backups(deployment, await deployment.observe())]
     return str(request["kept"]) if request.get("kept") in copies else None
@@ -296,7 +296,7 @@ def _temporary_folders(
     deployment: Deployment, backup: Backup, slot: int | None
 ) -> Iterator[dict[ShardSnapshot, Path]]:
     """Yields a private temporary folder for each snapshot that covers ``slot``, beside the deployment file."""
-    root = deployment.vault.folder / "restore"
+    root = deployment.local_state.folder / "restore"
     shutil.rmtree(root, ignore_errors=True)  # left over from a killed restore
     try:
         folders = {
@@ -343,7 +343,7 @@ async def _save_to_file(
 
     Returns the path, or an empty string if there is nothing to save.
     """
-    path = deployment.vault.folder / f"replaced-{datetime.now(UTC):%Y%m%d-%H%M%S}.rdb"
+    path = deployment.local_state.folder / f"replaced-{datetime.now(UTC):%Y%m%d-%H%M%S}.rdb"
     async with _empty_engine(deployment, binary, emit) as engine:
         saved = await engine.primaries()
         libraries = {} if match else await copy_functions(target, saved, replace=True)
@@ -357,7 +357,7 @@ async def _save_to_file(
 def _empty_engine(
     deployment: Deployment, binary: Binary, emit: Emit
 ) -> contextlib.AbstractAsyncContextManager[CleanEngine]:
-    folder = deployment.vault.folder / "restore/output"
+    folder = deployment.local_state.folder / "restore/output"
     folder.mkdir(mode=0o700)
     return run_engine(folder, binary, LoadOptions(databases=_DATABASES), emit)
 

@@ -13,8 +13,8 @@ from typing import TYPE_CHECKING, Any, TypeVar
 from redkeep.errors import RedkeepError, UsageError
 
 if TYPE_CHECKING:
+    from redkeep.model.deploymentfile.spec import Spec
     from redkeep.model.events import Approve, Emit
-    from redkeep.model.spec import Spec
     from redkeep.model.targets import Access
 
 T = TypeVar("T")
@@ -31,7 +31,7 @@ def load_to_change(file: Path) -> tuple[Spec, str | None]:
     spec = load_spec(file)
     if not spec.adopted:
         return spec, None
-    from redkeep.model.deploymentfile import load
+    from redkeep.model.deploymentfile.load import load
 
     text = ADOPTED.sub("", file.read_text(encoding="utf-8-sig"))
     return load(text, str(file)), _adopted_password(spec, file)
@@ -55,7 +55,7 @@ def load_spec(file: Path) -> Spec:
     except OSError as error:
         hint = "check the path and its permissions, or choose a different file with -f FILE"
         raise UsageError(f"cannot read {file}: {error.strerror}", where=str(file), next=hint) from None
-    from redkeep.model.deploymentfile import load
+    from redkeep.model.deploymentfile.load import load
 
     return load(text, str(file))
 

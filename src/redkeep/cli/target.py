@@ -13,7 +13,7 @@ import typer
 from redkeep.cli.session import load_spec
 
 if TYPE_CHECKING:
-    from redkeep.model.spec import Spec
+    from redkeep.model.deploymentfile.spec import Spec
 
 TargetArgument = Annotated[
     str,
@@ -31,7 +31,7 @@ def load_deployment(target: str, file: Path) -> Spec:
     """Builds a minimal spec for ``target``, or loads the file if there is no target."""
     if not target:
         return load_spec(file)
-    from redkeep.model.deploymentfile import load
+    from redkeep.model.deploymentfile.load import load
     from redkeep.model.targets import parse_target
 
     parsed = parse_target(target)

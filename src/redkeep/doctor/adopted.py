@@ -9,10 +9,10 @@ from pathlib import Path
 from redkeep.doctor.check import examine_adopted, of_file, raise_unreachable
 from redkeep.errors import WireError
 from redkeep.model.checkup import Checkup, Node
+from redkeep.model.deploymentfile.spec import Spec
 from redkeep.model.events import Approve
 from redkeep.model.finding import listed
 from redkeep.model.slots import SLOTS
-from redkeep.model.spec import Spec
 from redkeep.model.targets import Access
 from redkeep.model.topology import Unreachable
 from redkeep.planning.hostfiles.layout import deployment_of

@@ -13,9 +13,9 @@ from redkeep.doctor.rules import CheckResult, run_rules
 from redkeep.errors import RefusedError, UsageError, WireError
 from redkeep.hosts.sessions import key_question
 from redkeep.model.checkup import SILENT, UNKNOWN_NAME, Checkup
+from redkeep.model.deploymentfile.hosts import LOCAL, HostSpec
+from redkeep.model.deploymentfile.spec import Spec
 from redkeep.model.events import Approval, Approve
-from redkeep.model.hostspec import LOCAL, HostSpec
-from redkeep.model.spec import Spec
 from redkeep.model.targets import Access, Target, parse_target
 from redkeep.model.topology import Address, Unreachable
 from redkeep.model.values import Value
@@ -145,12 +145,14 @@ async def of_targets(
 @contextlib.asynccontextmanager
 async def of_file(spec: Spec, file: Path, access: Access, approve: Approve) -> AsyncIterator[CheckSource]:
     """Yields the source for the deployment in this file. Raises ``UsageError`` before the first apply."""
-    from redkeep.run.vault import Vault
+    from redkeep.run.localstate import LocalState
 
     accept = key_question(approve)
     if spec.adopted:
         logins = [h.name for h in spec.hosts if h.ssh not in (h.name, LOCAL)]
-        wanted = HostSelection(access.vantages, access.machines, logins, spec, Vault(file, spec.name).root)
+        wanted = HostSelection(
+            access.vantages, access.machines, logins, spec, LocalState(file, spec.name).root
+        )
         async with vantage_points(wanted, accept) as points:
             yield CheckSource(lambda: examine_adopted(spec, file, access, points), points, spec)
         return
@@ -165,7 +167,7 @@ async def of_file(spec: Spec, file: Path, access: Access, approve: Approve) -> A
         open_deployment(spec, file, keep=False, approve=approve) as deployment,
         contact_removed(deployment) as former,
     ):
-        wanted = HostSelection(access.vantages, spec=spec, folder=deployment.vault.root)
+        wanted = HostSelection(access.vantages, spec=spec, folder=deployment.local_state.root)
         async with vantage_points(wanted, accept, deployment.fleet.hosts, deployment.fleet.failed) as points:
 
             async def observe() -> tuple[Checkup, Visitor]:

@@ -12,9 +12,9 @@ from redkeep.doctor.check import examine, raise_unreachable, without_guesses
 from redkeep.doctor.rulehelpers.sentinelgroups import sentinel_groups
 from redkeep.errors import RefusedError, SpecError, UsageError
 from redkeep.model.checkup import Checkup, Node, number
-from redkeep.model.deploymentfile import load
+from redkeep.model.deploymentfile.load import load
+from redkeep.model.deploymentfile.spec import Eviction
 from redkeep.model.engine import DEFAULTS
-from redkeep.model.spec import Eviction
 from redkeep.model.targets import Access, Target
 from redkeep.model.topology import Address, NodeView, Unreachable
 from redkeep.planning.analysis.trust import is_loopback, is_public

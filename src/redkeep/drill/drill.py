@@ -22,6 +22,7 @@ from redkeep.drill.clientwatch import client_load, remove_keys
 from redkeep.drill.inject import PreparedFault, prepare
 from redkeep.errors import RedkeepError, RefusedError
 from redkeep.meter.load import Load, WriteStream, audit
+from redkeep.model.deploymentfile.spec import Spec
 from redkeep.model.drill import (
     FAULTS,
     LASTING_FAULTS,
@@ -34,13 +35,12 @@ from redkeep.model.drill import (
     ShardImpact,
 )
 from redkeep.model.events import Approval, Approve, Emit, Note
-from redkeep.model.spec import Spec
 from redkeep.model.values import Value
 from redkeep.run import drillrecord, measure
 from redkeep.run.deployment import Deployment, State
 from redkeep.run.eventlog import EventLog, record_events
+from redkeep.run.localstate import LocalState
 from redkeep.run.opening import open_deployment
-from redkeep.run.vault import Vault
 from redkeep.usecases import client as settings
 
 #: Seconds of undisturbed load before the fault and after the recovery.
@@ -136,7 +136,7 @@ def _save_record(
         },
         runs=tuple(runs),
     )
-    return drillrecord.save_drill(deployment.vault.folder, result, began)
+    return drillrecord.save_drill(deployment.local_state.folder, result, began)
 
 
 @contextlib.asynccontextmanager
@@ -332,4 +332,4 @@ def _series(stream: WriteStream, at: float) -> tuple[tuple[float, int, float, in
 
 def history(spec: Spec, file: Path) -> list[dict[str, Any]]:
     """Returns the saved results of all drills, the oldest first."""
-    return drillrecord.records(Vault(file, spec.name).folder)
+    return drillrecord.records(LocalState(file, spec.name).folder)

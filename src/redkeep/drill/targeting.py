@@ -6,8 +6,8 @@ from collections import Counter
 from collections.abc import Sequence
 
 from redkeep.errors import RefusedError, UsageError
+from redkeep.model.deploymentfile.spec import Spec
 from redkeep.model.drill import HOST_FAULTS, LASTING_FAULTS, FaultKind, FaultTarget
-from redkeep.model.spec import Spec
 from redkeep.model.topology import Observed, Role, Unreachable
 from redkeep.planning.desired import Desired, DesiredNode
 from redkeep.planning.placing.placement import Placement, majority

@@ -16,9 +16,9 @@ from redkeep.errors import HostError, RedkeepError, RefusedError
 from redkeep.hosts.base import Host
 from redkeep.hosts.hostkeys import Accept, HostKeys, refuse
 from redkeep.hosts.local import LocalHost
+from redkeep.model.deploymentfile.hosts import LOCAL, HostSpec
+from redkeep.model.deploymentfile.spec import Spec
 from redkeep.model.events import Approval, Approve
-from redkeep.model.hostspec import LOCAL, HostSpec
-from redkeep.model.spec import Spec
 
 
 @dataclass

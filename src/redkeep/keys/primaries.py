@@ -10,10 +10,10 @@ from pathlib import Path
 from typing import TypeVar
 
 from redkeep.errors import RefusedError, ReplyError, UsageError, WireError
+from redkeep.model.deploymentfile.spec import Spec
 from redkeep.model.engine import Capability, Engine
 from redkeep.model.events import Approve
 from redkeep.model.slots import SLOTS, key_slot
-from redkeep.model.spec import Spec
 from redkeep.model.targets import Access, Target, parse_target
 from redkeep.model.topology import Address, ClusterNode, NodeView
 from redkeep.observe.visits import Route, Visitor, visitor_for

@@ -12,9 +12,9 @@ from redkeep.migrate.migration import Sides, delete_all, is_primary, open_sides,
 from redkeep.migrate.oldsentinels import enable_failover, remove_monitor
 from redkeep.migrate.replicate import MigrationResult, become_replica, promote
 from redkeep.migrate.tls import close_tunnels
+from redkeep.model.deploymentfile.spec import Spec
 from redkeep.model.events import Approve, Emit, Note
 from redkeep.model.plan import Step
-from redkeep.model.spec import Spec
 from redkeep.planning.switchover import NOWHERE
 from redkeep.run.unfinished import MIGRATE
 

@@ -43,11 +43,11 @@ from redkeep.migrate.rollback import (
     save_old_config,
 )
 from redkeep.migrate.tls import local_addresses, new_address, open_tunnels
+from redkeep.model.deploymentfile.spec import Spec
 from redkeep.model.engine import Capability
 from redkeep.model.events import Approve, Emit
 from redkeep.model.files import RemoteFile
 from redkeep.model.plan import Step
-from redkeep.model.spec import Spec
 from redkeep.planning.hostfiles.acl import ADMIN
 from redkeep.planning.hostfiles.gate import shell_variables
 from redkeep.planning.switchover import NOWHERE

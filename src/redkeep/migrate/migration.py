@@ -14,9 +14,9 @@ from urllib.parse import quote
 from redkeep.errors import HostUnreachable, RefusedError, ReplyError, UsageError, WireError
 from redkeep.hosts.base import Host
 from redkeep.keys.primaries import LoginError, Primaries, Primary, primaries_at_url, primaries_of_client
+from redkeep.model.deploymentfile.spec import Spec
 from redkeep.model.events import Approve, Emit, confirm, question
 from redkeep.model.plan import Step
-from redkeep.model.spec import Spec
 from redkeep.model.targets import Access, parse_target
 from redkeep.model.topology import Address
 from redkeep.model.values import Value

@@ -18,8 +18,8 @@ from redkeep.migrate.intocluster import promote_in_cluster, replicate_in_cluster
 from redkeep.migrate.migration import FENCE, Sides, config_set, open_sides, replication
 from redkeep.migrate.tls import local_addresses, open_tunnels
 from redkeep.migrate.verify import compare_live, wait_for_offset
+from redkeep.model.deploymentfile.spec import Spec
 from redkeep.model.events import Approve, Emit, Note, Progress
-from redkeep.model.spec import Spec
 from redkeep.model.targets import Access
 from redkeep.model.topology import Address
 from redkeep.model.values import Value

@@ -14,10 +14,10 @@ from pydantic import AfterValidator, Field, StrictStr, model_validator
 
 from redkeep.errors import UsageError
 from redkeep.model.commands import allowed, commands, commands_in
+from redkeep.model.deploymentfile.hosts import SpecModel
+from redkeep.model.deploymentfile.problems import BadValue, Conflicts, did_you_mean
+from redkeep.model.deploymentfile.yamltext import Problem
 from redkeep.model.engine import Capability, Engine
-from redkeep.model.hostspec import SpecModel
-from redkeep.model.specproblems import BadValue, Conflicts, did_you_mean
-from redkeep.model.specyaml import Problem
 
 #: @dangerous covers commands that are slow, erase data, or manage the server. We allow the commands that only affect
 #: data, and the commands that client libraries use to find a node's role and to list their workers.

@@ -20,7 +20,7 @@ from redkeep.model.topology import Address, ClusterView, HostFacts, NodeView, Ro
 from redkeep.model.values import Value
 
 if TYPE_CHECKING:
-    from redkeep.model.spec import Spec
+    from redkeep.model.deploymentfile.spec import Spec
 
 T = TypeVar("T")
 

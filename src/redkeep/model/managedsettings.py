@@ -5,8 +5,8 @@ from __future__ import annotations
 import re
 from typing import Any
 
-from redkeep.model.specproblems import BadValue, Conflicts
-from redkeep.model.specyaml import Problem
+from redkeep.model.deploymentfile.problems import BadValue, Conflicts
+from redkeep.model.deploymentfile.yamltext import Problem
 
 #: Setting that Redkeep writes -> key of the deployment file that controls it (empty: derived from the plan).
 _OWNED: dict[str, str] = {

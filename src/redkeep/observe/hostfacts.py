@@ -18,9 +18,9 @@ from redkeep.hosts.local import LocalHost
 from redkeep.hosts.processes import ServerProcess, processes
 from redkeep.hosts.serverlogs import running_logs, stopped_units
 from redkeep.model.checkup import Checkup, HostView, Node, number
+from redkeep.model.deploymentfile.spec import Spec
 from redkeep.model.nodedetails import ServerLog
 from redkeep.model.process import ProcessFacts
-from redkeep.model.spec import Spec
 from redkeep.model.topology import HostFacts, Listener, NodeView, Unreachable
 
 

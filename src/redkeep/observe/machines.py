@@ -8,9 +8,9 @@ from dataclasses import replace
 
 from redkeep.hosts.base import Host
 from redkeep.model.checkup import Checkup, HostView, SkippedHost
+from redkeep.model.deploymentfile.hosts import HostSpec
+from redkeep.model.deploymentfile.spec import Spec
 from redkeep.model.finding import listed
-from redkeep.model.hostspec import HostSpec
-from redkeep.model.spec import Spec
 from redkeep.model.topology import HostFacts, Unreachable
 from redkeep.observe.hostfacts import facts_of, with_processes
 from redkeep.observe.visits import resolve_host

@@ -21,7 +21,7 @@ from redkeep.hosts.base import Host
 from redkeep.hosts.hostkeys import Accept, HostKeys, ssh_options
 from redkeep.hosts.sessions import open_hosts
 from redkeep.model.checkup import SkippedHost
-from redkeep.model.spec import Spec
+from redkeep.model.deploymentfile.spec import Spec
 from redkeep.model.values import Value
 from redkeep.observe.visits import TIMEOUT, Resolve, Visitor, resolve_host
 from redkeep.planning.placing.probes import HERE

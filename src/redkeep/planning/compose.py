@@ -6,9 +6,9 @@ from collections.abc import Mapping
 from dataclasses import field, replace
 from functools import cached_property
 
+from redkeep.model.deploymentfile.spec import Spec
 from redkeep.model.engine import Engine, EngineRequest, Installed
 from redkeep.model.files import RemoteFile
-from redkeep.model.spec import Spec
 from redkeep.model.topology import Address
 from redkeep.model.values import Value
 from redkeep.planning.desired import Desired, DesiredHost, DesiredNode

@@ -7,10 +7,10 @@ from dataclasses import field
 from typing import Any
 
 from redkeep.errors import UsageError
+from redkeep.model.deploymentfile.spec import Spec
 from redkeep.model.engine import Engine, EngineRequest
 from redkeep.model.files import RemoteFile
 from redkeep.model.plan import Step
-from redkeep.model.spec import Spec
 from redkeep.model.topology import Address, NodeView, Observed, Role, SentinelEntry, Unreachable
 from redkeep.model.values import Value
 from redkeep.planning.hostfiles.layout import Layout, NodePaths

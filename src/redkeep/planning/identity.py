@@ -10,7 +10,7 @@ from operator import attrgetter
 from typing import Any
 
 from redkeep.errors import RefusedError
-from redkeep.model.spec import Spec
+from redkeep.model.deploymentfile.spec import Spec
 from redkeep.model.topology import BUS_OFFSET, HostFacts, Observed, Role, Unreachable
 from redkeep.model.values import Value
 from redkeep.planning.desired import Desired

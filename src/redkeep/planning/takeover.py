@@ -14,9 +14,9 @@ from dataclasses import replace
 from redkeep.errors import RefusedError
 from redkeep.model.application import alternative_to
 from redkeep.model.commands import allowed, commands_in
+from redkeep.model.deploymentfile.spec import Spec
 from redkeep.model.engine import Capability
 from redkeep.model.plan import Step
-from redkeep.model.spec import Spec
 from redkeep.model.topology import HostFacts, NodeView, Observed, Role, Unreachable
 from redkeep.planning.analysis.trust import is_loopback
 from redkeep.planning.desired import Desired, DesiredNode

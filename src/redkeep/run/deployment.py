@@ -15,8 +15,8 @@ from typing import Any
 from redkeep.errors import HostUnreachable, RefusedError, SpecError, UsageError
 from redkeep.hosts.facts import FactsQuery
 from redkeep.hosts.sessions import connect_removed
+from redkeep.model.deploymentfile.spec import Spec
 from redkeep.model.engine import Engine, EngineRequest, Installed, Version
-from redkeep.model.spec import Spec
 from redkeep.model.topology import HostFacts, NodeView, Observed, Unreachable
 from redkeep.model.values import Value
 from redkeep.planning.compose import ComposeInputs, HostCertificate, compose
@@ -44,12 +44,12 @@ from redkeep.run import installers, members, takeover
 from redkeep.run.fleet import Fleet
 from redkeep.run.hostsecrets import HostRecord, newer_record
 from redkeep.run.journal import Journal
+from redkeep.run.localstate import LocalState
 from redkeep.run.lock import locked
 from redkeep.run.passwords import secrets_of
 from redkeep.run.rotation import advance, for_hosts, rotating_roles
 from redkeep.run.secretsfile import CA, SecretsFile
 from redkeep.run.unfinished import Unfinished
-from redkeep.run.vault import Vault
 from redkeep.wire.client import Login
 from redkeep.wire.tls import client_context
 
@@ -67,11 +67,11 @@ class State(Value):
 
 @dataclass
 class Deployment:
-    """Created in ``opening.py``. Writes passwords and certificates to the vault only if ``keep`` is set."""
+    """Created in ``opening.py``. Writes passwords and certificates to the local state only if ``keep`` is set."""
 
     spec: Spec
     file: Path
-    vault: Vault
+    local_state: LocalState
     #: changes are saved by the next ``save_secrets``
     secrets_file: SecretsFile
     membership: Membership
@@ -132,7 +132,7 @@ class Deployment:
 
     def require_created(self) -> None:
         """Raises ``UsageError`` before the first ``apply``."""
-        if self.vault.contents() is None:
+        if self.local_state.contents() is None:
             raise UsageError("this deployment does not exist yet", where=str(self.file), next="redkeep apply")
 
     def save_secrets(self) -> None:
@@ -140,13 +140,13 @@ class Deployment:
 
         Raises ``RefusedError`` if another command has already saved the secrets of a different deployment there.
         """
-        if not self.keep or self.vault.contents() != self.secrets_file:
-            self.vault.save(self.secrets_file)
+        if not self.keep or self.local_state.contents() != self.secrets_file:
+            self.local_state.save(self.secrets_file)
             self.keep, self._pki = True, None
         if phase := self.secrets_file.phases.get(CA):
             from redkeep.run.pki import Pki
 
-            Pki(self.vault).change_authority(phase, datetime.now(UTC))
+            Pki(self.local_state).change_authority(phase, datetime.now(UTC))
 
     @property
     def rotating(self) -> bool:
@@ -166,8 +166,8 @@ class Deployment:
     async def check_passwords(self) -> None:
         """Raises ``RefusedError`` if passwords or the CA changed since they were read. Call it with the lock held."""
         if self.keep and (
-            self.vault.contents() != self.secrets_file
-            or await newer_record(self.vault, self.fleet.answering, self.layout) is not None
+            self.local_state.contents() != self.secrets_file
+            or await newer_record(self.local_state, self.fleet.answering, self.layout) is not None
         ):
             raise RefusedError(
                 "another command changed the passwords or certificates of this deployment in the meantime",
@@ -187,7 +187,7 @@ class Deployment:
             yield
 
     def journal(self, command: str) -> Journal:
-        return Journal(self.vault.folder / "journal.jsonl" if self.keep else None, command)
+        return Journal(self.local_state.folder / "journal.jsonl" if self.keep else None, command)
 
     async def observe(self, *, hosts: bool = True, engine: bool = True) -> State:
         """Observes all nodes and, unless ``hosts`` is false, all hosts.
@@ -272,7 +272,7 @@ class Deployment:
             return False
         self.membership = updated
         unknown = {h: e for h, e in updated.removed_hosts.items() if h not in self.fleet.hosts}
-        recorded = members.read(self.vault).hosts if unknown else {}
+        recorded = members.read(self.local_state).hosts if unknown else {}
         # never connect to a lost host at an address that another host supplied
         confirmed = self.confirmed_removals - self.lost_hosts
         trusted = {
@@ -281,7 +281,7 @@ class Deployment:
             if record.get("entry") and (host in confirmed or record["entry"] == recorded.get(host))
         }
         if trusted:
-            sessions = await connect_removed(trusted, self.vault.root)
+            sessions = await connect_removed(trusted, self.local_state.root)
             self.fleet.hosts |= sessions.hosts
             self.fleet.failed |= sessions.failed
         for host in unknown.keys() - trusted.keys():
@@ -312,7 +312,7 @@ class Deployment:
             self.fleet.preconnect(self.placement.nodes if first else ()),
         )
         self.returned_hosts = returned_hosts(
-            self._facts, self.confirmed_removals | members.removed_here(self.vault)
+            self._facts, self.confirmed_removals | members.removed_here(self.local_state)
         )
         self._facts |= {name: without_old_servers(name, facts) for name, facts in self.returned_hosts.items()}
         if engine:
@@ -377,11 +377,13 @@ class Deployment:
         return FactsQuery(layout.base, files, present, units, folders, self.systemd, user=layout.user)
 
     def _certificates(self, plan: AddressPlan) -> dict[str, HostCertificate]:
-        if not self.keep and not (self.vault.read("pki/ca.crt") and self.vault.read("pki/ca.key")):
+        if not self.keep and not (
+            self.local_state.read("pki/ca.crt") and self.local_state.read("pki/ca.key")
+        ):
             return {}  # redkeep plan writes nothing, so only apply creates the CA
         from redkeep.run.pki import Pki, certificate_names
 
-        self._pki = self._pki or Pki(self.vault, keep=self.keep)
+        self._pki = self._pki or Pki(self.local_state, keep=self.keep)
         pki, now = self._pki, datetime.now(UTC)
         certificates = {}
         for host in self.spec.hosts:
@@ -438,7 +440,7 @@ class Deployment:
             certificates=certificates,
             systemd=self.systemd,
             primary=self._primary,
-            secrets_file=HostRecord.of(self.vault, self.secrets_file).to_json(),
+            secrets_file=HostRecord.of(self.local_state, self.secrets_file).to_json(),
             to_restart=self.to_restart,
             lost_hosts=self.lost_hosts,
             somaxconn={name: int(f.kernel.get("net.core.somaxconn", "0")) for name, f in reachable.items()},

@@ -13,9 +13,9 @@ from redkeep.model.drill import SLICE_MS, Drill
 _FOLDER = "drills"
 
 
-def save_drill(vault_folder: Path, drill: Drill, began: datetime) -> Drill:
-    """Saves the drill, and returns it with the path of the saved file. ``vault_folder`` is ``.redkeep/NAME``."""
-    folder = vault_folder / _FOLDER
+def save_drill(state_folder: Path, drill: Drill, began: datetime) -> Drill:
+    """Saves the drill, and returns it with the path of the saved file. ``state_folder`` is ``.redkeep/NAME``."""
+    folder = state_folder / _FOLDER
     folder.mkdir(mode=0o700, parents=True, exist_ok=True)
     path = folder / f"{began:%Y%m%d-%H%M%S}-{drill.fault}.json"
     drill = replace(drill, report=str(path))
@@ -30,10 +30,10 @@ def save_drill(vault_folder: Path, drill: Drill, began: datetime) -> Drill:
     return drill
 
 
-def records(vault_folder: Path) -> list[dict[str, Any]]:
+def records(state_folder: Path) -> list[dict[str, Any]]:
     """Returns the saved drills, oldest first. Skips invalid files."""
     drills = []
-    for path in sorted((vault_folder / _FOLDER).glob("*.json")):
+    for path in sorted((state_folder / _FOLDER).glob("*.json")):
         try:
             document = json.loads(path.read_text(encoding="utf-8"))
         except (OSError, ValueError):

@@ -17,8 +17,8 @@ from redkeep.hosts import facts
 from redkeep.hosts.base import Host
 from redkeep.hosts.connections import connections
 from redkeep.model.checkup import TOO_MANY_CLIENTS
+from redkeep.model.deploymentfile.spec import Spec
 from redkeep.model.finding import listed
-from redkeep.model.spec import Spec
 from redkeep.model.topology import HostFacts, NodeView, Unreachable
 from redkeep.planning.clientlimit import client_counts
 from redkeep.planning.desired import DesiredNode

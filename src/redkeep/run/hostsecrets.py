@@ -2,7 +2,7 @@
 
 It holds the deployment ID, passwords and rotation phases (``secretsfile.py``), and the CA with its key. Root on a
 host can read the passwords from the servers' configuration anyway. ``apply`` writes this file before all files that
-depend on it. Each change increases the file's generation (a counter). The vault (``.redkeep/`` on the operator's
+depend on it. Each change increases the file's generation (a counter). The local state (``.redkeep/`` on the operator's
 computer) is only a cache.
 """
 
@@ -20,22 +20,22 @@ from redkeep.hosts.base import Host
 from redkeep.model.values import Value
 from redkeep.planning.hostfiles.layout import Layout
 from redkeep.planning.identity import Identity, former_members
+from redkeep.run.localstate import AUTHORITY, LocalState
 from redkeep.run.rotation import for_hosts
 from redkeep.run.secretsfile import SecretsFile
-from redkeep.run.vault import AUTHORITY, Vault
 
 
 class HostRecord(Value):
-    """The contents of ``secrets.json`` on a host. ``authority``: name of a CA file in the vault -> its contents."""
+    """The contents of ``secrets.json`` on a host. ``authority``: name of a CA file in the local state -> its contents."""
 
     contents: SecretsFile
     authority: Mapping[str, str]
 
     @classmethod
-    def of(cls, vault: Vault, contents: SecretsFile) -> HostRecord:
-        """Returns ``contents`` with the generation and the CA that the vault has now."""
-        cached = vault.contents()
-        files = {name: (vault.read(name) or b"").decode() for name in AUTHORITY}
+    def of(cls, local_state: LocalState, contents: SecretsFile) -> HostRecord:
+        """Returns ``contents`` with the generation and the CA that the local state has now."""
+        cached = local_state.contents()
+        files = {name: (local_state.read(name) or b"").decode() for name in AUTHORITY}
         return cls(
             replace(for_hosts(contents), generation=cached.generation if cached else 0),
             {name: text for name, text in files.items() if text},
@@ -55,14 +55,16 @@ class HostRecord(Value):
         return (json.dumps(document, indent=2) + "\n").encode()
 
 
-async def newer_record(vault: Vault, hosts: Mapping[str, Host], layout: Layout) -> HostRecord | None:
+async def newer_record(
+    local_state: LocalState, hosts: Mapping[str, Host], layout: Layout
+) -> HostRecord | None:
     """Returns the hosts' record if it supersedes this computer's; see ``newest``."""
     records = {}
     for name, text in (await read_from_members(hosts, layout, layout.secrets)).items():
         with suppress(RefusedError):  # ignore a damaged record; the next apply replaces it
             records[name] = HostRecord.from_json(text or b"")
-    local = vault.contents()
-    return newest(records, HostRecord.of(vault, local) if local else None)
+    local = local_state.contents()
+    return newest(records, HostRecord.of(local_state, local) if local else None)
 
 
 def newest(records: Mapping[str, HostRecord], local: HostRecord | None) -> HostRecord | None:
@@ -100,9 +102,9 @@ def common_generation(generations: Sequence[int]) -> int:
     return sorted(generations, reverse=True)[(len(generations) - 1) // 2]
 
 
-async def refresh(vault: Vault, hosts: Mapping[str, Host], layout: Layout) -> None:
-    """Loads the hosts' record into the vault if it is newer. Writes nothing to disk."""
-    record = await newer_record(vault, hosts, layout)
+async def refresh(local_state: LocalState, hosts: Mapping[str, Host], layout: Layout) -> None:
+    """Loads the hosts' record into the local state if it is newer. Writes nothing to disk."""
+    record = await newer_record(local_state, hosts, layout)
     if record is None:
         return
     files = {name: record.authority.get(name, "").encode() for name in AUTHORITY}
@@ -110,7 +112,7 @@ async def refresh(vault: Vault, hosts: Mapping[str, Host], layout: Layout) -> No
     for name, certificate, key in zip(hosts, certificates, keys, strict=True):
         if certificate and key:
             files |= {f"pki/hosts/{name}.crt": certificate, f"pki/hosts/{name}.key": key}
-    vault.use_host_files(files | {"secrets.json": record.contents.to_json()})
+    local_state.use_host_files(files | {"secrets.json": record.contents.to_json()})
 
 
 async def read_from_members(hosts: Mapping[str, Host], layout: Layout, path: str) -> dict[str, bytes | None]:

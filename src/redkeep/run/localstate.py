@@ -35,7 +35,7 @@ AUTHORITY = ("pki/ca.key", "pki/ca.crt")
 _NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9_.-]*")
 
 
-class Vault:
+class LocalState:
     """The secrets of one deployment on the operator's machine. ``notes``: messages about repaired permissions."""
 
     def __init__(self, deployment_file: Path, name: str) -> None:

@@ -62,7 +62,7 @@ def access(deployment: Deployment, state: State) -> AppAccess:
         sentinels=tuple((n.network.for_clients, n.port) for n in state.desired.sentinels),
         primary_name=spec.name,
         password=deployment.secrets.app,
-        ca=str(deployment.vault.ca_file) if encrypted else "",
+        ca=str(deployment.local_state.ca_file) if encrypted else "",
     )
 
 

@@ -15,7 +15,7 @@ from typing import Any
 from redkeep.model.values import Value
 from redkeep.planning.identity import Identity
 from redkeep.planning.placing.placement import host_of
-from redkeep.run.vault import Vault
+from redkeep.run.localstate import LocalState
 
 _FILE = "members.json"
 
@@ -27,16 +27,18 @@ class Members(Value):
     hosts: Mapping[str, Any] = field(default_factory=dict)
 
 
-def read(vault: Vault) -> Members:
-    document = json.loads(vault.read(_FILE) or b"{}")
+def read(local_state: LocalState) -> Members:
+    document = json.loads(local_state.read(_FILE) or b"{}")
     return Members(frozenset(document.get("nodes", ())), document.get("hosts", {}))
 
 
-def save(vault: Vault, identity: Identity, *, done: bool, unreachable: Collection[str] = ()) -> None:
+def save(
+    local_state: LocalState, identity: Identity, *, done: bool, unreachable: Collection[str] = ()
+) -> None:
     """Saves the current members. Former members are kept until the change is ``done``. Former hosts that are
     ``unreachable`` are kept longer, since their servers may still run (``removed.py``).
     """
-    before = read(vault)
+    before = read(local_state)
     nodes = frozenset(identity.nodes) | (frozenset() if done else before.nodes)
     staying = {host_of(node) for node in identity.nodes}
     entries = {
@@ -47,10 +49,10 @@ def save(vault: Vault, identity: Identity, *, done: bool, unreachable: Collectio
     }
     hosts = {**{n: e for n, e in before.hosts.items() if not done or n in unreachable}, **entries}
     if Members(nodes, hosts) != before:
-        vault.write(_FILE, json.dumps({"nodes": sorted(nodes), "hosts": hosts}, indent=2).encode())
+        local_state.write(_FILE, json.dumps({"nodes": sorted(nodes), "hosts": hosts}, indent=2).encode())
 
 
-def removed_here(vault: Vault) -> frozenset[str]:
+def removed_here(local_state: LocalState) -> frozenset[str]:
     """Returns the recorded hosts whose servers this computer has removed from the deployment."""
-    members = read(vault)
+    members = read(local_state)
     return frozenset(members.hosts) - {host_of(node) for node in members.nodes}

@@ -1,4 +1,4 @@
-"""Opens a deployment for work: its vault, its passwords, and sessions with its hosts."""
+"""Opens a deployment for work: its local state, its passwords, and sessions with its hosts."""
 
 from __future__ import annotations
 
@@ -12,17 +12,17 @@ from pathlib import Path
 from redkeep.errors import RefusedError
 from redkeep.hosts.local import LocalHost
 from redkeep.hosts.sessions import Sessions, connect, key_question, refuse_adopted
+from redkeep.model.deploymentfile.spec import Spec
 from redkeep.model.events import Approve
-from redkeep.model.spec import Spec
 from redkeep.planning.hostfiles.quoting import check_secret
 from redkeep.planning.placing.membership import plan_membership
 from redkeep.run.deployment import Deployment
 from redkeep.run.fleet import Fleet, layout_for
 from redkeep.run.hostsecrets import refresh
+from redkeep.run.localstate import LocalState
 from redkeep.run.passwords import resolve, with_backup_key, with_external
 from redkeep.run.secretsfile import SecretsFile
 from redkeep.run.unfinished import Unfinished
-from redkeep.run.vault import Vault
 
 
 @contextlib.asynccontextmanager
@@ -44,7 +44,7 @@ async def open_deployment(
     ``adopt``: the application password of a deployment that was set up by hand and is being taken over.
     """
     refuse_adopted(spec, file)
-    vault = Vault(file, spec.name)
+    local_state = LocalState(file, spec.name)
     async with contextlib.AsyncExitStack() as stack:
         if sessions is not None:
             stack.push_async_callback(sessions.close)
@@ -60,7 +60,7 @@ async def open_deployment(
                 next="run this as root on a host with systemd. redkeep status and redkeep check work without a takeover",
             )
         layout = layout_for(spec, base=base, systemd=systemd)
-        connected = sessions or await connect(spec, vault.root, key_question(approve))
+        connected = sessions or await connect(spec, local_state.root, key_question(approve))
         for host in connected.hosts.values():
             if isinstance(host, LocalHost):
                 host.server_user = layout.user
@@ -69,10 +69,10 @@ async def open_deployment(
         if refused := [error for error in connected.failed.values() if isinstance(error, RefusedError)]:
             raise _unknown_keys(refused)
         unfinished = Unfinished(fleet.answering, layout)
-        await asyncio.gather(refresh(vault, fleet.answering, layout), unfinished.read())
-        stored = vault.contents()
+        await asyncio.gather(refresh(local_state, fleet.answering, layout), unfinished.read())
+        stored = local_state.contents()
         keep = keep and stored is not None
-        contents = vault.ensure() if keep else stored or SecretsFile.fresh(spec.name)
+        contents = local_state.ensure() if keep else stored or SecretsFile.fresh(spec.name)
         contents = with_external(contents, external, fresh=stored is None, file=str(file))
         if stored is None and adopt:
             check_secret(adopt, where="REDKEEP_PASSWORD")
@@ -83,7 +83,7 @@ async def open_deployment(
         yield Deployment(
             spec,
             file,
-            vault,
+            local_state,
             contents,
             membership,
             fleet,

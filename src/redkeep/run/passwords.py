@@ -8,7 +8,7 @@ from collections.abc import Mapping
 from dataclasses import replace
 
 from redkeep.errors import UsageError
-from redkeep.model.specparts import Passwords
+from redkeep.model.deploymentfile.sections import Passwords
 from redkeep.planning.hostfiles.acl import ROLES, Secrets
 from redkeep.planning.hostfiles.quoting import check_secret
 from redkeep.run.rotation import begin

@@ -1,7 +1,7 @@
 """The deployment's own certificate authority, and a certificate for each host.
 
-    <vault>/pki/ca.crt  ca.key         the CA; the hosts also store both (``hostsecrets``)
-    <vault>/pki/hosts/<host>.crt .key  issued certificates, reused by the next apply
+    <local_state>/pki/ca.crt  ca.key         the CA; the hosts also store both (``hostsecrets``)
+    <local_state>/pki/hosts/<host>.crt .key  issued certificates, reused by the next apply
 
 During a CA rotation (``rotation``), ``ca.crt`` holds both certificates, and ``ca.key`` the current key followed by
 the next one. Applications, servers and hooks trust all of ``ca.crt``.
@@ -37,8 +37,8 @@ from cryptography.x509.oid import NameOID
 
 from redkeep.errors import RefusedError
 from redkeep.planning.compose import HostCertificate
+from redkeep.run.localstate import LocalState
 from redkeep.run.secretsfile import ACCEPT, END, USE
-from redkeep.run.vault import Vault
 
 #: ``apply`` renews certificates long before they expire, since years may pass between two runs.
 VALID, RENEW_BEFORE = timedelta(days=30 * 365), timedelta(days=10 * 365)
@@ -83,10 +83,10 @@ def certificate_needs_renewal(
 
 
 class Pki:
-    """Issues certificates and saves them in the vault; with ``keep=False``, only in memory."""
+    """Issues certificates and saves them in the local state; with ``keep=False``, only in memory."""
 
-    def __init__(self, vault: Vault, *, keep: bool = True) -> None:
-        self._vault = vault
+    def __init__(self, local_state: LocalState, *, keep: bool = True) -> None:
+        self._local_state = local_state
         self._keep = keep
         self._unsaved: dict[str, bytes] = {}
 
@@ -95,7 +95,7 @@ class Pki:
 
         Renewal keeps the key and subject, so the old CA file accepts new host certificates, and vice versa.
         """
-        with self._vault.locked() if self._keep else nullcontext():
+        with self._local_state.locked() if self._keep else nullcontext():
             trusted, keys = self._authorities(), self._authority_keys()
             if not trusted:
                 key = _new_key()
@@ -110,12 +110,12 @@ class Pki:
             return renewed
 
     def change_authority(self, phase: str | None, now: datetime) -> None:
-        """Updates the CA files for the rotation phase that the vault already holds. Idempotent; does nothing without
+        """Updates the CA files for the rotation phase that the local state already holds. Idempotent; does nothing without
         a CA.
 
         Safe to interrupt: only the phase ``accept`` writes two files, and the new key is not used without its certificate.
         """
-        with self._vault.locked():
+        with self._local_state.locked():
             trusted, keys = self._authorities(), self._authority_keys()
             files = {}
             if phase == ACCEPT and len(trusted) == 1 and keys:
@@ -127,7 +127,7 @@ class Pki:
             elif phase == END and len(trusted) > 1:
                 files["pki/ca.crt"] = self.authority(now)
             for name, content in files.items():
-                self._vault.write(name, content, new_generation=False)
+                self._local_state.write(name, content, new_generation=False)
 
     def certificate(self, host: str, names: Iterable[str], now: datetime) -> HostCertificate:
         """Returns the host's existing certificate if it is still valid, or issues a new one."""
@@ -151,16 +151,16 @@ class Pki:
         return _pem_blocks(self._read("pki/ca.key"))
 
     def _read(self, name: str) -> bytes | None:
-        return self._unsaved.get(name) or self._vault.read(name)
+        return self._unsaved.get(name) or self._local_state.read(name)
 
     def _write(self, name: str, content: bytes) -> None:
         if self._keep:
-            self._vault.write(name, content)
+            self._local_state.write(name, content)
         else:
             self._unsaved[name] = content
 
     def _authority_certificate(self, key: ec.EllipticCurvePrivateKey, now: datetime) -> bytes:
-        name = _name(f"Redkeep CA of {self._vault.name}")
+        name = _name(f"Redkeep CA of {self._local_state.name}")
         certificate = (
             _builder(name, name, key, now + VALID)
             .add_extension(x509.BasicConstraints(ca=True, path_length=0), critical=True)
@@ -195,7 +195,7 @@ class Pki:
 
     def _authority_key(self, certificate: bytes) -> ec.EllipticCurvePrivateKey:
         keys = self._authority_keys()
-        where = str(self._vault.folder / "pki")
+        where = str(self._local_state.folder / "pki")
         if not keys:
             raise RefusedError(
                 "the key of the deployment's certificate authority is gone",

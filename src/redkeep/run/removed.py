@@ -51,14 +51,16 @@ class RemovedHosts:
 async def contact_removed(deployment: Deployment) -> AsyncIterator[RemovedHosts]:
     """Starts connecting to removed hosts, but only to those that were once in a deployment file on this computer."""
     named = {h.name for h in deployment.spec.hosts}
-    entries = {n: e for n, e in members.read(deployment.vault).hosts.items() if n not in named}
+    entries = {n: e for n, e in members.read(deployment.local_state).hosts.items() if n not in named}
     query = FactsQuery(deployment.layout.base, systemd=deployment.systemd, user=deployment.layout.user)
     opened: list[Sessions] = []
 
     async def contact(name: str) -> tuple[str, Host, HostFacts] | None:
         with contextlib.suppress(TimeoutError, RedkeepError):
             async with asyncio.timeout(ANSWER_LIMIT):
-                sessions = await connect_removed({name: {"entry": entries[name]}}, deployment.vault.root)
+                sessions = await connect_removed(
+                    {name: {"entry": entries[name]}}, deployment.local_state.root
+                )
                 opened.append(sessions)
                 if name not in sessions.failed:
                     return name, sessions.hosts[name], await gather_facts(sessions.hosts[name], query)
@@ -66,7 +68,7 @@ async def contact_removed(deployment: Deployment) -> AsyncIterator[RemovedHosts]
 
     calls = asyncio.gather(*map(contact, entries))
     try:
-        yield RemovedHosts(frozenset(entries), members.removed_here(deployment.vault), calls)
+        yield RemovedHosts(frozenset(entries), members.removed_here(deployment.local_state), calls)
     finally:
         calls.cancel()
         with contextlib.suppress(asyncio.CancelledError):

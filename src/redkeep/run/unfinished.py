@@ -22,9 +22,9 @@ from typing import Any
 from redkeep.errors import HostError, RefusedError
 from redkeep.hosts.base import Host
 from redkeep.model.checkup import MigrationStatus
+from redkeep.model.deploymentfile.spec import Spec
 from redkeep.model.files import RemoteFile
 from redkeep.model.slots import SlotRange, in_ranges, parse_ranges, ranges_text
-from redkeep.model.spec import Spec
 from redkeep.model.topology import Observed
 from redkeep.model.values import Value
 from redkeep.planning.hostfiles.layout import Layout

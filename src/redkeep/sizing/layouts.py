@@ -5,7 +5,7 @@ from __future__ import annotations
 import math
 from collections.abc import Sequence
 
-from redkeep.model.spec import Mode
+from redkeep.model.deploymentfile.spec import Mode
 from redkeep.model.values import Value
 from redkeep.planning.hostfiles.redisconf import BACKLOG
 from redkeep.planning.placing.preflight import LEAST_DISK, MEMORY_SHARE

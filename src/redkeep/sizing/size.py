@@ -10,10 +10,10 @@ from typing import Any
 
 from redkeep.errors import RefusedError
 from redkeep.keys.tempserver import binary_at
+from redkeep.model.deploymentfile.spec import Mode
 from redkeep.model.engine import Engine
 from redkeep.model.events import Emit, Note
 from redkeep.model.sizes import human
-from redkeep.model.spec import Mode
 from redkeep.model.targets import Access
 from redkeep.model.values import Value
 from redkeep.sizing.catalogue import catalogue

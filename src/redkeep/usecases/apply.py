@@ -10,9 +10,9 @@ from typing import Any
 
 from redkeep.errors import HostError, RefusedError
 from redkeep.hosts.sessions import Sessions
+from redkeep.model.deploymentfile.spec import Spec
 from redkeep.model.events import Approval, Approve, Emit, Kind, Note, confirm, question, these_steps
 from redkeep.model.plan import Plan
-from redkeep.model.spec import Spec
 from redkeep.model.topology import Unreachable
 from redkeep.model.values import Value
 from redkeep.planning.capacity import evictions, memory_overflows
@@ -142,7 +142,7 @@ async def apply(
                 for request in deployment.unfinished.requests.keys() & {"apply", "restart"}:
                     async with deployment.locked("apply"):
                         await deployment.unfinished.put(request, None)
-                members.save(deployment.vault, state.identity, done=True, unreachable=not_cleaned_up)
+                members.save(deployment.local_state, state.identity, done=True, unreachable=not_cleaned_up)
                 if after:
                     await after(deployment, state, emit)
                 return _result(deployment, state, started, [], checks)
@@ -150,10 +150,10 @@ async def apply(
             show(plan_report(deployment, state))
             _check_removals(deployment, state)
         await _confirm_plan(deployment, state, plan, approve, emit)
-        members.save(deployment.vault, state.identity, done=False)
+        members.save(deployment.local_state, state.identity, done=False)
         _fence_lost_hosts(deployment, state, emit)
         done, state, checks = await run_plan(deployment, approve, emit, command="apply")
-        members.save(deployment.vault, state.identity, done=True, unreachable=not_cleaned_up)
+        members.save(deployment.local_state, state.identity, done=True, unreachable=not_cleaned_up)
         if after and all(c.ok for c in checks):
             await after(deployment, state, emit)
         return _result(deployment, state, started, done, checks)
@@ -264,7 +264,7 @@ async def _converge(
     The caller holds the lock. Observes again first, because another operator may have held the lock before.
     """
     state: State
-    move_state = MoveState(folder=deployment.vault.folder)
+    move_state = MoveState(folder=deployment.local_state.folder)
 
     async def observe(after: str) -> Round[Context]:
         nonlocal state
@@ -306,7 +306,7 @@ def _check_removals(deployment: Deployment, state: State) -> None:
     Raises ``RefusedError`` for the removal of a server that this computer has never seen, unless the user
     gave its host to ``--remove`` or ``--lost``.
     """
-    known_nodes = members.read(deployment.vault).nodes
+    known_nodes = members.read(deployment.local_state).nodes
     unknown = [
         n
         for n in state.desired.leaving

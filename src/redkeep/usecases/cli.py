@@ -13,9 +13,9 @@ from typing import Any
 
 from redkeep.errors import EngineError, HostError, RefusedError, ReplyError
 from redkeep.hosts.base import Host
+from redkeep.model.deploymentfile.spec import Spec
 from redkeep.model.events import Approve, Emit, Note
 from redkeep.model.slots import key_slot
-from redkeep.model.spec import Spec
 from redkeep.planning.desired import DesiredNode
 from redkeep.planning.hostfiles.acl import ADMIN, APP
 from redkeep.run.deployment import State
@@ -43,13 +43,13 @@ async def cli(
             raise RefusedError(what, where=error.what, next=hint) from None
     async with open_deployment(spec, file, keep=False, approve=approve) as deployment:
         deployment.require_created()
-        deployment.vault.ensure()  # the client reads the CA file
+        deployment.local_state.ensure()  # the client reads the CA file
         state = await deployment.observe()
         node, command = await _pick_node(state, words, deployment.fleet)
         password = deployment.secrets.app if user == "app" else deployment.secrets.admin
         options = ["--user", APP if user == "app" else ADMIN] if password else []
         if state.tls.on:
-            options += ["--tls", "--cacert", str(deployment.vault.ca_file)]
+            options += ["--tls", "--cacert", str(deployment.local_state.ca_file)]
         async with _relay(deployment.fleet.hosts[node.host], node.port) as port:
             # let the client handle Ctrl-C
             asyncio.get_running_loop().add_signal_handler(signal.SIGINT, lambda: None)

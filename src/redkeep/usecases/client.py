@@ -9,8 +9,8 @@ from redkeep.clients.libraries import LIBRARIES, PASSWORD_VARIABLE, Library
 from redkeep.clients.settings import ClientFacts, SettingsFile, settings
 from redkeep.clients.timeouts import client_timeouts
 from redkeep.errors import RefusedError
+from redkeep.model.deploymentfile.spec import Spec
 from redkeep.model.events import Approve
-from redkeep.model.spec import Spec
 from redkeep.model.values import Value
 from redkeep.usecases.url import url
 

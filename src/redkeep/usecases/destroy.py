@@ -14,8 +14,8 @@ from typing import Any
 from redkeep.errors import RefusedError
 from redkeep.hosts.base import Host
 from redkeep.hosts.facts import OPERATOR_LOCK
+from redkeep.model.deploymentfile.spec import Spec
 from redkeep.model.events import Approval, Approve, Emit, Note, confirm
-from redkeep.model.spec import Spec
 from redkeep.model.topology import HostFacts, Unreachable
 from redkeep.model.values import Value
 from redkeep.planning.hostfiles.layout import NodePaths
@@ -78,13 +78,13 @@ async def destroy(
 
 def _deployed_hosts(deployment: Deployment, state: State) -> list[str]:
     by_host = identities(state.observed.hosts)
-    contents = deployment.vault.contents()
+    contents = deployment.local_state.contents()
     for host, identity in by_host.items():
         if contents is None or identity.id != contents.deployment_id:
             raise RefusedError(
                 f"{deployment.spec.name} on this host is a different deployment from the one in .redkeep/",
                 where=f"{host}: {deployment.layout.base} ({identity.id})",
-                next=f"if {deployment.vault.folder} is left from a deployment that is gone, rename it and try again",
+                next=f"if {deployment.local_state.folder} is left from a deployment that is gone, rename it and try again",
             )
     return [
         host

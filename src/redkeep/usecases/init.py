@@ -8,9 +8,9 @@ from ipaddress import ip_address
 from pathlib import Path
 
 from redkeep.errors import RefusedError, SpecError, UsageError
-from redkeep.model.deploymentfile import load
+from redkeep.model.deploymentfile.load import load
+from redkeep.model.deploymentfile.spec import Spec
 from redkeep.model.privateranges import is_private
-from redkeep.model.spec import Spec
 from redkeep.model.values import Value
 
 _HOST_KEYS = ("private", "public", "zone", "network", "fingerprint")

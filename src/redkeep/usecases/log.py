@@ -17,15 +17,15 @@ from typing import Any
 from redkeep.errors import RedkeepError
 from redkeep.hosts.base import Host
 from redkeep.hosts.shell import as_user
+from redkeep.model.deploymentfile.spec import Spec
 from redkeep.model.events import Approve
 from redkeep.model.finding import listed
 from redkeep.model.serverlog import GREP_PATTERN, LogEvent, server_events, unit_events
-from redkeep.model.spec import Spec
 from redkeep.model.values import Value
 from redkeep.planning.hostfiles.layout import Layout
 from redkeep.run.journal import read
+from redkeep.run.localstate import LocalState
 from redkeep.run.opening import open_deployment
-from redkeep.run.vault import Vault
 
 #: Maximum bytes read from the end of one server's log. One day of logs is a few kilobytes.
 _TAIL_BYTES = 2_000_000
@@ -46,7 +46,7 @@ class Timeline(Value):
 
 def journal(spec: Spec, file: Path) -> list[dict[str, Any]]:
     """Returns the steps that this computer's commands ran, oldest first."""
-    return list(read(Vault(file, spec.name).folder / "journal.jsonl"))
+    return list(read(LocalState(file, spec.name).folder / "journal.jsonl"))
 
 
 async def log(spec: Spec, file: Path, *, hours: float, approve: Approve) -> Timeline:

@@ -8,10 +8,10 @@ from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
+from redkeep.model.deploymentfile.spec import Spec
 from redkeep.model.events import Approve
 from redkeep.model.finding import Finding
 from redkeep.model.plan import Plan
-from redkeep.model.spec import Spec
 from redkeep.model.topology import Role, Unreachable
 from redkeep.model.values import Value
 from redkeep.planning.applications import application_changes
@@ -167,7 +167,7 @@ def _notes(
                 f"{name}: nft does not work there. While a server is stopped, any user of that host can listen on its port "
                 "and gets the passwords that are sent to it. Install nftables there, or use an engine with TLS"
             )
-    yield from deployment.vault.notes
+    yield from deployment.local_state.notes
     yield from unreachable_host_notes(state.desired, observed)
     if existing and not identities(observed.hosts) and not observed.adopted:
         yield "these servers run without Redkeep (redkeep release): redkeep apply operates them again"
@@ -190,7 +190,7 @@ def _notes(
     for old, new in _ca_pairs(state):
         if old != new and old.public_key() == new.public_key():
             yield (
-                f"the CA file is renewed: give applications the new {deployment.vault.ca_file}. The old CA expires on "
+                f"the CA file is renewed: give applications the new {deployment.local_state.ca_file}. The old CA expires on "
                 f"{old.not_valid_after_utc:%Y-%m-%d}"
             )
             break
@@ -210,7 +210,7 @@ def application_impact(deployment: Deployment, state: State, plan: Plan) -> tupl
     if CA in rotating or not ca_pairs or any(a.public_key() == b.public_key() for a, b in ca_pairs):
         # If any host already has the desired CA, the others were restored from an old copy. Applications have that CA.
         return lines
-    return (*lines, f"applications need the new CA file: {deployment.vault.ca_file}")
+    return (*lines, f"applications need the new CA file: {deployment.local_state.ca_file}")
 
 
 def check_applicable(deployment: Deployment, state: State) -> None:

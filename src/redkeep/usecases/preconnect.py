@@ -7,15 +7,15 @@ import importlib
 from pathlib import Path
 
 from redkeep.hosts.sessions import Sessions, connect, key_question, refuse_adopted
+from redkeep.model.deploymentfile.spec import Spec
 from redkeep.model.events import Approve
-from redkeep.model.spec import Spec
-from redkeep.run.vault import Vault
+from redkeep.run.localstate import LocalState
 
 
 async def connect_early(spec: Spec, file: Path, approve: Approve, *, needed: str) -> Sessions:
     """Returns sessions to all hosts, and imports the module ``needed`` while connecting."""
     refuse_adopted(spec, file)
-    connecting = asyncio.create_task(connect(spec, Vault(file, spec.name).root, key_question(approve)))
+    connecting = asyncio.create_task(connect(spec, LocalState(file, spec.name).root, key_question(approve)))
     # Let the task import the SSH client first; a concurrent import would slow it down.
     await asyncio.sleep(0)
     try:

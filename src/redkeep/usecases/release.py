@@ -7,9 +7,9 @@ import shlex
 from pathlib import Path
 
 from redkeep.errors import RefusedError
+from redkeep.model.deploymentfile.spec import Spec
 from redkeep.model.events import Approval, Approve, confirm
 from redkeep.model.files import RemoteFile
-from redkeep.model.spec import Spec
 from redkeep.planning.desired import DesiredHost, DesiredNode
 from redkeep.planning.hostfiles.units import released_unit
 from redkeep.planning.planner import plan as whole_plan

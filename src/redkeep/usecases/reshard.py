@@ -11,10 +11,10 @@ from pathlib import Path
 from typing import Any
 
 from redkeep.errors import EngineError, NodeUnreachable, RefusedError, UsageError
+from redkeep.model.deploymentfile.spec import Spec
 from redkeep.model.events import Approval, Approve, Emit, Note, confirm
 from redkeep.model.plan import Plan
 from redkeep.model.slots import SLOTS, in_ranges, ranges_text
-from redkeep.model.spec import Spec
 from redkeep.model.topology import Observed
 from redkeep.model.values import Value
 from redkeep.planning import reshard as planning
@@ -182,7 +182,7 @@ async def _converge(
 
     A stray slot has keys on a node that does not own the slot.
     """
-    move_state = MoveState(request.max_latency, request.max_pause, deployment.vault.folder)
+    move_state = MoveState(request.max_latency, request.max_pause, deployment.local_state.folder)
     state: State
 
     async def observe(after: str) -> Round[Context]:

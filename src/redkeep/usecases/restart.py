@@ -13,8 +13,8 @@ from pathlib import Path
 from typing import Any
 
 from redkeep.errors import RefusedError, UsageError
+from redkeep.model.deploymentfile.spec import Spec
 from redkeep.model.events import Approve, Emit, Note, confirm, question, these_steps
-from redkeep.model.spec import Spec
 from redkeep.model.values import Value
 from redkeep.planning.planner import plan as whole_plan
 from redkeep.run.converge import StepResult

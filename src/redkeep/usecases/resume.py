@@ -5,8 +5,8 @@ from __future__ import annotations
 from dataclasses import replace
 from pathlib import Path
 
+from redkeep.model.deploymentfile.spec import Spec
 from redkeep.model.events import Approve, Emit
-from redkeep.model.spec import Spec
 from redkeep.usecases import reshard, switchover
 from redkeep.usecases.apply import ApplyResult
 

@@ -8,8 +8,8 @@ from pathlib import Path
 from typing import Any
 
 from redkeep.errors import RefusedError, UsageError
+from redkeep.model.deploymentfile.spec import Spec
 from redkeep.model.events import Approval, Approve, Emit, Note, confirm, question
-from redkeep.model.spec import Spec
 from redkeep.model.values import Value
 from redkeep.planning.hostfiles.acl import ROLES
 from redkeep.planning.planner import plan as whole_plan
@@ -92,7 +92,7 @@ async def rotate(
             if skipped:
                 names = describe_roles(skipped)
                 emit(Note(f"only the interrupted change was finished. Run the command again for {names}"))
-        ca = str(deployment.vault.ca_file) if CA in waiting else ""
+        ca = str(deployment.local_state.ca_file) if CA in waiting else ""
         seconds = time.monotonic() - started
         return RotateResult(roles, revoked, waiting, ca, seconds, tuple(done), tuple(checks))
 

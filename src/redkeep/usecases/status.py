@@ -11,9 +11,9 @@ from typing import Literal
 
 from redkeep.errors import RedkeepError
 from redkeep.model.checkup import BackupTimes
+from redkeep.model.deploymentfile.spec import Spec
 from redkeep.model.events import Approve
 from redkeep.model.finding import listed
-from redkeep.model.spec import Spec
 from redkeep.model.topology import Address, HostFacts, NodeView, Observed, Unreachable
 from redkeep.model.values import Value
 from redkeep.planning.clientlimit import describe_top_client, full_servers

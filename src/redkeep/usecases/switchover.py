@@ -18,9 +18,9 @@ from pathlib import Path
 from typing import Any
 
 from redkeep.errors import RefusedError, UsageError
+from redkeep.model.deploymentfile.spec import Spec
 from redkeep.model.events import Approve, Emit, Note, confirm, question
 from redkeep.model.plan import Plan, Step
-from redkeep.model.spec import Spec
 from redkeep.model.values import Value
 from redkeep.planning.applications import change_of_primary
 from redkeep.planning.desired import Desired, DesiredNode
@@ -126,7 +126,7 @@ def _require_running(deployment: Deployment, state: State) -> None:
             where=str(deployment.file),
             next="redkeep apply promotes the most up-to-date replica; then run the command again",
         )
-    if deployment.vault.contents() is None or not any(
+    if deployment.local_state.contents() is None or not any(
         is_primary(state.observed, n) for n in state.desired.servers
     ):
         deployment.require_all(state)

@@ -6,16 +6,16 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import Any, Literal
 
+from redkeep.model.deploymentfile.spec import Spec
 from redkeep.model.events import Approve
-from redkeep.model.spec import Spec
 from redkeep.model.topology import Address
 from redkeep.model.values import Value
 from redkeep.planning.hostfiles.acl import ADMIN, APP, WATCH
 from redkeep.planning.hostfiles.quoting import redis_url
 from redkeep.planning.identity import stored_decisions
 from redkeep.run.deployment import Deployment, State
+from redkeep.run.localstate import LocalState
 from redkeep.run.opening import open_deployment
-from redkeep.run.vault import Vault
 
 User = Literal["app", "admin", "watch"]
 _LOGINS: dict[User, str] = {"app": APP, "admin": ADMIN, "watch": WATCH}
@@ -111,7 +111,7 @@ def application_lines(deployment: Deployment, state: State) -> tuple[str, ...]:
     if password:
         lines.append("user: default (or leave it empty). Show the password: redkeep url --reveal")
     if tls:
-        lines.append(f"TLS, with the CA file {deployment.vault.ca_file}")
+        lines.append(f"TLS, with the CA file {deployment.local_state.ca_file}")
     return tuple(lines)
 
 
@@ -119,7 +119,7 @@ async def url(spec: Spec, file: Path, *, approve: Approve, user: User = "app", r
     """Raises ``UsageError`` before the first apply: there are no passwords yet."""
     async with open_deployment(spec, file, keep=False, approve=approve) as deployment:
         deployment.require_created()
-        deployment.vault.ensure()  # the CA file must exist, because its path is printed
+        deployment.local_state.ensure()  # the CA file must exist, because its path is printed
         state = await deployment.observe()
         # once the hosts have stored the addresses, one reachable host is enough
         if stored_decisions(state.observed.hosts) is None:
@@ -135,11 +135,11 @@ async def url(spec: Spec, file: Path, *, approve: Approve, user: User = "app", r
             roles=tuple(views[e.node].role if e.node in views else "no answer" for e in servers),
             sentinels=tuple(e.address for e in nodes if e.kind == "sentinel"),
             primary_name=spec.name if spec.mode == "sentinel" else "",
-            ca=str(deployment.vault.ca_file) if state.tls.on else "",
+            ca=str(deployment.local_state.ca_file) if state.tls.on else "",
         )
 
 
 def stored_password(spec: Spec, file: Path) -> str:
     """Returns the application password stored on this computer, or an empty string."""
-    stored = Vault(file, spec.name).contents()
+    stored = LocalState(file, spec.name).contents()
     return stored.passwords.get("app", "") if stored and spec.auth == "password" else ""

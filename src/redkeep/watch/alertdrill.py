@@ -6,8 +6,8 @@ import asyncio
 from pathlib import Path
 
 from redkeep.errors import RedkeepError, RefusedError
+from redkeep.model.deploymentfile.spec import Spec
 from redkeep.model.events import Approval, Approve, Emit, Note
-from redkeep.model.spec import Spec
 from redkeep.run import measure
 from redkeep.run.opening import open_deployment
 from redkeep.watch import history

@@ -22,8 +22,8 @@ from redkeep.model.topology import HostFacts
 from redkeep.model.values import Value
 
 if TYPE_CHECKING:
+    from redkeep.model.deploymentfile.spec import Spec
     from redkeep.model.events import Approve
-    from redkeep.model.spec import Spec
 
 #: Commands that are recorded in unfinished.json while they run.
 RESUMABLE = ("apply", "restart", "reshard", "restore", "switchover")
@@ -111,7 +111,7 @@ async def describe(spec: Spec, file: Path, approve: Approve) -> dict[str, Any]:
         "shards": [shards[number] for number in sorted(shards)],
         "sentinels": [node.host for node in state.desired.sentinels],
         "password": deployment.secrets.watch,
-        "ca": (deployment.vault.read("pki/ca.crt") or b"").decode() if state.tls.on else "",
+        "ca": (deployment.local_state.read("pki/ca.crt") or b"").decode() if state.tls.on else "",
         "certificates": {name: facts[name].certificates for name in deployment.fleet.host_tls},
         # The unfinished command that most hosts have recorded. A host that was down may have a stale record.
         "unfinished": next((name for name in RESUMABLE if name in deployment.unfinished.requests), ""),

@@ -12,7 +12,7 @@ from dataclasses import asdict
 from pathlib import Path
 
 from redkeep.errors import RedkeepError, RefusedError
-from redkeep.run.vault import Vault
+from redkeep.run.localstate import LocalState
 from redkeep.watch.clock import now
 from redkeep.watch.incidents import Incident
 
@@ -91,7 +91,7 @@ class History:
             self._database.close()
 
     def _open(self) -> sqlite3.Connection:
-        with Vault(self._file, self._name).locked():  # creates the folder
+        with LocalState(self._file, self._name).locked():  # creates the folder
             database = sqlite3.connect(path(self._file, self._name), isolation_level=None)
         try:
             database.executescript(_TABLES)
@@ -113,7 +113,7 @@ class History:
 def watch_lock(file: Path, name: str) -> Iterator[None]:
     """Raises ``RefusedError`` if another watch runs: two would send every message twice, and mix their histories."""
     try:
-        with Vault(file, name).locked():  # creates the folder
+        with LocalState(file, name).locked():  # creates the folder
             lock = os.open(path(file, name).with_name("watch.lock"), os.O_RDWR | os.O_CREAT, 0o600)
     except OSError:  # continue without a history; the error is reported on the first write
         yield
@@ -137,7 +137,7 @@ def watch_lock(file: Path, name: str) -> Iterator[None]:
 
 
 def path(file: Path, name: str) -> Path:
-    return Vault(file, name).folder / "history.sqlite"
+    return LocalState(file, name).folder / "history.sqlite"
 
 
 def read(file: Path, name: str, since: float) -> tuple[list[Incident], list[Period]]:

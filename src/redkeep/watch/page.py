@@ -11,7 +11,7 @@ from pathlib import Path
 from typing import Any
 
 from redkeep.errors import RedkeepError, UsageError
-from redkeep.run.vault import Vault
+from redkeep.run.localstate import LocalState
 from redkeep.watch import history
 from redkeep.watch.clock import now
 from redkeep.watch.incidents import Incident
@@ -72,7 +72,7 @@ class StatusPage:
     def instructions(self) -> str:
         """How to open the page. Gives the path of the token's file instead of the token, because the output is logged."""
         if self.certificate:
-            token = Vault(self.file, self.name).folder / TOKEN_FILE
+            token = LocalState(self.file, self.name).folder / TOKEN_FILE
             return f"The page: https://{self.host_names[0]}:{self.port}/?token=TOKEN\nTOKEN is in {token}"
         local = f"{LOOPBACK}:{self.port}"
         return f"The page: http://{local}\nFrom another machine: ssh -L {self.port}:{local} THIS_MACHINE"

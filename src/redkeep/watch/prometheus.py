@@ -12,8 +12,8 @@ from typing import Any
 import yaml
 
 from redkeep.errors import UsageError
+from redkeep.model.deploymentfile.spec import Spec
 from redkeep.model.events import Approve
-from redkeep.model.spec import Spec
 from redkeep.usecases.url import url
 from redkeep.watch.deployments import WatchedDeployment
 from redkeep.watch.page import PORT

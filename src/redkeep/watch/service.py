@@ -15,11 +15,11 @@ from typing import TYPE_CHECKING
 from redkeep.errors import RedkeepError, RefusedError
 from redkeep.hosts.local import LocalHost
 from redkeep.model.files import RemoteFile
-from redkeep.run.vault import Vault
+from redkeep.run.localstate import LocalState
 from redkeep.watch.notify import urls
 
 if TYPE_CHECKING:
-    from redkeep.model.spec import Spec
+    from redkeep.model.deploymentfile.spec import Spec
     from redkeep.watch.deployments import WatchedDeployment
 
 
@@ -57,7 +57,7 @@ def _files(name: str, spec: Spec, deployment: WatchedDeployment, page: Sequence[
             where=f"user ID {os.geteuid()}",
             next=f"sudo --preserve-env {Path(sys.argv[0]).resolve()} watch --install {shlex.join([*arguments, *page])}",
         )
-    folder = Vault(file, spec.name).folder
+    folder = LocalState(file, spec.name).folder
     directory = file.absolute().parent  # the file does not exist if the deployment is given by URL
     user = pwd.getpwuid(next(p for p in (folder, file, directory) if p.exists()).stat().st_uid)
     variables = urls(deployment.alerts)

@@ -23,7 +23,7 @@ from redkeep.model.topology import Address
 from redkeep.model.values import Value
 from redkeep.planning.hostfiles.acl import WATCH
 from redkeep.planning.hostfiles.layout import Layout
-from redkeep.run.vault import Vault
+from redkeep.run.localstate import LocalState
 from redkeep.watch import clock
 from redkeep.watch.deployments import RESUMABLE, WatchedDeployment
 from redkeep.watch.probe import FIRST_TIMEOUT, INTERVAL, Probe
@@ -218,7 +218,7 @@ class _ManagedHosts:
             h: client_context((ca + pem).encode(), names=True) for h, pem in described["certificates"].items()
         }
         self._tls = client_context(ca.encode()) if ca else None
-        self._keys = HostKeys(Vault(deployment.file, deployment.name).root / "known_hosts")
+        self._keys = HostKeys(LocalState(deployment.file, deployment.name).root / "known_hosts")
         self._bastions: dict[str, Any] = {}
         self._local = LocalHost(sudo=False, server_user=layout.user)
         remote = [name for name, (ssh, _) in described["hosts"].items() if ssh != "local"]

@@ -19,7 +19,7 @@ from starlette.requests import Request
 from starlette.responses import JSONResponse, PlainTextResponse, RedirectResponse, Response
 
 from redkeep.errors import UsageError
-from redkeep.run.vault import Vault
+from redkeep.run.localstate import LocalState
 from redkeep.watch.page import TOKEN_FILE, StatusPage
 
 #: Enough for ten browsers that load the page at the same time.
@@ -73,11 +73,11 @@ def serve(page: StatusPage) -> None:
     app.add_middleware(TrustedHostMiddleware, allowed_hosts=page.host_names)
     tls: dict[str, Any] = {}
     if page.certificate:
-        vault = Vault(page.file, page.name)
-        token = (vault.read(TOKEN_FILE) or b"").strip()
+        local_state = LocalState(page.file, page.name)
+        token = (local_state.read(TOKEN_FILE) or b"").strip()
         if not token:
             token = secrets.token_urlsafe().encode()
-            vault.write(TOKEN_FILE, token + b"\n")
+            local_state.write(TOKEN_FILE, token + b"\n")
         app.add_middleware(BaseHTTPMiddleware, dispatch=partial(_authorize, token, f"redkeep-{page.port}"))
         tls = {"ssl_certfile": page.certificate, "ssl_keyfile": page.key}
     config = uvicorn.Config(

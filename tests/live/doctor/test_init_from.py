@@ -7,8 +7,8 @@ from pathlib import Path
 
 import pytest
 
-from redkeep.model.deploymentfile import load
-from redkeep.model.spec import Spec
+from redkeep.model.deploymentfile.load import load
+from redkeep.model.deploymentfile.spec import Spec
 from tests.cli import Redkeep
 from tests.live.deployments import linked, one_sentinel, replicated
 from tests.live.fleets import fleet, wait_for_discovery

@@ -16,8 +16,8 @@ import pytest
 import redis
 
 from redkeep.model.finding import Finding
+from redkeep.run.localstate import LocalState
 from redkeep.run.pki import VALID, Pki, certificate_names
-from redkeep.run.vault import Vault
 from tests.live.deployments import REMOTE_ACCESS, replicated
 from tests.live.doctor.diagnosis import doctor
 from tests.live.doctor.fixes import run_fix, run_lines
@@ -257,7 +257,7 @@ def test_refused_command_is_reported_with_the_missing_permission(binary: Binary,
 def tls_files(folder: Path, *names: str, now: datetime | None = None) -> str:
     """Writes certificates for these names to the folder, and returns the settings that use them."""
     folder.mkdir(parents=True, exist_ok=True)
-    issued = Pki(Vault(folder / "redkeep.yaml", "shop")).certificate(
+    issued = Pki(LocalState(folder / "redkeep.yaml", "shop")).certificate(
         "host", certificate_names(*names), now or datetime.now(UTC)
     )
     for file, content in (

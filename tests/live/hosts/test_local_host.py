@@ -191,7 +191,7 @@ def test_local_deployment_does_not_use_sudo(tmp_path: Path) -> None:
             path.chmod(0o755)
     script = (
         "import asyncio, os, pathlib, shutil; from redkeep.hosts.hostkeys import refuse\n"
-        "from redkeep.model.deploymentfile import load\n"
+        "from redkeep.model.deploymentfile.load import load\n"
         "from redkeep.hosts.sessions import connect; import redkeep.hosts.local\n"
         "spec = load('mode: standalone\\nhosts: [local]\\n')\n"
         "async def main():\n"

@@ -12,8 +12,8 @@ import pytest
 from redis import Redis, ResponseError
 
 from redkeep.model.engine import Engine, Version
+from redkeep.run.localstate import LocalState
 from redkeep.run.pki import Pki
-from redkeep.run.vault import Vault
 from tests.live.migrate.test_migrate import FUNCTION, migrate
 from tests.live.servers import Binary, available, downloaded, running, until
 from tests.live.site import Site
@@ -111,7 +111,7 @@ def test_old_server_accepts_writes_again_after_a_killed_cut_over(tls: bool, tmp_
     site.write()
     folder, config = tmp_path / "old", 'rename-command PSYNC ""\nrequirepass old\n'
     if tls:
-        config += settings(Pki(Vault(tmp_path / "old.yaml", "old")), folder, "old")
+        config += settings(Pki(LocalState(tmp_path / "old.yaml", "old")), folder, "old")
     try:
         site.apply()
         with running(available()[0], folder, config, tls=tls) as old:

@@ -6,8 +6,8 @@ from pathlib import Path
 
 import pytest
 
+from redkeep.run.localstate import LocalState
 from redkeep.run.pki import Pki
-from redkeep.run.vault import Vault
 from tests.live.servers import available, running, until
 from tests.live.site import Site, TlsSite
 from tests.live.test_tls_live import settings, with_tls_clients
@@ -31,7 +31,7 @@ def test_cut_over_and_back(mode: str, old_tls: bool, new_tls: bool, tmp_path: Pa
     config = "requirepass old\nmasterauth old\n"
     if old_tls:
         (tmp_path / "theirs").mkdir()
-        pki = Pki(Vault(tmp_path / "theirs" / "redkeep.yaml", "old"))
+        pki = Pki(LocalState(tmp_path / "theirs" / "redkeep.yaml", "old"))
         config += settings(pki, folder, "old", clients="yes")
     try:
         site.apply()

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from redkeep.model.deploymentfile import load
+from redkeep.model.deploymentfile.load import load
 
 ROOT = Path(__file__).parents[3]
 PAGES = [*ROOT.glob("*.md"), *ROOT.glob("docs/*.md"), ROOT / "bench/README.md", ROOT / "tests/lab/README.md"]

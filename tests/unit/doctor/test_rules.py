@@ -13,11 +13,11 @@ from redkeep.doctor.rulehelpers.commands import on_host
 from redkeep.doctor.rulehelpers.registry import Rule
 from redkeep.doctor.rules import RULES, Issue, run_rules
 from redkeep.model.checkup import Checkup, HostView, Node, Visit
-from redkeep.model.deploymentfile import load
+from redkeep.model.deploymentfile.load import load
+from redkeep.model.deploymentfile.spec import Spec
 from redkeep.model.engine import Engine, Version
 from redkeep.model.nodedetails import Details
 from redkeep.model.process import ProcessFacts
-from redkeep.model.spec import Spec
 from redkeep.model.topology import (
     Address,
     ClusterNode,

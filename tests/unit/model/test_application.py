@@ -7,7 +7,7 @@ import pytest
 from redkeep.errors import SpecError, UsageError
 from redkeep.model.application import Application
 from redkeep.model.commands import allowed
-from redkeep.model.deploymentfile import load
+from redkeep.model.deploymentfile.load import load
 from redkeep.model.engine import Engine, Version
 
 REDIS_62, REDIS_70 = Engine("redis", Version(6, 2, 14)), Engine("redis", Version(7, 0, 15))

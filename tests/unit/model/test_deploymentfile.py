@@ -10,10 +10,10 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from redkeep.errors import SpecError
-from redkeep.model.deploymentfile import json_schema, load
-from redkeep.model.hostspec import HostSpec
-from redkeep.model.spec import Spec
-from redkeep.model.specparts import EngineSpec, Passwords, SecretSource, Suppression
+from redkeep.model.deploymentfile.hosts import HostSpec
+from redkeep.model.deploymentfile.load import json_schema, load
+from redkeep.model.deploymentfile.sections import EngineSpec, Passwords, SecretSource, Suppression
+from redkeep.model.deploymentfile.spec import Spec
 
 LOCAL = "hosts: [local]\n"
 THREE_HOSTS = """\

@@ -17,10 +17,10 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field, replace
 from functools import cache
 
+from redkeep.model.deploymentfile.spec import Spec
 from redkeep.model.engine import Engine, EngineRequest, Installed, Version
 from redkeep.model.plan import Plan, Step
 from redkeep.model.slots import SLOTS, SlotRange, in_ranges, to_ranges
-from redkeep.model.spec import Spec
 from redkeep.model.topology import (
     BUS_OFFSET,
     Address,

@@ -7,8 +7,8 @@ from dataclasses import replace
 
 import pytest
 
+from redkeep.model.deploymentfile.spec import Mode
 from redkeep.model.engine import Engine, Version
-from redkeep.model.spec import Mode
 from redkeep.planning.hostfiles.acl import (
     Secrets,
     acl_changes,

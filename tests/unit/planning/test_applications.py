@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 from tests.unit.planning.simulate import Setup, World, apply_all, bare, desired_of, observe, plan_of
 
-from redkeep.model.spec import Spec
+from redkeep.model.deploymentfile.spec import Spec
 from redkeep.planning.applications import application_changes
 from redkeep.planning.hostfiles.acl import digest
 

@@ -10,8 +10,8 @@ import pytest
 from tests.unit.planning.simulate import Setup, _observed, apply_all, bare, desired_of, with_new_nodes
 
 from redkeep.errors import RefusedError
+from redkeep.model.deploymentfile.spec import Spec
 from redkeep.model.slots import to_ranges
-from redkeep.model.spec import Spec
 from redkeep.model.topology import NodeView, Observed
 from redkeep.planning.capacity import check_room, evictions, memory_overflows
 from redkeep.planning.desired import Desired

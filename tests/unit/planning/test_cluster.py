@@ -20,8 +20,8 @@ from tests.unit.planning.simulate import (
     stop,
 )
 
+from redkeep.model.deploymentfile.spec import Spec
 from redkeep.model.slots import SLOTS, SlotRange, in_ranges
-from redkeep.model.spec import Spec
 from redkeep.model.topology import Address, Observed, Unreachable
 from redkeep.planning.cluster import FULL_MESH, cluster_steps, forget_rejoined, in_creation, introductions
 

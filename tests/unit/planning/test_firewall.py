@@ -12,9 +12,9 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from redkeep.model.deploymentfile.hosts import merge_cidrs
+from redkeep.model.deploymentfile.spec import Spec
 from redkeep.model.engine import Engine, Version
-from redkeep.model.hostspec import merge_cidrs
-from redkeep.model.spec import Spec
 from redkeep.planning.placing.addresses import addresses
 from redkeep.planning.placing.firewall import (
     InboundRule,

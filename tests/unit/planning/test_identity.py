@@ -11,7 +11,7 @@ from hypothesis import strategies as st
 from tests.unit.planning.simulate import Setup, apply_all, bare, desired_of, observe
 
 from redkeep.errors import RefusedError
-from redkeep.model.spec import Spec
+from redkeep.model.deploymentfile.spec import Spec
 from redkeep.model.topology import HostFacts, Observed, Unreachable
 from redkeep.planning.hostfiles.layout import service_user
 from redkeep.planning.identity import (

@@ -11,7 +11,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from redkeep.model.spec import Spec
+from redkeep.model.deploymentfile.spec import Spec
 from redkeep.planning.placing.placement import Placement, place, unused_hosts
 
 

@@ -10,9 +10,9 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
+from redkeep.model.deploymentfile.spec import Spec
 from redkeep.model.engine import Engine, Version
 from redkeep.model.finding import Finding
-from redkeep.model.spec import Spec
 from redkeep.model.topology import HostFacts, Listener, Unreachable
 from redkeep.planning.placing.addresses import addresses
 from redkeep.planning.placing.placement import place

@@ -8,8 +8,8 @@ from typing import Any
 import pytest
 from tests.unit.planning.simulate import Setup, apply_all, bare, desired_of, observe, plan_of
 
+from redkeep.model.deploymentfile.spec import Spec
 from redkeep.model.plan import Step
-from redkeep.model.spec import Spec
 from redkeep.model.topology import HostFacts, Observed, Unreachable
 from redkeep.planning.provision import kernel_reasons, provision_steps
 

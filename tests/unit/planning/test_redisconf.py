@@ -8,8 +8,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from redkeep.model.deploymentfile.spec import Spec
 from redkeep.model.engine import Engine, Version
-from redkeep.model.spec import Spec
 from redkeep.planning.hostfiles.layout import Layout
 from redkeep.planning.hostfiles.redisconf import (
     CREATION_SETTINGS,

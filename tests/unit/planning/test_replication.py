@@ -19,7 +19,7 @@ from tests.unit.planning.simulate import (
 )
 
 from redkeep.errors import RefusedError
-from redkeep.model.spec import Spec
+from redkeep.model.deploymentfile.spec import Spec
 from redkeep.model.topology import Address, NodeView, Observed, Unreachable
 from redkeep.planning.replication import current_primary, monitoring_steps, replication_steps
 from redkeep.planning.switchover import NOWHERE

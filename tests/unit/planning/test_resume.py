@@ -26,9 +26,9 @@ from tests.unit.planning.simulate import (
     stop,
 )
 
+from redkeep.model.deploymentfile.spec import Spec
 from redkeep.model.engine import Engine, Version
 from redkeep.model.plan import Plan
-from redkeep.model.spec import Spec
 from redkeep.run.converge import ONE_BY_ONE
 
 ENGINES = (

@@ -23,8 +23,8 @@ from tests.unit.planning.simulate import (
 )
 from tests.unit.planning.test_resume import ENGINES, check_resume, hosts, many_examples
 
+from redkeep.model.deploymentfile.spec import Spec
 from redkeep.model.slots import SLOTS, even_shares
-from redkeep.model.spec import Spec
 
 MODES = ("standalone", "sentinel", "cluster")
 

@@ -9,8 +9,8 @@ import pytest
 from tests.unit.planning.simulate import Setup, World, apply_all, bare, desired_of, observe, plan_of
 
 from redkeep.errors import RefusedError
+from redkeep.model.deploymentfile.spec import Spec
 from redkeep.model.engine import Engine, EngineRequest, Installed, Version
-from redkeep.model.spec import Spec
 from redkeep.planning.identity import check_identity
 from redkeep.planning.rolling import rolling_restart
 from redkeep.planning.upgrade import check_upgrade, retained_engines, suggested_restarts

@@ -7,8 +7,8 @@ from typing import Any
 import pytest
 
 from redkeep.errors import RefusedError
+from redkeep.model.deploymentfile.spec import Spec
 from redkeep.model.engine import Engine, Version
-from redkeep.model.spec import Spec
 from redkeep.planning.placing.addresses import addresses
 from redkeep.planning.placing.firewall import firewall
 from redkeep.planning.placing.placement import place

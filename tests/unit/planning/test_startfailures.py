@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from redkeep.model.deploymentfile import load
+from redkeep.model.deploymentfile.load import load
 from redkeep.model.nodedetails import ServerLog
 from redkeep.observe.hostfacts import by_port
 from redkeep.planning.analysis.startfailures import start_failure

@@ -9,7 +9,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from redkeep.model.spec import Spec
+from redkeep.model.deploymentfile.spec import Spec
 from redkeep.model.topology import Role
 from redkeep.planning.placing.placement import PlacedNode, Placement, place
 from redkeep.planning.placing.survival import placement_risk, survives

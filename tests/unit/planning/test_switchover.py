@@ -18,8 +18,8 @@ from tests.unit.planning.simulate import (
 )
 
 from redkeep.errors import RefusedError
+from redkeep.model.deploymentfile.spec import Spec
 from redkeep.model.engine import Engine, Version
-from redkeep.model.spec import Spec
 from redkeep.model.topology import NodeView, Observed
 from redkeep.planning.switchover import (
     LAG_LIMIT,

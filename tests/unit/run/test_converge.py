@@ -9,9 +9,9 @@ from pathlib import Path
 import pytest
 
 from redkeep.errors import EngineError, StuckError
+from redkeep.model.deploymentfile.spec import Spec
 from redkeep.model.events import Event, StageStarted, StepDone, StepStarted, ignore
 from redkeep.model.plan import Plan, Step
-from redkeep.model.spec import Spec
 from redkeep.model.topology import Observed
 from redkeep.planning.desired import Desired
 from redkeep.planning.hostfiles.layout import Layout

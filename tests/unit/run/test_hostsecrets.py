@@ -9,8 +9,8 @@ import pytest
 
 from redkeep.errors import RefusedError
 from redkeep.run.hostsecrets import HostRecord, newest
+from redkeep.run.localstate import LocalState
 from redkeep.run.secretsfile import SecretsFile
-from redkeep.run.vault import Vault
 
 FIRST = SecretsFile.fresh("shop")
 
@@ -60,26 +60,26 @@ def test_record_of_another_deployment_is_ignored() -> None:
 
 
 def test_new_ca_starts_a_new_generation(tmp_path: Path) -> None:
-    vault = Vault(tmp_path / "redkeep.yaml", "shop")
-    before = vault.ensure()
+    local_state = LocalState(tmp_path / "redkeep.yaml", "shop")
+    before = local_state.ensure()
     assert before.generation
-    vault.write("pki/ca.crt", b"CA")
-    host_record = HostRecord.of(vault, before)
+    local_state.write("pki/ca.crt", b"CA")
+    host_record = HostRecord.of(local_state, before)
     assert host_record.contents.generation > before.generation
     assert host_record.authority == {"pki/ca.crt": "CA"}
     assert HostRecord.from_json(host_record.to_json()) == host_record
 
 
 def test_files_from_the_hosts_are_written_with_the_next_change(tmp_path: Path) -> None:
-    vault = Vault(tmp_path / "redkeep.yaml", "shop")
-    vault.ensure()
-    vault.write("pki/ca.crt", b"old")
+    local_state = LocalState(tmp_path / "redkeep.yaml", "shop")
+    local_state.ensure()
+    local_state.write("pki/ca.crt", b"old")
     from_hosts = replace(FIRST, generation=9)
-    vault.use_host_files({"pki/ca.crt": b"", "secrets.json": from_hosts.to_json()})
-    assert vault.contents() == from_hosts
-    assert vault.read("pki/ca.crt") is None
-    assert Vault(tmp_path / "redkeep.yaml", "shop").contents() != from_hosts, "nothing was written yet"
-    assert vault.ensure() == from_hosts
-    fresh = Vault(tmp_path / "redkeep.yaml", "shop")
+    local_state.use_host_files({"pki/ca.crt": b"", "secrets.json": from_hosts.to_json()})
+    assert local_state.contents() == from_hosts
+    assert local_state.read("pki/ca.crt") is None
+    assert LocalState(tmp_path / "redkeep.yaml", "shop").contents() != from_hosts, "nothing was written yet"
+    assert local_state.ensure() == from_hosts
+    fresh = LocalState(tmp_path / "redkeep.yaml", "shop")
     assert fresh.contents() == from_hosts
     assert fresh.read("pki/ca.crt") is None

@@ -12,47 +12,47 @@ from pathlib import Path
 import pytest
 
 from redkeep.errors import RefusedError, UsageError
-from redkeep.model.specparts import Passwords
+from redkeep.model.deploymentfile.sections import Passwords
 from redkeep.planning.hostfiles.acl import ROLES
+from redkeep.run.localstate import LocalState
 from redkeep.run.passwords import resolve, secrets_of, with_external
 from redkeep.run.secretsfile import SecretsFile
-from redkeep.run.vault import Vault
 
 
 @pytest.fixture
-def vault(tmp_path: Path) -> Vault:
-    return Vault(tmp_path / "redkeep.yaml", "shop")
+def local_state(tmp_path: Path) -> LocalState:
+    return LocalState(tmp_path / "redkeep.yaml", "shop")
 
 
 def mode(path: Path) -> int:
     return path.stat().st_mode & 0o777
 
 
-def test_secrets_are_created_on_first_use_only(vault: Vault) -> None:
-    assert vault.contents() is None
-    assert not vault.root.exists()
-    created = vault.ensure()
+def test_secrets_are_created_on_first_use_only(local_state: LocalState) -> None:
+    assert local_state.contents() is None
+    assert not local_state.root.exists()
+    created = local_state.ensure()
     assert set(created.passwords) == set(ROLES)
     assert len(set(created.passwords.values())) == len(ROLES)
     assert all(len(password) == 32 and password.isalnum() for password in created.passwords.values())
-    assert vault.ensure() == created == vault.contents()
-    assert vault.notes == []
+    assert local_state.ensure() == created == local_state.contents()
+    assert local_state.notes == []
 
 
-def test_folders_and_files_are_private_despite_the_umask(vault: Vault) -> None:
+def test_folders_and_files_are_private_despite_the_umask(local_state: LocalState) -> None:
     old = os.umask(0)
     try:
-        vault.ensure()
-        vault.write("pki/hosts/a.key", b"x")
+        local_state.ensure()
+        local_state.write("pki/hosts/a.key", b"x")
     finally:
         os.umask(old)
-    assert [mode(vault.root), mode(vault.folder), mode(vault.path)] == [0o700, 0o700, 0o600]
-    assert mode(vault.folder / "pki/hosts/a.key") == 0o600
+    assert [mode(local_state.root), mode(local_state.folder), mode(local_state.path)] == [0o700, 0o700, 0o600]
+    assert mode(local_state.folder / "pki/hosts/a.key") == 0o600
 
 
 @pytest.mark.skipif(not shutil.which("git"), reason="git is not installed")
-def test_git_does_not_see_the_folder(vault: Vault, tmp_path: Path) -> None:
-    vault.ensure()
+def test_git_does_not_see_the_folder(local_state: LocalState, tmp_path: Path) -> None:
+    local_state.ensure()
     subprocess.run(["git", "init", "-q", str(tmp_path)], check=True)
     result = subprocess.run(
         ["git", "-C", str(tmp_path), "status", "--porcelain"], check=True, capture_output=True
@@ -60,47 +60,47 @@ def test_git_does_not_see_the_folder(vault: Vault, tmp_path: Path) -> None:
     assert result.stdout == b""
 
 
-def test_missing_password_is_generated_and_the_others_are_kept(vault: Vault) -> None:
-    created = vault.ensure()
+def test_missing_password_is_generated_and_the_others_are_kept(local_state: LocalState) -> None:
+    created = local_state.ensure()
     document = json.loads(created.to_json())
     del document["passwords"]["gate"]
-    vault.write("secrets.json", json.dumps(document).encode())
-    again = vault.ensure()
+    local_state.write("secrets.json", json.dumps(document).encode())
+    again = local_state.ensure()
     assert again.deployment_id == created.deployment_id
     assert {role for role in ROLES if again.passwords[role] != created.passwords[role]} == {"gate"}
 
 
-def test_open_permissions_are_closed_with_a_note(vault: Vault) -> None:
-    vault.ensure()
-    vault.root.chmod(0o755)
-    vault.path.chmod(0o644)
-    assert vault.contents()
-    assert [mode(vault.root), mode(vault.path)] == [0o700, 0o600]
-    assert len(vault.notes) == 2
-    assert "now 600" in vault.notes[1]
+def test_open_permissions_are_closed_with_a_note(local_state: LocalState) -> None:
+    local_state.ensure()
+    local_state.root.chmod(0o755)
+    local_state.path.chmod(0o644)
+    assert local_state.contents()
+    assert [mode(local_state.root), mode(local_state.path)] == [0o700, 0o600]
+    assert len(local_state.notes) == 2
+    assert "now 600" in local_state.notes[1]
 
 
 @pytest.mark.skipif(os.geteuid() != 0, reason="needs root to change the owner of files")
 def test_root_keeps_no_passwords_in_a_folder_that_another_user_put_there(tmp_path: Path) -> None:
     (tmp_path / ".redkeep").mkdir()
     os.chown(tmp_path / ".redkeep", 65534, 65534)
-    vault = Vault(tmp_path / "redkeep.yaml", "shop")
+    local_state = LocalState(tmp_path / "redkeep.yaml", "shop")
     with pytest.raises(RefusedError, match="belongs to another user"):
-        vault.ensure()
+        local_state.ensure()
     os.chown(tmp_path, 65534, 65534)  # like sudo in the deployment owner's folder
-    assert vault.ensure() == vault.contents()
+    assert local_state.ensure() == local_state.contents()
 
 
-def test_leftovers_of_an_interrupted_write_are_ignored_and_removed(vault: Vault) -> None:
-    created = vault.ensure()
-    (vault.folder / ".secrets.json.new").write_bytes(b'{"version": 1, "na')
-    assert vault.contents() == created
-    vault.write("secrets.json", created.to_json())
-    assert [path.name for path in vault.folder.iterdir()] == ["secrets.json"]
+def test_leftovers_of_an_interrupted_write_are_ignored_and_removed(local_state: LocalState) -> None:
+    created = local_state.ensure()
+    (local_state.folder / ".secrets.json.new").write_bytes(b'{"version": 1, "na')
+    assert local_state.contents() == created
+    local_state.write("secrets.json", created.to_json())
+    assert [path.name for path in local_state.folder.iterdir()] == ["secrets.json"]
 
 
 def _first_use(folder: str) -> str:
-    return Vault(Path(folder) / "redkeep.yaml", "shop").ensure().deployment_id
+    return LocalState(Path(folder) / "redkeep.yaml", "shop").ensure().deployment_id
 
 
 def test_concurrent_first_runs_get_the_same_deployment_id(tmp_path: Path) -> None:
@@ -119,34 +119,34 @@ def test_concurrent_first_runs_get_the_same_deployment_id(tmp_path: Path) -> Non
         b'{"version":1,"name":"shop","deployment_id":"x","passwords":{"app":7},"previous":{}}',
     ],
 )
-def test_a_damaged_file_is_refused_and_kept(vault: Vault, content: bytes) -> None:
-    vault.write("secrets.json", content)
+def test_a_damaged_file_is_refused_and_kept(local_state: LocalState, content: bytes) -> None:
+    local_state.write("secrets.json", content)
     with pytest.raises(RefusedError, match="damaged"):
-        vault.ensure()
-    assert vault.path.read_bytes() == content
+        local_state.ensure()
+    assert local_state.path.read_bytes() == content
 
 
-def test_a_newer_format_is_refused(vault: Vault) -> None:
-    vault.write("secrets.json", b'{"version": 2}')
+def test_a_newer_format_is_refused(local_state: LocalState) -> None:
+    local_state.write("secrets.json", b'{"version": 2}')
     with pytest.raises(RefusedError, match="format 2"):
-        vault.contents()
+        local_state.contents()
 
 
-def test_file_with_the_name_of_another_deployment_is_refused(vault: Vault) -> None:
-    vault.write("secrets.json", SecretsFile.fresh("other").to_json())
+def test_file_with_the_name_of_another_deployment_is_refused(local_state: LocalState) -> None:
+    local_state.write("secrets.json", SecretsFile.fresh("other").to_json())
     with pytest.raises(RefusedError, match="'other', not of 'shop'"):
-        vault.contents()
+        local_state.contents()
 
 
 @pytest.mark.parametrize("name", ["", "../x", "a/b", ".hidden", "a\nb", "-"])
 def test_deployment_name_cannot_escape_the_folder(tmp_path: Path, name: str) -> None:
     with pytest.raises(UsageError):
-        Vault(tmp_path / "redkeep.yaml", name)
+        LocalState(tmp_path / "redkeep.yaml", name)
 
 
 @pytest.mark.parametrize("name", ["../x", "/etc/x", "pki/../../../x"])
-def test_file_name_cannot_escape_the_folder(vault: Vault, name: str) -> None:
-    for use in (vault.read, lambda path: vault.write(path, b"")):
+def test_file_name_cannot_escape_the_folder(local_state: LocalState, name: str) -> None:
+    for use in (local_state.read, lambda path: local_state.write(path, b"")):
         with pytest.raises(UsageError):
             use(name)
 
@@ -154,21 +154,21 @@ def test_file_name_cannot_escape_the_folder(vault: Vault, name: str) -> None:
 # Generated and external passwords
 
 
-def test_without_auth_only_the_app_password_is_dropped(vault: Vault) -> None:
-    contents = vault.ensure()
+def test_without_auth_only_the_app_password_is_dropped(local_state: LocalState) -> None:
+    contents = local_state.ensure()
     assert secrets_of(contents).app == contents.passwords["app"]
     assert secrets_of(contents, auth=False).app is None
     assert secrets_of(contents, auth=False).admin == contents.passwords["admin"]
 
 
 def test_passwords_are_read_from_the_environment_and_from_a_command(
-    vault: Vault, monkeypatch: pytest.MonkeyPatch
+    local_state: LocalState, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     sources = {"app": {"env": "APP_PW"}, "admin": {"command": "printf 'a b#c\\n'"}}
     monkeypatch.setenv("APP_PW", 's3cret "x"')
     given = resolve(Passwords.model_validate(sources), "redkeep.yaml")
     assert given == {"app": 's3cret "x"', "admin": "a b#c"}
-    contents = with_external(vault.ensure(), given, fresh=True, file="redkeep.yaml")
+    contents = with_external(local_state.ensure(), given, fresh=True, file="redkeep.yaml")
     assert (secrets_of(contents).app, secrets_of(contents).admin) == ('s3cret "x"', "a b#c")
     assert contents.external_roles == frozenset({"app", "admin"})
     assert with_external(contents, given, fresh=False, file="redkeep.yaml") == contents
@@ -185,7 +185,7 @@ def test_passwords_are_read_from_the_environment_and_from_a_command(
     ],
 )
 def test_failed_password_source_gives_a_three_line_error(
-    vault: Vault, source: dict[str, str], expected: str
+    local_state: LocalState, source: dict[str, str], expected: str
 ) -> None:
     with pytest.raises(UsageError) as refused:
         resolve(Passwords.model_validate({"app": source}), "redkeep.yaml")
@@ -196,17 +196,17 @@ def test_failed_password_source_gives_a_three_line_error(
     assert "hidden" not in str(refused.value)
 
 
-def test_repr_shows_no_passwords(vault: Vault) -> None:
-    contents = vault.ensure()
-    shown = repr(contents) + repr(secrets_of(contents)) + repr(vault)
+def test_repr_shows_no_passwords(local_state: LocalState) -> None:
+    contents = local_state.ensure()
+    shown = repr(contents) + repr(secrets_of(contents)) + repr(local_state)
     assert not any(password in shown for password in contents.passwords.values())
 
 
-def test_saving_the_secrets_of_another_deployment_is_refused(vault: Vault) -> None:
-    vault.ensure()
+def test_saving_the_secrets_of_another_deployment_is_refused(local_state: LocalState) -> None:
+    local_state.ensure()
     with pytest.raises(RefusedError, match="different deployments"):
-        vault.save(SecretsFile.fresh("shop"))
-    elsewhere = Vault(vault.root.parent / "elsewhere" / "redkeep.yaml", "shop")
+        local_state.save(SecretsFile.fresh("shop"))
+    elsewhere = LocalState(local_state.root.parent / "elsewhere" / "redkeep.yaml", "shop")
     elsewhere.root.parent.mkdir()
     with pytest.raises(RefusedError, match="'other'"):
         elsewhere.save(SecretsFile.fresh("other"))

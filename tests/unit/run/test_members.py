@@ -6,7 +6,7 @@ from pathlib import Path
 
 from redkeep.planning.identity import Identity
 from redkeep.run import members
-from redkeep.run.vault import Vault
+from redkeep.run.localstate import LocalState
 
 
 def identity(ssh: str, *names: str) -> Identity:
@@ -15,9 +15,9 @@ def identity(ssh: str, *names: str) -> Identity:
 
 
 def test_address_of_a_removed_host_is_not_taken_from_other_hosts(tmp_path: Path) -> None:
-    vault = Vault(tmp_path / "redkeep.yaml", "shop")
-    vault.ensure()
-    members.save(vault, identity("root@192.0.2.2", "a", "b"), done=True)
-    members.save(vault, identity("local", "a"), done=True, unreachable={"b"})
-    assert members.read(vault).hosts["b"]["ssh"] == "root@192.0.2.2"
-    assert members.read(vault).hosts["a"]["ssh"] == "local"
+    local_state = LocalState(tmp_path / "redkeep.yaml", "shop")
+    local_state.ensure()
+    members.save(local_state, identity("root@192.0.2.2", "a", "b"), done=True)
+    members.save(local_state, identity("local", "a"), done=True, unreachable={"b"})
+    assert members.read(local_state).hosts["b"]["ssh"] == "root@192.0.2.2"
+    assert members.read(local_state).hosts["a"]["ssh"] == "local"

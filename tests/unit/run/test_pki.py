@@ -14,9 +14,9 @@ from cryptography.exceptions import InvalidSignature
 from cryptography.x509.oid import ExtendedKeyUsageOID as Usage
 
 from redkeep.errors import RefusedError, UsageError
+from redkeep.run.localstate import LocalState
 from redkeep.run.pki import NOT_BEFORE, RENEW_BEFORE, VALID, Pki, certificate_names, certificate_needs_renewal
 from redkeep.run.secretsfile import ACCEPT, END, USE, WAIT
-from redkeep.run.vault import Vault
 
 NOW = datetime(2026, 3, 1, tzinfo=UTC)
 NAMES = certificate_names("10.0.0.11", "203.0.113.11", "sz-1.example", "")
@@ -24,7 +24,7 @@ NAMES = certificate_names("10.0.0.11", "203.0.113.11", "sz-1.example", "")
 
 @pytest.fixture
 def pki(tmp_path: Path) -> Pki:
-    return Pki(Vault(tmp_path / "redkeep.yaml", "shop"))
+    return Pki(LocalState(tmp_path / "redkeep.yaml", "shop"))
 
 
 def test_certificate_names_include_loopback() -> None:
@@ -74,7 +74,7 @@ def test_plan_writes_no_certificates(pki: Pki, tmp_path: Path) -> None:
     """A plan is made with the certificates that apply will issue."""
     pki.certificate("sz-1", NAMES, NOW)
     files = {path: path.read_bytes() for path in tmp_path.rglob("*") if path.is_file()}
-    reader = Pki(Vault(tmp_path / "redkeep.yaml", "shop"), keep=False)
+    reader = Pki(LocalState(tmp_path / "redkeep.yaml", "shop"), keep=False)
     renewed = reader.certificate("sz-1", NAMES, NOW + VALID)
     assert reader.certificate("sz-1", NAMES, NOW + VALID) == renewed
     assert {path: path.read_bytes() for path in tmp_path.rglob("*") if path.is_file()} == files
@@ -82,7 +82,7 @@ def test_plan_writes_no_certificates(pki: Pki, tmp_path: Path) -> None:
 
 def test_nothing_is_issued_twice(pki: Pki, tmp_path: Path) -> None:
     first = pki.certificate("sz-1", NAMES, NOW)
-    again = Pki(Vault(tmp_path / "redkeep.yaml", "shop")).certificate(
+    again = Pki(LocalState(tmp_path / "redkeep.yaml", "shop")).certificate(
         "sz-1", reversed(NAMES), NOW + timedelta(days=300)
     )
     assert again == first
@@ -113,7 +113,7 @@ def test_certificate_is_renewed_if_it_expires_or_its_names_differ(
 def test_foreign_or_invalid_certificate_needs_renewal(pki: Pki, tmp_path: Path) -> None:
     issued = pki.certificate("sz-1", NAMES, NOW)
     (tmp_path / "b").mkdir()
-    other = Pki(Vault(tmp_path / "b" / "redkeep.yaml", "shop"))
+    other = Pki(LocalState(tmp_path / "b" / "redkeep.yaml", "shop"))
     why = certificate_needs_renewal(issued.certificate, NAMES, other.authority(NOW))
     assert why == "a different CA issued it"
     assert certificate_needs_renewal(b"nonsense", NAMES, pki.authority(NOW)) == "it is not a certificate"
@@ -130,9 +130,9 @@ def accepted(certificate: bytes, trusted: bytes) -> bool:
 
 def test_old_and_new_ca_are_trusted_during_a_change(pki: Pki, tmp_path: Path) -> None:
     """At any moment, some hosts may already be in the next phase."""
-    vault = Vault(tmp_path / "redkeep.yaml", "shop")
+    local_state = LocalState(tmp_path / "redkeep.yaml", "shop")
     issued = [pki.certificate("sz-1", NAMES, NOW)]
-    key = vault.read("pki/ca.key") or b""
+    key = local_state.read("pki/ca.key") or b""
     for phase in (ACCEPT, WAIT, USE, END, None):
         pki.change_authority(phase, NOW)
         current = pki.certificate("sz-1", NAMES, NOW)
@@ -144,14 +144,14 @@ def test_old_and_new_ca_are_trusted_during_a_change(pki: Pki, tmp_path: Path) ->
         assert (current.ca == issued[-1].ca) or (current.certificate != issued[-1].certificate)
         issued.append(current)
     assert not accepted(issued[0].certificate, issued[-1].ca)
-    assert key not in (vault.read("pki/ca.key") or b"")
+    assert key not in (local_state.read("pki/ca.key") or b"")
 
 
 def test_ca_change_resumes_if_only_the_new_key_was_written(pki: Pki, tmp_path: Path) -> None:
-    vault = Vault(tmp_path / "redkeep.yaml", "shop")
+    local_state = LocalState(tmp_path / "redkeep.yaml", "shop")
     before = pki.certificate("sz-1", NAMES, NOW)
     pki.change_authority(ACCEPT, NOW)
-    vault.write("pki/ca.crt", before.ca)
+    local_state.write("pki/ca.crt", before.ca)
     assert pki.certificate("sz-1", NAMES, NOW) == before
     for phase in (ACCEPT, USE, END):
         pki.change_authority(phase, NOW)
@@ -188,7 +188,7 @@ def test_keys_that_do_not_match_their_certificates_are_detected(pki: Pki, tmp_pa
         pki.certificate("sz-3", NAMES, NOW)
 
 
-def test_host_name_cannot_escape_the_vault_folder(pki: Pki) -> None:
+def test_host_name_cannot_escape_the_state_folder(pki: Pki) -> None:
     with pytest.raises(UsageError):
         pki.certificate("../../x", NAMES, NOW)
 

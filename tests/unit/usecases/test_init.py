@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from redkeep.errors import RefusedError, UsageError
-from redkeep.model.deploymentfile import load
+from redkeep.model.deploymentfile.load import load
 from redkeep.usecases.init import Answers, parse_host, public_address, render, write
 
 HOSTS = (

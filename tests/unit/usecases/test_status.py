@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 from redkeep.cli.commands.status import _text
+from redkeep.model.deploymentfile.spec import Spec
 from redkeep.model.engine import Engine, Version
-from redkeep.model.spec import Spec
 from redkeep.model.topology import NodeView, Observed
 from redkeep.usecases.status import NodeStatus, Status, second_primary
 

@@ -14,7 +14,7 @@ from redkeep.cli.session import run
 from redkeep.errors import UsageError
 
 if TYPE_CHECKING:
-    from redkeep.model.spec import Spec
+    from redkeep.model.deploymentfile.spec import Spec
     from redkeep.model.targets import Access
 
 _MODES = {

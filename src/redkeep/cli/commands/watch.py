@@ -17,7 +17,7 @@ from redkeep.cli.target import ALERTS, TargetArgument, load_deployment
 from redkeep.errors import RedkeepError
 
 if TYPE_CHECKING:
-    from redkeep.model.spec import Spec
+    from redkeep.model.deploymentfile.spec import Spec
     from redkeep.model.targets import Access
     from redkeep.watch.deployments import WatchedDeployment
     from redkeep.watch.page import StatusPage

@@ -29,8 +29,8 @@ from redkeep.planning.placing.placement import place
 
 if TYPE_CHECKING:
     from redkeep.model.checkup import Checkup
+    from redkeep.model.deploymentfile.spec import Spec
     from redkeep.model.events import Approve
-    from redkeep.model.spec import Spec
     from redkeep.model.targets import Access, Target
 
 _PAGES: Final[Mapping[str, Callable[[DeploymentShape], Iterator[Figure]]]] = {
@@ -89,9 +89,9 @@ async def of_targets(topic: str, targets: Sequence[Target], access: Access, lang
 async def of_file(topic: str, spec: Spec, file: Path, access: Access, approve: Approve, lang: str) -> Figures:
     """Returns the figures for the running deployment, or for the planned one if it is unreachable."""
     from redkeep.run import drillrecord
-    from redkeep.run.vault import Vault
+    from redkeep.run.localstate import LocalState
 
-    drills = drillrecord.records(Vault(file, spec.name).folder)
+    drills = drillrecord.records(LocalState(file, spec.name).folder)
     if spec.adopted:
         from redkeep.doctor.check import examine_adopted
 

@@ -15,7 +15,7 @@ from redkeep.model.topology import NodeView
 from redkeep.model.values import Value
 
 if TYPE_CHECKING:
-    from redkeep.model.spec import Spec
+    from redkeep.model.deploymentfile.spec import Spec
     from redkeep.model.topology import Role
     from redkeep.planning.placing.placement import Placement
 

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING
 from redkeep.doctor.rulehelpers.timeouts import CLUSTER_MIN_MS, SENTINEL_MIN_MS, SLOW_MS
 
 if TYPE_CHECKING:
-    from redkeep.model.spec import Spec
+    from redkeep.model.deploymentfile.spec import Spec
 
 
 def accepted_reason(rule: str, spec: Spec | None) -> str:

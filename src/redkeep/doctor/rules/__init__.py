@@ -53,7 +53,7 @@ from redkeep.model.finding import Command, Finding, Report, fix_lines
 from redkeep.model.values import Value
 
 if TYPE_CHECKING:
-    from redkeep.model.spec import Spec
+    from redkeep.model.deploymentfile.spec import Spec
 
 
 for _module in iter_modules(__path__):  # each registers its rules

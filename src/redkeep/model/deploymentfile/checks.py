@@ -7,9 +7,9 @@ from collections.abc import Iterator
 from itertools import combinations
 from math import ceil
 
-from redkeep.model.hostspec import HostSpec, merge_cidrs
-from redkeep.model.spec import Spec
-from redkeep.model.specyaml import KeyPath, Problem
+from redkeep.model.deploymentfile.hosts import HostSpec, merge_cidrs
+from redkeep.model.deploymentfile.spec import Spec
+from redkeep.model.deploymentfile.yamltext import KeyPath, Problem
 from redkeep.model.topology import BUS_OFFSET
 
 

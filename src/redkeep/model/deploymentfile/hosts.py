@@ -9,7 +9,7 @@ from typing import Annotated, Any
 
 from pydantic import AfterValidator, BaseModel, BeforeValidator, ConfigDict, Field, StrictStr, model_validator
 
-from redkeep.model.specproblems import BadValue
+from redkeep.model.deploymentfile.problems import BadValue
 
 LOCAL = "local"
 

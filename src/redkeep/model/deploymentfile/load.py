@@ -7,11 +7,11 @@ from typing import Any, get_args
 
 from pydantic import BaseModel, ValidationError
 
-from redkeep.model.hostspec import LOCAL
-from redkeep.model.spec import Spec
-from redkeep.model.specchecks import conflicts
-from redkeep.model.specproblems import problems_of
-from redkeep.model.specyaml import Problem, read
+from redkeep.model.deploymentfile.checks import conflicts
+from redkeep.model.deploymentfile.hosts import LOCAL
+from redkeep.model.deploymentfile.problems import problems_of
+from redkeep.model.deploymentfile.spec import Spec
+from redkeep.model.deploymentfile.yamltext import Problem, read
 
 
 def _known_keys(annotation: Any, path: str = "") -> Iterator[tuple[str, list[str]]]:

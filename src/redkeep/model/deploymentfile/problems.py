@@ -6,8 +6,8 @@ import re
 from collections.abc import Iterable, Iterator, Mapping
 from typing import Any, get_args
 
+from redkeep.model.deploymentfile.yamltext import KeyPath, Problem
 from redkeep.model.engine import Flavor, Source
-from redkeep.model.specyaml import KeyPath, Problem
 
 #: A value below this key may be a password that was written by mistake, so messages never show it.
 _SECRET_KEY = "passwords"

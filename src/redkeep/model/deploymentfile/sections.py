@@ -9,10 +9,10 @@ from typing import Annotated, Any, Literal
 
 from pydantic import AfterValidator, BeforeValidator, Field, StrictInt, StrictStr, model_validator
 
+from redkeep.model.deploymentfile.hosts import SpecModel, Text
+from redkeep.model.deploymentfile.problems import BadValue, shorten
 from redkeep.model.engine import Flavor, Source
-from redkeep.model.hostspec import SpecModel, Text
 from redkeep.model.sizes import parse_size
-from redkeep.model.specproblems import BadValue, shorten
 from redkeep.model.timing import DETECTION_MS
 
 #: Bytes. No server starts with less memory, so a smaller value probably lacks its unit.

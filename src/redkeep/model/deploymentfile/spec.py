@@ -1,6 +1,6 @@
-"""The keys of the deployment file, with every default filled in. ``deploymentfile.load`` reads such a file.
+"""The keys of the deployment file, with every default filled in. ``load.py`` reads such a file.
 
-specparts.py and hostspec.py have the nested sections. specchecks.py checks keys against each other.
+sections.py and hosts.py have the nested sections. checks.py checks keys against each other.
 """
 
 from __future__ import annotations
@@ -10,11 +10,12 @@ from typing import Annotated, Any, Literal
 
 from pydantic import AfterValidator, BeforeValidator, Field, StrictBool, StrictInt, StrictStr, model_validator
 
-from redkeep.model import managedsettings, specparts
+from redkeep.model import managedsettings
 from redkeep.model.application import Application
+from redkeep.model.deploymentfile import sections
+from redkeep.model.deploymentfile.hosts import LOCAL, HostSpec, Name, SpecModel
+from redkeep.model.deploymentfile.sections import AlertsSpec, BackupSpec, EngineSpec, Passwords, Suppression
 from redkeep.model.engine import Capability, Engine
-from redkeep.model.hostspec import LOCAL, HostSpec, Name, SpecModel
-from redkeep.model.specparts import AlertsSpec, BackupSpec, EngineSpec, Passwords, Suppression
 from redkeep.model.timing import Timing, timing_of
 from redkeep.model.topology import BUS_OFFSET
 
@@ -65,7 +66,7 @@ class Spec(SpecModel):
         description="Replicas of each primary. Default: 1 in a cluster, 2 in sentinel mode, 0 in standalone mode.",
     )
     maxmemory: Annotated[
-        int | None, BeforeValidator(specparts.size, json_schema_input_type=str | int | None)
+        int | None, BeforeValidator(sections.size, json_schema_input_type=str | int | None)
     ] = Field(
         default=None,
         description="Memory for data on each node: 2GiB, 512mb, or bytes; units as in redis.conf. Default: the engine's.",
@@ -93,7 +94,7 @@ class Spec(SpecModel):
     sentinel_port: Annotated[StrictInt, Field(ge=1024, le=65535)] = Field(
         default=26379, description="The Sentinels' port. On the host `local`, the port of the first Sentinel."
     )
-    allow_from: tuple[Annotated[StrictStr, AfterValidator(specparts.network)], ...] = Field(
+    allow_from: tuple[Annotated[StrictStr, AfterValidator(sections.network)], ...] = Field(
         default=(),
         description="Addresses and ranges that may connect. Default: all that the cloud's security group allows.",
     )
@@ -127,7 +128,7 @@ class Spec(SpecModel):
     failover: Annotated[
         Any,
         BeforeValidator(
-            specparts.failover, json_schema_input_type=Literal["fast", "balanced", "patient"] | int
+            sections.failover, json_schema_input_type=Literal["fast", "balanced", "patient"] | int
         ),
     ] = Field(
         default="balanced", description="Time until a primary counts as down: a preset, or milliseconds."

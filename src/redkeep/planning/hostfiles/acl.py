@@ -34,13 +34,13 @@ from redkeep.planning.hostfiles.quoting import acl_word
 
 if TYPE_CHECKING:
     from redkeep.model.application import Application
-    from redkeep.model.spec import Mode
+    from redkeep.model.deploymentfile.spec import Mode
     from redkeep.planning.desired import DesiredNode
 
 APP, ADMIN, REPLICATION, SENTINEL, GATE = "default", "redkeep", "replication", "sentinel", "gate"
 WATCH = "watch"
 
-#: The secrets of a deployment, by the names that the deployment file and the vault use.
+#: The secrets of a deployment, by the names that the deployment file and the local state use.
 ROLES = ("app", "admin", "replication", "sentinel", "gate", "watch")
 
 

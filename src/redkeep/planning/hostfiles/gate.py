@@ -12,8 +12,8 @@ from dataclasses import field
 from functools import cache
 from importlib.resources import files
 
+from redkeep.model.deploymentfile.spec import Mode, Persistence
 from redkeep.model.engine import Capability, Engine
-from redkeep.model.spec import Mode, Persistence
 from redkeep.model.topology import Address
 from redkeep.model.values import Value
 from redkeep.planning.hostfiles.layout import Layout

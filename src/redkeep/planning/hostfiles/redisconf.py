@@ -12,9 +12,9 @@ from __future__ import annotations
 import re
 from collections.abc import Mapping
 
+from redkeep.model.deploymentfile.spec import Spec
 from redkeep.model.engine import DEFAULTS, Capability, Engine
 from redkeep.model.sizes import parse_size
-from redkeep.model.spec import Spec
 from redkeep.model.values import Value
 from redkeep.planning.hostfiles.layout import Layout, NodePaths
 from redkeep.planning.hostfiles.quoting import quote

@@ -13,10 +13,10 @@ from dataclasses import field, replace
 from typing import Any, Literal
 
 from redkeep.errors import SpecError
+from redkeep.model.deploymentfile.spec import Spec
 from redkeep.model.engine import Capability, Engine
 from redkeep.model.finding import listed
 from redkeep.model.privateranges import is_private
-from redkeep.model.spec import Spec
 from redkeep.model.topology import HostFacts, Unreachable
 from redkeep.model.values import Value
 from redkeep.planning.placing.networks import LOOPBACK, HostAddresses, detect_addresses

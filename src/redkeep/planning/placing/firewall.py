@@ -7,10 +7,10 @@ from collections import defaultdict
 from collections.abc import Iterable, Iterator, Sequence
 from typing import Any
 
-from redkeep.model.hostspec import merge_cidrs
+from redkeep.model.deploymentfile.hosts import merge_cidrs
+from redkeep.model.deploymentfile.spec import Spec
 from redkeep.model.privateranges import private_range
 from redkeep.model.slots import SlotRange, to_ranges
-from redkeep.model.spec import Spec
 from redkeep.model.values import Value
 from redkeep.planning.hostfiles import units
 from redkeep.planning.placing.addresses import AddressPlan

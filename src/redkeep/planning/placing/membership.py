@@ -11,7 +11,7 @@ from collections.abc import Collection, Iterable, Mapping
 from dataclasses import field
 from typing import Any
 
-from redkeep.model.spec import Spec
+from redkeep.model.deploymentfile.spec import Spec
 from redkeep.model.topology import NodeView, Role, Unreachable
 from redkeep.model.values import Value
 from redkeep.planning.placing.placement import NodeRoles, PlacedNode, Placement, host_of, place, port_of

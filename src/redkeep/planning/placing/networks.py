@@ -6,9 +6,9 @@ import ipaddress
 from collections.abc import Mapping
 
 from redkeep.errors import SpecError
-from redkeep.model.hostspec import HostSpec, network_of
+from redkeep.model.deploymentfile.hosts import HostSpec, network_of
+from redkeep.model.deploymentfile.spec import Spec
 from redkeep.model.privateranges import is_private
-from redkeep.model.spec import Spec
 from redkeep.model.topology import HostFacts, Unreachable
 from redkeep.model.values import Value
 

@@ -14,8 +14,8 @@ from dataclasses import replace
 from itertools import count
 from typing import Literal
 
+from redkeep.model.deploymentfile.spec import Spec
 from redkeep.model.finding import listed
-from redkeep.model.spec import Spec
 from redkeep.model.topology import BUS_OFFSET, Role
 from redkeep.model.values import Value
 from redkeep.planning.placing.solver import Assignment, PlacementSolver

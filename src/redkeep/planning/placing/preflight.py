@@ -6,8 +6,8 @@ import re
 from collections.abc import Collection, Iterator, Mapping
 from itertools import chain
 
+from redkeep.model.deploymentfile.spec import Spec
 from redkeep.model.finding import Finding, Severity
-from redkeep.model.spec import Spec
 from redkeep.model.topology import HostFacts, Listener, Unreachable
 from redkeep.model.values import Value
 from redkeep.planning.placing.addresses import AddressPlan

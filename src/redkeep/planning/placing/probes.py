@@ -7,8 +7,8 @@ from collections.abc import Collection, Iterator
 from typing import Literal
 
 from redkeep.model.checkup import Outcome
+from redkeep.model.deploymentfile.spec import Spec
 from redkeep.model.finding import Finding, listed
-from redkeep.model.spec import Spec
 from redkeep.model.values import Value
 from redkeep.planning.placing.addresses import AddressPlan
 from redkeep.planning.placing.networks import cidr

@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Mapping
 
 from redkeep.errors import RefusedError
+from redkeep.model.deploymentfile.spec import Spec
 from redkeep.model.engine import Engine
 from redkeep.model.privateranges import is_private
-from redkeep.model.spec import Spec
 from redkeep.model.topology import HostFacts, Unreachable
 from redkeep.planning.analysis.endoflife import VULNERABILITIES
 from redkeep.planning.desired import Desired

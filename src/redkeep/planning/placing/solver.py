@@ -19,7 +19,7 @@ from collections.abc import Iterable
 from dataclasses import dataclass
 from math import ceil
 
-from redkeep.model.spec import Spec
+from redkeep.model.deploymentfile.spec import Spec
 
 #: One number per preference, in the order above. Lower is better.
 Cost = tuple[int, ...]

@@ -11,7 +11,7 @@ from collections.abc import Mapping
 from itertools import combinations
 
 from redkeep.errors import RefusedError
-from redkeep.model.spec import Spec
+from redkeep.model.deploymentfile.spec import Spec
 from redkeep.model.topology import Role
 from redkeep.model.values import Value
 from redkeep.planning.placing.placement import PlacedNode, Placement, majority

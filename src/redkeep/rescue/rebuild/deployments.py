@@ -9,9 +9,9 @@ from dataclasses import dataclass, field
 from typing import Any, get_args
 
 from redkeep.errors import SpecError, UsageError
-from redkeep.model.deploymentfile import load
+from redkeep.model.deploymentfile.load import load
+from redkeep.model.deploymentfile.spec import Eviction
 from redkeep.model.sizes import format_size, parse_size
-from redkeep.model.spec import Eviction
 from redkeep.rescue.redis.datasets import DataSet, choose
 from redkeep.usecases.init import host_lines, one_line, scalar
 

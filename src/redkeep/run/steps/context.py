@@ -6,8 +6,8 @@ from dataclasses import dataclass, field
 
 from redkeep.hosts.base import Host, Result
 from redkeep.hosts.shell import as_user
+from redkeep.model.deploymentfile.spec import Spec
 from redkeep.model.events import Approve, Emit, Note
-from redkeep.model.spec import Spec
 from redkeep.model.topology import Observed
 from redkeep.planning.desired import Desired, DesiredNode
 from redkeep.run.fleet import Fleet
