@@ -15,7 +15,7 @@ from typing import Any
 from redkeep.errors import HostError, HostUnreachable, RedkeepError, WireError
 from redkeep.hosts import facts
 from redkeep.hosts.base import Host
-from redkeep.hosts.connections import connections
+from redkeep.hosts.tcpconnections import connections
 from redkeep.model.checkup import TOO_MANY_CLIENTS
 from redkeep.model.deploymentfile.spec import Spec
 from redkeep.model.finding import listed

@@ -14,9 +14,9 @@ from redkeep.rescue.inspection.diskscan import DiskScan
 from redkeep.rescue.inspection.settings import masked_setting, without_quotes
 from redkeep.rescue.redis.aof import TRUNCATED, AofReader, KeyCounter
 from redkeep.rescue.redis.datasets import DataSet, group_files, is_aof_file
-from redkeep.rescue.redis.payloads import Suspect
 from redkeep.rescue.redis.rdb import is_rdb, read_rdb
 from redkeep.rescue.redis.reader import DamagedRdb
+from redkeep.rescue.redis.suspects import Suspect
 
 #: Only an intruder makes Redis save here: cron directories, SSH keys, startup scripts, pages that a web server runs.
 #: A web root alone does not show an attack: a Redis that was started in an application's directory saves there.

@@ -15,8 +15,8 @@ from redkeep.rescue.disk.tree import first_bytes, is_file, names, text_of, to_by
 from redkeep.rescue.inspection.diskscan import DiskScan
 from redkeep.rescue.inspection.system import keys_of
 from redkeep.rescue.intrusion.rules import Sign
-from redkeep.rescue.redis.payloads import payload_in
 from redkeep.rescue.redis.rdb import is_rdb
+from redkeep.rescue.redis.suspects import payload_in
 
 _SHELLS = re.compile(
     rb"/(?:(?:ba|da|z|k|c|tc)?sh|python[\d.]*|perl[\d.]*|ruby[\d.]*|php[\d.]*|lua[\d.]*|node|find|vi|vim[\w.]*|nano|less|more|"

@@ -16,9 +16,9 @@ from typing import Any
 
 from redkeep.model.commands import commands_in
 from redkeep.rescue.disk.tree import CHUNK, Content, chunks, text_of
-from redkeep.rescue.redis.payloads import Suspect, add_suspect
 from redkeep.rescue.redis.rdb import TOO_LONG, RdbRecord
 from redkeep.rescue.redis.reader import Reader, UnexpectedEnd
+from redkeep.rescue.redis.suspects import Suspect, add_suspect
 
 #: Limit on stored key hashes, at about 100 bytes each. Above this limit, the key count is a lower bound.
 _MAX_KEYS = 10_000_000

@@ -19,8 +19,8 @@ from typing import IO, Any, Literal, NamedTuple
 from redkeep.model.events import Emit
 from redkeep.rescue.disk.tree import Content, chunks, directory_tree, text_of
 from redkeep.rescue.output import open_private
-from redkeep.rescue.redis.payloads import Suspect, add_suspect
 from redkeep.rescue.redis.reader import DamagedRdb, Reader
+from redkeep.rescue.redis.suspects import Suspect, add_suspect
 
 #: Valkey has its own magic string since 9.0, when the formats diverged.
 _HEADER = re.compile(rb"REDIS(\d{4})|VALKEY(\d{3})")

@@ -26,7 +26,7 @@ from redkeep.rescue.disk.tree import reason, text_of
 from redkeep.rescue.isolation import run_isolated
 from redkeep.rescue.output import lock_output, open_private, refuse_inside, require_same, write_atomic
 from redkeep.rescue.redis.datasets import DataSet, is_redis_file
-from redkeep.rescue.redis.payloads import classify_value
+from redkeep.rescue.redis.suspects import classify_value
 
 #: Values that the engine rejects are dropped one at a time. Give up on the file after this many values.
 _MAX_REFUSED = 32

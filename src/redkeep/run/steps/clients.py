@@ -5,8 +5,8 @@ from __future__ import annotations
 import asyncio
 
 from redkeep.errors import EngineError
-from redkeep.hosts.connections import TcpConnection, connections
 from redkeep.hosts.facts import listeners
+from redkeep.hosts.tcpconnections import TcpConnection, connections
 from redkeep.model.plan import Step
 from redkeep.planning.desired import DesiredNode
 from redkeep.run.steps.context import Context
