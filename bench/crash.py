@@ -89,7 +89,7 @@ class Crash(Bench):
             await asyncio.sleep(0.05)
         await asyncio.sleep(STEADY_SECONDS)
         await load.stop()
-        window = stream.window(at) * 1000
+        window = stream.outage_seconds(at) * 1000
         if promotion.done():
             promoted = (promotion.result() - at) * 1000
         else:

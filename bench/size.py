@@ -25,7 +25,7 @@ sys.path.insert(0, str(Path(__file__).parent.parent))
 from tests.live.servers import available, running
 from tests.live.test_size import fill_heavy_tail
 
-from redkeep.keys.tempserver import Binary, CleanEngine
+from redkeep.keys.tempserver import Binary, TemporaryServer
 from redkeep.model.events import ignore
 from redkeep.model.targets import Access
 from redkeep.sizing.measuring import (
@@ -76,7 +76,7 @@ def all_commands(shape: Shape) -> Iterator[tuple[Any, ...]]:
                 yield ("XADD", key, f"{start + 9 * i}-0", b"data", word)
 
 
-async def full(engine: CleanEngine, shape: Shape) -> int:
+async def full(engine: TemporaryServer, shape: Shape) -> int:
     batch: list[tuple[Any, ...]] = []
     with contextlib.closing(await engine.client()) as client:
         for command in all_commands(shape):

@@ -123,7 +123,7 @@ class Bench:
         """After an error, redis-py creates a whole new client. The lean client asks one node and connects once."""
         if not self.lean:
             return lambda stream: connect(self.access)
-        return partial(connect_from_host, access=self.access, vantage=LocalHost(), tls=None)
+        return partial(connect_from_host, access=self.access, from_host=LocalHost(), tls=None)
 
     def admin(self, port: int) -> Any:
         return Redis(port=port, username="redkeep", password=self.admin_password, decode_responses=True)

@@ -15,7 +15,7 @@ from redkeep.errors import RefusedError, ReplyError
 from redkeep.keys.comparing import CompareResult, compare
 from redkeep.keys.copying import CopyResult, copy
 from redkeep.keys.primaries import primaries_at_url
-from redkeep.keys.tempserver import LoadOptions, binary_at, run_engine
+from redkeep.keys.tempserver import LoadOptions, binary_at, run_temporary_server
 from redkeep.model.events import ignore
 from redkeep.model.targets import Access
 from tests.live.fleets import Fleet, fleet
@@ -149,7 +149,7 @@ def test_loaded_files_have_the_digest_of_their_server(tmp_path: Path) -> None:
         expected = contents(server)  # reading an expired key removes it
 
         async def load(folder: Path, options: LoadOptions) -> None:
-            async with run_engine(folder, await binary_at(None, ignore), options, ignore) as engine:
+            async with run_temporary_server(folder, await binary_at(None, ignore), options, ignore) as engine:
                 source = await engine.primaries()
                 assert (await source.nodes[0].client.call("DEBUG", "DIGEST")).decode() == digest
                 async with primaries_at_url(url(server), Access()) as other:

@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from redkeep.keys.tempserver import LoadOptions, binary_at, run_engine
+from redkeep.keys.tempserver import LoadOptions, binary_at, run_temporary_server
 from redkeep.model.events import ignore
 from tests.cli import Redkeep
 from tests.live.servers import running
@@ -169,7 +169,7 @@ def test_the_engine_has_no_rights_and_no_network(tmp_path: Path) -> None:
 
 
 async def _inspect_engine(folder: Path) -> Path:
-    async with run_engine(folder, await binary_at(None, ignore), LoadOptions(), ignore) as engine:
+    async with run_temporary_server(folder, await binary_at(None, ignore), LoadOptions(), ignore) as engine:
         client = await engine.client()
         assert await client.call("DBSIZE") == 20
         process = Path(f"/proc/{engine.process.pid}")

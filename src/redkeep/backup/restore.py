@@ -27,12 +27,12 @@ from redkeep.keys.primaries import Primaries, Primary, primaries_of_file
 from redkeep.keys.scanning import map_databases
 from redkeep.keys.tempserver import (
     Binary,
-    CleanEngine,
+    LoadFailed,
     LoadOptions,
-    ReadingFailed,
+    TemporaryServer,
     binary_at,
     free_memory,
-    run_engine,
+    run_temporary_server,
 )
 from redkeep.model.deploymentfile.spec import Spec
 from redkeep.model.events import Approve, Emit, Note, confirm, question
@@ -307,7 +307,7 @@ def _temporary_folders(
         for folder in folders.values():
             folder.mkdir(mode=0o700, parents=True)
         yield folders
-    except ReadingFailed as error:
+    except LoadFailed as error:
         error.where = f"backup {backup.id}"  # not the server's log file: it is deleted with the folder
         raise
     finally:
@@ -356,10 +356,10 @@ async def _save_to_file(
 
 def _empty_engine(
     deployment: Deployment, binary: Binary, emit: Emit
-) -> contextlib.AbstractAsyncContextManager[CleanEngine]:
+) -> contextlib.AbstractAsyncContextManager[TemporaryServer]:
     folder = deployment.local_state.folder / "restore/output"
     folder.mkdir(mode=0o700)
-    return run_engine(folder, binary, LoadOptions(databases=_DATABASES), emit)
+    return run_temporary_server(folder, binary, LoadOptions(databases=_DATABASES), emit)
 
 
 async def _fetch(
@@ -410,7 +410,7 @@ async def _download(
     """Saves the output of backup.sh to ``path`` and returns its SHA-256. Only the host needs access to the store."""
     unpacker = zlib.decompressobj(wbits=31) if words[0] == "fetch" else None  # 31: gzip
     command = shlex.join([script_path(deployment.layout), *words])
-    session = await deployment.fleet.hosts[host].session(f"exec {command}")
+    session = await deployment.fleet.hosts[host].start(f"exec {command}")
     digest = hashlib.sha256()
     try:
         # The caller detects damage by the digest.
@@ -435,7 +435,7 @@ async def _load_snapshot(
 ) -> AsyncIterator[Primaries]:
     """Loads one snapshot into a temporary server."""
     options = LoadOptions(aof=bool(snapshot.chain), databases=_DATABASES)
-    async with run_engine(folder, binary, options, emit) as engine:
+    async with run_temporary_server(folder, binary, options, emit) as engine:
         yield await engine.primaries()
 
 

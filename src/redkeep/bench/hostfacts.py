@@ -69,7 +69,7 @@ async def measure_network(source: Host, host: Host, address: str, port: int) -> 
     """
     metrics: dict[str, Any] = {}
     client = f"-c {address} -p {port} -t {_SECONDS}"
-    session = await host.session(f"""
+    session = await host.start(f"""
 iperf3 -s -p {port} >/dev/null 2>&1 & first=$!
 sockperf server --tcp -i {address} -p {port + 1} >/dev/null 2>&1 & trap "kill $first $!" EXIT
 trap exit HUP INT TERM; sleep 1; echo started; cat""")

@@ -15,9 +15,9 @@ from typing import Any
 
 from redkeep.bench.hostfacts import measure_host, measure_network
 from redkeep.errors import EngineError, RefusedError, WireError
-from redkeep.hosts.base import Host, Session
+from redkeep.hosts.base import Host, RunningCommand
 from redkeep.hosts.local import LocalHost
-from redkeep.hosts.sessions import key_question
+from redkeep.hosts.sessions import host_key_prompt
 from redkeep.keys.primaries import primaries_at_url
 from redkeep.model.events import Approve, Emit, Note
 from redkeep.model.slots import hash_tag
@@ -72,7 +72,7 @@ class BenchTarget:
     source: str
     host: dict[str, Any]
     address: str
-    session: Session = field(repr=False)
+    session: RunningCommand = field(repr=False)
 
     async def measure(self, seconds: float, rate: float = 0) -> dict[str, Any]:
         """Runs one measurement (see ``load.py``). ``rate``: operations per second; 0 for unlimited."""
@@ -118,7 +118,7 @@ async def open_target(
                 emit(Note(f"Measuring the network from {source.name} to {host.name}."))
                 metrics |= await measure_network(source, host, config["host"], PORT + 10)
         python = sys.executable if source.is_local else "python3"
-        session = await source.session(_START.format(python=shlex.quote(python)))
+        session = await source.start(_START.format(python=shlex.quote(python)))
         stack.push_async_callback(session.close)
         program = files("redkeep.bench").joinpath("load.py").read_text(encoding="utf-8")
         config |= {"connections": _CONNECTIONS, "value": options.value, "writes": options.writes}
@@ -134,7 +134,7 @@ async def _connect_host(login: str, approve: Approve, stack: contextlib.AsyncExi
     if login == "local":
         return LocalHost(sudo=False)
     selection = HostSelection(vantages=(login,))
-    points = await stack.enter_async_context(vantage_points(selection, key_question(approve)))
+    points = await stack.enter_async_context(vantage_points(selection, host_key_prompt(approve)))
     for error in points.errors.values():
         raise error
     return next(iter(points.vantages.values()))
@@ -202,7 +202,7 @@ async def _start_server(
     address = [*lines[1].split(), "127.0.0.1"][0] if remote else "127.0.0.1"
     password = secrets.token_hex(16)
     settings = [f"port {port}", f"bind {address}", f"requirepass {password}", 'save ""', "appendonly no"]
-    session = await host.session(_SERVER.format(server=shlex.quote(f"{folder}/bin/valkey-server"), copy=base))
+    session = await host.start(_SERVER.format(server=shlex.quote(f"{folder}/bin/valkey-server"), copy=base))
     stack.push_async_callback(session.close)
     await session.send("\n".join([*settings, "", ""]).encode())
     first_line = await session.line(timeout=20)

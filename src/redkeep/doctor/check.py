@@ -11,7 +11,7 @@ from pathlib import Path
 
 from redkeep.doctor.rules import CheckResult, run_rules
 from redkeep.errors import RefusedError, UsageError, WireError
-from redkeep.hosts.sessions import key_question
+from redkeep.hosts.sessions import host_key_prompt
 from redkeep.model.checkup import SILENT, UNKNOWN_NAME, Checkup
 from redkeep.model.deploymentfile.hosts import LOCAL, HostSpec
 from redkeep.model.deploymentfile.spec import Spec
@@ -138,7 +138,7 @@ async def of_targets(
 ) -> AsyncIterator[CheckSource]:
     """Yields the source for the deployment at these addresses."""
     wanted = HostSelection(access.vantages, access.machines)
-    async with vantage_points(wanted, key_question(approve)) as points:
+    async with vantage_points(wanted, host_key_prompt(approve)) as points:
         yield CheckSource(lambda: examine(targets, access, points), points)
 
 
@@ -147,7 +147,7 @@ async def of_file(spec: Spec, file: Path, access: Access, approve: Approve) -> A
     """Yields the source for the deployment in this file. Raises ``UsageError`` before the first apply."""
     from redkeep.run.localstate import LocalState
 
-    accept = key_question(approve)
+    accept = host_key_prompt(approve)
     if spec.adopted:
         logins = [h.name for h in spec.hosts if h.ssh not in (h.name, LOCAL)]
         wanted = HostSelection(

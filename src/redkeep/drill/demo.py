@@ -92,7 +92,7 @@ async def _temporary_folder() -> AsyncIterator[Path]:
     quoted = shlex.quote(str(folder))
     pids = f"{quoted}/servers/*/data/{{supervisor,server}}.pid"
     kill = f'for p in {pids}; do [ -f "$p" ] && kill -9 $(cat "$p") 2>/dev/null; done'
-    cleaner = await LocalHost(sudo=False).session(
+    cleaner = await LocalHost(sudo=False).start(
         f"trap '' HUP INT TERM; cat >/dev/null; kill_all() {{ bash -c {shlex.quote(kill)}; }}; "
         f"kill_all; sleep 0.2; kill_all; rm -rf {quoted}"
     )

@@ -302,7 +302,7 @@ async def _shard_impact(stream: WriteStream, at: float, clients: dict[str, Any])
     totals = await audit([stream], partial(measure.read, clients))
     return ShardImpact(
         shard=stream.shard,
-        window_ms=stream.window(at) * 1000,
+        window_ms=stream.outage_seconds(at) * 1000,
         longest_gap_ms=stream.longest_gap(at) * 1000,
         acknowledged=totals.acknowledged,
         lost=totals.lost,

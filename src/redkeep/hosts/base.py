@@ -50,7 +50,7 @@ class Result(Value):
         return self.errors.decode(errors="replace")
 
 
-class Session:
+class RunningCommand:
     """A long-running command with open stdin and stdout. It ends when the connection to its host closes.
 
     ``process`` is from asyncio or asyncssh: both have stdin, stdout, wait and terminate.
@@ -124,7 +124,7 @@ class Host(ABC):
         """
 
     @abstractmethod
-    async def session(self, script: str) -> Session:
+    async def start(self, script: str) -> RunningCommand:
         """Starts a long-running script as root. The script must exit when its stdin closes."""
 
     @abstractmethod

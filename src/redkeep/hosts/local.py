@@ -17,7 +17,7 @@ from subprocess import DEVNULL, PIPE
 from typing import IO
 
 from redkeep.errors import ForeignListener
-from redkeep.hosts.base import Host, Result, Session, Streams
+from redkeep.hosts.base import Host, Result, RunningCommand, Streams
 from redkeep.hosts.ports import socket_owners
 from redkeep.hosts.shell import GRACE, timed_out, with_timeout
 
@@ -53,9 +53,9 @@ class LocalHost(Host):
                 )
         return reader, writer
 
-    async def session(self, script: str) -> Session:
+    async def start(self, script: str) -> RunningCommand:
         sudo = ["sudo", "-n"] if self._sudo else []
-        return Session(await _start([*sudo, "sh", "-c", script], stdin=PIPE, stderr=DEVNULL))
+        return RunningCommand(await _start([*sudo, "sh", "-c", script], stdin=PIPE, stderr=DEVNULL))
 
     async def close(self) -> None:
         """Does nothing: there is no connection to this machine."""

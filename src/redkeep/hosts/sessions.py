@@ -91,7 +91,7 @@ async def open_hosts(
     return sessions
 
 
-def key_question(approve: Approve) -> Accept:
+def host_key_prompt(approve: Approve) -> Accept:
     """Returns the prompt for unknown host keys. ``--yes`` does not answer it."""
 
     async def accept(keys: Mapping[str, str]) -> bool:

@@ -20,7 +20,7 @@ from typing import Any, cast
 
 from redkeep.errors import HostError, HostUnreachable, NotForwarded
 from redkeep.hosts import ssherrors
-from redkeep.hosts.base import Host, Result, Session, Streams
+from redkeep.hosts.base import Host, Result, RunningCommand, Streams
 from redkeep.hosts.hostkeys import HostKeys
 from redkeep.hosts.shell import GRACE, timed_out, with_timeout
 
@@ -151,15 +151,15 @@ class SshHost(Host):
             return await self._bastion.connect(*self._address, timeout=CONNECT_TIMEOUT)
         return await asyncio.open_connection(*self._address)
 
-    async def session(self, script: str) -> Session:
-        """See ``Host.session``. The command does not count towards the ``MAX_CONCURRENT_COMMANDS`` limit."""
+    async def start(self, script: str) -> RunningCommand:
+        """See ``Host.start``. The command does not count towards the ``MAX_CONCURRENT_COMMANDS`` limit."""
         try:
             connection = await self.open()
             sudo = "" if self._user == "root" else "sudo -n "
             process = await connection.create_process(f"{sudo}sh -c {shlex.quote(script)}", encoding=None)
         except (asyncssh.Error, OSError) as error:
             raise ssherrors.lost(self.name, self._login, error) from error
-        return Session(process)
+        return RunningCommand(process)
 
     async def close(self) -> None:
         """Closes the session, and the bastion's session if no other host uses it."""

@@ -60,7 +60,7 @@ class Primary:
     def keyspace(self) -> dict[int, dict[str, int]]:
         """Database -> ``keys``, ``expires`` and the other counters of INFO keyspace."""
         return {
-            int(name[2:]): {k: int(v) for k, v in replies.fields(counters).items() if v.isdigit()}
+            int(name[2:]): {k: int(v) for k, v in replies.info_fields(counters).items() if v.isdigit()}
             for name, counters in self.info.items()
             if name.startswith("db") and name[2:].isdigit()
         }
@@ -72,7 +72,7 @@ ConnectPeer = Callable[[ClusterNode], Awaitable[Primary]]
 
 @dataclass
 class Primaries:
-    """Created by ``primaries_at_url``, ``primaries_of_file`` or ``CleanEngine.primaries``. ``slots``: index into
+    """Created by ``primaries_at_url``, ``primaries_of_file`` or ``TemporaryServer.primaries``. ``slots``: index into
     ``nodes`` for each hash slot; empty without a Cluster.
     """
 

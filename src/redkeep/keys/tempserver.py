@@ -95,7 +95,7 @@ class LoadOptions:
     settings: tuple[str, ...] = ()
 
 
-class ReadingFailed(UnreadableData):
+class LoadFailed(UnreadableData):
     """The engine failed to load the data. ``offset``: position in the file, if logged; ``reason``: from its log."""
 
     def __init__(self, what: str, *, where: str, next: str, offset: int | None, reason: str) -> None:
@@ -104,7 +104,7 @@ class ReadingFailed(UnreadableData):
 
 
 @dataclass
-class CleanEngine:
+class TemporaryServer:
     """``descriptor``: a file descriptor of ``folder``. ``log_start``: the log's size before this engine started."""
 
     folder: Path
@@ -154,7 +154,7 @@ class CleanEngine:
         finally:
             os.close(descriptor)
 
-    def died(self) -> ReadingFailed:
+    def died(self) -> LoadFailed:
         """Returns an error with the reason from the log. Any crash report stays in the log."""
         try:
             with os.fdopen(os.open(self.folder / _LOG, os.O_RDONLY | os.O_NOFOLLOW), "rb") as file:
@@ -173,7 +173,7 @@ class CleanEngine:
         hint = "try another copy of the data, or the engine that wrote it: --server PATH"
         where = f"{self.binary.engine}, log in {self.folder / _LOG}"
         offset = int(match[1]) if (match := _ERROR_OFFSET.search(log)) else None
-        return ReadingFailed(what, where=where, next=hint, offset=offset, reason=reason)
+        return LoadFailed(what, where=where, next=hint, offset=offset, reason=reason)
 
 
 def _failure_reason(log: str) -> str:
@@ -191,12 +191,12 @@ def _failure_reason(log: str) -> str:
 
 
 @contextlib.asynccontextmanager
-async def run_engine(
+async def run_temporary_server(
     folder: Path, binary: Binary, load: LoadOptions, emit: Emit
-) -> AsyncIterator[CleanEngine]:
+) -> AsyncIterator[TemporaryServer]:
     """Starts a server on ``folder`` and waits for the data to load. The server takes over the folder, so pass a copy.
 
-    Raises ``ReadingFailed`` if it cannot load the data, and ``EngineError`` if it does not start at all.
+    Raises ``LoadFailed`` if it cannot load the data, and ``EngineError`` if it does not start at all.
     """
     descriptor = os.open(folder, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
     try:
@@ -204,7 +204,7 @@ async def run_engine(
         user = _give_to_nobody(folder) if os.geteuid() == 0 else 0
         log_start = (folder / _LOG).lstat().st_size if (folder / _LOG).exists() else 0
         process = await _start(folder, binary, user, _configuration(binary.engine, load))
-        engine = CleanEngine(folder, binary, process, descriptor, log_start)
+        engine = TemporaryServer(folder, binary, process, descriptor, log_start)
         try:
             await _wait_until_loaded(engine, emit)
             yield engine
@@ -296,7 +296,7 @@ def free_memory() -> int:
     return int(match[1]) * 1024 + 256 * _MIB if match else 1 << 46
 
 
-async def _wait_until_loaded(engine: CleanEngine, emit: Emit) -> None:
+async def _wait_until_loaded(engine: TemporaryServer, emit: Emit) -> None:
     while True:
         if engine.process.returncode is not None:
             raise engine.died()

@@ -51,9 +51,9 @@ class HostClient:
 
 
 async def connect_from_host(
-    stream: WriteStream, *, access: AppAccess, vantage: Host, tls: ssl.SSLContext | None
+    stream: WriteStream, *, access: AppAccess, from_host: Host, tls: ssl.SSLContext | None
 ) -> HostClient:
-    """Connects from the host ``vantage`` to the primary of the stream's shard.
+    """Connects from the host ``from_host`` to the primary of the stream's shard.
 
     Raises ``RedkeepError`` if no primary can be found or reached.
     """
@@ -61,7 +61,7 @@ async def connect_from_host(
 
     async def open_client(host: str, port: int) -> Client:
         return await Client.open(
-            lambda: vantage.connect(host, port, timeout=TIMEOUT),
+            lambda: from_host.connect(host, port, timeout=TIMEOUT),
             where=f"{host}:{port}",
             login=login,
             tls=tls,

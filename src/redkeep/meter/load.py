@@ -59,7 +59,7 @@ class WriteStream:
         """Returns the value to write, with a checksum to detect wrong values."""
         return f"{number}:{hashlib.sha256(self.key(number).encode()).hexdigest()[:16]}"
 
-    def window(self, since: float) -> float:
+    def outage_seconds(self, since: float) -> float:
         """Returns the seconds from ``since`` to the first acknowledged write after the first error.
 
         Without errors, returns the longest gap between writes, or 0.0 if no gap exceeds 50 ms.

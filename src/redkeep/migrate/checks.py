@@ -158,7 +158,7 @@ async def _check_sentinels(sides: Sides) -> None:
         return
     clients = replies.text(await sides.old.client.call("CLIENT", "LIST"))
     for line in clients.splitlines():
-        client = replies.words(line)
+        client = replies.client_fields(line)
         if client.get("name", "").startswith("sentinel-"):
             host = client["addr"].rpartition(":")[0]
             raise RefusedError(

@@ -77,7 +77,7 @@ async def _call_if_available(node: Primary, *command: str) -> Any:
 
 def _used_commands(stats: dict[str, str], names: Sequence[str]) -> str:
     """Lists the commands that were used, most frequent first: ``MGET (1,200 calls)``."""
-    counts = [(int(replies.fields(stats.get(f"cmdstat_{n}", "calls=0"))["calls"]), n) for n in names]
+    counts = [(int(replies.info_fields(stats.get(f"cmdstat_{n}", "calls=0"))["calls"]), n) for n in names]
     return ", ".join(f"{n.upper()} ({count:,} calls)" for count, n in sorted(counts, reverse=True) if count)
 
 

@@ -303,7 +303,7 @@ async def _disconnect_clients(sides: Sides) -> list[str]:
         text = replies.text(await node.client.call("CLIENT", "LIST", "TYPE", "normal"))
         own_id = str(await node.client.call("CLIENT", "ID"))
         for line in text.splitlines():
-            info = replies.words(line)
+            info = replies.client_fields(line)
             if info["id"] != own_id and not info.get("name", "").startswith("sentinel-"):
                 clients.append(info["addr"] + (f" ({info['name']})" if info.get("name") else ""))
         await node.client.pipeline([("CLIENT", "KILL", "TYPE", "normal")])  # a managed service may refuse it

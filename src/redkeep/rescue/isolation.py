@@ -45,9 +45,9 @@ async def run_isolated(
     arguments = {name: value for name, value in arguments.items() if name != "mount"}
     if not parse_remote(source) and not mount:
         return await _run_child(job, arguments, emit)
-    from redkeep.hosts.sessions import key_question  # not needed in the child process
+    from redkeep.hosts.sessions import host_key_prompt  # not needed in the child process
 
-    async with connect_helper(source, key_question(approve) if approve else refuse) as connection:
+    async with connect_helper(source, host_key_prompt(approve) if approve else refuse) as connection:
         return await _run_child(job, arguments, emit, connection.fileno())
 
 

@@ -166,7 +166,7 @@ class Fleet:
         )
 
         async def opener() -> tuple[Any, Any]:
-            return (await self.hosts[node.host].session(f"exec bash -c {shlex.quote(relay)}")).streams
+            return (await self.hosts[node.host].start(f"exec bash -c {shlex.quote(relay)}")).streams
 
         return await self._open(node, opener, NODE_TIMEOUT)
 

@@ -16,7 +16,7 @@ from collections.abc import AsyncIterator, Sequence
 from datetime import UTC, datetime
 
 from redkeep.errors import HostError, LockedError
-from redkeep.hosts.base import Host, Session
+from redkeep.hosts.base import Host, RunningCommand
 from redkeep.hosts.facts import OPERATOR_LOCK
 from redkeep.model.topology import Observed
 from redkeep.run.tasks import raise_first_error
@@ -41,7 +41,7 @@ async def locked(hosts: Sequence[tuple[Host, str]], *, purpose: str) -> AsyncIte
     The first host is locked before the others, so only one of two simultaneous operators wins.
     """
     holder = f"{_user()}@{socket.gethostname()} since {datetime.now(UTC):%Y-%m-%d %H:%M:%S} UTC ({purpose})"
-    sessions: list[Session] = []
+    sessions: list[RunningCommand] = []
     heartbeat: asyncio.Task[None] | None = None
     try:
         for group in (hosts[:1], hosts[1:]):
@@ -97,11 +97,11 @@ def _user() -> str:
         return f"uid {os.getuid()}"
 
 
-async def _acquire(host: Host, base: str, holder: str) -> Session:
+async def _acquire(host: Host, base: str, holder: str) -> RunningCommand:
     script = _LOCK_SCRIPT.format(
         folder=shlex.quote(base), lock=shlex.quote(f"{base}/{OPERATOR_LOCK}"), holder=shlex.quote(holder)
     )
-    session = await host.session(f"bash -c {shlex.quote(script)}")
+    session = await host.start(f"bash -c {shlex.quote(script)}")
     line = (await session.line(timeout=20.0)).strip()
     if line == "locked":
         return session
@@ -115,7 +115,7 @@ async def _acquire(host: Host, base: str, holder: str) -> Session:
     )
 
 
-async def _heartbeat(sessions: Sequence[Session], worker: asyncio.Task[None] | None) -> None:
+async def _heartbeat(sessions: Sequence[RunningCommand], worker: asyncio.Task[None] | None) -> None:
     """Keeps the lock alive. Cancels ``worker`` if the lock is lost, as after a suspend or a network outage."""
     try:
         while all(session.alive for session in sessions):

@@ -83,7 +83,7 @@ def connector(deployment: Deployment, state: State, *, avoid: Collection[str] = 
 
 def _connect_from(deployment: Deployment, app: AppAccess, host: str) -> Connect:
     tls = deployment.fleet.tls if app.ca else None
-    return partial(connect_from_host, access=app, vantage=deployment.fleet.hosts[host], tls=tls)
+    return partial(connect_from_host, access=app, from_host=deployment.fleet.hosts[host], tls=tls)
 
 
 async def is_healthy(deployment: Deployment, state: State) -> bool:

@@ -11,7 +11,7 @@ from pathlib import Path
 
 from redkeep.errors import RefusedError
 from redkeep.hosts.local import LocalHost
-from redkeep.hosts.sessions import Sessions, connect, key_question, refuse_adopted
+from redkeep.hosts.sessions import Sessions, connect, host_key_prompt, refuse_adopted
 from redkeep.model.deploymentfile.spec import Spec
 from redkeep.model.events import Approve
 from redkeep.planning.hostfiles.quoting import check_secret
@@ -60,7 +60,7 @@ async def open_deployment(
                 next="run this as root on a host with systemd. redkeep status and redkeep check work without a takeover",
             )
         layout = layout_for(spec, base=base, systemd=systemd)
-        connected = sessions or await connect(spec, local_state.root, key_question(approve))
+        connected = sessions or await connect(spec, local_state.root, host_key_prompt(approve))
         for host in connected.hosts.values():
             if isinstance(host, LocalHost):
                 host.server_user = layout.user

@@ -17,7 +17,7 @@ from itertools import count
 from pathlib import Path
 from typing import Any
 
-from redkeep.keys.tempserver import Binary, CleanEngine, LoadOptions, run_engine
+from redkeep.keys.tempserver import Binary, LoadOptions, TemporaryServer, run_temporary_server
 from redkeep.model.engine import Capability
 from redkeep.model.events import Emit
 from redkeep.model.slots import SLOTS, key_slot
@@ -46,15 +46,15 @@ Fill = Callable[[Client, int, int], Awaitable[None]]
 
 
 @contextlib.asynccontextmanager
-async def empty_engine(binary: Binary, emit: Emit, *settings: str) -> AsyncIterator[CleanEngine]:
+async def empty_engine(binary: Binary, emit: Emit, *settings: str) -> AsyncIterator[TemporaryServer]:
     """Runs an empty temporary server."""
     with tempfile.TemporaryDirectory(prefix="redkeep-size-") as folder:
-        async with run_engine(Path(folder), binary, LoadOptions(settings=settings), emit) as engine:
+        async with run_temporary_server(Path(folder), binary, LoadOptions(settings=settings), emit) as engine:
             yield engine
 
 
 @contextlib.asynccontextmanager
-async def cluster_node(binary: Binary, emit: Emit) -> AsyncIterator[CleanEngine]:
+async def cluster_node(binary: Binary, emit: Emit) -> AsyncIterator[TemporaryServer]:
     """Runs an empty temporary Cluster node that owns all hash slots."""
     settings = ["cluster-enabled yes"]
     if binary.engine.supports(Capability.PROTECTED_CONFIGS):  # introduced together with cluster-port
@@ -72,7 +72,7 @@ async def cluster_node(binary: Binary, emit: Emit) -> AsyncIterator[CleanEngine]
         yield engine
 
 
-async def fit_model(engine: CleanEngine, keys: int, fill: Fill) -> MemoryModel:
+async def fit_model(engine: TemporaryServer, keys: int, fill: Fill) -> MemoryModel:
     """Fits a memory model to two samples of ``keys`` keys each."""
     client = await engine.client()
     await client.call("FLUSHALL")
@@ -112,7 +112,7 @@ def sample_size(total: int, bytes_per_key: float, max_keys: int = _KEYS) -> int:
 
 
 async def measure_shapes(
-    engine: CleanEngine, shapes: Sequence[Shape], *, max_keys: int = _KEYS
+    engine: TemporaryServer, shapes: Sequence[Shape], *, max_keys: int = _KEYS
 ) -> MemoryModel:
     """Measures all shapes; ``per_key`` of the result is the mean over all keys. ``max_keys``: maximum keys per sample."""
     total = sum(s.keys for s in shapes)

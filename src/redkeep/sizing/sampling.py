@@ -12,7 +12,7 @@ from statistics import fmean
 from redkeep.errors import UsageError
 from redkeep.keys.copying import copy_keys
 from redkeep.keys.primaries import Primaries, Primary, primaries_at_url
-from redkeep.keys.tempserver import Binary, LoadOptions, run_engine
+from redkeep.keys.tempserver import Binary, LoadOptions, run_temporary_server
 from redkeep.keys.values import KeyInfo, key_infos
 from redkeep.model.events import Emit, Note, Progress
 from redkeep.model.slots import key_slot
@@ -115,7 +115,7 @@ async def measure_rdb(file: Path, binary: Binary, emit: Emit) -> tuple[int, Memo
             raise UsageError(
                 f"cannot read it: {error.strerror}", where=str(file), next="check the path"
             ) from None
-        async with run_engine(Path(folder), binary, LoadOptions(), emit) as engine:
+        async with run_temporary_server(Path(folder), binary, LoadOptions(), emit) as engine:
             loaded = await engine.primaries()
             _warn_of_databases(loaded, emit)
             node = loaded.nodes[0]

@@ -6,7 +6,7 @@ import asyncio
 import importlib
 from pathlib import Path
 
-from redkeep.hosts.sessions import Sessions, connect, key_question, refuse_adopted
+from redkeep.hosts.sessions import Sessions, connect, host_key_prompt, refuse_adopted
 from redkeep.model.deploymentfile.spec import Spec
 from redkeep.model.events import Approve
 from redkeep.run.localstate import LocalState
@@ -15,7 +15,9 @@ from redkeep.run.localstate import LocalState
 async def connect_early(spec: Spec, file: Path, approve: Approve, *, needed: str) -> Sessions:
     """Returns sessions to all hosts, and imports the module ``needed`` while connecting."""
     refuse_adopted(spec, file)
-    connecting = asyncio.create_task(connect(spec, LocalState(file, spec.name).root, key_question(approve)))
+    connecting = asyncio.create_task(
+        connect(spec, LocalState(file, spec.name).root, host_key_prompt(approve))
+    )
     # Let the task import the SSH client first; a concurrent import would slow it down.
     await asyncio.sleep(0)
     try:

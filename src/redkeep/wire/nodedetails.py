@@ -222,7 +222,9 @@ def _command_names(reply: Any) -> frozenset[str] | None:
 
 def _clients(reply: Any) -> list[dict[str, str]]:
     """Parses CLIENT LIST."""
-    return list(map(replies.words, replies.text(reply).splitlines())) if isinstance(reply, bytes) else []
+    return (
+        list(map(replies.client_fields, replies.text(reply).splitlines())) if isinstance(reply, bytes) else []
+    )
 
 
 async def _missing_rights(client: Client, users: frozenset[str]) -> dict[str, tuple[str, ...]]:
@@ -241,7 +243,7 @@ async def _missing_rights(client: Client, users: frozenset[str]) -> dict[str, tu
 
 def _acl_log_entry(entry: Any) -> AclLogEntry:
     fields = replies.flat_map(entry)
-    client = replies.words(fields.get("client-info", ""))
+    client = replies.client_fields(fields.get("client-info", ""))
     return AclLogEntry(
         fields["reason"],
         fields["username"],

@@ -84,7 +84,7 @@ async def _view(client: Client, answers: Sequence[Any]) -> NodeView:
     sentinel = info.get("redis_mode") == "sentinel" or info.get("server_mode") == "sentinel"
     offset = info.get("slave_repl_offset") if is_replica else info.get("master_repl_offset")
     primary = Address(info["master_host"], replies.integer(info["master_port"])) if is_replica else None
-    databases = [replies.fields(info[k]) for k in info if k[:2] == "db" and k[2:].isdigit()]
+    databases = [replies.info_fields(info[k]) for k in info if k[:2] == "db" and k[2:].isdigit()]
     return NodeView(
         role="sentinel" if sentinel else "replica" if is_replica else "primary",
         engine=Engine.from_info(info),

@@ -61,12 +61,12 @@ def flat_map(reply: Any) -> dict[str, str]:
     return dict(zip(words[::2], words[1::2], strict=True))
 
 
-def fields(value: str) -> dict[str, str]:
+def info_fields(value: str) -> dict[str, str]:
     """``ip=10.0.0.1,port=6379,state=online`` as a mapping."""
     return dict(part.split("=", 1) for part in value.split(",") if "=" in part)
 
 
-def words(line: str) -> dict[str, str]:
+def client_fields(line: str) -> dict[str, str]:
     """``addr=10.0.0.1:4711 name=worker`` as a mapping: a line of CLIENT LIST."""
     return dict(part.split("=", 1) for part in line.split() if "=" in part)
 
@@ -78,7 +78,7 @@ def replica_lines(values: Mapping[str, str]) -> tuple[ReplicaLine, ...]:
         raise ValueError(f"{len(keys)} replicas of one server")
     return tuple(
         ReplicaLine(_address(f), f.get("state", ""), integer(f.get("offset", 0)), integer(f.get("lag", -1)))
-        for f in (fields(values[key]) for key in keys)
+        for f in (info_fields(values[key]) for key in keys)
     )
 
 

@@ -75,7 +75,7 @@ async def connect_helper(source: str, accept: Accept) -> AsyncIterator[socket.so
     program = (files("redkeep.rescue.disk") / "helper.py").read_text()
     pumps = []
     try:
-        session = await host.session(_START_SCRIPT % (quote(program), " ".join(map(quote, paths))))
+        session = await host.start(_START_SCRIPT % (quote(program), " ".join(map(quote, paths))))
         parent_end, child_end = socket.socketpair()
         replies, requests = session.streams
         reader, writer = await asyncio.open_connection(sock=parent_end)

@@ -18,7 +18,14 @@ from redkeep.errors import RedkeepError, UnreadableData, UsageError, WireError
 from redkeep.keys.comparing import Difference, compare
 from redkeep.keys.copying import copy, copy_functions
 from redkeep.keys.primaries import Primaries
-from redkeep.keys.tempserver import Binary, CleanEngine, LoadOptions, ReadingFailed, binary_at, run_engine
+from redkeep.keys.tempserver import (
+    Binary,
+    LoadFailed,
+    LoadOptions,
+    TemporaryServer,
+    binary_at,
+    run_temporary_server,
+)
 from redkeep.model.engine import Capability, Engine, Version, oldest_that_reads
 from redkeep.model.events import Emit, Note
 from redkeep.rescue.disk.helperhost import absolute, parse_remote
@@ -73,13 +80,15 @@ def _plan_load(prepared: dict[str, Any], engine: Engine) -> LoadState:
 
 async def _load_copy(
     stack: AsyncExitStack, work: Path, binary: Binary, loading: LoadState, emit: Emit
-) -> CleanEngine:
+) -> TemporaryServer:
     """Starts an engine on the copy. Values that it rejects are removed from the copy and recorded in ``loading``."""
     folder = work / "engine"
     while True:
         try:
-            return await stack.enter_async_context(run_engine(folder, binary, loading.options, emit))
-        except ReadingFailed as failed:
+            return await stack.enter_async_context(
+                run_temporary_server(folder, binary, loading.options, emit)
+            )
+        except LoadFailed as failed:
             # Since Redis 7.0, a server moves a single append-only file into a folder before reading it.
             if (moved := folder / "appendonlydir" / "appendonly.aof").exists():
                 moved.replace(folder / "appendonly.aof")
@@ -218,7 +227,7 @@ async def _rescue(
 
 
 @contextlib.asynccontextmanager
-async def _report_crash(engine: CleanEngine) -> AsyncIterator[None]:
+async def _report_crash(engine: TemporaryServer) -> AsyncIterator[None]:
     """Reports an engine crash as a crash, not as a lost connection."""
     try:
         yield

@@ -110,7 +110,9 @@ async def _wait_for_voters(context: Context, old: DesiredNode) -> None:
     if set(replies.info(info).get("master_replid2", "0")) == {"0"}:
         return  # it was never promoted
     seconds_between_votes = 2 * int(replies.flat_map(config)["cluster-node-timeout"]) / 1000
-    link_ages = [int(replies.words(line).get("age", "0")) for line in replies.text(links).splitlines()]
+    link_ages = [
+        int(replies.client_fields(line).get("age", "0")) for line in replies.text(links).splitlines()
+    ]
     wait = seconds_between_votes - max(link_ages, default=0) + 1
     if wait > 0:
         context.note(
