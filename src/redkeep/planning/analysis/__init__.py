@@ -1,1 +1,0 @@
-"""Conclusions from what servers report, mostly for doctor rules and repairs. Pure."""
