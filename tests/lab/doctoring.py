@@ -17,9 +17,9 @@ from redkeep.model.finding import Finding
 from redkeep.model.topology import Address
 from redkeep.observe.discovery import explore
 from redkeep.observe.hostfacts import with_processes
+from redkeep.observe.passwordpolicy import PasswordPolicy
 from redkeep.observe.routes import Visitors
 from redkeep.observe.visits import Visitor
-from redkeep.planning.analysis.trust import PasswordPolicy
 from redkeep.wire.client import Login
 
 from . import Lab

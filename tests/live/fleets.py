@@ -20,9 +20,9 @@ from redkeep.model.finding import Finding
 from redkeep.model.slots import even_shares
 from redkeep.model.topology import Address, Unreachable
 from redkeep.observe.discovery import explore
+from redkeep.observe.passwordpolicy import PasswordPolicy
 from redkeep.observe.routes import Visitors
 from redkeep.observe.visits import Visitor
-from redkeep.planning.analysis.trust import PasswordPolicy
 from tests.live.servers import Binary, Server, running, until
 
 

@@ -19,14 +19,14 @@ from redkeep.model.events import Approval, Approve
 from redkeep.model.targets import Access, Target, parse_target
 from redkeep.model.topology import Address, Unreachable
 from redkeep.model.values import Value
+from redkeep.observe.advertised import advertised_addresses
 from redkeep.observe.discovery import explore
 from redkeep.observe.hostfacts import is_here, this_machine, with_this_machine
 from redkeep.observe.machines import with_machines
+from redkeep.observe.passwordpolicy import PasswordPolicy
 from redkeep.observe.routes import Visitors
 from redkeep.observe.vantages import HostSelection, VantagePoints, vantage_points
 from redkeep.observe.visits import Visitor, visitor_for
-from redkeep.planning.analysis.advertised import advertised_addresses
-from redkeep.planning.analysis.trust import PasswordPolicy
 
 #: Error prefixes with which servers refuse a client, and their meaning.
 _REFUSALS = {

@@ -15,9 +15,9 @@ from redkeep.model.checkup import Checkup, Node, number
 from redkeep.model.deploymentfile.load import load
 from redkeep.model.deploymentfile.spec import Eviction
 from redkeep.model.engine import DEFAULTS
+from redkeep.model.privateranges import is_loopback, is_public
 from redkeep.model.targets import Access, Target
 from redkeep.model.topology import Address, NodeView, Unreachable
-from redkeep.planning.analysis.trust import is_loopback, is_public
 from redkeep.planning.hostfiles.acl import APP, open_to_all
 from redkeep.planning.hostfiles.layout import deployment_of
 from redkeep.planning.hostfiles.redisconf import SAVE_POINTS

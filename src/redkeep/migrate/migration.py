@@ -17,11 +17,11 @@ from redkeep.keys.primaries import LoginError, Primaries, Primary, primaries_at_
 from redkeep.model.deploymentfile.spec import Spec
 from redkeep.model.events import Approve, Emit, confirm, question
 from redkeep.model.plan import Step
+from redkeep.model.privateranges import is_loopback
 from redkeep.model.targets import Access, parse_target
 from redkeep.model.topology import Address
 from redkeep.model.values import Value
 from redkeep.observe.visits import Visitor, visitor_for
-from redkeep.planning.analysis.trust import is_loopback
 from redkeep.planning.desired import DesiredNode
 from redkeep.planning.hostfiles.gate import expand_includes
 from redkeep.planning.hostfiles.redisconf import server_file

@@ -1,6 +1,6 @@
 """Server flavors, versions and capabilities.
 
-The rules in doctor/rules also compare versions. End-of-life dates are in planning/analysis/endoflife.py.
+The rules in doctor/rules also compare versions. End-of-life dates are in model/endoflife.py.
 
 Sources: the release notes of the versions listed here, and tests against these versions.
 """

@@ -1,8 +1,9 @@
-"""The IP address ranges of private networks."""
+"""Tells private, public and loopback IP addresses apart."""
 
 from __future__ import annotations
 
 import ipaddress
+from functools import lru_cache
 
 #: Not routed on the internet: RFC 1918, shared address space (used by overlay networks), unique local IPv6. Python's
 #: ``is_private`` also includes the documentation ranges, which test labs use as public addresses.
@@ -20,3 +21,23 @@ def private_range(address: str) -> str | None:
     """Returns the private range that contains the address, such as ``10.0.0.0/8``."""
     parsed = ipaddress.ip_address(address)
     return next((str(network) for network in _PRIVATE if parsed in network), None)
+
+
+@lru_cache(maxsize=4096)
+def is_public(address: str) -> bool:
+    """Whether this is a public IP address (or one that a test lab uses as such). False for host names."""
+    try:
+        parsed = ipaddress.ip_address(address)
+    except ValueError:
+        return False
+    return not (parsed.is_loopback or parsed.is_link_local or parsed.is_unspecified or is_private(address))
+
+
+@lru_cache(maxsize=4096)
+def is_loopback(address: str) -> bool:
+    """Whether the address is loopback, unspecified or empty, and so useless to other machines."""
+    try:
+        parsed = ipaddress.ip_address(address)
+    except ValueError:
+        return address in ("", "?", "localhost", "localhost.localdomain")
+    return parsed.is_loopback or parsed.is_unspecified

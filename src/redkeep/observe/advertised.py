@@ -11,7 +11,7 @@ from redkeep.model.checkup import Checkup, Node
 from redkeep.model.nodedetails import SlotOwner
 from redkeep.model.topology import Address, ClusterView, NodeView
 from redkeep.model.values import Value
-from redkeep.planning.analysis.clusterlines import ReportedLine, cluster_members, group_lines, reported_lines
+from redkeep.observe.clusterlines import ReportedLine, cluster_members, group_lines, reported_lines
 
 Audience = Literal["clients", "servers", "sentinels"]
 

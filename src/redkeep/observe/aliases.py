@@ -11,9 +11,9 @@ from collections.abc import Collection, Mapping
 from dataclasses import replace
 
 from redkeep.model.checkup import Checkup, Node
+from redkeep.model.privateranges import is_loopback
 from redkeep.model.topology import Address
-from redkeep.planning.analysis.advertised import advertised_addresses
-from redkeep.planning.analysis.trust import is_loopback
+from redkeep.observe.advertised import advertised_addresses
 
 
 def merge_aliases(checkup: Checkup, named: Collection[Address]) -> Checkup:

@@ -12,10 +12,10 @@ from dataclasses import dataclass, field
 
 from redkeep.model.checkup import Node, Visit
 from redkeep.model.nodedetails import Details
+from redkeep.model.privateranges import is_loopback
 from redkeep.model.topology import Address, NodeView
+from redkeep.observe.advertised import AdvertisedAddress
 from redkeep.observe.visits import NodeReport
-from redkeep.planning.analysis.advertised import AdvertisedAddress
-from redkeep.planning.analysis.trust import is_loopback
 
 #: A broken or hostile server may invent Sentinels.
 _MAX_GUESSES = 500

@@ -11,10 +11,10 @@ from redkeep.model.checkup import Checkup, HostView, SkippedHost
 from redkeep.model.deploymentfile.hosts import HostSpec
 from redkeep.model.deploymentfile.spec import Spec
 from redkeep.model.finding import listed
+from redkeep.model.privateranges import is_loopback
 from redkeep.model.topology import HostFacts, Unreachable
 from redkeep.observe.hostfacts import facts_of, with_processes
 from redkeep.observe.visits import resolve_host
-from redkeep.planning.analysis.trust import is_loopback
 
 
 async def with_machines(checkup: Checkup, machines: Mapping[str, Host], spec: Spec | None) -> Checkup:

@@ -12,9 +12,8 @@ from __future__ import annotations
 
 import ipaddress
 from collections.abc import Iterable
-from functools import lru_cache
 
-from redkeep.model.privateranges import is_private
+from redkeep.model.privateranges import is_private, is_public
 from redkeep.model.values import Value
 
 #: IP version -> prefix length of what counts as the same subnet.
@@ -63,23 +62,3 @@ def _same_subnet(address: str, named: Iterable[str]) -> bool:
     parsed = ipaddress.ip_address(address)
     network = ipaddress.ip_network((parsed, _SUBNET_PREFIX[parsed.version]), strict=False)
     return any(ipaddress.ip_address(other) in network for other in named)
-
-
-@lru_cache(maxsize=4096)
-def is_public(address: str) -> bool:
-    """Whether this is a public IP address (or one that a test lab uses as such). False for host names."""
-    try:
-        parsed = ipaddress.ip_address(address)
-    except ValueError:
-        return False
-    return not (parsed.is_loopback or parsed.is_link_local or parsed.is_unspecified or is_private(address))
-
-
-@lru_cache(maxsize=4096)
-def is_loopback(address: str) -> bool:
-    """Whether the address is loopback, unspecified or empty, and so useless to other machines."""
-    try:
-        parsed = ipaddress.ip_address(address)
-    except ValueError:
-        return address in ("", "?", "localhost", "localhost.localdomain")
-    return parsed.is_loopback or parsed.is_unspecified

@@ -8,9 +8,9 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field, replace
 
 from redkeep.model.checkup import Visit
+from redkeep.model.privateranges import is_loopback
 from redkeep.model.topology import Address
 from redkeep.observe.visits import Answer, Visitor
-from redkeep.planning.analysis.trust import is_loopback
 from redkeep.planning.placing.probes import HERE
 from redkeep.wire.client import Opener
 

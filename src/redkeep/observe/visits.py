@@ -14,12 +14,13 @@ from dataclasses import dataclass, field, replace
 from redkeep.errors import UsageError, WireError
 from redkeep.model.checkup import UNKNOWN_NAME, Visit
 from redkeep.model.nodedetails import Details
+from redkeep.model.privateranges import is_loopback
 from redkeep.model.targets import Access, Target
 from redkeep.model.topology import Address, NodeView, Unreachable
 from redkeep.model.values import Value
-from redkeep.planning.analysis.passwords import weakness
-from redkeep.planning.analysis.replicationrate import needs_second_sample
-from redkeep.planning.analysis.trust import PasswordPolicy, Peer, is_loopback
+from redkeep.observe.passwordpolicy import PasswordPolicy, Peer
+from redkeep.observe.passwordstrength import weakness
+from redkeep.observe.replicationrate import needs_second_sample
 from redkeep.wire.client import Client, Login, Opener, direct
 from redkeep.wire.contact import ContactResult, Trust, contact, log_in
 from redkeep.wire.nodedetails import COMMANDS, examine, resample_replication

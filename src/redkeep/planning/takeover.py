@@ -17,8 +17,8 @@ from redkeep.model.commands import allowed, commands_in
 from redkeep.model.deploymentfile.spec import Spec
 from redkeep.model.engine import Capability
 from redkeep.model.plan import Step
+from redkeep.model.privateranges import is_loopback
 from redkeep.model.topology import HostFacts, NodeView, Observed, Role, Unreachable
-from redkeep.planning.analysis.trust import is_loopback
 from redkeep.planning.desired import Desired, DesiredNode
 from redkeep.planning.hostfiles.acl import APP, acl_changes, open_to_all
 from redkeep.planning.placing.membership import ObservedRole, StoredMembership

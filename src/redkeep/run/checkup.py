@@ -14,10 +14,10 @@ from redkeep.model.plan import Step
 from redkeep.model.topology import BUS_OFFSET, Address, Unreachable
 from redkeep.observe.discovery import visit_from_all
 from redkeep.observe.hostfacts import with_processes
+from redkeep.observe.passwordpolicy import PasswordPolicy
 from redkeep.observe.reachability import probe
 from redkeep.observe.vantages import VantagePoints
 from redkeep.observe.visits import TIMEOUT, NodeReport, Route, Visitor, examine_node
-from redkeep.planning.analysis.trust import PasswordPolicy
 from redkeep.planning.desired import DesiredNode
 from redkeep.planning.placing.probes import HERE, THE_HOSTS, wanted_probes
 from redkeep.planning.planner import steps_left

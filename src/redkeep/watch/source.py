@@ -107,7 +107,7 @@ async def _probe_managed(
 async def _probe_external(
     targets: Sequence[Target], access: Access, probes: dict[int, Probe]
 ) -> AsyncIterator[WatchSource]:
-    """Probes servers given by URL. Sends passwords only to servers that ``PasswordPolicy`` (``trust.py``) allows."""
+    """Probes servers given by URL. Sends passwords only to servers that observe/passwordpolicy.py allows."""
     from redkeep.observe.discovery import explore
     from redkeep.observe.routes import Visitors
     from redkeep.observe.visits import visitor_for

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from redkeep.planning.analysis.aclrights import harmless, permitted, users
+from redkeep.doctor.rulehelpers.aclrights import harmless, permitted, users
 
 
 @pytest.mark.parametrize(

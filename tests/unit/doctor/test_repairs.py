@@ -29,7 +29,7 @@ from redkeep.model.topology import (
     SentinelEntry,
     SentinelPeer,
 )
-from redkeep.planning.analysis.trust import PasswordPolicy
+from redkeep.observe.passwordpolicy import PasswordPolicy
 
 STRONG_PASSWORD = "a4f09c1be77d4c55b12f8e02d9c3a6e1"
 OTHER_PASSWORD = "0d7f61e5a8b94c2f9e33c7d1b6a2f480"

@@ -11,7 +11,7 @@ import pytest
 
 from redkeep.doctor.rulehelpers.commands import on_host
 from redkeep.doctor.rulehelpers.registry import Rule
-from redkeep.doctor.rules import RULES, Issue, run_rules
+from redkeep.doctor.rules import RULES, FindingDraft, run_rules
 from redkeep.model.checkup import Checkup, HostView, Node, Visit
 from redkeep.model.deploymentfile.load import load
 from redkeep.model.deploymentfile.spec import Spec
@@ -169,8 +169,8 @@ def test_invalid_numbers_do_not_break_rules(invalid: str) -> None:
 
 
 def test_failed_rule_is_reported_and_others_continue() -> None:
-    def broken(_: Checkup) -> Iterator[Issue]:
-        yield Issue("a", "b", "c", "d" * int("what is this?"))
+    def broken(_: Checkup) -> Iterator[FindingDraft]:
+        yield FindingDraft("a", "b", "c", "d" * int("what is this?"))
 
     RULES["broken"] = Rule("broken", "error", (), broken)
     try:

@@ -13,7 +13,7 @@ from redkeep.model.checkup import Checkup, Node
 from redkeep.model.engine import Engine, Version
 from redkeep.model.nodedetails import Details
 from redkeep.model.topology import Address, NodeView, ReplicaLine
-from redkeep.planning.analysis.replicationrate import write_rate
+from redkeep.observe.replicationrate import write_rate
 
 REDIS_5 = Engine("redis", Version(5, 0, 14))
 MIB = 1024**2

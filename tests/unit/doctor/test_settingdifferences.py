@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
+from redkeep.doctor.rulehelpers.settingdifferences import differences
 from redkeep.model.checkup import Node
 from redkeep.model.engine import Engine, Version
 from redkeep.model.process import ProcessFacts
 from redkeep.model.topology import Address, NodeView
-from redkeep.planning.analysis.drift import differences
 
 
 def described_differences(

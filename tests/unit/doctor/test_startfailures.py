@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
+from redkeep.doctor.rulehelpers.startfailures import start_failure
 from redkeep.model.deploymentfile.load import load
 from redkeep.model.nodedetails import ServerLog
 from redkeep.observe.hostfacts import by_port
-from redkeep.planning.analysis.startfailures import start_failure
 
 
 def test_port_refused_by_selinux_gets_the_semanage_command() -> None:

@@ -6,14 +6,14 @@ from datetime import date
 
 import pytest
 
-from redkeep.model.engine import Engine, Flavor, Version
-from redkeep.model.process import Package
-from redkeep.planning.analysis.endoflife import (
+from redkeep.model.endoflife import (
     VULNERABILITIES,
     end_of_distribution,
     end_of_fixes,
     is_distro_package,
 )
+from redkeep.model.engine import Engine, Flavor, Version
+from redkeep.model.process import Package
 
 
 def engine(flavor: Flavor, text: str) -> Engine:

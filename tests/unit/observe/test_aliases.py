@@ -8,7 +8,7 @@ from tests.unit.doctor.test_repairs import checkup, node
 
 from redkeep.model.checkup import Checkup
 from redkeep.model.topology import Address, ReplicaLine, SentinelEntry, SentinelPeer, Unreachable
-from redkeep.planning.analysis.aliases import listed_address, merge_aliases
+from redkeep.observe.aliases import listed_address, merge_aliases
 
 PRIVATE = Address("10.0.0.2", 6379)
 OTHER = Address("203.0.113.3", 6379)

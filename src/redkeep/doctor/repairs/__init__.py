@@ -1,8 +1,8 @@
 """Plans the repairs of ``redkeep check --fix``. No I/O.
 
-Only rules detect problems, and each finding carries its repairs. A rule that yields ``Issue(..., safe=True)`` lets
+Only rules detect problems, and each finding carries its repairs. A rule that yields ``FindingDraft(..., safe=True)`` lets
 ``check --fix`` run the commands of its fix. Other repairs need a password, a certain order, or further safety checks:
-for those, the rule puts a function of this folder into ``Issue.repairs``.
+for those, the rule puts a function of this folder into ``FindingDraft.repairs``.
 """
 
 from __future__ import annotations

@@ -21,10 +21,10 @@ from redkeep.doctor.rulehelpers.logins import login_of, refusal
 from redkeep.doctor.rulehelpers.timeouts import node_timeout_ms
 from redkeep.model.checkup import Checkup, Node, number
 from redkeep.model.engine import Capability
+from redkeep.model.privateranges import is_loopback
 from redkeep.model.topology import Address, NodeView
-from redkeep.planning.analysis.advertised import advertised_addresses
-from redkeep.planning.analysis.aliases import listed_address
-from redkeep.planning.analysis.trust import is_loopback
+from redkeep.observe.advertised import advertised_addresses
+from redkeep.observe.aliases import listed_address
 
 #: A replica announces its address when it connects. Afterwards it gets the missed writes from the backlog.
 _RECONNECT: ServerCommand = ("CLIENT", "KILL", "TYPE", "master")

@@ -8,7 +8,7 @@ from typing import Protocol
 from redkeep.model.checkup import Node
 from redkeep.model.topology import Address, NodeView
 from redkeep.model.values import Value
-from redkeep.planning.analysis.advertised import advertised_by
+from redkeep.observe.advertised import advertised_by
 
 #: Flags of servers and Sentinels that are not available.
 DOWN = frozenset({"s_down", "o_down", "failover_in_progress", "disconnected"})

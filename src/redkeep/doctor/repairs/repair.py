@@ -15,8 +15,8 @@ from redkeep.model.finding import Finding
 from redkeep.model.plan import Step
 from redkeep.model.topology import Address
 from redkeep.model.values import Value
-from redkeep.planning.analysis.advertised import advertised_addresses
-from redkeep.planning.analysis.trust import PasswordPolicy, Peer
+from redkeep.observe.advertised import advertised_addresses
+from redkeep.observe.passwordpolicy import PasswordPolicy, Peer
 
 
 class Secret(Value):

@@ -13,8 +13,8 @@ from redkeep.doctor.repairs.repair import (
     config_set,
 )
 from redkeep.doctor.rulehelpers.logins import RefusedSentinel, login_of, refusal
+from redkeep.doctor.rulehelpers.settingdifferences import differences
 from redkeep.model.checkup import Node
-from redkeep.planning.analysis.drift import differences
 
 
 def log_in_to_next_primary(primary: Node, case: RepairInput) -> Repairs:

@@ -1,6 +1,6 @@
 """Decides whether the deployment file accepts a finding.
 
-If that depends on more than the file, the rule itself sets ``Issue.accepted``.
+If that depends on more than the file, the rule itself sets ``FindingDraft.accepted``.
 """
 
 from __future__ import annotations

@@ -5,8 +5,8 @@ from __future__ import annotations
 import ipaddress
 
 from redkeep.model.checkup import Checkup, Node
-from redkeep.planning.analysis.advertised import advertised_addresses
-from redkeep.planning.analysis.trust import is_loopback
+from redkeep.model.privateranges import is_loopback
+from redkeep.observe.advertised import advertised_addresses
 
 _WILDCARDS = ("*", "0.0.0.0", "::", "::*")
 

@@ -13,7 +13,7 @@ from redkeep.model.finding import by_key
 from redkeep.model.slots import SLOTS, SlotRange, to_ranges
 from redkeep.model.topology import ClusterNode, ClusterView
 from redkeep.model.values import Value
-from redkeep.planning.analysis.clusterlines import ReportedLine, cluster_members, group_lines, reported_lines
+from redkeep.observe.clusterlines import ReportedLine, cluster_members, group_lines, reported_lines
 
 Member = tuple[Node, ClusterView]
 

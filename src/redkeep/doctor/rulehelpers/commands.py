@@ -48,7 +48,7 @@ def tls_options(checkup: Checkup, node: Node) -> tuple[str, ...]:
 
 
 class SettingCommand(Command):
-    """Changes a setting of one node at run time and in its file. ``check --fix`` does the same (``Issue.safe``)."""
+    """Changes a setting of one node at run time and in its file. ``check --fix`` does the same (``FindingDraft.safe``)."""
 
     node: Node
     name: str

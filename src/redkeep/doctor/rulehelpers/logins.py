@@ -6,12 +6,12 @@ from collections.abc import Iterator, Sequence
 from dataclasses import field
 from hashlib import sha256
 
+from redkeep.doctor.rulehelpers.aclrights import AclUser, harmless, permitted, users
 from redkeep.doctor.rulehelpers.commands import change_user, user_of
 from redkeep.model.checkup import Checkup, Node, number
 from redkeep.model.finding import Command
 from redkeep.model.topology import Unreachable
 from redkeep.model.values import Value
-from redkeep.planning.analysis.aclrights import AclUser, harmless, permitted, users
 from redkeep.wire.nodedetails import NEEDED_BY_SENTINELS
 
 #: Commands that a replica sends to its primary.

@@ -20,7 +20,7 @@ class Machine(Value):
 
 
 class HostCommand(Command):
-    """Changes a kernel setting of these hosts, as root. ``check --fix`` does the same (``Issue.safe``)."""
+    """Changes a kernel setting of these hosts, as root. ``check --fix`` does the same (``FindingDraft.safe``)."""
 
     machines: Sequence[Machine]
 

@@ -1,4 +1,4 @@
-"""The ``@rule`` decorator, the registry of rules, and the ``Issue`` that a rule yields."""
+"""The ``@rule`` decorator, the registry of rules, and the ``FindingDraft`` that a rule yields."""
 
 from __future__ import annotations
 
@@ -32,8 +32,11 @@ Need = Literal[
 Fix = str | Sequence[str]
 
 
-class Issue(Value):
-    """A problem that a rule yields. It becomes a ``Finding``."""
+class FindingDraft(Value):
+    """The parts of a finding that a rule writes itself.
+
+    ``run_rules`` (rules/__init__.py) adds the rule's ID, severity and explanation, which makes it a ``Finding``.
+    """
 
     #: a node's name, a shard, a host, or ``deployment``
     subject: str
@@ -55,7 +58,7 @@ class Issue(Value):
     repairs: Sequence[Callable[[RepairInput], Repairs]] = ()
 
 
-Check = Callable[[Checkup], Iterator[Issue]]
+Check = Callable[[Checkup], Iterator[FindingDraft]]
 
 
 class Rule(Value):

@@ -8,9 +8,9 @@ from redkeep.doctor.rulehelpers.addresses import serves_remote
 from redkeep.doctor.rulehelpers.machines import host_name
 from redkeep.model.checkup import Checkup, Node
 from redkeep.model.finding import by_key
+from redkeep.model.privateranges import is_loopback
 from redkeep.model.topology import SentinelEntry, SentinelPeer
 from redkeep.model.values import Value
-from redkeep.planning.analysis.trust import is_loopback
 from redkeep.planning.placing.placement import majority
 
 #: With fewer Sentinels, no majority is left after one of them fails.

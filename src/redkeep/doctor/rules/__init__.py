@@ -6,10 +6,10 @@ A new rule is a function in any file of this folder, a page ``pages/en/RULE.md``
 their deployment files, so the name must not change::
 
     @rule("keepalive-off", "warning", needs=("config",))
-    def keepalive_off(checkup: Checkup) -> Iterator[Issue]:
+    def keepalive_off(checkup: Checkup) -> Iterator[FindingDraft]:
         for node, view in checkup.servers:
             if node.setting("tcp-keepalive") == "0":  # None: it could not be read. ``needs`` reports that
-                yield Issue(
+                yield FindingDraft(
                     subject=node.name,
                     evidence="tcp-keepalive 0 (CONFIG GET)",
                     fix=set_and_save(checkup, node, "tcp-keepalive", "60"),
@@ -44,7 +44,7 @@ from typing import TYPE_CHECKING, Any
 
 from redkeep.doctor.rulehelpers.accepted import accepted_reason
 from redkeep.doctor.rulehelpers.causes import with_causes
-from redkeep.doctor.rulehelpers.registry import RULES, Issue, Rule
+from redkeep.doctor.rulehelpers.registry import RULES, FindingDraft, Rule
 from redkeep.doctor.rulehelpers.sentinelgroups import sentinel_nodes
 from redkeep.doctor.rules.notchecked import not_checked, skipped_rules
 from redkeep.errors import RedkeepError
@@ -163,28 +163,28 @@ def _importance(finding: Finding) -> tuple[int, bool, int, str, str]:
 def _run_rule(rule: Rule, checkup: Checkup) -> list[Finding]:
     """An unreadable reply is reported as ``not-checked``, and does not stop the other rules."""
     try:
-        issues = list(rule.check(checkup))
+        drafts = list(rule.check(checkup))
     except (ValueError, ArithmeticError, LookupError, TypeError, AttributeError) as error:
         evidence = f"unexpected reply from a server ({type(error).__name__}: {str(error)[:80]})"
         fix = "if the server is healthy, please report this as a bug in Redkeep"
         return [skipped_rules([rule], ["deployment"], evidence, fix)]
-    return [_finding(rule, issue, checkup.spec) for issue in issues]
+    return [_finding(rule, draft, checkup.spec) for draft in drafts]
 
 
-def _finding(rule: Rule, issue: Issue, spec: Spec | None) -> Finding:
-    parts = (issue.fix,) if isinstance(issue.fix, str) else issue.fix
-    why = issue.why or _meaning(rule.id)
-    accepted = issue.accepted or accepted_reason(rule.id, spec)
+def _finding(rule: Rule, draft: FindingDraft, spec: Spec | None) -> Finding:
+    parts = (draft.fix,) if isinstance(draft.fix, str) else draft.fix
+    why = draft.why or _meaning(rule.id)
+    accepted = draft.accepted or accepted_reason(rule.id, spec)
     return Finding(
         rule.id,
-        "info" if accepted else issue.severity or rule.severity,
-        issue.subject,
-        issue.evidence,
+        "info" if accepted else draft.severity or rule.severity,
+        draft.subject,
+        draft.evidence,
         f"Accepted: {accepted}. {why}" if accepted else why,
         fix_lines(parts),
-        about=frozenset(map(str, issue.about or (issue.subject,))),
-        changes=tuple(p for p in parts if isinstance(p, Command)) if issue.safe else (),
-        repairs=tuple(issue.repairs),
+        about=frozenset(map(str, draft.about or (draft.subject,))),
+        changes=tuple(p for p in parts if isinstance(p, Command)) if draft.safe else (),
+        repairs=tuple(draft.repairs),
     )
 
 
@@ -196,4 +196,4 @@ def _meaning(rule: str) -> str:
     return " ".join(paragraph.replace("`", "").split())
 
 
-__all__ = ["RULES", "CheckResult", "Issue", "run_rules"]
+__all__ = ["RULES", "CheckResult", "FindingDraft", "run_rules"]

@@ -7,16 +7,16 @@ from collections.abc import Iterator
 from redkeep.doctor.rulehelpers.clusterviews import Cluster, clusters
 from redkeep.doctor.rulehelpers.commands import loop_cli, shell_loop
 from redkeep.doctor.rulehelpers.dataloss import replicaof_risk
-from redkeep.doctor.rulehelpers.registry import Fix, Issue, rule
+from redkeep.doctor.rulehelpers.registry import FindingDraft, Fix, rule
 from redkeep.doctor.rulehelpers.sentinelfixes import follow_fix
 from redkeep.model.checkup import Checkup, Node
 from redkeep.model.finding import Command, by_key, listed
+from redkeep.model.privateranges import is_loopback
 from redkeep.model.topology import Address
-from redkeep.planning.analysis.trust import is_loopback
 
 
 @rule("address-changed", "error", needs=("cluster",))
-def address_changed(checkup: Checkup) -> Iterator[Issue]:
+def address_changed(checkup: Checkup) -> Iterator[FindingDraft]:
     """A node announces its new address to its peers. If all nodes move at once, they cannot find each other."""
     yield from _primary_moved(checkup)
     for cluster in clusters(checkup):
@@ -29,7 +29,7 @@ def address_changed(checkup: Checkup) -> Iterator[Issue]:
         if not moved or len(cluster.entries) < 2 or any(view.state_ok for _, view in cluster.members):
             continue
         node, old = moved[0]
-        yield Issue(
+        yield FindingDraft(
             listed(n for n, _ in moved),
             f"{node.address} answers, but the Cluster still looks for this node at {old} (CLUSTER NODES)",
             _meet_fix(checkup, cluster, node),
@@ -37,7 +37,7 @@ def address_changed(checkup: Checkup) -> Iterator[Issue]:
         )
 
 
-def _primary_moved(checkup: Checkup) -> Iterator[Issue]:
+def _primary_moved(checkup: Checkup) -> Iterator[FindingDraft]:
     """Reports a primary that runs at a new address while its Sentinels and replicas still use the old one."""
     sentinels_at = by_key((entry.address, (node, entry)) for node, entry in checkup.monitored)
     orphans_of = by_key(
@@ -63,7 +63,7 @@ def _primary_moved(checkup: Checkup) -> Iterator[Issue]:
         ]
         unasked = len(sentinels[0][1].sentinel_details) + 1 - len(sentinels) if sentinels else 0
         more = f" ({unasked} more Sentinels need the same: add them to redkeep check)" if unasked > 0 else ""
-        yield Issue(
+        yield FindingDraft(
             new.name,
             f"the primary is now at {new.address}, but its old address {old} is still used by {listed(dependents)}",
             (f"point these nodes to the new address{more}:", *follow_fix(checkup, new, orphans, sentinels)),

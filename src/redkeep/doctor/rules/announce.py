@@ -11,13 +11,13 @@ from redkeep.doctor.repairs.sentinels import monitor_usable_address
 from redkeep.doctor.rulehelpers.addresses import announcing_peers, reachable_address, serves_remote
 from redkeep.doctor.rulehelpers.commands import cli, explain_command, set_and_save
 from redkeep.doctor.rulehelpers.logins import login_of, refusal
-from redkeep.doctor.rulehelpers.registry import Fix, Issue, rule
+from redkeep.doctor.rulehelpers.registry import FindingDraft, Fix, rule
 from redkeep.doctor.rulehelpers.startadvice import start_advice
 from redkeep.model.checkup import SILENT, Checkup, Node, Visit, number
 from redkeep.model.finding import Command, by_key, listed
+from redkeep.model.privateranges import is_loopback
 from redkeep.model.topology import BUS_OFFSET, Address
-from redkeep.planning.analysis.advertised import AdvertisedAddress, advertised_addresses, live_addresses
-from redkeep.planning.analysis.trust import is_loopback
+from redkeep.observe.advertised import AdvertisedAddress, advertised_addresses, live_addresses
 from redkeep.planning.placing.probes import HERE, THE_HOSTS
 
 #: One wrong address can come from a replica, a Sentinel, a Cluster node or a Sentinel's entry, so all repairs are tried.
@@ -54,18 +54,18 @@ def _announce_fix(checkup: Checkup, rule_id: str, owner: Node | None) -> tuple[s
 
 
 @rule("announce-loopback", "error", needs=("cluster", "sentinel"))
-def announce_loopback(checkup: Checkup) -> Iterator[Issue]:
+def announce_loopback(checkup: Checkup) -> Iterator[FindingDraft]:
     by_address = by_key((a.address, a) for a in advertised_addresses(checkup) if a.audience != "servers")
     for address, announced in by_address.items() if serves_remote(checkup) else ():
         if is_loopback(address.host):
             owner = next(iter(_owners(checkup, announced)), None)
             evidence = f"{address} is advertised ({_sources(announced)})"
             fix = _announce_fix(checkup, "announce-loopback", owner)
-            yield Issue(str(owner or address), evidence, fix, repairs=_REPAIRS)
+            yield FindingDraft(str(owner or address), evidence, fix, repairs=_REPAIRS)
 
 
 @rule("announce-unroutable", "error", needs=("vantage", "cluster", "sentinel"))
-def announce_unroutable(checkup: Checkup) -> Iterator[Issue]:
+def announce_unroutable(checkup: Checkup) -> Iterator[FindingDraft]:
     by_address = by_key((a.address, a) for a in live_addresses(checkup) if a.audience == "clients")
     for node in checkup.nodes if checkup.spec else ():
         by_address.setdefault(node.address, [])
@@ -83,7 +83,7 @@ def announce_unroutable(checkup: Checkup) -> Iterator[Issue]:
             # Docker's networks (default-address-pools); clouds use other parts of 172.16.0.0/12
             docker = any(address.host.startswith(f"172.{part}.") for part in range(17, 29))
             in_docker = ": it exists only inside Docker on that host" if docker else ""
-            yield Issue(
+            yield FindingDraft(
                 str(owner or address),
                 f"{address} ({_sources(announced) or 'announced'}), from {listed(places)}: {problem}",
                 _address_fix(checkup, address, owner, connects, SILENT in problem),
@@ -171,7 +171,7 @@ def _address_problem(
 
 
 @rule("announce-differs", "warning", needs=("cluster",))
-def announce_differs(checkup: Checkup) -> Iterator[Issue]:
+def announce_differs(checkup: Checkup) -> Iterator[FindingDraft]:
     yield from _cluster_differs(checkup)
     for node, view in checkup.replicas:
         configured = node.setting("replica-announce-ip") or node.setting("slave-announce-ip")
@@ -184,7 +184,7 @@ def announce_differs(checkup: Checkup) -> Iterator[Issue]:
             fix: Fix = "make it reconnect:", cli(checkup, node, "CLIENT", "KILL", "TYPE", "master")
             if (login := login_of(node)) and refusal(primary, login):
                 fix = "fix replication-auth first: after a disconnect, this replica could not authenticate again"
-            yield Issue(
+            yield FindingDraft(
                 node.name,
                 f"replica-announce-ip is {configured}, but {primary.name} lists {listed(listed_there) or 'no address'} "
                 "(INFO replication)",
@@ -195,7 +195,7 @@ def announce_differs(checkup: Checkup) -> Iterator[Issue]:
             )
     for node, _ in checkup.servers:
         if announcing := announcing_peers(checkup, node):
-            yield Issue(
+            yield FindingDraft(
                 node.name,
                 f"replica-announce-ip is empty here, but set on {listed(announcing)} (CONFIG GET)",
                 _announce_fix(checkup, "announce-differs", node),
@@ -209,7 +209,7 @@ def announce_differs(checkup: Checkup) -> Iterator[Issue]:
 _CLIENT_ADDRESSES = ("cluster-announce-client-ipv4", "cluster-announce-client-ipv6")
 
 
-def _cluster_differs(checkup: Checkup) -> Iterator[Issue]:
+def _cluster_differs(checkup: Checkup) -> Iterator[FindingDraft]:
     lines = [a for a in advertised_addresses(checkup) if a.source == "CLUSTER NODES" and a.address.host]
     servers_with_id = Counter(view.cluster.my_id for _, view in checkup.servers if view.cluster)
     for node_id, announced in by_key((a.identity, a) for a in lines).items():
@@ -227,7 +227,7 @@ def _cluster_differs(checkup: Checkup) -> Iterator[Issue]:
         if len(addresses) < 2 and not wanted:
             continue
         evidence = "; ".join(f"{address} by {listed(nodes)}" for address, nodes in addresses.items())
-        yield Issue(
+        yield FindingDraft(
             str(owner or node_id),
             f"{evidence} (CLUSTER NODES){wanted}",
             (
@@ -242,7 +242,7 @@ def _cluster_differs(checkup: Checkup) -> Iterator[Issue]:
 
 
 @rule("announce-shared", "error", needs=("cluster", "sentinel"))
-def announce_shared(checkup: Checkup) -> Iterator[Issue]:
+def announce_shared(checkup: Checkup) -> Iterator[FindingDraft]:
     fix = (
         "give each node its own address and port: cluster-announce-ip and -port, replica-announce-ip and -port, or "
         "sentinel announce-ip and announce-port, as the NAT or the containers publish them"
@@ -250,9 +250,9 @@ def announce_shared(checkup: Checkup) -> Iterator[Issue]:
     owners = by_key((a.address, n.name) for a in live_addresses(checkup) if (n := checkup.by_id(a.identity)))
     shared = [address for address, names in owners.items() if len(set(names)) > 1]
     for address in shared:
-        yield Issue(listed(owners[address]), f"{address}: advertised for each of these nodes", fix)
+        yield FindingDraft(listed(owners[address]), f"{address}: advertised for each of these nodes", fix)
     for node, view in checkup.servers:
         for address, count in Counter(line.address for line in view.replicas).items():
             if count > 1 and address not in shared:
                 evidence = f"{address}: INFO replication of {node} lists it twice"
-                yield Issue(f"{count} replicas of {node}", evidence, fix)
+                yield FindingDraft(f"{count} replicas of {node}", evidence, fix)

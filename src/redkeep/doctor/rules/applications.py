@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from redkeep.doctor.rulehelpers.commands import change_user, cli, set_and_save, set_now
-from redkeep.doctor.rulehelpers.registry import Fix, Issue, rule
+from redkeep.doctor.rulehelpers.registry import FindingDraft, Fix, rule
 from redkeep.model.checkup import Checkup, Node, number
 from redkeep.model.finding import Command, by_key, listed
 from redkeep.model.nodedetails import FLUSH
@@ -24,11 +24,11 @@ _RECENT_S = 900
 
 
 @rule("application-errors", "warning")
-def application_errors(checkup: Checkup) -> Iterator[Issue]:
+def application_errors(checkup: Checkup) -> Iterator[FindingDraft]:
     yield from _ignored_redirects(checkup)
     for node, view in checkup.servers:
         if (count := node.error_count("CROSSSLOT")) >= _MIN_ERRORS:
-            yield Issue(
+            yield FindingDraft(
                 node.name,
                 f"CROSSSLOT: {count} commands were refused since the server started (INFO errorstats)",
                 "give keys that belong together the same part in braces, such as {user:7}:cart and {user:7}:name",
@@ -37,7 +37,7 @@ def application_errors(checkup: Checkup) -> Iterator[Issue]:
         yield from _slow_readers(checkup, node, view)
         yield from _wrong_passwords(node)
         if 0 < (idle := number(node.setting("timeout"))) < _MIN_TIMEOUT_S:
-            yield Issue(
+            yield FindingDraft(
                 node.name,
                 f"timeout {idle}: connections are closed after {idle} s without a command (CONFIG GET)",
                 set_and_save(checkup, node, "timeout", "0"),
@@ -45,7 +45,7 @@ def application_errors(checkup: Checkup) -> Iterator[Issue]:
             )
 
 
-def _ignored_redirects(checkup: Checkup) -> Iterator[Issue]:
+def _ignored_redirects(checkup: Checkup) -> Iterator[FindingDraft]:
     connections = [number(view.info.get("total_connections_received")) for _, view in checkup.servers]
     moved = {}
     for (node, view), own in zip(checkup.servers, connections, strict=True):
@@ -54,7 +54,7 @@ def _ignored_redirects(checkup: Checkup) -> Iterator[Issue]:
         if ignored >= max(_MIN_ERRORS, number(view.info.get("total_commands_processed")) * _MAX_MOVED_SHARE):
             moved[node.name] = node.error_count("MOVED")
     if moved:
-        yield Issue(
+        yield FindingDraft(
             listed(moved),
             f"MOVED: {sum(moved.values())} commands were sent to the wrong server (INFO errorstats)",
             "switch the client library to Cluster mode (RedisCluster, ClusterClient)",
@@ -62,7 +62,7 @@ def _ignored_redirects(checkup: Checkup) -> Iterator[Issue]:
         )
 
 
-def _slow_readers(checkup: Checkup, node: Node, view: NodeView) -> Iterator[Issue]:
+def _slow_readers(checkup: Checkup, node: Node, view: NodeView) -> Iterator[FindingDraft]:
     """Reports clients disconnected by an output buffer limit, unless they may be replicas (see resync-loop)."""
     count = number(view.info.get("client_output_buffer_limit_disconnections"))
     words = (node.setting("client-output-buffer-limit") or "").split()
@@ -70,7 +70,7 @@ def _slow_readers(checkup: Checkup, node: Node, view: NodeView) -> Iterator[Issu
     if not count or not limit or number(view.info.get("sync_full")) > len(view.replicas):
         return
     larger_mib = max(128, limit * 4 // 1024**2)
-    yield Issue(
+    yield FindingDraft(
         node.name,
         f"{count} clients were disconnected because they read too slowly (client_output_buffer_limit_disconnections "
         f"of INFO); the limit for subscribers is {limit // 1024**2} MiB",
@@ -85,7 +85,7 @@ def _slow_readers(checkup: Checkup, node: Node, view: NodeView) -> Iterator[Issu
     )
 
 
-def _wrong_passwords(node: Node) -> Iterator[Issue]:
+def _wrong_passwords(node: Node) -> Iterator[FindingDraft]:
     logins = [
         entry for entry in node.details.acl_log if entry.reason == "auth" and entry.seconds_ago < _RECENT_S
     ]
@@ -101,7 +101,7 @@ def _wrong_passwords(node: Node) -> Iterator[Issue]:
         f"WRONGPASS: {count} logins were refused, the last {duration(last.seconds_ago)} ago: user {last.user}, from "
         f"{listed(login.host for login in logins)} (ACL LOG)"
     )
-    yield Issue(node.name, evidence, fix, why)
+    yield FindingDraft(node.name, evidence, fix, why)
 
 
 #: Minimum total time that a slow command must have blocked the server within ``_RECENT_S``.
@@ -119,7 +119,7 @@ _ALTERNATIVES = {
 
 
 @rule("slow-commands", "warning")
-def slow_commands(checkup: Checkup) -> Iterator[Issue]:
+def slow_commands(checkup: Checkup) -> Iterator[FindingDraft]:
     for node, _ in checkup.servers:
         by_name = by_key((c.name, c) for c in node.details.slowlog if c.seconds_ago < _RECENT_S)
         calls = max(by_name.values(), key=lambda calls: sum(c.seconds for c in calls), default=[])
@@ -129,7 +129,7 @@ def slow_commands(checkup: Checkup) -> Iterator[Issue]:
         fix: Fix = f"change the application to use {_ALTERNATIVES.get(name, 'smaller portions of the data')}"
         if name == "KEYS" and not checkup.spec:
             fix = f"{fix}. To refuse KEYS until then:", *change_user(checkup, node, "default", "-keys")
-        yield Issue(
+        yield FindingDraft(
             node.name,
             f"{name} blocked all other clients for {total:.1f} s in the last {duration(_RECENT_S)}: {len(calls)} "
             f"time{'s' if len(calls) > 1 else ''}, up to {max(c.seconds for c in calls) * 1000:.0f} ms, from "
@@ -139,7 +139,7 @@ def slow_commands(checkup: Checkup) -> Iterator[Issue]:
 
 
 @rule("data-flushed", "info")
-def data_flushed(checkup: Checkup) -> Iterator[Issue]:
+def data_flushed(checkup: Checkup) -> Iterator[FindingDraft]:
     """An error only if the server is still empty, because most flushes just clear a cache."""
     for node, view in checkup.primaries:
         flushes = [c for c in (*node.details.recent_flushes, *node.details.slowlog) if c.name in FLUSH]
@@ -149,7 +149,7 @@ def data_flushed(checkup: Checkup) -> Iterator[Issue]:
         by = "by a client that has disconnected"
         if last:
             by = f"{last.name} {duration(last.seconds_ago)} ago from {last.host}"
-        yield Issue(
+        yield FindingDraft(
             node.name,
             f"all keys were deleted, {by}; {node.details.flush_count} times since the server started (INFO "
             "commandstats, CLIENT LIST, SLOWLOG)",

@@ -5,7 +5,7 @@ from __future__ import annotations
 import shlex
 from collections.abc import Iterator
 
-from redkeep.doctor.rulehelpers.registry import Issue, rule
+from redkeep.doctor.rulehelpers.registry import FindingDraft, rule
 from redkeep.model.checkup import Checkup
 from redkeep.model.finding import Command
 from redkeep.model.sizes import duration
@@ -18,7 +18,7 @@ _MAX_UNVERIFIED_S = 3 * 86400
 
 
 @rule("backup-overdue", "error")
-def backup_overdue(checkup: Checkup) -> Iterator[Issue]:
+def backup_overdue(checkup: Checkup) -> Iterator[FindingDraft]:
     interval = checkup.spec.backup.every if checkup.spec and checkup.spec.backup else None
     if interval is None or checkup.backup is None:
         return
@@ -31,22 +31,24 @@ def backup_overdue(checkup: Checkup) -> Iterator[Issue]:
         )
         command = Command(f"redkeep backup now -f {shlex.quote(checkup.target)}")
         fix = "Take a backup now. If it fails, the command shows why:", command
-        yield Issue("deployment", f"{state}; the file requires one every {duration(interval)}", fix)
+        yield FindingDraft("deployment", f"{state}; the file requires one every {duration(interval)}", fix)
     elif writes is not None and now - writes > _MAX_WRITES_AGE_S:
         fix = "see the log on the hosts:", Command(f"journalctl -u {_unit(checkup)}-writes")
-        yield Issue("deployment", f"new writes were not stored for {duration(now - writes)}", fix)
+        yield FindingDraft("deployment", f"new writes were not stored for {duration(now - writes)}", fix)
 
 
 @rule("backup-unproven", "warning")
-def backup_unproven(checkup: Checkup) -> Iterator[Issue]:
+def backup_unproven(checkup: Checkup) -> Iterator[FindingDraft]:
     since = checkup.backup.unverified_since if checkup.backup else None
     if checkup.backup and checkup.backup.problem:
         evidence = f"the last backup failed on {checkup.backup.problem}"
-        yield Issue("deployment", evidence, f"see the log on that host: journalctl -u '{_unit(checkup)}*'")
+        yield FindingDraft(
+            "deployment", evidence, f"see the log on that host: journalctl -u '{_unit(checkup)}*'"
+        )
     elif since is not None and (age := checkup.time.timestamp() - since) > _MAX_UNVERIFIED_S:
         evidence = f"the writes stored in the last {duration(age)} were never verified by loading them"
         fix = "see the log on the hosts:", Command(f"journalctl -u {_unit(checkup)}")
-        yield Issue("deployment", evidence, fix)
+        yield FindingDraft("deployment", evidence, fix)
 
 
 def _unit(checkup: Checkup) -> str:

@@ -11,7 +11,7 @@ from redkeep.doctor.rulehelpers.clusterfixes import forget_everywhere, meet
 from redkeep.doctor.rulehelpers.clusterviews import Cluster, clusters, is_blank
 from redkeep.doctor.rulehelpers.commands import cli, explain_command
 from redkeep.doctor.rulehelpers.dataloss import contested_slots, forget_risk, meet_risk
-from redkeep.doctor.rulehelpers.registry import Fix, Issue, rule
+from redkeep.doctor.rulehelpers.registry import FindingDraft, Fix, rule
 from redkeep.doctor.rulehelpers.startadvice import start_advice
 from redkeep.model.checkup import Checkup, Node
 from redkeep.model.finding import Command, by_key, listed
@@ -25,7 +25,7 @@ _MAX_FORGET = 3
 
 
 @rule("node-failing", "error", needs=("cluster",))
-def node_failing(checkup: Checkup) -> Iterator[Issue]:
+def node_failing(checkup: Checkup) -> Iterator[FindingDraft]:
     for cluster in clusters(checkup):
         if cluster.flags.isdisjoint(_FAILING):
             continue
@@ -46,7 +46,7 @@ def node_failing(checkup: Checkup) -> Iterator[Issue]:
                     f"{start_advice(checkup, addresses)}. It joins again by itself. If it is gone for good:"
                 )
                 fix = advice, explain_command("node-failing")
-            yield Issue(listed(map(cluster.name, ids)), evidence, fix, about=addresses)
+            yield FindingDraft(listed(map(cluster.name, ids)), evidence, fix, about=addresses)
 
 
 def _addresses(cluster: Cluster, ids: list[str]) -> list[Address]:
@@ -63,13 +63,13 @@ def _forget_fix(checkup: Checkup, cluster: Cluster, ids: list[str]) -> tuple[str
 
 
 @rule("node-stale", "warning", needs=("cluster",))
-def node_stale(checkup: Checkup) -> Iterator[Issue]:
+def node_stale(checkup: Checkup) -> Iterator[FindingDraft]:
     for cluster in clusters(checkup):
         yield from _leftovers(checkup, cluster)
         yield from _partly_listed(checkup, cluster)
 
 
-def _leftovers(checkup: Checkup, cluster: Cluster) -> Iterator[Issue]:
+def _leftovers(checkup: Checkup, cluster: Cluster) -> Iterator[FindingDraft]:
     """Reports entries that are in handshake or have no address."""
     why = (
         "This is an entry of a former node, or of one whose bus port cannot be reached. It has no vote, and may come "
@@ -81,10 +81,10 @@ def _leftovers(checkup: Checkup, cluster: Cluster) -> Iterator[Issue]:
     for nodes, addresses in _group_by_nodes(in_handshake).items():
         fix = "open the bus port there; if no node should be there, the entry expires: redkeep explain node-stale"
         evidence = f"in handshake for {listed(nodes)} (CLUSTER NODES)"
-        yield Issue(listed(addresses), evidence, fix, why, about=addresses)
+        yield FindingDraft(listed(addresses), evidence, fix, why, about=addresses)
     without_address = by_key((line.id, node.name) for node, line in lines if "noaddr" in line.flags)
     for nodes, ids in _group_by_nodes(without_address).items():
-        yield Issue(
+        yield FindingDraft(
             listed(ids),
             f"without address for {listed(nodes)} (CLUSTER NODES)",
             _forget_fix(checkup, cluster, ids),
@@ -99,7 +99,7 @@ def _group_by_nodes(nodes_by_entry: dict[str, list[str]]) -> dict[tuple[str, ...
     return by_key((tuple(nodes), entry) for entry, nodes in nodes_by_entry.items() if nodes)
 
 
-def _partly_listed(checkup: Checkup, cluster: Cluster) -> Iterator[Issue]:
+def _partly_listed(checkup: Checkup, cluster: Cluster) -> Iterator[FindingDraft]:
     total, unknown_to = len(cluster.members), {}
     for node_id, reports in cluster.entries.items():
         leftover = all(line.flags & _LEFTOVER for line, _ in reports)
@@ -108,7 +108,7 @@ def _partly_listed(checkup: Checkup, cluster: Cluster) -> Iterator[Issue]:
             unknown_to[node_id] = [node.name for node, _ in cluster.members if node.name not in listed_by]
     for names, ids in _group_by_nodes(unknown_to).items():
         alive, first = [i for i in ids if i in cluster.ids], checkup.by_name[names[0]]
-        yield Issue(
+        yield FindingDraft(
             listed(map(cluster.name, ids)),
             f"not known to {listed(names)}, but known to the rest of the {total} nodes (CLUSTER NODES)",
             _meet_fix(checkup, cluster, first, alive[0]) if alive else _forget_fix(checkup, cluster, ids),
@@ -130,11 +130,11 @@ def _meet_fix(checkup: Checkup, cluster: Cluster, node: Node, other: str) -> Fix
 
 
 @rule("foreign-node", "error", needs=("cluster",))
-def foreign_node(checkup: Checkup) -> Iterator[Issue]:
+def foreign_node(checkup: Checkup) -> Iterator[FindingDraft]:
     for cluster in clusters(checkup):
         for node_id, nodes in cluster.ids.items():
             if len({n.live_view.run_id for n in nodes if n.live_view}) > 1:
-                yield Issue(
+                yield FindingDraft(
                     listed(nodes),
                     f"the same node ID {node_id[:12]} (CLUSTER NODES) with different run IDs (INFO server)",
                     _duplicate_id_fix(checkup, cluster, node_id, nodes),
@@ -163,7 +163,7 @@ def _duplicate_id_fix(checkup: Checkup, cluster: Cluster, node_id: str, nodes: l
     return fix
 
 
-def _not_in_file(checkup: Checkup, cluster: Cluster) -> Iterator[Issue]:
+def _not_in_file(checkup: Checkup, cluster: Cluster) -> Iterator[FindingDraft]:
     if checkup.spec is None:
         return
     in_file = {n.address for n in checkup.nodes}
@@ -181,7 +181,7 @@ def _not_in_file(checkup: Checkup, cluster: Cluster) -> Iterator[Issue]:
         advice = (
             "if these nodes belong here, add them to the file. Otherwise block the Cluster bus to them, then:"
         )
-        yield Issue(
+        yield FindingDraft(
             listed(map(cluster.name, ids)),
             f"known to {listed(names)} (CLUSTER NODES), but not in the deployment file",
             (advice, *_forget_fix(checkup, cluster, ids)),
@@ -189,7 +189,7 @@ def _not_in_file(checkup: Checkup, cluster: Cluster) -> Iterator[Issue]:
         )
 
 
-def _other_clusters(checkup: Checkup, main: Cluster, *others: Cluster) -> Iterator[Issue]:
+def _other_clusters(checkup: Checkup, main: Cluster, *others: Cluster) -> Iterator[FindingDraft]:
     """Reports nodes of another Cluster at addresses that belong to the largest Cluster, ``main``."""
     id_at = {line.address: line.id for line in main.distinct_lines}
     for node, view in (member for cluster in others for member in cluster.members):
@@ -199,7 +199,7 @@ def _other_clusters(checkup: Checkup, main: Cluster, *others: Cluster) -> Iterat
         peers = len(view.nodes) - 1
         knows = f"it knows {peers} other nodes, none of this Cluster" if peers else "it knows no other node"
         expected = f", where {listed(n for n, _ in main.members)} expect {expected_id[:12]}"
-        yield Issue(
+        yield FindingDraft(
             node.name,
             f"its node ID is {view.my_id[:12]} (CLUSTER NODES){expected if expected_id else ''}; {knows}",
             _join_fix(checkup, main, node),
@@ -245,7 +245,7 @@ def _without_replica(cluster: Cluster) -> list[Node]:
 
 
 @rule("bus-unreachable", "error", needs=("cluster",))
-def bus_unreachable(checkup: Checkup) -> Iterator[Issue]:
+def bus_unreachable(checkup: Checkup) -> Iterator[FindingDraft]:
     blocked: dict[str, list[str]] = defaultdict(list)
     for (host, name), visit in checkup.bus_paths.items():
         if visit.outcome not in ("open", "refused"):
@@ -261,7 +261,7 @@ def bus_unreachable(checkup: Checkup) -> Iterator[Issue]:
         host, port = (target.address.host, target.address.port + BUS_OFFSET) if target else (name, 0)
         if target and target.cluster:
             port = target.cluster.me.bus_port
-        yield Issue(
+        yield FindingDraft(
             name,
             f"its bus, port {port}, cannot be reached from {listed(sources)}",
             f"open TCP port {port} of {host} to all nodes of the Cluster, and check "
@@ -270,7 +270,7 @@ def bus_unreachable(checkup: Checkup) -> Iterator[Issue]:
 
 
 @rule("epoch-collision", "error", needs=("cluster",))
-def epoch_collision(checkup: Checkup) -> Iterator[Issue]:
+def epoch_collision(checkup: Checkup) -> Iterator[FindingDraft]:
     for cluster in clusters(checkup):
         by_epoch = by_key(
             (view.me.config_epoch, view.my_id)
@@ -293,4 +293,4 @@ def epoch_collision(checkup: Checkup) -> Iterator[Issue]:
             evidence = (
                 f"config epoch {epoch} at each of {len(ids)} primaries (their own line of CLUSTER NODES)"
             )
-            yield Issue(listed(map(cluster.name, ids)), evidence, (advice, command))
+            yield FindingDraft(listed(map(cluster.name, ids)), evidence, (advice, command))

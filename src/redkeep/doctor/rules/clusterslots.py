@@ -20,11 +20,11 @@ from redkeep.doctor.rulehelpers.clusterfixes import (
 )
 from redkeep.doctor.rulehelpers.clusterviews import Cluster, clusters, is_blank, slots_text
 from redkeep.doctor.rulehelpers.commands import cli, explain_command, set_on_each, user_of
-from redkeep.doctor.rulehelpers.registry import Fix, Issue, rule
+from redkeep.doctor.rulehelpers.registry import FindingDraft, Fix, rule
 from redkeep.model.checkup import Checkup, Node
 from redkeep.model.finding import Command, by_key, listed
 from redkeep.model.slots import SLOTS, to_ranges
-from redkeep.planning.analysis.clusterlines import cluster_members
+from redkeep.observe.clusterlines import cluster_members
 
 #: Allowed deviation from the average number of slots, as a fraction.
 _MAX_IMBALANCE = 0.2
@@ -33,7 +33,7 @@ _MIN_PRIMARIES = 3
 
 
 @rule("slots-uncovered", "error", needs=("cluster",))
-def slots_uncovered(checkup: Checkup) -> Iterator[Issue]:
+def slots_uncovered(checkup: Checkup) -> Iterator[FindingDraft]:
     if issue := _not_created(checkup) or _never_met(checkup):
         yield issue
         return
@@ -47,16 +47,16 @@ def slots_uncovered(checkup: Checkup) -> Iterator[Issue]:
             source = f"all {len(nodes)} nodes" if len(nodes) > 1 else nodes[0].name
             evidence = f"{len(uncovered)} of {SLOTS} slots have no owner (CLUSTER NODES of {source})"
             fix: Fix = cover_fix(checkup, cluster)
-            yield Issue(slots_text(uncovered), evidence, fix, about=orphaned_replicas(cluster))
+            yield FindingDraft(slots_text(uncovered), evidence, fix, about=orphaned_replicas(cluster))
         for owner, slots in _with_owner_marked(cluster, "fail").items():
             if not any(owner in issue.about for issue in lost):
                 addresses = [line.address for _, line in cluster.lines[owner]]
                 evidence = f"their owner {cluster.name(owner)} is marked fail (CLUSTER NODES)"
                 fix = owners_down_fix(checkup, cluster, [owner], addresses[:1])
-                yield Issue(slots_text(slots), evidence, fix, about=addresses)
+                yield FindingDraft(slots_text(slots), evidence, fix, about=addresses)
 
 
-def _not_created(checkup: Checkup) -> Issue | None:
+def _not_created(checkup: Checkup) -> FindingDraft | None:
     members = cluster_members(checkup.servers)
     if not members or any(len(view.nodes) != 1 or view.me.slots for _, view in members):
         return None
@@ -73,7 +73,7 @@ def _not_created(checkup: Checkup) -> Issue | None:
         options = ("--cluster-replicas", str(replicas)) if replicas else ()
         advice = "join them (the command shows its plan and asks first):"
         command = cluster_cli(checkup, nodes[0], "create", *addresses[1:], *options)
-    return Issue(
+    return FindingDraft(
         listed(nodes),
         f"{'it knows' if len(nodes) == 1 else 'each knows'} no other node and owns no hash slot (CLUSTER NODES)",
         (advice, command),
@@ -83,7 +83,7 @@ def _not_created(checkup: Checkup) -> Issue | None:
     )
 
 
-def _never_met(checkup: Checkup) -> Issue | None:
+def _never_met(checkup: Checkup) -> FindingDraft | None:
     """Reports groups of nodes that do not list each other, if together they own each slot exactly once."""
     groups = clusters(checkup)
     if len(groups) < 2 or not all(group.voters for group in groups):
@@ -96,7 +96,7 @@ def _never_met(checkup: Checkup) -> Issue | None:
     meet_commands = [
         introduce(checkup.ip_of(n), str(n.address.port), str(view.me.bus_port)) for n, view in others
     ]
-    return Issue(
+    return FindingDraft(
         listed(nodes),
         f"together they own all slots, but they form {len(groups)} groups that do not list each other (CLUSTER NODES)",
         ("open the bus ports between the nodes, and introduce them:", *meet_commands),
@@ -116,12 +116,12 @@ def _with_owner_marked(cluster: Cluster, flag: str) -> dict[str, list[int]]:
     return by_key((owner, slot) for slot, owner in enumerate(cluster.maps[0].owners) if owner in marked)
 
 
-def _owners_without_address(checkup: Checkup, cluster: Cluster) -> Iterator[Issue]:
+def _owners_without_address(checkup: Checkup, cluster: Cluster) -> Iterator[FindingDraft]:
     """Nodes drop a peer's address when another node ID answers there. They may never mark that peer as failed."""
     for owner, slots in _with_owner_marked(cluster, "noaddr").items():
         if owner not in cluster.ids:
             shard = [owner, *(i for i, lines in cluster.lines.items() if lines[0][1].primary_id == owner)]
-            yield Issue(
+            yield FindingDraft(
                 slots_text(slots),
                 f"their owner {owner[:8]} has no address (noaddr in CLUSTER NODES)",
                 Command("redkeep apply") if checkup.spec else _rejoin_fix(checkup, cluster, shard, slots),
@@ -161,7 +161,7 @@ def _rejoin_fix(checkup: Checkup, cluster: Cluster, shard: list[str], slots: lis
 
 
 @rule("slots-open", "error", needs=("cluster",))
-def slots_open(checkup: Checkup) -> Iterator[Issue]:
+def slots_open(checkup: Checkup) -> Iterator[FindingDraft]:
     for cluster in clusters(checkup):
         for (source, target), open_slots in by_key(_open_slots(cluster)).items():
             sides = by_key(((side, node.name), slot) for side, node, slot in open_slots)
@@ -169,7 +169,7 @@ def slots_open(checkup: Checkup) -> Iterator[Issue]:
                 f"{slots_text(slots)} {side} at {name}" for (side, name), slots in sides.items()
             )
             first = next((n for i in (source, target) for n in cluster.ids.get(i, [])), cluster.first_node)
-            yield Issue(
+            yield FindingDraft(
                 slots_text({slot for _, _, slot in open_slots}),
                 f"from {cluster.name(source)} to {cluster.name(target)}: {evidence} (CLUSTER NODES)",
                 ("if no move is running, finish it:", Command("redkeep reshard"))
@@ -221,7 +221,7 @@ def _move_keys(checkup: Checkup, cluster: Cluster, source: str, target: str) -> 
 
 
 @rule("slots-disputed", "error", needs=("cluster",))
-def slots_disputed(checkup: Checkup) -> Iterator[Issue]:
+def slots_disputed(checkup: Checkup) -> Iterator[FindingDraft]:
     for cluster in clusters(checkup):
         for slots, opinions in _disputes(cluster):
             evidence = "; ".join(
@@ -234,7 +234,7 @@ def slots_disputed(checkup: Checkup) -> Iterator[Issue]:
                 "then open the bus between the nodes. If the conflict remains:",
                 explain_command("slots-disputed"),
             )
-            yield Issue(slots_text(slots), f"{evidence} (CLUSTER NODES)", fix)
+            yield FindingDraft(slots_text(slots), f"{evidence} (CLUSTER NODES)", fix)
 
 
 def _disputes(cluster: Cluster) -> Iterator[tuple[list[int], list[tuple[list[str], list[Node]]]]]:
@@ -261,7 +261,7 @@ def _disputes(cluster: Cluster) -> Iterator[tuple[list[int], list[tuple[list[str
 
 
 @rule("slots-unbalanced", "info", needs=("cluster",))
-def slots_unbalanced(checkup: Checkup) -> Iterator[Issue]:
+def slots_unbalanced(checkup: Checkup) -> Iterator[FindingDraft]:
     for cluster in clusters(checkup):
         primaries = [(node, view.me.slot_count) for node, view in cluster.members if view.me.is_primary]
         counts = [count for _, count in primaries if count]
@@ -280,12 +280,12 @@ def slots_unbalanced(checkup: Checkup) -> Iterator[Issue]:
             fix = f"first give {listed(alone)} a replica. To rebalance only the other primaries:", rebalance()
         shares = listed(f"{node} {count}" for node, count in outliers)
         evidence = f"slots: {shares}; the average of primaries with slots is {average:.0f} (CLUSTER NODES)"
-        yield Issue(listed(node for node, _ in outliers), evidence, fix)
+        yield FindingDraft(listed(node for node, _ in outliers), evidence, fix)
 
 
 @rule("full-coverage", "info", needs=("config", "cluster"))
-def full_coverage(checkup: Checkup) -> Iterator[Issue]:
+def full_coverage(checkup: Checkup) -> Iterator[FindingDraft]:
     name = "cluster-require-full-coverage"
     nodes = [node for node, view in checkup.servers if view.cluster and node.setting(name) == "yes"]
     if nodes and sum(1 for _, view in checkup.primaries if view.cluster and view.cluster.me.slots) > 1:
-        yield Issue(listed(nodes), f"{name} yes (CONFIG GET)", set_on_each(checkup, nodes, name, "no"))
+        yield FindingDraft(listed(nodes), f"{name} yes (CONFIG GET)", set_on_each(checkup, nodes, name, "no"))

@@ -7,11 +7,11 @@ from collections.abc import Iterator
 from datetime import datetime
 
 from redkeep.doctor.rulehelpers.downnodes import down_nodes
-from redkeep.doctor.rulehelpers.registry import Issue, rule
+from redkeep.doctor.rulehelpers.registry import FindingDraft, rule
+from redkeep.doctor.rulehelpers.settingdifferences import Difference, differences
 from redkeep.model.checkup import Checkup, Node, number
 from redkeep.model.engine import immutable_settings
 from redkeep.model.finding import Command, listed
-from redkeep.planning.analysis.drift import Difference, differences
 
 #: Tolerance for comparing uptime with file times: both are in whole seconds.
 _PRECISION_S = 2.0
@@ -21,7 +21,7 @@ _FILE_PLACEHOLDER = "\0"
 
 
 @rule("config-drift", "warning", needs=("config", "file"))
-def config_drift(checkup: Checkup) -> Iterator[Issue]:
+def config_drift(checkup: Checkup) -> Iterator[FindingDraft]:
     groups: dict[tuple[str, tuple[str, ...], bool], list[Node]] = defaultdict(list)
     for node, _ in checkup.servers:
         if diffs := list(differences(node)):
@@ -34,7 +34,7 @@ def config_drift(checkup: Checkup) -> Iterator[Issue]:
         files = list(dict.fromkeys(n.process.config_file if n.process else "its file" for n in nodes))
         file = files[0] if len(files) == 1 else f"its file ({listed(files, limit=2)})"
         fix = _drift_fix(checkup, nodes, set(names), was_edited)
-        yield Issue(listed(nodes), evidence.replace(_FILE_PLACEHOLDER, file), fix)
+        yield FindingDraft(listed(nodes), evidence.replace(_FILE_PLACEHOLDER, file), fix)
 
 
 def _edit_time(checkup: Checkup, node: Node) -> datetime | None:
@@ -76,9 +76,9 @@ def _drift_fix(checkup: Checkup, nodes: list[Node], names: set[str], edited: boo
 
 
 @rule("deployment-degraded", "error")
-def deployment_degraded(checkup: Checkup) -> Iterator[Issue]:
+def deployment_degraded(checkup: Checkup) -> Iterator[FindingDraft]:
     if migration := checkup.migration:
-        yield Issue(
+        yield FindingDraft(
             "migration",
             migration.text,
             ("this command continues the migration:", Command(migration.next)),
@@ -90,7 +90,7 @@ def deployment_degraded(checkup: Checkup) -> Iterator[Issue]:
         broken = silent or not checkup.primaries or not all(view.link_up for _, view in checkup.replicas)
         nodes = [s.node or s.host or "deployment" for s in checkup.steps]
         reasons = [f"{s.node or s.host}: {s.why}" if s.node or s.host else s.why for s in checkup.steps]
-        yield Issue(
+        yield FindingDraft(
             listed(nodes),
             listed(reasons, limit=3, between="; "),
             ("this command repairs the deployment:", Command("redkeep apply")),
@@ -99,7 +99,7 @@ def deployment_degraded(checkup: Checkup) -> Iterator[Issue]:
             why="The deployment does not match its file.",
         )
     for name, addresses in checkup.returned_hosts.items():
-        yield Issue(
+        yield FindingDraft(
             name,
             "the host is no longer in the deployment file, but its old servers still run",
             ("this stops them, and keeps their data:", Command("redkeep apply")),
@@ -110,4 +110,4 @@ def deployment_degraded(checkup: Checkup) -> Iterator[Issue]:
     for host in checkup.skipped_hosts:
         if host.purpose == "host" and host.name not in down:
             why = "Redkeep cannot log in to this host. Its servers keep running, but Redkeep cannot change or repair them."
-            yield Issue(host.name, host.reason, host.next, why)
+            yield FindingDraft(host.name, host.reason, host.next, why)

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from redkeep.doctor.rulehelpers.commands import explain_command, on_host, set_and_save
-from redkeep.doctor.rulehelpers.registry import Fix, Issue, rule
+from redkeep.doctor.rulehelpers.registry import FindingDraft, Fix, rule
 from redkeep.model.checkup import TOO_MANY_CLIENTS, Checkup, Node
 from redkeep.model.finding import Command
 from redkeep.model.topology import Unreachable
@@ -13,14 +13,16 @@ from redkeep.planning.clientlimit import describe_top_client
 
 
 @rule("maxclients-reached", "error")
-def maxclients_reached(checkup: Checkup) -> Iterator[Issue]:
+def maxclients_reached(checkup: Checkup) -> Iterator[FindingDraft]:
     for node in checkup.nodes:
         if not isinstance(node.view, Unreachable):
             continue
         if node.view.client_counts:
-            yield Issue(node.name, describe_top_client(node.view), _close_connections_fix(checkup, node))
+            yield FindingDraft(
+                node.name, describe_top_client(node.view), _close_connections_fix(checkup, node)
+            )
         elif reply := checkup.error_reply(node, TOO_MANY_CLIENTS):
-            yield Issue(node.name, reply, _close_connections_fix(checkup, node))
+            yield FindingDraft(node.name, reply, _close_connections_fix(checkup, node))
 
 
 def _close_connections_fix(checkup: Checkup, node: Node) -> Fix:
@@ -40,8 +42,8 @@ def _close_connections_fix(checkup: Checkup, node: Node) -> Fix:
 
 
 @rule("keepalive-off", "warning", needs=("config",))
-def keepalive_off(checkup: Checkup) -> Iterator[Issue]:
+def keepalive_off(checkup: Checkup) -> Iterator[FindingDraft]:
     for node, _ in checkup.servers:
         if node.setting("tcp-keepalive") == "0":
             fix = set_and_save(checkup, node, "tcp-keepalive", "60")
-            yield Issue(node.name, "tcp-keepalive 0 (CONFIG GET)", fix, safe=True)
+            yield FindingDraft(node.name, "tcp-keepalive 0 (CONFIG GET)", fix, safe=True)

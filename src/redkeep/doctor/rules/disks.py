@@ -7,7 +7,7 @@ from collections.abc import Iterator
 
 from redkeep.doctor.rulehelpers.commands import set_and_save
 from redkeep.doctor.rulehelpers.machines import machines
-from redkeep.doctor.rulehelpers.registry import Issue, rule
+from redkeep.doctor.rulehelpers.registry import FindingDraft, rule
 from redkeep.model.checkup import Checkup, number
 from redkeep.model.finding import Command, by_key, listed
 from redkeep.model.sizes import duration, human
@@ -15,7 +15,7 @@ from redkeep.planning.placing.preflight import LEAST_DISK
 
 
 @rule("disk-low", "warning", needs=("process",))
-def disk_low(checkup: Checkup) -> Iterator[Issue]:
+def disk_low(checkup: Checkup) -> Iterator[FindingDraft]:
     for machine in machines(checkup):
         by_disk = by_key(
             (n.disk.id, (n, view, n.disk)) for n, view in machine.servers if n.disk and n.persists
@@ -23,7 +23,7 @@ def disk_low(checkup: Checkup) -> Iterator[Issue]:
         for servers in by_disk.values():
             disk, needed = servers[0][2], sum(view.memory for _, view, _ in servers) + LEAST_DISK
             if disk.free < needed:
-                yield Issue(
+                yield FindingDraft(
                     machine.name,
                     f"{human(disk.free)} of {human(disk.size)} are free in {disk.folder}; the next snapshots or "
                     f"rewrites of {listed(n for n, _, _ in servers)} may take {human(needed)}",
@@ -40,12 +40,12 @@ _MIN_DELAYED, _HOUR_S = 3, 3600
 
 
 @rule("disk-slow", "warning")
-def disk_slow(checkup: Checkup) -> Iterator[Issue]:
+def disk_slow(checkup: Checkup) -> Iterator[FindingDraft]:
     for node, view in checkup.servers:
         delayed, uptime = (number(view.info.get(k)) for k in ("aof_delayed_fsync", "uptime_in_seconds"))
         if node.setting("appendfsync") != "everysec" or delayed < max(_MIN_DELAYED, uptime / _HOUR_S):
             continue
-        yield Issue(
+        yield FindingDraft(
             node.name,
             f"its disk was too slow {delayed} times in {duration(uptime)}: it waited more than 2 s for an fsync "
             "(aof_delayed_fsync of INFO persistence)",

@@ -7,14 +7,14 @@ from collections.abc import Iterator
 from redkeep.doctor.rulehelpers.addresses import at_address, listens_to_all
 from redkeep.doctor.rulehelpers.commands import set_and_save
 from redkeep.doctor.rulehelpers.logins import acl_users, locked_by_protected_mode
-from redkeep.doctor.rulehelpers.registry import Issue, rule
+from redkeep.doctor.rulehelpers.registry import FindingDraft, rule
 from redkeep.model.checkup import Checkup
 from redkeep.model.finding import by_key, listed
-from redkeep.planning.analysis.trust import is_public
+from redkeep.model.privateranges import is_public
 
 
 @rule("protected-mode-off", "warning", needs=("config",))
-def protected_mode_off(checkup: Checkup) -> Iterator[Issue]:
+def protected_mode_off(checkup: Checkup) -> Iterator[FindingDraft]:
     for node, _ in checkup.servers:
         if node.setting("protected-mode") != "no" or locked_by_protected_mode(node):
             continue
@@ -27,19 +27,19 @@ def protected_mode_off(checkup: Checkup) -> Iterator[Issue]:
                     "set a password first (see no-password), then check again. Without a password, protected mode "
                     "refuses every remote client"
                 )
-            yield Issue(node.name, "protected-mode no (CONFIG GET), and no password is set", fix)
+            yield FindingDraft(node.name, "protected-mode no (CONFIG GET), and no password is set", fix)
         elif listens_to_all(node) and any(
             map(is_public, (checkup.ip_of(node), *(facts.addresses if facts else ())))
         ):
             bind = node.setting("bind") or "(all)"
             evidence = f"protected-mode no (CONFIG GET), bind {bind}, and the host has a public address"
-            yield Issue(
+            yield FindingDraft(
                 node.name, evidence, fix, safe=bool(visit and visit.ping)
             )  # safe if a password is set
 
 
 @rule("bus-exposed", "error", needs=("vantage", "cluster"))
-def bus_exposed(checkup: Checkup) -> Iterator[Issue]:
+def bus_exposed(checkup: Checkup) -> Iterator[FindingDraft]:
     vantages = by_key(
         (address, name)
         for name, vantage in checkup.vantages.items()
@@ -47,7 +47,7 @@ def bus_exposed(checkup: Checkup) -> Iterator[Issue]:
         if visit.connects and not visit.tls
     )
     for address, places in vantages.items():
-        yield Issue(
+        yield FindingDraft(
             str(address),
             f"the Cluster bus answers from {listed(places)}, without TLS",
             f"let only the nodes of the Cluster reach port {address.port} (security group), or encrypt the bus: "
@@ -56,12 +56,12 @@ def bus_exposed(checkup: Checkup) -> Iterator[Issue]:
 
 
 @rule("public-exposure", "warning", needs=("vantage",))
-def public_exposure(checkup: Checkup) -> Iterator[Issue]:
+def public_exposure(checkup: Checkup) -> Iterator[FindingDraft]:
     for node in checkup.nodes:
         visits = {name: v.visits.get(node.address) for name, v in checkup.vantages.items()}
         places = [name for name, visit in visits.items() if visit and visit.connects and not visit.tls]
         if places and any(is_public(visit.ip or node.address.host) for visit in visits.values() if visit):
-            yield Issue(
+            yield FindingDraft(
                 node.name,
                 f"answers from {listed(places)} without TLS{at_address(node)}",
                 "let only known clients reach this port (security group, allow_from), and switch TLS on (tls-port, "

@@ -15,7 +15,7 @@ from redkeep.doctor.rulehelpers.promotion import (
     renamed_sentinel_command,
     why_ineligible,
 )
-from redkeep.doctor.rulehelpers.registry import Fix, Issue, rule
+from redkeep.doctor.rulehelpers.registry import FindingDraft, Fix, rule
 from redkeep.doctor.rulehelpers.sentinelfixes import sentinel_set
 from redkeep.doctor.rulehelpers.sentinelgroups import sentinel_groups
 from redkeep.doctor.rulehelpers.timeouts import (
@@ -35,7 +35,7 @@ _SUGGESTED_MS = 5000
 
 
 @rule("failover-blocked", "error", needs=("acl",))
-def failover_blocked(checkup: Checkup) -> Iterator[Issue]:
+def failover_blocked(checkup: Checkup) -> Iterator[FindingDraft]:
     by_missing_rights = by_key(
         ((user, tuple(rights)), node)
         for node, _ in checkup.servers
@@ -46,23 +46,23 @@ def failover_blocked(checkup: Checkup) -> Iterator[Issue]:
         source = "ACL DRYRUN" if nodes[0].details.missing_sentinel_rights else "ACL LIST"
         evidence = f"Sentinels log in as {user} (CLIENT LIST), and {user} may not use {denied} ({source})"
         fix = [command for node in nodes for command in grant_fix(checkup, node, user, rights)]
-        yield Issue(listed(nodes), evidence, fix)
+        yield FindingDraft(listed(nodes), evidence, fix)
     for missing, nodes in by_key(
         (tuple(renamed_commands(checkup, n)), n) for n, _ in checkup.servers
     ).items():
         if missing and checkup.sentinels:
             names = listed(missing).upper()
             evidence = f"no command {names} (COMMAND INFO): renamed, and the Sentinels still use the old name"
-            yield Issue(listed(nodes), evidence, _rename_fix(checkup, nodes, missing), about=nodes)
+            yield FindingDraft(listed(nodes), evidence, _rename_fix(checkup, nodes, missing), about=nodes)
     if renamed := renamed_sentinel_command(checkup):
         why = (
             "Sentinels ask each other for votes with this command, so no failover can happen. Clients need it to find "
             "the primary."
         )
-        yield Issue("Sentinels", renamed.evidence, renamed.fix, why)
+        yield FindingDraft("Sentinels", renamed.evidence, renamed.fix, why)
     yield from _isolated_sentinels(checkup)
     for name, tilted in in_tilt(checkup).items():
-        yield Issue(
+        yield FindingDraft(
             name,
             f"{listed(tilted)}: TILT mode (INFO sentinel)",
             "wait 30 s and check again. If TILT returns, sync the clock with chrony (timedatectl), and check whether the "
@@ -87,7 +87,7 @@ def _rename_fix(checkup: Checkup, nodes: list[Node], missing: Sequence[str]) -> 
     )
 
 
-def _isolated_sentinels(checkup: Checkup) -> Iterator[Issue]:
+def _isolated_sentinels(checkup: Checkup) -> Iterator[FindingDraft]:
     """Reports Sentinels that cannot reach a primary that this check can reach."""
     for primary, _ in checkup.servers:
         isolated = by_key(
@@ -103,7 +103,7 @@ def _isolated_sentinels(checkup: Checkup) -> Iterator[Issue]:
                     "the primary accepts only TLS. Add two lines to the Sentinels' files, and restart them: "
                     "tls-replication yes; tls-ca-cert-file with the CA of the servers"
                 )
-            yield Issue(
+            yield FindingDraft(
                 name,
                 f"{listed(sentinels)} regard the primary {primary} as down (SENTINEL MASTER {name}), but it answers "
                 "this check",
@@ -115,7 +115,7 @@ def _isolated_sentinels(checkup: Checkup) -> Iterator[Issue]:
 
 
 @rule("no-replica", "error", needs=("cluster",))
-def no_replica(checkup: Checkup) -> Iterator[Issue]:
+def no_replica(checkup: Checkup) -> Iterator[FindingDraft]:
     groups: dict[str, list[Node]] = defaultdict(list)
     for node, view in checkup.primaries:
         if checkup.replicas_of(node):
@@ -132,12 +132,12 @@ def no_replica(checkup: Checkup) -> Iterator[Issue]:
         if "marked fail" not in evidence:
             fix = _add_replica_fix(checkup, nodes[0])
         if nodes[0].cluster:
-            yield Issue(listed(nodes), f"{evidence} (CLUSTER NODES)", fix, about=nodes)
+            yield FindingDraft(listed(nodes), f"{evidence} (CLUSTER NODES)", fix, about=nodes)
             continue
         # no Sentinels, and no replica for an hour (repl-backlog-ttl): the single server is probably intended
         alone = not checkup.sentinels and all(n.info.get("repl_backlog_active") == "0" for n in nodes)
         caches = all((n.setting("maxmemory-policy") or "").startswith("allkeys-") for n in nodes)
-        yield Issue(
+        yield FindingDraft(
             listed(nodes),
             f"{evidence} (INFO replication)",
             fix,
@@ -176,7 +176,7 @@ def _spare_node(checkup: Checkup, primary: Node) -> Node | None:
 
 
 @rule("no-eligible-replica", "error", needs=("cluster", "sentinel"))
-def no_eligible_replica(checkup: Checkup) -> Iterator[Issue]:
+def no_eligible_replica(checkup: Checkup) -> Iterator[FindingDraft]:
     for primary, _ in checkup.primaries:
         replicas = checkup.replicas_of(primary)
         reasons = [
@@ -189,7 +189,7 @@ def no_eligible_replica(checkup: Checkup) -> Iterator[Issue]:
         fixes = [
             set_and_save(checkup, n, r.setting, r.value) for n, v, r in reasons if r.setting and v.link_up
         ]
-        yield Issue(
+        yield FindingDraft(
             primary.name,
             f"no replica can be promoted: {evidence}",
             fixes[0] if fixes else "fix the link first (see replication-broken)",
@@ -198,31 +198,31 @@ def no_eligible_replica(checkup: Checkup) -> Iterator[Issue]:
 
 
 @rule("failover-slow", "warning", needs=("config", "cluster", "sentinel"))
-def failover_slow(checkup: Checkup) -> Iterator[Issue]:
+def failover_slow(checkup: Checkup) -> Iterator[FindingDraft]:
     yield from _timeout_issues(checkup, lambda ms, _: ms > SLOW_MS)
 
 
 @rule("failover-hair-trigger", "warning", needs=("config", "cluster", "sentinel", "latency"))
-def failover_hair_trigger(checkup: Checkup) -> Iterator[Issue]:
+def failover_hair_trigger(checkup: Checkup) -> Iterator[FindingDraft]:
     yield from _timeout_issues(checkup, lambda ms, minimum: ms < minimum)
     yield from _long_stalls(checkup)
 
 
-def _timeout_issues(checkup: Checkup, is_wrong: Callable[[int, int], bool]) -> Iterator[Issue]:
+def _timeout_issues(checkup: Checkup, is_wrong: Callable[[int, int], bool]) -> Iterator[FindingDraft]:
     """Reports Cluster nodes and Sentinels for which ``is_wrong(failure detection time, its minimum)`` holds."""
     for ms, nodes in by_key((node_timeout_ms(n, 0), n) for n, v in checkup.servers if v.cluster).items():
         if ms and is_wrong(ms, CLUSTER_MIN_MS):
             fix = set_on_each(checkup, nodes, "cluster-node-timeout", str(_SUGGESTED_MS))
-            yield Issue(listed(nodes), f"cluster-node-timeout {ms} (CONFIG GET)", fix)
+            yield FindingDraft(listed(nodes), f"cluster-node-timeout {ms} (CONFIG GET)", fix)
     suggested = ("down-after-milliseconds", str(_SUGGESTED_MS), "failover-timeout", str(3 * _SUGGESTED_MS))
     for group in sentinel_groups(checkup):
         for ms, nodes in by_key((down_after_ms(entry, 0), n) for n, entry in group.entries).items():
             if ms and is_wrong(ms, SENTINEL_MIN_MS):
                 evidence = f"down-after-milliseconds {ms} at {listed(nodes)} (SENTINEL MASTER)"
-                yield Issue(group.name, evidence, sentinel_set(checkup, nodes, group.name, *suggested))
+                yield FindingDraft(group.name, evidence, sentinel_set(checkup, nodes, group.name, *suggested))
 
 
-def _long_stalls(checkup: Checkup) -> Iterator[Issue]:
+def _long_stalls(checkup: Checkup) -> Iterator[FindingDraft]:
     """Reports servers that were blocked for longer than the failure detection time."""
     monitored = {str(checkup.at(e.address)): (g, e) for g in sentinel_groups(checkup) for _, e in g.entries}
     for node, view in checkup.servers:
@@ -237,7 +237,9 @@ def _long_stalls(checkup: Checkup) -> Iterator[Issue]:
             if 0 < (timeout := node_timeout_ms(node, 0)) < longest_ms:
                 members = [n for n, v in checkup.servers if v.cluster]
                 fix = set_on_each(checkup, members, "cluster-node-timeout", wanted)
-                yield Issue(node.name, f"{blocked}, and cluster-node-timeout is {timeout} (CONFIG GET)", fix)
+                yield FindingDraft(
+                    node.name, f"{blocked}, and cluster-node-timeout is {timeout} (CONFIG GET)", fix
+                )
         elif (primary := str(checkup.primary_of(node) or node)) in monitored:
             group, entry = monitored[primary]
             if 0 < (timeout := down_after_ms(entry, 0)) < longest_ms:
@@ -245,4 +247,4 @@ def _long_stalls(checkup: Checkup) -> Iterator[Issue]:
                     f"{blocked}, and down-after-milliseconds is {timeout} (SENTINEL MASTER {group.name})"
                 )
                 fix = sentinel_set(checkup, group.sentinels, group.name, "down-after-milliseconds", wanted)
-                yield Issue(node.name, evidence, fix)
+                yield FindingDraft(node.name, evidence, fix)

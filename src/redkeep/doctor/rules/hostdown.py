@@ -25,7 +25,7 @@ from redkeep.doctor.rulehelpers.promotion import (
     renamed_sentinel_command,
     why_ineligible,
 )
-from redkeep.doctor.rulehelpers.registry import Fix, Issue, rule
+from redkeep.doctor.rulehelpers.registry import FindingDraft, Fix, rule
 from redkeep.doctor.rulehelpers.sentinelfixes import reset_fix, sentinel_failover
 from redkeep.doctor.rulehelpers.sentinelgroups import sentinel_nodes
 from redkeep.doctor.rulehelpers.startadvice import (
@@ -37,14 +37,14 @@ from redkeep.doctor.rulehelpers.startadvice import (
 from redkeep.doctor.rulehelpers.timeouts import down_after_ms, node_timeout_ms
 from redkeep.model.checkup import Checkup, Node, number
 from redkeep.model.finding import Command, by_key, listed
+from redkeep.model.privateranges import is_loopback
 from redkeep.model.sizes import duration
 from redkeep.model.topology import Address, SentinelEntry
-from redkeep.planning.analysis.trust import is_loopback
 from redkeep.planning.quorum import votes
 
 
 @rule("host-down", "error")
-def host_down(checkup: Checkup) -> Iterator[Issue]:
+def host_down(checkup: Checkup) -> Iterator[FindingDraft]:
     # the first finding counts as the cause of deployment-wide findings, and its first node determines the fix
     primaries_first = sorted(down_nodes(checkup), key=lambda node: down_shard(checkup, node) is None)
     for host, down in by_key((node.host, node) for node in primaries_first).items():
@@ -64,7 +64,7 @@ def host_down(checkup: Checkup) -> Iterator[Issue]:
             yield down_issue(checkup, listed(nodes), nodes[0].name, nodes)
 
 
-def _listens_only_on_loopback(checkup: Checkup, node: Node) -> Issue | None:
+def _listens_only_on_loopback(checkup: Checkup, node: Node) -> FindingDraft | None:
     facts, visit = checkup.facts_of(node), checkup.visit(node)
     if is_loopback(node.address.host) or facts is None or visit is None or visit.outcome != "refused":
         return None
@@ -84,7 +84,7 @@ def _listens_only_on_loopback(checkup: Checkup, node: Node) -> Issue | None:
             "refuses remote clients:"
         )
         command = f'{local} CONFIG SET bind "{bound[0]} {address}" && {local} CONFIG REWRITE'
-    return Issue(
+    return FindingDraft(
         node.name,
         f"{node.name} does not answer: it runs, but listens only on {bound[0]} (ss -ltn)",
         (advice, on_host(checkup, node, command)),
@@ -92,7 +92,7 @@ def _listens_only_on_loopback(checkup: Checkup, node: Node) -> Issue | None:
     )
 
 
-def down_issue(checkup: Checkup, subject: str, name: str, nodes: list[Node]) -> Issue:
+def down_issue(checkup: Checkup, subject: str, name: str, nodes: list[Node]) -> FindingDraft:
     """Describes these nodes of one host, which are down. The evidence refers to them as ``name``."""
     addresses, visit = [n.address for n in nodes], checkup.visit(nodes[0])
     reason = (visit.detail or visit.outcome) if visit else getattr(nodes[0].view, "reason", "")
@@ -104,7 +104,9 @@ def down_issue(checkup: Checkup, subject: str, name: str, nodes: list[Node]) -> 
     if shard is None:
         writes = f" Writes: {_writes(checkup, addresses)}." if checkup.primaries else ""
         why, fix = _lost_redundancy(checkup, nodes)
-        return Issue(subject, f"{name} does not answer: {reason}.{also}{writes}", fix, why, about=nodes)
+        return FindingDraft(
+            subject, f"{name} does not answer: {reason}.{also}{writes}", fix, why, about=nodes
+        )
     seconds = max((number(n.info.get("master_link_down_since_seconds")) for n in shard.replicas), default=0)
     since = f"has not answered for {duration(seconds)}" if seconds > 0 else "does not answer"
     if shard.cluster:
@@ -121,7 +123,7 @@ def down_issue(checkup: Checkup, subject: str, name: str, nodes: list[Node]) -> 
             *fewer_replicas_fix(checkup, needing_more_replicas, len(shard.replicas) - 1),
         )
     evidence = f"{name}, {role}, {since}: {reason}.{also} Writes: {writes}."
-    return Issue(subject, evidence, fix, why, about=nodes)
+    return FindingDraft(subject, evidence, fix, why, about=nodes)
 
 
 def _lost_redundancy(checkup: Checkup, nodes: list[Node]) -> tuple[str, Fix]:

@@ -6,11 +6,11 @@ import re
 from collections.abc import Iterator
 
 from redkeep.doctor.rulehelpers.commands import cli
-from redkeep.doctor.rulehelpers.registry import Issue, rule
+from redkeep.doctor.rulehelpers.registry import FindingDraft, rule
 from redkeep.model.checkup import BREAKS_OFF, NOT_THIS_PROTOCOL, Checkup, Node
 from redkeep.model.finding import listed
+from redkeep.model.privateranges import is_public
 from redkeep.model.topology import Address, NodeView
-from redkeep.planning.analysis.trust import is_public
 
 #: A crontab line: a schedule (five fields with a star, or @daily and the like), then a download, shell or decoder.
 _SCHEDULE = r"(?:(?=[\d*/, \t-]*\*)(?:[\d*/,-]+[ \t]+){5}|@(?:reboot|hourly|daily|weekly|monthly)[ \t])"
@@ -46,15 +46,15 @@ _FIX = (
 
 
 @rule("signs-of-intrusion", "error", needs=("config", "data", "modules"))
-def signs_of_intrusion(checkup: Checkup) -> Iterator[Issue]:
+def signs_of_intrusion(checkup: Checkup) -> Iterator[FindingDraft]:
     for node, view in checkup.servers:
         unknown = [name for name in node.details.modules if name.lower() not in _MODULES]
         module = f"module {listed(unknown)} is loaded (MODULE LIST), which no known vendor ships; a module can run any code"
         signs = [*_signs_in_data(node), *signs_in_settings(node), *([module] if unknown else [])]
         for evidence in (*signs, *_unknown_peers(checkup, node, view)):
-            yield Issue(node.name, evidence, _FIX)
+            yield FindingDraft(node.name, evidence, _FIX)
         if _follows_suspicious_primary(checkup, node, view):
-            yield Issue(
+            yield FindingDraft(
                 node.name,
                 f"it has no password, and was made a replica of {view.primary}, a public address with an unusual port "
                 "that never sent data (INFO replication)",

@@ -6,7 +6,7 @@ from collections.abc import Iterator, Sequence
 
 from redkeep.doctor.rulehelpers.commands import cli, set_and_save, set_on_each
 from redkeep.doctor.rulehelpers.machines import machines
-from redkeep.doctor.rulehelpers.registry import Fix, Issue, rule
+from redkeep.doctor.rulehelpers.registry import FindingDraft, Fix, rule
 from redkeep.model.checkup import Checkup, Node, number
 from redkeep.model.finding import Command, listed
 from redkeep.model.sizes import duration, human
@@ -27,7 +27,7 @@ def _limit(node: Node, default: int = 0) -> int:
 
 
 @rule("memory-full", "error")
-def memory_full(checkup: Checkup) -> Iterator[Issue]:
+def memory_full(checkup: Checkup) -> Iterator[FindingDraft]:
     """Eviction is normal for a cache, unless no key is left to evict, or most memory is not used for keys."""
     for node, view in checkup.primaries:
         limit, policy = _limit(node), view.info.get("maxmemory_policy", "")
@@ -43,11 +43,11 @@ def memory_full(checkup: Checkup) -> Iterator[Issue]:
         if evicts:
             if overhead:
                 why = "Keys are evicted to make room for this. When none is left, writes are refused (OOM)."
-                yield Issue(node.name, f"maxmemory is {human(limit)}{overhead}", fix, why, "warning")
+                yield FindingDraft(node.name, f"maxmemory is {human(limit)}{overhead}", fix, why, "warning")
             continue
         # buffers of the refused writes are free again, so a full server shows a little less than its limit
         full = used >= limit or (used >= limit * _FULL and "errorstat_OOM" in view.info)
-        yield Issue(
+        yield FindingDraft(
             node.name,
             f"Memory is {'full' if full else f'{used / limit:.0%} full'}: {human(used)} of maxmemory {human(limit)}, "
             f"maxmemory-policy {policy} (INFO memory){no_ttl}{overhead}",
@@ -127,12 +127,12 @@ def _available_bytes(checkup: Checkup, nodes: list[Node]) -> int:
 
 
 @rule("evicting-jobs", "error")
-def evicting_jobs(checkup: Checkup) -> Iterator[Issue]:
+def evicting_jobs(checkup: Checkup) -> Iterator[FindingDraft]:
     for node, view in checkup.primaries:
         policy, evicted = view.info.get("maxmemory_policy", ""), number(view.info.get("evicted_keys"))
         if not evicted or policy == "noeviction" or not node.details.queues:
             continue
-        yield Issue(
+        yield FindingDraft(
             node.name,
             f"{evicted} keys evicted since its start, maxmemory-policy {policy} (INFO); keys of "
             f"{listed(node.details.queues)} are on this server (SCAN)",
@@ -169,7 +169,7 @@ _DAY_S, _RESTART_S = 86_400, 600
 
 
 @rule("oom-killed", "error", needs=("process",))
-def oom_killed(checkup: Checkup) -> Iterator[Issue]:
+def oom_killed(checkup: Checkup) -> Iterator[FindingDraft]:
     for node, view in checkup.servers:
         ago = node.process.oom_killed if node.process else None
         if ago is None or ago > _DAY_S:
@@ -185,7 +185,7 @@ def oom_killed(checkup: Checkup) -> Iterator[Issue]:
         elif not checkup.spec:
             commands = _set_limit(checkup, [node], _available_bytes(checkup, [node]))
             fix = "limit its memory, so that it refuses writes instead:", *commands
-        yield Issue(
+        yield FindingDraft(
             node.name,
             f"the kernel killed the server {duration(ago)} ago, because the host had no memory left (dmesg); it was "
             "started again",
@@ -195,13 +195,13 @@ def oom_killed(checkup: Checkup) -> Iterator[Issue]:
 
 
 @rule("maxmemory-unset", "warning")
-def maxmemory_unset(checkup: Checkup) -> Iterator[Issue]:
+def maxmemory_unset(checkup: Checkup) -> Iterator[FindingDraft]:
     unlimited = [(n, v) for n, v in checkup.servers if _limit(n, default=-1) == 0]
     if unlimited:
         nodes = [n for n, _ in unlimited]
         used = max(v.memory for _, v in unlimited)
         source = "CONFIG GET" if all(n.setting("maxmemory") for n in nodes) else "INFO memory"
-        yield Issue(
+        yield FindingDraft(
             listed(nodes),
             f"maxmemory 0 ({source}); up to {human(used)} in use (INFO memory)",
             "write maxmemory into the deployment file, then run redkeep apply"
@@ -225,14 +225,14 @@ def _set_limit(checkup: Checkup, nodes: list[Node], limit: int) -> Sequence[str]
 
 
 @rule("maxmemory-over-host", "error", needs=("host",))
-def maxmemory_over_host(checkup: Checkup) -> Iterator[Issue]:
+def maxmemory_over_host(checkup: Checkup) -> Iterator[FindingDraft]:
     for machine in machines(checkup):
         limits = [(n, _limit(n)) for n, _ in machine.servers]
         total = sum(limit for _, limit in limits)
         if total <= machine.facts.memory * MEMORY_SHARE:
             continue
         limited = [n for n, limit in limits if limit]
-        yield Issue(
+        yield FindingDraft(
             machine.name,
             f"maxmemory of {len(limits)} server{'s' * (len(limits) != 1)} adds up to {human(total)} (CONFIG GET); the "
             f"host has {human(machine.facts.memory)} (/proc/meminfo), of which a quarter is for forks and buffers",

@@ -7,7 +7,7 @@ from collections.abc import Iterator, Sequence
 
 from redkeep.doctor.rulehelpers.commands import RESTART_ORDER
 from redkeep.doctor.rulehelpers.machines import HostCommand, Machine, machines
-from redkeep.doctor.rulehelpers.registry import Fix, Issue, rule
+from redkeep.doctor.rulehelpers.registry import FindingDraft, Fix, rule
 from redkeep.model.checkup import Checkup, Node, number
 from redkeep.model.finding import Command, by_key, listed
 from redkeep.model.sizes import human
@@ -22,7 +22,7 @@ _MAX_BACKLOG = 65_535
 
 
 @rule("overcommit", "warning", needs=("host",))
-def overcommit(checkup: Checkup) -> Iterator[Issue]:
+def overcommit(checkup: Checkup) -> Iterator[FindingDraft]:
     name = "vm.overcommit_memory"
     affected = [m for m in machines(checkup) if m.servers and m.facts.kernel.get(name) in ("0", "2")]
     script = f"sysctl -q -w {name}=1; echo {name} = 1 >/etc/sysctl.d/90-redkeep-check.conf"
@@ -30,7 +30,7 @@ def overcommit(checkup: Checkup) -> Iterator[Issue]:
 
 
 @rule("transparent-huge-pages", "warning", needs=("host",))
-def transparent_huge_pages(checkup: Checkup) -> Iterator[Issue]:
+def transparent_huge_pages(checkup: Checkup) -> Iterator[FindingDraft]:
     def opts_out(node: Node) -> bool:
         """Servers can switch huge pages off for themselves."""
         return bool(node.process and node.process.huge_pages is False) or node.setting("disable-thp") == "yes"
@@ -44,12 +44,12 @@ def transparent_huge_pages(checkup: Checkup) -> Iterator[Issue]:
 
 def _kernel_issues(
     checkup: Checkup, name: str, file: str, affected: list[Machine], script: str, next_step: str = ""
-) -> Iterator[Issue]:
+) -> Iterator[FindingDraft]:
     groups = by_key(
         ((m.facts.kernel[name], m.facts.root and f"{name}:read-only" in m.facts.kernel), m) for m in affected
     )
     for (value, read_only), hosts in groups.items():
-        yield Issue(
+        yield FindingDraft(
             listed(m.name for m in hosts),
             f"{name} {value} ({file})",
             _as_root(checkup, hosts, script, next_step),
@@ -59,7 +59,7 @@ def _kernel_issues(
 
 
 @rule("swapping", "warning", needs=("process",))
-def swapping(checkup: Checkup) -> Iterator[Issue]:
+def swapping(checkup: Checkup) -> Iterator[FindingDraft]:
     for machine in machines(checkup):
         swapped = {node.name: node.process.swapped or 0 for node, _ in machine.servers if node.process}
         if large := [f"{human(size)} of {name}" for name, size in swapped.items() if size >= _MIN_SWAP_BYTES]:
@@ -68,11 +68,11 @@ def swapping(checkup: Checkup) -> Iterator[Issue]:
                 f"swapped out: {listed(large)} (VmSwap in /proc/PID/status); vm.swappiness {swappiness}"
             )
             advice = "add memory to the host or run fewer servers on it, then run there:"
-            yield Issue(machine.name, evidence, (advice, Command("sysctl -w vm.swappiness=1")))
+            yield FindingDraft(machine.name, evidence, (advice, Command("sysctl -w vm.swappiness=1")))
 
 
 @rule("listen-backlog", "warning", needs=("host", "config"))
-def listen_backlog(checkup: Checkup) -> Iterator[Issue]:
+def listen_backlog(checkup: Checkup) -> Iterator[FindingDraft]:
     name = "net.core.somaxconn"
     for machine in machines(checkup):
         limit = machine.facts.kernel.get(name, "")
@@ -82,7 +82,7 @@ def listen_backlog(checkup: Checkup) -> Iterator[Issue]:
             largest = max(wanted.values())
             script = f"sysctl -q -w {name}={largest}; echo {name} = {largest} >/etc/sysctl.d/90-redkeep-check-backlog.conf"
             next_step = f"then {RESTART_ORDER}. Or write tcp-backlog {limit} into their files"
-            yield Issue(
+            yield FindingDraft(
                 machine.name,
                 f"{name} {limit} (/proc/sys/net/core/somaxconn), and tcp-backlog {largest} of {listed(capped)} (CONFIG GET)",
                 _as_root(checkup, [machine], script, next_step),
@@ -91,7 +91,7 @@ def listen_backlog(checkup: Checkup) -> Iterator[Issue]:
 
 
 @rule("file-limit", "warning", needs=("process", "config"))
-def file_limit(checkup: Checkup) -> Iterator[Issue]:
+def file_limit(checkup: Checkup) -> Iterator[FindingDraft]:
     groups: dict[tuple[int, int, int], list[Node]] = defaultdict(list)
     for node, _ in checkup.servers:
         process, running = node.process, number(node.setting("maxclients"), -1)
@@ -103,7 +103,7 @@ def file_limit(checkup: Checkup) -> Iterator[Issue]:
             groups[process.open_files, running, wanted].append(node)
     for (files, lowered, asked), nodes in groups.items():
         unit = next((n.process.supervisor for n in nodes if n.process and n.process.supervisor), "its unit")
-        yield Issue(
+        yield FindingDraft(
             listed(nodes),
             f"{files} open files allowed (/proc/PID/limits), so maxclients is {lowered} (CONFIG GET) instead of {asked}",
             f"set LimitNOFILE={asked + _RESERVED_FDS} or more in {unit} (systemctl edit), or raise ulimit -n, "
@@ -112,10 +112,10 @@ def file_limit(checkup: Checkup) -> Iterator[Issue]:
 
 
 @rule("clock-skew", "warning", needs=("host",))
-def clocks(checkup: Checkup) -> Iterator[Issue]:
+def clocks(checkup: Checkup) -> Iterator[FindingDraft]:
     if skew := clock_skew({m.name: m.facts for m in machines(checkup)}):
         fix = f"on {skew.fast} and {skew.slow}, use chrony or run:", Command("timedatectl set-ntp true")
-        yield Issue(skew.fast, f"{skew} (date on both)", fix)
+        yield FindingDraft(skew.fast, f"{skew} (date on both)", fix)
 
 
 def _as_root(checkup: Checkup, on: Sequence[Machine], script: str, next_step: str = "") -> Fix:

@@ -8,16 +8,16 @@ from collections.abc import Iterator
 from redkeep.doctor.rulehelpers.addresses import at_address, listen_setting, listens_to_others
 from redkeep.doctor.rulehelpers.commands import NEW_PASSWORD, config_file_of, loop_cli, shell_loop
 from redkeep.doctor.rulehelpers.logins import acl_users, locked_by_protected_mode
-from redkeep.doctor.rulehelpers.registry import Fix, Issue, rule
+from redkeep.doctor.rulehelpers.registry import FindingDraft, Fix, rule
 from redkeep.model.checkup import Checkup, Node
 from redkeep.model.engine import Capability
 from redkeep.model.finding import by_key, listed
-from redkeep.planning.analysis.passwords import COMMON_DIGESTS, weakness
-from redkeep.planning.analysis.trust import is_loopback
+from redkeep.model.privateranges import is_loopback
+from redkeep.observe.passwordstrength import COMMON_DIGESTS, weakness
 
 
 @rule("no-password", "error")
-def no_password(checkup: Checkup) -> Iterator[Issue]:
+def no_password(checkup: Checkup) -> Iterator[FindingDraft]:
     for node in checkup.nodes:
         visit = checkup.visit(node)
         if visit is None or not visit.allows_anonymous or locked_by_protected_mode(node):
@@ -34,7 +34,7 @@ def no_password(checkup: Checkup) -> Iterator[Issue]:
         were = "were" if len(answered) > 1 else "was"
         # in Redkeep deployments, anonymous clients of a Sentinel can only look up the primary
         intended = checkup.spec and checkup.spec.sentinel_auth == "none" and not checkup.spec.adopted
-        yield Issue(
+        yield FindingDraft(
             node.name,
             f"{settings}{' and '.join(answered)} without a password {were} answered{at_address(node)}",
             _password_fix(checkup, node),
@@ -70,10 +70,10 @@ def _password_fix(checkup: Checkup, node: Node) -> Fix:
 
 
 @rule("weak-password", "warning")
-def weak_password(checkup: Checkup) -> Iterator[Issue]:
+def weak_password(checkup: Checkup) -> Iterator[FindingDraft]:
     weak = by_key((reason, node) for node in checkup.nodes if (reason := _weakness(checkup, node)))
     for reason, nodes in weak.items():
-        yield Issue(listed(nodes), reason, _weak_password_fix(checkup, reason))
+        yield FindingDraft(listed(nodes), reason, _weak_password_fix(checkup, reason))
 
 
 def _weak_password_fix(checkup: Checkup, reason: str) -> Fix:

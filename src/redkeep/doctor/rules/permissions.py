@@ -4,20 +4,20 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
+from redkeep.doctor.rulehelpers.aclrights import AclUser, harmless, permitted
 from redkeep.doctor.rulehelpers.commands import cli, save_users
 from redkeep.doctor.rulehelpers.logins import acl_users, grant_fix
-from redkeep.doctor.rulehelpers.registry import Fix, Issue, rule
+from redkeep.doctor.rulehelpers.registry import FindingDraft, Fix, rule
 from redkeep.model.application import alternative_to
 from redkeep.model.checkup import Checkup, Node
 from redkeep.model.finding import by_key, listed
-from redkeep.planning.analysis.aclrights import AclUser, harmless, permitted
 
 #: Commands that applications do not need, and that can take over or stop a server.
 _DANGEROUS = ("config", "module", "debug", "replicaof", "shutdown")
 
 
 @rule("dangerous-commands", "warning", needs=("acl",))
-def dangerous_commands(checkup: Checkup) -> Iterator[Issue]:
+def dangerous_commands(checkup: Checkup) -> Iterator[FindingDraft]:
     for node, view in checkup.servers:
         existing = [c for c in _DANGEROUS if node.details.commands is None or c in node.details.commands]
         accounts = _application_users(node)
@@ -26,7 +26,7 @@ def dangerous_commands(checkup: Checkup) -> Iterator[Issue]:
             yield _too_many_rights(checkup, node, list(accounts), allowed)
         elif view.engine.version.major < 6 and existing:
             commands = listed(existing).upper()
-            yield Issue(
+            yield FindingDraft(
                 node.name,
                 f"all clients may run {commands} (COMMAND INFO)",
                 f"add rename-command for each of {commands} to the configuration file. "
@@ -34,7 +34,7 @@ def dangerous_commands(checkup: Checkup) -> Iterator[Issue]:
             )
 
 
-def _too_many_rights(checkup: Checkup, node: Node, names: list[str], allowed: list[str]) -> Issue:
+def _too_many_rights(checkup: Checkup, node: Node, names: list[str], allowed: list[str]) -> FindingDraft:
     """CONFIG REWRITE stays allowed: it saves this change, and Sentinels need it in every failover."""
     evidence = (
         f"the user{'s' * (len(names) > 1)} {listed(names)} may run {listed(allowed).upper()} (ACL LIST)"
@@ -46,7 +46,7 @@ def _too_many_rights(checkup: Checkup, node: Node, names: list[str], allowed: li
     needed = f"Sentinels log in as {listed(shared)} and need REPLICAOF"
     advice = f"{needed}: give them their own user: redkeep explain dangerous-commands"
     if not revoked:
-        return Issue(node.name, evidence, advice, accepted=needed)
+        return FindingDraft(node.name, evidence, advice, accepted=needed)
     rights = [r for c in revoked for r in ((f"-{c}", "+config|rewrite") if c == "config" else (f"-{c}",))]
     fix = (
         f"this also affects you if you log in as {listed(names)}; ACL SETUSER {names[0]} +@all undoes it:",
@@ -54,7 +54,7 @@ def _too_many_rights(checkup: Checkup, node: Node, names: list[str], allowed: li
         save_users(checkup, node),
         *([advice] if revoked != allowed else []),
     )
-    return Issue(node.name, evidence, fix)
+    return FindingDraft(node.name, evidence, fix)
 
 
 def _application_users(node: Node) -> dict[str, AclUser]:
@@ -70,7 +70,7 @@ _DAY_S = 86_400
 
 
 @rule("refused-command", "info")
-def refused_command(checkup: Checkup) -> Iterator[Issue]:
+def refused_command(checkup: Checkup) -> Iterator[FindingDraft]:
     groups = by_key(
         ((denial.user, bool(alternative_to(denial.what))), (node, denial))
         for node, _ in checkup.servers
@@ -86,7 +86,7 @@ def refused_command(checkup: Checkup) -> Iterator[Issue]:
         )
         minutes = min(denial.seconds_ago for _, denial in denials) // 60
         alternatives = dict.fromkeys(alternative_to(c).replace("this", "the deployment") for c in counts)
-        yield Issue(
+        yield FindingDraft(
             "deployment",
             f"refused to the user {user}: {summary}, the last time {minutes:.0f} min ago (ACL LOG)",
             list(alternatives) if has_alternative else _allow_fix(checkup, denials[0][0], user, list(counts)),

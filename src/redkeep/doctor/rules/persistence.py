@@ -8,21 +8,25 @@ from collections.abc import Iterator
 
 from redkeep.doctor.rulehelpers.commands import cli, on_host, set_now
 from redkeep.doctor.rulehelpers.promotion import replace_primary
-from redkeep.doctor.rulehelpers.registry import Fix, Issue, rule
+from redkeep.doctor.rulehelpers.registry import FindingDraft, Fix, rule
+from redkeep.doctor.rulehelpers.startfailures import (
+    DEFAULT_DATA_DIR,
+    allow_write_command,
+    is_dedicated_folder,
+)
 from redkeep.doctor.rules.intrusion import signs_in_settings
 from redkeep.model.checkup import Checkup, Node, number
 from redkeep.model.finding import Command
 from redkeep.model.process import Disk
 from redkeep.model.sizes import duration, human
 from redkeep.model.topology import NodeView
-from redkeep.planning.analysis.startfailures import DEFAULT_DATA_DIR, allow_write_command, is_dedicated_folder
 
 #: A disk with less free space counts as full.
 _MIN_FREE_BYTES = 1024**2
 
 
 @rule("persistence-failing", "error")
-def persistence_failing(checkup: Checkup) -> Iterator[Issue]:
+def persistence_failing(checkup: Checkup) -> Iterator[FindingDraft]:
     for node, view in checkup.servers:
         failed = list(_failures(checkup, node, view))
         if not failed:
@@ -35,7 +39,7 @@ def persistence_failing(checkup: Checkup) -> Iterator[Issue]:
             consequence = "Writes are refused until saving works again (MISCONF)."
         if not _full_disk(node) and (reason := _reason(node)):
             failed.append(f"its log says: {reason}")
-        yield Issue(
+        yield FindingDraft(
             node.name,
             "; ".join(failed),
             (refusing and _failover_fix(checkup, node, view)) or _persistence_fix(checkup, node),

@@ -7,7 +7,7 @@ from collections.abc import Iterator
 
 from redkeep.doctor.rulehelpers.commands import cli, explain_command
 from redkeep.doctor.rulehelpers.machines import host_name
-from redkeep.doctor.rulehelpers.registry import Fix, Issue, rule
+from redkeep.doctor.rulehelpers.registry import FindingDraft, Fix, rule
 from redkeep.model.checkup import Checkup, Node
 from redkeep.model.finding import by_key, listed
 from redkeep.planning.placing.placement import majority
@@ -21,7 +21,7 @@ def _host_or_zone(checkup: Checkup, node: Node, domain: str) -> str:
 
 
 @rule("colocated-replica", "error")
-def colocated_replica(checkup: Checkup) -> Iterator[Issue]:
+def colocated_replica(checkup: Checkup) -> Iterator[FindingDraft]:
     groups: dict[tuple[str, str], list[list[Node]]] = defaultdict(list)
     for primary, _ in checkup.primaries:
         shard = checkup.shard_of(primary)
@@ -32,7 +32,7 @@ def colocated_replica(checkup: Checkup) -> Iterator[Issue]:
                 break
     for (domain, place), shards in groups.items():
         parts = [f"{primary} and its replica {listed(replicas)}" for primary, *replicas in shards]
-        yield Issue(
+        yield FindingDraft(
             listed(shard[0] for shard in shards),
             f"on {domain} {place}: {listed(parts, between='; ')}",
             _colocation_fix(checkup, domain, shards[0][0]),
@@ -52,16 +52,16 @@ def _colocation_fix(checkup: Checkup, domain: str, primary: Node) -> Fix:
 
 
 @rule("host-majority", "warning", needs=("cluster",))
-def host_majority(checkup: Checkup) -> Iterator[Issue]:
+def host_majority(checkup: Checkup) -> Iterator[FindingDraft]:
     yield from _majority_in(checkup, "host")
 
 
 @rule("zone-majority", "warning", needs=("cluster",))
-def zone_majority(checkup: Checkup) -> Iterator[Issue]:
+def zone_majority(checkup: Checkup) -> Iterator[FindingDraft]:
     yield from _majority_in(checkup, "zone")
 
 
-def _majority_in(checkup: Checkup, domain: str) -> Iterator[Issue]:
+def _majority_in(checkup: Checkup, domain: str) -> Iterator[FindingDraft]:
     voters = [n for n, view in checkup.primaries if view.cluster and view.cluster.me.slots]
     if not any(map(checkup.replicas_of, voters)):
         return  # without replicas, there is no failover to vote on
@@ -85,4 +85,4 @@ def _majority_in(checkup: Checkup, domain: str) -> Iterator[Issue]:
             f"{len(primaries)} of {len(voters)} primaries are there: {listed(primaries)}; without them {left} are left, "
             f"and {needed} must agree (CLUSTER NODES)"
         )
-        yield Issue(f"{domain} {place}", evidence, fix)
+        yield FindingDraft(f"{domain} {place}", evidence, fix)

@@ -9,7 +9,7 @@ from functools import partial
 
 from redkeep.doctor.repairs.sentinels import set_quorum
 from redkeep.doctor.rulehelpers.commands import cli, on_host
-from redkeep.doctor.rulehelpers.registry import Issue, rule
+from redkeep.doctor.rulehelpers.registry import FindingDraft, rule
 from redkeep.doctor.rulehelpers.sentinelfixes import SENTINELS_BY_APPLY, quorum_fix
 from redkeep.doctor.rulehelpers.sentinelgroups import monitored_primaries, sentinel_groups
 from redkeep.model.checkup import Checkup, Node
@@ -19,16 +19,18 @@ from redkeep.planning.quorum import votes
 
 
 @rule("quorum-too-low", "warning", needs=("sentinel",))
-def quorum_too_low(checkup: Checkup) -> Iterator[Issue]:
+def quorum_too_low(checkup: Checkup) -> Iterator[FindingDraft]:
     yield from _wrong_quorums(checkup, "quorum-too-low", lambda quorum, needed: quorum < needed)
 
 
 @rule("quorum-too-high", "warning", needs=("sentinel",))
-def quorum_too_high(checkup: Checkup) -> Iterator[Issue]:
+def quorum_too_high(checkup: Checkup) -> Iterator[FindingDraft]:
     yield from _wrong_quorums(checkup, "quorum-too-high", lambda quorum, needed: quorum > needed)
 
 
-def _wrong_quorums(checkup: Checkup, rule_id: str, is_wrong: Callable[[int, int], bool]) -> Iterator[Issue]:
+def _wrong_quorums(
+    checkup: Checkup, rule_id: str, is_wrong: Callable[[int, int], bool]
+) -> Iterator[FindingDraft]:
     groups = by_key(
         ((quorum, len(group.voters)), (group, nodes))
         for group in sentinel_groups(checkup)
@@ -38,7 +40,7 @@ def _wrong_quorums(checkup: Checkup, rule_id: str, is_wrong: Callable[[int, int]
         if is_wrong(quorum, group.majority)
     )
     for (quorum, count), members in groups.items():
-        yield Issue(
+        yield FindingDraft(
             listed(group.name for group, _ in members),
             f"quorum {quorum} at {listed(n for _, nodes in members for n in nodes)} (SENTINEL MASTER); there are {count} "
             f"Sentinels, and a majority is {majority(count)}",
@@ -48,7 +50,7 @@ def _wrong_quorums(checkup: Checkup, rule_id: str, is_wrong: Callable[[int, int]
 
 
 @rule("quorum-unreachable", "error", needs=("sentinel",))
-def quorum_unreachable(checkup: Checkup) -> Iterator[Issue]:
+def quorum_unreachable(checkup: Checkup) -> Iterator[FindingDraft]:
     groups: dict[tuple[str, str], list[Node]] = defaultdict(list)
     for node, entry in checkup.monitored:
         up, voters, needed = votes(entry)
@@ -58,7 +60,7 @@ def quorum_unreachable(checkup: Checkup) -> Iterator[Issue]:
             groups[entry.name, evidence].append(node)
     if clones := _clones(checkup):
         commands = [line for node in clones[1:] for line in _new_id(checkup, node)]
-        yield Issue(
+        yield FindingDraft(
             listed(clones),
             "these Sentinels have the same ID (SENTINEL MYID): their file was copied, including the sentinel myid line",
             ("give all but one Sentinel a new ID:", *commands),
@@ -74,7 +76,7 @@ def quorum_unreachable(checkup: Checkup) -> Iterator[Issue]:
             cli(checkup, nodes[0], "SENTINEL", "CKQUORUM", name),
         )
         fix = SENTINELS_BY_APPLY if checkup.spec else by_hand
-        yield Issue(name, f"according to {listed(nodes)}: {evidence} (SENTINEL SENTINELS {name})", fix)
+        yield FindingDraft(name, f"according to {listed(nodes)}: {evidence} (SENTINEL SENTINELS {name})", fix)
 
 
 def _clones(checkup: Checkup) -> list[Node]:

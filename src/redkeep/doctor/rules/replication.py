@@ -10,18 +10,18 @@ from functools import partial
 from redkeep.doctor.repairs.replication import save_replicaof
 from redkeep.doctor.rulehelpers.commands import cli, set_on_each
 from redkeep.doctor.rulehelpers.logins import login_error
-from redkeep.doctor.rulehelpers.registry import Fix, Issue, rule
+from redkeep.doctor.rulehelpers.registry import FindingDraft, Fix, rule
 from redkeep.doctor.rulehelpers.startadvice import start_advice
 from redkeep.doctor.rulehelpers.timeouts import detection_seconds
 from redkeep.model.checkup import Checkup, Node, number
 from redkeep.model.finding import by_key, listed
 from redkeep.model.sizes import duration, human
 from redkeep.model.topology import Address, NodeView, ReplicaLine
-from redkeep.planning.analysis.replicationrate import BACKLOG_S, MAX_LAG_BYTES, write_rate
+from redkeep.observe.replicationrate import BACKLOG_S, MAX_LAG_BYTES, write_rate
 
 
 @rule("replication-broken", "error")
-def replication_broken(checkup: Checkup) -> Iterator[Issue]:
+def replication_broken(checkup: Checkup) -> Iterator[FindingDraft]:
     groups = by_key(
         (_link_problem(checkup, node, view, view.primary), (node, view.primary))
         for node, view in checkup.replicas
@@ -31,7 +31,7 @@ def replication_broken(checkup: Checkup) -> Iterator[Issue]:
         seconds = [node.info.get("master_link_down_since_seconds", "") for node, _ in links]
         since = ", ".join(dict.fromkeys(f"{s} s" for s in seconds if s not in ("", "-1")))
         down_for = f", down for {since}" if since else ""
-        yield Issue(
+        yield FindingDraft(
             listed(node for node, _ in links),
             f"master_link_status down{down_for} (INFO replication); {problem}",
             _WAIT_FOR_SYNC if problem == _SYNCING else _link_fix(checkup, *links[0]),
@@ -98,7 +98,7 @@ def _link_fix(checkup: Checkup, node: Node, address: Address) -> Fix:
 
 
 @rule("replication-not-persisted", "error", needs=("process",))
-def replication_not_persisted(checkup: Checkup) -> Iterator[Issue]:
+def replication_not_persisted(checkup: Checkup) -> Iterator[FindingDraft]:
     groups: dict[str, list[Node]] = defaultdict(list)
     no_line = "its file has no replicaof"
     for node, view in checkup.replicas:
@@ -116,7 +116,7 @@ def replication_not_persisted(checkup: Checkup) -> Iterator[Issue]:
             groups["it was started without a file"].append(node)
     for evidence, nodes in groups.items():
         files = listed(n.process.config_file for n in nodes if n.process and n.process.config_file)
-        yield Issue(
+        yield FindingDraft(
             listed(nodes),
             f"{evidence} ({files or 'INFO server: config_file'}), role slave (INFO replication)",
             [cli(checkup, node, "CONFIG", "REWRITE") for node in nodes]
@@ -137,7 +137,7 @@ _IN_FLIGHT_S = 3
 
 
 @rule("replication-lag", "warning")
-def replication_lag(checkup: Checkup) -> Iterator[Issue]:
+def replication_lag(checkup: Checkup) -> Iterator[FindingDraft]:
     for primary, view in checkup.primaries:
         allowed = number(primary.setting("min-replicas-max-lag"), _LAG_S) or _LAG_S
         rate = write_rate(primary, view)
@@ -151,7 +151,7 @@ def replication_lag(checkup: Checkup) -> Iterator[Issue]:
             # do not suggest min-replicas-to-write: the primary would refuse all writes while the replica lags
             advice = "find the cause of the lag: the replica's CPU or disk, the network to the primary, or slow commands"
             fix = (f"{advice}:", cli(checkup, replica, "SLOWLOG", "GET", "10")) if replica else (advice,)
-            yield Issue(
+            yield FindingDraft(
                 str(replica or line.address),
                 f"{human(behind)} behind {primary.name}, last report {line.lag} s ago (INFO replication of "
                 f"{primary.name}: offset {line.offset} of {view.offset}, lag {line.lag})",
@@ -187,14 +187,14 @@ LARGEST_BACKLOG = 256 * 1024**2
 
 
 @rule("backlog-too-small", "warning")
-def backlog_too_small(checkup: Checkup) -> Iterator[Issue]:
+def backlog_too_small(checkup: Checkup) -> Iterator[FindingDraft]:
     for primary, view in checkup.primaries:
         backlog, rate = number(view.info.get("repl_backlog_size")), write_rate(primary, view)
         if not view.replicas or not 0 < backlog < rate * BACKLOG_S:
             continue
         wanted = int(max(1024**2, 2 ** math.ceil(math.log2(rate * BACKLOG_S * _HEADROOM))))
         nodes = [n for n in checkup.shard_of(primary) if number(n.setting("repl-backlog-size")) < wanted]
-        yield Issue(
+        yield FindingDraft(
             primary.name,
             f"repl-backlog-size {human(backlog)} holds {backlog / rate:.0f} s: {human(int(rate))} are written each second "
             f"(INFO replication twice, {primary.details.sample_seconds:.1f} s apart)",
@@ -218,7 +218,7 @@ def _backlog_fix(checkup: Checkup, nodes: list[Node], wanted: int) -> Fix:
 
 
 @rule("write-safety", "info", needs=("config",))
-def write_safety(checkup: Checkup) -> Iterator[Issue]:
+def write_safety(checkup: Checkup) -> Iterator[FindingDraft]:
     groups = by_key(
         (_unguarded_writes(node), node) for node, _ in checkup.primaries if checkup.has_replicas(node)
     )
@@ -227,7 +227,7 @@ def write_safety(checkup: Checkup) -> Iterator[Issue]:
         cut_off = "for as long as it is cut off"
         if nodes[0].cluster and (seconds := detection_seconds(checkup, nodes[0])):
             cut_off = f"for up to {duration(seconds)} (cluster-node-timeout)"
-        yield Issue(
+        yield FindingDraft(
             listed(nodes),
             evidence,
             (*_safety_fix(checkup, nodes), "to protect a single write, send WAIT 1 100 after it"),

@@ -18,7 +18,7 @@ from redkeep.doctor.rulehelpers.logins import (
     refused_sentinels,
     refuses_password,
 )
-from redkeep.doctor.rulehelpers.registry import Fix, Issue, rule
+from redkeep.doctor.rulehelpers.registry import FindingDraft, Fix, rule
 from redkeep.doctor.rulehelpers.sentinelfixes import sentinel_password_fix
 from redkeep.doctor.rulehelpers.sentinelgroups import sentinel_nodes
 from redkeep.model.checkup import Checkup, Node
@@ -27,7 +27,7 @@ from redkeep.model.topology import NodeView
 
 
 @rule("primary-cannot-rejoin", "error", needs=("config",))
-def primary_cannot_rejoin(checkup: Checkup) -> Iterator[Issue]:
+def primary_cannot_rejoin(checkup: Checkup) -> Iterator[FindingDraft]:
     groups: dict[tuple[str, str], list[tuple[Node, Node]]] = defaultdict(list)
     for primary, _ in checkup.primaries:
         login = login_of(primary)
@@ -43,7 +43,7 @@ def primary_cannot_rejoin(checkup: Checkup) -> Iterator[Issue]:
         refusing = f"{listed(successor for _, successor in pairs)}, the next primary"
         if all(successor is primary for primary, successor in pairs):
             refusing = "its replicas could not be asked, but the server itself would refuse this login"
-        yield Issue(
+        yield FindingDraft(
             listed(primaries),
             f"{login_text} (CONFIG GET masterauth); {refusing}: {reason}",
             _login_fix(checkup, primaries, reason),
@@ -80,7 +80,7 @@ def _login_fix(checkup: Checkup, nodes: list[Node], reason: str) -> Fix:
 
 
 @rule("replication-auth", "error", needs=("config",))
-def replication_auth(checkup: Checkup) -> Iterator[Issue]:
+def replication_auth(checkup: Checkup) -> Iterator[FindingDraft]:
     groups = by_key(
         ((str(login_of(node)), reason, view.link_up), (node, primary))
         for node, view in checkup.replicas
@@ -89,7 +89,7 @@ def replication_auth(checkup: Checkup) -> Iterator[Issue]:
     for (login_text, reason, link_up), pairs in groups.items():
         nodes = [node for node, _ in pairs]
         state = "the current link still works, but a reconnect would fail" if link_up else "the link is down"
-        yield Issue(
+        yield FindingDraft(
             listed(nodes),
             f"{login_text} (CONFIG GET masterauth); its primary {listed(p for _, p in pairs)}: {reason}; {state}",
             _login_fix(checkup, nodes, reason),
@@ -102,7 +102,7 @@ def replication_auth(checkup: Checkup) -> Iterator[Issue]:
         if replicas := _replicas_with_old_password(checkup, primary, view):
             shard = [primary, *replicas]
             explained += shard
-            yield Issue(
+            yield FindingDraft(
                 primary.name,
                 "its password was changed on one side: it has no connected replica (INFO replication), and "
                 f"{listed(replicas)} refused the password that it accepts (WRONGPASS)",
@@ -153,9 +153,9 @@ def _set_to_password(checkup: Checkup, node: Node, name: str) -> Command:
     return Command(f'{cli(checkup, node, "CONFIG", "SET", name)} "$REDISCLI_AUTH"')
 
 
-def _refused_sentinels_issue(checkup: Checkup, refusals: list[RefusedSentinel]) -> Issue:
+def _refused_sentinels_issue(checkup: Checkup, refusals: list[RefusedSentinel]) -> FindingDraft:
     sentinels, name, server = [r.sentinel for r in refusals], refusals[0].name, refusals[0].server
-    return Issue(
+    return FindingDraft(
         listed(sentinels),
         f"these Sentinels cannot log in to {listed(r.server for r in refusals)}: no valid reply for "
         f"{max(r.milliseconds for r in refusals) // 1000} s (last-ok-ping-reply of SENTINEL MASTER {name})",

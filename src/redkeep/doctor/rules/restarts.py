@@ -6,15 +6,15 @@ from collections import defaultdict
 from collections.abc import Iterator
 
 from redkeep.doctor.rulehelpers.commands import cli, on_host, set_now
-from redkeep.doctor.rulehelpers.registry import Fix, Issue, rule
+from redkeep.doctor.rulehelpers.registry import FindingDraft, Fix, rule
 from redkeep.doctor.rulehelpers.startadvice import start_risks_data
+from redkeep.doctor.rulehelpers.startfailures import restart_command, start_failure
 from redkeep.doctor.rulehelpers.timeouts import detection_seconds
 from redkeep.doctor.rules.hostdown import down_issue
 from redkeep.model.checkup import Checkup, Node
 from redkeep.model.finding import Command, by_key, listed
 from redkeep.model.process import ProcessFacts
 from redkeep.model.sizes import duration
-from redkeep.planning.analysis.startfailures import restart_command, start_failure
 
 #: Time allowed for a failover after the failure is detected. A later restart is safe.
 _ELECTION_S = 5.0
@@ -23,16 +23,16 @@ _INSTANT_SUPERVISORS = ("supervise", "supervisord", "runsv", "circusd", "pm2")
 
 
 @rule("restart-rollback", "warning", needs=("config", "process", "restart"))
-def restart_rollback(checkup: Checkup) -> Iterator[Issue]:
+def restart_rollback(checkup: Checkup) -> Iterator[FindingDraft]:
     yield from _early_restarts(checkup, [node for node, _ in checkup.primaries if node.setting("save")])
 
 
 @rule("empty-restart-wipe", "error", needs=("config", "process", "restart"))
-def empty_restart_wipe(checkup: Checkup) -> Iterator[Issue]:
+def empty_restart_wipe(checkup: Checkup) -> Iterator[FindingDraft]:
     yield from _early_restarts(checkup, [node for node, _ in checkup.primaries if node.setting("save") == ""])
 
 
-def _early_restarts(checkup: Checkup, primaries: list[Node]) -> Iterator[Issue]:
+def _early_restarts(checkup: Checkup, primaries: list[Node]) -> Iterator[FindingDraft]:
     """Reports primaries without AOF that are restarted before a replica can take over. gate.sh prevents the loss."""
     groups = by_key(
         ((node.setting("save") or '""', restarter, node.process.gate), node)
@@ -44,7 +44,7 @@ def _early_restarts(checkup: Checkup, primaries: list[Node]) -> Iterator[Issue]:
         evidence = f"appendonly no, save {save} (CONFIG GET); {restarter}"
         accepted = f"Redkeep's gate ({gate}) checks the other nodes before each start" if gate else ""
         fix = "nothing to do" if gate else _restart_fix(checkup, nodes)
-        yield Issue(listed(nodes), evidence, fix, accepted=accepted)
+        yield FindingDraft(listed(nodes), evidence, fix, accepted=accepted)
 
 
 def _restarter(process: ProcessFacts, detection_s: float | None) -> str:
@@ -81,7 +81,7 @@ def _restart_fix(checkup: Checkup, nodes: list[Node]) -> Fix:
 
 
 @rule("not-supervised", "warning", needs=("process", "restart"))
-def not_supervised(checkup: Checkup) -> Iterator[Issue]:
+def not_supervised(checkup: Checkup) -> Iterator[FindingDraft]:
     groups: dict[tuple[str, str, str], list[Node]] = defaultdict(list)
     for node, _ in checkup.answering:
         if node.process is None:
@@ -111,11 +111,11 @@ def not_supervised(checkup: Checkup) -> Iterator[Issue]:
             fix = f"systemctl edit {unit}: [Service] Restart=always, {delay_advice}. Then run: systemctl enable {unit}"
         groups[evidence, accepted, fix].append(node)
     for (evidence, accepted, fix), nodes in groups.items():
-        yield Issue(listed(nodes), evidence, fix, accepted=accepted)
+        yield FindingDraft(listed(nodes), evidence, fix, accepted=accepted)
 
 
 @rule("start-failed", "error", needs=("host",))
-def start_failed(checkup: Checkup) -> Iterator[Issue]:
+def start_failed(checkup: Checkup) -> Iterator[FindingDraft]:
     for node in checkup.nodes:
         if node.live_view or node.log is None or not node.log.unit:
             continue
@@ -132,4 +132,4 @@ def start_failed(checkup: Checkup) -> Iterator[Issue]:
             fix = (first, later) if isinstance(first, str) else (*first, later)
         unit = f"container {node.log.unit}" if node.log.container else node.log.unit
         status = f"{state.get('ActiveState', 'not active')} ({state.get('SubState', '?')})"
-        yield Issue(node.name, f"{unit} is {status}: {failure.log_line}", fix)
+        yield FindingDraft(node.name, f"{unit} is {status}: {failure.log_line}", fix)

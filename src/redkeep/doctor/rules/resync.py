@@ -6,18 +6,18 @@ import re
 from collections.abc import Iterator
 
 from redkeep.doctor.rulehelpers.commands import set_now, set_on_each
-from redkeep.doctor.rulehelpers.registry import Fix, Issue, rule
+from redkeep.doctor.rulehelpers.registry import FindingDraft, Fix, rule
 from redkeep.doctor.rules.replication import LARGEST_BACKLOG
 from redkeep.model.checkup import Checkup, Node, number
 from redkeep.model.engine import Engine, oldest_that_reads
 from redkeep.model.finding import by_key, listed
 from redkeep.model.sizes import human
 from redkeep.model.topology import NodeView
-from redkeep.planning.analysis.replicationrate import BACKLOG_S, input_rate
+from redkeep.observe.replicationrate import BACKLOG_S, input_rate
 
 
 @rule("cannot-load", "error")
-def cannot_load(checkup: Checkup) -> Iterator[Issue]:
+def cannot_load(checkup: Checkup) -> Iterator[FindingDraft]:
     groups = by_key(
         ((view.engine, primary.live_view.engine), node)
         for node, view in checkup.replicas
@@ -29,7 +29,7 @@ def cannot_load(checkup: Checkup) -> Iterator[Issue]:
                 f"{engine.name} cannot load the data of its primary, {newer.name}: the file format is newer"
             )
             fix = _upgrade_fix(checkup, nodes, engine, newer)
-            yield Issue(listed(nodes), f"{evidence} (INFO server)", fix, about=nodes)
+            yield FindingDraft(listed(nodes), f"{evidence} (INFO server)", fix, about=nodes)
 
 
 def _upgrade_fix(checkup: Checkup, nodes: list[Node], engine: Engine, newer: Engine) -> Fix:
@@ -61,7 +61,7 @@ _TIMEOUT_S = 300
 
 
 @rule("resync-loop", "error")
-def resync_loop(checkup: Checkup) -> Iterator[Issue]:
+def resync_loop(checkup: Checkup) -> Iterator[FindingDraft]:
     for primary, view in checkup.primaries:
         waiting = [
             n for n, v in checkup.replicas_of(primary) if not v.link_up and v.engine.loads_from(view.engine)
@@ -79,13 +79,13 @@ def resync_loop(checkup: Checkup) -> Iterator[Issue]:
                 "without the disk until then:",
                 set_now(checkup, node, "repl-diskless-load", "swapdb"),
             )
-            yield Issue(
+            yield FindingDraft(
                 node.name, f"it cannot write the copy to its disk: {error[0]} (its log)", fix, about=nodes
             )
         elif any(error.re is _TIMED_OUT for _, error in errors):
             seconds = max(number(n.setting("repl-timeout"), 60) for n in nodes)
             fix = set_on_each(checkup, nodes, "repl-timeout", str(max(seconds * 5, _TIMEOUT_S)))
-            yield Issue(
+            yield FindingDraft(
                 listed(waiting or [primary]),
                 f"full syncs are aborted after repl-timeout, {seconds} s (its log); {syncs} were started (sync_full)",
                 ("give the full sync more time:", *fix),
@@ -97,7 +97,7 @@ def resync_loop(checkup: Checkup) -> Iterator[Issue]:
 
 def _repeated_syncs(
     checkup: Checkup, primary: Node, view: NodeView, waiting: list[Node], syncs: int
-) -> Iterator[Issue]:
+) -> Iterator[FindingDraft]:
     """Reports full syncs that the output buffer limit ends, or that fail for a reason that no log has shown."""
     error, disconnects = _last_sync_error(primary), view.info.get("client_output_buffer_limit_disconnections")
     too_many = syncs >= len(view.replicas) + _EXTRA_SYNCS and (waiting or number(disconnects))
@@ -120,7 +120,7 @@ def _repeated_syncs(
         )
     else:
         return
-    yield Issue(listed(waiting or [primary]), evidence, fix, about=(primary, *waiting))
+    yield FindingDraft(listed(waiting or [primary]), evidence, fix, about=(primary, *waiting))
 
 
 def _last_sync_error(node: Node) -> re.Match[str] | None:

@@ -10,7 +10,7 @@ from redkeep.doctor.repairs.sentinels import reset_sentinel
 from redkeep.doctor.rulehelpers.commands import cli, explain_command
 from redkeep.doctor.rulehelpers.dataloss import may_come_back, replicaof_risk, reset_risk
 from redkeep.doctor.rulehelpers.logins import sentinel_setting
-from redkeep.doctor.rulehelpers.registry import Fix, Issue, rule
+from redkeep.doctor.rulehelpers.registry import FindingDraft, Fix, rule
 from redkeep.doctor.rulehelpers.sentinelfixes import monitor_fix, quorum_fix, reset_fix, sentinel_set
 from redkeep.doctor.rulehelpers.sentinelgroups import (
     MIN_SENTINELS,
@@ -28,7 +28,7 @@ from redkeep.planning.quorum import HIGHEST_EPOCH, epoch_of
 
 
 @rule("sentinels-too-few", "error", needs=("sentinel",))
-def sentinels_too_few(checkup: Checkup) -> Iterator[Issue]:
+def sentinels_too_few(checkup: Checkup) -> Iterator[FindingDraft]:
     groups: dict[str, list[SentinelGroup]] = defaultdict(list)
     for group in sentinel_groups(checkup):
         count = len(group.voters)
@@ -47,11 +47,11 @@ def sentinels_too_few(checkup: Checkup) -> Iterator[Issue]:
         fix = f"run three Sentinels on three independent hosts, each with: {monitor}"
         if checkup.spec:
             fix = "write `sentinels: 3` and at least three hosts into the deployment file, then run redkeep apply"
-        yield Issue(listed(group.name for group in members), evidence, fix)
+        yield FindingDraft(listed(group.name for group in members), evidence, fix)
 
 
 @rule("sentinel-epoch", "error", needs=("sentinel",))
-def sentinel_epoch(checkup: Checkup) -> Iterator[Issue]:
+def sentinel_epoch(checkup: Checkup) -> Iterator[FindingDraft]:
     for group in sentinel_groups(checkup):
         if (epoch := max(epoch_of(entry) for _, entry in group.entries)) > HIGHEST_EPOCH:
             evidence = f"config-epoch {epoch} (SENTINEL MASTER {group.name}, which shows the highest ones as negative)"
@@ -59,11 +59,11 @@ def sentinel_epoch(checkup: Checkup) -> Iterator[Issue]:
                 "stop applications from sending PUBLISH to __sentinel__:hello. Then stop all Sentinels, remove the "
                 "epochs from their files, and start them. The commands are in:"
             )
-            yield Issue(group.name, evidence, (advice, explain_command("sentinel-epoch")))
+            yield FindingDraft(group.name, evidence, (advice, explain_command("sentinel-epoch")))
 
 
 @rule("sentinel-monitors-replica", "error", needs=("sentinel",))
-def sentinel_monitors_replica(checkup: Checkup) -> Iterator[Issue]:
+def sentinel_monitors_replica(checkup: Checkup) -> Iterator[FindingDraft]:
     for group in sentinel_groups(checkup):
         newest = max(e.config_epoch for _, e in group.entries)
         wrong = [
@@ -88,7 +88,7 @@ def sentinel_monitors_replica(checkup: Checkup) -> Iterator[Issue]:
                 commands = [Command("redkeep apply")]
             else:
                 commands += monitor_fix(checkup, node, entry, primary)
-        yield Issue(
+        yield FindingDraft(
             group.name,
             f"Sentinel monitors a replica: {listed(e.address for _, e, _ in wrong)} (SENTINEL MASTER {group.name} on "
             f"{listed(n for n, _, _ in wrong)}). The primary is {listed(p for _, _, p in wrong)} (INFO replication)",
@@ -97,7 +97,7 @@ def sentinel_monitors_replica(checkup: Checkup) -> Iterator[Issue]:
         )
 
 
-def _mixed_deployments(checkup: Checkup, group: SentinelGroup) -> Issue | None:
+def _mixed_deployments(checkup: Checkup, group: SentinelGroup) -> FindingDraft | None:
     """Reports primaries that each have several Sentinels, and that no failover or replication history connects."""
     parts = monitored_primaries(checkup, group)
     ids = [primary.info.get(k, "") for primary, _ in parts for k in ("master_replid", "master_replid2")]
@@ -108,7 +108,7 @@ def _mixed_deployments(checkup: Checkup, group: SentinelGroup) -> Issue | None:
     # RESET alone is not enough: the other Sentinels would announce themselves to the reset Sentinel again
     moved = [(node, entry, primary) for primary, entries in parts[1:] for node, entry in entries]
     risk = next((r for _, e in group.entries if (r := reset_risk(checkup, e))), "")
-    return Issue(
+    return FindingDraft(
         group.name,
         "Sentinels of different deployments are mixed: "
         + "; ".join(f"{listed(n for n, _ in entries)} monitor {primary}" for primary, entries in parts)
@@ -129,12 +129,12 @@ def _mixed_deployments(checkup: Checkup, group: SentinelGroup) -> Issue | None:
 
 
 @rule("sentinels-disagree", "error", needs=("sentinel",))
-def sentinels_disagree(checkup: Checkup) -> Iterator[Issue]:
+def sentinels_disagree(checkup: Checkup) -> Iterator[FindingDraft]:
     all_groups = sentinel_groups(checkup)
     for name, count in Counter(group.name for group in all_groups).items():
         if count > 1:
             parts = [listed(g.sentinels) for g in all_groups if g.name == name]
-            yield Issue(
+            yield FindingDraft(
                 name,
                 f"{count} groups of Sentinels use this name, each for a different primary: {'; '.join(parts)}",
                 "if these are two deployments, give each client only one group of Sentinels. To merge them, check which "
@@ -160,7 +160,7 @@ def sentinels_disagree(checkup: Checkup) -> Iterator[Issue]:
         differing = {what: values for what, values in aspects.items() if len(values) > 1}
         if differing:
             evidence = "; ".join(_describe_difference(what, values) for what, values in differing.items())
-            yield Issue(group.name, evidence, _disagreement_fix(checkup, group, differing))
+            yield FindingDraft(group.name, evidence, _disagreement_fix(checkup, group, differing))
 
 
 def _describe_difference(what: str, values: dict[str, list[Node]]) -> str:
@@ -206,7 +206,7 @@ def _primary_advice(checkup: Checkup, group: SentinelGroup) -> str:
 
 
 @rule("sentinel-ghost", "warning", needs=("sentinel",))
-def sentinel_ghost(checkup: Checkup) -> Iterator[Issue]:
+def sentinel_ghost(checkup: Checkup) -> Iterator[FindingDraft]:
     stale = by_key(
         ((entry.name, kind, peer.address), (reason, node, entry))
         for node, entry in checkup.monitored
@@ -216,7 +216,7 @@ def sentinel_ghost(checkup: Checkup) -> Iterator[Issue]:
         by_reason = by_key((reason, (node, entry)) for reason, node, entry in listings)
         evidence = "; ".join(f"{r}, listed by {listed(n for n, _ in same)}" for r, same in by_reason.items())
         entries = [pair for same in by_reason.values() for pair in same]
-        yield Issue(
+        yield FindingDraft(
             f"{kind} {address}",
             f"{evidence} (SENTINEL {kind.upper()}S {name})",
             _stale_peer_fix(checkup, kind, address, entries),

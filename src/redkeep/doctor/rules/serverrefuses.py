@@ -8,7 +8,7 @@ from redkeep.doctor.rulehelpers.commands import NEW_PASSWORD, cli, explain_comma
 from redkeep.doctor.rulehelpers.downnodes import down_replicas
 from redkeep.doctor.rulehelpers.minreplicas import fewer_replicas_fix, lacks_replicas, required_replicas
 from redkeep.doctor.rulehelpers.promotion import replace_primary
-from redkeep.doctor.rulehelpers.registry import Fix, Issue, rule
+from redkeep.doctor.rulehelpers.registry import FindingDraft, Fix, rule
 from redkeep.doctor.rulehelpers.sentinelgroups import sentinel_nodes
 from redkeep.doctor.rulehelpers.startadvice import overwrite_warning
 from redkeep.model.checkup import Checkup, Node, number
@@ -18,7 +18,7 @@ from redkeep.model.topology import NodeView
 
 
 @rule("server-refuses", "error")
-def server_refuses(checkup: Checkup) -> Iterator[Issue]:
+def server_refuses(checkup: Checkup) -> Iterator[FindingDraft]:
     protected_sentinels = []
     for node in checkup.nodes:
         reply = checkup.error_reply(node, *_MEANING)
@@ -26,7 +26,7 @@ def server_refuses(checkup: Checkup) -> Iterator[Issue]:
             protected_sentinels.append(node)
         elif reply:
             fix = _refusal_fix(checkup, node, reply)
-            yield Issue(node.name, reply.partition(". ")[0], fix, why=_MEANING[reply.split()[0]])
+            yield FindingDraft(node.name, reply.partition(". ")[0], fix, why=_MEANING[reply.split()[0]])
     if protected_sentinels:
         yield _protected_sentinels(checkup, protected_sentinels)
     for node, _ in checkup.servers:
@@ -111,11 +111,11 @@ def _first_password_fix(checkup: Checkup, node: Node) -> Fix:
     )
 
 
-def _protected_sentinels(checkup: Checkup, nodes: list[Node]) -> Issue:
+def _protected_sentinels(checkup: Checkup, nodes: list[Node]) -> FindingDraft:
     """A Sentinel has no CONFIG SET, and sends its own password to the others, so all of them need the same one."""
     commands = "SENTINEL CONFIG SET sentinel-pass %s\\nACL SETUSER default >%s\\nSENTINEL FLUSHCONFIG\\n"
     pipe = f"printf '{commands}' $NEW $NEW | "
-    return Issue(
+    return FindingDraft(
         listed(nodes),
         "DENIED: these Sentinels run in protected mode",
         (
@@ -134,7 +134,7 @@ def _protected_sentinels(checkup: Checkup, nodes: list[Node]) -> Issue:
 _SHORT_PAUSE_MS = 5000
 
 
-def _paused(checkup: Checkup, node: Node) -> Iterator[Issue]:
+def _paused(checkup: Checkup, node: Node) -> Iterator[FindingDraft]:
     """Reports a long CLIENT PAUSE. Valkey shows it in INFO since 8.1."""
     left_ms = number(node.info.get("paused_timeout_milliseconds"))
     if left_ms > _SHORT_PAUSE_MS and node.info.get("paused_reason") == "client_pause":
@@ -142,10 +142,10 @@ def _paused(checkup: Checkup, node: Node) -> Iterator[Issue]:
         evidence = f"CLIENT PAUSE: {what} wait for {duration(left_ms / 1000)} more (INFO clients)"
         advice = "a person or a tool has paused the clients. If the pause is no longer needed:"
         why = "Applications get no error and no answer until their timeout."
-        yield Issue(node.name, evidence, (advice, cli(checkup, node, "CLIENT", "UNPAUSE")), why)
+        yield FindingDraft(node.name, evidence, (advice, cli(checkup, node, "CLIENT", "UNPAUSE")), why)
 
 
-def _readonly_errors(checkup: Checkup, node: Node, view: NodeView) -> Iterator[Issue]:
+def _readonly_errors(checkup: Checkup, node: Node, view: NodeView) -> Iterator[FindingDraft]:
     """Reports writes to a replica, but only if the user gave its address: every failover causes a few READONLY errors."""
     count = node.error_count("READONLY")
     if not count or view.cluster or str(node.address) not in checkup.target:
@@ -158,21 +158,21 @@ def _readonly_errors(checkup: Checkup, node: Node, view: NodeView) -> Iterator[I
     if checkup.monitored:
         name = checkup.monitored[0][1].name
         fix = f"let the applications ask the Sentinels for {name}: they always return the current primary"
-        yield Issue(node.name, evidence, fix, why, severity="warning")
+        yield FindingDraft(node.name, evidence, fix, why, severity="warning")
     else:
         advice = (
             f"give the applications the address of the primary: {address}. Only if this server should be the primary "
             "instead (an attacker can make an open server a replica):"
         )
-        yield Issue(node.name, evidence, (advice, cli(checkup, node, "REPLICAOF", "NO", "ONE")), why)
+        yield FindingDraft(node.name, evidence, (advice, cli(checkup, node, "REPLICAOF", "NO", "ONE")), why)
 
 
-def _too_few_replicas(checkup: Checkup, node: Node, view: NodeView) -> Iterator[Issue]:
+def _too_few_replicas(checkup: Checkup, node: Node, view: NodeView) -> Iterator[FindingDraft]:
     if lacks_replicas(node):
         wanted = required_replicas(node) if view.config else "set"
         good = number(view.info.get("min_slaves_good_slaves"))
         unlinked = [n for n, v in checkup.replicas_of(node) if not v.link_up]
-        yield Issue(
+        yield FindingDraft(
             node.name,
             f"NOREPLICAS: min-replicas-to-write is {wanted}, but the number of connected, up-to-date replicas is {good} "
             "(INFO replication)",

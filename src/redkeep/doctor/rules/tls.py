@@ -8,15 +8,15 @@ from fnmatch import fnmatchcase
 
 from redkeep.doctor.rulehelpers.addresses import parse_ip
 from redkeep.doctor.rulehelpers.commands import set_now
-from redkeep.doctor.rulehelpers.registry import Issue, rule
+from redkeep.doctor.rulehelpers.registry import FindingDraft, rule
 from redkeep.model.checkup import Certificate, Checkup
 from redkeep.model.finding import by_key, listed
-from redkeep.planning.analysis.advertised import advertised_addresses
-from redkeep.planning.analysis.trust import is_loopback
+from redkeep.model.privateranges import is_loopback
+from redkeep.observe.advertised import advertised_addresses
 
 
 @rule("tls-mismatch", "error")
-def tls_mismatch(checkup: Checkup) -> Iterator[Issue]:
+def tls_mismatch(checkup: Checkup) -> Iterator[FindingDraft]:
     yield from _mixed_tls(checkup)
     for setting in ("tls-replication", "tls-cluster"):
         values = by_key(
@@ -26,7 +26,7 @@ def tls_mismatch(checkup: Checkup) -> Iterator[Issue]:
         )
         if len(values) > 1:
             evidence = "; ".join(f"{value} on {listed(names)}" for value, names in values.items())
-            yield Issue(
+            yield FindingDraft(
                 "deployment",
                 f"{setting}: {evidence} (CONFIG GET)",
                 "write TLS settings into the files of all nodes and restart them together: redkeep explain bus-exposed"
@@ -38,7 +38,7 @@ def tls_mismatch(checkup: Checkup) -> Iterator[Issue]:
     yield from _wrong_names(checkup)
 
 
-def _wrong_names(checkup: Checkup) -> Iterator[Issue]:
+def _wrong_names(checkup: Checkup) -> Iterator[FindingDraft]:
     """Reports certificates that are not valid for an address that clients use."""
     encrypted = any(visit.certificate for visit in checkup.visits.values())
     advertised = {a.address for a in advertised_addresses(checkup)} if encrypted else set()
@@ -51,7 +51,7 @@ def _wrong_names(checkup: Checkup) -> Iterator[Issue]:
         if not clients_use_it and owner and owner.name in advertised_nodes:
             continue  # clients use a different address than this check
         usage = "the server is advertised as" if clients_use_it else "the server was contacted as"
-        yield Issue(
+        yield FindingDraft(
             str(owner or address),
             f"its certificate is valid for {listed(certificate.names) or 'no name'}, but {usage} {host}",
             f"issue a certificate with {host} as subjectAltName, then run CONFIG SET tls-cert-file again",
@@ -60,14 +60,14 @@ def _wrong_names(checkup: Checkup) -> Iterator[Issue]:
         )
 
 
-def _mixed_tls(checkup: Checkup) -> Iterator[Issue]:
+def _mixed_tls(checkup: Checkup) -> Iterator[FindingDraft]:
     by_tls = by_key(
         (visit.tls, node.name)
         for node in checkup.nodes
         if (visit := checkup.visit(node)) and visit.connects and (visit.tls or visit.ping)
     )
     if len(by_tls) > 1:
-        yield Issue(
+        yield FindingDraft(
             "deployment",
             f"TLS on {listed(by_tls[True])}; clear text on {listed(by_tls[False])}",
             "set tls-port and certificates from one CA on every server. Close the plain port (port 0) only when all "
@@ -90,7 +90,7 @@ _EXPIRY_WARNING = timedelta(days=30)
 
 
 @rule("certificate-expiring", "warning")
-def certificate_expiring(checkup: Checkup) -> Iterator[Issue]:
+def certificate_expiring(checkup: Checkup) -> Iterator[FindingDraft]:
     for address, visit in checkup.visits.items():
         certificate = visit.certificate
         if certificate is None or certificate.not_after - checkup.time > _EXPIRY_WARNING:
@@ -99,7 +99,7 @@ def certificate_expiring(checkup: Checkup) -> Iterator[Issue]:
         when = f"{certificate.not_after:%Y-%m-%d %H:%M} UTC"
         load = set_now(checkup, node, "tls-cert-file", "FILE") if node else "CONFIG SET tls-cert-file FILE"
         by_hand = "issue a new certificate, replace the old files, and load it without a restart:", load
-        yield Issue(
+        yield FindingDraft(
             str(node or address),
             f"its certificate {'expired' if expired else 'expires'} on {when}, issued by {certificate.issuer}",
             "redkeep apply renews it" if checkup.spec else by_hand,

@@ -5,24 +5,24 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Iterator
 
-from redkeep.doctor.rulehelpers.registry import Issue, rule
+from redkeep.doctor.rulehelpers.registry import FindingDraft, rule
 from redkeep.model.checkup import Checkup, Node
-from redkeep.model.engine import Engine
-from redkeep.model.finding import by_key, listed
-from redkeep.model.process import Package
-from redkeep.model.topology import NodeView
-from redkeep.planning.analysis.endoflife import (
+from redkeep.model.endoflife import (
     VULNERABILITIES,
     end_of_distribution,
     end_of_fixes,
     is_distro_package,
 )
+from redkeep.model.engine import Engine
+from redkeep.model.finding import by_key, listed
+from redkeep.model.process import Package
+from redkeep.model.topology import NodeView
 
 _UPGRADE_ORDER = "replicas first, then a switchover, the old primary last"
 
 
 @rule("version-end-of-life", "warning")
-def version_end_of_life(checkup: Checkup) -> Iterator[Issue]:
+def version_end_of_life(checkup: Checkup) -> Iterator[FindingDraft]:
     groups: dict[tuple[str, str, str], list[Node]] = defaultdict(list)
     for node, view in checkup.answering:
         if problems := _problems(checkup, node, view):
@@ -34,7 +34,7 @@ def version_end_of_life(checkup: Checkup) -> Iterator[Issue]:
             evidence = f"{view.engine} (INFO server): {'; '.join(texts)}"
             groups[evidence, accepted, _upgrade_fix(view.engine, package)].append(node)
     for (evidence, accepted, fix), nodes in groups.items():
-        yield Issue(listed(nodes), evidence, fix, accepted=accepted)
+        yield FindingDraft(listed(nodes), evidence, fix, accepted=accepted)
 
 
 def _problems(checkup: Checkup, node: Node, view: NodeView) -> dict[str, str]:
@@ -87,11 +87,11 @@ def _upgrade_fix(engine: Engine, distribution_package: Package | None) -> str:
 
 
 @rule("versions-mixed", "info")
-def versions_mixed(checkup: Checkup) -> Iterator[Issue]:
+def versions_mixed(checkup: Checkup) -> Iterator[FindingDraft]:
     groups = by_key((str(view.engine), node.name) for node, view in checkup.servers)
     if len(groups) > 1:
         versions = "; ".join(f"{engine} on {listed(names)}" for engine, names in sorted(groups.items()))
         fix = f"finish the upgrade: {_UPGRADE_ORDER}"
         if checkup.spec:
             fix = "write `engine: {source: bundled}` into the deployment file, then: redkeep apply"
-        yield Issue("deployment", f"{versions} (INFO server)", fix)
+        yield FindingDraft("deployment", f"{versions} (INFO server)", fix)

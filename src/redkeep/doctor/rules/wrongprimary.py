@@ -7,7 +7,7 @@ from collections.abc import Iterable, Iterator
 from redkeep.doctor.rulehelpers.commands import cli, explain_command
 from redkeep.doctor.rulehelpers.dataloss import replicaof_risk
 from redkeep.doctor.rulehelpers.promotion import promote_by_hand
-from redkeep.doctor.rulehelpers.registry import Fix, Issue, rule
+from redkeep.doctor.rulehelpers.registry import FindingDraft, Fix, rule
 from redkeep.doctor.rulehelpers.sentinelfixes import follow_fix
 from redkeep.model.checkup import Checkup, Node
 from redkeep.model.finding import by_key, listed
@@ -15,7 +15,7 @@ from redkeep.model.topology import Address, NodeView
 
 
 @rule("wrong-primary", "error")
-def wrong_primary(checkup: Checkup) -> Iterator[Issue]:
+def wrong_primary(checkup: Checkup) -> Iterator[FindingDraft]:
     listed_addresses = {a for _, entry in checkup.monitored for a in (entry.address, *entry.replicas)}
     chains = [_chain(checkup, node) for node, _ in checkup.replicas]
     for same_loop in by_key((frozenset(map(str, _loop(c))), c) for c in chains if _loop(c)).values():
@@ -26,14 +26,14 @@ def wrong_primary(checkup: Checkup) -> Iterator[Issue]:
             # if only this replica still uses an address, it does not matter that nothing answers there
             unused = checkup.sentinels and not checkup.spec and view.primary not in listed_addresses
             about = (node, str(view.primary)) if unused else (node,)
-            yield Issue(node.name, evidence, _replicaof_fix(checkup, node, expected), about=about)
+            yield FindingDraft(node.name, evidence, _replicaof_fix(checkup, node, expected), about=about)
     yield from _unlisted_primaries(checkup, listed_addresses)
     among_replicas = list(_primaries_among_replicas(checkup))
     yield from among_replicas
     several_primaries = len(checkup.primaries) - len(among_replicas) > 1
     if checkup.spec and checkup.spec.mode != "cluster" and several_primaries:
         names = [n.name for n, _ in checkup.primaries]
-        yield Issue(
+        yield FindingDraft(
             listed(names),
             f"{len(names)} primaries (INFO replication), but the deployment file has one",
             (
@@ -45,7 +45,7 @@ def wrong_primary(checkup: Checkup) -> Iterator[Issue]:
         )
 
 
-def _primaries_among_replicas(checkup: Checkup) -> Iterator[Issue]:
+def _primaries_among_replicas(checkup: Checkup) -> Iterator[FindingDraft]:
     """Reports primaries that Sentinels list as replicas."""
     listings = by_key(
         (node.name, (sentinel, entry.name, primary))
@@ -58,7 +58,7 @@ def _primaries_among_replicas(checkup: Checkup) -> Iterator[Issue]:
     for server, listing in listings.items():
         _, name, primary = listing[0]
         sentinels = [s for s, other_name, other in listing if other_name == name and other is primary]
-        yield Issue(
+        yield FindingDraft(
             server,
             f"role master (INFO replication), but {listed(sentinels)} list it as a replica of {name} at {primary} "
             "(SENTINEL REPLICAS)",
@@ -84,7 +84,7 @@ def _primary_mismatch(checkup: Checkup, chain: list[Node], view: NodeView) -> tu
     return expected, f"follows {view.primary} (INFO replication), but the Sentinels monitor {expected}"
 
 
-def _unlisted_primaries(checkup: Checkup, listed_addresses: set[Address]) -> Iterator[Issue]:
+def _unlisted_primaries(checkup: Checkup, listed_addresses: set[Address]) -> Iterator[FindingDraft]:
     """Reports a former primary that restarted at a new address: the Sentinels wait at the old one to demote it."""
     entries = [e for _, e in checkup.monitored]
     primary = checkup.at(entries[0].address) if len({e.address for e in entries}) == 1 else None
@@ -94,7 +94,7 @@ def _unlisted_primaries(checkup: Checkup, listed_addresses: set[Address]) -> Ite
     known = {str(checkup.at(address)) for address in listed_addresses}
     for node, view in checkup.primaries if gone else ():
         if node.name not in known and not view.cluster and not view.replicas:
-            yield Issue(
+            yield FindingDraft(
                 node.name,
                 f"it is a second primary besides {primary} (INFO replication). The Sentinels do not list it, but list "
                 f"{listed(gone)}, where nothing answers (SENTINEL REPLICAS)",
@@ -118,7 +118,7 @@ def _loop(chain: list[Node]) -> list[Node]:
     return chain[chain.index(chain[-1]) : -1]
 
 
-def _loop_issue(checkup: Checkup, loop: list[Node], replicas: list[Node]) -> Issue:
+def _loop_issue(checkup: Checkup, loop: list[Node], replicas: list[Node]) -> FindingDraft:
     """``replicas``: the servers in the loop, and those that follow them."""
     monitored = {str(checkup.at(e.address)) for _, e in checkup.monitored}
     safe = [new for new in replicas if not any(replicaof_risk(n, new) for n in replicas if n is not new)]
@@ -132,7 +132,7 @@ def _loop_issue(checkup: Checkup, loop: list[Node], replicas: list[Node]) -> Iss
         )
         others = [n for n in replicas if checkup.primary_of(n) is not new]
         fix = ("make the server with the newest data the primary:", *promote_by_hand(checkup, new, others))
-    return Issue(
+    return FindingDraft(
         listed(loop),
         f"follows itself in a loop: {' -> '.join(n.name for n in (*loop, loop[0]))} (INFO replication)",
         fix,

@@ -6,10 +6,10 @@ from collections.abc import Mapping
 
 from redkeep.errors import RefusedError
 from redkeep.model.deploymentfile.spec import Spec
+from redkeep.model.endoflife import VULNERABILITIES
 from redkeep.model.engine import Engine
 from redkeep.model.privateranges import is_private
 from redkeep.model.topology import HostFacts, Unreachable
-from redkeep.planning.analysis.endoflife import VULNERABILITIES
 from redkeep.planning.desired import Desired
 from redkeep.planning.placing.addresses import AddressPlan
 from redkeep.planning.placing.networks import LOOPBACK

@@ -8,7 +8,7 @@ from collections.abc import Iterator
 from dataclasses import replace
 from typing import Any
 
-from redkeep.planning.analysis.trust import is_public
+from redkeep.model.privateranges import is_public
 from redkeep.rescue.disk.tree import to_bytes
 from redkeep.rescue.inspection.diskscan import DiskScan
 from redkeep.rescue.inspection.redis import in_suspicious_dir, saved_for_intruder
