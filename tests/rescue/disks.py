@@ -18,7 +18,7 @@ from pathlib import Path
 import pytest
 
 from redkeep.rescue.disk import helper
-from redkeep.rescue.disk.helperhost import CONNECTION
+from redkeep.rescue.disk.helperhost import CONNECTION_VARIABLE
 from redkeep.rescue.disk.source import OldDisk, open_disk
 
 MIB = 1 << 20
@@ -271,12 +271,12 @@ def mounted(*paths: Path, partition: str = "") -> Iterator[OldDisk]:
         [*command, *map(str, paths)], stdin=helper_end.fileno(), stdout=helper_end.fileno()
     )
     helper_end.close()
-    os.environ[CONNECTION] = str(own_end.fileno())
+    os.environ[CONNECTION_VARIABLE] = str(own_end.fileno())
     try:
         with open_disk(Path(f"helper:{paths[0]}"), partition=partition) as old_disk:
             yield old_disk
     finally:
-        del os.environ[CONNECTION]
+        del os.environ[CONNECTION_VARIABLE]
         own_end.close()
         assert program.wait(20) == 0
         Path(mount_point).rmdir()

@@ -14,8 +14,8 @@ from typing import Any
 
 import pytest
 
-from redkeep.rescue.disk.files import Files, call_local
-from redkeep.rescue.disk.tree import Tree, digest_of
+from redkeep.rescue.disk.mountedfiles import MountedFiles, call_local
+from redkeep.rescue.disk.tree import Tree, hash_content
 from tests.cli import Redkeep
 from tests.rescue import disks, olddisk
 from tests.rescue.disks import MIB
@@ -111,8 +111,8 @@ def test_only_the_bad_block_is_lost(tmp_path: Path, size: int) -> None:
     def write(at: int, data: bytes) -> None:
         copy[at : at + len(data)] = data
 
-    with Tree("", Files(call, root), root).open(b"/data") as opened:
-        digest, lost = digest_of(opened, write)
+    with Tree("", MountedFiles(call, root), root).open(b"/data") as opened:
+        digest, lost = hash_content(opened, write)
     assert lost == len(bad)
     assert copy == content[: bad.start] + bytes(len(bad)) + content[bad.stop :]
     assert digest == f"sha256:{hashlib.sha256(copy).hexdigest()}"

@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from redkeep.rescue.isolation import MEMORY
+from redkeep.rescue.isolation import MEMORY_LIMIT_BYTES
 from redkeep.rescue.sandbox import chown_to_user, start
 from tests.rescue import disks
 
@@ -48,7 +48,7 @@ def test_program_runs_in_the_sandbox(tmp_path: Path) -> None:
         # CLONE_NEWUSER
         ("import ctypes; assert ctypes.CDLL(None).unshare(0x10000000) == 0", "AssertionError"),
         ("import socket; socket.socket(socket.AF_ALG, socket.SOCK_SEQPACKET)", "not permitted"),
-        (f"bytearray({MEMORY})", "MemoryError"),
+        (f"bytearray({MEMORY_LIMIT_BYTES})", "MemoryError"),
         ("import os\nfor i in range(2000):\n if not os.fork(): import time; time.sleep(50)", "unavailable"),
     ],
 )
@@ -78,7 +78,7 @@ def test_confined_redis_server_cannot_use_ptrace() -> None:
         "redkeep.keys.confine",
         str(os.getpid()),
         "0",
-        str(MEMORY),
+        str(MEMORY_LIMIT_BYTES),
         str(program),
     ]
     result = subprocess.run(

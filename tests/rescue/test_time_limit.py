@@ -9,9 +9,9 @@ from pathlib import Path
 import pytest
 
 from redkeep.rescue.disk.tree import directory_tree
+from redkeep.rescue.inspect import try_section
 from redkeep.rescue.inspection import diskscan
 from redkeep.rescue.inspection.diskscan import DiskScan, Index
-from redkeep.rescue.survey import try_section
 from tests.cli import Redkeep
 from tests.rescue import olddisk
 

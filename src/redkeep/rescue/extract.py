@@ -16,23 +16,23 @@ from typing import Any
 from redkeep.errors import RedkeepError, UsageError
 from redkeep.model.events import Emit, Note
 from redkeep.rescue.disk.bundle import MANIFEST, MARKER, NOT_TAKEN, Bundle, ManifestEntry
-from redkeep.rescue.disk.helperhost import absolute
+from redkeep.rescue.disk.helperhost import absolute_source
 from redkeep.rescue.disk.source import OldDisk, open_disk
 from redkeep.rescue.disk.tree import (
     MAX_HOLE_BYTES,
     Skipped,
     Stat,
     Tree,
-    digest_of,
     directory_tree,
+    error_text,
+    hash_content,
     read_text,
-    reason,
     text_of,
     walk,
 )
+from redkeep.rescue.inspect import inspect_disk
+from redkeep.rescue.notextracted import EXCLUDED_PATHS, RUNTIME_DIRS, not_extracted
 from redkeep.rescue.output import open_private, refuse_inside, require_space, write_json
-from redkeep.rescue.skipped import LEFT_OUT, NOT_ENTERED, not_taken
-from redkeep.rescue.survey import survey
 from redkeep.run.progress import ProgressMeter
 
 #: Fatal errors of the bundle's disk. Other errors, such as a path that is too long, skip only that path.
@@ -54,7 +54,7 @@ def job(
         if not given.startswith("/"):
             where = "--only" if given in only else "--also"
             raise UsageError(f"not a path on that disk: {given}", where=where, next="use an absolute path")
-    command = ["redkeep", "rescue", "extract", *(absolute(Path(place)) for place in (source, bundle))]
+    command = ["redkeep", "rescue", "extract", *(absolute_source(Path(place)) for place in (source, bundle))]
     command += [word for given in only for word in ("--only", given)]
     with open_disk(Path(source), partition=partition) as disk:
         refuse_inside(disk.where, Path(bundle), "bundle")
@@ -63,7 +63,7 @@ def job(
             extractor.add_path(os.fsencode(given), requested=True)
         not_finished = []
         if not only:
-            _, scan = survey(disk, emit)
+            _, scan = inspect_disk(disk, emit)
             for path in dict.fromkeys(scan.to_extract):
                 extractor.add_path(path)
             not_finished = scan.not_finished
@@ -87,7 +87,7 @@ def _extract(
     disk_id = " ".join(partition.uuid for partition in disk.partitions if partition.uuid)
     with suppress(OSError):
         disk_id = disk_id or read_text(disk.tree, b"/etc/machine-id").strip()
-    identity: dict[str, Any] = {"source": absolute(disk.where), "disk": disk_id or disk.form}
+    identity: dict[str, Any] = {"source": absolute_source(disk.where), "disk": disk_id or disk.form}
     if disk.journal:  # so that commands on the bundle also warn about the journal
         identity["unreplayed_journal"] = disk.journal["partitions"]
     is_new = not (bundle.directory / MARKER).exists()
@@ -101,11 +101,11 @@ def _extract(
         written = time.monotonic()
         extractor.verify()
         files = extractor.copied_files()
-        skipped = not_taken(disk, (file.path for file in files)) | {"command": command}
+        skipped = not_extracted(disk, (file.path for file in files)) | {"command": command}
         write_json(bundle.directory / NOT_TAKEN, skipped)
     except OSError as error:
         full = error.errno in (errno.ENOSPC, errno.EDQUOT)
-        what = "the disk is full" if full else f"cannot write: {reason(error)}"
+        what = "the disk is full" if full else f"cannot write: {error_text(error)}"
         hint = "free some disk space, then run the command again to resume"
         raise RedkeepError(what, where=str(bundle.directory), next=hint) from None
     return {
@@ -148,13 +148,13 @@ class _Extractor:
         except OSError as error:
             # Do not report a dangling link, which was added above, or a missing path that only a setting refers to.
             if (requested or error.errno != errno.ENOENT) and path.rstrip(b"/") not in self.entries:
-                self.problems.append(Skipped(path, reason(error)))
+                self.problems.append(Skipped(path, error_text(error)))
             return
         self._add(real, entry)
         if entry.kind == "unknown":
             self.problems.append(Skipped(path, "its inode cannot be read"))
         if entry.kind == "directory":
-            excluded: frozenset[bytes] = frozenset() if requested else LEFT_OUT | NOT_ENTERED
+            excluded: frozenset[bytes] = frozenset() if requested else EXCLUDED_PATHS | RUNTIME_DIRS
             children = walk(tree, real, skipped=self.problems.append, enter=lambda p, _: p not in excluded)
             for child_path, child in children:
                 if child.kind == "directory" or child_path not in excluded:  # swap files are excluded, too
@@ -203,7 +203,7 @@ class _Extractor:
                 except OSError as error:
                     if error.errno in _FATAL_ERRNOS:
                         raise
-                    copied = replace(file, problem=reason(error))
+                    copied = replace(file, problem=error_text(error))
                 if copied.problem:
                     self.problems.append(Skipped(file.path, copied.problem))
                 self.entries[file.path] = copied
@@ -217,7 +217,7 @@ class _Extractor:
                 except OSError as error:
                     if error.errno in _FATAL_ERRNOS:
                         raise
-                    self.problems.append(Skipped(path, reason(error)))
+                    self.problems.append(Skipped(path, error_text(error)))
             elif entry.kind == "symlink" and not entry.target:
                 with suppress(OSError):
                     self.entries[path] = replace(entry, target=text_of(self._tree.target(path)))
@@ -239,7 +239,7 @@ class _Extractor:
         for file in files:
             same = False
             with suppress(OSError), copies.open(file.path) as content:
-                same = content.size == file.size and digest_of(content) == (file.hash, 0)
+                same = content.size == file.size and hash_content(content) == (file.hash, 0)
             if not same:
                 differing += 1
                 why = "the copy in the bundle differs from the original; run the command again"
@@ -265,7 +265,7 @@ def _copy_file(tree: Tree, file: ManifestEntry, target: Path) -> ManifestEntry:
             out.seek(offset)
             out.write(data)
 
-        digest, unreadable = digest_of(content, write)
+        digest, unreadable = hash_content(content, write)
         if unreadable and unreadable == content.size:
             raise OSError(errno.EIO, "nothing of it can be read")
         out.truncate(content.size)

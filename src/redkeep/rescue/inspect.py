@@ -9,19 +9,19 @@ from typing import Any
 
 from redkeep.model.events import Emit, Note
 from redkeep.rescue.disk.bundle import NOT_TAKEN, read_json
-from redkeep.rescue.disk.helperhost import absolute
+from redkeep.rescue.disk.helperhost import absolute_source
 from redkeep.rescue.disk.source import OldDisk, open_disk
 from redkeep.rescue.disk.tree import text_of
 from redkeep.rescue.inspection.applications import applications
 from redkeep.rescue.inspection.databases import databases
-from redkeep.rescue.inspection.diskscan import DiskScan, TimeLimitExceeded, index
+from redkeep.rescue.inspection.diskscan import DiskScan, TimeLimitExceeded, build_index
 from redkeep.rescue.inspection.docker import containers
 from redkeep.rescue.inspection.redis import redis
 from redkeep.rescue.inspection.services import services
 from redkeep.rescue.inspection.sites import apache_sites, sites
 from redkeep.rescue.inspection.system import system
-from redkeep.rescue.intrusion.signs import signs
-from redkeep.rescue.skipped import WEB_ROOT, not_taken
+from redkeep.rescue.intrusion.checks import signs
+from redkeep.rescue.notextracted import WEB_ROOT, not_extracted
 
 #: A section of the report is abandoned after this many files time out.
 _MAX_TIMEOUTS = 5
@@ -36,10 +36,10 @@ _NO_SYSTEM = {
 }
 
 
-def survey(disk: OldDisk, emit: Emit) -> tuple[dict[str, Any], DiskScan]:
+def inspect_disk(disk: OldDisk, emit: Emit) -> tuple[dict[str, Any], DiskScan]:
     """Returns the ``inspect --json`` document and the scan that produced it."""
     began = time.monotonic()
-    disk_index = index(disk.tree, lambda n: emit(Note(f"looked at {n:,} files")))
+    disk_index = build_index(disk.tree, lambda n: emit(Note(f"looked at {n:,} files")))
     scan = DiskScan(disk.tree, disk_index)
     document: dict[str, Any] = {
         "source": str(disk.where),
@@ -67,8 +67,8 @@ def survey(disk: OldDisk, emit: Emit) -> tuple[dict[str, Any], DiskScan]:
     if disk.form == "bundle":  # use the bundle's own record, or ``None`` if it has none
         document["not_taken"] = read_json(disk.where / NOT_TAKEN)
     else:
-        command = ["redkeep", "rescue", "extract", absolute(disk.where), "bundle"]
-        document["not_taken"] = not_taken(disk, None) | {"command": command}
+        command = ["redkeep", "rescue", "extract", absolute_source(disk.where), "bundle"]
+        document["not_taken"] = not_extracted(disk, None) | {"command": command}
     document["seconds"] = round(time.monotonic() - began, 2)
     return document, scan
 
@@ -105,4 +105,4 @@ def try_section(scan: DiskScan, section: str, build_section: Callable[[DiskScan]
 def job(source: str, partition: str, emit: Emit) -> dict[str, Any]:
     """Entry point for the isolated process."""
     with open_disk(Path(source), partition=partition) as disk:
-        return survey(disk, emit)[0]
+        return inspect_disk(disk, emit)[0]

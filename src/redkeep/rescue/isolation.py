@@ -2,7 +2,7 @@
 
 The child returns only JSON, never pickled objects, which a compromised child could use to attack the parent.
 
-    result = await run_isolated("redkeep.rescue.survey:job", {"source": "disk.raw"}, emit)
+    result = await run_isolated("redkeep.rescue.inspect:job", {"source": "disk.raw"}, emit)
 """
 
 from __future__ import annotations
@@ -23,10 +23,10 @@ from redkeep import errors
 from redkeep.errors import RedkeepError, UnreadableData
 from redkeep.hosts.hostkeys import refuse
 from redkeep.model.events import Approve, Emit, Note, Progress
-from redkeep.rescue.disk.helperhost import CONNECTION, connect_helper, parse_remote
+from redkeep.rescue.disk.helperhost import CONNECTION_VARIABLE, connect_helper, parse_remote
 
 #: Address space limit in bytes. The interpreter and libraries use a tenth of it.
-MEMORY = 3 << 30
+MEMORY_LIMIT_BYTES = 3 << 30
 #: Far larger than any useful result.
 _MAX_RESULT_BYTES = 512 << 20
 _PR_SET_PDEATHSIG = 1
@@ -60,7 +60,7 @@ async def _run_child(job: str, arguments: dict[str, Any], emit: Emit, connection
         stderr=asyncio.subprocess.PIPE,
         limit=_MAX_RESULT_BYTES,
         pass_fds=() if connection is None else (connection,),
-        env=os.environ | ({} if connection is None else {CONNECTION: str(connection)}),
+        env=os.environ | ({} if connection is None else {CONNECTION_VARIABLE: str(connection)}),
     )
     assert process.stdin is not None
     assert process.stdout is not None
@@ -90,7 +90,7 @@ async def _run_child(job: str, arguments: dict[str, Any], emit: Emit, connection
 
 def _exit_reason(status: int, stderr: str) -> str:
     if "MemoryError" in stderr:
-        return f"reading the disk needed more than {MEMORY >> 30} GiB of memory: it is damaged or hostile"
+        return f"reading the disk needed more than {MEMORY_LIMIT_BYTES >> 30} GiB of memory: it is damaged or hostile"
     if status == -signal.SIGPROF:
         return "reading the disk timed out at a file that was made to block Redkeep"
     if status < 0:
@@ -105,7 +105,7 @@ def main(job: str, parent: int) -> None:
         ctypes.CDLL(None).prctl(_PR_SET_PDEATHSIG, signal.SIGKILL)
         if os.getppid() != parent:  # the parent died before prctl took effect
             return
-    resource.setrlimit(resource.RLIMIT_AS, (MEMORY, MEMORY))
+    resource.setrlimit(resource.RLIMIT_AS, (MEMORY_LIMIT_BYTES, MEMORY_LIMIT_BYTES))
     resource.setrlimit(resource.RLIMIT_CORE, (0, 0))
     pipe = os.fdopen(os.dup(1), "w", encoding="ascii")
     os.dup2(2, 1)

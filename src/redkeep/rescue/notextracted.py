@@ -1,6 +1,6 @@
 """Lists what ``rescue extract`` does not copy, so that no data is lost silently.
 
-``extract`` copies every file outside ``LEFT_OUT``, a fixed list of the paths of programs, caches, logs, temporary files
+``extract`` copies every file outside ``EXCLUDED_PATHS``, a fixed list of the paths of programs, caches, logs, temporary files
 and container images. The skipped paths are reported with their sizes.
 """
 
@@ -16,8 +16,8 @@ from typing import Any
 
 from redkeep.model.sizes import human
 from redkeep.rescue.disk.source import OldDisk, fstab_entries
-from redkeep.rescue.disk.tree import Tree, names, read_text, text_of, to_bytes, walk
-from redkeep.rescue.inspection.databases import configurations
+from redkeep.rescue.disk.tree import Tree, list_names, read_text, text_of, to_bytes, walk
+from redkeep.rescue.inspection.databases import mysql_config_files
 
 #: These directories hold unrelated things, so their subdirectories are listed separately.
 _SHARED_DIRS = frozenset(
@@ -27,16 +27,16 @@ _SHARED_DIRS = frozenset(
 #: Listed as one entry each, even if partly extracted.
 _NOT_SPLIT = (b"/etc", b"/var/backups")
 #: Runtime-only directories.
-NOT_ENTERED = frozenset((b"/proc", b"/sys", b"/dev", b"/run"))
+RUNTIME_DIRS = frozenset((b"/proc", b"/sys", b"/dev", b"/run"))
 #: Programs, package lists, caches, logs, temporary files, swap files and container images.
-LEFT_OUT = frozenset(
+EXCLUDED_PATHS = frozenset(
     b"/bin /sbin /lib /lib32 /lib64 /libx32 /boot /snap /usr/bin /usr/sbin /usr/lib /usr/lib32 /usr/lib64 /usr/libx32 "
     b"/usr/libexec /usr/share /usr/include /usr/src /usr/games /var/lib/dpkg /var/lib/apt /var/lib/rpm /var/lib/yum "
     b"/var/lib/dnf /var/lib/snapd /var/cache /var/log /www/wwwlogs /home/wwwlogs /swapfile /swap.img /swap /www/swap "
     b"/tmp /var/tmp /var/lib/docker/overlay2 /var/lib/docker/image /var/lib/docker/containers /var/lib/containerd "
     b"/var/lib/rancher/k3s/agent/containerd /lost+found".split()
 )
-#: The default web root of nginx on CentOS. It is extracted, although it is inside a ``LEFT_OUT`` directory.
+#: The default web root of nginx on CentOS. It is extracted, although it is inside a ``EXCLUDED_PATHS`` directory.
 WEB_ROOT = b"/usr/share/nginx/html"
 #: Maximum number of entries listed in JSON. The rest are only counted.
 _MAX_ENTRIES = 1_000
@@ -58,28 +58,28 @@ _EXTERNAL_FS = ("nfs", "nfs4", "cifs", "iso9660", "udf", "udf,iso9660", "auto")
 _DATA_DIRECTORY = re.compile(
     r"^[ \t]*+(?:datadir|data_directory|dbPath)[ \t]*+[=:][ \t]*+[\"']?(/[^\"'\s#]++)", re.MULTILINE
 )
-NAME_ALL_DISKS = "Attach that disk, too, and list all disks of the server: root@HOST:/dev/vdb,/dev/vdc"
+ALL_DISKS_HINT = "Attach that disk, too, and list all disks of the server: root@HOST:/dev/vdb,/dev/vdc"
 
 
-def not_taken(disk: OldDisk, taken: Iterable[bytes] | None) -> dict[str, Any]:
+def not_extracted(disk: OldDisk, taken: Iterable[bytes] | None) -> dict[str, Any]:
     """Describes what is on the disk but is not extracted.
 
     ``taken``: real paths of the extracted files and directory trees, or None for what ``extract`` copies by default.
 
     Returns ``entries`` (``path``, ``bytes``, ``files``, ``what``, and ``missing`` for an absent disk or database),
-    ``more`` (totals of unlisted entries) and ``installed`` (sizes of the ``LEFT_OUT`` paths).
+    ``more`` (totals of unlisted entries) and ``installed`` (sizes of the ``EXCLUDED_PATHS`` paths).
     """
     extracted = frozenset(taken or ())
     listed_under = _grouping(extracted)
     sizes, counts, left_out = Counter[bytes](), Counter[bytes](), Counter[bytes]()
     special_files: dict[tuple[bytes, str], list[bytes]] = {}
-    for path, entry in walk(disk.tree, b"/", enter=lambda p, _: p not in NOT_ENTERED and p not in extracted):
+    for path, entry in walk(disk.tree, b"/", enter=lambda p, _: p not in RUNTIME_DIRS and p not in extracted):
         directory = path.rpartition(b"/")[0]
         if entry.kind in ("fifo", "device", "socket") and not _left_out_parent(directory):
             special_files.setdefault((listed_under(directory) or b"/", entry.kind), []).append(path)
         if entry.kind != "file" or path in extracted:
             continue
-        if left_out_path := path if path in LEFT_OUT else _left_out_parent(directory):
+        if left_out_path := path if path in EXCLUDED_PATHS else _left_out_parent(directory):
             left_out[left_out_path] += entry.size
         elif taken is not None:
             group = listed_under(directory) or b"/"
@@ -131,14 +131,14 @@ def _grouping(extracted: frozenset[bytes]) -> Callable[[bytes], bytes]:
 
 @cache
 def _left_out_parent(directory: bytes) -> bytes:
-    """Returns the ``LEFT_OUT`` directory that is or contains this directory, or b""."""
+    """Returns the ``EXCLUDED_PATHS`` directory that is or contains this directory, or b""."""
     if directory in (b"", WEB_ROOT):
         return b""
-    return directory if directory in LEFT_OUT else _left_out_parent(directory.rpartition(b"/")[0])
+    return directory if directory in EXCLUDED_PATHS else _left_out_parent(directory.rpartition(b"/")[0])
 
 
 def _is_empty(tree: Tree, path: bytes) -> bool:
-    return set(names(tree, path)) <= {b"lost+found"}
+    return set(list_names(tree, path)) <= {b"lost+found"}
 
 
 def _missing_disks(disk: OldDisk) -> Iterator[dict[str, Any]]:
@@ -162,10 +162,12 @@ def _missing_databases(tree: Tree) -> Iterator[dict[str, Any]]:
 
     Ignores package defaults below /var/lib, which may belong to a server that was uninstalled.
     """
-    files = [b"/etc/mongod.conf", *configurations(tree)]
-    for version in names(tree, b"/etc/postgresql"):
+    files = [b"/etc/mongod.conf", *mysql_config_files(tree)]
+    for version in list_names(tree, b"/etc/postgresql"):
         version_dir = b"/etc/postgresql/" + version
-        files += [version_dir + b"/" + cluster + b"/postgresql.conf" for cluster in names(tree, version_dir)]
+        files += [
+            version_dir + b"/" + cluster + b"/postgresql.conf" for cluster in list_names(tree, version_dir)
+        ]
     reported = set()
     for file in files:
         with suppress(OSError):
@@ -177,7 +179,7 @@ def _missing_databases(tree: Tree) -> Iterator[dict[str, Any]]:
                     yield _entry(text_of(path), what) | {"missing": True}
 
 
-def missing(document: Mapping[str, Any] | None) -> list[str]:
+def missing_data(document: Mapping[str, Any] | None) -> list[str]:
     """Returns the server's disks and databases that are missing from the source."""
     entries = (document or {}).get("entries", [])
     return [f"{entry['path']}: {entry['what']}" for entry in entries if entry.get("missing")]
@@ -197,6 +199,6 @@ def extract_command(document: Mapping[str, Any]) -> list[str]:
     return [*(f"{word} \\" for word in words[:-1]), words[-1]] if paths else []
 
 
-def skipped_summary(document: Mapping[str, Any]) -> str:
+def excluded_summary(document: Mapping[str, Any]) -> str:
     """Lists all skipped system paths, largest first. Even the smallest may hold one of the owner's programs."""
     return ", ".join(f"{entry['path']} {human(entry['bytes'])}" for entry in document["installed"])

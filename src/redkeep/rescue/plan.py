@@ -9,12 +9,12 @@ from typing import Any
 
 from redkeep.errors import RedkeepError, RefusedError, UsageError
 from redkeep.model.events import Emit
-from redkeep.rescue.disk.helperhost import absolute
+from redkeep.rescue.disk.helperhost import absolute_source
 from redkeep.rescue.disk.tree import to_bytes
 from redkeep.rescue.isolation import run_isolated
 from redkeep.rescue.output import refuse_inside, write_atomic
 from redkeep.rescue.rebuild.deployments import deployments
-from redkeep.rescue.rebuild.document import RebuildPaths, rebuild, redis_settings
+from redkeep.rescue.rebuild.instructions import RebuildPaths, rebuild, redis_settings
 from redkeep.rescue.runbook import SECURITY_GROUPS, security_group
 from redkeep.usecases.init import parse_host
 
@@ -43,7 +43,7 @@ async def plan(
 
     inspected = facts["inspect"]
     planned = deployments(facts, new_hosts)
-    paths = RebuildPaths(absolute(source), absolute(out), facts["form"] == "bundle")
+    paths = RebuildPaths(absolute_source(source), absolute_source(out), facts["form"] == "bundle")
     texts = {
         "REBUILD.md": rebuild(facts, planned, paths),
         **{d.file: d.text for d in planned},

@@ -14,7 +14,7 @@ from pathlib import Path
 from typing import Any
 
 from redkeep.keys import syscalls
-from redkeep.rescue.isolation import MEMORY
+from redkeep.rescue.isolation import MEMORY_LIMIT_BYTES
 
 _SYSTEM_DIRS = ("/usr", "/bin", "/sbin", "/lib", "/lib64", "/lib32", "/libx32")
 #: Limit on processes and threads. Linux counts them per user, so the limit is set only if the sandbox has its own user.
@@ -61,7 +61,12 @@ def _command(
     program = next((word for word in argv if word.startswith("/")), "/usr/bin/env")
     words = "env -i PATH=/usr/sbin:/usr/bin:/sbin:/bin LC_ALL=C HOME=/work TMPDIR=/work TZ=UTC".split()  # noqa: SIM905
     words += [f"LD_ORIGIN_PATH={Path(program).parent}", "choom", "-n", "1000", "--"]
-    words += ["prlimit", "--core=0", f"--as={MEMORY}", *([f"--nproc={_MAX_TASKS}"] if is_root else [])]
+    words += [
+        "prlimit",
+        "--core=0",
+        f"--as={MEMORY_LIMIT_BYTES}",
+        *([f"--nproc={_MAX_TASKS}"] if is_root else []),
+    ]
     words += ["bwrap", "--die-with-parent", "--new-session", *seccomp_options]
     words += ["--unshare-pid", "--unshare-net", "--unshare-ipc", "--unshare-uts"]
     for path in dict.fromkeys([*map(Path, _SYSTEM_DIRS), *program_dirs, Path("/etc/ld.so.cache")]):

@@ -13,7 +13,17 @@ from typing import IO, cast
 
 from redkeep.errors import UnreadableData, UsageError
 from redkeep.rescue.disk.bundle import bundle_tree, is_bundle
-from redkeep.rescue.disk.tree import Content, Skipped, Stat, Tree, chunks, read_text, reason, text_of, walk
+from redkeep.rescue.disk.tree import (
+    Content,
+    Skipped,
+    Stat,
+    Tree,
+    chunks,
+    error_text,
+    read_text,
+    text_of,
+    walk,
+)
 
 
 def write_tar(bundle: Path, paths: Sequence[str], out: IO[bytes]) -> list[str]:
@@ -43,7 +53,7 @@ def write_tar(bundle: Path, paths: Sequence[str], out: IO[bytes]) -> list[str]:
             entries[root] = tree.stat(root, follow=False)
         except OSError as error:
             hint = f"copy it there with redkeep rescue extract ... --also {where}"
-            raise UsageError(f"not in the bundle: {reason(error)}", where=where, next=hint) from None
+            raise UsageError(f"not in the bundle: {error_text(error)}", where=where, next=hint) from None
         if entries[root].kind == "directory":
             entries.update(walk(tree, root, skipped=left_out.append))
     users, groups = dict(_ids_and_names(tree, b"/etc/passwd")), dict(_ids_and_names(tree, b"/etc/group"))

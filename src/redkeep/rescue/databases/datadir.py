@@ -11,7 +11,7 @@ from typing import Any
 
 from redkeep.errors import UnreadableData
 from redkeep.model.events import Emit
-from redkeep.rescue.disk.tree import Skipped, Stat, Tree, data_of, reason, text_of, walk
+from redkeep.rescue.disk.tree import Skipped, Stat, Tree, data_chunks, error_text, text_of, walk
 from redkeep.run.progress import ProgressMeter
 
 MAX_FILES = 200_000
@@ -76,7 +76,7 @@ class DataDirectory:
                 real = tree.real(path)
                 target = tree.stat(real)
             except OSError as error:
-                why = f"a link whose target is not on this disk: {reason(error)}"
+                why = f"a link whose target is not on this disk: {error_text(error)}"
                 self.left_out.append(Skipped(path, why))
                 continue
             yield real, name, target
@@ -88,7 +88,7 @@ class DataDirectory:
             with tree.open(path) as content:
                 data = sum(length for _, length in content.segments())
         except OSError as error:
-            self.left_out.append(Skipped(path, reason(error)))
+            self.left_out.append(Skipped(path, error_text(error)))
             return
         if entry.size > max(1 << 30, data * _MAX_SPARSE_RATIO):
             self.left_out.append(Skipped(path, f"{entry.size:,} bytes, of which only {data:,} are written"))
@@ -109,7 +109,7 @@ class DataDirectory:
             target.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
             with tree.open(file.path) as content, target.open("xb") as out:
                 out.truncate(content.size)
-                for offset, data, unreadable in data_of(content):
+                for offset, data, unreadable in data_chunks(content):
                     if unreadable:
                         self.unreadable_bytes[file.path] += unreadable
                     out.seek(offset)

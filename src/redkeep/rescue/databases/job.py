@@ -27,11 +27,11 @@ from redkeep.rescue.databases import mysql, mysqldump, postgres
 from redkeep.rescue.databases.datadir import DataDirectory
 from redkeep.rescue.databases.result import DumpResult, display_name
 from redkeep.rescue.databases.server import DatabaseServer, ServerError
-from redkeep.rescue.disk.helperhost import absolute
+from redkeep.rescue.disk.helperhost import absolute_source
 from redkeep.rescue.disk.source import OldDisk, open_disk
 from redkeep.rescue.disk.tree import text_of
 from redkeep.rescue.inspection.databases import binlog_command
-from redkeep.rescue.inspection.diskscan import DiskScan, Index, index
+from redkeep.rescue.inspection.diskscan import DiskScan, Index, build_index
 from redkeep.rescue.intrusion.traces import NOTE_NAME
 from redkeep.rescue.output import lock_output, refuse_inside, require_space, write_atomic, write_json
 
@@ -72,7 +72,7 @@ def job(emit: Emit, **arguments: Any) -> dict[str, Any]:
         server_class.select_files(disk.tree, data)
         files = b"".join(b"%d %d %b\0" % (file.size, file.mtime, file.name) for file in data.files)
         identity = {
-            "source": absolute(disk.where),
+            "source": absolute_source(disk.where),
             "datadir": text_of(data.path) or "/",
             "files": hashlib.sha256(files).hexdigest(),
             "journal": disk.journal["partitions"] if disk.journal else [],
@@ -175,7 +175,7 @@ def _find_datadir(
         hint = f"list the data directories: redkeep rescue inspect {shlex.quote(where)}"
         raise UsageError(f"no data directory at {requested}", where=where, next=hint)
     emit(Note("looking for data directories"))
-    scan = DiskScan(disk.tree, index(disk.tree, lambda n: None))
+    scan = DiskScan(disk.tree, build_index(disk.tree, lambda n: None))
     candidates = [
         DataDirectory(path, description)
         for path in server_class.find_datadirs(scan)

@@ -18,7 +18,12 @@ from redkeep.errors import EngineError
 from redkeep.rescue.databases.datadir import DataDirectory
 from redkeep.rescue.databases.server import DatabaseServer, ServerError, Write, find_program, program_folders
 from redkeep.rescue.disk.tree import Tree, is_file, text_of, to_bytes
-from redkeep.rescue.inspection.databases import BINARY_LOG, data_directory, holds_data, mysql_directories
+from redkeep.rescue.inspection.databases import (
+    BINARY_LOG,
+    describe_mysql,
+    is_mysql_directory,
+    mysql_directories,
+)
 from redkeep.rescue.inspection.diskscan import DiskScan
 
 #: Valid for every version: ``loose-`` marks options that some versions lack.
@@ -108,7 +113,7 @@ class MySQL(DatabaseServer):
     @staticmethod
     def describe(scan: DiskScan, path: bytes) -> dict[str, Any] | None:
         has_marker = any(is_file(scan.tree, path + name) for name in _MARKER_FILES)
-        return data_directory(scan, path) if has_marker and holds_data(scan.tree, path) else None
+        return describe_mysql(scan, path) if has_marker and is_mysql_directory(scan.tree, path) else None
 
     @staticmethod
     def select_files(tree: Tree, datadir: DataDirectory) -> None:

@@ -23,7 +23,7 @@ from redkeep.rescue.databases.server import (
     program_folders,
 )
 from redkeep.rescue.disk.tree import Tree, to_bytes
-from redkeep.rescue.inspection.databases import postgres_directories, postgres_directory
+from redkeep.rescue.inspection.databases import describe_postgres, postgres_directories
 from redkeep.rescue.output import open_private
 from redkeep.rescue.sandbox import user
 
@@ -71,7 +71,7 @@ class Postgres(DatabaseServer):
     user = ""
     _locales: frozenset[str] = frozenset()
     find_datadirs = staticmethod(postgres_directories)
-    describe = staticmethod(postgres_directory)
+    describe = staticmethod(describe_postgres)
 
     @staticmethod
     def select_files(tree: Tree, datadir: DataDirectory) -> None:

@@ -20,8 +20,8 @@ from pathlib import Path
 from typing import Any, TextIO
 
 from redkeep.errors import RefusedError, UnreadableData
-from redkeep.rescue.disk.files import Files, call_local
 from redkeep.rescue.disk.journal import journal_warning
+from redkeep.rescue.disk.mountedfiles import MountedFiles, call_local
 from redkeep.rescue.disk.tree import Tree, text_of
 from redkeep.rescue.output import write_atomic, write_json
 
@@ -191,7 +191,7 @@ def bundle_tree(where: Path) -> Tree:
                 listing[1] = _apply_manifest(directory, listing[1], items, links.get(directory, []))
         return reply, data
 
-    return Tree(str(where), Files(call_helper, root), root)
+    return Tree(str(where), MountedFiles(call_helper, root), root)
 
 
 def _apply_manifest(

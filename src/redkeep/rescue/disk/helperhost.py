@@ -33,7 +33,7 @@ _START_SCRIPT = """python=$(command -v python3 || command -v /usr/libexec/platfo
 top=$(mktemp -d) && unshare --mount --propagation private "$python" -I -c %s "$top" %s; rmdir "$top"
 """
 #: Environment variable with the connection's file descriptor, which the isolated process inherits.
-CONNECTION = "REDKEEP_HELPER"
+CONNECTION_VARIABLE = "REDKEEP_HELPER"
 #: Timeouts in seconds for a reply and for mounting, which may copy a disk.
 _TIMEOUT, _MOUNT_TIMEOUT = 600.0, 4 * 3600.0
 
@@ -46,7 +46,7 @@ def parse_remote(source: str) -> tuple[str, list[str]] | None:
     return match["login"], match["paths"].split(",")
 
 
-def absolute(source: Path) -> str:
+def absolute_source(source: Path) -> str:
     """Returns the source in a form that does not depend on the working directory."""
     return str(source if parse_remote(str(source)) else source.resolve())
 
@@ -103,7 +103,7 @@ class HelperConnection:
 
     def __init__(self, where: str) -> None:
         self._where = where
-        self._socket = socket.socket(fileno=os.dup(int(os.environ[CONNECTION])))
+        self._socket = socket.socket(fileno=os.dup(int(os.environ[CONNECTION_VARIABLE])))
         self._socket.settimeout(_MOUNT_TIMEOUT)
         self._replies = self._socket.makefile("rb")
         greeting = json.loads(self._read_line())

@@ -53,7 +53,7 @@ class Stat:
 class Content:
     """An open regular file. ``size`` is its size when opened; reads may end early if the file changes."""
 
-    def __init__(self, files: Files, path: bytes, size: int, header: bytes) -> None:
+    def __init__(self, files: MountedFiles, path: bytes, size: int, header: bytes) -> None:
         """``header``: the first bytes, from the directory listing."""
         self._files, self._path, self.size = files, path, size
         self._offset, self._data = 0, header
@@ -85,7 +85,7 @@ def call_local(name: str, *arguments: Any) -> tuple[Any, bytes]:
     return helper.FUNCTIONS[name](*arguments)
 
 
-class Files:
+class MountedFiles:
     def __init__(self, call_helper: Callable[..., tuple[Any, bytes]], *roots: bytes) -> None:
         """``call_helper``: like ``call_local``. ``roots``: the root directories of the file systems."""
         self._call_helper = call_helper

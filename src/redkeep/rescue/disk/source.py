@@ -17,9 +17,9 @@ from typing import Any
 from redkeep.errors import EngineError, RefusedError, UnreadableData, UsageError
 from redkeep.model.values import Value
 from redkeep.rescue.disk.bundle import bundle_tree, is_bundle, journal_of
-from redkeep.rescue.disk.files import Files
-from redkeep.rescue.disk.helperhost import CONNECTION, HelperConnection, parse_remote
+from redkeep.rescue.disk.helperhost import CONNECTION_VARIABLE, HelperConnection, parse_remote
 from redkeep.rescue.disk.journal import directory_journal
+from redkeep.rescue.disk.mountedfiles import MountedFiles
 from redkeep.rescue.disk.tree import Tree, directory_tree, read_text, text_of, to_bytes
 
 #: Device names of virtual disks and their partitions.
@@ -138,7 +138,7 @@ def open_disk(where: Path, *, partition: str = "") -> Iterator[OldDisk]:
     Raises ``UsageError``, ``RefusedError`` and ``UnreadableData``.
     """
     options = ["--partition", partition] if partition else []
-    if CONNECTION in os.environ:
+    if CONNECTION_VARIABLE in os.environ:
         options += [] if parse_remote(str(where)) else ["--mount"]
         with closing(HelperConnection(str(where))) as connection:
             tree, partitions = _combine_partitions(where, connection, partition)
@@ -185,7 +185,7 @@ def _combine_partitions(
     reported = [
         Partition(**part | {"root": to_bytes(part.get("root", ""))}) for part in connection.partitions
     ]
-    files = Files(connection.call_helper, *(part.root for part in reported if part.root))
+    files = MountedFiles(connection.call_helper, *(part.root for part in reported if part.root))
     partitions: list[Partition] = []
     for part in reported:
         subvolumes = list(_subvolumes(files, part)) if part.root and part.kind == "btrfs" else []
@@ -200,14 +200,16 @@ def _combine_partitions(
     return tree, tuple(replace(part, mounted_at=mount_points.get(part.name, "")) for part in partitions)
 
 
-def _subvolumes(files: Files, partition: Partition) -> Iterator[Partition]:
+def _subvolumes(files: MountedFiles, partition: Partition) -> Iterator[Partition]:
     for name, entry in files.children(partition.root).items():
         if entry.identity[1] == _SUBVOLUME_INODE:
             root, subvolume = partition.root + b"/" + name, text_of(name)
             yield replace(partition, name=f"{partition.name}/{subvolume}", root=root, subvolume=subvolume)
 
 
-def _root_partition(where: Path, partitions: Sequence[Partition], files: Files, requested: str) -> Partition:
+def _root_partition(
+    where: Path, partitions: Sequence[Partition], files: MountedFiles, requested: str
+) -> Partition:
     readable = {part.name: part for part in partitions if part.root}
     names = ", ".join(readable)
     if requested:
@@ -234,7 +236,7 @@ def _root_partition(where: Path, partitions: Sequence[Partition], files: Files, 
     return best
 
 
-def _root_score(files: Files, partition: Partition) -> int:
+def _root_score(files: MountedFiles, partition: Partition) -> int:
     """Returns the number of typical top-level directories, such as /etc, in the partition."""
     try:
         top = files.children(partition.root)

@@ -17,10 +17,10 @@ from pathlib import Path
 from typing import Any
 
 from redkeep.errors import UnreadableData
-from redkeep.rescue.disk.files import CHUNK as CHUNK
-from redkeep.rescue.disk.files import Content as Content
-from redkeep.rescue.disk.files import Files, Kind, call_local
-from redkeep.rescue.disk.files import Stat as Stat
+from redkeep.rescue.disk.mountedfiles import CHUNK as CHUNK
+from redkeep.rescue.disk.mountedfiles import Content as Content
+from redkeep.rescue.disk.mountedfiles import Kind, MountedFiles, call_local
+from redkeep.rescue.disk.mountedfiles import Stat as Stat
 
 #: Maximum number of links in one path. As in Linux, more links count as a loop (path_resolution(7)).
 MAX_LINKS = 40
@@ -36,7 +36,7 @@ class Tree:
     """The old server's file systems as one tree. ``where`` is the source's display name."""
 
     def __init__(
-        self, where: str, files: Files, root: bytes, mounts: Mapping[bytes, bytes] | None = None
+        self, where: str, files: MountedFiles, root: bytes, mounts: Mapping[bytes, bytes] | None = None
     ) -> None:
         """``mounts``: mount point in this tree -> root of that file system in ``files``."""
         self.where = where
@@ -140,7 +140,7 @@ class Tree:
 def directory_tree(directory: Path) -> Tree:
     """Returns a local directory as the old server's root. Raises ``OSError`` if it is unreadable."""
     root = os.fsencode(directory.resolve()).rstrip(b"/")
-    files = Files(call_local, root)
+    files = MountedFiles(call_local, root)
     files.children(root)
     return Tree(str(directory), files, root)
 
@@ -186,7 +186,7 @@ def walk(
                     visited.add(entry.identity)
                     subdirectories.append((path, level + 1))
         except OSError as error:
-            skipped(Skipped(directory, reason(error)))
+            skipped(Skipped(directory, error_text(error)))
         pending += reversed(subdirectories)
 
 
@@ -217,7 +217,7 @@ def to_bytes(text: str) -> bytes:
     return text.encode("utf-8", "surrogateescape")
 
 
-def names(tree: Tree, path: bytes) -> list[bytes]:
+def list_names(tree: Tree, path: bytes) -> list[bytes]:
     """Returns the sorted names in a directory, or [] if it is missing."""
     try:
         return sorted(name for name, _ in tree.entries(path))
@@ -250,7 +250,7 @@ def first_bytes(tree: Tree, path: bytes, count: int = 16) -> bytes:
         return b""
 
 
-def reason(error: OSError) -> str:
+def error_text(error: OSError) -> str:
     """Returns the error message without the local path."""
     return error.strerror or str(error) or type(error).__name__
 
@@ -279,7 +279,7 @@ _BLOCK = 4096
 _ZEROS = bytes(_BLOCK)
 
 
-def digest_of(
+def hash_content(
     content: Content, on_chunk: Callable[[int, bytes], object] = lambda offset, data: None
 ) -> tuple[str, int]:
     """Returns the file's hash and the number of unreadable bytes, which are hashed as zeros.
@@ -291,7 +291,7 @@ def digest_of(
     sparse = content.size - sum(length for _, length in content.segments()) > MAX_HOLE_BYTES
     digest, end, unreadable_total = hashlib.sha256(), 0, 0
     # Aligned non-zero blocks are the same on every file system, however it reports holes.
-    for offset, data, unreadable in data_of(content, _BLOCK if sparse else 1):
+    for offset, data, unreadable in data_chunks(content, _BLOCK if sparse else 1):
         on_chunk(offset, data)
         if sparse:
             for begin in range(0, len(data), _BLOCK):
@@ -309,7 +309,7 @@ def digest_of(
     return "sha256:" + digest.hexdigest(), unreadable_total
 
 
-def data_of(content: Content, block: int = 1) -> Iterator[tuple[int, bytes, int]]:
+def data_chunks(content: Content, block: int = 1) -> Iterator[tuple[int, bytes, int]]:
     """Yields offset, data and number of unreadable bytes for each piece of data, extended to whole blocks."""
     at = 0
     for offset, length in content.segments():

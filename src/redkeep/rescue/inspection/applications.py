@@ -9,7 +9,7 @@ from collections.abc import Iterator
 from contextlib import suppress
 from typing import IO, Any, cast
 
-from redkeep.rescue.disk.tree import Content, read_text, reason, text_of
+from redkeep.rescue.disk.tree import Content, error_text, read_text, text_of
 from redkeep.rescue.inspection.diskscan import DiskScan
 from redkeep.rescue.inspection.settings import read_settings, relevant_settings
 
@@ -69,7 +69,7 @@ def _describe_jar(scan: DiskScan, path: bytes) -> dict[str, Any] | None:
                 elif "!/" not in name:
                     manifest = dict(re.findall(r"^([\w-]+): (.+?)\r?$", text, re.MULTILINE))
     except (OSError, EOFError, RuntimeError, _ZipBomb, *_ZIP_ERRORS) as error:
-        problem = reason(error) if isinstance(error, OSError) else f"{type(error).__name__}: {error}"
+        problem = error_text(error) if isinstance(error, OSError) else f"{type(error).__name__}: {error}"
         scan.note_unread(path, problem)
     main = manifest.get("Start-Class") or manifest.get("Main-Class", "")
     if not parts and not main and not problem:

@@ -15,7 +15,16 @@ from collections.abc import Iterator
 from shlex import quote
 from typing import Any
 
-from redkeep.rescue.disk.tree import Tree, first_bytes, is_directory, is_file, names, text_of, to_bytes, walk
+from redkeep.rescue.disk.tree import (
+    Tree,
+    first_bytes,
+    is_directory,
+    is_file,
+    list_names,
+    text_of,
+    to_bytes,
+    walk,
+)
 from redkeep.rescue.inspection.diskscan import DiskScan
 from redkeep.rescue.inspection.settings import from_lines, masked_setting
 
@@ -44,7 +53,7 @@ def mysql_directories(scan: DiskScan) -> list[bytes]:
             directory, _, schema = directory.rpartition(b"/")
             if schema != b"mysql":
                 continue
-        if directory and holds_data(scan.tree, directory):
+        if directory and is_mysql_directory(scan.tree, directory):
             paths[directory] = None
     return list(paths)
 
@@ -55,17 +64,17 @@ def decode_name(name: bytes) -> str:
     return re.sub("@([0-9a-f]{4})", lambda match: chr(int(match[1], 16)), encoded)
 
 
-def holds_data(tree: Tree, directory: bytes) -> bool:
+def is_mysql_directory(tree: Tree, directory: bytes) -> bool:
     return is_file(tree, directory + b"/ibdata1") or is_directory(tree, directory + b"/mysql")
 
 
-def data_directory(scan: DiskScan, directory: bytes) -> dict[str, Any]:
+def describe_mysql(scan: DiskScan, directory: bytes) -> dict[str, Any]:
     """Describes a MySQL data directory. For any other directory the result is mostly empty."""
     tree = scan.tree
     schemas = []
     tables_left = _MAX_TABLES
     frm_versions: set[int] = set()
-    for name in names(tree, directory):
+    for name in list_names(tree, directory):
         path = directory + b"/" + name
         if is_directory(tree, path) and not name.startswith(b"#"):
             schema = _schema(tree, path, tables_left, frm_versions)
@@ -74,7 +83,7 @@ def data_directory(scan: DiskScan, directory: bytes) -> dict[str, Any]:
     state, why = _mysql_state(tree, directory)
     version, flavor = _mysql_version(scan, directory, frm_versions)
     shared_files = [
-        n for n in names(tree, directory) if n.startswith((b"ib", b"undo", b"aria_log", b"mysql.ibd"))
+        n for n in list_names(tree, directory) if n.startswith((b"ib", b"undo", b"aria_log", b"mysql.ibd"))
     ]
     return {
         "path": text_of(directory),
@@ -97,7 +106,7 @@ def _binary_logs(scan: DiskScan, directory: bytes) -> list[bytes]:
     return [
         place + b"/" + name
         for place in dict.fromkeys(places)
-        for name in names(scan.tree, place)
+        for name in list_names(scan.tree, place)
         if BINARY_LOG.fullmatch(name) and is_file(scan.tree, place + b"/" + name)
     ]
 
@@ -111,7 +120,7 @@ def binlog_command(logs: list[str], top: str) -> str:
 
 def _schema(tree: Tree, path: bytes, max_tables: int, frm_versions: set[int]) -> dict[str, Any]:
     tables: dict[bytes, dict[str, Any]] = {}
-    for name in names(tree, path):
+    for name in list_names(tree, path):
         base, dot, extension = name.rpartition(b".")
         suffix = dot + extension
         if base not in tables and (suffix not in (b".frm", *_ENGINES) or len(tables) >= max_tables):
@@ -140,7 +149,7 @@ def _mysql_state(tree: Tree, directory: bytes) -> tuple[str, str]:
 
     Equal LSNs (log sequence numbers) do not prove a clean shutdown: the redo log may continue after its checkpoint.
     """
-    if pid := next((n for n in names(tree, directory) if n.endswith(b".pid")), b""):
+    if pid := next((n for n in list_names(tree, directory) if n.endswith(b".pid")), b""):
         return "crashed", f"{text_of(pid)} still exists: the server was not shut down"
     ibdata = first_bytes(tree, directory + b"/ibdata1", 64)
     log = first_bytes(tree, directory + b"/ib_logfile0", 2048)
@@ -164,11 +173,11 @@ def _mysql_version(scan: DiskScan, directory: bytes, frm_versions: set[int]) -> 
     return version if 30000 <= number < 200000 else "", flavor
 
 
-def configurations(tree: Tree) -> Iterator[bytes]:
+def mysql_config_files(tree: Tree) -> Iterator[bytes]:
     """Yields the MySQL configuration files in the order in which they are read."""
     for path in _CONFIGS:
         if is_directory(tree, path):
-            yield from (path + b"/" + name for name in names(tree, path) if name.endswith(b".cnf"))
+            yield from (path + b"/" + name for name in list_names(tree, path) if name.endswith(b".cnf"))
         elif is_file(tree, path):
             yield path
 
@@ -176,7 +185,7 @@ def configurations(tree: Tree) -> Iterator[bytes]:
 def _mysql_settings(scan: DiskScan) -> list[dict[str, Any]]:
     return [
         masked_setting(key, value)
-        for path in configurations(scan.tree)
+        for path in mysql_config_files(scan.tree)
         for key, value in from_lines(scan.text(path)).items()
         if key.startswith(("mysqld.", "server.", "mariadb."))
     ][:100]
@@ -203,16 +212,16 @@ _CLEAN_STATES = (1, 2)
 def databases(scan: DiskScan) -> list[dict[str, Any]]:
     mysql = mysql_directories(scan)
     logs = [log for path in mysql for log in _binary_logs(scan, path)]
-    scan.mark_to_extract(*mysql, *configurations(scan.tree), *logs)
-    postgres = filter(None, (postgres_directory(scan, path) for path in postgres_directories(scan)))
-    return [*(data_directory(scan, path) for path in mysql), *postgres, *_other_databases(scan)]
+    scan.mark_to_extract(*mysql, *mysql_config_files(scan.tree), *logs)
+    postgres = filter(None, (describe_postgres(scan, path) for path in postgres_directories(scan)))
+    return [*(describe_mysql(scan, path) for path in mysql), *postgres, *_other_databases(scan)]
 
 
 def postgres_directories(scan: DiskScan) -> list[bytes]:
     return [path.rpartition(b"/")[0] for path, _ in scan.index.databases if path.endswith(b"/PG_VERSION")]
 
 
-def postgres_directory(scan: DiskScan, directory: bytes) -> dict[str, Any] | None:
+def describe_postgres(scan: DiskScan, directory: bytes) -> dict[str, Any] | None:
     """Describes a PostgreSQL data directory, or returns None. ``version`` is the major version that a server needs."""
     try:
         with scan.tree.open(directory + b"/global/pg_control") as control:
@@ -248,12 +257,12 @@ def _describe(
 def _other_version(scan: DiskScan, flavor: str, directory: bytes) -> str:
     """Reads the version from MongoDB's diagnostic data (BSON), or from the name of an Elasticsearch library."""
     if flavor == "MongoDB":
-        for name in names(scan.tree, directory + b"/diagnostic.data")[-1:]:
+        for name in list_names(scan.tree, directory + b"/diagnostic.data")[-1:]:
             with scan.tree.open(directory + b"/diagnostic.data/" + name) as content:
                 match = re.search(rb"\x02version\0.{4}(\d+\.\d+\.\d+)\0", content.read(0, 1 << 16), re.DOTALL)
                 return match[1].decode() if match else ""
     if flavor == "Elasticsearch":
-        for name in names(scan.tree, b"/usr/share/elasticsearch/lib"):
+        for name in list_names(scan.tree, b"/usr/share/elasticsearch/lib"):
             if library := re.fullmatch(rb"elasticsearch-(\d+\.\d+\.\d+)\.jar", name):
                 return library[1].decode()
     return ""

@@ -15,13 +15,13 @@ from redkeep.rescue.disk.tree import (
     Skipped,
     Stat,
     Tree,
-    data_of,
+    data_chunks,
+    error_text,
     first_bytes,
     is_directory,
     is_file,
-    names,
+    list_names,
     read_text,
-    reason,
     text_of,
     to_bytes,
     walk,
@@ -79,7 +79,7 @@ class Index:
     skipped: list[Skipped] = field(default_factory=list)
 
 
-def index(tree: Tree, on_progress: Callable[[int], None]) -> Index:
+def build_index(tree: Tree, on_progress: Callable[[int], None]) -> Index:
     """Walks the whole disk. Calls ``on_progress`` from time to time with the number of files so far."""
     result = Index()
 
@@ -202,7 +202,7 @@ class DiskScan:
     """
 
     tree: Tree
-    index: Index
+    build_index: Index
     to_extract: list[bytes] = field(default_factory=list)
     not_looked_at: list[str] = field(default_factory=list)
     not_finished: list[str] = field(default_factory=list)
@@ -214,7 +214,7 @@ class DiskScan:
         self.to_extract += paths
 
     def note_unread(self, path: bytes, why: str | OSError) -> None:
-        self.not_looked_at.append(f"{text_of(path)}: {reason(why) if isinstance(why, OSError) else why}")
+        self.not_looked_at.append(f"{text_of(path)}: {error_text(why) if isinstance(why, OSError) else why}")
 
     def text(self, path: bytes, limit: int = MAX_TEXT) -> str:
         """Returns a file's text, or "" if it is missing or unreadable. Unreadable files are added to ``not_looked_at``."""
@@ -236,7 +236,7 @@ class DiskScan:
                 if content.size <= LONG_FILE:
                     return text_of(content.read(0, LONG_FILE)).splitlines()
                 chunks = [content.read(content.size - LONG_FILE, LONG_FILE)]
-                for _, data, _ in data_of(content):
+                for _, data, _ in data_chunks(content):
                     chunks.insert(-1, data)
                     if sum(map(len, chunks)) >= 2 * LONG_FILE:
                         self.note_unread(path, f"read only the start and the end of {human(content.size)}")
@@ -249,7 +249,7 @@ class DiskScan:
 
     def files(self, directory: bytes) -> Iterator[bytes]:
         """Yields the files in a directory, sorted. Follows links inside the old server's root."""
-        for name in names(self.tree, directory):
+        for name in list_names(self.tree, directory):
             path = directory.rstrip(b"/") + b"/" + name
             if is_file(self.tree, path):
                 yield path
@@ -262,7 +262,7 @@ class DiskScan:
                 paths = [
                     parent + b"/" + name
                     for parent in paths
-                    for name in names(self.tree, parent or b"/")
+                    for name in list_names(self.tree, parent or b"/")
                     if fnmatchcase(name.decode("latin-1"), part.decode("latin-1"))
                     and (part.startswith(b".") or not name.startswith(b"."))
                 ][:_MAX_FILES]

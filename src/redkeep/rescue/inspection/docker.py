@@ -12,7 +12,7 @@ from typing import Any
 
 import yaml
 
-from redkeep.rescue.disk.tree import names, text_of, to_bytes
+from redkeep.rescue.disk.tree import list_names, text_of, to_bytes
 from redkeep.rescue.inspection.diskscan import DiskScan
 from redkeep.rescue.inspection.settings import from_yaml, masked_command
 
@@ -61,7 +61,7 @@ def containers(scan: DiskScan) -> list[dict[str, Any]]:
 
 def _read_containers(scan: DiskScan) -> Iterator[tuple[bytes, str, Container]]:
     """Yields each container's ID, Compose file and description."""
-    for name in names(scan.tree, _DOCKER_ROOT + b"/containers"):
+    for name in list_names(scan.tree, _DOCKER_ROOT + b"/containers"):
         text = scan.text(_DOCKER_ROOT + b"/containers/" + name + b"/config.v2.json")
         with suppress(ValueError, KeyError, TypeError, AttributeError, RecursionError):
             document = json.loads(text)
@@ -114,7 +114,7 @@ def _volume_path(scan: DiskScan, file: str, name: str) -> str:
     """
     if name.startswith((".", "/", "~")):
         return normpath(join(dirname(file), name))
-    volumes = [text_of(v) for v in names(scan.tree, _DOCKER_ROOT + b"/volumes")]
+    volumes = [text_of(v) for v in list_names(scan.tree, _DOCKER_ROOT + b"/volumes")]
     project = dirname(file).rpartition("/")[2].lower()
     matches = sorted((v for v in volumes if v.endswith(name)), key=lambda v: not v.startswith(project))
     return f"{text_of(_DOCKER_ROOT)}/volumes/{matches[0] if matches else name}/_data"

@@ -8,7 +8,7 @@ from collections.abc import Iterable, Iterator
 from dataclasses import replace
 from typing import Any
 
-from redkeep.rescue.disk.tree import Content, is_file, names, text_of, to_bytes
+from redkeep.rescue.disk.tree import Content, is_file, list_names, text_of, to_bytes
 from redkeep.rescue.inspection import docker
 from redkeep.rescue.inspection.diskscan import DiskScan
 from redkeep.rescue.inspection.settings import masked_setting, without_quotes
@@ -29,7 +29,7 @@ def in_suspicious_dir(path: bytes) -> bool:
     return bool(_SUSPICIOUS_DIRS.match(path))
 
 
-def saved_for_intruder(configurations: list[dict[str, Any]], files: Iterable[bytes]) -> bool:
+def attacked_through_redis(configurations: list[dict[str, Any]], files: Iterable[bytes]) -> bool:
     """Whether Redis saved its data where cron, sshd or a web server reads it, or was configured to."""
     return any(map(in_suspicious_dir, (*files, *(to_bytes(config["dir"]) for config in configurations))))
 
@@ -80,7 +80,7 @@ def redis_data(scan: DiskScan) -> tuple[list[dict[str, Any]], list[dict[str, Any
     def location_fields(path: bytes) -> dict[str, Any]:
         return {"configuration": configured_by.get(path, ""), "strange_place": in_suspicious_dir(path)}
 
-    attacked = saved_for_intruder(configs, paths)
+    attacked = attacked_through_redis(configs, paths)
     files, data = [], []
     for dataset in group_files(scan.tree, paths[:_MAX_FILES]):
         keys = KeyCounter()
@@ -257,7 +257,7 @@ def _data_files(scan: DiskScan, config: dict[str, Any]) -> list[bytes]:
         directory = b"/" + to_bytes(config["path"]).rpartition(b"/")[0].lstrip(b"/")
     paths = [directory + b"/" + to_bytes(config[key]) for key in ("dbfilename", "appendfilename")]
     parts = directory + b"/" + to_bytes(config["appenddirname"])
-    paths += [parts + b"/" + n for n in names(scan.tree, parts)]
+    paths += [parts + b"/" + n for n in list_names(scan.tree, parts)]
     return [path for path in paths if is_file(scan.tree, path)]
 
 

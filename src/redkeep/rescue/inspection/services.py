@@ -7,7 +7,7 @@ import re
 from collections.abc import Iterator
 from typing import Any
 
-from redkeep.rescue.disk.tree import names, text_of, to_bytes
+from redkeep.rescue.disk.tree import list_names, text_of, to_bytes
 from redkeep.rescue.inspection.diskscan import DiskScan
 from redkeep.rescue.inspection.settings import from_lines, masked_command
 from redkeep.rescue.inspection.system import accounts
@@ -40,7 +40,7 @@ def services(scan: DiskScan) -> list[dict[str, Any]]:
     """Returns enabled or locally created systemd units, pm2 and Supervisor programs, cron jobs and SysV scripts."""
     result = [*_units(scan), *_pm2_processes(scan), *_supervisor_programs(scan)]
     result += [_service(text_of(path), "cron", line, True, path) for path, line in cron_lines(scan)]
-    for name in names(scan.tree, b"/etc/init.d"):
+    for name in list_names(scan.tree, b"/etc/init.d"):
         if name not in (b"functions", b"netconsole", b"network", b"README", b"skeleton"):
             path = b"/etc/init.d/" + name
             result.append(_service(text_of(name), "sysv", text_of(path), None, path))
@@ -74,11 +74,13 @@ def _supervisor_programs(scan: DiskScan) -> Iterator[dict[str, Any]]:
 
 def _units(scan: DiskScan) -> Iterator[dict[str, Any]]:
     local_dir = b"/etc/systemd/system"
-    wants_dirs = [name for name in names(scan.tree, local_dir) if name.endswith((b".wants", b".requires"))]
-    enabled = {unit for name in wants_dirs for unit in names(scan.tree, local_dir + b"/" + name)}
+    wants_dirs = [
+        name for name in list_names(scan.tree, local_dir) if name.endswith((b".wants", b".requires"))
+    ]
+    enabled = {unit for name in wants_dirs for unit in list_names(scan.tree, local_dir + b"/" + name)}
     listed: set[bytes] = set()
     for directory in _UNIT_DIRS:
-        for name in names(scan.tree, directory):
+        for name in list_names(scan.tree, directory):
             is_unit = name.endswith((b".service", b".timer", b".path", b".socket"))
             if name in listed or not is_unit or not (directory == local_dir or name in enabled):
                 continue

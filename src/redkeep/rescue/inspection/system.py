@@ -14,7 +14,7 @@ from pathlib import Path
 from typing import Any
 
 from redkeep.rescue import sandbox
-from redkeep.rescue.disk.tree import Tree, is_file, names, read_all, text_of, to_bytes, walk
+from redkeep.rescue.disk.tree import Tree, is_file, list_names, read_all, text_of, to_bytes, walk
 from redkeep.rescue.inspection.diskscan import DiskScan
 
 #: Program directories, used by packages and administrators. /bin may be a link to /usr/bin.
@@ -42,10 +42,10 @@ class Packages:
 
 
 def _packages(tree: Tree) -> Packages:
-    if names(tree, b"/var/lib/dpkg"):
+    if list_names(tree, b"/var/lib/dpkg"):
         return Packages("dpkg", tuple(sorted(_dpkg_packages(tree))), _programs(_dpkg_files(tree)))
     for directory in _RPM_DATABASES:
-        if any(is_file(tree, directory + b"/" + name) for name in names(tree, directory)):
+        if any(is_file(tree, directory + b"/" + name) for name in list_names(tree, directory)):
             return _rpm_packages(tree, directory)
     return Packages()
 
@@ -74,7 +74,7 @@ def _dpkg_packages(tree: Tree) -> Iterator[str]:
 
 
 def _dpkg_files(tree: Tree) -> Iterator[bytes]:
-    for name in names(tree, b"/var/lib/dpkg/info"):
+    for name in list_names(tree, b"/var/lib/dpkg/info"):
         if name.endswith(b".list"):
             with suppress(OSError):
                 yield from read_all(tree, b"/var/lib/dpkg/info/" + name).splitlines()
@@ -88,7 +88,7 @@ def _rpm_packages(tree: Tree, directory: bytes) -> Packages:
         return Packages("rpm", note=note)
     with tempfile.TemporaryDirectory(prefix="redkeep-rescue-") as folder:
         work_dir = Path(folder)
-        for name in names(tree, directory):
+        for name in list_names(tree, directory):
             with suppress(OSError):
                 (work_dir / os.fsdecode(name)).write_bytes(
                     read_all(tree, directory + b"/" + name, _MAX_BYTES)
@@ -127,7 +127,7 @@ def system(scan: DiskScan) -> dict[str, Any]:
             user["keys"].append("perhaps more, in a file that was not read in full")
         for name in (b"authorized_keys", b"authorized_keys2"):
             path = to_bytes(user["home"]) + b"/.ssh/" + name
-            if names(scan.tree, path.rpartition(b"/")[0]) and scan.text(path):
+            if list_names(scan.tree, path.rpartition(b"/")[0]) and scan.text(path):
                 scan.mark_to_extract(path)
     packages = _packages(scan.tree)
     unpackaged = list(_unpackaged_programs(scan.tree, packages.programs))
@@ -145,7 +145,7 @@ def system(scan: DiskScan) -> dict[str, Any]:
         "version": release.get("VERSION_ID", ""),
         "hostname": scan.text(b"/etc/hostname").strip(),
         "timezone": timezone,
-        "kernels": [text_of(n) for n in names(scan.tree, b"/boot") if n.startswith(b"vmlinuz-")],
+        "kernels": [text_of(n) for n in list_names(scan.tree, b"/boot") if n.startswith(b"vmlinuz-")],
         "files": scan.index.files,
         "directories": scan.index.directories,
         "bytes": scan.index.size,

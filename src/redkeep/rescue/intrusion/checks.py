@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 from redkeep.rescue.inspection.diskscan import DiskScan
-from redkeep.rescue.intrusion import autostart, servers, traces
+from redkeep.rescue.intrusion import autostart, openports, traces
 from redkeep.rescue.intrusion.rules import RULES
 
 _NOT_CHECKED = (
@@ -27,9 +27,9 @@ def signs(scan: DiskScan, document: dict[str, Any]) -> list[dict[str, Any]]:
         *traces.accounts(scan, users),
         *traces.suid(scan),
         *traces.in_tmp(scan, document["containers"]),
-        *servers.redis_files(document["redis"]["files"], document["redis"]["configurations"]),
-        *servers.containers(document["containers"]),
-        *servers.redis_configurations(document["redis"]["configurations"]),
+        *openports.redis_files(document["redis"]["files"], document["redis"]["configurations"]),
+        *openports.containers(document["containers"]),
+        *openports.redis_configurations(document["redis"]["configurations"]),
         *traces.ransom_notes(scan, document["databases"]),
         *traces.wiped_logs(scan, users),
     ]
@@ -39,8 +39,8 @@ def signs(scan: DiskScan, document: dict[str, Any]) -> list[dict[str, Any]]:
         detected += traces.ssh_keys(scan, users)
     if broken_into:
         detected += autostart.own_services(scan, services)
-    detected += servers.open_redis(document["redis"]["configurations"], broken_into)
-    detected += servers.open_docker(scan, services, broken_into)
+    detected += openports.open_redis(document["redis"]["configurations"], broken_into)
+    detected += openports.open_docker(scan, services, broken_into)
     detected += traces.system_settings(scan)
     scan.not_looked_at += _NOT_CHECKED
     scan.mark_to_extract(*dict.fromkeys(s.path for s in detected))

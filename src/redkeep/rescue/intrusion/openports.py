@@ -11,7 +11,7 @@ from typing import Any
 from redkeep.model.privateranges import is_public
 from redkeep.rescue.disk.tree import to_bytes
 from redkeep.rescue.inspection.diskscan import DiskScan
-from redkeep.rescue.inspection.redis import in_suspicious_dir, saved_for_intruder
+from redkeep.rescue.inspection.redis import attacked_through_redis, in_suspicious_dir
 from redkeep.rescue.intrusion.autostart import fetches_and_runs
 from redkeep.rescue.intrusion.rules import RULES, Sign
 
@@ -54,7 +54,7 @@ _MODULE_DIRS = ("/usr/", "/opt/", "/snap/", "/www/server/")
 
 
 def redis_files(files: list[dict[str, Any]], redis_configurations: list[dict[str, Any]]) -> Iterator[Sign]:
-    attacked = saved_for_intruder(redis_configurations, [to_bytes(file["path"]) for file in files])
+    attacked = attacked_through_redis(redis_configurations, [to_bytes(file["path"]) for file in files])
     for file in files:
         path = to_bytes(file["path"])
         if file["strange_place"]:

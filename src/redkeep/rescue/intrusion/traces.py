@@ -11,7 +11,7 @@ from collections.abc import Iterator
 from contextlib import suppress
 from typing import Any
 
-from redkeep.rescue.disk.tree import first_bytes, is_file, names, text_of, to_bytes, walk
+from redkeep.rescue.disk.tree import first_bytes, is_file, list_names, text_of, to_bytes, walk
 from redkeep.rescue.inspection.diskscan import DiskScan
 from redkeep.rescue.inspection.system import keys_of
 from redkeep.rescue.intrusion.rules import Sign
@@ -80,7 +80,7 @@ def accounts(scan: DiskScan, users: list[dict[str, Any]]) -> Iterator[Sign]:
         if user["password"] == "empty" and user["logs_in"]:
             yield Sign("empty-password", b"/etc/shadow", f"{user['name']} logs in without a password")
         directory = to_bytes(f"{user['home']}/.ssh")
-        for name in names(scan.tree, directory):
+        for name in list_names(scan.tree, directory):
             path = directory + b"/" + name
             if name.startswith(b"authorized_keys") and is_rdb(first_bytes(scan.tree, path)):
                 yield Sign("key-by-redis", path, "it begins with an RDB header")
@@ -156,7 +156,7 @@ def wiped_logs(scan: DiskScan, users: list[dict[str, Any]]) -> Iterator[Sign]:
             if scan.tree.target(path) == b"/dev/null":
                 yield Sign("wiped-log", path, "it leads to /dev/null")
     empty = [path for path in logs if is_file(scan.tree, path) and not scan.tree.stat(path).size]
-    uses_rsyslog = scan.text(b"/etc/rsyslog.conf") and not names(scan.tree, b"/var/log/journal")
+    uses_rsyslog = scan.text(b"/etc/rsyslog.conf") and not list_names(scan.tree, b"/var/log/journal")
     empty_login_logs = {b"/var/log/secure", b"/var/log/auth.log"} & set(empty)
     if uses_rsyslog and len(empty) >= 3 and b"/var/log/wtmp" in empty and empty_login_logs:
         listing = ", ".join(text_of(p) for p in empty)
@@ -171,8 +171,8 @@ def ransom_notes(scan: DiskScan, databases: list[dict[str, Any]]) -> Iterator[Si
             if note := NOTE_NAME.search(_read_start(scan, root_dir + b"/_mdb_catalog.wt")):
                 yield Sign("ransom", root_dir + b"/_mdb_catalog.wt", f"a collection {text_of(note[0][:80])}")
             continue
-        for schema in names(scan.tree, root_dir):
-            for name in names(scan.tree, root_dir + b"/" + schema):
+        for schema in list_names(scan.tree, root_dir):
+            for name in list_names(scan.tree, root_dir + b"/" + schema):
                 path = root_dir + b"/" + schema + b"/" + name
                 if not name.endswith((b".ibd", b".MYD", b".MAD")) or not _SUSPICIOUS_NAME.search(
                     schema + b"/" + name

@@ -12,14 +12,14 @@ from typing import Any
 
 from redkeep.model.events import Emit
 from redkeep.rescue.disk.source import open_disk
-from redkeep.rescue.disk.tree import is_file, names, text_of, to_bytes, walk
-from redkeep.rescue.inspection.databases import configurations
+from redkeep.rescue.disk.tree import is_file, list_names, text_of, to_bytes, walk
+from redkeep.rescue.inspect import inspect_disk, try_section
+from redkeep.rescue.inspection.databases import mysql_config_files
 from redkeep.rescue.inspection.diskscan import DiskScan
 from redkeep.rescue.inspection.redis import sentinel_files
 from redkeep.rescue.inspection.settings import cloud_of, from_lines, masked_command
 from redkeep.rescue.inspection.system import accounts
 from redkeep.rescue.rebuild.nginx import NO_NGINX, NO_SITES, nginx, site_directories
-from redkeep.rescue.survey import survey, try_section
 
 _MAX_SECRETS = 2_000
 
@@ -130,7 +130,7 @@ def _redis_secrets(scan: DiskScan, document: dict[str, Any]) -> Iterator[Secret]
 def _database_secrets(scan: DiskScan, document: dict[str, Any]) -> Iterator[Secret]:
     for database in document["databases"]:
         yield database["path"], "its accounts", "database password"
-    for path in configurations(scan.tree):
+    for path in mysql_config_files(scan.tree):
         if re.search(r"^[ \t]*+password[ \t]*+=[ \t]*+\S", scan.text(path), re.MULTILINE | re.IGNORECASE):
             yield text_of(path), "password", "database password"
 
@@ -154,13 +154,13 @@ def _account_secrets(scan: DiskScan, document: dict[str, Any]) -> Iterator[Secre
     for path in scan.files(b"/etc/ssh"):
         if re.search(rb"/ssh_host_\w+_key$", path):
             yield text_of(path), "this host's own key", "SSH host key"
-    homes = {b"/root", *(b"/home/" + name for name in names(scan.tree, b"/home"))}
+    homes = {b"/root", *(b"/home/" + name for name in list_names(scan.tree, b"/home"))}
     homes |= {to_bytes(u["home"].rstrip("/")) for u in system["users"] if u.get("logs_in")}
     for home in sorted(home for home in homes if home.count(b"/") > 0):
         yield from _home_secrets(scan, home)
     for place, kind in _SYSTEM_SECRETS.items():
         raw = place.encode()
-        if is_file(scan.tree, raw) or (scan.is_directory(raw) and names(scan.tree, raw)):
+        if is_file(scan.tree, raw) or (scan.is_directory(raw) and list_names(scan.tree, raw)):
             yield place, "", kind
 
 
@@ -239,7 +239,7 @@ def _owners(scan: DiskScan, paths: Iterable[str], extra_users: Iterable[str]) ->
 def job(source: str, partition: str, emit: Emit) -> dict[str, Any]:
     """Entry point for the isolated process."""
     with open_disk(Path(source), partition=partition) as disk:
-        document, scan = survey(disk, emit)
+        document, scan = inspect_disk(disk, emit)
         scan.not_looked_at.clear()
         sites = document["sites"]
         published = try_section(scan, "sites", lambda scan: site_directories(scan, sites), NO_SITES)

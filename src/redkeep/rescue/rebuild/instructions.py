@@ -17,9 +17,15 @@ from redkeep.clients.template import render
 from redkeep.model.sizes import human
 from redkeep.rescue.disk.tree import shorten
 from redkeep.rescue.inspection.databases import binlog_command
+from redkeep.rescue.notextracted import (
+    ALL_DISKS_HINT,
+    excluded_summary,
+    extract_command,
+    largest_entries,
+    missing_data,
+)
 from redkeep.rescue.rebuild.deployments import RescuedDeployment
 from redkeep.rescue.rebuild.nginx import module_file
-from redkeep.rescue.skipped import NAME_ALL_DISKS, extract_command, largest_entries, missing, skipped_summary
 from redkeep.usecases.init import one_line
 
 #: How to replace each kind of secret, most urgent first.
@@ -91,8 +97,8 @@ def rebuild(facts: dict[str, Any], planned: Sequence[RescuedDeployment], paths: 
         "more_signs": max(0, len(signs) - _MAX_LINES),
         "journal": _escaped(journal["what"]),
         "journal_next": _escaped(journal["next"]),
-        "missing": list(map(_escaped, missing(inspected["not_taken"]))),
-        "name_all_disks": _escaped(NAME_ALL_DISKS),
+        "missing": list(map(_escaped, missing_data(inspected["not_taken"]))),
+        "name_all_disks": _escaped(ALL_DISKS_HINT),
         "bundle": paths.quoted_bundle,
         "bundle_name": _inline_code(paths.bundle),
         "extract": "" if paths.is_bundle else quote(one_line(paths.source)),
@@ -301,5 +307,5 @@ def _not_extracted(not_taken: dict[str, Any] | None, paths: RebuildPaths) -> dic
         checklist.append(f"{count:,} more, {human(rest_bytes)} in all: listed in {where}")
     if not_taken["installed"]:
         what = "Programs, logs, caches, temporary files and container images"
-        checklist.append(f"{what}: {_escaped(skipped_summary(not_taken))}")
+        checklist.append(f"{what}: {_escaped(excluded_summary(not_taken))}")
     return {"left": checklist, "take": extract_command(not_taken)}

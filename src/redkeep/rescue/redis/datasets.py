@@ -16,7 +16,16 @@ from shlex import quote
 from typing import Any
 
 from redkeep.errors import UnreadableData, UsageError
-from redkeep.rescue.disk.tree import Content, Tree, is_file, names, read_text, reason, text_of, to_bytes
+from redkeep.rescue.disk.tree import (
+    Content,
+    Tree,
+    error_text,
+    is_file,
+    list_names,
+    read_text,
+    text_of,
+    to_bytes,
+)
 from redkeep.rescue.redis.aof import is_aof
 from redkeep.rescue.redis.rdb import is_rdb, read_rdb
 
@@ -119,7 +128,7 @@ _MAX_PARTS = 10_000
 
 
 def unreadable(tree: Tree, path: bytes, error: OSError) -> UnreadableData:
-    what, where = f"cannot be read: {reason(error)}", f"{tree.where}: {text_of(path)}"
+    what, where = f"cannot be read: {error_text(error)}", f"{tree.where}: {text_of(path)}"
     return UnreadableData(what, where=where, next="repair a copy of the file system")
 
 
@@ -145,7 +154,7 @@ def dataset_at(tree: Tree, path: bytes) -> DataSet:
     try:
         kind = tree.stat(path).kind
     except OSError as error:
-        raise UsageError(f"no such path there: {reason(error)}", where=where, next=hint) from None
+        raise UsageError(f"no such path there: {error_text(error)}", where=where, next=hint) from None
     if kind == "directory":
         datasets = list(_from_directory(tree, path))
         if len(datasets) > 1:
@@ -208,7 +217,7 @@ def is_aof_file(content: Content, path: bytes) -> bool:
 def _from_directory(tree: Tree, directory: bytes) -> Iterator[DataSet]:
     """Yields the data sets in a server's directory. Skips parts not in the manifest, which a rewrite left behind."""
     places = [directory.rstrip(b"/"), directory.rstrip(b"/") + b"/appendonlydir"]
-    paths = [place + b"/" + name for place in places for name in names(tree, place)]
+    paths = [place + b"/" + name for place in places for name in list_names(tree, place)]
     paths = [p for p in paths if p.endswith((b".manifest", b".aof", b".rdb")) and is_file(tree, p)]
     for data in group_files(tree, [p for p in paths if tree.stat(p).size]):
         if len(data.files) > 1 or data.path != text_of(data.files[0]):
@@ -225,7 +234,7 @@ def _from_manifest(tree: Tree, path: bytes) -> DataSet:
     try:
         text = read_text(tree, path, 1 << 20)
     except OSError as error:
-        text, notes = "", [f"the manifest cannot be read: {reason(error)}"]
+        text, notes = "", [f"the manifest cannot be read: {error_text(error)}"]
     for line in text.splitlines()[:_MAX_PARTS]:
         match = _MANIFEST_LINE.fullmatch(line.strip())
         if match is None:
@@ -254,7 +263,7 @@ def _without_manifest(tree: Tree, directory: bytes) -> DataSet | None:
     """Builds a data set from parts without a manifest: the newest base, then the increments."""
     bases: list[tuple[int, bytes]] = []
     increments: list[tuple[int, bytes]] = []
-    for name in names(tree, directory):
+    for name in list_names(tree, directory):
         if match := _PART.fullmatch(name):
             (increments if match["type"] == b"incr.aof" else bases).append((int(match["seq"]), name))
     files = [directory + b"/" + name for _, name in sorted(bases)[-1:] + sorted(increments)]

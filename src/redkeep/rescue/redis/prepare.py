@@ -22,9 +22,9 @@ from typing import IO, Any
 from redkeep.errors import RedkeepError, UnreadableData, UsageError
 from redkeep.model.events import Emit, Note
 from redkeep.rescue.disk.source import open_disk
-from redkeep.rescue.disk.tree import Content, Tree, chunks, reason, text_of, to_bytes
-from redkeep.rescue.inspection.diskscan import DiskScan, index
-from redkeep.rescue.inspection.redis import redis_data, saved_for_intruder
+from redkeep.rescue.disk.tree import Content, Tree, chunks, error_text, text_of, to_bytes
+from redkeep.rescue.inspection.diskscan import DiskScan, build_index
+from redkeep.rescue.inspection.redis import attacked_through_redis, redis_data
 from redkeep.rescue.output import open_private, refuse_inside, require_space
 from redkeep.rescue.redis.aof import SCRIPT_COMMANDS, AofReader, AofSummary, KeyCounter
 from redkeep.rescue.redis.datasets import DataSet, dataset_at, default_dataset, is_redis_file, unreadable
@@ -71,7 +71,7 @@ def job(
         datasets: list[DataSet] = []
         if not data_path or (find_attack and path):
             emit(Note("looking for data of Redis"))
-            disk_index = index(tree, lambda n: emit(Note(f"looked at {n:,} files")))
+            disk_index = build_index(tree, lambda n: emit(Note(f"looked at {n:,} files")))
             configurations, files, datasets = redis_data(DiskScan(tree, disk_index))
         if data_path:
             data, others = dataset_at(tree, os.fsencode(data_path)), []
@@ -91,11 +91,11 @@ def job(
             if error.errno not in (errno.ENOSPC, errno.EDQUOT, errno.EROFS):
                 raise
             hint = "free some disk space, or choose another directory with --work"
-            raise RedkeepError(f"cannot write: {reason(error)}", where=work, next=hint) from None
+            raise RedkeepError(f"cannot write: {error_text(error)}", where=work, next=hint) from None
         return prepared | {
             "unreplayed_journal": disk.journal,
             "other_data": [other.as_json() for other in others],
-            "attacked": saved_for_intruder(configurations, [to_bytes(file["path"]) for file in files]),
+            "attacked": attacked_through_redis(configurations, [to_bytes(file["path"]) for file in files]),
         }
 
 
@@ -115,7 +115,7 @@ class _ReadablePrefix(Content):
             with contextlib.suppress(OSError):
                 while block := super().read(offset + len(data), min(_BLOCK, length - len(data))):
                     data += block
-            self.size, self.problem = offset + len(data), reason(error)
+            self.size, self.problem = offset + len(data), error_text(error)
             return data
 
 

@@ -28,8 +28,8 @@ from redkeep.keys.tempserver import (
 )
 from redkeep.model.engine import Capability, Engine, Version, oldest_that_reads
 from redkeep.model.events import Emit, Note
-from redkeep.rescue.disk.helperhost import absolute, parse_remote
-from redkeep.rescue.disk.tree import reason, text_of
+from redkeep.rescue.disk.helperhost import absolute_source, parse_remote
+from redkeep.rescue.disk.tree import error_text, text_of
 from redkeep.rescue.isolation import run_isolated
 from redkeep.rescue.output import lock_output, open_private, refuse_inside, require_same, write_atomic
 from redkeep.rescue.redis.datasets import DataSet, is_redis_file
@@ -145,7 +145,7 @@ class RescueOptions:
     def identity(self) -> dict[str, Any]:
         """The options that distinguish one rescue from another."""
         return {
-            "source": absolute(self.source),
+            "source": absolute_source(self.source),
             "data": self.data,
             "partition": self.partition,
             "before-flush": self.flush,
@@ -182,7 +182,9 @@ async def rescue_redis(
             write_atomic(options.work / REPORT, json.dumps(document, indent=1) + "\n")
         except OSError as error:  # from our own files: only the isolated process reads the old disk
             hint = "free some disk space, then run the command again"
-            raise RedkeepError(f"cannot write: {reason(error)}", where=str(options.work), next=hint) from None
+            raise RedkeepError(
+                f"cannot write: {error_text(error)}", where=str(options.work), next=hint
+            ) from None
         return document
 
 

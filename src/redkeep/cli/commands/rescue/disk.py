@@ -35,12 +35,12 @@ def inspect(
     Example: redkeep rescue inspect root@203.0.113.9:/dev/vdb
     """
     from redkeep.cli.commands.rescue.report import inspected_text
-    from redkeep.rescue.skipped import missing
+    from redkeep.rescue.notextracted import missing_data
 
-    result = run_job("redkeep.rescue.survey:job", source, partition, mount)
+    result = run_job("redkeep.rescue.inspect:job", source, partition, mount)
     show(result, json, inspected_text)
     signs = any(finding["severity"] == "error" for finding in result["intrusion"])
-    if signs or result["unreplayed_journal"] or missing(result["not_taken"]):
+    if signs or result["unreplayed_journal"] or missing_data(result["not_taken"]):
         return ERRORS_FOUND
     return INCOMPLETE if result["not_finished"] else 0
 
@@ -71,14 +71,14 @@ def extract(
     Example: redkeep rescue extract /mnt/old bundle
     """
     from redkeep.cli.commands.rescue.report import extracted_text
-    from redkeep.rescue.skipped import missing
+    from redkeep.rescue.notextracted import missing_data
 
     options = {"bundle": str(bundle), "only": only or [], "also": also or []}
     result = run_job("redkeep.rescue.extract:job", source, partition, mount, **options)
     show(result, json, extracted_text)
     if not result["complete"]:
         return INCOMPLETE
-    return ERRORS_FOUND if missing(result["not_taken"]) else 0
+    return ERRORS_FOUND if missing_data(result["not_taken"]) else 0
 
 
 def tar(

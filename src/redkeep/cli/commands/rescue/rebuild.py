@@ -48,7 +48,7 @@ def plan(
     Example: redkeep rescue plan bundle
     """
     from redkeep.rescue import plan as rescue_plan
-    from redkeep.rescue.skipped import missing
+    from redkeep.rescue.notextracted import missing_data
 
     planned = run(
         lambda approve, emit: rescue_plan.plan(
@@ -64,7 +64,7 @@ def plan(
     )
     show(planned, json, _planned_text)
     undecided = any(instance["undecided"] for instance in planned["redis"])
-    if planned["unreplayed_journal"] or undecided or missing(planned["not_taken"]):
+    if planned["unreplayed_journal"] or undecided or missing_data(planned["not_taken"]):
         return ERRORS_FOUND
     return INCOMPLETE if planned["not_finished"] else 0
 

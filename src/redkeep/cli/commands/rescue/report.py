@@ -13,7 +13,13 @@ from redkeep.cli.output import WIDTH, clean, wrapped
 from redkeep.model.sizes import human as size
 from redkeep.rescue.disk.tree import shorten
 from redkeep.rescue.inspection.databases import binlog_command
-from redkeep.rescue.skipped import NAME_ALL_DISKS, extract_command, largest_entries, missing, skipped_summary
+from redkeep.rescue.notextracted import (
+    ALL_DISKS_HINT,
+    excluded_summary,
+    extract_command,
+    largest_entries,
+    missing_data,
+)
 
 #: Limits for the length of a list, and of a section of ``inspect``. ``--json`` has everything.
 _MAX_LINES, _MAX_ROWS = 20, 40
@@ -39,8 +45,8 @@ def missing_data_text(document: dict[str, Any]) -> str:
     text = ""
     if journal := document["unreplayed_journal"]:
         text = f"DATA MAY BE MISSING. {journal['what']}\n{journal['next']}\n"
-    if places := missing(document.get("not_taken")):
-        text += "\n".join(["DATA MAY BE MISSING.", *places[:_MAX_LINES], NAME_ALL_DISKS])
+    if places := missing_data(document.get("not_taken")):
+        text += "\n".join(["DATA MAY BE MISSING.", *places[:_MAX_LINES], ALL_DISKS_HINT])
     return "\n".join(map(clean, text.splitlines()))
 
 
@@ -83,7 +89,7 @@ def _not_taken_lines(skipped: dict[str, Any]) -> list[str]:
         title = (
             "Left out because of their location: programs, logs, caches, temporary files, container images:"
         )
-        lines += [title, f"  {clean(skipped_summary(skipped))}"]
+        lines += [title, f"  {clean(excluded_summary(skipped))}"]
     return lines
 
 
