@@ -10,8 +10,9 @@ import pytest
 
 from redkeep.rescue.disk.tree import directory_tree
 from redkeep.rescue.inspect import try_section
-from redkeep.rescue.inspection import diskscan
-from redkeep.rescue.inspection.diskscan import DiskScan, Index
+from redkeep.rescue.inspection import timelimit
+from redkeep.rescue.inspection.diskscan import DiskScan
+from redkeep.rescue.inspection.index import Index
 from tests.cli import Redkeep
 from tests.rescue import olddisk
 
@@ -60,7 +61,7 @@ def test_a_file_that_takes_too_long_is_named_and_left_out(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Uses a regular expression that never finishes, as a future reader might."""
-    monkeypatch.setattr(diskscan, "SECONDS", 0.5)
+    monkeypatch.setattr(timelimit, "SKIP_SECONDS", 0.5)
     for name, text in {"a": "fine", "b": "a" * 60 + "!", "c": "fine"}.items():
         (tmp_path / name).write_text(text)
     scan = DiskScan(directory_tree(tmp_path), Index())

@@ -14,12 +14,14 @@ from redkeep.rescue.disk.source import OldDisk, open_disk
 from redkeep.rescue.disk.tree import text_of
 from redkeep.rescue.inspection.applications import applications
 from redkeep.rescue.inspection.databases import databases
-from redkeep.rescue.inspection.diskscan import DiskScan, TimeLimitExceeded, build_index
+from redkeep.rescue.inspection.diskscan import DiskScan
 from redkeep.rescue.inspection.docker import containers
+from redkeep.rescue.inspection.index import build_index
 from redkeep.rescue.inspection.redis import redis
 from redkeep.rescue.inspection.services import services
 from redkeep.rescue.inspection.sites import apache_sites, sites
 from redkeep.rescue.inspection.system import system
+from redkeep.rescue.inspection.timelimit import TimeLimitExceeded
 from redkeep.rescue.intrusion.checks import signs
 from redkeep.rescue.notextracted import WEB_ROOT, not_extracted
 

@@ -1,7 +1,6 @@
-"""Lists what ``rescue extract`` does not copy, so that no data is lost silently.
+"""Lists what ``rescue extract`` does not copy, so that no data is lost silently. In JSON, this list is ``not_taken``.
 
-``extract`` copies every file outside ``EXCLUDED_PATHS``, a fixed list of the paths of programs, caches, logs, temporary files
-and container images. The skipped paths are reported with their sizes.
+By default, ``extract`` copies every file outside ``EXCLUDED_PATHS``. The excluded paths are reported with their sizes.
 """
 
 from __future__ import annotations

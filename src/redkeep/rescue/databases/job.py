@@ -31,7 +31,8 @@ from redkeep.rescue.disk.helperhost import absolute_source
 from redkeep.rescue.disk.source import OldDisk, open_disk
 from redkeep.rescue.disk.tree import text_of
 from redkeep.rescue.inspection.databases import binlog_command
-from redkeep.rescue.inspection.diskscan import DiskScan, Index, build_index
+from redkeep.rescue.inspection.diskscan import DiskScan
+from redkeep.rescue.inspection.index import Index, build_index
 from redkeep.rescue.intrusion.traces import NOTE_NAME
 from redkeep.rescue.output import lock_output, refuse_inside, require_space, write_atomic, write_json
 

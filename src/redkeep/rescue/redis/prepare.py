@@ -23,7 +23,8 @@ from redkeep.errors import RedkeepError, UnreadableData, UsageError
 from redkeep.model.events import Emit, Note
 from redkeep.rescue.disk.source import open_disk
 from redkeep.rescue.disk.tree import Content, Tree, chunks, error_text, text_of, to_bytes
-from redkeep.rescue.inspection.diskscan import DiskScan, build_index
+from redkeep.rescue.inspection.diskscan import DiskScan
+from redkeep.rescue.inspection.index import build_index
 from redkeep.rescue.inspection.redis import attacked_through_redis, redis_data
 from redkeep.rescue.output import open_private, refuse_inside, require_space
 from redkeep.rescue.redis.aof import SCRIPT_COMMANDS, AofReader, AofSummary, KeyCounter
