@@ -211,7 +211,7 @@ async def fleet(
     )
     spec = load(file.read_text(), str(file))
     async with open_deployment(
-        spec, file, keep=True, approve=refuse_all, base=str(folder / "base")
+        spec, file, save_state=True, approve=refuse_all, base=str(folder / "base")
     ) as deployment:
         state = await deployment.observe()
         if not state.installed:

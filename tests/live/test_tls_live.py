@@ -70,7 +70,7 @@ def test_clients_verify_the_server(binary: Binary, pki: Pki, tmp_path: Path) -> 
                 assert client.ping()
         other_pki = Pki(LocalState(tmp_path / "elsewhere" / "redkeep.yaml", "other"))
         (tmp_path / "elsewhere").mkdir()
-        (tmp_path / "wrong.crt").write_bytes(other_pki.authority(NOW))
+        (tmp_path / "wrong.crt").write_bytes(other_pki.ca_certificate(NOW))
         with (
             server.client(ssl_ca_certs=str(tmp_path / "wrong.crt")) as client,
             pytest.raises(redis.ConnectionError),

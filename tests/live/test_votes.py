@@ -70,7 +70,7 @@ def test_status_reports_that_no_vote_can_succeed(site: Site) -> None:
     async def failed_checks() -> list[str]:
         file = site.run.file
         async with open_deployment(
-            load(file.read_text()), file, keep=False, approve=refuse_all
+            load(file.read_text()), file, save_state=False, approve=refuse_all
         ) as deployment:
             checks = await verify(deployment, await deployment.observe(), seconds=0)
         return [c.detail for c in checks if not c.ok]

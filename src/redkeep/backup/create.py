@@ -40,9 +40,9 @@ async def open_for_backup(
     spec: Spec, file: Path, approve: Approve, emit: Emit
 ) -> AsyncIterator[tuple[Deployment, State]]:
     """Opens and observes the deployment, and installs the backup script on its hosts."""
-    async with open_deployment(spec, file, keep=True, approve=approve) as deployment:
+    async with open_deployment(spec, file, save_state=True, approve=approve) as deployment:
         state = await deployment.observe()
-        deployment.require_all(state)
+        deployment.require_all_hosts(state)
         await prepare(deployment, state, emit)
         yield deployment, state
 
@@ -99,7 +99,7 @@ async def list_backups(spec: Spec, file: Path, *, approve: Approve, emit: Emit) 
 
 
 async def key(spec: Spec, file: Path, *, approve: Approve) -> str:
-    async with open_deployment(spec, file, keep=True, approve=approve) as deployment:
+    async with open_deployment(spec, file, save_state=True, approve=approve) as deployment:
         applied_settings(deployment)
         return deployment.secrets_file.passwords[BACKUP]
 

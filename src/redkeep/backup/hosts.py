@@ -23,7 +23,7 @@ from redkeep.model.topology import HostFacts
 from redkeep.planning.hostfiles.gate import expand_includes
 from redkeep.run import condaforge
 from redkeep.run.deployment import Deployment, State
-from redkeep.run.installers.common import prefix
+from redkeep.run.installers.installation import install_folder
 from redkeep.run.passwords import BACKUP
 
 #: Seconds that one snapshot may take.
@@ -39,7 +39,7 @@ def applied_settings(deployment: Deployment) -> BackupSpec:
             where=str(deployment.file),
             next="add `backup: {to: s3:https://ENDPOINT/BUCKET}` to the file, then run redkeep apply",
         )
-    stored = deployment.local_state.contents()
+    stored = deployment.local_state.load_secrets()
     if stored is None or stored.passwords.get(BACKUP) != deployment.secrets_file.passwords[BACKUP]:
         raise UsageError(
             "the hosts do not have the current encryption key for backups yet",
@@ -117,7 +117,7 @@ async def set_up(deployment: Deployment, state: State, emit: Emit) -> None:
     if spec is None:
         if deployment.systemd and BACKUP in deployment.secrets_file.passwords:
             off = timer_off(deployment.layout)
-            await asyncio.gather(*(host.run(off) for host in deployment.fleet.answering.values()))
+            await asyncio.gather(*(host.run(off) for host in deployment.fleet.reachable_hosts.values()))
         return
     try:
         await prepare(deployment, state, emit)
@@ -163,7 +163,7 @@ async def _rclone(host: Host, facts: HostFacts, emit: Emit) -> str:
     """Installs the pinned rclone and returns its path. On other architectures, uses the host's own rclone."""
     program = next((p for p in condaforge.pinned(facts.architecture) if p.name == "rclone"), None)
     if program:
-        base = Path(prefix(host, facts)).parent
+        base = Path(install_folder(host, facts)).parent
         return f"{await condaforge.copy(program, host, str(base), lambda text: emit(Note(text)))}/bin/rclone"
     result = await host.run("command -v rclone", check=False)
     if not result.ok:

@@ -107,7 +107,7 @@ async def restore(
         chosen = await _choose(origin, state, options, emit)
         deployment, arguments = origin, chosen.id  # the same arguments continue an interrupted restore
         if options.into:
-            deployment = await enter(open_deployment(*options.into, keep=True, approve=approve))
+            deployment = await enter(open_deployment(*options.into, save_state=True, approve=approve))
             arguments += " " + shlex.join(["-f", str(file), "--into", str(deployment.file)])
         if not options.out:
             target = await enter(primaries_of_file(deployment.spec, deployment.file, approve))

@@ -21,10 +21,10 @@ from redkeep.model.topology import Address, Unreachable
 from redkeep.model.values import Value
 from redkeep.observe.advertised import advertised_addresses
 from redkeep.observe.discovery import explore
-from redkeep.observe.hostfacts import is_here, this_machine, with_this_machine
-from redkeep.observe.machines import with_machines
+from redkeep.observe.hostfacts import is_here, local_facts, with_local_facts
 from redkeep.observe.passwordpolicy import PasswordPolicy
 from redkeep.observe.routes import Visitors
+from redkeep.observe.sshhosts import with_ssh_hosts
 from redkeep.observe.vantages import HostSelection, VantagePoints, vantage_points
 from redkeep.observe.visits import Visitor, visitor_for
 
@@ -48,7 +48,7 @@ async def examine(
     title = ", ".join(map(str, targets))
     names = frozenset(t.name for t in targets if t.name)
     # this machine is examined at the same time
-    facts = asyncio.create_task(this_machine()) if any(is_here(t.address.host) for t in targets) else None
+    facts = asyncio.create_task(local_facts()) if any(is_here(t.address.host) for t in targets) else None
     try:
         checkup = await explore(title, [t.address for t in targets], visitors, names, points.names)
         known = {e.name for _, v in checkup.sentinels for e in v.monitored}
@@ -57,7 +57,7 @@ async def examine(
             what = f"no Sentinel watches {', '.join(names)}"
             raise UsageError(what, where=where, next=f"they watch {others or 'no primary'}")
         result = replace(
-            await with_this_machine(checkup, facts),
+            await with_local_facts(checkup, facts),
             skipped_hosts=points.skipped_hosts,
             tls_options=access.tls_options,
             ssh_options=points.ssh_options,
@@ -65,7 +65,7 @@ async def examine(
     finally:
         if facts:
             facts.cancel()
-    result = await with_machines(result, points.machines, spec)
+    result = await with_ssh_hosts(result, points.to_examine, spec)
     if not checkup.answering and run_rules(result).report.verdict == "ok":
         if points.errors:
             raise next(iter(points.errors.values()))
@@ -156,15 +156,15 @@ async def of_file(spec: Spec, file: Path, access: Access, approve: Approve) -> A
         async with vantage_points(wanted, accept) as points:
             yield CheckSource(lambda: examine_adopted(spec, file, access, points), points, spec)
         return
-    from redkeep.run.checkup import survey
+    from redkeep.run.checkup import examine_deployment
     from redkeep.run.opening import open_deployment
-    from redkeep.run.removed import contact_removed
+    from redkeep.run.removedhosts import contact_removed
 
     if access.machines:
         hint = "remove --ssh: the deployment file already has the SSH logins"
         raise UsageError("--ssh is only for servers that Redkeep did not deploy", where=str(file), next=hint)
     async with (
-        open_deployment(spec, file, keep=False, approve=approve) as deployment,
+        open_deployment(spec, file, save_state=False, approve=approve) as deployment,
         contact_removed(deployment) as former,
     ):
         wanted = HostSelection(access.vantages, spec=spec, folder=deployment.local_state.root)
@@ -172,7 +172,7 @@ async def of_file(spec: Spec, file: Path, access: Access, approve: Approve) -> A
 
             async def observe() -> tuple[Checkup, Visitor]:
                 clear = access.allow_clear_text
-                checkup = await survey(deployment, former, allow_clear_text=clear, points=points)
+                checkup = await examine_deployment(deployment, former, allow_clear_text=clear, points=points)
                 return checkup, Visitor(PasswordPolicy())
 
             yield CheckSource(observe, points, spec)
@@ -201,8 +201,8 @@ async def examine_adopted(
     """Observes an adopted deployment. Falls back to SSH if no server is reachable directly."""
     guesses = targets_in(spec)
     via_ssh = None
-    if points and points.machines and not points.names:
-        via_ssh = replace(points, vantages=points.machines)
+    if points and points.to_examine and not points.names:
+        via_ssh = replace(points, vantages=points.to_examine)
     try:
         checkup, visitor = await examine(guesses, access, points, spec)
         unreachable = not any(visit.connects for visit in checkup.visits.values())

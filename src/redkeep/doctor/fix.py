@@ -109,7 +109,7 @@ async def _connect(context: RepairContext, node: Node) -> AsyncIterator[Client]:
     """Connects to the node with the same login as the check. Raises ``WireError`` if another server answers."""
     visit = context.case.checkup.visit(node)
     from_trusted = visit is not None and visit.login == "ok"
-    async with context.visitor.at(node.address, from_trusted) as session:
+    async with context.visitor.connect(node.address, from_trusted) as session:
         if session.client is None:
             raise WireError(session.visit.detail or "no connection", where=node.name, next="check again")
         run_id = node.live_view.run_id if node.live_view else ""
@@ -193,7 +193,7 @@ def _plan_repairs(
         checkup, checked.report.findings, given, visitor.policy, visitor.named, visitor.own_ca, is_here=here
     )
     plan, by_id = steps(case, [*repairs(case), *machine_repairs(case)])
-    return Round(plan, RepairContext(case, visitor, by_id, emit, machines=source.points.machines))
+    return Round(plan, RepairContext(case, visitor, by_id, emit, machines=source.points.to_examine))
 
 
 Show = Callable[[Sequence[Repair | MachineRepair]], None]

@@ -44,7 +44,7 @@ class Demo(Value):
 
 async def demo(mode: Mode, *, emit: Emit, ready: Callable[[Demo], Awaitable[None]]) -> None:
     """Starts a deployment, kills a primary and measures the outage. The deployment ends when ``ready`` returns."""
-    await bundled.on_this_machine(lambda text: emit(Note(text)))
+    await bundled.on_this_computer(lambda text: emit(Note(text)))
     async with _temporary_folder() as folder:
         file, base = folder / "redkeep.yaml", str(folder / "servers")
         first = free_block(23)
@@ -64,7 +64,7 @@ async def demo(mode: Mode, *, emit: Emit, ready: Callable[[Demo], Awaitable[None
         emit(Note(f"Ready after {seconds:.1f} s. A client writes to every shard, then a primary is killed."))
         options = DrillOptions(("primary-kill",), rate=1000)
         result = await drill(spec, file, options, approve=_yes, emit=ignore, base=base)
-        async with open_deployment(spec, file, keep=False, approve=_yes, base=base) as deployment:
+        async with open_deployment(spec, file, save_state=False, approve=_yes, base=base) as deployment:
             password = deployment.secrets.app
         urls = tuple(f"redis://{APP}:{password}@{e.address}" for e in applied.endpoints if e.kind == "server")
         names = tuple(e.node for e in applied.endpoints)

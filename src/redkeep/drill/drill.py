@@ -77,10 +77,10 @@ async def drill(
         targeting.parse_groups(options.groups, [h.name for h in spec.hosts])
     async with (
         _build_client(spec, file, options.client, approve, emit) as client,
-        open_deployment(spec, file, keep=False, approve=approve, base=base) as deployment,
+        open_deployment(spec, file, save_state=False, approve=approve, base=base) as deployment,
     ):
         state = await deployment.observe()
-        deployment.require_all(state)
+        deployment.require_all_hosts(state)
         targets = [_target(deployment, state, kind, options) for kind in options.faults]
         for target in targets:  # all faults must be possible before the first one is caused
             prepare(deployment, state, target)
@@ -108,7 +108,7 @@ async def drill(
 
 
 async def _wait_for_next_run(deployment: Deployment, state: State) -> State:
-    await measure.until(partial(measure.is_healthy, deployment, state), "the deployment is not healthy")
+    await measure.wait_until(partial(measure.is_healthy, deployment, state), "the deployment is not healthy")
     # A primary votes only once in two node timeouts for the same lost primary (clusterSendFailoverAuthIfNeeded in
     # cluster_legacy.c), and Sentinels also wait between failovers. Without a pause, the next run would measure that wait.
     timing = deployment.spec.timing
@@ -131,7 +131,7 @@ def _save_record(
             "rate": options.rate,
             "target": options.target,
             "hold_seconds": options.hold,
-            "clients": measure.connector(deployment, state)[1],
+            "clients": measure.load_connector(deployment, state)[1],
             "client": options.client,
         },
         runs=tuple(runs),
@@ -143,7 +143,7 @@ def _save_record(
 async def _crash_limit_suspended(deployment: Deployment) -> AsyncIterator[None]:
     """Suspends a limit of ``crashed.sh`` for at most half an hour: it handles one crash of a shard in ten minutes."""
     path = shlex.quote(deployment.layout.drill_until)
-    hosts = list(deployment.fleet.answering.values())
+    hosts = list(deployment.fleet.reachable_hosts.values())
     await asyncio.gather(*(h.run(f"echo $(( $(date +%s) + 1800 )) >{path}; chmod 644 {path}") for h in hosts))
     try:
         yield
@@ -191,16 +191,16 @@ async def _run(
 ) -> DrillRun:
     """Writes test keys, causes one fault, waits for the recovery, and reads all test keys back."""
     fault = prepare(deployment, state, target)
-    shards = await measure.primaries(deployment, state)
-    connect, _ = measure.connector(deployment, state, avoid=target.hosts)
-    tags = measure.tags({name: slot for name, (_, slot) in shards.items()})
+    shards = await measure.current_primaries(deployment, state)
+    connect, _ = measure.load_connector(deployment, state, avoid=target.hosts)
+    tags = measure.new_hash_tags({name: slot for name, (_, slot) in shards.items()})
     load = Load(connect, tags, interval=1 / options.rate, read_interval=READ_INTERVAL)
     affected_shards = set(map(measure.shard_name, target.shards))
     affected = [stream for stream in load.streams if stream.shard in affected_shards]
     async with (
         measure.cleanup_on_error(deployment, state, load.streams, keep=options.keep),
         record_events(deployment, state) as log,
-        client_load(client, measure.access(deployment, state), load.streams) as program,
+        client_load(client, measure.app_access(deployment, state), load.streams) as program,
     ):
         await load.start()
         try:
@@ -215,7 +215,7 @@ async def _run(
     async with measure.primary_clients(deployment, state) as clients:
         impacts = [await _shard_impact(stream, at, clients) for stream in load.streams]
         if not options.keep:
-            await measure.remove(clients, load.streams)
+            await measure.remove_test_keys(clients, load.streams)
         if client:
             await remove_keys(clients, load.streams)
     affected_impacts = [impact for impact in impacts if impact.shard in affected_shards] or impacts
@@ -264,8 +264,8 @@ async def _inject(
     else:
         for stream in affected:
             failure = f"writes to {stream.shard} did not come back"
-            await measure.until(partial(_writes_resumed, stream, at), failure)
-    await measure.until(lambda: measure.is_healthy(deployment, state), "the deployment did not recover")
+            await measure.wait_until(partial(_writes_resumed, stream, at), failure)
+    await measure.wait_until(lambda: measure.is_healthy(deployment, state), "the deployment did not recover")
     return at, time.monotonic() - at
 
 
@@ -299,7 +299,7 @@ async def _start_snapshots(deployment: Deployment, state: State, target: FaultTa
 
 
 async def _shard_impact(stream: WriteStream, at: float, clients: dict[str, Any]) -> ShardImpact:
-    totals = await audit([stream], partial(measure.read, clients))
+    totals = await audit([stream], partial(measure.read_test_keys, clients))
     return ShardImpact(
         shard=stream.shard,
         window_ms=stream.outage_seconds(at) * 1000,
@@ -332,4 +332,4 @@ def _series(stream: WriteStream, at: float) -> tuple[tuple[float, int, float, in
 
 def history(spec: Spec, file: Path) -> list[dict[str, Any]]:
     """Returns the saved results of all drills, the oldest first."""
-    return drillrecord.records(LocalState(file, spec.name).folder)
+    return drillrecord.saved_drills(LocalState(file, spec.name).folder)

@@ -191,7 +191,7 @@ async def primaries_at_url(
     async with contextlib.AsyncExitStack() as stack:
 
         async def connect(address: Address) -> Primary:
-            session = await stack.enter_async_context(visitor.at(address, from_trusted=True))
+            session = await stack.enter_async_context(visitor.connect(address, from_trusted=True))
             visit, name = session.visit, str(address)
             if session.client is None:
                 raise WireError(visit.detail, where=name, next="is the server running, and is that its port?")
@@ -230,14 +230,16 @@ async def primaries_of_file(spec: Spec, file: Path, approve: Approve) -> AsyncIt
     Raises ``UsageError`` if no primary is running, and any error from opening the deployment.
     """
     async with contextlib.AsyncExitStack() as stack:
-        deployment = await stack.enter_async_context(open_deployment(spec, file, keep=False, approve=approve))
+        deployment = await stack.enter_async_context(
+            open_deployment(spec, file, save_state=False, approve=approve)
+        )
 
         async def connect(node: DesiredNode) -> Primary:
             client = await deployment.fleet.new_client(node, timeout=_TIMEOUT)
             return await _primary(stack.enter_context(contextlib.closing(client)), node.name)
 
         state = await deployment.observe()
-        deployment.require_all(state)
+        deployment.require_all_hosts(state)
         primaries = primaries_of(state)
         if not primaries:
             hint = "run redkeep apply, then try again"
@@ -277,7 +279,7 @@ async def primaries_of_client(title: str, client: Client) -> Primaries:
 
 async def _primary_of_sentinel(visitor: Visitor, target: Target) -> Address:
     hint = "specify the address of the primary instead"
-    async with visitor.at(target.address, from_trusted=True) as session:
+    async with visitor.connect(target.address, from_trusted=True) as session:
         if session.client is None:
             what = f"the Sentinel does not answer: {session.visit.detail}"
             raise WireError(what, where=str(target), next=hint)

@@ -58,7 +58,7 @@ async def binary_at(path: Path | None, emit: Emit, flavor: Flavor = "valkey") ->
     Raises ``EngineError``.
     """
     if path is None:
-        build = await bundled.on_this_machine(lambda text: emit(Note(text)), flavor)
+        build = await bundled.on_this_computer(lambda text: emit(Note(text)), flavor)
         return Binary(Path(build.server), build.engine)
     # Do not resolve links: the binary chooses its mode by its name (redis-check-rdb).
     path = path.expanduser().absolute()  # noqa: ASYNC240

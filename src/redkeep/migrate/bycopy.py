@@ -189,7 +189,7 @@ async def _each_server(sides: Sides, *, warn: bool = False) -> AsyncIterator[tup
     for address in replicas:
         visitor.named |= {address}
         with contextlib.suppress(RefusedError):  # the replica has a loopback address on another host
-            async with visitor.at(address, from_trusted=True) as contact:
+            async with visitor.connect(address, from_trusted=True) as contact:
                 if contact.client and contact.visit.login not in ("refused", "withheld"):
                     yield address, contact.client
                     continue

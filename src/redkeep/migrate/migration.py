@@ -215,7 +215,7 @@ async def open_sides(
     ``ending``: the old server may be unreachable; then ``source`` has no nodes.
     ``start``: start the new server if it is down; otherwise ``target`` has no nodes.
     """
-    async with open_deployment(spec, file, keep=True, approve=approve) as deployment:
+    async with open_deployment(spec, file, save_state=True, approve=approve) as deployment:
         state = await deployment.observe()
         _require_all_hosts(deployment, state)
         require_majority(deployment, state, migrating=True)
@@ -259,7 +259,7 @@ def _stored_migration(deployment: Deployment) -> Migration | None:
 def _require_all_hosts(deployment: Deployment, state: State) -> None:
     """Raises ``HostUnreachable`` if a host is down. During a change of roles, the error says how to allow writes."""
     try:
-        deployment.require_all(state)
+        deployment.require_all_hosts(state)
     except HostUnreachable as error:
         stored = _stored_migration(deployment)
         if stored and stored.phase in ("cut-over", "back"):

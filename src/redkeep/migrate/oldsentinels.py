@@ -122,7 +122,7 @@ async def _each_sentinel(sides: Sides) -> AsyncIterator[tuple[Address, Client]]:
     addresses = stored if sides.migration.primary else [target.address]
     for address in addresses:
         visitor.named |= {address}
-        async with visitor.at(address, from_trusted=True) as contact:
+        async with visitor.connect(address, from_trusted=True) as contact:
             if contact.client is None or contact.visit.login in ("refused", "withheld"):
                 raise WireError(
                     f"a Sentinel of the old server does not answer: {contact.visit.detail or contact.visit.login_detail}",

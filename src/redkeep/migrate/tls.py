@@ -100,5 +100,5 @@ async def open_tunnels(sides: Sides, *, restart: bool) -> None:
 
 async def close_tunnels(sides: Sides) -> None:
     """Stops the tunnel by deleting its configuration, on all hosts: after a failover, another host may run one too."""
-    for host in sides.deployment.fleet.answering.values():
+    for host in sides.deployment.fleet.reachable_hosts.values():
         await host.run(f"rm -rf {sides.deployment.layout.base}/tunnel")

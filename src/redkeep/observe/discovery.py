@@ -55,7 +55,7 @@ class _Discovery:
         ``guessed``: add only the nodes that prove to belong to the deployment.
         """
         answers = await asyncio.gather(
-            *(self.visitors.ask(a, from_trusted=trusted, seed=seed) for a, trusted in pending.items())
+            *(self.visitors.examine(a, from_trusted=trusted, seed=seed) for a, trusted in pending.items())
         )
         by_trust: dict[bool, list[tuple[Node, NodeView]]] = {False: [], True: []}
         for (address, from_trusted), (visit, report) in zip(pending.items(), answers, strict=True):
@@ -147,7 +147,7 @@ def _is_usable(address: Address, local: bool) -> bool:
 
 async def _hellos(address: Address, visitor: Visitor) -> tuple[SentinelHello, ...]:
     with contextlib.suppress(WireError, ValueError, TypeError):
-        async with visitor.at(address, from_trusted=True) as connection:
+        async with visitor.connect(address, from_trusted=True) as connection:
             if connection.client is not None:
                 return await hello_sentinels(connection.client)
     return ()

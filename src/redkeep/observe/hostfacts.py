@@ -24,7 +24,7 @@ from redkeep.model.process import ProcessFacts
 from redkeep.model.topology import HostFacts, Listener, NodeView, Unreachable
 
 
-async def this_machine() -> HostFacts | Unreachable:
+async def local_facts() -> HostFacts | Unreachable:
     return await facts_of(LocalHost())
 
 
@@ -36,7 +36,7 @@ async def facts_of(host: Host, *, root: bool = True) -> HostFacts | Unreachable:
         return Unreachable(error.what)
 
 
-async def with_this_machine(
+async def with_local_facts(
     checkup: Checkup, facts: Awaitable[HostFacts | Unreachable] | None = None
 ) -> Checkup:
     """Adds this machine's facts for every node address that is local. Used without a deployment file.
@@ -46,7 +46,7 @@ async def with_this_machine(
     names = {host for host in {node.host for node in checkup.nodes} if is_here(host)}
     if not names:
         return checkup
-    view = HostView(await (facts or this_machine()), here=True)
+    view = HostView(await (facts or local_facts()), here=True)
     hosts = {**checkup.hosts, **dict.fromkeys(names, view)}
     return await with_processes(replace(checkup, hosts=hosts), dict.fromkeys(names, LocalHost()))
 
@@ -86,7 +86,7 @@ async def _with_logs(checkup: Checkup, hosts: Mapping[str, Host]) -> Checkup:
             refused = {n.name for n in nodes if (v := checkup.visit(n)) and v.outcome == "refused"}
             unreachable = [(n, n.view) for n in nodes if isinstance(n.view, Unreachable)]
             if down := [n for n, view in unreachable if view.refused or n.name in refused]:
-                ports = by_port(await stopped_units(host), checkup.spec)
+                ports = units_by_port(await stopped_units(host), checkup.spec)
                 if checkup.spec is None:
                     ports |= await stopped_containers(host)
                 by_node.update({n.name: ports[p] for n in down if (p := str(n.address.port)) in ports})
@@ -97,7 +97,7 @@ async def _with_logs(checkup: Checkup, hosts: Mapping[str, Host]) -> Checkup:
     return replace(checkup, nodes=nodes)
 
 
-def by_port(units: Iterable[ServerLog], spec: Spec | None) -> dict[str, ServerLog]:
+def units_by_port(units: Iterable[ServerLog], spec: Spec | None) -> dict[str, ServerLog]:
     """Returns port -> the unit of the server that should listen there.
 
     If ``spec`` is given, only the deployment's own units count, because the distribution's unit for the same port is

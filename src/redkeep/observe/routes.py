@@ -29,12 +29,12 @@ class Visitors:
     routed_via: dict[Address, str] = field(default_factory=dict)
     loopback_host: str = HERE
 
-    async def ask(self, address: Address, *, from_trusted: bool, seed: bool) -> Answer:
-        """Like ``Visitor.ask``, with the fallback to other hosts. ``seed``: the user gave this address."""
+    async def examine(self, address: Address, *, from_trusted: bool, seed: bool) -> Answer:
+        """Like ``Visitor.examine``, with the fallback to other hosts. ``seed``: the user gave this address."""
         if is_loopback(address.host) and self.loopback_host != HERE:
-            return await self._ask_from(self.loopback_host, address, from_trusted)
+            return await self._examine_from(self.loopback_host, address, from_trusted)
         (visit, report), others = await asyncio.gather(
-            self.here.ask(address, from_trusted=from_trusted),
+            self.here.examine(address, from_trusted=from_trusted),
             asyncio.gather(*(v.visit(address, from_trusted=from_trusted) for v in self.others.values())),
         )
         self.visits[HERE][address] = visit
@@ -47,14 +47,14 @@ class Visitors:
             return visit, report
         if is_loopback(address.host):
             self.loopback_host = name
-        return await self._ask_from(name, address, from_trusted)
+        return await self._examine_from(name, address, from_trusted)
 
-    async def _ask_from(self, name: str, address: Address, from_trusted: bool) -> Answer:
+    async def _examine_from(self, name: str, address: Address, from_trusted: bool) -> Answer:
         visitor = self.others[name]
         if is_loopback(address.host):
             visitor.trusted_loopback.add(address)
         self.routed_via[address] = name
-        visit, report = await visitor.ask(address, from_trusted=from_trusted)
+        visit, report = await visitor.examine(address, from_trusted=from_trusted)
         self.visits[name][address] = visit
         return visit, report
 

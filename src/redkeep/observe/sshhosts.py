@@ -17,7 +17,7 @@ from redkeep.observe.hostfacts import facts_of, with_processes
 from redkeep.observe.visits import resolve_host
 
 
-async def with_machines(checkup: Checkup, machines: Mapping[str, Host], spec: Spec | None) -> Checkup:
+async def with_ssh_hosts(checkup: Checkup, machines: Mapping[str, Host], spec: Spec | None) -> Checkup:
     """Adds the machines, matched to nodes by address. Unusable machines are listed in ``skipped_hosts``.
 
     ``spec`` supplies more addresses of the hosts, and their zones. Root is used only for what the SSH user cannot

@@ -34,13 +34,13 @@ _LOGIN = re.compile(r"(?:[^\s@-][^\s@]*@)?(?:\[[0-9A-Fa-f:.]+\]|\w[\w.-]*)(?::\d
 class HostSelection(Value):
     """The hosts as the user typed them: ``[user@]host[:port]``, an alias in ~/.ssh/config, or a name in ``spec``.
 
-    ``described``: hosts with a login in the deployment file that the user did not specify.
+    ``from_file``: hosts with a login in the deployment file that the user did not specify.
     ``folder``: the deployment's local folder.
     """
 
     vantages: Sequence[str] = ()
-    machines: Sequence[str] = ()
-    described: Sequence[str] = ()
+    to_examine: Sequence[str] = ()
+    from_file: Sequence[str] = ()
     spec: Spec | None = None
     folder: Path | None = None
 
@@ -59,7 +59,7 @@ class VantagePoints:
     """
 
     vantages: dict[str, Host] = field(default_factory=dict)
-    machines: dict[str, Host] = field(default_factory=dict)
+    to_examine: dict[str, Host] = field(default_factory=dict)
     names: tuple[str, ...] = ()
     errors: dict[str, RedkeepError] = field(default_factory=dict)
     skipped_hosts: tuple[SkippedHost, ...] = ()
@@ -82,7 +82,7 @@ async def vantage_points(
     ``ready``: existing sessions by host name, which are reused and left open.
     ``failed``: the errors of hosts whose existing session is not usable.
     """
-    logins = list(dict.fromkeys([*wanted.vantages, *wanted.machines, *wanted.described]))
+    logins = list(dict.fromkeys([*wanted.vantages, *wanted.to_examine, *wanted.from_file]))
     for login in logins:
         if not _LOGIN.fullmatch(login):
             hint = "write user@host, user@host:port, or a name from ~/.ssh/config"
@@ -99,17 +99,17 @@ async def vantage_points(
     sessions = await open_hosts(missing, HostKeys(wanted.known_hosts, accept), ours=False)
     try:
         hosts, errors = {**(ready or {}), **sessions.hosts}, {**(failed or {}), **sessions.failed}
-        requested = [names[n] for n in (*wanted.vantages, *wanted.machines) if n != HERE]
+        requested = [names[n] for n in (*wanted.vantages, *wanted.to_examine) if n != HERE]
         vantages = [names.get(n, HERE) for n in wanted.vantages]
-        machines = [names[n] for n in dict.fromkeys((*wanted.machines, *wanted.described))]
+        to_examine = [names[n] for n in dict.fromkeys((*wanted.to_examine, *wanted.from_file))]
         yield VantagePoints(
             vantages={n: hosts[n] for n in vantages if n != HERE and n not in errors},
-            machines={n: hosts[n] for n in machines if n not in errors},
+            to_examine={n: hosts[n] for n in to_examine if n not in errors},
             names=tuple(n for n in dict.fromkeys(vantages) if n not in errors),
             errors={n: errors[n] for n in requested if n in errors},
             skipped_hosts=(
                 *(SkippedHost(n, "vantage", errors[n].what, errors[n].next) for n in vantages if n in errors),
-                *(SkippedHost(n, "host", errors[n].what, errors[n].next) for n in machines if n in errors),
+                *(SkippedHost(n, "host", errors[n].what, errors[n].next) for n in to_examine if n in errors),
             ),
             ssh_options=ssh_options(wanted.known_hosts),
         )

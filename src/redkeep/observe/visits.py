@@ -88,12 +88,12 @@ class Visitor:
 
     async def visit(self, address: Address, *, from_trusted: bool) -> Visit:
         """Connects and identifies the server."""
-        async with self._semaphore, self.at(address, from_trusted) as conn:
+        async with self._semaphore, self.connect(address, from_trusted) as conn:
             return conn.visit
 
-    async def ask(self, address: Address, *, from_trusted: bool) -> Answer:
+    async def examine(self, address: Address, *, from_trusted: bool) -> Answer:
         """Connects and examines the server."""
-        async with self._semaphore, self.at(address, from_trusted) as conn:
+        async with self._semaphore, self.connect(address, from_trusted) as conn:
             visit = conn.visit
             if conn.client is None:
                 return visit, NodeReport(Unreachable(visit.detail, refused=visit.outcome == "refused"))
@@ -109,7 +109,7 @@ class Visitor:
             return visit, report
 
     @contextlib.asynccontextmanager
-    async def at(self, address: Address, from_trusted: bool) -> AsyncIterator[ContactResult]:
+    async def connect(self, address: Address, from_trusted: bool) -> AsyncIterator[ContactResult]:
         """Connects, and authenticates if that is needed and allowed.
 
         ``from_trusted``: the address comes from the user, or from a node that may receive the password.

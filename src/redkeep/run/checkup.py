@@ -23,12 +23,12 @@ from redkeep.planning.placing.probes import HERE, THE_HOSTS, wanted_probes
 from redkeep.planning.planner import steps_left
 from redkeep.run.backuptimes import backup_times
 from redkeep.run.deployment import Deployment, State
-from redkeep.run.removed import RemovedHosts
+from redkeep.run.removedhosts import RemovedHosts
 from redkeep.run.unfinished import MIGRATE, migration_status
 from redkeep.wire.client import Login, Opener, direct
 
 
-async def survey(
+async def examine_deployment(
     deployment: Deployment, removed: RemovedHosts, *, allow_clear_text: bool, points: VantagePoints
 ) -> Checkup:
     """Collects the data that the rules of ``redkeep check`` need. ``points``: other places to test connections from.
@@ -36,8 +36,8 @@ async def survey(
     Raises ``HostUnreachable`` if none of several hosts is reachable, and ``UsageError`` before the first apply.
     """
     failed = deployment.fleet.failed
-    if len(failed) > 1 and not deployment.fleet.answering:
-        raise deployment.fleet.unreachable()
+    if len(failed) > 1 and not deployment.fleet.reachable_hosts:
+        raise deployment.fleet.none_reachable_error()
     deployment.require_created()
     state = await deployment.observe()
     spec = deployment.spec
@@ -51,7 +51,7 @@ async def survey(
     vantage, route = _vantage(deployment, state)
     visitor = _visitor(deployment, {n.address for n in nodes}, route, allow_clear_text)
     checkup = Checkup(str(deployment.file), datetime.now(UTC), nodes, hosts=hosts, spec=spec)
-    reachable = deployment.fleet.answering
+    reachable = deployment.fleet.reachable_hosts
     here = replace(visitor, route=direct)
     others = {HERE: here, **points.visitors(here)}
     by_vantage, paths, with_facts, backup = await asyncio.gather(
@@ -65,7 +65,7 @@ async def survey(
     ]
     steps: tuple[Step, ...] = ()
     # The planned steps are reported as repairs. That would be wrong after an edit of the file, or during a migration.
-    if deployment.unfinished.applied(spec) and MIGRATE not in deployment.unfinished.requests:
+    if deployment.unfinished.was_applied(spec) and MIGRATE not in deployment.unfinished.requests:
         with suppress(RedkeepError):
             steps = steps_left(state.desired, state.observed)
     return replace(
@@ -121,7 +121,7 @@ def _visitor(deployment: Deployment, named: set[Address], route: Route, allow_cl
 def _vantage(deployment: Deployment, state: State) -> tuple[str, Route]:
     """Returns where clients connect from: this computer, or another host of the deployment."""
     spec, fleet = deployment.spec, deployment.fleet
-    names = list(fleet.answering)
+    names = list(fleet.reachable_hosts)
     if spec.is_local:
         return HERE, lambda ip, port: partial(fleet.hosts[names[0]].connect, ip, port, timeout=TIMEOUT)
     if spec.clients == "public" or not names:
@@ -140,7 +140,7 @@ async def _bus_paths(deployment: Deployment, state: State) -> dict[tuple[str, st
     if deployment.spec.mode != "cluster":
         return {}
     wanted = wanted_probes(deployment.spec, deployment.placement, state.addresses)
-    reachable = deployment.fleet.answering
+    reachable = deployment.fleet.reachable_hosts
     bus = [w for w in wanted if w.purpose == "bus" and w.source in reachable]
     probes = await probe(deployment.fleet.hosts, bus) if bus else []
     return {(p.source, f"{p.target}:{p.port - BUS_OFFSET}"): Visit(p.outcome, p.detail) for p in probes}

@@ -40,14 +40,14 @@ from redkeep.planning.replication import current_primary
 from redkeep.planning.switchover import writable
 from redkeep.planning.takeover import existing_members
 from redkeep.planning.upgrade import retained_engines
-from redkeep.run import installers, members, takeover
+from redkeep.run import installers, members, oldnodes
 from redkeep.run.fleet import Fleet
 from redkeep.run.hostsecrets import HostRecord, newer_record
 from redkeep.run.journal import Journal
 from redkeep.run.localstate import LocalState
 from redkeep.run.lock import locked
 from redkeep.run.passwords import secrets_of
-from redkeep.run.rotation import advance, for_hosts, rotating_roles
+from redkeep.run.rotation import for_hosts, next_phase, rotating_roles
 from redkeep.run.secretsfile import CA, SecretsFile
 from redkeep.run.unfinished import Unfinished
 from redkeep.wire.client import Login
@@ -67,7 +67,7 @@ class State(Value):
 
 @dataclass
 class Deployment:
-    """Created in ``opening.py``. Writes passwords and certificates to the local state only if ``keep`` is set."""
+    """Created in ``opening.py``. Writes passwords and certificates to the local state only if ``save_state`` is set."""
 
     spec: Spec
     file: Path
@@ -76,7 +76,7 @@ class Deployment:
     secrets_file: SecretsFile
     membership: Membership
     fleet: Fleet
-    keep: bool
+    save_state: bool
     unfinished: Unfinished
     #: true for the demo, which must leave no files behind: the bundled server runs from the download cache
     temporary: bool = False
@@ -132,21 +132,21 @@ class Deployment:
 
     def require_created(self) -> None:
         """Raises ``UsageError`` before the first ``apply``."""
-        if self.local_state.contents() is None:
+        if self.local_state.load_secrets() is None:
             raise UsageError("this deployment does not exist yet", where=str(self.file), next="redkeep apply")
 
     def save_secrets(self) -> None:
-        """Saves the passwords, and sets ``keep``, so that new certificates are saved too.
+        """Saves the passwords, and sets ``save_state``, so that new certificates are saved too.
 
         Raises ``RefusedError`` if another command has already saved the secrets of a different deployment there.
         """
-        if not self.keep or self.local_state.contents() != self.secrets_file:
+        if not self.save_state or self.local_state.load_secrets() != self.secrets_file:
             self.local_state.save(self.secrets_file)
-            self.keep, self._pki = True, None
+            self.save_state, self._pki = True, None
         if phase := self.secrets_file.phases.get(CA):
             from redkeep.run.pki import Pki
 
-            Pki(self.local_state).change_authority(phase, datetime.now(UTC))
+            Pki(self.local_state).update_ca_files(phase, datetime.now(UTC))
 
     @property
     def rotating(self) -> bool:
@@ -155,7 +155,7 @@ class Deployment:
 
     def advance_rotation(self) -> bool:
         """Saves the next phase of the password or CA rotation. Returns whether there is anything to change on the hosts."""
-        contents = advance(self.secrets_file)
+        contents = next_phase(self.secrets_file)
         if contents is None:
             return False
         hosts_change = for_hosts(contents) != for_hosts(self.secrets_file)
@@ -163,11 +163,11 @@ class Deployment:
         self.save_secrets()
         return hosts_change
 
-    async def check_passwords(self) -> None:
+    async def require_unchanged_secrets(self) -> None:
         """Raises ``RefusedError`` if passwords or the CA changed since they were read. Call it with the lock held."""
-        if self.keep and (
-            self.local_state.contents() != self.secrets_file
-            or await newer_record(self.local_state, self.fleet.answering, self.layout) is not None
+        if self.save_state and (
+            self.local_state.load_secrets() != self.secrets_file
+            or await newer_record(self.local_state, self.fleet.reachable_hosts, self.layout) is not None
         ):
             raise RefusedError(
                 "another command changed the passwords or certificates of this deployment in the meantime",
@@ -180,14 +180,14 @@ class Deployment:
         """Locks these hosts (default: all reachable hosts in the deployment file). Then reads the record of
         unfinished commands again, because another command may have changed it.
         """
-        wanted = self.fleet.answering if hosts is None else hosts
+        wanted = self.fleet.reachable_hosts if hosts is None else hosts
         names = [h.name for h in self.spec.hosts if h.name in wanted]
         async with locked([(self.fleet.hosts[n], self.layout.base) for n in names], purpose=command):
             await self.unfinished.read()
             yield
 
     def journal(self, command: str) -> Journal:
-        return Journal(self.local_state.folder / "journal.jsonl" if self.keep else None, command)
+        return Journal(self.local_state.folder / "journal.jsonl" if self.save_state else None, command)
 
     async def observe(self, *, hosts: bool = True, engine: bool = True) -> State:
         """Observes all nodes and, unless ``hosts`` is false, all hosts.
@@ -196,7 +196,7 @@ class Deployment:
         Raises ``HostUnreachable`` if the address of an unreachable host cannot be determined.
         """
         if self.takes_over and not self._facts:
-            await takeover.wait_for_replacements(self.fleet.answering, self.spec.name)
+            await oldnodes.wait_for_replacements(self.fleet.reachable_hosts, self.spec.name)
         if hosts or not self._facts:
             await self._observe_hosts(engine=engine or not self._installed)
         else:  # drop the cached roles: servers can rewrite their files at any time
@@ -221,11 +221,11 @@ class Deployment:
             inputs = self._compose_inputs(address_plan, wanted_tls, certificates, tls=tls.on)
             desired = compose(inputs)
         not_started = Unreachable("not started", refused=True)
-        old_services = await takeover.services(
+        services = await oldnodes.old_services(
             self.fleet.hosts, {n: views[n] for n in self._old_nodes if n in views}
         )
         all_views = {n.name: views.get(n.name, not_started) for n in desired.all_nodes}
-        observed = Observed(self._facts, all_views, old_services)
+        observed = Observed(self._facts, all_views, services)
         # include the modes stored on the hosts: the mode in the deployment file may have been edited
         modes = {self.spec.mode, *(i.mode for i in identities(self._facts).values())}
         if "cluster" not in modes and any(isinstance(v, NodeView) for v in views.values()):
@@ -254,7 +254,7 @@ class Deployment:
             or node.paths.name in facts.started_folders
             or node.name in old_nodes
         )
-        views = await takeover.with_command_stats(
+        views = await oldnodes.with_command_stats(
             self.fleet, [n for n in desired.all_nodes if n.name in old_nodes], views
         )
         self.fleet.close_unused()
@@ -296,7 +296,7 @@ class Deployment:
         """Nodes that still run as they were set up by hand."""
         if not self.takes_over:
             return frozenset()
-        return takeover.old_nodes(self.membership, self.layout, self._facts)
+        return oldnodes.old_nodes(self.membership, self.layout, self._facts)
 
     async def _observe_hosts(self, *, engine: bool) -> None:
         """Reads host facts and installed engines, and connects to servers. Runs all at once, to save round trips."""
@@ -333,7 +333,7 @@ class Deployment:
             error.where = f"{self.file}: {error.where}"
             raise
 
-    def require_all(self, state: State) -> None:
+    def require_all_hosts(self, state: State) -> None:
         """Raises ``HostUnreachable`` if any host of the deployment file is unreachable."""
         can_write = writable(state.desired, state.observed)
         impact = "applications can write" if can_write else "applications probably cannot write"
@@ -377,13 +377,13 @@ class Deployment:
         return FactsQuery(layout.base, files, present, units, folders, self.systemd, user=layout.user)
 
     def _certificates(self, plan: AddressPlan) -> dict[str, HostCertificate]:
-        if not self.keep and not (
+        if not self.save_state and not (
             self.local_state.read("pki/ca.crt") and self.local_state.read("pki/ca.key")
         ):
             return {}  # redkeep plan writes nothing, so only apply creates the CA
         from redkeep.run.pki import Pki, certificate_names
 
-        self._pki = self._pki or Pki(self.local_state, keep=self.keep)
+        self._pki = self._pki or Pki(self.local_state, save_state=self.save_state)
         pki, now = self._pki, datetime.now(UTC)
         certificates = {}
         for host in self.spec.hosts:

@@ -30,7 +30,7 @@ def save_drill(state_folder: Path, drill: Drill, began: datetime) -> Drill:
     return drill
 
 
-def records(state_folder: Path) -> list[dict[str, Any]]:
+def saved_drills(state_folder: Path) -> list[dict[str, Any]]:
     """Returns the saved drills, oldest first. Skips invalid files."""
     drills = []
     for path in sorted((state_folder / _FOLDER).glob("*.json")):

@@ -68,11 +68,11 @@ class Fleet:
     _preconnected: dict[str, Connection] = field(default_factory=dict)
 
     @property
-    def answering(self) -> dict[str, Host]:
+    def reachable_hosts(self) -> dict[str, Host]:
         """The hosts that could be reached."""
         return {name: host for name, host in self.hosts.items() if name not in self.failed}
 
-    def unreachable(self) -> HostUnreachable:
+    def none_reachable_error(self) -> HostUnreachable:
         """Returns the error for when no host is reachable. The cause is then most likely on this computer."""
         return HostUnreachable(
             f"this computer reaches none of the {len(self.failed)} hosts"

@@ -20,22 +20,22 @@ from redkeep.hosts.base import Host
 from redkeep.model.values import Value
 from redkeep.planning.hostfiles.layout import Layout
 from redkeep.planning.identity import Identity, former_members
-from redkeep.run.localstate import AUTHORITY, LocalState
+from redkeep.run.localstate import CA_FILES, LocalState
 from redkeep.run.rotation import for_hosts
 from redkeep.run.secretsfile import SecretsFile
 
 
 class HostRecord(Value):
-    """The contents of ``secrets.json`` on a host. ``authority``: name of a CA file in the local state -> its contents."""
+    """The contents of ``secrets.json`` on a host. ``ca_files``: name of a CA file in the local state -> its contents."""
 
     contents: SecretsFile
-    authority: Mapping[str, str]
+    ca_files: Mapping[str, str]
 
     @classmethod
     def of(cls, local_state: LocalState, contents: SecretsFile) -> HostRecord:
         """Returns ``contents`` with the generation and the CA that the local state has now."""
-        cached = local_state.contents()
-        files = {name: (local_state.read(name) or b"").decode() for name in AUTHORITY}
+        cached = local_state.load_secrets()
+        files = {name: (local_state.read(name) or b"").decode() for name in CA_FILES}
         return cls(
             replace(for_hosts(contents), generation=cached.generation if cached else 0),
             {name: text for name, text in files.items() if text},
@@ -45,29 +45,29 @@ class HostRecord(Value):
     def from_json(cls, text: bytes) -> HostRecord:
         """Raises ``RefusedError`` if the text is not a valid record."""
         contents = SecretsFile.from_json(text, "secrets.json")
-        authority = json.loads(text).get("authority", {})
-        if not isinstance(authority, dict):
+        ca_files = json.loads(text).get("authority", {})
+        if not isinstance(ca_files, dict):
             raise RefusedError("not a Redkeep record", where="secrets.json", next="redkeep apply")
-        return cls(contents, {name: str(authority[name]) for name in AUTHORITY if name in authority})
+        return cls(contents, {name: str(ca_files[name]) for name in CA_FILES if name in ca_files})
 
     def to_json(self) -> bytes:
-        document = json.loads(self.contents.to_json()) | {"authority": dict(self.authority)}
+        document = json.loads(self.contents.to_json()) | {"authority": dict(self.ca_files)}
         return (json.dumps(document, indent=2) + "\n").encode()
 
 
 async def newer_record(
     local_state: LocalState, hosts: Mapping[str, Host], layout: Layout
 ) -> HostRecord | None:
-    """Returns the hosts' record if it supersedes this computer's; see ``newest``."""
+    """Returns the hosts' record if it supersedes this computer's; see ``superseding_record``."""
     records = {}
     for name, text in (await read_from_members(hosts, layout, layout.secrets)).items():
         with suppress(RefusedError):  # ignore a damaged record; the next apply replaces it
             records[name] = HostRecord.from_json(text or b"")
-    local = local_state.contents()
-    return newest(records, HostRecord.of(local_state, local) if local else None)
+    local = local_state.load_secrets()
+    return superseding_record(records, HostRecord.of(local_state, local) if local else None)
 
 
-def newest(records: Mapping[str, HostRecord], local: HostRecord | None) -> HostRecord | None:
+def superseding_record(records: Mapping[str, HostRecord], local: HostRecord | None) -> HostRecord | None:
     """Returns the record that supersedes this computer's (``local``), or ``None``.
 
     The highest generation that at least half of the hosts have reached wins. A change interrupted before that point
@@ -102,12 +102,12 @@ def common_generation(generations: Sequence[int]) -> int:
     return sorted(generations, reverse=True)[(len(generations) - 1) // 2]
 
 
-async def refresh(local_state: LocalState, hosts: Mapping[str, Host], layout: Layout) -> None:
+async def load_from_hosts(local_state: LocalState, hosts: Mapping[str, Host], layout: Layout) -> None:
     """Loads the hosts' record into the local state if it is newer. Writes nothing to disk."""
     record = await newer_record(local_state, hosts, layout)
     if record is None:
         return
-    files = {name: record.authority.get(name, "").encode() for name in AUTHORITY}
+    files = {name: record.ca_files.get(name, "").encode() for name in CA_FILES}
     certificates, keys = await asyncio.gather(_read(hosts, layout.certificate), _read(hosts, layout.key))
     for name, certificate, key in zip(hosts, certificates, keys, strict=True):
         if certificate and key:

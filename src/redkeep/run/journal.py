@@ -53,7 +53,7 @@ class Journal(Value):
             os.close(descriptor)
 
 
-def read(path: Path) -> Iterator[dict[str, Any]]:
+def read_journal(path: Path) -> Iterator[dict[str, Any]]:
     """Yields the entries in order. Skips lines truncated by a full disk."""
     if not path.exists():
         return

@@ -30,7 +30,7 @@ from redkeep.run.secretsfile import SecretsFile, make_password
 
 FOLDER = ".redkeep"
 #: The files of the CA. The hosts store them too, so all computers that operate the deployment use the same CA.
-AUTHORITY = ("pki/ca.key", "pki/ca.crt")
+CA_FILES = ("pki/ca.key", "pki/ca.crt")
 
 _NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9_.-]*")
 
@@ -64,7 +64,7 @@ class LocalState:
         """Overrides local files with the hosts' files. They are written to disk with the next change."""
         self._from_hosts = dict(files)
 
-    def contents(self) -> SecretsFile | None:
+    def load_secrets(self) -> SecretsFile | None:
         """Returns the secrets, or ``None`` before the first apply. Changes nothing except unsafe permissions."""
         text = self.read("secrets.json")
         return None if text is None else self._require_same_name(SecretsFile.from_json(text, str(self.path)))
@@ -72,7 +72,7 @@ class LocalState:
     def ensure(self) -> SecretsFile:
         """Returns the secrets, after generating and saving any that are missing."""
         with self.locked():
-            old = self.contents()
+            old = self.load_secrets()
             if old is not None and old.generation and all(role in old.passwords for role in ROLES):
                 return old
             new = old or SecretsFile.fresh(self.name)
@@ -82,7 +82,7 @@ class LocalState:
     def save(self, contents: SecretsFile) -> None:
         """Saves changed contents. Refuses to replace another deployment's secrets."""
         with self.locked():
-            old = self.contents()
+            old = self.load_secrets()
             if old is not None and old.deployment_id != contents.deployment_id:
                 raise RefusedError(
                     "the hosts and this folder belong to different deployments",
@@ -95,7 +95,7 @@ class LocalState:
                 self._save_next_generation(self._require_same_name(contents))
 
     def _save_next_generation(self, contents: SecretsFile) -> SecretsFile:
-        old = self.contents()
+        old = self.load_secrets()
         new = replace(contents, generation=max(contents.generation, old.generation if old else 0) + 1)
         self._write("secrets.json", new.to_json())
         return new
@@ -122,7 +122,7 @@ class LocalState:
         """
         with self.locked():
             self._write(name, content)
-            if new_generation and name in AUTHORITY and (contents := self.contents()):
+            if new_generation and name in CA_FILES and (contents := self.load_secrets()):
                 self._save_next_generation(contents)
 
     def _require_same_name(self, contents: SecretsFile) -> SecretsFile:

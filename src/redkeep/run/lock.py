@@ -72,7 +72,7 @@ def lock_holder(observed: Observed) -> tuple[str, str]:
     return next(holders, ("", ""))
 
 
-def require_free(observed: Observed) -> None:
+def require_unlocked(observed: Observed) -> None:
     """Raises ``LockedError`` if a host is locked.
 
     Call this before asking the user anything, because another operator's running change looks like an interrupted one.

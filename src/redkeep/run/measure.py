@@ -31,7 +31,9 @@ _MARGIN, _RESUME_LIMIT = 0.3, 30.0
 _BATCH = 1000
 
 
-async def primaries(deployment: Deployment, state: State) -> dict[str, tuple[DesiredNode, int | None]]:
+async def current_primaries(
+    deployment: Deployment, state: State
+) -> dict[str, tuple[DesiredNode, int | None]]:
     """Returns shard name -> its current primary and its first slot (``None`` outside a Cluster), sorted by shard."""
     servers = state.desired.servers
     now = replace(state.observed, nodes=await deployment.fleet.views(servers))
@@ -47,12 +49,12 @@ def shard_name(number: int) -> str:
     return f"shard {number + 1}"
 
 
-def tags(slots: Mapping[str, int | None]) -> dict[str, str]:
+def new_hash_tags(slots: Mapping[str, int | None]) -> dict[str, str]:
     """Returns a new hash tag for each slot, so that keys of an earlier run are not mistaken for this run's."""
     return {name: hash_tag(slot, f"{time.time_ns()}-") for name, slot in slots.items()}
 
 
-def access(deployment: Deployment, state: State) -> AppAccess:
+def app_access(deployment: Deployment, state: State) -> AppAccess:
     """Returns how an application reaches the deployment."""
     spec = deployment.spec
     encrypted = any(n.network.tls for n in state.desired.servers)
@@ -66,13 +68,15 @@ def access(deployment: Deployment, state: State) -> AppAccess:
     )
 
 
-def connector(deployment: Deployment, state: State, *, avoid: Collection[str] = ()) -> tuple[Connect, str]:
+def load_connector(
+    deployment: Deployment, state: State, *, avoid: Collection[str] = ()
+) -> tuple[Connect, str]:
     """Returns how the load connects, and a description of where it connects from.
 
     Local deployments and those with public clients use redis-py on this computer. Others connect from one of the
     hosts, if possible not one in ``avoid`` (the hosts that are about to fail).
     """
-    app = access(deployment, state)
+    app = app_access(deployment, state)
     if deployment.spec.is_local or deployment.spec.clients == "public":
         return (lambda stream: connect(app)), "here, with redis-py"
     hosts = [h.name for h in deployment.spec.hosts]
@@ -98,7 +102,7 @@ async def is_healthy(deployment: Deployment, state: State) -> bool:
     return healthy and primary_count == deployment.spec.shards
 
 
-async def until(
+async def wait_until(
     condition: Callable[[], Awaitable[bool]], failure: str, *, seconds: float = RECOVERY_LIMIT
 ) -> None:
     if not await becomes_true(condition, within=seconds, poll=0.05):
@@ -113,7 +117,7 @@ async def primary_clients(deployment: Deployment, state: State) -> AsyncIterator
     """
     clients: dict[str, Client] = {}
     try:
-        for shard, (node, _) in (await primaries(deployment, state)).items():
+        for shard, (node, _) in (await current_primaries(deployment, state)).items():
             clients[shard] = await deployment.fleet.new_client(node, timeout=30.0, login=deployment.app_login)
         yield clients
     finally:
@@ -121,7 +125,7 @@ async def primary_clients(deployment: Deployment, state: State) -> AsyncIterator
             client.close()
 
 
-async def read(clients: dict[str, Client], stream: WriteStream, keys: list[str]) -> list[Any]:
+async def read_test_keys(clients: dict[str, Client], stream: WriteStream, keys: list[str]) -> list[Any]:
     """Reads the keys from the primary that has them now."""
     answers: list[Any] = []
     for client in [c for s, c in clients.items() if s == stream.shard] + list(clients.values()):
@@ -131,7 +135,7 @@ async def read(clients: dict[str, Client], stream: WriteStream, keys: list[str])
     return answers
 
 
-async def remove(clients: dict[str, Client], streams: list[WriteStream]) -> None:
+async def remove_test_keys(clients: dict[str, Client], streams: list[WriteStream]) -> None:
     """Removes everything that the streams wrote, acknowledged or not."""
     for stream in streams:
         for client in [c for s, c in clients.items() if s == stream.shard] or list(clients.values()):
@@ -155,7 +159,7 @@ async def cleanup_on_error(
         if not keep:
             with contextlib.suppress(Exception):
                 async with asyncio.timeout(_CLEANUP_LIMIT), primary_clients(deployment, state) as clients:
-                    await remove(clients, streams)
+                    await remove_test_keys(clients, streams)
         raise
 
 
@@ -175,8 +179,8 @@ async def probing(
 
     The client is on one of the hosts, so this works even if this computer reaches the hosts only over SSH.
     """
-    result, host = ProbeResult(), next(iter(deployment.fleet.answering))
-    load = Load(_connect_from(deployment, access(deployment, state), host), tags(slots))
+    result, host = ProbeResult(), next(iter(deployment.fleet.reachable_hosts))
+    load = Load(_connect_from(deployment, app_access(deployment, state), host), new_hash_tags(slots))
     await load.start()
     try:
         await load.wait_for_writes()
@@ -192,5 +196,5 @@ async def probing(
         await load.stop()
     result.window_ms = max(stream.longest_gap(stream.times[0]) for stream in load.streams) * 1000
     async with primary_clients(deployment, state) as clients:
-        result.audit = await audit(load.streams, partial(read, clients))
-        await remove(clients, load.streams)
+        result.audit = await audit(load.streams, partial(read_test_keys, clients))
+        await remove_test_keys(clients, load.streams)

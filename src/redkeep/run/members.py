@@ -36,7 +36,7 @@ def save(
     local_state: LocalState, identity: Identity, *, done: bool, unreachable: Collection[str] = ()
 ) -> None:
     """Saves the current members. Former members are kept until the change is ``done``. Former hosts that are
-    ``unreachable`` are kept longer, since their servers may still run (``removed.py``).
+    ``unreachable`` are kept longer, since their servers may still run (``removedhosts.py``).
     """
     before = read(local_state)
     nodes = frozenset(identity.nodes) | (frozenset() if done else before.nodes)

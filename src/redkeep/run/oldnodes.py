@@ -23,7 +23,7 @@ from redkeep.wire.replies import info
 Views = Mapping[str, NodeView | Unreachable]
 
 #: Name of the systemd unit that replaces one server (``steps/takeover.py``). Fields: deployment name, port.
-UNIT = "redkeep-takeover-{}-{}"
+TAKEOVER_UNIT = "redkeep-takeover-{}-{}"
 #: Seconds for a server to save its data, and for copying that file.
 REPLACE_LIMIT = 3600.0
 
@@ -63,7 +63,7 @@ def stop_old_script(nodes: Iterable[NodePaths]) -> str:
 
 async def wait_for_replacements(hosts: Mapping[str, Host], name: str) -> None:
     """Waits until the hosts have finished replacing old servers, if a killed ``redkeep apply`` started that work."""
-    busy = f"systemctl list-units --no-legend --plain '{UNIT.format(name, '*')}' | grep -q ."
+    busy = f"systemctl list-units --no-legend --plain '{TAKEOVER_UNIT.format(name, '*')}' | grep -q ."
     await asyncio.gather(
         *(host.run(f"while {busy}; do sleep 0.2; done", timeout=REPLACE_LIMIT) for host in hosts.values())
     )
@@ -108,7 +108,7 @@ async def with_command_stats(
     return {**views, **{node.name: view for (node, _), view in zip(servers, updated, strict=True)}}
 
 
-async def services(hosts: Mapping[str, Host], views: Views) -> dict[str, ProcessFacts]:
+async def old_services(hosts: Mapping[str, Host], views: Views) -> dict[str, ProcessFacts]:
     """Returns the processes of old nodes, with the services that run them."""
 
     async def on_host(host: str) -> dict[str, ProcessFacts]:

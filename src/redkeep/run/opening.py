@@ -18,9 +18,9 @@ from redkeep.planning.hostfiles.quoting import check_secret
 from redkeep.planning.placing.membership import plan_membership
 from redkeep.run.deployment import Deployment
 from redkeep.run.fleet import Fleet, layout_for
-from redkeep.run.hostsecrets import refresh
+from redkeep.run.hostsecrets import load_from_hosts
 from redkeep.run.localstate import LocalState
-from redkeep.run.passwords import resolve, with_backup_key, with_external
+from redkeep.run.passwords import read_external, with_backup_key, with_external_passwords
 from redkeep.run.secretsfile import SecretsFile
 from redkeep.run.unfinished import Unfinished
 
@@ -30,7 +30,7 @@ async def open_deployment(
     spec: Spec,
     file: Path,
     *,
-    keep: bool,
+    save_state: bool,
     approve: Approve,
     sessions: Sessions | None = None,
     base: str | None = None,
@@ -38,7 +38,7 @@ async def open_deployment(
 ) -> AsyncIterator[Deployment]:
     """Connects to all hosts, unless ``sessions`` is given. Unreachable hosts are listed in ``fleet.failed``.
 
-    ``keep``: update ``.redkeep/`` and save new certificates; otherwise they exist only for this run. A first run
+    ``save_state``: update ``.redkeep/`` and save new certificates; otherwise they exist only for this run. A first run
     saves nothing before ``save_secrets``.
     ``base``: a temporary folder for the servers, for the demo.
     ``adopt``: the application password of a deployment that was set up by hand and is being taken over.
@@ -48,7 +48,7 @@ async def open_deployment(
     async with contextlib.AsyncExitStack() as stack:
         if sessions is not None:
             stack.push_async_callback(sessions.close)
-        external = resolve(spec.passwords, str(file))
+        external = read_external(spec.passwords, str(file))
         # remote hosts need systemd; on this machine it is optional
         systemd = not spec.is_local or (
             base is None and os.geteuid() == 0 and Path("/run/systemd/system").is_dir()  # noqa: ASYNC240  in memory
@@ -68,12 +68,12 @@ async def open_deployment(
         stack.push_async_callback(fleet.close)
         if refused := [error for error in connected.failed.values() if isinstance(error, RefusedError)]:
             raise _unknown_keys(refused)
-        unfinished = Unfinished(fleet.answering, layout)
-        await asyncio.gather(refresh(local_state, fleet.answering, layout), unfinished.read())
-        stored = local_state.contents()
-        keep = keep and stored is not None
-        contents = local_state.ensure() if keep else stored or SecretsFile.fresh(spec.name)
-        contents = with_external(contents, external, fresh=stored is None, file=str(file))
+        unfinished = Unfinished(fleet.reachable_hosts, layout)
+        await asyncio.gather(load_from_hosts(local_state, fleet.reachable_hosts, layout), unfinished.read())
+        stored = local_state.load_secrets()
+        save_state = save_state and stored is not None
+        contents = local_state.ensure() if save_state else stored or SecretsFile.fresh(spec.name)
+        contents = with_external_passwords(contents, external, fresh=stored is None, file=str(file))
         if stored is None and adopt:
             check_secret(adopt, where="REDKEEP_PASSWORD")
             contents = replace(contents, passwords={**contents.passwords, "app": adopt})
@@ -87,7 +87,7 @@ async def open_deployment(
             contents,
             membership,
             fleet,
-            keep,
+            save_state,
             unfinished,
             temporary=base is not None,
             takes_over=adopt is not None,

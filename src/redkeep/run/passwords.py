@@ -11,7 +11,7 @@ from redkeep.errors import UsageError
 from redkeep.model.deploymentfile.sections import Passwords
 from redkeep.planning.hostfiles.acl import ROLES, Secrets
 from redkeep.planning.hostfiles.quoting import check_secret
-from redkeep.run.rotation import begin
+from redkeep.run.rotation import begin_rotation
 from redkeep.run.secretsfile import SecretsFile, make_password
 
 _COMMAND_SECONDS = 60
@@ -19,19 +19,19 @@ _COMMAND_SECONDS = 60
 BACKUP, BACKUP_KEY_VARIABLE = "backup", "REDKEEP_BACKUP_KEY"
 
 
-def resolve(sources: Passwords, file: str) -> dict[str, str]:
+def read_external(sources: Passwords, file: str) -> dict[str, str]:
     """Reads the passwords for which the deployment file gives a source. Returns them by role."""
     passwords = {}
     for role, source in sources:
         where = f"{file}: passwords.{role}"
         if source and source.env:
-            passwords[role] = from_environment(source.env, where)
+            passwords[role] = password_from_environment(source.env, where)
         elif source:
             passwords[role] = _from_command(source.command, where)
     return passwords
 
 
-def with_external(
+def with_external_passwords(
     contents: SecretsFile, external: Mapping[str, str], *, fresh: bool, file: str
 ) -> SecretsFile:
     """Adds the passwords from the deployment file's sources. A changed password starts a rotation.
@@ -41,7 +41,7 @@ def with_external(
     contents = replace(contents, external_roles=frozenset(external))
     if fresh:
         return replace(contents, passwords={**contents.passwords, **external})
-    return begin(contents, external, where=f"{file}: passwords")
+    return begin_rotation(contents, external, where=f"{file}: passwords")
 
 
 def with_backup_key(contents: SecretsFile) -> SecretsFile:
@@ -67,7 +67,7 @@ def secrets_of(contents: SecretsFile, *, auth: bool = True) -> Secrets:
     return Secrets(app, **others, previous=contents.previous)
 
 
-def from_environment(name: str, where: str) -> str:
+def password_from_environment(name: str, where: str) -> str:
     if name not in os.environ:
         raise UsageError(
             f"the environment variable {name} is not set",

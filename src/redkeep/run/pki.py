@@ -83,19 +83,19 @@ def certificate_needs_renewal(
 
 
 class Pki:
-    """Issues certificates and saves them in the local state; with ``keep=False``, only in memory."""
+    """Issues certificates and saves them in the local state; with ``save_state=False``, only in memory."""
 
-    def __init__(self, local_state: LocalState, *, keep: bool = True) -> None:
+    def __init__(self, local_state: LocalState, *, save_state: bool = True) -> None:
         self._local_state = local_state
-        self._keep = keep
+        self._save_state = save_state
         self._unsaved: dict[str, bytes] = {}
 
-    def authority(self, now: datetime) -> bytes:
+    def ca_certificate(self, now: datetime) -> bytes:
         """Returns the CA's certificate, creating or renewing it if necessary.
 
         Renewal keeps the key and subject, so the old CA file accepts new host certificates, and vice versa.
         """
-        with self._local_state.locked() if self._keep else nullcontext():
+        with self._local_state.locked() if self._save_state else nullcontext():
             trusted, keys = self._authorities(), self._authority_keys()
             if not trusted:
                 key = _new_key()
@@ -109,7 +109,7 @@ class Pki:
             self._write("pki/ca.crt", b"".join(renewed if c == issuer else c for c in trusted))
             return renewed
 
-    def change_authority(self, phase: str | None, now: datetime) -> None:
+    def update_ca_files(self, phase: str | None, now: datetime) -> None:
         """Updates the CA files for the rotation phase that the local state already holds. Idempotent; does nothing without
         a CA.
 
@@ -125,13 +125,13 @@ class Pki:
             elif phase == USE and len(keys) > 1:
                 files["pki/ca.key"] = keys[1]
             elif phase == END and len(trusted) > 1:
-                files["pki/ca.crt"] = self.authority(now)
+                files["pki/ca.crt"] = self.ca_certificate(now)
             for name, content in files.items():
                 self._local_state.write(name, content, new_generation=False)
 
     def certificate(self, host: str, names: Iterable[str], now: datetime) -> HostCertificate:
         """Returns the host's existing certificate if it is still valid, or issues a new one."""
-        authority, wanted = self.authority(now), tuple(names)
+        authority, wanted = self.ca_certificate(now), tuple(names)
         two_cas = len(self._authorities()) > 1
         certificate, key = self._read(f"pki/hosts/{host}.crt"), self._read(f"pki/hosts/{host}.key")
         if (
@@ -154,7 +154,7 @@ class Pki:
         return self._unsaved.get(name) or self._local_state.read(name)
 
     def _write(self, name: str, content: bytes) -> None:
-        if self._keep:
+        if self._save_state:
             self._local_state.write(name, content)
         else:
             self._unsaved[name] = content
@@ -173,7 +173,7 @@ class Pki:
     def _issue(
         self, host: str, names: tuple[str, ...], now: datetime, *, two_cas: bool
     ) -> tuple[bytes, bytes]:
-        authority = self.authority(now)
+        authority = self.ca_certificate(now)
         ca, ca_key = x509.load_pem_x509_certificate(authority), self._authority_key(authority)
         key = _new_key()
         alternative_names = x509.SubjectAlternativeName([_general_name(name) for name in names])

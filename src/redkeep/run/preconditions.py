@@ -8,16 +8,16 @@ from redkeep.errors import RefusedError, SpecError
 from redkeep.model.topology import Unreachable
 from redkeep.planning.identity import check_identity, identities, removed_by
 from redkeep.run.deployment import Deployment, State
-from redkeep.run.lock import require_free
+from redkeep.run.lock import require_unlocked
 from redkeep.run.unfinished import MIGRATE
 
 
 async def observe_for_change(deployment: Deployment) -> State:
     """Observes the deployment. Raises an error if it cannot be changed now."""
     state = await deployment.observe()
-    require_free(state.observed)
+    require_unlocked(state.observed)
     require_majority(deployment, state)
-    deployment.require_all(state)
+    deployment.require_all_hosts(state)
     check_hosts(state)
     check_identity(state.desired, state.observed, state.identity)
     return state
@@ -31,7 +31,7 @@ def check_adopted(deployment: Deployment, state: State) -> None:
         deployment.takes_over
         and not state.observed.adopted
         and identities(state.observed.hosts)
-        and not deployment.unfinished.applied(deployment.spec)
+        and not deployment.unfinished.was_applied(deployment.spec)
     ):
         raise RefusedError(
             "Redkeep already operates these servers with a different deployment file; nothing was changed",

@@ -34,13 +34,13 @@ class RemovedHosts:
     _removed_here: frozenset[str]
     _results: asyncio.Future[list[tuple[str, Host, HostFacts] | None]] = field(repr=False)
 
-    async def answering(self) -> ReachedHosts:
+    async def reachable(self) -> ReachedHosts:
         """Waits for all connection attempts, and returns the removed hosts that answered."""
         return {result[0]: result[1:] for result in await self._results if result}
 
     async def with_old_servers(self, state: State) -> ReachedHosts:
         """Returns the removed hosts that are reachable again and still have their old servers."""
-        hosts = {n: entry for n, entry in (await self.answering()).items() if n not in state.desired.hosts}
+        hosts = {n: entry for n, entry in (await self.reachable()).items() if n not in state.desired.hosts}
         old = still_serving(
             {n: facts for n, (_, facts) in hosts.items()}, state.observed.hosts, self._removed_here
         )

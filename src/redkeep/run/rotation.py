@@ -12,7 +12,7 @@ longer use it. A CA rotation waits for ``finish`` in an earlier phase, because a
 servers use it (``pki.py``). Its phases are:
 
     accept   a second CA is created; servers, Sentinels and Redkeep trust both
-    wait     until ``finish`` is called; the operator gives applications the file with both CAs
+    wait     until ``finish_rotation`` is called; the operator gives applications the file with both CAs
     use      servers present certificates from the new CA; the old CA's key is deleted
     end      the old CA is no longer trusted
     done     as above
@@ -32,7 +32,7 @@ from redkeep.planning.hostfiles.acl import ROLES
 from redkeep.run.secretsfile import ACCEPT, CA, DONE, END, USE, WAIT, SecretsFile
 
 
-def begin(contents: SecretsFile, new: Mapping[str, str], where: str = "") -> SecretsFile:
+def begin_rotation(contents: SecretsFile, new: Mapping[str, str], where: str = "") -> SecretsFile:
     """Starts a rotation to the new passwords (role -> password). Skips those already in use.
 
     Raises ``RefusedError`` if a role's previous password still works: servers would have to accept three.
@@ -55,7 +55,7 @@ def begin(contents: SecretsFile, new: Mapping[str, str], where: str = "") -> Sec
     )
 
 
-def begin_authority(contents: SecretsFile) -> SecretsFile:
+def begin_ca_rotation(contents: SecretsFile) -> SecretsFile:
     """Starts a CA rotation. Raises ``RefusedError`` if one is in progress."""
     if CA in contents.phases:
         raise RefusedError(
@@ -67,7 +67,7 @@ def begin_authority(contents: SecretsFile) -> SecretsFile:
 
 
 def rotating_roles(contents: SecretsFile) -> tuple[str, ...]:
-    """Returns the roles whose rotation is in progress and is not waiting for ``finish``."""
+    """Returns the roles whose rotation is in progress and is not waiting for ``finish_rotation``."""
     return tuple(role for role, phase in contents.phases.items() if phase != WAIT)
 
 
@@ -79,7 +79,7 @@ def describe_roles(roles: Sequence[str], age: str = "") -> str:
     return " and ".join([*parts, *([f"the {age}CA"] if CA in roles else [])])
 
 
-def advance(contents: SecretsFile) -> SecretsFile | None:
+def next_phase(contents: SecretsFile) -> SecretsFile | None:
     """Returns the next state, or ``None`` if no rotation is in progress. All nodes must be in the current state."""
     if not rotating_roles(contents):
         return None
@@ -101,7 +101,7 @@ def _advance_passwords(contents: SecretsFile) -> SecretsFile:
     return replace(contents, phases={role: DONE for role, phase in contents.phases.items() if phase == END})
 
 
-def finish(contents: SecretsFile, roles: Sequence[str] = (*ROLES, CA)) -> SecretsFile:
+def finish_rotation(contents: SecretsFile, roles: Sequence[str] = (*ROLES, CA)) -> SecretsFile:
     """Retires the old passwords and CA that were kept for applications. Other rotations continue."""
     ended = _retire(contents, {r for r in roles if r in contents.previous and r not in contents.phases})
     if CA in roles and contents.phases.get(CA) == WAIT:
@@ -123,7 +123,7 @@ def for_hosts(contents: SecretsFile) -> SecretsFile:
 
 
 def waiting_roles(contents: SecretsFile) -> tuple[str, ...]:
-    """Returns the roles (including the CA) whose old secret still works until ``finish``."""
+    """Returns the roles (including the CA) whose old secret still works until ``finish_rotation``."""
     roles = tuple(r for r in ROLES if r in contents.previous and r not in contents.phases)
     return (*roles, CA) if contents.phases.get(CA) == WAIT else roles
 

@@ -87,13 +87,13 @@ class Unfinished:
         self.requests = {k: v for k, v in {**self.requests, command: request}.items() if v is not None}
         await self._write()
 
-    async def applying(self, spec: Spec) -> None:
+    async def record_applied(self, spec: Spec) -> None:
         """Records this deployment file as the applied one."""
-        if not self.applied(spec):
+        if not self.was_applied(spec):
             self._applied_digest = _digest(spec)
             await self._write()
 
-    def applied(self, spec: Spec) -> bool:
+    def was_applied(self, spec: Spec) -> bool:
         """Whether the last ``apply`` started with this deployment file."""
         return self._applied_digest == _digest(spec)
 

@@ -31,13 +31,13 @@ from redkeep.planning.upgrade import check_upgrade
 from redkeep.run import members
 from redkeep.run.converge import Round, StepResult, converge
 from redkeep.run.deployment import Deployment, State
-from redkeep.run.lock import require_free
+from redkeep.run.lock import require_unlocked
 from redkeep.run.opening import open_deployment
 from redkeep.run.preconditions import require_majority
-from redkeep.run.removed import ReachedHosts, contact_removed
-from redkeep.run.rotation import begin
+from redkeep.run.removedhosts import ReachedHosts, contact_removed
+from redkeep.run.rotation import begin_rotation
 from redkeep.run.secretsfile import make_password
-from redkeep.run.slotmoves.state import MoveState
+from redkeep.run.slotmoves.movestate import MoveState
 from redkeep.run.steps import ACTIONS, Context
 from redkeep.run.verify import Check, Verified, verify
 from redkeep.usecases.destroy import take_down
@@ -110,21 +110,21 @@ async def apply(
     started = sessions.begun if sessions else time.monotonic()
     async with (
         open_deployment(
-            spec, file, keep=True, approve=approve, sessions=sessions, base=base, adopt=adopt
+            spec, file, save_state=True, approve=approve, sessions=sessions, base=base, adopt=adopt
         ) as deployment,
         contact_removed(deployment) as removed,
     ):
         deployment.lost_hosts = frozenset(lost)
         deployment.confirmed_removals = deployment.lost_hosts | frozenset(remove)
         state = await observe_with_restarts(deployment)
-        require_free(state.observed)
+        require_unlocked(state.observed)
         await _ensure_primary(deployment, state, approve, emit)
         require_majority(deployment, state)
-        deployment.require_all(state)
+        deployment.require_all_hosts(state)
         check_applicable(deployment, state)
         plan = whole_plan(state.desired, state.observed)
         with_old_servers = await removed.with_old_servers(state)  # removed hosts that are reachable again
-        not_cleaned_up = removed.names - (await removed.answering()).keys()
+        not_cleaned_up = removed.names - (await removed.reachable()).keys()
         shown_plan = None
         if with_old_servers or deployment.returned_hosts:
             shown_plan = plan
@@ -199,9 +199,9 @@ async def run_plan(
     deployment.save_secrets()
     done: list[StepResult] = []
     async with deployment.locked(command):
-        await deployment.check_passwords()
+        await deployment.require_unchanged_secrets()
         if command == "apply":
-            await deployment.unfinished.applying(deployment.spec)
+            await deployment.unfinished.record_applied(deployment.spec)
         if restarts:
             await deployment.unfinished.put("restart", restarts)
         extra_rounds = 0
@@ -273,7 +273,7 @@ async def _converge(
         state = await deployment.observe(
             hosts=roles_changed or after in _HOST_STAGES, engine=after == "engine"
         )
-        deployment.require_all(state)
+        deployment.require_all_hosts(state)
         if not after:  # another command may have started while we waited for confirmation
             require_majority(deployment, state)
             if move := final_switchover(state.desired, state.observed):
@@ -338,7 +338,7 @@ def _fence_lost_hosts(deployment: Deployment, state: State, emit: Emit) -> None:
     lost = [host for host in hosts if host not in state.observed.facts]
     contents, role = deployment.secrets_file, "replication"
     if lost and role not in contents.phases and role not in contents.external_roles:
-        deployment.secrets_file = begin(contents, {role: make_password()})
+        deployment.secrets_file = begin_rotation(contents, {role: make_password()})
         emit(Note(f"the replication password changes, since {', '.join(lost)} may still be running"))
 
 

@@ -36,12 +36,12 @@ async def cli(
     )
     if program is None:
         try:
-            program = (await bundled.on_this_machine(lambda text: emit(Note(text)))).cli
+            program = (await bundled.on_this_computer(lambda text: emit(Note(text)))).cli
         except EngineError as error:
             what = "neither redis-cli nor valkey-cli is installed here"
             hint = "install one (macOS: brew install redis)"
             raise RefusedError(what, where=error.what, next=hint) from None
-    async with open_deployment(spec, file, keep=False, approve=approve) as deployment:
+    async with open_deployment(spec, file, save_state=False, approve=approve) as deployment:
         deployment.require_created()
         deployment.local_state.ensure()  # the client reads the CA file
         state = await deployment.observe()

@@ -22,11 +22,11 @@ from redkeep.planning.hostfiles.layout import NodePaths
 from redkeep.planning.identity import Identity, identities
 from redkeep.planning.placing.placement import host_of, port_of
 from redkeep.run.deployment import Deployment, State
+from redkeep.run.oldnodes import REPLACE_LIMIT, stop_old_script
 from redkeep.run.opening import open_deployment
 from redkeep.run.preconditions import duplicate_hosts
 from redkeep.run.steps.processes import stop_supervised
 from redkeep.run.steps.removal import remove_units_script, remove_user_script
-from redkeep.run.takeover import REPLACE_LIMIT, stop_old_script
 
 
 class DestroyResult(Value):
@@ -48,11 +48,11 @@ async def destroy(
 
     Raises ``RefusedError`` if a host has another deployment of this name, ``HostUnreachable`` if no host answers.
     """
-    async with open_deployment(spec, file, keep=False, approve=approve) as deployment:
+    async with open_deployment(spec, file, save_state=False, approve=approve) as deployment:
         state = await deployment.observe()
         unreached = {n: f.reason for n, f in state.observed.hosts.items() if isinstance(f, Unreachable)}
         if len(unreached) == len(spec.hosts):
-            deployment.require_all(state)
+            deployment.require_all_hosts(state)
         duplicates = {second for _, second in duplicate_hosts(state)}
         hosts = [host for host in _deployed_hosts(deployment, state) if host not in duplicates]
         if not hosts:
@@ -78,7 +78,7 @@ async def destroy(
 
 def _deployed_hosts(deployment: Deployment, state: State) -> list[str]:
     by_host = identities(state.observed.hosts)
-    contents = deployment.local_state.contents()
+    contents = deployment.local_state.load_secrets()
     for host, identity in by_host.items():
         if contents is None or identity.id != contents.deployment_id:
             raise RefusedError(

@@ -23,7 +23,7 @@ from redkeep.model.finding import listed
 from redkeep.model.serverlog import GREP_PATTERN, LogEvent, server_events, unit_events
 from redkeep.model.values import Value
 from redkeep.planning.hostfiles.layout import Layout
-from redkeep.run.journal import read
+from redkeep.run.journal import read_journal
 from redkeep.run.localstate import LocalState
 from redkeep.run.opening import open_deployment
 
@@ -46,7 +46,7 @@ class Timeline(Value):
 
 def journal(spec: Spec, file: Path) -> list[dict[str, Any]]:
     """Returns the steps that this computer's commands ran, oldest first."""
-    return list(read(LocalState(file, spec.name).folder / "journal.jsonl"))
+    return list(read_journal(LocalState(file, spec.name).folder / "journal.jsonl"))
 
 
 async def log(spec: Spec, file: Path, *, hours: float, approve: Approve) -> Timeline:
@@ -56,9 +56,9 @@ async def log(spec: Spec, file: Path, *, hours: float, approve: Approve) -> Time
     events = list(_command_events(entries))
     missing = []
     if not spec.adopted:
-        async with open_deployment(spec, file, keep=False, approve=approve) as deployment:
+        async with open_deployment(spec, file, save_state=False, approve=approve) as deployment:
             missing = [f"{name}: {error.what}" for name, error in deployment.fleet.failed.items()]
-            hosts = deployment.fleet.answering
+            hosts = deployment.fleet.reachable_hosts
             results = await asyncio.gather(
                 *(_host_events(name, host, deployment.layout, since) for name, host in hosts.items()),
                 return_exceptions=True,

@@ -32,7 +32,7 @@ from redkeep.planning.upgrade import suggested_restarts
 from redkeep.run.deployment import Deployment, State
 from redkeep.run.opening import open_deployment
 from redkeep.run.preconditions import check_adopted, check_hosts
-from redkeep.run.removed import contact_removed
+from redkeep.run.removedhosts import contact_removed
 from redkeep.run.rotation import rotation_lines
 from redkeep.run.secretsfile import CA
 from redkeep.run.unfinished import restarts_left, unfinished_lines
@@ -93,11 +93,11 @@ class PlanReport(Value):
 async def plan(spec: Spec, file: Path, *, approve: Approve, adopt: str | None = None) -> PlanReport:
     """Observes all hosts and nodes, and returns the plan. Raises the same errors as ``apply`` before its first step."""
     async with (
-        open_deployment(spec, file, keep=False, approve=approve, adopt=adopt) as deployment,
+        open_deployment(spec, file, save_state=False, approve=approve, adopt=adopt) as deployment,
         contact_removed(deployment) as removed,
     ):
         state = await observe_with_restarts(deployment)
-        deployment.require_all(state)
+        deployment.require_all_hosts(state)
         check_applicable(deployment, state)
         if risk := placement_risk(spec, deployment.placement):
             raise risk

@@ -16,7 +16,7 @@ from redkeep.planning.placing.preflight import memory_findings, preflight
 from redkeep.planning.placing.probes import wanted_probes
 from redkeep.planning.provision import started
 from redkeep.run.deployment import Deployment, State
-from redkeep.run.installers.common import fits
+from redkeep.run.installers.installation import is_requested
 
 #: Conflicts with software that Redkeep does not own. They raise ``RefusedError``, not ``EngineError``.
 _CONFLICT_RULES = frozenset({"preflight-port-taken", "preflight-other-redis"})
@@ -74,7 +74,7 @@ def _started_by_hand(node: str) -> Finding:
 def _engine_mismatch(deployment: Deployment) -> Iterator[Finding]:
     """Yields an error if a bundled or tarball source has another flavor or version than the file requests."""
     request, engine = deployment.engine_request, deployment.expected_engine
-    if request.source not in ("bundled", "tarball") or fits(request, engine):
+    if request.source not in ("bundled", "tarball") or is_requested(request, engine):
         return
     yield Finding(
         rule="preflight-engine",

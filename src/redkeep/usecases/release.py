@@ -25,7 +25,7 @@ _RESTART_SECONDS = 60
 
 async def release(spec: Spec, file: Path, *, approve: Approve) -> tuple[str, ...]:
     """Returns the names of the services. Raises ``RefusedError`` if the deployment differs from its file."""
-    async with open_deployment(spec, file, keep=False, approve=approve) as deployment:
+    async with open_deployment(spec, file, save_state=False, approve=approve) as deployment:
         if not deployment.systemd:
             hint = "redkeep destroy stops the servers, and keeps their data"
             raise RefusedError("these servers are not systemd services", where=str(file), next=hint)

@@ -34,9 +34,9 @@ from redkeep.run.deployment import Deployment, State
 from redkeep.run.measure import ProbeResult, probing
 from redkeep.run.opening import open_deployment
 from redkeep.run.preconditions import observe_for_change
-from redkeep.run.slotmoves.counting import stray_slots, with_key_counts
 from redkeep.run.slotmoves.emptyshards import keep_empty_shards
-from redkeep.run.slotmoves.state import MAX_LATENCY, MoveState
+from redkeep.run.slotmoves.keycounts import stray_slots, with_key_counts
+from redkeep.run.slotmoves.movestate import MAX_LATENCY, MoveState
 from redkeep.run.steps import ACTIONS, Context
 from redkeep.run.unfinished import ReshardGoal
 from redkeep.run.verify import Check, Verified, verify
@@ -144,7 +144,7 @@ async def reshard(
             where=f"{file}: mode",
             next="redkeep status shows what runs",
         )
-    async with open_deployment(spec, file, keep=True, approve=approve) as deployment:
+    async with open_deployment(spec, file, save_state=True, approve=approve) as deployment:
         state = await _wait_until_healthy(deployment, emit)
         stored = deployment.unfinished.requests
         goal, resumed = await _goal(deployment, state, request)
@@ -188,7 +188,7 @@ async def _converge(
     async def observe(after: str) -> Round[Context]:
         nonlocal state
         state = await deployment.observe(hosts=after == "", engine=False)
-        deployment.require_all(state)
+        deployment.require_all_hosts(state)
         plan = _plan(state, goal, () if after else stray)
         context = Context(deployment.fleet, state.desired, state.observed, approve, emit, {}, move_state)
         return Round(plan, context)

@@ -42,7 +42,7 @@ async def restart(
 ) -> RestartResult:
     """Restarts the ``wanted`` nodes or hosts (default: all). Raises ``RefusedError`` if other changes are pending."""
     started = time.monotonic()
-    async with open_deployment(spec, file, keep=True, approve=approve) as deployment:
+    async with open_deployment(spec, file, save_state=True, approve=approve) as deployment:
         state = await observe_for_change(deployment)
         remaining = restarts_left(deployment.unfinished, state.observed)
         pending = [step for step in whole_plan(state.desired, state.observed) if step.stage != "restart"]

@@ -17,7 +17,14 @@ from redkeep.run.converge import StepResult
 from redkeep.run.deployment import Deployment
 from redkeep.run.opening import open_deployment
 from redkeep.run.preconditions import observe_for_change
-from redkeep.run.rotation import begin, begin_authority, describe_roles, finish, rotating_roles, waiting_roles
+from redkeep.run.rotation import (
+    begin_ca_rotation,
+    begin_rotation,
+    describe_roles,
+    finish_rotation,
+    rotating_roles,
+    waiting_roles,
+)
 from redkeep.run.secretsfile import CA, DONE, END, USE, make_password
 from redkeep.run.verify import Check, Verified
 from redkeep.usecases.apply import run_plan
@@ -57,7 +64,7 @@ async def rotate(
     file, or if an old value from an earlier rotation is still valid.
     """
     started = time.monotonic()
-    async with open_deployment(spec, file, keep=True, approve=approve) as deployment:
+    async with open_deployment(spec, file, save_state=True, approve=approve) as deployment:
         deployment.require_created()
         state = await observe_for_change(deployment)
         unfinished = rotating_roles(deployment.secrets_file)
@@ -74,11 +81,11 @@ async def rotate(
                     next="redkeep apply, then run the command again",
                 )
             if revoke:
-                updated = finish(deployment.secrets_file, roles)
+                updated = finish_rotation(deployment.secrets_file, roles)
             else:
                 passwords = {role: make_password() for role in roles if role != CA}
-                updated = begin(deployment.secrets_file, passwords)
-                updated = begin_authority(updated) if CA in roles else updated
+                updated = begin_rotation(deployment.secrets_file, passwords)
+                updated = begin_ca_rotation(updated) if CA in roles else updated
             deployment.secrets_file = updated
             if not roles:
                 return RotateResult((), revoke, (), "", time.monotonic() - started, (), ())

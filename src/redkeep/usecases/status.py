@@ -29,7 +29,7 @@ from redkeep.run.deployment import State
 from redkeep.run.lock import lock_holder
 from redkeep.run.opening import open_deployment
 from redkeep.run.preconditions import check_duplicate_hosts
-from redkeep.run.removed import contact_removed
+from redkeep.run.removedhosts import contact_removed
 from redkeep.run.rotation import rotation_lines
 from redkeep.run.unfinished import migration_status, unfinished_lines
 
@@ -102,11 +102,11 @@ async def status(spec: Spec, file: Path, *, approve: Approve) -> Status:
     Raises ``HostUnreachable`` if no host answers.
     """
     async with (
-        open_deployment(spec, file, keep=False, approve=approve) as deployment,
+        open_deployment(spec, file, save_state=False, approve=approve) as deployment,
         contact_removed(deployment) as removed,
     ):
-        if not deployment.fleet.answering:
-            raise deployment.fleet.unreachable()
+        if not deployment.fleet.reachable_hosts:
+            raise deployment.fleet.none_reachable_error()
         state = await deployment.observe()
         desired, observed = state.desired, state.observed
         check_duplicate_hosts(state)
@@ -125,7 +125,7 @@ async def status(spec: Spec, file: Path, *, approve: Approve) -> Status:
         advice = [f"another command is changing the deployment now: {holder}"] if holder else []
         advice += rotation_lines(deployment.secrets_file)
         pending = "" if holder or migration else _pending_steps(state)
-        if pending and not deployment.unfinished.applied(spec):
+        if pending and not deployment.unfinished.was_applied(spec):
             advice.append(f"the deployment file was changed since the last apply: redkeep plan ({pending})")
         elif pending and not problems:  # otherwise the problems explain the steps
             problems.append(f"the deployment differs from its file: redkeep apply ({pending})")
@@ -141,7 +141,7 @@ async def status(spec: Spec, file: Path, *, approve: Approve) -> Status:
             health = "degraded"
         versions = {n.version for n in nodes} - {None}
         engine = str(versions.pop() if len(versions) == 1 else deployment.expected_engine)
-        backup = await backup_times(deployment, deployment.fleet.answering)
+        backup = await backup_times(deployment, deployment.fleet.reachable_hosts)
         return Status(spec.name, spec.mode, engine, health, nodes, tuple(problems), tuple(advice), backup)
 
 

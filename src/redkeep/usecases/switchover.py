@@ -38,7 +38,7 @@ from redkeep.planning.switchover import (
 )
 from redkeep.run.converge import Round, StepResult, converge
 from redkeep.run.deployment import Deployment, State
-from redkeep.run.measure import ProbeResult, primaries, probing, shard_name
+from redkeep.run.measure import ProbeResult, current_primaries, probing, shard_name
 from redkeep.run.opening import open_deployment
 from redkeep.run.preconditions import require_majority
 from redkeep.run.steps import ACTIONS, Context
@@ -103,7 +103,7 @@ async def switchover(
     spec: Spec, file: Path, request: SwitchoverRequest, *, approve: Approve, emit: Emit
 ) -> SwitchoverResult:
     """Raises ``UsageError`` for unknown names, ``RefusedError`` if it would not be safe or was not confirmed."""
-    async with open_deployment(spec, file, keep=True, approve=approve) as deployment:
+    async with open_deployment(spec, file, save_state=True, approve=approve) as deployment:
         state = await deployment.observe(engine=True)
         require_majority(deployment, state)
         _require_running(deployment, state)
@@ -126,10 +126,10 @@ def _require_running(deployment: Deployment, state: State) -> None:
             where=str(deployment.file),
             next="redkeep apply promotes the most up-to-date replica; then run the command again",
         )
-    if deployment.local_state.contents() is None or not any(
+    if deployment.local_state.load_secrets() is None or not any(
         is_primary(state.observed, n) for n in state.desired.servers
     ):
-        deployment.require_all(state)
+        deployment.require_all_hosts(state)
         raise RefusedError(
             "no primary of this deployment answers",
             where=str(deployment.file),
@@ -309,7 +309,7 @@ async def _converge(
     async def switch(context: Context, step: Step) -> None:
         move = next(m for m in remaining if m.replica == step.args["to"])
         name = shard_name(move.shard)
-        slots = {name: (await primaries(deployment, state))[name][1]} if request.probe else {}
+        slots = {name: (await current_primaries(deployment, state))[name][1]} if request.probe else {}
         async with probing(deployment, state, slots) if request.probe else nullcontext() as probed:
             started = time.monotonic()
             await ACTIONS["switchover"](context, step)

@@ -117,13 +117,13 @@ def application_lines(deployment: Deployment, state: State) -> tuple[str, ...]:
 
 async def url(spec: Spec, file: Path, *, approve: Approve, user: User = "app", reveal: bool = False) -> Urls:
     """Raises ``UsageError`` before the first apply: there are no passwords yet."""
-    async with open_deployment(spec, file, keep=False, approve=approve) as deployment:
+    async with open_deployment(spec, file, save_state=False, approve=approve) as deployment:
         deployment.require_created()
         deployment.local_state.ensure()  # the CA file must exist, because its path is printed
         state = await deployment.observe()
         # once the hosts have stored the addresses, one reachable host is enough
         if stored_decisions(state.observed.hosts) is None:
-            deployment.require_all(state)
+            deployment.require_all_hosts(state)
         nodes = [e for e in endpoints(deployment, state) if e.address.host]
         secrets, servers, views = deployment.secrets, _servers(nodes, state), state.observed.views
         return Urls(
@@ -141,5 +141,5 @@ async def url(spec: Spec, file: Path, *, approve: Approve, user: User = "app", r
 
 def stored_password(spec: Spec, file: Path) -> str:
     """Returns the application password stored on this computer, or an empty string."""
-    stored = LocalState(file, spec.name).contents()
+    stored = LocalState(file, spec.name).load_secrets()
     return stored.passwords.get("app", "") if stored and spec.auth == "password" else ""

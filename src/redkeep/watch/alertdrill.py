@@ -44,10 +44,10 @@ async def drill(spec: Spec, file: Path, *, approve: Approve, emit: Emit) -> Inci
             where=str(file),
             next="add the key `alerts` to the file",
         )
-    async with open_deployment(spec, file, keep=False, approve=approve) as deployment:
+    async with open_deployment(spec, file, save_state=False, approve=approve) as deployment:
         state = await deployment.observe()
-        deployment.require_all(state)
-        (shard, (node, _)), *_ = (await measure.primaries(deployment, state)).items()
+        deployment.require_all_hosts(state)
+        (shard, (node, _)), *_ = (await measure.current_primaries(deployment, state)).items()
         question = Approval(
             "ordinary",
             f"pause all writes to {shard} of {spec.name} for {_PAUSE:.0f} s?",

@@ -92,7 +92,7 @@ async def describe(spec: Spec, file: Path, approve: Approve) -> dict[str, Any]:
 
     if spec.adopted:
         return {}
-    async with open_deployment(spec, file, keep=False, approve=approve) as deployment:
+    async with open_deployment(spec, file, save_state=False, approve=approve) as deployment:
         state = await deployment.observe()
     check_owner(state.desired, state.observed, state.identity)
     facts = {name: host for name, host in state.observed.hosts.items() if isinstance(host, HostFacts)}

@@ -48,7 +48,7 @@ async def install(spec: Spec, deployment: WatchedDeployment, page: Sequence[str]
 
 def _files(name: str, spec: Spec, deployment: WatchedDeployment, page: Sequence[str]) -> list[RemoteFile]:
     """Returns the unit and its environment file. The service runs as the owner of ``.redkeep``, who has the SSH keys."""
-    from redkeep.run.passwords import from_environment
+    from redkeep.run.passwords import password_from_environment
 
     file, arguments = deployment.file, deployment.arguments
     if os.geteuid() or not Path("/run/systemd/system").is_dir():
@@ -65,7 +65,7 @@ def _files(name: str, spec: Spec, deployment: WatchedDeployment, page: Sequence[
         variables[heartbeat] = os.environ.get(heartbeat, "")
     for role, source in spec.passwords:
         if source and source.env:
-            variables[source.env] = from_environment(source.env, f"{file}: passwords.{role}")
+            variables[source.env] = password_from_environment(source.env, f"{file}: passwords.{role}")
     variables |= deployment.environment
     command = [sys.executable, "-P", "-m", "redkeep", "watch", *arguments, *page]
     unit = f"""\

@@ -399,7 +399,9 @@ async def test_user_with_sudo_runs_commands_as_root(
 async def test_the_bundled_server_is_copied_over_ssh(
     operator: Operator, login: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("redkeep.run.installers.bundled.prefix", lambda host, facts: f"{tmp_path}/engines")
+    monkeypatch.setattr(
+        "redkeep.run.installers.bundled.install_folder", lambda host, facts: f"{tmp_path}/engines"
+    )
     request = EngineRequest("valkey", "bundled")
     async with operator.host(login) as host:
         facts = await gather_facts(host, FactsQuery("/var/lib/redkeep"))

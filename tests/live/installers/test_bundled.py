@@ -14,7 +14,7 @@ from redkeep.errors import EngineError
 from redkeep.hosts.local import LocalHost
 from redkeep.model.engine import EngineRequest, Flavor
 from redkeep.run import condaforge, installers
-from redkeep.run.installers.common import identify
+from redkeep.run.installers.installation import identify_server
 from tests.live.engine_help import facts_of
 from tests.live.servers import downloaded
 
@@ -35,7 +35,8 @@ async def test_demo_uses_the_download_in_place(host: LocalHost) -> None:
     assert installed.server == downloaded("valkey")
     assert installed == await installers.find(host, facts, request)
     assert installed.engine == await installers.expected(request)
-    assert installed == await identify(host, installed.server)  # as the programs report it, including TLS
+    # as the programs report it, including TLS
+    assert installed == await identify_server(host, installed.server)
 
 
 async def test_download_from_a_mirror_is_verified(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -62,7 +63,9 @@ async def test_download_from_a_mirror_is_verified(tmp_path: Path, monkeypatch: p
 async def test_server_is_copied_once_with_its_aliases(
     host: LocalHost, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("redkeep.run.installers.bundled.prefix", lambda host, facts: f"{tmp_path}/engines")
+    monkeypatch.setattr(
+        "redkeep.run.installers.bundled.install_folder", lambda host, facts: f"{tmp_path}/engines"
+    )
     facts = replace(await facts_of(host), root=True)
     assert await installers.find(host, facts, REQUEST) is None
     notes: list[str] = []

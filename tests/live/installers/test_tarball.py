@@ -17,8 +17,8 @@ from redkeep.hosts.local import LocalHost
 from redkeep.model.engine import EngineRequest, Version
 from redkeep.model.topology import HostFacts
 from redkeep.run import installers
-from redkeep.run.installers.archive import read
-from redkeep.run.installers.common import prefix
+from redkeep.run.installers.archive import read_archive
+from redkeep.run.installers.installation import install_folder
 from tests.live.engine_help import facts_of, replace_tools
 from tests.live.server_sources import cache_folder, debian_redis, redislite
 
@@ -99,7 +99,7 @@ async def test_real_sources_are_built(
     monkeypatch.setenv("CFLAGS", "-O0 -g0")  # only the build is tested, not the speed
     facts = await facts_of(host, root=False)
     request = EngineRequest("redis", "tarball", path=str(archive))
-    sources = read(archive)
+    sources = read_archive(archive)
     assert sources.jemalloc
     notes: list[str] = []
     installed = await installers.install(host, facts, request, notes.append)
@@ -121,7 +121,7 @@ async def test_real_sources_are_built(
 async def test_real_old_sources_are_refused(host: LocalHost, version: str) -> None:
     facts = await facts_of(host)
     archive = redislite(version)
-    assert read(archive).engine.version < Version(6, 0)
+    assert read_archive(archive).engine.version < Version(6, 0)
     with pytest.raises(EngineError, match=r"older than 6\.0\.0") as refusal:
         await installers.install(host, facts, EngineRequest("redis", "tarball", path=str(archive)), print)
     assert "newer release" in refusal.value.next
@@ -129,7 +129,7 @@ async def test_real_old_sources_are_refused(host: LocalHost, version: str) -> No
 
 async def test_valkey_sources_are_recognized(tmp_path: Path) -> None:
     path = source_archive(tmp_path / "v.tar.gz", "8.1.3", "", flavor="VALKEY")
-    assert str(read(path).engine) == "valkey 8.1.3"
+    assert str(read_archive(path).engine) == "valkey 8.1.3"
 
 
 @pytest.mark.parametrize("content", [b"", b"not a tar", "tar without a tree"])
@@ -210,7 +210,7 @@ async def test_failed_build_is_reported_and_leaves_only_its_log(
     with pytest.raises(EngineError, match=complaint) as failure:
         await installers.install(host, facts, request, print)
     assert len(str(failure.value).splitlines()) == 3
-    engines_folder = Path(prefix(host, facts))
+    engines_folder = Path(install_folder(host, facts))
     assert engines_folder.is_relative_to(home)
     (log,) = names(engines_folder)
     assert f"{engines_folder}/{log}" in failure.value.where

@@ -5,7 +5,7 @@ from __future__ import annotations
 from redkeep.doctor.rulehelpers.startfailures import start_failure
 from redkeep.model.deploymentfile.load import load
 from redkeep.model.nodedetails import ServerLog
-from redkeep.observe.hostfacts import by_port
+from redkeep.observe.hostfacts import units_by_port
 
 
 def test_port_refused_by_selinux_gets_the_semanage_command() -> None:
@@ -20,6 +20,6 @@ def test_in_a_deployment_only_its_own_units_count() -> None:
     debian = ServerLog(file="", unit="redis-server.service", settings={"port": "6379"})
     own = ServerLog(file="", unit="redkeep-shop-6379.service")
     spec = load("name: shop\nmode: standalone\nhosts: [local]\n")
-    assert by_port([own, debian], spec) == {"6379": own}
-    assert by_port([debian], spec) == {}
-    assert by_port([debian], None) == {"6379": debian}
+    assert units_by_port([own, debian], spec) == {"6379": own}
+    assert units_by_port([debian], spec) == {}
+    assert units_by_port([debian], None) == {"6379": debian}

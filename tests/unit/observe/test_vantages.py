@@ -32,7 +32,7 @@ async def test_this_machine_is_a_vantage_point() -> None:
 
 async def test_no_connection_without_vantage_points() -> None:
     points = await open_points(HostSelection())
-    assert (points.names, points.vantages, points.machines, points.errors) == ((), {}, {}, {})
+    assert (points.names, points.vantages, points.to_examine, points.errors) == ((), {}, {}, {})
 
 
 async def test_failed_vantage_point_is_reported() -> None:
@@ -43,6 +43,6 @@ async def test_failed_vantage_point_is_reported() -> None:
 
 
 async def test_unreachable_host_of_the_file_is_no_error() -> None:
-    points = await open_points(HostSelection(described=("down",)))
+    points = await open_points(HostSelection(from_file=("down",)))
     assert points.errors == {}
     assert [o.purpose for o in points.skipped_hosts] == ["host"]

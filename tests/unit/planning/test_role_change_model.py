@@ -66,7 +66,8 @@ class State(NamedTuple):
     suspects_primary: bool = False
     promoting: int = NO_SERVER
     promotion_sent: bool = False  # REPLICAOF NO ONE was sent to the replica being promoted
-    preferred: int = CANDIDATE  # has the best replica-priority until it restarts (run/steps/priority.py)
+    # has the best replica-priority until it restarts (run/steps/replicapriority.py)
+    preferred: int = CANDIDATE
     # the command's connection to a Sentinel has ended (COMMAND_EXPIRY in sentinelswitchover.py)
     expired: bool = False
 

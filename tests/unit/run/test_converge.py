@@ -17,7 +17,7 @@ from redkeep.planning.desired import Desired
 from redkeep.planning.hostfiles.layout import Layout
 from redkeep.run.converge import Round, StepResult, converge
 from redkeep.run.fleet import Fleet
-from redkeep.run.journal import Journal, read
+from redkeep.run.journal import Journal, read_journal
 from redkeep.run.steps import Context
 
 StepEffect = Callable[[Step], Awaitable[None]]
@@ -150,7 +150,7 @@ async def test_failed_step_does_not_stop_other_steps_of_the_stage(tmp_path: Path
     assert sum(isinstance(e, StepStarted) for e in deployment.events) == sum(
         isinstance(e, StepDone) for e in deployment.events
     )
-    entries = list(read(tmp_path / "journal.jsonl"))
+    entries = list(read_journal(tmp_path / "journal.jsonl"))
     assert sorted((e["event"], e["step"]) for e in entries) == [
         ("done", "act:b"),
         ("failed", "act:a"),

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from redkeep.model.engine import Engine, EngineRequest, Version
-from redkeep.run.installers.common import fits, matches
+from redkeep.run.installers.installation import is_requested, version_matches
 
 DEB12 = "5:7.0.15-1~deb12u7"
 
@@ -32,7 +32,7 @@ DEB12 = "5:7.0.15-1~deb12u7"
     ],
 )
 def test_pin_matches_a_package_version(pin: str, package_version: str, expected: bool) -> None:
-    assert matches(pin, package_version) is expected
+    assert version_matches(pin, package_version) is expected
 
 
 @pytest.mark.parametrize(
@@ -48,4 +48,6 @@ def test_pin_matches_a_package_version(pin: str, package_version: str, expected:
     ],
 )
 def test_pin_matches_the_version_that_a_server_reports(pin: str, version: Version, expected: bool) -> None:
-    assert fits(EngineRequest("valkey", "package", version=pin), Engine("valkey", version)) is expected
+    assert (
+        is_requested(EngineRequest("valkey", "package", version=pin), Engine("valkey", version)) is expected
+    )

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from redkeep.errors import RefusedError
-from redkeep.run.hostsecrets import HostRecord, newest
+from redkeep.run.hostsecrets import HostRecord, superseding_record
 from redkeep.run.localstate import LocalState
 from redkeep.run.secretsfile import SecretsFile
 
@@ -25,37 +25,40 @@ def on_hosts(*records: HostRecord) -> dict[str, HostRecord]:
 
 
 def test_new_computer_reads_the_record_of_the_hosts() -> None:
-    assert newest(on_hosts(record(3), record(3), record(3)), None) == record(3)
-    assert newest({}, None) is None
+    assert superseding_record(on_hosts(record(3), record(3), record(3)), None) == record(3)
+    assert superseding_record({}, None) is None
 
 
 def test_newest_record_wins() -> None:
     hosts = on_hosts(record(3, "new"), record(3, "new"))
-    assert newest(hosts, record(2)) == record(3, "new")
-    assert newest(hosts, record(3, "new")) is None
-    assert newest(hosts, record(4, "begun here")) is None
+    assert superseding_record(hosts, record(2)) == record(3, "new")
+    assert superseding_record(hosts, record(3, "new")) is None
+    assert superseding_record(hosts, record(4, "begun here")) is None
 
 
 def test_record_of_the_majority_wins() -> None:
-    assert newest(on_hosts(record(4, "cut short"), record(3), record(3)), record(2)) == record(3)
-    assert newest(on_hosts(record(4), record(4), record(2, "was away")), None) == record(4)
-    assert newest(on_hosts(record(4), record(2, "was away")), None) == record(4)
+    assert superseding_record(on_hosts(record(4, "cut short"), record(3), record(3)), record(2)) == record(3)
+    assert superseding_record(on_hosts(record(4), record(4), record(2, "was away")), None) == record(4)
+    assert superseding_record(on_hosts(record(4), record(2, "was away")), None) == record(4)
 
 
 def test_record_that_reached_no_host_is_dropped() -> None:
-    assert newest(on_hosts(record(4, "theirs"), record(4, "theirs")), record(4, "ours")) == record(
-        4, "theirs"
-    )
+    assert superseding_record(
+        on_hosts(record(4, "theirs"), record(4, "theirs")), record(4, "ours")
+    ) == record(4, "theirs")
 
 
 def test_two_different_changes_at_once_are_refused() -> None:
     with pytest.raises(RefusedError, match="two computers"):
-        newest(on_hosts(record(4, "theirs"), record(4, "others")), None)
+        superseding_record(on_hosts(record(4, "theirs"), record(4, "others")), None)
 
 
 def test_record_of_another_deployment_is_ignored() -> None:
     assert (
-        newest(on_hosts(HostRecord(replace(SecretsFile.fresh("shop"), generation=9), {})), record(1)) is None
+        superseding_record(
+            on_hosts(HostRecord(replace(SecretsFile.fresh("shop"), generation=9), {})), record(1)
+        )
+        is None
     )
 
 
@@ -66,7 +69,7 @@ def test_new_ca_starts_a_new_generation(tmp_path: Path) -> None:
     local_state.write("pki/ca.crt", b"CA")
     host_record = HostRecord.of(local_state, before)
     assert host_record.contents.generation > before.generation
-    assert host_record.authority == {"pki/ca.crt": "CA"}
+    assert host_record.ca_files == {"pki/ca.crt": "CA"}
     assert HostRecord.from_json(host_record.to_json()) == host_record
 
 
@@ -76,10 +79,12 @@ def test_files_from_the_hosts_are_written_with_the_next_change(tmp_path: Path) -
     local_state.write("pki/ca.crt", b"old")
     from_hosts = replace(FIRST, generation=9)
     local_state.use_host_files({"pki/ca.crt": b"", "secrets.json": from_hosts.to_json()})
-    assert local_state.contents() == from_hosts
+    assert local_state.load_secrets() == from_hosts
     assert local_state.read("pki/ca.crt") is None
-    assert LocalState(tmp_path / "redkeep.yaml", "shop").contents() != from_hosts, "nothing was written yet"
+    assert LocalState(tmp_path / "redkeep.yaml", "shop").load_secrets() != from_hosts, (
+        "nothing was written yet"
+    )
     assert local_state.ensure() == from_hosts
     fresh = LocalState(tmp_path / "redkeep.yaml", "shop")
-    assert fresh.contents() == from_hosts
+    assert fresh.load_secrets() == from_hosts
     assert fresh.read("pki/ca.crt") is None

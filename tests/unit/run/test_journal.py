@@ -9,7 +9,7 @@ import pytest
 
 from redkeep.errors import EngineError
 from redkeep.model.plan import Step
-from redkeep.run.journal import Journal, read
+from redkeep.run.journal import Journal, read_journal
 
 STEP = Step("settings", "set", "h1", "h1:6379", why="maxmemory 0 -> 1", args={"settings": "maxmemory"})
 
@@ -22,7 +22,7 @@ def test_steps_and_notes_are_recorded(tmp_path: Path) -> None:
     journal.ended(STEP, "failed", 0, ValueError("odd"))
     journal.ended(STEP, "done", 0.5, None)
     journal.note("über")
-    entries = list(read(path))
+    entries = list(read_journal(path))
     assert [e["event"] for e in entries] == ["started", "failed", "failed", "done", "note"]
     assert entries[0]["step"] == "set:h1:6379:settings=maxmemory"
     assert entries[0]["why"] == "maxmemory 0 -> 1"
@@ -37,7 +37,7 @@ def test_steps_and_notes_are_recorded(tmp_path: Path) -> None:
 def test_without_a_file_nothing_is_written(tmp_path: Path) -> None:
     Journal(None).note("x")
     assert list(tmp_path.iterdir()) == []
-    assert list(read(tmp_path / "none")) == []
+    assert list(read_journal(tmp_path / "none")) == []
 
 
 @pytest.mark.parametrize("damage", [b'{"at": "2026', b"[1, 2]\n", b"\xff\xfe\n", b"\n\n"])
@@ -47,7 +47,7 @@ def test_only_the_damaged_line_is_skipped(tmp_path: Path, damage: bytes) -> None
     with path.open("ab") as file:
         file.write(damage)
     Journal(path).note("after")
-    assert [e["text"] for e in read(path)] == ["before", "after"]
+    assert [e["text"] for e in read_journal(path)] == ["before", "after"]
 
 
 def test_invalid_text_is_still_written(tmp_path: Path) -> None:

@@ -15,7 +15,7 @@ from redkeep.errors import RefusedError, UsageError
 from redkeep.model.deploymentfile.sections import Passwords
 from redkeep.planning.hostfiles.acl import ROLES
 from redkeep.run.localstate import LocalState
-from redkeep.run.passwords import resolve, secrets_of, with_external
+from redkeep.run.passwords import read_external, secrets_of, with_external_passwords
 from redkeep.run.secretsfile import SecretsFile
 
 
@@ -29,13 +29,13 @@ def mode(path: Path) -> int:
 
 
 def test_secrets_are_created_on_first_use_only(local_state: LocalState) -> None:
-    assert local_state.contents() is None
+    assert local_state.load_secrets() is None
     assert not local_state.root.exists()
     created = local_state.ensure()
     assert set(created.passwords) == set(ROLES)
     assert len(set(created.passwords.values())) == len(ROLES)
     assert all(len(password) == 32 and password.isalnum() for password in created.passwords.values())
-    assert local_state.ensure() == created == local_state.contents()
+    assert local_state.ensure() == created == local_state.load_secrets()
     assert local_state.notes == []
 
 
@@ -74,7 +74,7 @@ def test_open_permissions_are_closed_with_a_note(local_state: LocalState) -> Non
     local_state.ensure()
     local_state.root.chmod(0o755)
     local_state.path.chmod(0o644)
-    assert local_state.contents()
+    assert local_state.load_secrets()
     assert [mode(local_state.root), mode(local_state.path)] == [0o700, 0o600]
     assert len(local_state.notes) == 2
     assert "now 600" in local_state.notes[1]
@@ -88,13 +88,13 @@ def test_root_keeps_no_passwords_in_a_folder_that_another_user_put_there(tmp_pat
     with pytest.raises(RefusedError, match="belongs to another user"):
         local_state.ensure()
     os.chown(tmp_path, 65534, 65534)  # like sudo in the deployment owner's folder
-    assert local_state.ensure() == local_state.contents()
+    assert local_state.ensure() == local_state.load_secrets()
 
 
 def test_leftovers_of_an_interrupted_write_are_ignored_and_removed(local_state: LocalState) -> None:
     created = local_state.ensure()
     (local_state.folder / ".secrets.json.new").write_bytes(b'{"version": 1, "na')
-    assert local_state.contents() == created
+    assert local_state.load_secrets() == created
     local_state.write("secrets.json", created.to_json())
     assert [path.name for path in local_state.folder.iterdir()] == ["secrets.json"]
 
@@ -129,13 +129,13 @@ def test_a_damaged_file_is_refused_and_kept(local_state: LocalState, content: by
 def test_a_newer_format_is_refused(local_state: LocalState) -> None:
     local_state.write("secrets.json", b'{"version": 2}')
     with pytest.raises(RefusedError, match="format 2"):
-        local_state.contents()
+        local_state.load_secrets()
 
 
 def test_file_with_the_name_of_another_deployment_is_refused(local_state: LocalState) -> None:
     local_state.write("secrets.json", SecretsFile.fresh("other").to_json())
     with pytest.raises(RefusedError, match="'other', not of 'shop'"):
-        local_state.contents()
+        local_state.load_secrets()
 
 
 @pytest.mark.parametrize("name", ["", "../x", "a/b", ".hidden", "a\nb", "-"])
@@ -166,12 +166,12 @@ def test_passwords_are_read_from_the_environment_and_from_a_command(
 ) -> None:
     sources = {"app": {"env": "APP_PW"}, "admin": {"command": "printf 'a b#c\\n'"}}
     monkeypatch.setenv("APP_PW", 's3cret "x"')
-    given = resolve(Passwords.model_validate(sources), "redkeep.yaml")
+    given = read_external(Passwords.model_validate(sources), "redkeep.yaml")
     assert given == {"app": 's3cret "x"', "admin": "a b#c"}
-    contents = with_external(local_state.ensure(), given, fresh=True, file="redkeep.yaml")
+    contents = with_external_passwords(local_state.ensure(), given, fresh=True, file="redkeep.yaml")
     assert (secrets_of(contents).app, secrets_of(contents).admin) == ('s3cret "x"', "a b#c")
     assert contents.external_roles == frozenset({"app", "admin"})
-    assert with_external(contents, given, fresh=False, file="redkeep.yaml") == contents
+    assert with_external_passwords(contents, given, fresh=False, file="redkeep.yaml") == contents
 
 
 @pytest.mark.parametrize(
@@ -188,7 +188,7 @@ def test_failed_password_source_gives_a_three_line_error(
     local_state: LocalState, source: dict[str, str], expected: str
 ) -> None:
     with pytest.raises(UsageError) as refused:
-        resolve(Passwords.model_validate({"app": source}), "redkeep.yaml")
+        read_external(Passwords.model_validate({"app": source}), "redkeep.yaml")
     lines = str(refused.value).splitlines()
     assert expected in lines[0]
     assert lines[1].startswith("redkeep.yaml: passwords.app.")

@@ -74,7 +74,7 @@ def test_plan_writes_no_certificates(pki: Pki, tmp_path: Path) -> None:
     """A plan is made with the certificates that apply will issue."""
     pki.certificate("sz-1", NAMES, NOW)
     files = {path: path.read_bytes() for path in tmp_path.rglob("*") if path.is_file()}
-    reader = Pki(LocalState(tmp_path / "redkeep.yaml", "shop"), keep=False)
+    reader = Pki(LocalState(tmp_path / "redkeep.yaml", "shop"), save_state=False)
     renewed = reader.certificate("sz-1", NAMES, NOW + VALID)
     assert reader.certificate("sz-1", NAMES, NOW + VALID) == renewed
     assert {path: path.read_bytes() for path in tmp_path.rglob("*") if path.is_file()} == files
@@ -105,7 +105,7 @@ def test_certificate_is_renewed_if_it_expires_or_its_names_differ(
 ) -> None:
     issued = pki.certificate("sz-1", NAMES, NOW)
     moment = NOW + timedelta(days=365 * years)
-    why = certificate_needs_renewal(issued.certificate, names, pki.authority(moment))
+    why = certificate_needs_renewal(issued.certificate, names, pki.ca_certificate(moment))
     assert why is None if reason is None else reason in (why or "")
     assert (pki.certificate("sz-1", names, moment).certificate == issued.certificate) is (reason is None)
 
@@ -114,9 +114,9 @@ def test_foreign_or_invalid_certificate_needs_renewal(pki: Pki, tmp_path: Path) 
     issued = pki.certificate("sz-1", NAMES, NOW)
     (tmp_path / "b").mkdir()
     other = Pki(LocalState(tmp_path / "b" / "redkeep.yaml", "shop"))
-    why = certificate_needs_renewal(issued.certificate, NAMES, other.authority(NOW))
+    why = certificate_needs_renewal(issued.certificate, NAMES, other.ca_certificate(NOW))
     assert why == "a different CA issued it"
-    assert certificate_needs_renewal(b"nonsense", NAMES, pki.authority(NOW)) == "it is not a certificate"
+    assert certificate_needs_renewal(b"nonsense", NAMES, pki.ca_certificate(NOW)) == "it is not a certificate"
 
 
 def accepted(certificate: bytes, trusted: bytes) -> bool:
@@ -134,9 +134,9 @@ def test_old_and_new_ca_are_trusted_during_a_change(pki: Pki, tmp_path: Path) ->
     issued = [pki.certificate("sz-1", NAMES, NOW)]
     key = local_state.read("pki/ca.key") or b""
     for phase in (ACCEPT, WAIT, USE, END, None):
-        pki.change_authority(phase, NOW)
+        pki.update_ca_files(phase, NOW)
         current = pki.certificate("sz-1", NAMES, NOW)
-        pki.change_authority(phase, NOW)
+        pki.update_ca_files(phase, NOW)
         assert pki.certificate("sz-1", NAMES, NOW) == current, "repeating a phase changes nothing"
         assert accepted(current.certificate, issued[-1].ca)
         assert accepted(issued[-1].certificate, current.ca)
@@ -150,25 +150,25 @@ def test_old_and_new_ca_are_trusted_during_a_change(pki: Pki, tmp_path: Path) ->
 def test_ca_change_resumes_if_only_the_new_key_was_written(pki: Pki, tmp_path: Path) -> None:
     local_state = LocalState(tmp_path / "redkeep.yaml", "shop")
     before = pki.certificate("sz-1", NAMES, NOW)
-    pki.change_authority(ACCEPT, NOW)
+    pki.update_ca_files(ACCEPT, NOW)
     local_state.write("pki/ca.crt", before.ca)
     assert pki.certificate("sz-1", NAMES, NOW) == before
     for phase in (ACCEPT, USE, END):
-        pki.change_authority(phase, NOW)
+        pki.update_ca_files(phase, NOW)
         current = pki.certificate("sz-1", NAMES, NOW)
         assert accepted(current.certificate, current.ca)
     assert not accepted(before.certificate, current.ca)
 
 
 def test_renewing_the_old_ca_during_a_change_keeps_the_new_ca(pki: Pki) -> None:
-    pki.authority(NOW)
-    pki.change_authority(ACCEPT, NOW)
+    pki.ca_certificate(NOW)
+    pki.update_ca_files(ACCEPT, NOW)
     both = pki.certificate("sz-1", NAMES, NOW).ca
     later = NOW + VALID
     old, new = x509.load_pem_x509_certificates(pki.certificate("sz-1", NAMES, later).ca)
     assert old.not_valid_after_utc == later + VALID
     assert new == x509.load_pem_x509_certificates(both)[1]
-    pki.change_authority(USE, later)
+    pki.update_ca_files(USE, later)
     current = pki.certificate("sz-1", NAMES, later)
     assert accepted(current.certificate, current.ca)
 

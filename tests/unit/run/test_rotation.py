@@ -11,13 +11,13 @@ from hypothesis import strategies as st
 
 from redkeep.errors import RefusedError
 from redkeep.planning.hostfiles.acl import ROLES
-from redkeep.run.passwords import with_external
+from redkeep.run.passwords import with_external_passwords
 from redkeep.run.rotation import (
-    advance,
-    begin,
-    begin_authority,
-    finish,
+    begin_ca_rotation,
+    begin_rotation,
+    finish_rotation,
     for_hosts,
+    next_phase,
     rotating_roles,
     rotation_lines,
     waiting_roles,
@@ -38,8 +38,8 @@ def accepted_passwords(contents: SecretsFile, role: str) -> set[str]:
 
 @given(st.sets(st.sampled_from(ROLES), min_size=1))
 def test_passwords_in_use_are_accepted_before_and_after_each_step(roles: set[str]) -> None:
-    states = [START, begin(START, new_passwords(*roles))]
-    while (following := advance(states[-1])) is not None:
+    states = [START, begin_rotation(START, new_passwords(*roles))]
+    while (following := next_phase(states[-1])) is not None:
         states.append(following)
     for before, after in itertools.pairwise(states):
         for role in ROLES:  # a server may be one state ahead of its clients
@@ -48,78 +48,78 @@ def test_passwords_in_use_are_accepted_before_and_after_each_step(roles: set[str
     last = states[-1]
     assert {r for r in ROLES if last.passwords[r] == f"{r}-2"} == roles
     assert waiting_roles(last) == (("app",) if "app" in roles else ())
-    assert finish(last).previous == {}
-    assert advance(finish(last)) == (
-        replace(finish(last), phases={"app": DONE}) if waiting_roles(last) else None
+    assert finish_rotation(last).previous == {}
+    assert next_phase(finish_rotation(last)) == (
+        replace(finish_rotation(last), phases={"app": DONE}) if waiting_roles(last) else None
     )
     assert last.phases == {}
 
 
 def test_the_plan_says_how_long_old_passwords_work() -> None:
-    changed = begin(START, new_passwords("app", "admin"))
+    changed = begin_rotation(START, new_passwords("app", "admin"))
     applications, others = rotation_lines(changed)
     assert "password of app:" in applications
     assert applications.endswith("until redkeep rotate --finish")
     assert "admin" in others
     assert "app," not in others
-    ended = finish(advance(begin(START, new_passwords("app"))) or START)
+    ended = finish_rotation(next_phase(begin_rotation(START, new_passwords("app"))) or START)
     assert "until redkeep apply has finished it" in rotation_lines(ended)[0]
 
 
 def test_every_state_survives_a_json_round_trip() -> None:
-    contents = begin(START, new_passwords("app", "admin"))
+    contents = begin_rotation(START, new_passwords("app", "admin"))
     for _ in range(3):
         assert SecretsFile.from_json(contents.to_json(), "here") == contents
-        contents = advance(contents) or contents
+        contents = next_phase(contents) or contents
     assert "2" not in repr(contents).replace("d-1", "")
 
 
 def test_a_third_password_is_refused_until_the_first_is_ended() -> None:
-    kept = advance(begin(START, new_passwords("app"))) or START
+    kept = next_phase(begin_rotation(START, new_passwords("app"))) or START
     assert waiting_roles(kept) == ("app",)
     with pytest.raises(RefusedError, match="still works"):
-        begin(kept, {"app": "app-3"})
-    assert begin(finish(kept), {"app": "app-3"}).previous == {"app": "app-3"}
+        begin_rotation(kept, {"app": "app-3"})
+    assert begin_rotation(finish_rotation(kept), {"app": "app-3"}).previous == {"app": "app-3"}
     with pytest.raises(RefusedError, match="still works"):
-        begin(begin(START, new_passwords("admin")), {"admin": "admin-3"})
+        begin_rotation(begin_rotation(START, new_passwords("admin")), {"admin": "admin-3"})
 
 
 def test_same_password_starts_no_rotation() -> None:
-    begun = begin(START, new_passwords("admin"))
-    assert begin(begun, new_passwords("admin")) == begun
-    assert begin(START, {"admin": "admin-1"}) == START
-    assert advance(START) is None
+    begun = begin_rotation(START, new_passwords("admin"))
+    assert begin_rotation(begun, new_passwords("admin")) == begun
+    assert begin_rotation(START, {"admin": "admin-1"}) == START
+    assert next_phase(START) is None
 
 
 def test_changed_external_password_starts_a_rotation() -> None:
-    first = with_external(START, {"admin": "theirs"}, fresh=True, file="f")
+    first = with_external_passwords(START, {"admin": "theirs"}, fresh=True, file="f")
     assert first.passwords["admin"] == "theirs"
     assert first.previous == {}
-    second = with_external(first, {"admin": "new"}, fresh=False, file="f")
+    second = with_external_passwords(first, {"admin": "new"}, fresh=False, file="f")
     assert (second.passwords["admin"], second.previous["admin"]) == ("theirs", "new")
-    assert with_external(second, {"admin": "new"}, fresh=False, file="f") == second
-    used = advance(second)
+    assert with_external_passwords(second, {"admin": "new"}, fresh=False, file="f") == second
+    used = next_phase(second)
     assert used is not None
     assert (used.passwords["admin"], used.previous["admin"]) == ("new", "theirs")
-    assert with_external(used, {"admin": "new"}, fresh=False, file="f") == used
+    assert with_external_passwords(used, {"admin": "new"}, fresh=False, file="f") == used
 
 
 def test_new_ca_is_used_only_after_finish() -> None:
-    contents = begin_authority(begin(START, new_passwords("app", "admin")))
+    contents = begin_ca_rotation(begin_rotation(START, new_passwords("app", "admin")))
     states = []
-    while (following := advance(contents)) is not None:
+    while (following := next_phase(contents)) is not None:
         contents = following
         states.append(contents.phases.get(CA))
         assert SecretsFile.from_json(contents.to_json(), "here") == contents
     assert states == [WAIT] * 4, "the password rotation continues while the CA waits"
     assert (waiting_roles(contents), rotating_roles(contents)) == (("app", CA), ())
     with pytest.raises(RefusedError, match="still trusted"):
-        begin_authority(contents)
-    assert finish(contents, ["app"]).phases == {"app": END, CA: WAIT}
-    contents = finish(contents)
+        begin_ca_rotation(contents)
+    assert finish_rotation(contents, ["app"]).phases == {"app": END, CA: WAIT}
+    contents = finish_rotation(contents)
     assert contents.phases == {"app": END, CA: USE}
-    last = advance(contents) or START
+    last = next_phase(contents) or START
     assert for_hosts(last).phases == {CA: END}, "the hosts store the phase, so any computer can continue"
-    last = advance(last) or START
+    last = next_phase(last) or START
     assert last.phases == {CA: DONE}
-    assert (for_hosts(last).phases, (advance(last) or last).phases) == ({}, {})
+    assert (for_hosts(last).phases, (next_phase(last) or last).phases) == ({}, {})

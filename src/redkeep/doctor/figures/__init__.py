@@ -91,7 +91,7 @@ async def of_file(topic: str, spec: Spec, file: Path, access: Access, approve: A
     from redkeep.run import drillrecord
     from redkeep.run.localstate import LocalState
 
-    drills = drillrecord.records(LocalState(file, spec.name).folder)
+    drills = drillrecord.saved_drills(LocalState(file, spec.name).folder)
     if spec.adopted:
         from redkeep.doctor.check import examine_adopted
 
@@ -109,7 +109,7 @@ async def of_file(topic: str, spec: Spec, file: Path, access: Access, approve: A
 async def _observe_managed(spec: Spec, file: Path, approve: Approve) -> DeploymentShape | None:
     from redkeep.run.opening import open_deployment
 
-    async with open_deployment(spec, file, keep=False, approve=approve) as deployment:
+    async with open_deployment(spec, file, save_state=False, approve=approve) as deployment:
         state = await deployment.observe()
         views, unasked = state.observed.nodes, Unreachable("not asked")
         nodes = [

@@ -17,7 +17,7 @@ from redkeep.hosts.base import Host
 from redkeep.model.engine import Engine, EngineRequest, Installed, Version
 from redkeep.model.topology import HostFacts, Unreachable
 from redkeep.run.installers import binary, bundled, package, tarball
-from redkeep.run.installers.common import Ask, Installation, Notify
+from redkeep.run.installers.installation import Ask, Installation, Notify
 
 #: Each module has the functions ``find`` and ``install``.
 _SOURCES: dict[str, Any] = {"bundled": bundled, "package": package, "tarball": tarball, "binary": binary}

@@ -7,7 +7,7 @@ import shlex
 from collections.abc import Sequence
 
 from redkeep.hosts.shell import fill_script
-from redkeep.run.installers.common import ABSENT
+from redkeep.run.installers.installation import ABSENT
 
 #: A folder that exists only during an installation. It holds the original policy-rc.d and the units to disable afterwards.
 _STATE = "/var/lib/redkeep-apt"

@@ -48,7 +48,7 @@ def _digest(path: Path, _mtime: int, _size: int) -> str:
     return sha256(path)
 
 
-def read(path: Path) -> SourceArchive:
+def read_archive(path: Path) -> SourceArchive:
     """Finds the source tree and reads its version. Raises ``EngineError`` if the archive has no source tree."""
     return _read(path, digest(path))
 

@@ -6,7 +6,13 @@ from redkeep.errors import EngineError
 from redkeep.hosts.base import Host
 from redkeep.model.engine import EngineRequest, Installed
 from redkeep.model.topology import HostFacts
-from redkeep.run.installers.common import Installation, check_engine, find_usable, fits, identify
+from redkeep.run.installers.installation import (
+    Installation,
+    check_engine,
+    find_usable,
+    identify_server,
+    is_requested,
+)
 
 
 async def find(host: Host, _facts: HostFacts | None, request: EngineRequest) -> Installed | None:
@@ -17,7 +23,7 @@ async def install(job: Installation) -> Installed:
     """Installs nothing. Returns the server, or raises ``EngineError`` if it is not usable."""
     host, request = job.host, job.request
     path, where = _path(host, request), f"host {host.name}"
-    installed = await identify(host, path)
+    installed = await identify_server(host, path)
     if installed is None:
         raise EngineError(
             f"no server program at {path}",
@@ -25,7 +31,7 @@ async def install(job: Installation) -> Installed:
             next="correct the key `engine.path`, or install the server at that path on every host",
         )
     check_engine(host, request, installed.engine, job.note)
-    if not fits(request, installed.engine):
+    if not is_requested(request, installed.engine):
         raise EngineError(
             f"{path} is {installed.engine}, but version {request.version} was requested",
             where=where,

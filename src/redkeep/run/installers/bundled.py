@@ -16,7 +16,13 @@ from redkeep.model.topology import HostFacts
 from redkeep.planning.placing.preflight import LEAST_GLIBC
 from redkeep.run import condaforge
 from redkeep.run.condaforge import Program
-from redkeep.run.installers.common import Installation, Notify, check_engine, fits, prefix
+from redkeep.run.installers.installation import (
+    Installation,
+    Notify,
+    check_engine,
+    install_folder,
+    is_requested,
+)
 
 
 async def find(host: Host, facts: HostFacts, request: EngineRequest) -> Installed | None:
@@ -24,7 +30,7 @@ async def find(host: Host, facts: HostFacts, request: EngineRequest) -> Installe
     program = _newest(request, facts.architecture)
     if program is None:
         return None
-    copy = f"{prefix(host, facts)}/{program.folder}"
+    copy = f"{install_folder(host, facts)}/{program.folder}"
     installed = _installed(program, str(condaforge.cache_path(program)) if request.in_place else copy)
     return installed if (await host.run(f"[ -x {shlex.quote(installed.server)} ]", check=False)).ok else None
 
@@ -47,7 +53,7 @@ async def install(job: Installation) -> Installed:
     if request.in_place:
         folder = str(await condaforge.fetch(program, job.note))
     else:
-        folder = await condaforge.copy(program, host, prefix(host, facts), job.note)
+        folder = await condaforge.copy(program, host, install_folder(host, facts), job.note)
     installed = _installed(program, folder)
     result = await host.run(f"{shlex.quote(installed.server)} --version", check=False)
     if not result.ok:
@@ -56,7 +62,7 @@ async def install(job: Installation) -> Installed:
     return installed
 
 
-async def on_this_machine(note: Notify, flavor: Flavor = "valkey") -> Installed:
+async def on_this_computer(note: Notify, flavor: Flavor = "valkey") -> Installed:
     """Returns the newest server of this flavor, downloading it if necessary."""
     program = _newest(EngineRequest(flavor, "bundled"), os.uname().machine)
     if program is None or os.uname().sysname != "Linux":
@@ -74,7 +80,7 @@ def expected(request: EngineRequest) -> Engine:
 
 
 def _newest(request: EngineRequest, architecture: str) -> Program | None:
-    return next((p for p in _servers(request, architecture) if fits(request, _engine(p))), None)
+    return next((p for p in _servers(request, architecture) if is_requested(request, _engine(p))), None)
 
 
 def _servers(request: EngineRequest, architecture: str) -> list[Program]:

@@ -66,17 +66,17 @@ class Installation(Value):
 
     def failure(self, what: str, hint: str = "") -> EngineError:
         """Returns an error that suggests ``hint``, and then the other sources."""
-        return EngineError(what, where=self.where, next=hint + alternatives(self.request))
+        return EngineError(what, where=self.where, next=hint + other_sources_hint(self.request))
 
 
-def prefix(host: Host, facts: HostFacts) -> str:
+def install_folder(host: Host, facts: HostFacts) -> str:
     """Returns the installation folder: system-wide, or in the home folder for a local user without root."""
     if facts.root or not host.is_local:
         return "/opt/redkeep/engines"
     return os.path.expanduser("~/.local/share/redkeep/engines")  # noqa: PTH111 - text for a shell
 
 
-async def identify(host: Host, path: str, *, glob: str = "", guard: str = "") -> Installed | None:
+async def identify_server(host: Host, path: str, *, glob: str = "", guard: str = "") -> Installed | None:
     """Identifies a server program in one command. ``glob``: a shell pattern that is appended to the path.
 
     Returns ``None`` if the file is missing, or if the script ``guard`` exits with ``ABSENT``. Raises ``EngineError``
@@ -106,9 +106,13 @@ async def identify(host: Host, path: str, *, glob: str = "", guard: str = "") ->
 
 
 async def find_usable(host: Host, request: EngineRequest, path: str, *, guard: str = "") -> Installed | None:
-    """Like ``identify``, but returns ``None`` unless the server is the requested one and is not too old."""
-    installed = await identify(host, path, guard=guard)
-    if installed and fits(request, installed.engine) and not installed.engine.refusal(from_source=False):
+    """Like ``identify_server``, but returns ``None`` unless the server is the requested one and is not too old."""
+    installed = await identify_server(host, path, guard=guard)
+    if (
+        installed
+        and is_requested(request, installed.engine)
+        and not installed.engine.refusal(from_source=False)
+    ):
         return installed
     return None
 
@@ -123,20 +127,20 @@ def check_engine(host: Host, request: EngineRequest, engine: Engine, note: Notif
             next=f"write `flavor: {engine.flavor}` under the key `engine`, or choose another source",
         )
     if reason := engine.refusal(from_source=request.source == "tarball"):
-        raise EngineError(reason, where=where, next=alternatives(request))
+        raise EngineError(reason, where=where, next=other_sources_hint(request))
     if note and (warning := engine.warning()):
         note(warning)
 
 
-def fits(request: EngineRequest, engine: Engine) -> bool:
+def is_requested(request: EngineRequest, engine: Engine) -> bool:
     """Whether the server has the requested flavor and version. Ignores a requested version that is not a number."""
     if engine.flavor != request.flavor:
         return False
     pin = request.version
-    return pin is None or not pin[:1].isdigit() or matches(pin, str(engine.version))
+    return pin is None or not pin[:1].isdigit() or version_matches(pin, str(engine.version))
 
 
-def matches(pin: str, version: str) -> bool:
+def version_matches(pin: str, version: str) -> bool:
     """Whether a version matches the requested one (``pin``): ``7.0`` and ``7.0.15`` both match 7.0.15 and
     ``5:7.0.15-1~deb12u1``.
 
@@ -151,7 +155,7 @@ def matches(pin: str, version: str) -> bool:
     return offer == wanted or offer.startswith(wanted + ".")
 
 
-def alternatives(request: EngineRequest) -> str:
+def other_sources_hint(request: EngineRequest) -> str:
     """Returns a hint that lists the other sources."""
     if request.source == "tarball":
         return "use the sources of a newer release"

@@ -16,15 +16,15 @@ from redkeep.hosts.base import Host
 from redkeep.model.engine import Engine, EngineRequest, Installed, Version
 from redkeep.model.topology import HostFacts
 from redkeep.run.installers.apt import UNFINISHED, Apt
-from redkeep.run.installers.common import (
+from redkeep.run.installers.dnf import Dnf
+from redkeep.run.installers.installation import (
     Installation,
-    alternatives,
     check_engine,
     find_usable,
-    identify,
-    matches,
+    identify_server,
+    other_sources_hint,
+    version_matches,
 )
-from redkeep.run.installers.dnf import Dnf
 
 #: Timeouts in seconds for listing packages, and for an installation, which may have to wait for another installation.
 _LIST_LIMIT, _INSTALL_LIMIT = 300.0, 1200.0
@@ -58,7 +58,7 @@ async def install(job: Installation) -> Installed:
     installed = await find(host, job.facts, job.request)
     if installed is None:
         await _install_server(job, tool)
-        installed = await identify(host, f"/usr/bin/{flavor}-server")
+        installed = await identify_server(host, f"/usr/bin/{flavor}-server")
     if installed is None:
         raise job.failure(f"the package is installed, but there is no /usr/bin/{flavor}-server")
     check_engine(host, job.request, installed.engine, job.note)
@@ -79,7 +79,7 @@ async def _install_server(job: Installation, tool: Manager) -> None:
     packages = tool.packages(flavor)
     job.note(f"installing {packages[0]} {version}")
     script = tool.install(packages, version if job.request.version else None, tool.units(flavor))
-    await _run_installation(job, script, packages[0], f"; {alternatives(job.request)}")
+    await _run_installation(job, script, packages[0], f"; {other_sources_hint(job.request)}")
 
 
 async def _choose_version(job: Installation, tool: Manager) -> str:
@@ -89,7 +89,7 @@ async def _choose_version(job: Installation, tool: Manager) -> str:
         listed = await job.host.run(tool.offers(package, refresh=refresh), check=False, timeout=_LIST_LIMIT)
         offers = tool.parse(listed.stdout)
         for offer in offers:
-            if request.version is None or matches(request.version, offer):
+            if request.version is None or version_matches(request.version, offer):
                 version = Version.parse(offer.rpartition(":")[2])
                 check_engine(job.host, request, Engine(request.flavor, version))
                 return offer

@@ -18,9 +18,16 @@ from redkeep.errors import EngineError
 from redkeep.hosts.base import Host
 from redkeep.model.engine import Engine, EngineRequest, Installed
 from redkeep.model.topology import HostFacts
-from redkeep.run.installers.archive import SourceArchive, digest, read
-from redkeep.run.installers.common import Installation, alternatives, check_engine, fits, identify, prefix
-from redkeep.run.installers.toolchain import Toolchain, prepare
+from redkeep.run.installers.archive import SourceArchive, digest, read_archive
+from redkeep.run.installers.installation import (
+    Installation,
+    check_engine,
+    identify_server,
+    install_folder,
+    is_requested,
+    other_sources_hint,
+)
+from redkeep.run.installers.toolchain import Toolchain, prepare_toolchain
 
 #: Timeout in seconds for a build, long enough for a small machine.
 _BUILD_LIMIT = 3600.0
@@ -92,16 +99,16 @@ async def find(host: Host, facts: HostFacts, request: EngineRequest) -> Installe
     """Returns the server that was built from exactly this archive, if any."""
     short_digest = digest(_path(request))[:12]
     glob = f"/{request.flavor}-*-{short_digest}/bin/{request.flavor}-server"
-    installed = await identify(host, prefix(host, facts), glob=glob)
-    return installed if installed and fits(request, installed.engine) else None
+    installed = await identify_server(host, install_folder(host, facts), glob=glob)
+    return installed if installed and is_requested(request, installed.engine) else None
 
 
 async def install(job: Installation) -> Installed:
     """Builds and installs the server, which takes a minute or more. Reuses an earlier build."""
     host, facts, request = job.host, job.facts, job.request
-    sources = await asyncio.to_thread(read, _path(request))
+    sources = await asyncio.to_thread(read_archive, _path(request))
     check_engine(host, request, sources.engine, job.note)
-    if not fits(request, sources.engine):
+    if not is_requested(request, sources.engine):
         raise EngineError(
             f"the sources are {sources.engine}, but version {request.version} was requested",
             where=str(sources.path),
@@ -109,9 +116,9 @@ async def install(job: Installation) -> Installed:
         )
     if installed := await find(host, facts, request):
         return installed
-    await _build(job, sources, await prepare(job, sources))
-    server = f"{prefix(host, facts)}/{sources.name}/bin/{request.flavor}-server"
-    built = await identify(host, server)
+    await _build(job, sources, await prepare_toolchain(job, sources))
+    server = f"{install_folder(host, facts)}/{sources.name}/bin/{request.flavor}-server"
+    built = await identify_server(host, server)
     if built is None or built.engine.version != sources.engine.version:
         raise EngineError(
             f"the built server reports {built.engine if built else 'nothing'}, not {sources.engine}",
@@ -123,11 +130,11 @@ async def install(job: Installation) -> Installed:
 
 async def expected(request: EngineRequest) -> Engine:
     """Returns the engine that the sources declare. Assumes TLS support, which needs OpenSSL's headers on the host."""
-    return (await asyncio.to_thread(read, _path(request))).engine
+    return (await asyncio.to_thread(read_archive, _path(request))).engine
 
 
 async def _build(job: Installation, sources: SourceArchive, tools: Toolchain) -> None:
-    host, base = job.host, prefix(job.host, job.facts)
+    host, base = job.host, install_folder(job.host, job.facts)
     job.note(f"building {sources.engine}")
     # not in a world-writable folder: other users see the name in the process list and could create the file first
     archive = f"{base}/.{sources.name}.{secrets.token_hex(4)}"
@@ -160,7 +167,7 @@ async def _build(job: Installation, sources: SourceArchive, tools: Toolchain) ->
     raise EngineError(
         f"{sources.engine}: {failure}: {last_error}",
         where=f"host {host.name}, whole log: {base}/{sources.name}.log",
-        next="fix this and run the command again; " + alternatives(job.request),
+        next="fix this and run the command again; " + other_sources_hint(job.request),
     )
 
 

@@ -7,7 +7,7 @@ import re
 from redkeep.errors import EngineError
 from redkeep.model.values import Value
 from redkeep.run.installers.archive import SourceArchive
-from redkeep.run.installers.common import Installation
+from redkeep.run.installers.installation import Installation
 from redkeep.run.installers.package import install_build_tools, manager
 
 #: Valkey and Redis 6.0 and later need C11 with <stdatomic.h> (Redis's src/Makefile tests the same include).
@@ -40,7 +40,7 @@ class Toolchain(Value):
     tls: bool
 
 
-async def prepare(job: Installation, archive: SourceArchive) -> Toolchain:
+async def prepare_toolchain(job: Installation, archive: SourceArchive) -> Toolchain:
     """Installs missing tools if the operator approves. Raises ``EngineError`` if a required tool is still missing."""
     detected, missing = await _detect(job, archive)
     tool = manager(job.facts)

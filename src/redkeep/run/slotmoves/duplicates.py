@@ -15,7 +15,7 @@ from typing import Any
 
 from redkeep.errors import EngineError, ReplyError
 from redkeep.model.slots import key_slot
-from redkeep.run.slotmoves.state import MoveState
+from redkeep.run.slotmoves.movestate import MoveState
 from redkeep.run.slotmoves.transfer import MoveNode
 
 

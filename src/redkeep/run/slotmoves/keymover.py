@@ -17,7 +17,7 @@ from redkeep.errors import EngineError, ReplyError
 from redkeep.run.fleet import Fleet
 from redkeep.run.slotmoves import duplicates
 from redkeep.run.slotmoves.largekeys import SCAN_LIMIT, LargeKey, filter_large_keys
-from redkeep.run.slotmoves.state import MoveState
+from redkeep.run.slotmoves.movestate import MoveState
 from redkeep.run.slotmoves.throttle import Throttle
 from redkeep.run.slotmoves.transfer import COMMAND_TIMEOUT, Transfer, answers_within, wait_for_cluster_ok
 from redkeep.wire.client import Client
@@ -44,7 +44,7 @@ _HINTS = {
 
 
 @dataclass
-class Drain:
+class KeyMover:
     """Moves keys from one source to one target.
 
     ``owner_is_source``: keep the source's value if both nodes have a key.

@@ -17,7 +17,7 @@ from redkeep.model.slots import ranges_text
 from redkeep.model.values import Value
 from redkeep.planning.openslots import SlotDecision, UndecidedSlot, decide_slots
 from redkeep.planning.reshard import unsettled_slots
-from redkeep.run.slotmoves.drain import Drain
+from redkeep.run.slotmoves.keymover import KeyMover
 from redkeep.run.slotmoves.largekeys import find_large_keys
 from redkeep.run.slotmoves.throttle import throttled
 from redkeep.run.slotmoves.transfer import MoveNode, Transfer, open_node, wait_for_cluster_ok
@@ -144,7 +144,7 @@ async def _move_keys(
     async with throttled(context.fleet, transfer.source.node, context.move_state.max_latency) as throttle:
         large = await find_large_keys(transfer.source, counts)
         await confirm_large_keys(context, transfer.source.node, large)
-        drain = Drain(context.fleet, transfer, throttle, context.move_state, owner_is_source)
+        drain = KeyMover(context.fleet, transfer, throttle, context.move_state, owner_is_source)
         drain.move_separately(large)
         await drain.move(counts)
 

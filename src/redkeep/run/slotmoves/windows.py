@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING
 from redkeep.errors import RefusedError
 from redkeep.model.events import Approval
 from redkeep.model.slots import SLOTS
-from redkeep.run.slotmoves.drain import Drain
+from redkeep.run.slotmoves.keymover import KeyMover
 from redkeep.run.slotmoves.largekeys import LargeKey, find_large_keys
 from redkeep.run.slotmoves.throttle import throttled
 from redkeep.run.slotmoves.transfer import Transfer, open_node, wait_for_cluster_ok
@@ -41,13 +41,13 @@ async def move_in_windows(
             large_keys = await find_large_keys(sender, counts)
             await confirm_large_keys(context, source, large_keys)
             throttle.set_baseline()
-            drain = Drain(fleet, Transfer(sender, receiver, fleet.login), throttle, move_state)
+            drain = KeyMover(fleet, Transfer(sender, receiver, fleet.login), throttle, move_state)
             drain.move_separately(key for key in large_keys if key.cost > move_state.max_latency / 4)
             await _move_windows(context, drain, counts, stop)
 
 
 async def _move_windows(
-    context: Context, drain: Drain, counts: Mapping[int, int], stop: asyncio.Event
+    context: Context, drain: KeyMover, counts: Mapping[int, int], stop: asyncio.Event
 ) -> None:
     transfer, windows = drain.transfer, group_slots(counts, _MAX_KEYS, _MAX_SLOTS)
     marking: asyncio.Task[None] | None = asyncio.create_task(transfer.mark(windows[0]))

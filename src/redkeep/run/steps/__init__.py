@@ -9,8 +9,8 @@ from collections.abc import Awaitable, Callable
 
 from redkeep.model.plan import Step
 from redkeep.run.steps import (
-    clients,
     cluster,
+    maxclients,
     processes,
     provision,
     removal,
@@ -57,5 +57,5 @@ ACTIONS: dict[str, Callable[[Context, Step], Awaitable[None]]] = {
     "clean-host": removal.clean_host,
     "add-users": takeover.add_users,
     "take-over": takeover.take_over,
-    "close-connections": clients.close_connections,
+    "close-connections": maxclients.close_connections,
 }

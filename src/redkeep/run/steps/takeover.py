@@ -19,11 +19,11 @@ from redkeep.model.topology import NodeView
 from redkeep.planning.desired import DesiredNode
 from redkeep.planning.provision import changed_files
 from redkeep.planning.takeover import preparation_commands
+from redkeep.run.oldnodes import REPLACE_LIMIT, TAKEOVER_UNIT
 from redkeep.run.steps.context import Context, reports_primary
 from redkeep.run.steps.processes import is_linked, wait_until_ready
 from redkeep.run.steps.restarts import SAVE_AT_SHUTDOWN, SYNC_LIMIT, wait_for_others
 from redkeep.run.steps.validate import validate_settings
-from redkeep.run.takeover import REPLACE_LIMIT, UNIT
 from redkeep.run.tasks import becomes_true
 
 #: Stops the old service, copies its data, and starts the new service. After a failure, starts the old one again.
@@ -127,7 +127,7 @@ async def take_over(context: Context, step: Step) -> None:
         data=copy_script,
     )
     context.fleet.drop(node)
-    unit = UNIT.format(context.spec.name, node.port)
+    unit = TAKEOVER_UNIT.format(context.spec.name, node.port)
     result = await host.run(
         f"systemd-run --quiet --collect --wait --unit={unit} --description={unit} /bin/sh -c {shlex.quote(script)} || "
         f"{{ journalctl -u {unit} -n 5 --no-pager -o cat; exit 1; }}",
