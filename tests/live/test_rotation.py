@@ -132,7 +132,8 @@ def test_apply_rotates_a_password_whose_source_changed(pair: Site) -> None:
 
 def test_killed_rotation_resumes(pair: Site) -> None:
     """The current password authenticates at all times. In the end, only the new password remains."""
-    with Traffic({}, {"fresh": lambda: pair.app("app-2")}) as traffic:
+    password = pair.password()
+    with Traffic({}, {"fresh": lambda: pair.app(password)}) as traffic:
         for steps in range(1, 40, 4):
             before = pair.password("replication")
             killed = killed_after(pair.run, ("rotate", "replication", "gate", "sentinel", "--yes"), steps)

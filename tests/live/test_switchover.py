@@ -410,6 +410,25 @@ def _promotes(sentinel: Any, name: str) -> bool:
     return "failover_in_progress" in str(sentinel.execute_command("SENTINEL", "MASTER", name))
 
 
+def test_switchover_waits_until_the_cluster_knows_a_new_replica(tmp_path: Path) -> None:
+    """Redis announces CLUSTER REPLICATE only with its next pings. Until then, the primary ignores CLUSTER FAILOVER."""
+    deployment = Deployment(tmp_path, "cluster", "redis")
+    try:
+        old = deployment.primary()
+        (new,) = deployment.replicas_of(old)
+        other = next(n["name"] for n in deployment.nodes("primary") if n["name"] != old)
+        replica, primary = deployment.admin(new), deployment.admin(old)
+        old_id, other_id = (deployment.admin(n).execute_command("CLUSTER MYID") for n in (old, other))
+        replica.execute_command("CLUSTER REPLICATE", other_id)
+        until(lambda: not primary.execute_command("CLUSTER REPLICAS", old_id), what="gossip about the move")
+        replica.execute_command("CLUSTER REPLICATE", old_id)
+        until(lambda: replica.info("replication")["master_link_status"] == "up", what="the replication link")
+        deployment.run("switchover", old, "--to", new, *YES).ok()
+        assert deployment.primary() == new
+    finally:
+        deployment.close()
+
+
 def test_apply_finishes_a_change_of_the_primary(tmp_path: Path) -> None:
     """Plain replication: FAILOVER changes roles in memory only, and a restart in between makes both servers replicas."""
     site = Site(tmp_path, "standalone", 2)

@@ -16,7 +16,9 @@ from redkeep.model.engine import Capability
 from redkeep.model.plan import Step
 from redkeep.model.topology import NodeView, Observed, Unreachable
 from redkeep.planning.desired import DesiredNode
-from redkeep.planning.switchover import choose_candidate
+from redkeep.planning.placing.placement import majority
+from redkeep.planning.switchover import choose_candidate, is_primary
+from redkeep.run.steps.cluster import cluster_id
 from redkeep.run.steps.context import Context, in_failover, reports_primary, role_of
 from redkeep.run.steps.processes import spawn_gate
 from redkeep.run.steps.sentinelswitchover import (
@@ -56,6 +58,7 @@ async def switch_over(context: Context, step: Step) -> None:
         now = Observed(context.observed.hosts, views)
         choose_candidate(context.desired, now, old, to=new.name, one_way=bool(step.args.get("one_way")))
         if context.spec.mode == "cluster":
+            await _wait_until_known_as_replica(context, now, old, new)
             await _cluster_failover(context, old, new)
         elif context.desired.sentinels:
             await sentinel_switchover(context, old, new)
@@ -75,9 +78,41 @@ async def switch_over(context: Context, step: Step) -> None:
     await _wait_for_replicas(context, old, new)
 
 
+async def _wait_until_known_as_replica(
+    context: Context, observed: Observed, old: DesiredNode, new: DesiredNode
+) -> None:
+    """Waits until ``old`` and a majority of the primaries list ``new`` as a replica of ``old``.
+
+    Redis announces CLUSTER REPLICATE only with its next ping to each node, which can take half the node timeout. Until
+    then, the old primary ignores the failover request, and the other primaries refuse to vote.
+    """
+    old_id, new_id = await cluster_id(context, old), await cluster_id(context, new)
+    voters = [n for n in context.desired.all_servers if is_primary(observed, n)]
+    cluster = observed.views[old.name].cluster
+    assert cluster is not None
+    # Primaries that do not answer Redkeep count towards the majority, but cannot be asked.
+    needed = min(majority(sum(bool(n.slots) for n in cluster.nodes)), len(voters))
+
+    async def known() -> bool:
+        informed = set()
+        for name, view in (await context.fleet.views(voters)).items():
+            if isinstance(view, NodeView) and view.cluster:
+                entry = view.cluster.by_id(new_id)
+                if entry and entry.primary_id == old_id:
+                    informed.add(name)
+        return old.name in informed and len(informed) >= needed
+
+    if not await becomes_true(known, within=context.spec.timing.detection_ms / 1000 + VOTE_LIMIT, poll=0.1):
+        raise RefusedError(
+            f"too few primaries list {new.name} as a replica of {old.name}; {old.name} is still the primary",
+            where=f"shard {old.shard + 1}",
+            next="run redkeep check to find the nodes that cannot reach each other, then run the command again",
+        )
+
+
 async def _cluster_failover(context: Context, old: DesiredNode, new: DesiredNode) -> None:
     """CLUSTER FAILOVER: the primary holds writes, the replica catches up, the primaries vote."""
-    await _wait_for_voters(context, old)
+    await _wait_until_voters_can_vote(context, old)
     await context.fleet.call(new, "CLUSTER", "FAILOVER")
     if not await becomes_true(lambda: reports_primary(context, new), within=VOTE_LIMIT, poll=POLL):
         raise RefusedError(
@@ -87,7 +122,7 @@ async def _cluster_failover(context: Context, old: DesiredNode, new: DesiredNode
         )
 
 
-async def _wait_for_voters(context: Context, old: DesiredNode) -> None:
+async def _wait_until_voters_can_vote(context: Context, old: DesiredNode) -> None:
     """Waits until the other primaries can vote. A primary votes only once in two node timeouts to replace a given node
     (``clusterSendFailoverAuthIfNeeded`` in cluster.c), and an election without votes pauses writes for 5 s.
 
