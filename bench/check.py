@@ -35,12 +35,12 @@ GOALS = {60: (2.0, 400.0), 200: (1.0, 600.0)}
 _STARTED = """
 import asyncio, gc, sys, time
 from redkeep.cli.findings import checked_text
-from redkeep.doctor.check import check, of_targets, targets_of
+from redkeep.doctor.check import check, of_targets, parse_targets
 from redkeep.model.targets import Access
 gc.disable()  # as the command does
 for _ in range(2):
     begun = time.perf_counter()
-    text = checked_text(asyncio.run(check(of_targets(targets_of([sys.argv[1]]), Access()))))
+    text = checked_text(asyncio.run(check(of_targets(parse_targets([sys.argv[1]]), Access()))))
 print(time.perf_counter() - begun)
 """
 

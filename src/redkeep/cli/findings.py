@@ -16,9 +16,9 @@ from redkeep.doctor.rules.notchecked import NOT_CHECKED
 from redkeep.model.finding import Finding, listed
 
 if TYPE_CHECKING:
-    from redkeep.doctor.fix import FixResult
-    from redkeep.doctor.repairs import MachineRepair, Repair
+    from redkeep.doctor.repairs import HostRepair, Repair
     from redkeep.doctor.rules import CheckResult
+    from redkeep.doctor.runrepairs import FixResult
 
 _TITLES = {"error": "ERRORS", "warning": "WARNINGS", "info": "GOOD TO KNOW"}
 #: Titles for findings that are listed without details during an outage.
@@ -163,13 +163,13 @@ def _verdict(checked: CheckResult) -> str:
     return f"{', '.join(words)}. For more about a finding: redkeep explain RULE"
 
 
-def proposed_text(repairs: Sequence[Repair | MachineRepair]) -> str:
+def proposed_text(repairs: Sequence[Repair | HostRepair]) -> str:
     """Formats the repairs that ``check --fix`` proposes."""
     lines = [f"REPAIRS ({len(repairs)})"]
     for repair in repairs:
         lines.append(wrapped(f"{repair.rule}  {repair.node}", "  ", "    "))
         # "saved": how the change survives a restart of the server
-        for label, text in (("why", repair.why), ("run", repair.shown), ("saved", repair.keeps)):
+        for label, text in (("why", repair.why), ("run", repair.commands_text), ("saved", repair.how_saved)):
             lines.append(wrapped(text, _label(label), _INDENT))
     return "\n".join(lines)
 

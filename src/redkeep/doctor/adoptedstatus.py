@@ -6,7 +6,7 @@ from collections import Counter
 from contextlib import suppress
 from pathlib import Path
 
-from redkeep.doctor.check import examine_adopted, of_file, raise_unreachable
+from redkeep.doctor.check import examine_adopted, raise_unreachable, source_of_file
 from redkeep.errors import WireError
 from redkeep.model.checkup import Checkup, Node
 from redkeep.model.deploymentfile.spec import Spec
@@ -25,7 +25,7 @@ async def status_of(spec: Spec, file: Path, access: Access, approve: Approve) ->
     with suppress(WireError):
         checkup, _ = await examine_adopted(spec, file, access)
     if checkup is None or not checkup.answering:  # the nodes may be reachable only from their hosts
-        async with of_file(spec, file, access, approve) as source:
+        async with source_of_file(spec, file, access, approve) as source:
             checkup, _ = await source.observe()
     withheld = any(visit.login == "withheld" for visit in checkup.visits.values())
     if not checkup.answering or (withheld and not checkup.servers):  # do not report unqueried servers as down

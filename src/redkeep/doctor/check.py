@@ -105,7 +105,7 @@ async def refuse_all(approval: Approval) -> bool:
     return False
 
 
-def targets_of(texts: Sequence[str]) -> tuple[Target, ...]:
+def parse_targets(texts: Sequence[str]) -> tuple[Target, ...]:
     """Parses the user's targets and drops duplicate addresses. Raises ``UsageError``."""
     targets: dict[Address, Target] = {}
     for target in map(parse_target, texts):
@@ -133,7 +133,7 @@ async def check(source: AbstractAsyncContextManager[CheckSource]) -> CheckResult
 
 
 @contextlib.asynccontextmanager
-async def of_targets(
+async def source_of_targets(
     targets: Sequence[Target], access: Access, approve: Approve = refuse_all
 ) -> AsyncIterator[CheckSource]:
     """Yields the source for the deployment at these addresses."""
@@ -143,7 +143,9 @@ async def of_targets(
 
 
 @contextlib.asynccontextmanager
-async def of_file(spec: Spec, file: Path, access: Access, approve: Approve) -> AsyncIterator[CheckSource]:
+async def source_of_file(
+    spec: Spec, file: Path, access: Access, approve: Approve
+) -> AsyncIterator[CheckSource]:
     """Yields the source for the deployment in this file. Raises ``UsageError`` before the first apply."""
     from redkeep.run.localstate import LocalState
 
@@ -178,7 +180,7 @@ async def of_file(spec: Spec, file: Path, access: Access, approve: Approve) -> A
             yield CheckSource(observe, points, spec)
 
 
-def targets_in(spec: Spec) -> tuple[Target, ...]:
+def targets_of_file(spec: Spec) -> tuple[Target, ...]:
     """Returns each host's first server port and its Sentinel port. The other nodes are discovered from these."""
 
     def address(host: HostSpec) -> str:
@@ -199,7 +201,7 @@ async def examine_adopted(
     spec: Spec, file: Path, access: Access, points: VantagePoints | None = None
 ) -> tuple[Checkup, Visitor]:
     """Observes an adopted deployment. Falls back to SSH if no server is reachable directly."""
-    guesses = targets_in(spec)
+    guesses = targets_of_file(spec)
     via_ssh = None
     if points and points.to_examine and not points.names:
         via_ssh = replace(points, vantages=points.to_examine)
@@ -212,10 +214,10 @@ async def examine_adopted(
         unreachable = True
     if unreachable and via_ssh:
         checkup, visitor = await examine(guesses, access, via_ssh, spec)
-    return replace(without_guesses(checkup, {t.address for t in guesses}), target=str(file)), visitor
+    return replace(without_wrong_guesses(checkup, {t.address for t in guesses}), target=str(file)), visitor
 
 
-def without_guesses(checkup: Checkup, guesses: set[Address]) -> Checkup:
+def without_wrong_guesses(checkup: Checkup, guesses: set[Address]) -> Checkup:
     """Drops guessed addresses that refuse connections and that no node lists, if their host has other nodes."""
     used_hosts = {n.address.host for n, _ in checkup.answering}
     unlisted = guesses - {h.address for h in advertised_addresses(checkup)}

@@ -8,7 +8,7 @@ from collections import Counter
 from collections.abc import Iterable, Sequence
 from typing import get_args
 
-from redkeep.doctor.check import examine, raise_unreachable, without_guesses
+from redkeep.doctor.check import examine, raise_unreachable, without_wrong_guesses
 from redkeep.doctor.rulehelpers.sentinelgroups import sentinel_groups
 from redkeep.errors import RefusedError, SpecError, UsageError
 from redkeep.model.checkup import Checkup, Node, number
@@ -35,7 +35,7 @@ _NAME = re.compile(r"[a-z][a-z0-9-]{0,30}", re.ASCII)
 _COMMENT_COLUMN = 32
 
 
-async def describe(targets: Sequence[Target], access: Access) -> str:
+async def generate_deployment_file(targets: Sequence[Target], access: Access) -> str:
     """Returns the file's text. Raises the errors of ``check``, or ``UsageError`` if no file can describe the servers."""
     checkup, _ = await examine(targets, access)
     if not checkup.answering:
@@ -47,7 +47,7 @@ async def describe(targets: Sequence[Target], access: Access) -> str:
         guesses -= {n.address for n, _ in checkup.answering}
         if guesses:
             checkup, _ = await examine([*targets, *(Target(a, sentinel=True) for a in guesses)], access)
-            checkup = without_guesses(checkup, guesses)
+            checkup = without_wrong_guesses(checkup, guesses)
     text = _render(checkup)
     try:
         load(text, "redkeep.yaml")

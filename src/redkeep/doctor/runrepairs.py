@@ -11,7 +11,7 @@ from dataclasses import field
 from typing import Any
 
 from redkeep.doctor.check import CheckSource
-from redkeep.doctor.repairs import MachineRepair, Repair, RepairInput, Secret, machine_repairs, repairs, steps
+from redkeep.doctor.repairs import HostRepair, Repair, RepairInput, Secret, host_repairs, repairs, steps
 from redkeep.doctor.repairs.repair import ServerCommand
 from redkeep.doctor.rulehelpers.logins import ReplicaLogin
 from redkeep.doctor.rules import CheckResult
@@ -31,7 +31,7 @@ from redkeep.wire.nodeview import observe
 from redkeep.wire.replies import text
 
 #: Timeout and polling interval, in seconds, for a repair to take effect.
-SETTLE_LIMIT, POLL = 45.0, 0.25
+_EFFECT_TIMEOUT_S, POLL = 45.0, 0.25
 
 #: Subcommand -> the error which means that the node or the primary was already removed.
 _ALREADY_DONE = {"FORGET": "unknown node", "REMOVE": "no such master"}
@@ -40,11 +40,11 @@ _ALREADY_DONE = {"FORGET": "unknown node", "REMOVE": "no such master"}
 class RepairContext(Value):
     """What was observed, how to connect to nodes, and the repair of each step."""
 
-    case: RepairInput
+    inputs: RepairInput
     visitor: Visitor
-    repairs: Mapping[str, Repair | MachineRepair]
+    repairs: Mapping[str, Repair | HostRepair]
     emit: Emit
-    limit: float = SETTLE_LIMIT
+    limit: float = _EFFECT_TIMEOUT_S
     #: SSH sessions for the logins that the user gave, by name
     machines: Mapping[str, Host] = field(default_factory=dict)
 
@@ -53,13 +53,13 @@ async def repair(context: RepairContext, step: Step) -> None:
     """Raises ``EngineError`` if a precondition fails, the server refuses a command, or the repair has no effect."""
     planned = context.repairs[step.id]
     assert isinstance(planned, Repair)
-    node = context.case.checkup.by_name[planned.node]
-    if planned.sensitive and not context.case.trusts(node):
+    node = context.inputs.checkup.by_name[planned.node]
+    if planned.contains_password and not context.inputs.trusts(node):
         raise RefusedError(
             "this node is not trusted with a password", where=node.name, next="name it as a target"
         )
     async with _connect(context, node) as client:
-        for command, answer in planned.guards:
+        for command, answer in planned.preconditions:
             if text(await client.call(*_resolve_secrets(context, command))) != answer:
                 raise EngineError(
                     f"{_redacted(command)} no longer returns {answer}: another client is changing this node",
@@ -87,7 +87,7 @@ async def _send(
         if any(error in refusal.lower() and command[1] == word for word, error in _ALREADY_DONE.items()):
             continue
         for word in command:  # servers repeat the arguments of a command that they do not know
-            if isinstance(word, Secret) and (value := context.case.resolve(word)):
+            if isinstance(word, Secret) and (value := context.inputs.resolve(word)):
                 refusal = refusal.replace(value, str(word))
         if command != ("CONFIG", "REWRITE"):
             what = f"the server refuses {_redacted(command)}: {refusal}"
@@ -97,7 +97,7 @@ async def _send(
 
 
 def _resolve_secrets(context: RepairContext, command: ServerCommand) -> list[str]:
-    return [context.case.resolve(w) if isinstance(w, Secret) else w for w in command]
+    return [context.inputs.resolve(w) if isinstance(w, Secret) else w for w in command]
 
 
 def _redacted(command: ServerCommand) -> str:
@@ -107,7 +107,7 @@ def _redacted(command: ServerCommand) -> str:
 @contextlib.asynccontextmanager
 async def _connect(context: RepairContext, node: Node) -> AsyncIterator[Client]:
     """Connects to the node with the same login as the check. Raises ``WireError`` if another server answers."""
-    visit = context.case.checkup.visit(node)
+    visit = context.inputs.checkup.visit(node)
     from_trusted = visit is not None and visit.login == "ok"
     async with context.visitor.connect(node.address, from_trusted) as session:
         if session.client is None:
@@ -120,16 +120,16 @@ async def _connect(context: RepairContext, node: Node) -> AsyncIterator[Client]:
 
 async def _wait_for_effect(context: RepairContext, node: Node, planned: Repair) -> None:
     """If the repair has no effect in time, restores the old state where possible, and raises ``EngineError``."""
-    if planned.settled is None:
+    if planned.confirmation is None:
         return
-    names, timeout = planned.settled.nodes, min(context.limit, planned.within or context.limit)
+    names, timeout = planned.confirmation.nodes, min(context.limit, planned.timeout_s or context.limit)
     deadline = time.monotonic() + timeout
     while True:
         answers = await asyncio.gather(
-            *(_view(context, context.case.checkup.by_name[name]) for name in names)
+            *(_view(context, context.inputs.checkup.by_name[name]) for name in names)
         )
         views = {name: view for name, view in zip(names, answers, strict=True) if view is not None}
-        if planned.settled.holds(views):
+        if planned.confirmation.holds(views):
             return
         if time.monotonic() > deadline:
             break
@@ -153,15 +153,15 @@ async def _view(context: RepairContext, node: Node) -> NodeView | None:
         return None
 
 
-async def repair_machine(context: RepairContext, step: Step) -> None:
+async def repair_host(context: RepairContext, step: Step) -> None:
     """Runs a host repair. Raises ``HostError`` if a command fails."""
     planned = context.repairs[step.id]
-    assert isinstance(planned, MachineRepair)
+    assert isinstance(planned, HostRepair)
     host = context.machines[planned.login] if planned.login else LocalHost("local")
     await host.run(planned.script)
 
 
-ACTIONS = {"repair": repair, "repair-machine": repair_machine}
+ACTIONS = {"repair": repair, "repair-machine": repair_host}
 
 
 class FixResult(Value):
@@ -189,14 +189,14 @@ def _plan_repairs(
     if login is not None and login.password and len(set(visitor.logins.values())) == 1:
         given = ReplicaLogin("" if login.user == "default" else login.user, login.password)
     here = source.spec is not None and source.spec.is_local
-    case = RepairInput(
+    inputs = RepairInput(
         checkup, checked.report.findings, given, visitor.policy, visitor.named, visitor.own_ca, is_here=here
     )
-    plan, by_id = steps(case, [*repairs(case), *machine_repairs(case)])
-    return Round(plan, RepairContext(case, visitor, by_id, emit, machines=source.points.to_examine))
+    plan, by_id = steps(inputs, [*repairs(inputs), *host_repairs(inputs)])
+    return Round(plan, RepairContext(inputs, visitor, by_id, emit, machines=source.points.to_examine))
 
 
-Show = Callable[[Sequence[Repair | MachineRepair]], None]
+Show = Callable[[Sequence[Repair | HostRepair]], None]
 
 
 async def fix(
@@ -241,4 +241,4 @@ async def fix(
                 "another program undoes or ignores the repair: fix the problem by hand, as redkeep check says"
             )
             raise
-    return FixResult(checked, tuple(done), initial.context.case.checkup.spec is not None)
+    return FixResult(checked, tuple(done), initial.context.inputs.checkup.spec is not None)

@@ -11,7 +11,7 @@ import re
 from dataclasses import dataclass
 from typing import Any
 
-from redkeep.doctor.check import check, of_targets, targets_of
+from redkeep.doctor.check import check, parse_targets, source_of_targets
 from redkeep.doctor.rules import CheckResult
 from redkeep.model.finding import Finding
 from redkeep.model.targets import Access
@@ -48,4 +48,4 @@ class Diagnosis:
 def doctor(*targets: Server | str, **access: Any) -> Diagnosis:
     """Checks the targets. ``access`` are login options: ``password="..."``, ``trust_discovered=True``."""
     texts = [t if isinstance(t, str) else f"127.0.0.1:{t.port}" for t in targets]
-    return Diagnosis(asyncio.run(check(of_targets(targets_of(texts), Access(**access)))))
+    return Diagnosis(asyncio.run(check(source_of_targets(parse_targets(texts), Access(**access)))))

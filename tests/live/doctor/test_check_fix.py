@@ -12,9 +12,9 @@ from typing import Any
 import pytest
 import redis
 
-from redkeep.doctor.check import of_targets, targets_of
-from redkeep.doctor.fix import FixResult, fix
-from redkeep.doctor.repairs import MachineRepair, Repair
+from redkeep.doctor.check import parse_targets, source_of_targets
+from redkeep.doctor.repairs import HostRepair, Repair
+from redkeep.doctor.runrepairs import FixResult, fix
 from redkeep.errors import RefusedError
 from redkeep.model.events import Approval, Event, StepStarted
 from redkeep.model.targets import Access
@@ -37,7 +37,7 @@ class Operator:
     def __init__(self, answer: bool = True) -> None:
         self.answer = answer
         self.prompts: list[Approval] = []
-        self.shown: list[Sequence[Repair | MachineRepair]] = []
+        self.shown: list[Sequence[Repair | HostRepair]] = []
         self.events: list[Event] = []
 
     async def approve(self, approval: Approval) -> bool:
@@ -46,7 +46,7 @@ class Operator:
 
     def fix(self, *targets: Server | str, **access: Any) -> FixResult:
         texts = [t if isinstance(t, str) else f"127.0.0.1:{t.port}" for t in targets]
-        source = of_targets(targets_of(texts), Access(**access), self.approve)
+        source = source_of_targets(parse_targets(texts), Access(**access), self.approve)
         return asyncio.run(fix(source, self.approve, self.events.append, self.shown.append))
 
     @property

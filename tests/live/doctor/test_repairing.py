@@ -10,11 +10,11 @@ from typing import Any
 
 import pytest
 
-from redkeep.doctor.check import examine, targets_of
-from redkeep.doctor.fix import RepairContext, repair
+from redkeep.doctor.check import examine, parse_targets
 from redkeep.doctor.repairs import Repair, RepairInput, Secret, steps
 from redkeep.doctor.repairs.conditions import AddressListed
 from redkeep.doctor.rulehelpers.logins import ReplicaLogin
+from redkeep.doctor.runrepairs import RepairContext, repair
 from redkeep.errors import EngineError, RefusedError, WireError
 from redkeep.model.events import Event
 from redkeep.model.targets import Access
@@ -36,7 +36,7 @@ def run_repair(
 
     async def body() -> list[Event]:
         events: list[Event] = []
-        checkup, visitor = await examine(targets_of([f"127.0.0.1:{server.port}"]), Access())
+        checkup, visitor = await examine(parse_targets([f"127.0.0.1:{server.port}"]), Access())
         named = options.pop("named", visitor.named)
         repair_input = RepairInput(checkup, (), ReplicaLogin("", STRONG), visitor.policy, named)
         wanted = Repair("keepalive-off", checkup.nodes[0].name, "test", commands, "test", **options)
@@ -57,7 +57,7 @@ def test_repair_without_effect_is_undone(tmp_path: Path) -> None:
     with running(available()[0], tmp_path) as server:
         never_true = AddressListed(Address("203.0.113.1", 1), (f"127.0.0.1:{server.port}",))
         with pytest.raises(EngineError, match=r"no effect within 0 s .* the change was reverted"):
-            run_repair(server, SET_KEEPALIVE, settled=never_true, undo=UNDO_KEEPALIVE)
+            run_repair(server, SET_KEEPALIVE, confirmation=never_true, undo=UNDO_KEEPALIVE)
         assert keepalive(server) == "1"
 
 
@@ -65,7 +65,7 @@ def test_no_repair_if_the_server_changed_since_the_check(tmp_path: Path) -> None
     with running(available()[0], tmp_path) as server:
         before = keepalive(server)
         with pytest.raises(EngineError, match="another client is changing"):
-            run_repair(server, SET_KEEPALIVE, guards=((("DBSIZE",), "7"),))
+            run_repair(server, SET_KEEPALIVE, preconditions=((("DBSIZE",), "7"),))
         assert keepalive(server) == before
 
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from redkeep.doctor.rulehelpers.aclrights import harmless, permitted, users
+from redkeep.doctor.rulehelpers.aclrights import is_harmless, may_run, parse_acl_list
 
 
 @pytest.mark.parametrize(
@@ -28,12 +28,12 @@ from redkeep.doctor.rulehelpers.aclrights import harmless, permitted, users
     ],
 )
 def test_rules_determine_whether_a_command_is_permitted(rules: str, command: str, expected: bool) -> None:
-    (user,) = users([f"user shop on #{'a' * 64} ~* &* {rules}"])
-    assert permitted(user, command) is expected
+    (user,) = parse_acl_list([f"user shop on #{'a' * 64} ~* &* {rules}"])
+    assert may_run(user, command) is expected
 
 
 def test_users_are_parsed_and_invalid_lines_are_skipped() -> None:
-    default, shop, broken = users(
+    default, shop, broken = parse_acl_list(
         [
             "user default on nopass ~* &* +@all",
             f"user shop off #{'a' * 64} #{'b' * 64} -@all",
@@ -49,7 +49,7 @@ def test_users_are_parsed_and_invalid_lines_are_skipped() -> None:
 
 
 @pytest.mark.parametrize(
-    ("rules", "is_harmless"),
+    ("rules", "expected"),
     [
         ("-@all", True),
         ("-@all +ping +info +client|setname", True),
@@ -62,6 +62,6 @@ def test_users_are_parsed_and_invalid_lines_are_skipped() -> None:
         ("+get -get +ping", True),
     ],
 )
-def test_user_with_only_harmless_commands_is_recognized(rules: str, is_harmless: bool) -> None:
-    (user,) = users([f"user default on nopass {rules}"])
-    assert harmless(user) is is_harmless
+def test_user_with_only_harmless_commands_is_recognized(rules: str, expected: bool) -> None:
+    (user,) = parse_acl_list([f"user default on nopass {rules}"])
+    assert is_harmless(user) is expected

@@ -10,7 +10,7 @@ import pytest
 from redkeep.doctor.explain import LANGUAGES
 from redkeep.doctor.figures import TOPICS, figures, sentences
 from redkeep.doctor.figures.keys import compare_hashing
-from redkeep.doctor.figures.shape import DeploymentShape, Figure, Member, example
+from redkeep.doctor.figures.shape import DeploymentShape, Figure, ServerSummary, example
 from redkeep.model.slots import SlotRange
 
 
@@ -19,15 +19,17 @@ def figure_with_key(candidates: tuple[Figure, ...], key: str) -> Figure:
     return figure
 
 
-def sentinel(*replicas: Member, **more: object) -> DeploymentShape:
-    members = (Member("p", "h0", "primary", 0, offset=1000), *replicas)
+def sentinel(*replicas: ServerSummary, **more: object) -> DeploymentShape:
+    members = (ServerSummary("p", "h0", "primary", 0, offset=1000), *replicas)
     voters = {"s1": "h0", "s2": "h1", "s3": "h2"}
     shape = DeploymentShape("shop", "sentinel", "seen", members, voters, 1000, quorum=2)
     return replace(shape, **more)  # type: ignore[arg-type]
 
 
-def replica(name: str, offset: int = 1000, priority: int = 100, *, id: str = "", barred: str = "") -> Member:
-    return Member(name, "h1", "replica", 0, (), offset, priority, id or name, barred)
+def replica(
+    name: str, offset: int = 1000, priority: int = 100, *, id: str = "", why_ineligible: str = ""
+) -> ServerSummary:
+    return ServerSummary(name, "h1", "replica", 0, (), offset, priority, id or name, why_ineligible)
 
 
 @pytest.mark.parametrize(
@@ -37,11 +39,11 @@ def replica(name: str, offset: int = 1000, priority: int = 100, *, id: str = "",
         ((replica("a"), replica("b", priority=10)), "by-priority", "b"),
         ((replica("a", 900), replica("b", 950)), "by-offset", "b"),
         ((replica("a", id="f"), replica("b", id="e")), "by-run-id", "b"),
-        ((replica("a", barred="replica-priority 0"), replica("b", 1)), "only", "b"),
+        ((replica("a", why_ineligible="replica-priority 0"), replica("b", 1)), "only", "b"),
     ],
 )
 def test_sentinels_choose_by_priority_then_offset_then_run_id(
-    replicas: tuple[Member, ...], reason: str, successor: str
+    replicas: tuple[ServerSummary, ...], reason: str, successor: str
 ) -> None:
     computed = figures("election", sentinel(*replicas))
     assert figure_with_key(computed, f"election.{reason}").values["successor"] == successor
@@ -49,7 +51,7 @@ def test_sentinels_choose_by_priority_then_offset_then_run_id(
 
 def test_no_replica_can_be_elected() -> None:
     assert figure_with_key(figures("election", sentinel()), "election.nobody").values["primary"] == "p"
-    barred = sentinel(replica("a", barred="replica-priority 0"))
+    barred = sentinel(replica("a", why_ineligible="replica-priority 0"))
     assert figure_with_key(figures("election", barred), "election.all-barred").key
     assert (
         figure_with_key(figures("election", barred), "election.barred").values["why"] == "replica-priority 0"
@@ -61,7 +63,7 @@ def test_no_replica_can_be_elected() -> None:
 
 def cluster(offsets: tuple[int, ...], *, at_once: bool) -> DeploymentShape:
     replicas = [replica(f"r{i}", offset, id=f"{9 - i}") for i, offset in enumerate(offsets)]
-    primary = Member("p", "h0", "primary", 0, (SlotRange(0, 16383),), 1000)
+    primary = ServerSummary("p", "h0", "primary", 0, (SlotRange(0, 16383),), 1000)
     return replace(
         DeploymentShape("c", "cluster", "seen", (primary, *replicas), {"p": "h0"}, 2000),
         elects_at_once=at_once,
@@ -113,8 +115,8 @@ def test_new_shard_takes_its_share_of_the_existing_slots() -> None:
     change = figure_with_key(figures("slots", example()), "slots.change").values
     assert (change["shards"], change["wanted"], change["slots"]) == (3, 4, 4096)
     members = (
-        Member("a", "h", "primary", 0, (SlotRange(0, 12287),)),
-        Member("b", "h", "primary", 1, (SlotRange(12288, 16000),)),
+        ServerSummary("a", "h", "primary", 0, (SlotRange(0, 12287),)),
+        ServerSummary("b", "h", "primary", 1, (SlotRange(12288, 16000),)),
     )
     uneven = replace(example(), members=members)
     assert figure_with_key(figures("slots", uneven), "slots.uncovered").values["count"] == 383
@@ -173,9 +175,9 @@ def test_every_figure_has_its_sentence() -> None:
         example(),
         replace(example(), source="seen"),
         cluster((1, 2), at_once=True),
-        sentinel(replica("a"), hook=True),
+        sentinel(replica("a"), crash_failover=True),
         replace(sentinel(replica("a")), mode="standalone", voters={}),
-        replace(example(), members=(Member("r", "h", "replica", 0),), voters={}),
+        replace(example(), members=(ServerSummary("r", "h", "replica", 0),), voters={}),
     ]
     texts = sentences("en")
     for topic in TOPICS:

@@ -9,7 +9,7 @@ from typing import Any
 
 import pytest
 
-from redkeep.doctor.repairs import Repair, RepairInput, Secret, machine_repairs, repairs, steps
+from redkeep.doctor.repairs import Repair, RepairInput, Secret, host_repairs, repairs, steps
 from redkeep.doctor.repairs.conditions import AddressListed, LinkUp, SentinelReady
 from redkeep.doctor.rulehelpers.logins import ReplicaLogin
 from redkeep.doctor.rules import run_rules
@@ -32,7 +32,7 @@ from redkeep.model.topology import (
 from redkeep.observe.passwordpolicy import PasswordPolicy
 
 STRONG_PASSWORD = "a4f09c1be77d4c55b12f8e02d9c3a6e1"
-OTHER_PASSWORD = "0d7f61e5a8b94c2f9e33c7d1b6a2f480"
+PASSWORD_REFUSED = "0d7f61e5a8b94c2f9e33c7d1b6a2f480"
 REDIS = Engine("redis", Version(7, 0, 15))
 VALKEY = Engine("valkey", Version(9, 1, 2))
 LOGGED_IN = Visit("open", ping="NOAUTH Authentication required.", login="ok")
@@ -68,7 +68,7 @@ def findings(snapshot: Checkup) -> tuple[Finding, ...]:
 
 
 def planned_repairs(inputs: RepairInput) -> list[tuple[str, str, str]]:
-    return [(r.rule, r.node, r.shown) for r in repairs(inputs)]
+    return [(r.rule, r.node, r.commands_text) for r in repairs(inputs)]
 
 
 def acl(*passwords: str) -> tuple[str, ...]:
@@ -101,7 +101,7 @@ class TestLogins:
             ("CONFIG", "REWRITE"),
         )
         assert inputs.resolve(repair.commands[0][3]) == STRONG_PASSWORD
-        assert "/etc/redis.conf" in repair.keeps
+        assert "/etc/redis.conf" in repair.how_saved
 
     def test_steps_and_their_descriptions_contain_no_secret(self) -> None:
         inputs = repair_input(*pair())
@@ -111,14 +111,14 @@ class TestLogins:
         assert step.args["commands"] == "CONFIG SET masterauth PASSWORD; CONFIG REWRITE"
         (repair,) = repairs(inputs)
         assert by_id[step.id] == repair
-        assert repair.sensitive
+        assert repair.contains_password
 
     def test_masteruser_is_set_together_with_masterauth(self) -> None:
         primary, replica = pair()
         assert isinstance(replica.view, NodeView)
         users = (
             f"user copy on #{sha256(STRONG_PASSWORD.encode()).hexdigest()} &* +psync +replconf +ping",
-            *acl(OTHER_PASSWORD),
+            *acl(PASSWORD_REFUSED),
         )
         view = replace(replica.view, acl=users, config={**replica.view.config, "masteruser": "copy"})
         assert "CONFIG SET masteruser copy; CONFIG SET masterauth PASSWORD" in str(
@@ -126,7 +126,7 @@ class TestLogins:
         )
 
     def test_no_masterauth_that_the_replicas_would_refuse(self) -> None:
-        assert planned_repairs(repair_input(*pair(replica_auth=OTHER_PASSWORD))) == []
+        assert planned_repairs(repair_input(*pair(replica_auth=PASSWORD_REFUSED))) == []
 
     def test_given_password_is_used_if_no_server_has_it_and_it_is_correct(self) -> None:
         inputs = repair_input(
@@ -140,7 +140,7 @@ class TestLogins:
             planned_repairs(
                 repair_input(
                     *pair(primary_auth=STRONG_PASSWORD, replica_auth=""),
-                    given=ReplicaLogin("", OTHER_PASSWORD),
+                    given=ReplicaLogin("", PASSWORD_REFUSED),
                 )
             )
             == []
@@ -168,8 +168,8 @@ class TestSettings:
     def test_change_without_a_config_file_lasts_until_the_restart(self) -> None:
         server = node("10.0.0.1", config={"tcp-keepalive": "0"}, info={"config_file": ""})
         (repair,) = repairs(repair_input(server))
-        assert repair.shown == "CONFIG SET tcp-keepalive 60"
-        assert repair.keeps.startswith("until the next restart only")
+        assert repair.commands_text == "CONFIG SET tcp-keepalive 60"
+        assert repair.how_saved.startswith("until the next restart only")
 
     @pytest.mark.parametrize(
         ("visit", "count"), [(LOGGED_IN, 1), (OPEN, 0), (replace(LOGGED_IN, ping=""), 0)]
@@ -228,9 +228,9 @@ class TestSentinels:
 
     def test_stale_entries_are_removed_one_sentinel_at_a_time(self) -> None:
         resets = repairs(self.repair_input(self.entry(sentinel_details=(RETIRED_SENTINEL,))))
-        assert [r.shown for r in resets] == ["SENTINEL RESET shop"] * 3
+        assert [r.commands_text for r in resets] == ["SENTINEL RESET shop"] * 3
         assert {r.stage for r in resets} == {"in-turn"}
-        assert resets[0].settled == SentinelReady(resets[0].node, "shop", replicas=1, sentinels=2)
+        assert resets[0].confirmation == SentinelReady(resets[0].node, "shop", replicas=1, sentinels=2)
 
     def test_no_reset_while_a_listed_server_is_down(self) -> None:
         """The server may be a former primary. When it returns, only a Sentinel that lists it makes it a replica."""
@@ -295,7 +295,7 @@ class TestSentinels:
         wrong = self.entry(Address("127.0.0.1", 6379))
         first, *_ = repairs(self.repair_input(wrong, given=ReplicaLogin("", STRONG_PASSWORD)))
         assert first.rule == "announce-loopback"
-        assert first.shown == (
+        assert first.commands_text == (
             "SENTINEL REMOVE shop; SENTINEL MONITOR shop 10.0.0.1 6379 2; SENTINEL SET shop auth-pass PASSWORD; "
             "SENTINEL SET shop down-after-milliseconds 5000; SENTINEL SET shop failover-timeout 20000; "
             "SENTINEL SET shop parallel-syncs 1"
@@ -330,7 +330,7 @@ class TestSentinels:
         (secret,) = {w for r in repairs(inputs)[:1] for c in r.commands for w in c if isinstance(w, Secret)}
         assert secret.source == "file"
         assert inputs.resolve(secret) == STRONG_PASSWORD
-        assert "auth-user watcher" in repairs(inputs)[0].shown
+        assert "auth-user watcher" in repairs(inputs)[0].commands_text
 
 
 class TestAnnouncements:
@@ -348,10 +348,10 @@ class TestAnnouncements:
 
     def test_replica_announces_the_address_that_answered(self) -> None:
         (repair,) = repairs(repair_input(*self.replica()))
-        assert repair.shown == (
+        assert repair.commands_text == (
             "CONFIG SET replica-announce-ip 10.0.0.2; CONFIG REWRITE; CLIENT KILL TYPE master"
         )
-        assert repair.settled == LinkUp("10.0.0.2:6379", "10.0.0.1:6379", Address("10.0.0.2", 6379))
+        assert repair.confirmation == LinkUp("10.0.0.2:6379", "10.0.0.1:6379", Address("10.0.0.2", 6379))
 
     def test_announced_address_that_leads_to_another_server_is_corrected(self) -> None:
         other = {Address("10.0.0.9", 6379): replace(OPEN, run_id="run-10.0.0.1-6379")}
@@ -362,7 +362,7 @@ class TestAnnouncements:
         sentinels = sentinel_nodes(entry(primary.address, replica_details=(peer,)))
         (repair,) = repairs(repair_input(primary, replica, *sentinels, visits=other))
         assert repair.rule == "announce-unroutable"
-        assert "replica-announce-ip 10.0.0.2" in repair.shown
+        assert "replica-announce-ip 10.0.0.2" in repair.commands_text
 
     def test_no_repair_of_a_replica_behind_a_port_mapping(self) -> None:
         assert planned_repairs(repair_input(*self.replica(**{"replica-announce-port": "7000"}))) == []
@@ -395,15 +395,15 @@ class TestCluster:
 
     def test_valkey_gets_a_separate_address_for_clients(self) -> None:
         planned = repairs(repair_input(*self.nodes(("127.0.0.1", "127.0.0.1"), engine=VALKEY)))
-        assert "cluster-announce-client-ipv4 10.0.0.1" in planned[0].shown
+        assert "cluster-announce-client-ipv4 10.0.0.1" in planned[0].commands_text
 
     def test_redis_nodes_get_new_addresses_one_by_one(self) -> None:
         first, second = repairs(repair_input(*self.nodes(("127.0.0.1", "127.0.0.1"))))
-        assert (first.stage, first.shown) == (
+        assert (first.stage, first.commands_text) == (
             "in-turn",
             "CONFIG SET cluster-announce-ip 10.0.0.1; CONFIG REWRITE",
         )
-        assert first.settled == AddressListed(Address("10.0.0.1", 6379), ("10.0.0.2:6379",))
+        assert first.confirmation == AddressListed(Address("10.0.0.1", 6379), ("10.0.0.2:6379",))
         assert first.undo[0] == ("CONFIG", "SET", "cluster-announce-ip", "")
         assert second.node == "10.0.0.2:6379"
 
@@ -425,9 +425,9 @@ class TestCluster:
 
     def test_an_open_slot_stays_where_its_keys_are(self) -> None:
         source, target = repairs(self.open_slot({"a": 5, "b": 0}))
-        assert (source.node, source.shown) == ("10.0.0.1:6379", "CLUSTER SETSLOT 0 STABLE")
-        assert source.guards == ((("CLUSTER", "COUNTKEYSINSLOT", "0"), "5"),)
-        assert (target.node, target.guards[0][1]) == ("10.0.0.2:6379", "0")
+        assert (source.node, source.commands_text) == ("10.0.0.1:6379", "CLUSTER SETSLOT 0 STABLE")
+        assert source.preconditions == ((("CLUSTER", "COUNTKEYSINSLOT", "0"), "5"),)
+        assert (target.node, target.preconditions[0][1]) == ("10.0.0.2:6379", "0")
         assert (source.stage, target.stage) == ("slots", "settings")
 
     def test_slot_that_is_open_on_one_side_is_closed_there(self) -> None:
@@ -550,7 +550,7 @@ class TestMachines:
 
     def test_kernel_settings_are_changed_now_and_at_every_boot(self) -> None:
         planned = list(
-            machine_repairs(self.repair_input(vm__overcommit_memory="0", transparent_hugepage="always"))
+            host_repairs(self.repair_input(vm__overcommit_memory="0", transparent_hugepage="always"))
         )
         assert [r.rule for r in planned] == ["overcommit", "transparent-huge-pages"]
         assert "vm.overcommit_memory=1" in planned[0].script
@@ -562,15 +562,15 @@ class TestMachines:
 
     def test_remote_host_is_repaired_only_with_a_given_root_login(self) -> None:
         options = {"is_here": False, "login": "app", "vm__overcommit_memory": "0"}
-        (repair,) = machine_repairs(self.repair_input(**options))  # type: ignore[arg-type]
+        (repair,) = host_repairs(self.repair_input(**options))  # type: ignore[arg-type]
         assert (repair.node, repair.login) == ("127.0.0.1", "app")
-        assert not list(machine_repairs(self.repair_input(**options, root=False)))  # type: ignore[arg-type]
+        assert not list(host_repairs(self.repair_input(**options, root=False)))  # type: ignore[arg-type]
 
     def test_somaxconn_is_raised_to_the_tcp_backlog_of_the_servers(self) -> None:
-        (repair,) = machine_repairs(self.repair_input(net__core__somaxconn="128"))
+        (repair,) = host_repairs(self.repair_input(net__core__somaxconn="128"))
         assert repair.rule == "listen-backlog"
         assert "net.core.somaxconn=511" in repair.script
-        assert not list(machine_repairs(self.repair_input(net__core__somaxconn="4096")))
+        assert not list(host_repairs(self.repair_input(net__core__somaxconn="4096")))
 
     @pytest.mark.parametrize(
         "more",
@@ -583,7 +583,7 @@ class TestMachines:
         ],
     )
     def test_kernel_settings_that_are_not_changed(self, more: dict[str, Any]) -> None:
-        assert not list(machine_repairs(self.repair_input(**{"vm__overcommit_memory": "0", **more})))
+        assert not list(host_repairs(self.repair_input(**{"vm__overcommit_memory": "0", **more})))
 
 
 def host_facts(*, root: bool, kernel: dict[str, str]) -> HostFacts:

@@ -7,7 +7,7 @@ from datetime import UTC, datetime
 
 import pytest
 
-from redkeep.doctor.rulehelpers.logins import ReplicaLogin, refusal
+from redkeep.doctor.rulehelpers.logins import ReplicaLogin, why_login_refused
 from redkeep.doctor.rules import run_rules
 from redkeep.model.checkup import Checkup, Node
 from redkeep.model.engine import Engine, Version
@@ -35,13 +35,13 @@ def server(config: dict[str, str], **more: object) -> Node:
     ],
 )
 def test_reason_for_a_refused_login_without_acl(required: str, password: str, expected: str) -> None:
-    reason = refusal(server({"requirepass": required}), ReplicaLogin("", password))
+    reason = why_login_refused(server({"requirepass": required}), ReplicaLogin("", password))
     assert expected in reason
     assert bool(expected) == bool(reason)
 
 
 def test_no_finding_from_unknown_settings() -> None:
-    assert refusal(server({}), ReplicaLogin("", "secret")) == ""
+    assert why_login_refused(server({}), ReplicaLogin("", "secret")) == ""
 
 
 @pytest.mark.parametrize(
@@ -63,7 +63,7 @@ def test_reason_for_a_refused_login_with_acl(login: ReplicaLogin, expected: str)
         f"user copy on #{digest} -@all +psync +replconf +ping",
         f"user off off #{digest} +@all",
     )
-    reason = refusal(server({}, acl=acl), login)
+    reason = why_login_refused(server({}, acl=acl), login)
     assert expected in reason
     assert bool(expected) == bool(reason)
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
-from redkeep.doctor.rulehelpers.settingdifferences import differences
+from redkeep.doctor.rulehelpers.settingdifferences import setting_differences
 from redkeep.model.checkup import Node
 from redkeep.model.engine import Engine, Version
 from redkeep.model.process import ProcessFacts
@@ -20,7 +20,7 @@ def described_differences(
     view = NodeView("primary", Engine("redis", Version(7, 0)), "r", {}, running)
     process = ProcessFacts(1, "/etc/redis.conf", file, options=options)
     node = Node("a:1", Address("127.0.0.1", 1), "127.0.0.1", view, process=process, desired_settings=wanted)
-    return [d.describe("/etc/redis.conf") for d in differences(node)]
+    return [d.describe("/etc/redis.conf") for d in setting_differences(node)]
 
 
 def test_different_spellings_of_a_value_are_no_drift() -> None:

@@ -95,11 +95,11 @@ def _source(
     targets: Sequence[str], file: Path, access: Access, approve: Approve
 ) -> AbstractAsyncContextManager[CheckSource]:
     """Opens the targets, or the deployment file if there are none."""
-    from redkeep.doctor.check import of_file, of_targets, targets_of
+    from redkeep.doctor.check import parse_targets, source_of_file, source_of_targets
 
     if targets:
-        return of_targets(targets_of(targets), access, approve)
-    return of_file(load_spec(file), file, access, approve)
+        return source_of_targets(parse_targets(targets), access, approve)
+    return source_of_file(load_spec(file), file, access, approve)
 
 
 def _check_once(source: OpenSource) -> CheckResult:
@@ -133,7 +133,7 @@ def _watch(source: OpenSource, seconds: float) -> int:
 
 def _fix(source: OpenSource, *, yes: bool, json: bool) -> int:
     from redkeep.cli.findings import fixed_text, proposed_text
-    from redkeep.doctor.fix import fix
+    from redkeep.doctor.runrepairs import fix
 
     result = run(
         lambda approve, emit: fix(

@@ -83,14 +83,14 @@ def explain(
 def _figures(topic: str, target: str | None, file: Path | None, access: Access, lang: str) -> Figures:
     """Computes a topic's figures for the given address or file. Falls back to redkeep.yaml, then to an example."""
     from redkeep.doctor import figures
-    from redkeep.doctor.check import targets_of
+    from redkeep.doctor.check import parse_targets
 
     figures.check_topic(topic)
     if target is not None and file is not None:
         where = f"{target}, -f {file}"
         raise UsageError("two deployments were given", where=where, next="remove one of them")
     if target is not None and not _is_path(target):
-        targets = targets_of([target])
+        targets = parse_targets([target])
         return run(lambda approve, emit: figures.of_targets(topic, targets, access, lang))
     given_file = file or (Path(target) if target else None)
     if given_file is None and not DEFAULT_FILE.exists():

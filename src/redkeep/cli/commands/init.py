@@ -73,11 +73,11 @@ def init(
         if host or mode:
             what = "--from cannot be combined with --host or --mode"
             raise UsageError(what, where="redkeep init", next="remove --host and --mode")
-        from redkeep.doctor.check import targets_of
-        from redkeep.doctor.describe import describe
+        from redkeep.doctor.check import parse_targets
+        from redkeep.doctor.initfrom import generate_deployment_file
 
-        targets = targets_of(from_)
-        text = run(lambda approve, emit: describe(targets, access))
+        targets = parse_targets(from_)
+        text = run(lambda approve, emit: generate_deployment_file(targets, access))
         _show_result(write(text, file, force=force), file, json=json, next="redkeep check, redkeep plan")
         return
     if not host or not mode:

@@ -26,7 +26,7 @@ def status(access: Access = FROM_OPTIONS, file: FileOption = DEFAULT_FILE, json:
     """
     spec = load_spec(file)
     if spec.adopted:
-        from redkeep.doctor.adopted import status_of
+        from redkeep.doctor.adoptedstatus import status_of
 
         access = with_adopted_password(access, spec, file)
         result = run(lambda approve, emit: status_of(spec, file, access, approve))

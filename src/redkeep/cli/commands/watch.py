@@ -149,11 +149,11 @@ def _watch_until_stopped(deployment: WatchedDeployment, page: StatusPage | None)
 
 def _external(target: str, spec: Spec, file: Path, access: Access) -> WatchedDeployment:
     """Returns the connection settings for a deployment that Redkeep did not create."""
-    from redkeep.doctor.check import targets_in
+    from redkeep.doctor.check import targets_of_file
     from redkeep.model.targets import parse_target
     from redkeep.watch.deployments import Alerts, WatchedDeployment
 
-    targets = (parse_target(target),) if target else targets_in(spec)
+    targets = (parse_target(target),) if target else targets_of_file(spec)
     access = replace(
         access, user=targets[0].user or access.user, password=targets[0].password or access.password
     )

@@ -115,7 +115,7 @@ async def _observe_managed(spec: Spec, file: Path, approve: Approve) -> Deployme
         nodes = [
             Node(n.name, n.announced, n.host, views.get(n.name, unasked)) for n in state.desired.all_nodes
         ]
-        shape = observed_shape(spec.name, nodes, hook=spec.crash_failover)
+        shape = observed_shape(spec.name, nodes, crash_failover=spec.crash_failover)
         return shape and replace(shape, mode=spec.mode)
 
 

@@ -10,7 +10,7 @@ from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Any
 
-from redkeep.doctor.figures.shape import DeploymentShape, Figure, Member, figure
+from redkeep.doctor.figures.shape import DeploymentShape, Figure, ServerSummary, figure
 from redkeep.model.checkup import number
 from redkeep.model.finding import listed
 from redkeep.planning.placing.placement import majority
@@ -72,7 +72,7 @@ def election(shape: DeploymentShape) -> Iterator[Figure]:
     yield from _election_time(shape)
 
 
-def _shard_election(shape: DeploymentShape, primary: Member) -> Iterator[Figure]:
+def _shard_election(shape: DeploymentShape, primary: ServerSummary) -> Iterator[Figure]:
     replicas = shape.replicas_of(primary)
     if not replicas:
         yield figure("election.nobody", shard=primary.shard + 1, primary=primary.name)
@@ -81,7 +81,7 @@ def _shard_election(shape: DeploymentShape, primary: Member) -> Iterator[Figure]
     # highest offset, then the lowest node ID (older versions: a random one).
     by_priority = shape.mode == "sentinel"
     candidates = sorted(
-        (r for r in replicas if not r.barred),
+        (r for r in replicas if not r.why_ineligible),
         key=lambda r: (r.priority if by_priority else 0, -(r.offset or 0), r.id),
     )
     if not candidates:
@@ -103,11 +103,11 @@ def _shard_election(shape: DeploymentShape, primary: Member) -> Iterator[Figure]
             wait="0" if shape.elects_at_once and place == 1 else f"{min_wait}-{min_wait + _RANDOM_MS}",
         )
     for replica in replicas:
-        if replica.barred:
-            yield figure("election.barred", node=replica.name, why=replica.barred)
+        if replica.why_ineligible:
+            yield figure("election.barred", node=replica.name, why=replica.why_ineligible)
 
 
-def _reason(shape: DeploymentShape, candidates: list[Member]) -> str:
+def _reason(shape: DeploymentShape, candidates: list[ServerSummary]) -> str:
     """Returns the criterion by which the first candidate wins."""
     if len(candidates) == 1:
         return "only"
@@ -133,7 +133,7 @@ def _election_time(shape: DeploymentShape) -> Iterator[Figure]:
         yield figure(
             "election.sentinel-time", timeout=timeout, quorum=must_agree, needed=needed, sentinels=voters
         )
-    if shape.hook:
+    if shape.crash_failover:
         yield figure(f"election.{shape.mode}-hook")
 
 

@@ -7,7 +7,7 @@ from bisect import bisect_right
 from collections import Counter
 from collections.abc import Iterator, Sequence
 
-from redkeep.doctor.figures.shape import DeploymentShape, Figure, Member, figure, percent
+from redkeep.doctor.figures.shape import DeploymentShape, Figure, ServerSummary, figure, percent
 from redkeep.model.slots import SLOTS, even_shares, key_slot
 from redkeep.model.values import Value
 from redkeep.planning.reshard import Shard, rebalance
@@ -109,7 +109,7 @@ def slots(shape: DeploymentShape) -> Iterator[Figure]:
     yield _added_shard(primaries)
 
 
-def _added_shard(primaries: list[Member]) -> Figure:
+def _added_shard(primaries: list[ServerSummary]) -> Figure:
     """Returns how much ``redkeep reshard --rebalance`` would move to a new shard, compared with modulo hashing."""
     shards = [Shard(m.name, m.slots) for m in primaries]
     moved = sum(m.count for m in rebalance([*shards, Shard("", ())]))

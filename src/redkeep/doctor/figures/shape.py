@@ -44,7 +44,7 @@ _PRIORITY = 100
 _CLUSTER_DEFAULT_MS, _SENTINEL_DEFAULT_MS = DETECTION_MS["patient"]
 
 
-class Member(Value):
+class ServerSummary(Value):
     """A server. ``offset`` and ``id`` are known only if it runs.
 
     ``id``: its node ID, or its run ID outside a Cluster. ``barred``: why it cannot be promoted, if that is so.
@@ -58,7 +58,7 @@ class Member(Value):
     offset: int | None = None
     priority: int = _PRIORITY
     id: str = ""
-    barred: str = ""
+    why_ineligible: str = ""
 
     @property
     def slot_count(self) -> int:
@@ -74,25 +74,25 @@ class DeploymentShape(Value):
     name: str
     mode: Literal["standalone", "sentinel", "cluster"]
     source: ShapeSource
-    members: tuple[Member, ...]
+    members: tuple[ServerSummary, ...]
     voters: Mapping[str, str]
     detection_ms: int
     quorum: int = 0
     elects_at_once: bool = False
-    hook: bool = False
+    crash_failover: bool = False
     settings: Mapping[str, str] = field(default_factory=dict)
 
     @property
-    def shards(self) -> tuple[tuple[Member, ...], ...]:
+    def shards(self) -> tuple[tuple[ServerSummary, ...], ...]:
         """The servers of each shard, its primary first."""
         ordered = sorted(self.members, key=lambda m: (m.shard, m.role != "primary", m.name))
         return tuple(tuple(members) for _, members in groupby(ordered, key=lambda m: m.shard))
 
     @property
-    def primaries(self) -> tuple[Member, ...]:
+    def primaries(self) -> tuple[ServerSummary, ...]:
         return tuple(m for shard in self.shards for m in shard if m.role == "primary")
 
-    def replicas_of(self, primary: Member) -> tuple[Member, ...]:
+    def replicas_of(self, primary: ServerSummary) -> tuple[ServerSummary, ...]:
         return tuple(m for m in self.members if m.shard == primary.shard and m.role == "replica")
 
 
@@ -100,8 +100,8 @@ def example() -> DeploymentShape:
     """Returns a Cluster of three shards with one replica each, on three hosts, with the default node timeout."""
     members = []
     for shard, slots in enumerate(even_shares(3)):
-        members.append(Member(f"{'ABC'[shard]}1", f"host-{shard + 1}", "primary", shard, (slots,)))
-        members.append(Member(f"{'ABC'[shard]}2", f"host-{(shard + 1) % 3 + 1}", "replica", shard))
+        members.append(ServerSummary(f"{'ABC'[shard]}1", f"host-{shard + 1}", "primary", shard, (slots,)))
+        members.append(ServerSummary(f"{'ABC'[shard]}2", f"host-{(shard + 1) % 3 + 1}", "replica", shard))
     voters = {m.name: m.host for m in members if m.role == "primary"}
     return DeploymentShape("", "cluster", "example", tuple(members), voters, _CLUSTER_DEFAULT_MS)
 
@@ -113,7 +113,7 @@ def planned_shape(spec: Spec, placement: Placement) -> DeploymentShape:
     for node in placement.servers:
         shard = node.shard or 0
         slots = (shares[shard],) if shares and node.initial_role == "primary" else ()
-        members.append(Member(node.name, node.host, node.initial_role, shard, slots))
+        members.append(ServerSummary(node.name, node.host, node.initial_role, shard, slots))
     voters = {m.name: m.host for m in members if m.role == "primary" and spec.mode == "cluster"}
     voters |= {n.name: n.host for n in placement.sentinels}
     return DeploymentShape(
@@ -124,7 +124,7 @@ def planned_shape(spec: Spec, placement: Placement) -> DeploymentShape:
         voters,
         spec.timing.detection_ms,
         quorum=spec.quorum,
-        hook=spec.crash_failover,
+        crash_failover=spec.crash_failover,
         settings={
             "appendonly": "yes" if spec.aof else "no",
             "appendfsync": spec.appendfsync,
@@ -133,7 +133,9 @@ def planned_shape(spec: Spec, placement: Placement) -> DeploymentShape:
     )
 
 
-def observed_shape(name: str, nodes: Sequence[Node], *, hook: bool = False) -> DeploymentShape | None:
+def observed_shape(
+    name: str, nodes: Sequence[Node], *, crash_failover: bool = False
+) -> DeploymentShape | None:
     """Returns the shape that the nodes report, or ``None`` if no server answers."""
     views = [(n, n.view) for n in nodes if isinstance(n.view, NodeView)]
     servers = [(n, v) for n, v in views if v.role != "sentinel"]
@@ -142,7 +144,7 @@ def observed_shape(name: str, nodes: Sequence[Node], *, hook: bool = False) -> D
     sentinels = [(n, v) for n, v in views if v.role == "sentinel"]
     in_cluster = any(v.cluster for _, v in servers)
     numbers = _shard_numbers(servers)
-    members = tuple(_member(n, v, numbers[n.name], in_cluster=in_cluster) for n, v in servers)
+    members = tuple(_summarize(n, v, numbers[n.name], in_cluster=in_cluster) for n, v in servers)
     monitored = [m for _, v in sentinels for m in v.monitored]
     voters = {n.name: n.host for n, _ in sentinels}
     # the longest timeout counts, because a majority must agree
@@ -159,7 +161,7 @@ def observed_shape(name: str, nodes: Sequence[Node], *, hook: bool = False) -> D
         max(timeouts, default=_SENTINEL_DEFAULT_MS),
         quorum=max((m.quorum for m in monitored), default=0),
         elects_at_once=all(v.engine.supports(Capability.ELECTS_AT_ONCE) for _, v in servers),
-        hook=hook,
+        crash_failover=crash_failover,
         settings=next((v.config for _, v in servers if v.role == "primary"), servers[0][1].config),
     )
 
@@ -184,8 +186,8 @@ def _shard_numbers(servers: Sequence[tuple[Node, NodeView]]) -> dict[str, int]:
     return numbers
 
 
-def _member(node: Node, view: NodeView, shard: int, *, in_cluster: bool) -> Member:
-    return Member(
+def _summarize(node: Node, view: NodeView, shard: int, *, in_cluster: bool) -> ServerSummary:
+    return ServerSummary(
         node.name,
         node.host,
         view.role,

@@ -8,16 +8,16 @@ from __future__ import annotations
 
 from redkeep.doctor.repairs.conditions import AddressListed, LinkUp
 from redkeep.doctor.repairs.repair import (
-    IN_SENTINELS_FILE,
+    SAVED_BY_SENTINEL,
     Repair,
     RepairInput,
     Repairs,
     ServerCommand,
     config_set,
 )
-from redkeep.doctor.rulehelpers.addresses import announcing_peers, reachable_address, serves_remote
+from redkeep.doctor.rulehelpers.addresses import announcing_peers, reachable_address, serves_other_hosts
 from redkeep.doctor.rulehelpers.clusterviews import Cluster, clusters
-from redkeep.doctor.rulehelpers.logins import login_of, refusal
+from redkeep.doctor.rulehelpers.logins import replication_login, why_login_refused
 from redkeep.doctor.rulehelpers.timeouts import node_timeout_ms
 from redkeep.model.checkup import Checkup, Node, number
 from redkeep.model.engine import Capability
@@ -30,11 +30,11 @@ from redkeep.observe.aliases import listed_address
 _RECONNECT: ServerCommand = ("CLIENT", "KILL", "TYPE", "master")
 
 
-def repair_replicas(case: RepairInput) -> Repairs:
+def repair_replicas(inputs: RepairInput) -> Repairs:
     """Repairs replica-announce-ip outside a Cluster. Includes primaries, which use it after a failover."""
-    for node, view in case.checkup.servers:
-        if view.cluster is None and (ip := reachable_address(case.checkup, node)):
-            yield from _replica(case.checkup, node, view, ip)
+    for node, view in inputs.checkup.servers:
+        if view.cluster is None and (ip := reachable_address(inputs.checkup, node)):
+            yield from _replica(inputs.checkup, node, view, ip)
 
 
 def _replica(checkup: Checkup, node: Node, view: NodeView, ip: str) -> Repairs:
@@ -43,11 +43,11 @@ def _replica(checkup: Checkup, node: Node, view: NodeView, ip: str) -> Repairs:
     if configured is None or port != node.address.port:
         return
     primary = checkup.primary_of(node) if view.role == "replica" else None
-    if primary and (login := login_of(node)) and refusal(primary, login):
+    if primary and (login := replication_login(node)) and why_login_refused(primary, login):
         return  # it could not authenticate again after a disconnect
     line = listed_address(checkup, primary, node) if primary else None
     announced = configured or (line.host if line else "")
-    commands, keeps = config_set(node, ("replica-announce-ip", ip))
+    commands, how_saved = config_set(node, ("replica-announce-ip", ip))
     if announced not in ("", ip) and is_unusable(checkup, Address(announced, port), node):
         undo, _ = config_set(node, ("replica-announce-ip", configured))
         sentinels = dict.fromkeys(
@@ -60,27 +60,31 @@ def _replica(checkup: Checkup, node: Node, view: NodeView, ip: str) -> Repairs:
             node.name,
             f"announce {ip} instead of {announced}, which others cannot use",
             (*commands, _RECONNECT) if primary else commands,
-            keeps,
-            settled=LinkUp(node.name, primary.name, Address(ip, port), tuple(sentinels)) if primary else None,
+            how_saved,
+            confirmation=LinkUp(node.name, primary.name, Address(ip, port), tuple(sentinels))
+            if primary
+            else None,
             undo=(*undo, _RECONNECT) if primary else undo,
         )
     elif announcing_peers(checkup, node):
         why = f"announce {ip} as its replica address, as the others do"
-        yield Repair("announce-differs", node.name, why, commands, keeps)
+        yield Repair("announce-differs", node.name, why, commands, how_saved)
     elif configured and view.link_up and primary and primary.live_view:
         wanted = Address(configured, port)
         if wanted not in [replica.address for replica in primary.live_view.replicas]:
-            why, keeps = (
+            why, how_saved = (
                 f"reconnect to {primary.name} and announce {configured}",
                 "the setting is already in place",
             )
-            settled = LinkUp(node.name, primary.name, wanted)
-            yield Repair("announce-differs", node.name, why, (_RECONNECT,), keeps, settled=settled)
+            confirmation = LinkUp(node.name, primary.name, wanted)
+            yield Repair(
+                "announce-differs", node.name, why, (_RECONNECT,), how_saved, confirmation=confirmation
+            )
 
 
-def repair_sentinels(case: RepairInput) -> Repairs:
+def repair_sentinels(inputs: RepairInput) -> Repairs:
     """Repairs Sentinels that announce an unusable address. SENTINEL CONFIG SET exists since 6.2."""
-    checkup = case.checkup
+    checkup = inputs.checkup
     for node, view in checkup.sentinels:
         ip = reachable_address(checkup, node)
         if not ip or not view.engine.supports(Capability.SENTINEL_HOSTNAMES):
@@ -97,24 +101,24 @@ def repair_sentinels(case: RepairInput) -> Repairs:
             node.name,
             f"announce {ip} instead of {bad.host}, which other nodes cannot use",
             (("SENTINEL", "CONFIG", "SET", "announce-ip", ip),),
-            IN_SENTINELS_FILE,
-            settled=AddressListed(Address(ip, bad.port), listing) if listing else None,
+            SAVED_BY_SENTINEL,
+            confirmation=AddressListed(Address(ip, bad.port), listing) if listing else None,
         )
 
 
-def repair_cluster_nodes(case: RepairInput) -> Repairs:
+def repair_cluster_nodes(inputs: RepairInput) -> Repairs:
     """Repairs the addresses of Cluster nodes, but only if every node answered, so that its address is known to work."""
-    for cluster in clusters(case.checkup):
+    for cluster in clusters(inputs.checkup):
         real_ids = {line.id for line in cluster.distinct_lines if not line.flags & {"noaddr", "handshake"}}
-        if real_ids - cluster.ids.keys():
+        if real_ids - cluster.members_by_id.keys():
             continue
-        for node_id, nodes in cluster.ids.items():
-            if len(nodes) == 1 and (ip := reachable_address(case.checkup, nodes[0])):
-                yield from _cluster_node(case.checkup, cluster, node_id, ip)
+        for node_id, nodes in cluster.members_by_id.items():
+            if len(nodes) == 1 and (ip := reachable_address(inputs.checkup, nodes[0])):
+                yield from _cluster_node(inputs.checkup, cluster, node_id, ip)
 
 
 def _cluster_node(checkup: Checkup, cluster: Cluster, node_id: str, ip: str) -> Repairs:
-    node = cluster.ids[node_id][0]
+    node = cluster.members_by_id[node_id][0]
     announced = {
         a.address
         for a in advertised_addresses(checkup)
@@ -132,7 +136,7 @@ def _cluster_node(checkup: Checkup, cluster: Cluster, node_id: str, ip: str) -> 
     before = node.setting(setting)
     if before is None or before == ip:
         return
-    commands, keeps = config_set(node, (setting, ip))
+    commands, how_saved = config_set(node, (setting, ip))
     undo, _ = config_set(node, (setting, before))
     others = tuple(n.name for n, _ in cluster.members if n is not node)
     yield Repair(
@@ -140,19 +144,19 @@ def _cluster_node(checkup: Checkup, cluster: Cluster, node_id: str, ip: str) -> 
         node.name,
         f"advertise {ip} instead of {bad.host}, which clients cannot use",
         commands,
-        keeps,
+        how_saved,
         stage="settings" if client_only else "in-turn",
-        settled=AddressListed(Address(ip, bad.port), others) if others else None,
+        confirmation=AddressListed(Address(ip, bad.port), others) if others else None,
         undo=undo,
         # the bus uses this address, too: after the node timeout, the others would regard the node as down
-        within=None if client_only else node_timeout_ms(node) / 1000,
+        timeout_s=None if client_only else node_timeout_ms(node) / 1000,
     )
 
 
 def is_unusable(checkup: Checkup, address: Address, owner: Node) -> bool:
     """Whether the address fails to reach its owner from at least one vantage point."""
     if is_loopback(address.host):
-        return serves_remote(checkup)
+        return serves_other_hosts(checkup)
     for vantage in checkup.vantages.values():
         visit = vantage.visits.get(address)
         if visit is None or visit.outcome == "untried":

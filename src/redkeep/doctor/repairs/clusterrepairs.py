@@ -2,20 +2,20 @@
 
 from __future__ import annotations
 
-from redkeep.doctor.repairs.repair import IN_NODES_CONF, Repair, RepairInput, Repairs, ServerCommand
+from redkeep.doctor.repairs.repair import SAVED_IN_NODES_CONF, Repair, RepairInput, Repairs, ServerCommand
 from redkeep.doctor.rulehelpers.clusterviews import Cluster
 from redkeep.doctor.rulehelpers.dataloss import forget_risk
 from redkeep.model.checkup import Node
 
 
-def cancel_move(cluster: Cluster, target: Node, slot: int, case: RepairInput) -> Repairs:
+def cancel_move(cluster: Cluster, target: Node, slot: int, inputs: RepairInput) -> Repairs:
     """Cancels the import of a slot, first on the source, then on the target. Only if the target has no key in it."""
     if target.cluster is None or target.details.open_slot_keys.get(slot) != 0:
         return
     target_id, source_id = target.cluster.my_id, target.cluster.me.importing[slot]
-    if len(cluster.ids.get(source_id, [])) != 1 or len(cluster.ids[target_id]) != 1:
+    if len(cluster.members_by_id.get(source_id, [])) != 1 or len(cluster.members_by_id[target_id]) != 1:
         return
-    source = cluster.ids[source_id][0]
+    source = cluster.members_by_id[source_id][0]
     if source.cluster is None:
         return
     lines = [view.by_id(source_id) for view in (source.cluster, target.cluster)]
@@ -28,21 +28,29 @@ def cancel_move(cluster: Cluster, target: Node, slot: int, case: RepairInput) ->
     count: ServerCommand = ("CLUSTER", "COUNTKEYSINSLOT", str(slot))
     why = f"slot {slot} stays with {source.name}: {target.name} has no keys in this slot"
     if migrating_to is not None:
-        guards = ((count, str(keys)),)
-        yield Repair("slots-open", source.name, why, stable, IN_NODES_CONF, stage="slots", guards=guards)
-    yield Repair("slots-open", target.name, why, stable, IN_NODES_CONF, guards=((count, "0"),))
+        preconditions = ((count, str(keys)),)
+        yield Repair(
+            "slots-open",
+            source.name,
+            why,
+            stable,
+            SAVED_IN_NODES_CONF,
+            stage="slots",
+            preconditions=preconditions,
+        )
+    yield Repair("slots-open", target.name, why, stable, SAVED_IN_NODES_CONF, preconditions=((count, "0"),))
 
 
-def forget_node(cluster: Cluster, node_id: str, case: RepairInput) -> Repairs:
+def forget_node(cluster: Cluster, node_id: str, inputs: RepairInput) -> Repairs:
     """Makes all nodes forget a node that owns no slots.
 
     The node must have no address, or be marked as failed and be listed by only some nodes.
     """
     # a running node that this check cannot reach would spread the entry again by gossip
-    unasked = [line for line in cluster.distinct_lines if line.id not in cluster.ids]
+    unasked = [line for line in cluster.distinct_lines if line.id not in cluster.members_by_id]
     if not all(line.flags & {"handshake", "noaddr", "fail"} for line in unasked):
         return
-    lines = cluster.lines[node_id]
+    lines = cluster.lines_by_id[node_id]
     gone = {"noaddr", "fail"} if len(lines) < len(cluster.members) else {"noaddr"}
     if all(line.flags & gone and "handshake" not in line.flags for _, line in lines) and not forget_risk(
         cluster, node_id
@@ -50,4 +58,4 @@ def forget_node(cluster: Cluster, node_id: str, case: RepairInput) -> Repairs:
         command: ServerCommand = ("CLUSTER", "FORGET", node_id)
         why = f"make all nodes forget {node_id[:12]}, which is gone"
         for node, _ in lines:
-            yield Repair("node-stale", node.name, why, (command,), IN_NODES_CONF, stage="remove")
+            yield Repair("node-stale", node.name, why, (command,), SAVED_IN_NODES_CONF, stage="remove")

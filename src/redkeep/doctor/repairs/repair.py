@@ -9,7 +9,7 @@ from typing import Literal
 
 from redkeep.doctor.repairs.conditions import Condition
 from redkeep.doctor.rulehelpers.addresses import parse_ip
-from redkeep.doctor.rulehelpers.logins import ReplicaLogin, login_of, sentinel_setting
+from redkeep.doctor.rulehelpers.logins import ReplicaLogin, replication_login, sentinel_setting
 from redkeep.model.checkup import Checkup, Node
 from redkeep.model.finding import Finding
 from redkeep.model.plan import Step
@@ -49,25 +49,28 @@ class Repair(Value):
     node: str
     why: str
     commands: tuple[ServerCommand, ...]
-    keeps: str
+    how_saved: str
     stage: str = "settings"
-    guards: tuple[tuple[ServerCommand, str], ...] = ()
-    settled: Condition | None = None
+    preconditions: tuple[tuple[ServerCommand, str], ...] = ()
+    confirmation: Condition | None = None
     undo: tuple[ServerCommand, ...] = ()
     #: shorter timeout for ``settled``, in seconds
-    within: float | None = None
+    timeout_s: float | None = None
 
     @property
-    def shown(self) -> str:
+    def commands_text(self) -> str:
         """The commands, with passwords hidden."""
         return "; ".join(" ".join(str(word) or '""' for word in command) for command in self.commands)
 
     @property
-    def sensitive(self) -> bool:
+    def contains_password(self) -> bool:
         return any(isinstance(word, Secret) for command in (*self.commands, *self.undo) for word in command)
 
-    def step(self, case: RepairInput) -> Step:
-        host, args = case.checkup.by_name[self.node].host, {"rule": self.rule, "commands": self.shown}
+    def step(self, inputs: RepairInput) -> Step:
+        host, args = (
+            inputs.checkup.by_name[self.node].host,
+            {"rule": self.rule, "commands": self.commands_text},
+        )
         return Step(self.stage, "repair", host, self.node, why=f"{self.rule}: {self.why}", args=args)
 
 
@@ -129,12 +132,12 @@ class RepairInput(Value):
             return ""
         if secret.source == "file":
             return sentinel_setting(node, "auth-pass", secret.name) or ""
-        login = login_of(node)
+        login = replication_login(node)
         return login.password if login else ""
 
 
-IN_SENTINELS_FILE = "the Sentinel keeps it in its own file"
-IN_NODES_CONF = "the node keeps it in its nodes.conf"
+SAVED_BY_SENTINEL = "the Sentinel keeps it in its own file"
+SAVED_IN_NODES_CONF = "the node keeps it in its nodes.conf"
 
 
 def config_set(node: Node, *pairs: tuple[str, Word]) -> tuple[tuple[ServerCommand, ...], str]:
@@ -142,28 +145,28 @@ def config_set(node: Node, *pairs: tuple[str, Word]) -> tuple[tuple[ServerComman
     commands: tuple[ServerCommand, ...] = tuple(("CONFIG", "SET", name, value) for name, value in pairs)
     if file := node.info.get("config_file"):
         return (*commands, ("CONFIG", "REWRITE")), f"CONFIG REWRITE writes it into {file}"
-    keeps = "until the next restart only: the server has no configuration file, so add the setting to its start command"
-    return commands, keeps
+    how_saved = "until the next restart only: the server has no configuration file, so add the setting to its start command"
+    return commands, how_saved
 
 
 Repairs = Iterator[Repair]
 
 
-class MachineRepair(Value):
+class HostRepair(Value):
     """Like ``Repair``, but a script that runs as root on the host named ``node``."""
 
     rule: str
     node: str
     why: str
-    shown: str
+    commands_text: str
     #: the SSH login that the user gave; empty for this machine
     login: str = ""
-    keeps: str = "a file in /etc sets it again at every boot"
+    how_saved: str = "a file in /etc sets it again at every boot"
 
     @property
     def script(self) -> str:
-        return f"set -e; {self.shown}"
+        return f"set -e; {self.commands_text}"
 
-    def step(self, case: RepairInput) -> Step:
-        args = {"rule": self.rule, "commands": self.shown}
+    def step(self, inputs: RepairInput) -> Step:
+        args = {"rule": self.rule, "commands": self.commands_text}
         return Step("host", "repair-machine", self.node, why=f"{self.rule}: {self.why}", args=args)

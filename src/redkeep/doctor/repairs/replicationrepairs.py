@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from redkeep.doctor.repairs.conditions import LinkUp
 from redkeep.doctor.repairs.repair import (
-    IN_SENTINELS_FILE,
+    SAVED_BY_SENTINEL,
     Repair,
     RepairInput,
     Repairs,
@@ -12,63 +12,67 @@ from redkeep.doctor.repairs.repair import (
     ServerCommand,
     config_set,
 )
-from redkeep.doctor.rulehelpers.logins import RefusedSentinel, login_of, refusal
-from redkeep.doctor.rulehelpers.settingdifferences import differences
+from redkeep.doctor.rulehelpers.logins import RefusedSentinel, replication_login, why_login_refused
+from redkeep.doctor.rulehelpers.settingdifferences import setting_differences
 from redkeep.model.checkup import Node
 
 
-def log_in_to_next_primary(primary: Node, case: RepairInput) -> Repairs:
-    replicas = [node for node, _ in case.checkup.replicas_of(primary)]
-    if change := _change_login(case, primary, replicas, accepted_by=replicas):
+def log_in_to_next_primary(primary: Node, inputs: RepairInput) -> Repairs:
+    replicas = [node for node, _ in inputs.checkup.replicas_of(primary)]
+    if change := _change_login(inputs, primary, replicas, accepted_by=replicas):
         why = "let it log in to the next primary, with the login that its replicas use"
         yield Repair("primary-cannot-rejoin", primary.name, why, *change)
 
 
-def log_in_to_primary(replica: Node, primary: Node, case: RepairInput) -> Repairs:
-    replicas = [node for node, _ in case.checkup.replicas_of(primary)]
-    if change := _change_login(case, replica, replicas, accepted_by=[primary]):
-        settled = None if replica.cluster else LinkUp(replica.name, primary.name)
+def log_in_to_primary(replica: Node, primary: Node, inputs: RepairInput) -> Repairs:
+    replicas = [node for node, _ in inputs.checkup.replicas_of(primary)]
+    if change := _change_login(inputs, replica, replicas, accepted_by=[primary]):
+        confirmation = None if replica.cluster else LinkUp(replica.name, primary.name)
         why = f"let it log in to its primary {primary.name}"
-        yield Repair("replication-auth", replica.name, why, *change, settled=settled)
+        yield Repair("replication-auth", replica.name, why, *change, confirmation=confirmation)
 
 
 def _change_login(
-    case: RepairInput, node: Node, replicas: list[Node], accepted_by: list[Node]
+    inputs: RepairInput, node: Node, replicas: list[Node], accepted_by: list[Node]
 ) -> tuple[tuple[ServerCommand, ...], str] | None:
     """Gives the node a login that the servers in ``accepted_by`` accept: a replica's login, or else the user's login."""
-    current = login_of(node)
+    current = replication_login(node)
     # if no server refuses the current login, it works or the servers' users are unknown: no other login can be verified
-    if current is None or not any(refusal(s, current) for s in accepted_by) or not case.trusts(node):
+    if (
+        current is None
+        or not any(why_login_refused(s, current) for s in accepted_by)
+        or not inputs.trusts(node)
+    ):
         return None
-    candidates = [(Secret("setting", replica.name), login_of(replica)) for replica in replicas]
-    for secret, login in [*candidates, (Secret("given"), case.given)]:
-        if login and login.password and not any(refusal(server, login) for server in accepted_by):
+    candidates = [(Secret("setting", replica.name), replication_login(replica)) for replica in replicas]
+    for secret, login in [*candidates, (Secret("given"), inputs.given)]:
+        if login and login.password and not any(why_login_refused(server, login) for server in accepted_by):
             user = [] if login.user == current.user else [("masteruser", login.user)]
             return config_set(node, *user, ("masterauth", secret))
     return None
 
 
-def log_in_sentinel(refused: RefusedSentinel, case: RepairInput) -> Repairs:
-    if case.given_password_fits(refused.server) and case.trusts(refused.sentinel):
+def log_in_sentinel(refused: RefusedSentinel, inputs: RepairInput) -> Repairs:
+    if inputs.given_password_fits(refused.server) and inputs.trusts(refused.sentinel):
         command: ServerCommand = ("SENTINEL", "SET", refused.name, "auth-pass", Secret("given"))
         why = f"let it log in to the servers of {refused.name}"
-        yield Repair("replication-auth", refused.sentinel.name, why, (command,), IN_SENTINELS_FILE)
+        yield Repair("replication-auth", refused.sentinel.name, why, (command,), SAVED_BY_SENTINEL)
 
 
-def save_replicaof(node: Node, case: RepairInput) -> Repairs:
+def save_replicaof(node: Node, inputs: RepairInput) -> Repairs:
     """Runs CONFIG REWRITE if the primary is trusted.
 
     That command saves all settings, so it runs only if no other setting differs from the configuration file.
     """
-    view, primary = node.live_view, case.checkup.primary_of(node)
+    view, primary = node.live_view, inputs.checkup.primary_of(node)
     if (
         view
         and view.link_up
         and node.process
         and primary
-        and case.trusts(primary)
-        and not any(differences(node))
+        and inputs.trusts(primary)
+        and not any(setting_differences(node))
     ):
         why = f"keep it a replica of {view.primary} after a restart"
-        keeps = f"CONFIG REWRITE writes it into {node.process.config_file}"
-        yield Repair("replication-not-persisted", node.name, why, (("CONFIG", "REWRITE"),), keeps)
+        how_saved = f"CONFIG REWRITE writes it into {node.process.config_file}"
+        yield Repair("replication-not-persisted", node.name, why, (("CONFIG", "REWRITE"),), how_saved)

@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-from redkeep.doctor.repairs.announce import is_unusable, rule_for_address
+from redkeep.doctor.repairs.addressrepairs import is_unusable, rule_for_address
 from redkeep.doctor.repairs.conditions import DOWN, SentinelReady
 from redkeep.doctor.repairs.repair import (
-    IN_SENTINELS_FILE,
+    SAVED_BY_SENTINEL,
     Repair,
     RepairInput,
     Repairs,
@@ -29,9 +29,9 @@ _MAX_HELLO_AGE_MS = 10_000
 _SCRIPTS = ("notification-script", "client-reconfig-script")
 
 
-def reset_sentinel(node: Node, entry: SentinelEntry, case: RepairInput) -> Repairs:
+def reset_sentinel(node: Node, entry: SentinelEntry, inputs: RepairInput) -> Repairs:
     """Makes the Sentinel drop its stale peers. After SENTINEL RESET, the Sentinel finds the running peers again."""
-    checkup, primary = case.checkup, _primary(case.checkup, entry)
+    checkup, primary = inputs.checkup, _primary(inputs.checkup, entry)
     if primary is None or set(entry.name) & _GLOB_CHARACTERS or reset_risk(checkup, entry):
         return
     stale = [peer for _, peer, _ in stale_peers(checkup, entry)]
@@ -42,9 +42,9 @@ def reset_sentinel(node: Node, entry: SentinelEntry, case: RepairInput) -> Repai
             node.name,
             f"forget {', '.join(sorted(gone))} and rediscover the running nodes",
             (("SENTINEL", "RESET", entry.name),),
-            IN_SENTINELS_FILE,
+            SAVED_BY_SENTINEL,
             stage="in-turn",
-            settled=SentinelReady(node.name, entry.name, _online_replicas(primary), len(alive)),
+            confirmation=SentinelReady(node.name, entry.name, _online_replicas(primary), len(alive)),
         )
 
 
@@ -72,11 +72,11 @@ def _online_replicas(primary: Node) -> int:
     return len({line.address for line in lines if line.state == "online"})
 
 
-def set_quorum(rule: str, group: SentinelGroup, nodes: list[Node], case: RepairInput) -> Repairs:
+def set_quorum(rule: str, group: SentinelGroup, nodes: list[Node], inputs: RepairInput) -> Repairs:
     """Sets the quorum if the number of Sentinels is certain: all of them answered, and no entry is stale."""
-    checkup = case.checkup
+    checkup = inputs.checkup
     servers = {str(checkup.at(a)) for _, e in group.entries for a in (e.address, *e.replicas)}
-    if case.named and not {str(checkup.at(a)) for a in case.named} & (servers | group.voters.keys()):
+    if inputs.named and not {str(checkup.at(a)) for a in inputs.named} & (servers | group.voters.keys()):
         return  # the user named no Sentinel and no server of this group
     # a smaller number may be incomplete: a new Sentinel has not discovered the others yet
     if group.down or len(group.voters) < MIN_SENTINELS:
@@ -86,7 +86,7 @@ def set_quorum(rule: str, group: SentinelGroup, nodes: list[Node], case: RepairI
     command: ServerCommand = ("SENTINEL", "SET", group.name, "quorum", str(group.majority))
     why = f"{group.majority} of {len(group.voters)} Sentinels must agree"
     for node in nodes:
-        yield Repair(rule, node.name, why, (command,), IN_SENTINELS_FILE)
+        yield Repair(rule, node.name, why, (command,), SAVED_BY_SENTINEL)
 
 
 def _awaits_reset(checkup: Checkup, entry: SentinelEntry) -> bool:
@@ -100,9 +100,9 @@ def _awaits_reset(checkup: Checkup, entry: SentinelEntry) -> bool:
     )
 
 
-def monitor_usable_address(case: RepairInput) -> Repairs:
+def monitor_usable_address(inputs: RepairInput) -> Repairs:
     """Repairs Sentinels that monitor a primary at an unusable address, which they pass on to clients."""
-    checkup = case.checkup
+    checkup = inputs.checkup
     # a Sentinel that never reached its primary does not know its run ID
     primaries = [node for node, view in checkup.primaries if not view.cluster]
     only_primary = primaries[0] if len(primaries) == 1 else None
@@ -110,7 +110,7 @@ def monitor_usable_address(case: RepairInput) -> Repairs:
         primary = _primary(checkup, entry) or only_primary
         if primary is None or not is_unusable(checkup, entry.address, primary):
             continue
-        ip, login = reachable_address(checkup, primary), _sentinel_login(case, node, entry, primary)
+        ip, login = reachable_address(checkup, primary), _sentinel_login(inputs, node, entry, primary)
         if not ip or login is None or not _can_monitor_again(checkup, node, entry):
             continue
         correct = Address(ip, primary.address.port)
@@ -123,9 +123,9 @@ def monitor_usable_address(case: RepairInput) -> Repairs:
             node.name,
             f"watch {correct} instead of {entry.address}, and advertise it to clients",
             _monitor_again(entry, correct, login),
-            IN_SENTINELS_FILE,
+            SAVED_BY_SENTINEL,
             stage="in-turn",
-            settled=SentinelReady(node.name, entry.name, _online_replicas(primary), peers),
+            confirmation=SentinelReady(node.name, entry.name, _online_replicas(primary), peers),
             undo=_monitor_again(entry, entry.address, login),
         )
 
@@ -144,23 +144,23 @@ def _can_monitor_again(checkup: Checkup, node: Node, entry: SentinelEntry) -> bo
 
 
 def _sentinel_login(
-    case: RepairInput, node: Node, entry: SentinelEntry, primary: Node
+    inputs: RepairInput, node: Node, entry: SentinelEntry, primary: Node
 ) -> dict[str, Word] | None:
     """Returns the settings that restore the Sentinel's login after SENTINEL REMOVE, or ``None`` if unknown."""
     password = sentinel_setting(node, "auth-pass", entry.name)
     if password is None:  # its file is unreadable
-        visit = case.checkup.visit(primary)
+        visit = inputs.checkup.visit(primary)
         if visit and visit.allows_anonymous:
             return {}
         return (
             {"auth-pass": Secret("given")}
-            if case.given_password_fits(primary) and case.trusts(node)
+            if inputs.given_password_fits(primary) and inputs.trusts(node)
             else None
         )
     user = sentinel_setting(node, "auth-user", entry.name)
     if not password:
         return {} if user == "" else None
-    if user is None or not case.trusts(node):
+    if user is None or not inputs.trusts(node):
         return None
     secret = Secret("file", node.name, entry.name)
     return {"auth-user": user, "auth-pass": secret} if user else {"auth-pass": secret}

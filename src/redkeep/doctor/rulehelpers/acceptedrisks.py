@@ -7,7 +7,11 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from redkeep.doctor.rulehelpers.timeouts import CLUSTER_MIN_MS, SENTINEL_MIN_MS, SLOW_MS
+from redkeep.doctor.rulehelpers.timeouts import (
+    MAX_DETECTION_MS,
+    MIN_CLUSTER_DETECTION_MS,
+    MIN_SENTINEL_DETECTION_MS,
+)
 
 if TYPE_CHECKING:
     from redkeep.model.deploymentfile.spec import Spec
@@ -22,7 +26,7 @@ def accepted_reason(rule: str, spec: Spec | None) -> str:
     one_host = f"{file} has one host" if len(spec.hosts) == 1 else risk
     one_zone = f"{file} has one zone" if len({host.zone for host in spec.hosts}) == 1 else risk
     failover, detection_ms = f"{file} says failover: {spec.failover}", spec.timing.detection_ms
-    shortest_ms = CLUSTER_MIN_MS if spec.mode == "cluster" else SENTINEL_MIN_MS
+    shortest_ms = MIN_CLUSTER_DETECTION_MS if spec.mode == "cluster" else MIN_SENTINEL_DETECTION_MS
     in_memory = f"{file} says persistence: none" if not (spec.rdb or spec.aof) else ""
     no_password = f"{file} says auth: none, with allow_from" if spec.auth == "none" else ""
     limited = f"{file} limits who may connect (allow_from)" if spec.allow_from else risk
@@ -36,7 +40,7 @@ def accepted_reason(rule: str, spec: Spec | None) -> str:
         "zone-majority": one_zone,
         "sentinels-too-few": one_host,
         "no-replica": f"{file} says replicas: 0" if spec.replicas == 0 else "",
-        "failover-slow": failover if detection_ms > SLOW_MS else "",
+        "failover-slow": failover if detection_ms > MAX_DETECTION_MS else "",
         "failover-hair-trigger": failover if detection_ms < shortest_ms else "",
         "empty-restart-wipe": in_memory,
         "restart-rollback": in_memory,

@@ -30,13 +30,13 @@ class AclUser(Value):
     selectors: tuple[tuple[str, ...], ...] = ()
 
 
-def users(lines: Iterable[str]) -> tuple[AclUser, ...]:
+def parse_acl_list(lines: Iterable[str]) -> tuple[AclUser, ...]:
     """Parses ACL LIST. Cached, because the servers of a deployment mostly have the same users."""
-    return _users(tuple(lines))
+    return _parse_cached(tuple(lines))
 
 
 @lru_cache(maxsize=64)
-def _users(lines: tuple[str, ...]) -> tuple[AclUser, ...]:
+def _parse_cached(lines: tuple[str, ...]) -> tuple[AclUser, ...]:
     return tuple(
         _parse_user(words) for line in lines if len(words := line.split()) > 1 and words[0] == "user"
     )
@@ -67,13 +67,13 @@ def _command_rules(words: Iterable[str]) -> tuple[str, ...]:
     return tuple(word for word in normalized if word[:1] in ("+", "-"))
 
 
-def harmless(user: AclUser) -> bool:
+def is_harmless(user: AclUser) -> bool:
     """Whether the user can only run commands that reveal no data and change nothing."""
     return all(allowed(rules) <= _HARMLESS for rules in (user.rules, *user.selectors))
 
 
 @lru_cache(maxsize=1024)
-def permitted(user: AclUser, command: str) -> bool:
+def may_run(user: AclUser, command: str) -> bool:
     """Whether any of the user's rule sets allows the whole command, or ``command|subcommand``."""
     parts = {name for name in commands_in(command) if "|" in name and not name.endswith("|help")} or {command}
     return any(parts <= allowed(rules) for rules in (user.rules, *user.selectors))

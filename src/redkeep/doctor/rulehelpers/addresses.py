@@ -11,7 +11,7 @@ from redkeep.observe.advertised import advertised_addresses
 _WILDCARDS = ("*", "0.0.0.0", "::", "::*")
 
 
-def serves_remote(checkup: Checkup) -> bool:
+def serves_other_hosts(checkup: Checkup) -> bool:
     """Whether any node was reached at, announces, or listens on an address that other machines can use."""
     if any(not is_loopback(checkup.ip_of(n)) for n in checkup.nodes):
         return True
@@ -21,12 +21,12 @@ def serves_remote(checkup: Checkup) -> bool:
         visit = checkup.visit(node)
         # protected mode refuses clients on other hosts only if the server needs no password
         accepts_remote = (visit and not visit.allows_anonymous) or node.setting("protected-mode") == "no"
-        if accepts_remote and listens_to_others(node):
+        if accepts_remote and listens_beyond_loopback(node):
             return True
     return False
 
 
-def listens_to_others(node: Node) -> bool:
+def listens_beyond_loopback(node: Node) -> bool:
     return any(address in _WILDCARDS or not is_loopback(address) for address in _bind_addresses(node))
 
 
@@ -38,7 +38,7 @@ def listen_setting(node: Node, name: str) -> str | None:
     return (default, *node.file_values(name))[-1]
 
 
-def listens_to_all(node: Node) -> bool:
+def listens_on_all_addresses(node: Node) -> bool:
     return any(address in _WILDCARDS for address in _bind_addresses(node))
 
 
@@ -72,6 +72,6 @@ def reachable_address(checkup: Checkup, node: Node) -> str:
     return "" if blocked or node.live_view is None or is_loopback(ip) else ip
 
 
-def at_address(node: Node) -> str:
+def address_suffix(node: Node) -> str:
     """Returns " at ADDRESS", unless the node's name is its address."""
     return "" if node.name == str(node.address) else f" at {node.address}"

@@ -15,43 +15,43 @@ from redkeep.model.finding import Command, listed
 from redkeep.model.topology import Address
 
 
-def cluster_tool(checkup: Checkup, node: Node) -> str:
+def cluster_cli_prefix(checkup: Checkup, node: Node) -> str:
     return shlex.join(("redis-cli", *tls_options(checkup, node), *user_option(checkup, node), "--cluster"))
 
 
 def cluster_cli(checkup: Checkup, node: Node, verb: str, *words: str) -> Command:
     """Returns a ``redis-cli --cluster`` command that starts from this node."""
-    return Command(f"{cluster_tool(checkup, node)} {shlex.join((verb, str(node.address), *words))}")
+    return Command(f"{cluster_cli_prefix(checkup, node)} {shlex.join((verb, str(node.address), *words))}")
 
 
-def forget_everywhere(checkup: Checkup, node: Node, ids: Iterable[str]) -> list[Command]:
+def forget_commands(checkup: Checkup, node: Node, ids: Iterable[str]) -> list[Command]:
     return [cluster_cli(checkup, node, "call", "CLUSTER", "FORGET", node_id) for node_id in ids]
 
 
-def meet(checkup: Checkup, cluster: Cluster, node: Node, other: str) -> Command:
+def meet_command(checkup: Checkup, cluster: Cluster, node: Node, other: str) -> Command:
     """Returns the CLUSTER MEET that introduces ``other`` to ``node``. It uses the IP address that the Cluster lists."""
-    peer = cluster.ids[other][0]
-    own = next(line for owner, line in cluster.lines[other] if owner is peer)
+    peer = cluster.members_by_id[other][0]
+    own = next(line for owner, line in cluster.lines_by_id[other] if owner is peer)
     host = next(
-        (line.address.host for _, line in cluster.lines[other] if line.address.host), peer.address.host
+        (line.address.host for _, line in cluster.lines_by_id[other] if line.address.host), peer.address.host
     )
     return cli(checkup, node, "CLUSTER", "MEET", host, str(own.address.port), str(own.bus_port))
 
 
 def orphaned_replicas(cluster: Cluster) -> list[Address]:
     """Returns the replicas that are down and whose primary was forgotten, if some slots have no owner."""
-    if not all("" in slot_map.owners for slot_map in cluster.maps):
+    if not all("" in slot_map.owners for slot_map in cluster.slot_maps):
         return []
-    down = [lines[0][0] for i, lines in cluster.entries.items() if i not in cluster.ids]
-    return [n.address for n in down if "slave" in n.flags and n.primary_id not in cluster.entries]
+    down = [lines[0][0] for i, lines in cluster.reports_by_id.items() if i not in cluster.members_by_id]
+    return [n.address for n in down if "slave" in n.flags and n.primary_id not in cluster.reports_by_id]
 
 
-def cover_fix(checkup: Checkup, cluster: Cluster) -> Fix:
+def uncovered_slots_fix(checkup: Checkup, cluster: Cluster) -> Fix:
     """``--cluster fix`` gives a slot to the primary that has its keys. It does not look for keys on other servers."""
     if len(clusters(checkup)) > 1:
         return "first check which nodes belong together (see foreign-node): they may have the keys of these slots"
     first = cluster.first_node
-    if len(cluster.entries) == 1:
+    if len(cluster.reports_by_id) == 1:
         return (
             "this server lists no other node, so it may have lost its nodes.conf. Do not assign the slots: other "
             "shards may own them. Check it together with a node of its Cluster:",
@@ -59,19 +59,25 @@ def cover_fix(checkup: Checkup, cluster: Cluster) -> Fix:
             "If it is meant to be the only node:",
             explain_command("slots-uncovered"),
         )
-    down = [line.id for line in cluster.distinct_lines if line.id not in cluster.ids and line.is_primary]
+    down = [
+        line.id for line in cluster.distinct_lines if line.id not in cluster.members_by_id and line.is_primary
+    ]
     if replicas := [n for i in down if (n := newest_replica(cluster, i))]:
         return f"{overwrite_warning(replicas)}. First save that data:", explain_command("host-down")
     if down:
         return (
-            f"first start {listed(cluster.name(i) for i in down)}, which may have the keys of these slots. If the slots get "
-            "a new owner first, the old owner deletes these keys when it returns"
+            f"first start {listed(cluster.name_of(i) for i in down)}, which may have the keys of these slots. "
+            "If the slots get a new owner first, the old owner deletes these keys when it returns"
         )
     # servers with keys that are neither a primary here nor the replica of one
     servers_with_keys = []
     for node, view in checkup.servers:
         primary_id = (view.cluster.me.primary_id or view.cluster.my_id) if view.cluster else ""
-        if primary_id and view.keys and (node.name not in cluster.names or primary_id not in cluster.ids):
+        if (
+            primary_id
+            and view.keys
+            and (node.name not in cluster.member_names or primary_id not in cluster.members_by_id)
+        ):
             servers_with_keys.append(f"{node} ({view.keys} keys)")
     if servers_with_keys:
         return (
@@ -93,7 +99,7 @@ def newest_replica(cluster: Cluster, owner: str) -> Node | None:
     return newest_copy(n for n, v in cluster.members if v.me.primary_id == owner)
 
 
-def promote(checkup: Checkup, cluster: Cluster, replica: Node) -> Command:
+def promote_command(checkup: Checkup, cluster: Cluster, replica: Node) -> Command:
     """FORCE needs the votes of most primaries; TAKEOVER needs none."""
     return cli(checkup, replica, "CLUSTER", "FAILOVER", "FORCE" if cluster.has_majority else "TAKEOVER")
 
@@ -106,7 +112,7 @@ def owners_down_fix(
     replicas = [n for owner in owners if (n := newest_replica(cluster, owner))]
     if not replicas:
         return f"{start}. If its disk is lost:", explain_command("slots-uncovered")
-    commands = [promote(checkup, cluster, n) for n in replicas]
+    commands = [promote_command(checkup, cluster, n) for n in replicas]
     step = f"promote {listed(replicas)}:"
     if not cluster.has_majority:
         step = f"make sure that no old primary still serves clients (their writes would be lost), and {step}"

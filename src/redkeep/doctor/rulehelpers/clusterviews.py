@@ -30,11 +30,11 @@ class SlotMap(Value):
 
 class Cluster(Value):
     """Nodes that list each other, in at least one direction.
-    ``entries``: node ID -> its distinct CLUSTER NODES lines, each with the nodes that report it.
+    ``reports_by_id``: node ID -> its distinct CLUSTER NODES lines, each with the nodes that report it.
     """
 
     members: tuple[Member, ...]
-    entries: Mapping[str, list[ReportedLine]]
+    reports_by_id: Mapping[str, list[ReportedLine]]
 
     @property
     def first_node(self) -> Node:
@@ -42,18 +42,18 @@ class Cluster(Value):
         return self.members[0][0]
 
     @cached_property
-    def lines(self) -> Mapping[str, list[tuple[Node, ClusterNode]]]:
+    def lines_by_id(self) -> Mapping[str, list[tuple[Node, ClusterNode]]]:
         """Node ID -> (reporting node, its line for that ID)."""
         order = {node.name: place for place, (node, _) in enumerate(self.members)}
         pairs = {
             i: [(node, line) for line, nodes in reports for node in nodes]
-            for i, reports in self.entries.items()
+            for i, reports in self.reports_by_id.items()
         }
         return {i: sorted(each, key=lambda pair: order[pair[0].name]) for i, each in pairs.items()}
 
     @cached_property
     def distinct_lines(self) -> list[ClusterNode]:
-        return [line for reports in self.entries.values() for line, _ in reports]
+        return [line for reports in self.reports_by_id.values() for line, _ in reports]
 
     @cached_property
     def flags(self) -> frozenset[str]:
@@ -61,12 +61,12 @@ class Cluster(Value):
         return frozenset(flag for line in self.distinct_lines for flag in line.flags)
 
     @cached_property
-    def ids(self) -> Mapping[str, list[Node]]:
+    def members_by_id(self) -> Mapping[str, list[Node]]:
         """Node ID -> the members with this ID. If an ID is missing here, its node did not answer."""
         return by_key((view.my_id, node) for node, view in self.members)
 
     @cached_property
-    def names(self) -> frozenset[str]:
+    def member_names(self) -> frozenset[str]:
         return frozenset(node.name for node, _ in self.members)
 
     @cached_property
@@ -75,7 +75,7 @@ class Cluster(Value):
         return frozenset(line.primary_id for line in self.distinct_lines)
 
     @cached_property
-    def maps(self) -> list[SlotMap]:
+    def slot_maps(self) -> list[SlotMap]:
         """The distinct slot maps, the most common first."""
         # compare only ID and slots: a node's own line differs from the others' in the remaining fields
         claims: dict[tuple[str, tuple[SlotRange, ...]], int] = {}
@@ -93,18 +93,18 @@ class Cluster(Value):
     @cached_property
     def voters(self) -> frozenset[str]:
         """IDs of the primaries that own slots."""
-        return frozenset(self.maps[0].owners) - {""}
+        return frozenset(self.slot_maps[0].owners) - {""}
 
     @property
     def has_majority(self) -> bool:
-        return len(self.voters & self.ids.keys()) * 2 > len(self.voters)
+        return len(self.voters & self.members_by_id.keys()) * 2 > len(self.voters)
 
-    def name(self, node_id: str) -> str:
+    def name_of(self, node_id: str) -> str:
         """Returns the node's name if known, else its address and short ID."""
-        owners = self.ids.get(node_id)
+        owners = self.members_by_id.get(node_id)
         if owners:
             return owners[0].name
-        lines = self.entries.get(node_id, [])
+        lines = self.reports_by_id.get(node_id, [])
         address = next((str(line.address) for line, _ in lines if line.address.host), "")
         return f"{address or 'node'} ({node_id[:8]})"
 
@@ -145,7 +145,7 @@ def _find_clusters(checkup: Checkup) -> list[Cluster]:
     return sorted(result, key=lambda cluster: -len(cluster.members))
 
 
-def is_blank(node: Node) -> bool:
+def is_blank_node(node: Node) -> bool:
     """Whether this Cluster node has no keys and no slots, and lists no other node."""
     return bool(node.cluster and len(node.cluster.nodes) == 1 and not node.keys and not node.cluster.me.slots)
 

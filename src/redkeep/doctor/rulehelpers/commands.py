@@ -15,27 +15,27 @@ def cli(checkup: Checkup, node: Node, *command: str) -> Command:
         file = [] if checkup.target == "redkeep.yaml" else ["-f", checkup.target]
         options = ["--"] if any(word.startswith("-") for word in command) else []
         return Command(shlex.join(["redkeep", "cli", *file, *options, node.name, *command]))
-    if command and (name := new_names([node]).get(command[0].lower())):
+    if command and (name := new_command_names([node]).get(command[0].lower())):
         command = (name, *command[1:])
     words = ["redis-cli", "-h", node.address.host, "-p", str(node.address.port)]
     return Command(shlex.join([*words, *tls_options(checkup, node), *user_option(checkup, node), *command]))
 
 
-def new_names(nodes: Iterable[Node]) -> dict[str, str]:
+def new_command_names(nodes: Iterable[Node]) -> dict[str, str]:
     """Returns command -> its new name, from the ``rename-command`` lines of these nodes."""
     lines = [line.split() for node in nodes for line in node.file_values("rename-command")]
     unquoted = [[word.strip("\"'") for word in words] for words in lines if len(words) == 2]
     return {old.lower(): new for old, new in unquoted if new}
 
 
-def user_of(checkup: Checkup, node: Node) -> str:
+def user_of_check(checkup: Checkup, node: Node) -> str:
     """Returns the user whose password is in REDISCLI_AUTH; empty for ``default``, and in Redkeep deployments."""
     visit = checkup.visit(node)
     return visit.user if visit and not checkup.spec else ""
 
 
 def user_option(checkup: Checkup, node: Node) -> tuple[str, ...]:
-    return ("--user", user) if (user := user_of(checkup, node)) else ()
+    return ("--user", user) if (user := user_of_check(checkup, node)) else ()
 
 
 def tls_options(checkup: Checkup, node: Node) -> tuple[str, ...]:
@@ -61,7 +61,7 @@ def explain_command(topic: str) -> Command:
 
 def set_and_save(checkup: Checkup, node: Node, name: str, value: str) -> str:
     """Returns a fix that changes a setting at run time and in the file. In Redkeep deployments, ``apply`` does that."""
-    renamed = "config" in new_names([node])
+    renamed = "config" in new_command_names([node])
     if node.live_view and not node.live_view.config and not renamed:
         if node.info.get("config_file") and "config" not in (node.details.commands or ("config",)):
             return (
@@ -94,13 +94,13 @@ def set_on_each(checkup: Checkup, nodes: Sequence[Node], name: str, value: str) 
 NEW_PASSWORD = Command("NEW=$(openssl rand -hex 16); echo $NEW")
 
 
-def save_users(checkup: Checkup, node: Node) -> Command:
+def save_users_command(checkup: Checkup, node: Node) -> Command:
     """Saves changes of ACL SETUSER for the next start."""
     return cli(checkup, node, *(("ACL", "SAVE") if node.setting("aclfile") else ("CONFIG", "REWRITE")))
 
 
-def change_user(checkup: Checkup, node: Node, user: str, *rules: str) -> tuple[Command, Command]:
-    return cli(checkup, node, "ACL", "SETUSER", user, *rules), save_users(checkup, node)
+def change_user_commands(checkup: Checkup, node: Node, user: str, *rules: str) -> tuple[Command, Command]:
+    return cli(checkup, node, "ACL", "SETUSER", user, *rules), save_users_command(checkup, node)
 
 
 def on_host(checkup: Checkup, node: Node, command: str) -> Command:
@@ -127,7 +127,7 @@ def config_file_of(node: Node) -> str:
 RESTART_ORDER = "restart the servers: replicas first, and a primary only after a failover"
 
 
-def save_role(checkup: Checkup, node: Node) -> tuple[Command, ...]:
+def save_role_commands(checkup: Checkup, node: Node) -> tuple[Command, ...]:
     """Returns the command that saves the server's role for its next start, if the server has a configuration file."""
     return (cli(checkup, node, "CONFIG", "REWRITE"),) if node.info.get("config_file") else ()
 

@@ -14,17 +14,19 @@ from redkeep.model.topology import SentinelEntry, SentinelPeer
 
 def forget_risk(cluster: Cluster, node_id: str) -> str:
     """Returns why CLUSTER FORGET of this node is unsafe."""
-    lines = [line for line, _ in cluster.entries.get(node_id, [])]
-    if node_id in cluster.ids:
+    lines = [line for line, _ in cluster.reports_by_id.get(node_id, [])]
+    if node_id in cluster.members_by_id:
         return "it is up"
     if slots := max((line.slot_count for line in lines), default=0):
         return f"it owns {slots} slots"
     if node_id in cluster.replicated_ids:
         return "it has replicas"
-    if any("" in slot_map.owners for slot_map in cluster.maps):
+    if any("" in slot_map.owners for slot_map in cluster.slot_maps):
         return "some slots have no owner, and it may hold their keys"
     for primary_id in {line.primary_id for line in lines} - {""}:
-        if not any(node.role == "primary" and node.keys for node in cluster.ids.get(primary_id, [])):
+        if not any(
+            node.role == "primary" and node.keys for node in cluster.members_by_id.get(primary_id, [])
+        ):
             return "its primary is down or has no keys, so this may be the last copy"
     return ""
 
@@ -83,7 +85,7 @@ def contested_slots(cluster: Cluster, node_id: str) -> int:
     claimed = {
         s for _, view in cluster.members if view.my_id == node_id for part in view.me.slots for s in part
     }
-    return sum(any(m.owners[slot] not in ("", node_id) for m in cluster.maps) for slot in claimed)
+    return sum(any(m.owners[slot] not in ("", node_id) for m in cluster.slot_maps) for slot in claimed)
 
 
 def reset_risk(checkup: Checkup, entry: SentinelEntry) -> str:

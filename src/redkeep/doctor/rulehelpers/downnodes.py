@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from redkeep.doctor.rulehelpers.clusterviews import Cluster, clusters
-from redkeep.doctor.rulehelpers.sentinelgroups import Entry, sentinel_nodes
+from redkeep.doctor.rulehelpers.sentinelgroups import SentinelAndEntry, sentinel_nodes
 from redkeep.model.checkup import Checkup, Node, number
 from redkeep.model.topology import NodeView, SentinelPeer, Unreachable
 from redkeep.model.values import Value
@@ -70,7 +70,7 @@ class DownShard(Value):
     """The replicas and Sentinels of a primary that does not answer. In a Cluster, ``node_id`` is that primary's ID."""
 
     replicas: Sequence[Node]
-    sentinels: Sequence[Entry] = ()
+    sentinels: Sequence[SentinelAndEntry] = ()
     cluster: Cluster | None = None
     node_id: str = ""
 
@@ -78,9 +78,9 @@ class DownShard(Value):
 def down_shard(checkup: Checkup, node: Node) -> DownShard | None:
     """Returns the shard that has lost this primary, or ``None`` if other nodes do not list it as a primary."""
     for cluster in clusters(checkup):
-        for node_id, lines in cluster.lines.items():
+        for node_id, lines in cluster.lines_by_id.items():
             matching = [line for _, line in lines if line.address == node.address]
-            if matching and node_id not in cluster.ids:
+            if matching and node_id not in cluster.members_by_id:
                 if not any(line.is_primary and line.slots for line in matching):
                     return None
                 replicas = [n for n, view in cluster.members if view.me.primary_id == node_id]

@@ -10,7 +10,7 @@ from redkeep.model.topology import HostFacts, NodeView
 from redkeep.model.values import Value
 
 
-class Machine(Value):
+class InspectedHost(Value):
     """An examined host. ``name``: its display name. ``login``: the user's SSH login that was used for it."""
 
     name: str
@@ -22,16 +22,18 @@ class Machine(Value):
 class HostCommand(Command):
     """Changes a kernel setting of these hosts, as root. ``check --fix`` does the same (``FindingDraft.safe``)."""
 
-    machines: Sequence[Machine]
+    hosts: Sequence[InspectedHost]
 
 
-def machines(checkup: Checkup) -> Iterator[Machine]:
+def inspected_hosts(checkup: Checkup) -> Iterator[InspectedHost]:
     """Yields each machine once, even if it was found under several addresses."""
     for names in by_key((id(host.facts), name) for name, host in checkup.hosts.items()).values():
         host = checkup.hosts[names[0]]
         if host.live_facts:
             servers = tuple((node, view) for node, view in checkup.servers if node.host in names)
-            yield Machine("this computer" if host.here else names[0], host.live_facts, servers, host.login)
+            yield InspectedHost(
+                "this computer" if host.here else names[0], host.live_facts, servers, host.login
+            )
 
 
 def host_name(checkup: Checkup, node: Node) -> str:

@@ -6,8 +6,8 @@ from collections.abc import Iterator, Sequence
 from dataclasses import field
 from hashlib import sha256
 
-from redkeep.doctor.rulehelpers.aclrights import AclUser, harmless, permitted, users
-from redkeep.doctor.rulehelpers.commands import change_user, user_of
+from redkeep.doctor.rulehelpers.aclrights import AclUser, is_harmless, may_run, parse_acl_list
+from redkeep.doctor.rulehelpers.commands import change_user_commands, user_of_check
 from redkeep.model.checkup import Checkup, Node, number
 from redkeep.model.finding import Command
 from redkeep.model.topology import Unreachable
@@ -31,7 +31,7 @@ class ReplicaLogin(Value):
         return f"masterauth is set, for user {self.user}" if self.user else "masterauth is set"
 
 
-def login_of(node: Node) -> ReplicaLogin | None:
+def replication_login(node: Node) -> ReplicaLogin | None:
     """Returns the node's replication login, or ``None`` if its settings could not be read."""
     config = node.live_view.config if node.live_view else {}
     password = config.get("masterauth", config.get("primaryauth"))
@@ -41,7 +41,7 @@ def login_of(node: Node) -> ReplicaLogin | None:
 
 def acl_users(node: Node) -> dict[str, AclUser]:
     """Returns the users in ACL LIST by name; none if it could not be read."""
-    return {user.name: user for user in users(node.live_view.acl if node.live_view else ())}
+    return {user.name: user for user in parse_acl_list(node.live_view.acl if node.live_view else ())}
 
 
 def refuses_password(checkup: Checkup, node: Node) -> bool:
@@ -57,7 +57,7 @@ def missing_sentinel_rights(node: Node) -> dict[str, Sequence[str]]:
     """
     reported = node.details.missing_sentinel_rights
     lacking = {
-        name: reported.get(name, [c for c in NEEDED_BY_SENTINELS if not permitted(user, c)])
+        name: reported.get(name, [c for c in NEEDED_BY_SENTINELS if not may_run(user, c)])
         for name, user in acl_users(node).items()
         if name in node.details.sentinel_users
     }
@@ -66,10 +66,12 @@ def missing_sentinel_rights(node: Node) -> dict[str, Sequence[str]]:
 
 def grant_fix(checkup: Checkup, node: Node, user: str, rights: Sequence[str]) -> tuple[Command, ...]:
     """``rights``: commands, and channels with ``&`` in front."""
-    return change_user(checkup, node, user, *(right if right[0] == "&" else f"+{right}" for right in rights))
+    return change_user_commands(
+        checkup, node, user, *(right if right[0] == "&" else f"+{right}" for right in rights)
+    )
 
 
-def refusal(node: Node, login: ReplicaLogin) -> str:
+def why_login_refused(node: Node, login: ReplicaLogin) -> str:
     """Returns why the node would refuse this login; empty if it would accept it, or if unknown."""
     name = login.user or "default"
     wrong_password = "it expects a different password" if login.password else "it asks for a password"
@@ -87,7 +89,7 @@ def refusal(node: Node, login: ReplicaLogin) -> str:
             return "its default user has no password, so AUTH is an error (ACL LIST)"
     elif not login.password or sha256(login.password.encode()).hexdigest() not in account.digests:
         return f"{wrong_password} (ACL LIST)"
-    missing = [command for command in _REPLICA_COMMANDS if not permitted(account, command)]
+    missing = [command for command in _REPLICA_COMMANDS if not may_run(account, command)]
     return f"its user {name} may not use {', '.join(missing)} (ACL LIST)" if missing else ""
 
 
@@ -136,22 +138,22 @@ def locked_by_protected_mode(node: Node) -> bool:
     It refuses all users while ``default`` has no password, even if ``default`` is off or limited to health checks.
     """
     default = acl_users(node).get("default")
-    return default is not None and default.nopass and (not default.on or harmless(default))
+    return default is not None and default.nopass and (not default.on or is_harmless(default))
 
 
-OTHER_PASSWORD = "it refuses this password (WRONGPASS)"
+PASSWORD_REFUSED = "it refuses this password (WRONGPASS)"
 
 
-def login_error(checkup: Checkup, node: Node) -> str:
+def replication_login_error(checkup: Checkup, node: Node) -> str:
     """Returns why the primary refuses this replica's login, or ""."""
-    primary, login = checkup.primary_of(node), login_of(node)
+    primary, login = checkup.primary_of(node), replication_login(node)
     if primary is None or login is None:
         return ""
     visit = checkup.visit(primary)
     if primary.live_view is None and visit and visit.ping.startswith("NOAUTH") and not login.password:
         return "it asks for a password (NOAUTH)"
     # the replica accepted the password of this check, so its masterauth is the password that the primary refused
-    same = login == ReplicaLogin("", node.setting("requirepass") or "") and not user_of(checkup, node)
+    same = login == ReplicaLogin("", node.setting("requirepass") or "") and not user_of_check(checkup, node)
     if same and login.password and refuses_password(checkup, primary):
-        return OTHER_PASSWORD
-    return refusal(primary, login)
+        return PASSWORD_REFUSED
+    return why_login_refused(primary, login)

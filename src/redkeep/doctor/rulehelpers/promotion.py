@@ -5,11 +5,17 @@ from __future__ import annotations
 from collections.abc import Sequence
 from functools import partial
 
-from redkeep.doctor.rulehelpers.commands import cli, config_file_of, new_names, save_role, set_now
+from redkeep.doctor.rulehelpers.commands import (
+    cli,
+    config_file_of,
+    new_command_names,
+    save_role_commands,
+    set_now,
+)
 from redkeep.doctor.rulehelpers.dataloss import newest_copy
 from redkeep.doctor.rulehelpers.logins import grant_fix, missing_sentinel_rights, refused_sentinels
-from redkeep.doctor.rulehelpers.sentinelfixes import follow_fix, sentinel_failover, sentinel_password_fix
-from redkeep.doctor.rulehelpers.sentinelgroups import Entry
+from redkeep.doctor.rulehelpers.sentinelfixes import repoint_fix, sentinel_failover, sentinel_password_fix
+from redkeep.doctor.rulehelpers.sentinelgroups import SentinelAndEntry
 from redkeep.doctor.rulehelpers.timeouts import down_after_ms, node_timeout_ms
 from redkeep.model.checkup import Checkup, Node, number
 from redkeep.model.finding import Command, by_key, listed
@@ -90,7 +96,7 @@ class Obstacle(Value):
     fix: tuple[str, ...]
 
 
-def in_tilt(checkup: Checkup) -> dict[str, list[Node]]:
+def sentinels_in_tilt(checkup: Checkup) -> dict[str, list[Node]]:
     """Returns primary name -> its Sentinels in TILT mode, if too few others are left for a failover."""
     tilted = by_key((e.name, node) for node, e in checkup.monitored if node.info.get("sentinel_tilt") == "1")
     blocked = {}
@@ -129,7 +135,7 @@ def renamed_sentinel_command(checkup: Checkup) -> Obstacle | None:
     if not entries:
         return None
     nodes = [node for node, _ in entries]
-    new = new_names(nodes).get("sentinel", "NEWNAME")
+    new = new_command_names(nodes).get("sentinel", "NEWNAME")
     file = config_file_of(nodes[0])
     fix = (
         f"tell every Sentinel the new name ({new}, from the line rename-command SENTINEL in {file}):",
@@ -140,13 +146,13 @@ def renamed_sentinel_command(checkup: Checkup) -> Obstacle | None:
 
 
 def promote_by_hand(
-    checkup: Checkup, replica: Node, replicas: Sequence[Node], sentinels: Sequence[Entry] = ()
+    checkup: Checkup, replica: Node, replicas: Sequence[Node], sentinels: Sequence[SentinelAndEntry] = ()
 ) -> tuple[str, ...]:
     """Returns commands that promote one of the replicas without a failover, and point the other nodes to it."""
     return (
         cli(checkup, replica, "REPLICAOF", "NO", "ONE"),
-        *save_role(checkup, replica),
-        *follow_fix(checkup, replica, (n for n in replicas if n is not replica), sentinels),
+        *save_role_commands(checkup, replica),
+        *repoint_fix(checkup, replica, (n for n in replicas if n is not replica), sentinels),
     )
 
 
@@ -161,7 +167,7 @@ def demote_advice(new: Node) -> str:
 _RECENT_LINK_S = 300
 
 
-def replace_primary(checkup: Checkup, primary: Node) -> tuple[str, ...]:
+def replace_primary_fix(checkup: Checkup, primary: Node) -> tuple[str, ...]:
     """Returns the steps that replace a primary that runs but cannot work; none if no replica has recent data."""
     replicas = [n for n, v in checkup.replicas if v.primary and checkup.at(v.primary) is primary]
     replica = newest_copy(
@@ -184,7 +190,7 @@ def promote_and_repoint(checkup: Checkup, replica: Node, replicas: Sequence[Node
     return *commands, f"then give the applications {replica.address}", demote_advice(replica)
 
 
-def obstacle(checkup: Checkup, node: Node, sentinel: Node, entry: SentinelEntry) -> Obstacle | None:
+def promotion_obstacle(checkup: Checkup, node: Node, sentinel: Node, entry: SentinelEntry) -> Obstacle | None:
     """Returns what prevents the promotion of ``node``, if anything. The fix sends its commands to ``sentinel``."""
     fail_over = cli(checkup, sentinel, "SENTINEL", "FAILOVER", entry.name)
     with_retries = sentinel_failover(checkup, sentinel, entry)

@@ -6,8 +6,8 @@ import shlex
 from collections.abc import Iterable
 from functools import partial
 
-from redkeep.doctor.rulehelpers.commands import cli, save_role, user_of
-from redkeep.doctor.rulehelpers.sentinelgroups import Entry, SentinelGroup
+from redkeep.doctor.rulehelpers.commands import cli, save_role_commands, user_of_check
+from redkeep.doctor.rulehelpers.sentinelgroups import SentinelAndEntry, SentinelGroup
 from redkeep.model.checkup import Checkup, Node
 from redkeep.model.finding import Command, listed
 from redkeep.model.topology import SentinelEntry
@@ -62,19 +62,19 @@ def monitor_fix(checkup: Checkup, sentinel: Node, entry: SentinelEntry, primary:
         Command(command("SET", entry.name, *settings) + password),
         *(
             f"this Sentinel may log in as {user}: if so, set its auth-user and auth-pass again"
-            for user in sorted(primary.details.sentinel_users - {"default", user_of(checkup, primary)})
+            for user in sorted(primary.details.sentinel_users - {"default", user_of_check(checkup, primary)})
         ),
     )
 
 
-def follow_fix(
-    checkup: Checkup, primary: Node, replicas: Iterable[Node], sentinels: Iterable[Entry] = ()
+def repoint_fix(
+    checkup: Checkup, primary: Node, replicas: Iterable[Node], sentinels: Iterable[SentinelAndEntry] = ()
 ) -> list[str]:
     """Returns commands that point these replicas and Sentinels to the primary."""
     lines: list[str] = []
     for node in replicas:
         lines.append(cli(checkup, node, "REPLICAOF", checkup.ip_of(primary), str(primary.address.port)))
-        lines += save_role(checkup, node)
+        lines += save_role_commands(checkup, node)
     for node, entry in sentinels:
         lines.append(cli(checkup, node, "SENTINEL", "REMOVE", entry.name))
         lines += monitor_fix(checkup, node, entry, primary)
@@ -83,7 +83,7 @@ def follow_fix(
 
 def _sentinel_login(checkup: Checkup, server: Node) -> str:
     """Returns the arguments of SENTINEL SET for the login that this check used on the server."""
-    user = user_of(checkup, server)
+    user = user_of_check(checkup, server)
     return f'{f"auth-user {shlex.quote(user)} " if user else ""}auth-pass "$REDISCLI_AUTH"'
 
 

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
 
-from redkeep.doctor.rulehelpers.addresses import serves_remote
-from redkeep.doctor.rulehelpers.machines import host_name
+from redkeep.doctor.rulehelpers.addresses import serves_other_hosts
+from redkeep.doctor.rulehelpers.inspectedhosts import host_name
 from redkeep.model.checkup import Checkup, Node
 from redkeep.model.finding import by_key
 from redkeep.model.privateranges import is_loopback
@@ -17,7 +17,7 @@ from redkeep.planning.placing.placement import majority
 MIN_SENTINELS = 3
 
 #: A Sentinel, and one of its entries in SENTINEL MASTERS.
-Entry = tuple[Node, SentinelEntry]
+SentinelAndEntry = tuple[Node, SentinelEntry]
 
 
 class SentinelGroup(Value):
@@ -27,7 +27,7 @@ class SentinelGroup(Value):
     """
 
     name: str
-    entries: tuple[Entry, ...]
+    entries: tuple[SentinelAndEntry, ...]
     voters: Mapping[str, str]
 
     @property
@@ -68,15 +68,15 @@ def stale_peers(checkup: Checkup, entry: SentinelEntry) -> Iterator[tuple[str, S
                 yield kind, peer, reason
 
 
-def monitored_primaries(checkup: Checkup, group: SentinelGroup) -> list[tuple[Node, list[Entry]]]:
+def monitored_primaries(checkup: Checkup, group: SentinelGroup) -> list[tuple[Node, list[SentinelAndEntry]]]:
     """Returns each running primary with the Sentinels that monitor it. A healthy group has one."""
     entries = by_key((str(checkup.at(e.address)), (n, e)) for n, e in group.entries)
     return [(node, entries[node.name]) for node, _ in checkup.primaries if node.name in entries]
 
 
-def _split_groups(checkup: Checkup, entries: list[Entry]) -> list[list[Entry]]:
+def _split_groups(checkup: Checkup, entries: list[SentinelAndEntry]) -> list[list[SentinelAndEntry]]:
     """Splits entries into groups whose Sentinels list each other or monitor the same servers."""
-    parts: list[tuple[set[str], list[Entry]]] = []
+    parts: list[tuple[set[str], list[SentinelAndEntry]]] = []
     for node, entry in entries:
         # collect the entry's Sentinels and servers, and the primaries of those servers
         others = [peer_node(checkup, peer) or peer.address for peer in entry.sentinel_details]
@@ -92,7 +92,7 @@ def _split_groups(checkup: Checkup, entries: list[Entry]) -> list[list[Entry]]:
 
 
 def _why_stale(checkup: Checkup, entry: SentinelEntry, kind: str, peer: SentinelPeer) -> str:
-    if is_loopback(peer.address.host) and serves_remote(checkup):
+    if is_loopback(peer.address.host) and serves_other_hosts(checkup):
         return "a loopback address"
     visit = checkup.visits.get(peer.address)
     if "s_down" in peer.flags and (visit is None or not visit.connects):

@@ -17,7 +17,7 @@ _NOT_COMPARED = frozenset(
 _MAX_CHARS = 60
 
 
-class Difference(Value):
+class SettingDifference(Value):
     """A setting whose ``running`` value differs from the configuration ``file``, or from the ``wanted`` value.
 
     ``file`` and ``wanted`` (from the deployment file) are ``None`` if they are unknown or equal to ``running``.
@@ -44,7 +44,7 @@ class Difference(Value):
         return text
 
 
-def differences(node: Node) -> Iterator[Difference]:
+def setting_differences(node: Node) -> Iterator[SettingDifference]:
     """Yields the differences, sorted by setting name. Skips settings that could not be read or that this version lacks."""
     view, process = node.live_view, node.process
     if view is None or not view.config:
@@ -65,7 +65,9 @@ def differences(node: Node) -> Iterator[Difference]:
         if desired is not None and same_value(name, desired, running):
             desired = None
         if file is not None or desired is not None:
-            yield Difference(name, running, file, desired, process is not None and name in process.rewritten)
+            yield SettingDifference(
+                name, running, file, desired, process is not None and name in process.rewritten
+            )
 
 
 def _in_file(settings: Mapping[str, tuple[str, ...]]) -> dict[str, str]:

@@ -12,7 +12,7 @@ from redkeep.model.values import Value
 #: The groups that a regular expression captured in the log.
 Groups = tuple[str, ...]
 #: Returns the commands that repair a cause, given the groups of its log pattern.
-Fix = Callable[[ServerLog, Groups], tuple[str, ...]]
+MakeCommands = Callable[[ServerLog, Groups], tuple[str, ...]]
 #: Log text that is safe to put into a command.
 _SAFE_IN_COMMAND = re.compile(r"[\w./:*-]*", re.ASCII)
 
@@ -38,7 +38,11 @@ def start_failure(log: ServerLog) -> StartFailure:
             commands.append(f"{log.container} update --restart unless-stopped {shlex.quote(log.unit)}")
         return StartFailure("it was stopped, and did not fail", "start it:", tuple(commands))
     for text in ("\n".join(log.journal), "\n".join(log.lines)):
-        matches = [(m, advice, fix) for pattern, advice, fix in _CAUSES for m in re.finditer(pattern, text)]
+        matches = [
+            (m, advice, make_commands)
+            for pattern, advice, make_commands in _CAUSES
+            for m in re.finditer(pattern, text)
+        ]
         if matches:
             # The last match is the cause; earlier ones may be warnings.
             return _from_log_line(log, *max(matches, key=lambda item: item[0].end()))
@@ -64,9 +68,11 @@ def start_failure(log: ServerLog) -> StartFailure:
     return StartFailure(_one_line(last_line), advice, (_log_command(log), restart_command(log)))
 
 
-def _from_log_line(log: ServerLog, match: re.Match[str], advice: str, fix: Fix | None) -> StartFailure:
+def _from_log_line(
+    log: ServerLog, match: re.Match[str], advice: str, make_commands: MakeCommands | None
+) -> StartFailure:
     line = _one_line(match[0])
-    if fix is _comment_out and log.container and not log.config_file:
+    if make_commands is _comment_out and log.container and not log.config_file:
         return StartFailure(
             line,
             "correct this option in docker-compose.yml, or after the image's name in docker run, and create the "
@@ -75,7 +81,9 @@ def _from_log_line(log: ServerLog, match: re.Match[str], advice: str, fix: Fix |
     groups = match.groups(default="")
     if not all(map(_SAFE_IN_COMMAND.fullmatch, groups)):  # applications can write any text into the log
         return StartFailure(line, "read the end of its log:", (_log_command(log), restart_command(log)))
-    return StartFailure(line, advice, (*(fix(log, groups) if fix else ()), restart_command(log)))
+    return StartFailure(
+        line, advice, (*(make_commands(log, groups) if make_commands else ()), restart_command(log))
+    )
 
 
 def restart_command(log: ServerLog) -> str:
@@ -219,7 +227,7 @@ def _make_bind_optional(log: ServerLog, groups: Groups) -> tuple[str, ...]:
 
 
 #: Log pattern, advice, and commands to run before the restart.
-_CAUSES: tuple[tuple[str, str, Fix | None], ...] = (
+_CAUSES: tuple[tuple[str, str, MakeCommands | None], ...] = (
     (
         r"most hosts do not answer, and may have elected another primary",  # planning/hostfiles/hooks/gate.sh
         "start the other hosts, and this server starts by itself. If they are lost for good, redkeep status shows the "

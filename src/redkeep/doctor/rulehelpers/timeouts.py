@@ -6,7 +6,7 @@ from redkeep.model.checkup import Checkup, Node, number
 from redkeep.model.topology import SentinelEntry
 
 #: Limits for the failure detection time: the maximum, and the minimum for Sentinel and for Cluster.
-SLOW_MS, SENTINEL_MIN_MS, CLUSTER_MIN_MS = 10_000, 1_000, 500
+MAX_DETECTION_MS, MIN_SENTINEL_DETECTION_MS, MIN_CLUSTER_DETECTION_MS = 10_000, 1_000, 500
 
 
 def node_timeout_ms(node: Node, default: int = 15_000) -> int:

@@ -18,7 +18,7 @@ their deployment files, so the name must not change::
 
 The finding takes its explanation from the first paragraph of "What it means" on that page. Many nodes with the same
 problem are one finding: group them with ``by_key``, and list them with ``listed``. If the deployment file can accept
-the risk, add the reason to rulehelpers/accepted.py.
+the risk, add the reason to rulehelpers/acceptedrisks.py.
 
 Rules do no I/O. ``Checkup`` (model/checkup.py) has everything that was observed. To observe more, extend
 observe/discovery.py or wire/nodedetails.py.
@@ -42,7 +42,7 @@ from pathlib import Path
 from pkgutil import iter_modules
 from typing import TYPE_CHECKING, Any
 
-from redkeep.doctor.rulehelpers.accepted import accepted_reason
+from redkeep.doctor.rulehelpers.acceptedrisks import accepted_reason
 from redkeep.doctor.rulehelpers.causes import with_causes
 from redkeep.doctor.rulehelpers.registry import RULES, FindingDraft, Rule
 from redkeep.doctor.rulehelpers.sentinelgroups import sentinel_nodes

@@ -8,7 +8,7 @@ from redkeep.doctor.rulehelpers.clusterviews import Cluster, clusters
 from redkeep.doctor.rulehelpers.commands import loop_cli, shell_loop
 from redkeep.doctor.rulehelpers.dataloss import replicaof_risk
 from redkeep.doctor.rulehelpers.registry import FindingDraft, Fix, rule
-from redkeep.doctor.rulehelpers.sentinelfixes import follow_fix
+from redkeep.doctor.rulehelpers.sentinelfixes import repoint_fix
 from redkeep.model.checkup import Checkup, Node
 from redkeep.model.finding import Command, by_key, listed
 from redkeep.model.privateranges import is_loopback
@@ -26,7 +26,7 @@ def address_changed(checkup: Checkup) -> Iterator[FindingDraft]:
             if (old := view.me.address) != node.address and old.host and checkup.connection_failed_at(old)
             if not is_loopback(node.address.host)
         ]
-        if not moved or len(cluster.entries) < 2 or any(view.state_ok for _, view in cluster.members):
+        if not moved or len(cluster.reports_by_id) < 2 or any(view.state_ok for _, view in cluster.members):
             continue
         node, old = moved[0]
         yield FindingDraft(
@@ -66,7 +66,7 @@ def _primary_moved(checkup: Checkup) -> Iterator[FindingDraft]:
         yield FindingDraft(
             new.name,
             f"the primary is now at {new.address}, but its old address {old} is still used by {listed(dependents)}",
-            (f"point these nodes to the new address{more}:", *follow_fix(checkup, new, orphans, sentinels)),
+            (f"point these nodes to the new address{more}:", *repoint_fix(checkup, new, orphans, sentinels)),
             about=(new, old, *dependents, *filter(checkup.connection_failed_at, peers)),
             why="The primary got a new address, or a replica was promoted by hand. Nothing answers at the old address. "
             "Replicas that use it get no data, and Sentinels that use it send applications there.",
@@ -87,7 +87,7 @@ def _has_moved(checkup: Checkup, node: Node, old: Address, orphans: list[Node]) 
 
 
 def _meet_fix(checkup: Checkup, cluster: Cluster, first: Node) -> Fix:
-    missing = [cluster.name(i) for i in cluster.lines if i not in cluster.ids]
+    missing = [cluster.name_of(i) for i in cluster.lines_by_id if i not in cluster.members_by_id]
     if missing:
         return (
             f"name all nodes at their new addresses ({len(missing)} are missing) to get the commands:",

@@ -6,11 +6,11 @@ import shlex
 from collections import Counter
 from collections.abc import Iterable, Iterator
 
-from redkeep.doctor.repairs.announce import repair_cluster_nodes, repair_replicas, repair_sentinels
-from redkeep.doctor.repairs.sentinels import monitor_usable_address
-from redkeep.doctor.rulehelpers.addresses import announcing_peers, reachable_address, serves_remote
+from redkeep.doctor.repairs.addressrepairs import repair_cluster_nodes, repair_replicas, repair_sentinels
+from redkeep.doctor.repairs.sentinelrepairs import monitor_usable_address
+from redkeep.doctor.rulehelpers.addresses import announcing_peers, reachable_address, serves_other_hosts
 from redkeep.doctor.rulehelpers.commands import cli, explain_command, set_and_save
-from redkeep.doctor.rulehelpers.logins import login_of, refusal
+from redkeep.doctor.rulehelpers.logins import replication_login, why_login_refused
 from redkeep.doctor.rulehelpers.registry import FindingDraft, Fix, rule
 from redkeep.doctor.rulehelpers.startadvice import start_advice
 from redkeep.model.checkup import SILENT, Checkup, Node, Visit, number
@@ -56,7 +56,7 @@ def _announce_fix(checkup: Checkup, rule_id: str, owner: Node | None) -> tuple[s
 @rule("announce-loopback", "error", needs=("cluster", "sentinel"))
 def announce_loopback(checkup: Checkup) -> Iterator[FindingDraft]:
     by_address = by_key((a.address, a) for a in advertised_addresses(checkup) if a.audience != "servers")
-    for address, announced in by_address.items() if serves_remote(checkup) else ():
+    for address, announced in by_address.items() if serves_other_hosts(checkup) else ():
         if is_loopback(address.host):
             owner = next(iter(_owners(checkup, announced)), None)
             evidence = f"{address} is advertised ({_sources(announced)})"
@@ -76,7 +76,7 @@ def announce_unroutable(checkup: Checkup) -> Iterator[FindingDraft]:
             ((problem, visit.connects), name)
             for name, vantage in checkup.vantages.items()
             if (visit := vantage.visits.get(address))
-            and (problem := _address_problem(checkup, address, announced, visit))
+            and (problem := _problem_at_address(checkup, address, announced, visit))
         )
         for (problem, connects), places in problems.items():
             owner = next(iter(_owners(checkup, announced)), None)
@@ -118,7 +118,7 @@ def _address_fix(checkup: Checkup, address: Address, owner: Node | None, connect
     if connects:
         advice = f"check which server is at {address}, and where the expected server is now"
         return advice, explain_command("announce-unroutable")
-    if real := _real_address(checkup, address):
+    if real := _guess_real_address(checkup, address):
         return (
             f"the server runs (its bus link is up), and its bus port suggests that it listens on {real}. Open port "
             f"{address.port} to clients, or name the real address to get the fix:",
@@ -128,7 +128,7 @@ def _address_fix(checkup: Checkup, address: Address, owner: Node | None, connect
     return f"{start_advice(checkup, [address])}; if it runs, {open_port}"
 
 
-def _real_address(checkup: Checkup, announced: Address) -> Address | None:
+def _guess_real_address(checkup: Checkup, announced: Address) -> Address | None:
     """Guesses the address of a Cluster node that its peers reach, if its bus port does not match the announced port."""
     for _, view in () if checkup.spec else checkup.servers:
         for line in view.cluster.nodes if view.cluster else ():
@@ -138,7 +138,7 @@ def _real_address(checkup: Checkup, announced: Address) -> Address | None:
     return None
 
 
-def _address_problem(
+def _problem_at_address(
     checkup: Checkup, address: Address, announced: list[AdvertisedAddress], visit: Visit
 ) -> str:
     if visit.outcome == "untried":
@@ -172,7 +172,7 @@ def _address_problem(
 
 @rule("announce-differs", "warning", needs=("cluster",))
 def announce_differs(checkup: Checkup) -> Iterator[FindingDraft]:
-    yield from _cluster_differs(checkup)
+    yield from _cluster_address_conflicts(checkup)
     for node, view in checkup.replicas:
         configured = node.setting("replica-announce-ip") or node.setting("slave-announce-ip")
         primary = checkup.primary_of(node)
@@ -182,7 +182,7 @@ def announce_differs(checkup: Checkup) -> Iterator[FindingDraft]:
         listed_there = [line.address for line in primary.live_view.replicas]
         if Address(configured, port) not in listed_there:
             fix: Fix = "make it reconnect:", cli(checkup, node, "CLIENT", "KILL", "TYPE", "master")
-            if (login := login_of(node)) and refusal(primary, login):
+            if (login := replication_login(node)) and why_login_refused(primary, login):
                 fix = "fix replication-auth first: after a disconnect, this replica could not authenticate again"
             yield FindingDraft(
                 node.name,
@@ -209,7 +209,7 @@ def announce_differs(checkup: Checkup) -> Iterator[FindingDraft]:
 _CLIENT_ADDRESSES = ("cluster-announce-client-ipv4", "cluster-announce-client-ipv6")
 
 
-def _cluster_differs(checkup: Checkup) -> Iterator[FindingDraft]:
+def _cluster_address_conflicts(checkup: Checkup) -> Iterator[FindingDraft]:
     lines = [a for a in advertised_addresses(checkup) if a.source == "CLUSTER NODES" and a.address.host]
     servers_with_id = Counter(view.cluster.my_id for _, view in checkup.servers if view.cluster)
     for node_id, announced in by_key((a.identity, a) for a in lines).items():

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from redkeep.doctor.rulehelpers.commands import change_user, cli, set_and_save, set_now
+from redkeep.doctor.rulehelpers.commands import change_user_commands, cli, set_and_save, set_now
 from redkeep.doctor.rulehelpers.registry import FindingDraft, Fix, rule
 from redkeep.model.checkup import Checkup, Node, number
 from redkeep.model.finding import Command, by_key, listed
@@ -128,7 +128,10 @@ def slow_commands(checkup: Checkup) -> Iterator[FindingDraft]:
         name = calls[0].name
         fix: Fix = f"change the application to use {_ALTERNATIVES.get(name, 'smaller portions of the data')}"
         if name == "KEYS" and not checkup.spec:
-            fix = f"{fix}. To refuse KEYS until then:", *change_user(checkup, node, "default", "-keys")
+            fix = (
+                f"{fix}. To refuse KEYS until then:",
+                *change_user_commands(checkup, node, "default", "-keys"),
+            )
         yield FindingDraft(
             node.name,
             f"{name} blocked all other clients for {total:.1f} s in the last {duration(_RECENT_S)}: {len(calls)} "
@@ -168,5 +171,5 @@ def _flush_fix(checkup: Checkup, node: Node) -> Fix:
     return (
         "if you need the keys, do not restart the server: redkeep explain data-flushed shows how to recover them. "
         "To deny flushes to applications from now on:",
-        *change_user(checkup, node, "default", "-flushall", "-flushdb"),
+        *change_user_commands(checkup, node, "default", "-flushall", "-flushdb"),
     )

@@ -6,9 +6,9 @@ from collections import defaultdict
 from collections.abc import Iterator
 from functools import partial
 
-from redkeep.doctor.repairs.cluster import forget_node
-from redkeep.doctor.rulehelpers.clusterfixes import forget_everywhere, meet
-from redkeep.doctor.rulehelpers.clusterviews import Cluster, clusters, is_blank
+from redkeep.doctor.repairs.clusterrepairs import forget_node
+from redkeep.doctor.rulehelpers.clusterfixes import forget_commands, meet_command
+from redkeep.doctor.rulehelpers.clusterviews import Cluster, clusters, is_blank_node
 from redkeep.doctor.rulehelpers.commands import cli, explain_command
 from redkeep.doctor.rulehelpers.dataloss import contested_slots, forget_risk, meet_risk
 from redkeep.doctor.rulehelpers.registry import FindingDraft, Fix, rule
@@ -30,7 +30,7 @@ def node_failing(checkup: Checkup) -> Iterator[FindingDraft]:
         if cluster.flags.isdisjoint(_FAILING):
             continue
         marked: dict[tuple[tuple[str, ...], ...], list[str]] = defaultdict(list)
-        for node_id, lines in cluster.lines.items():
+        for node_id, lines in cluster.lines_by_id.items():
             flags = [(node.name, line.flags) for node, line in lines if "noaddr" not in line.flags]
             marked_by = tuple(tuple(name for name, f in flags if flag in f) for flag in _FAILING)
             if any(marked_by):
@@ -39,43 +39,49 @@ def node_failing(checkup: Checkup) -> Iterator[FindingDraft]:
             marks = [f"marked {f} by {listed(by)}" for f, by in zip(_FAILING, marked_by, strict=True) if by]
             evidence, addresses = f"{'; '.join(marks)} (CLUSTER NODES)", _addresses(cluster, ids)
             fix: Fix = "open its bus port to all nodes: it is up, but the others cannot reach it"
-            if up := [cluster.name(node_id) for node_id in ids if node_id in cluster.ids]:
+            if up := [cluster.name_of(node_id) for node_id in ids if node_id in cluster.members_by_id]:
                 evidence += f"; {listed(up)} answered this check"
             else:
                 advice = (
                     f"{start_advice(checkup, addresses)}. It joins again by itself. If it is gone for good:"
                 )
                 fix = advice, explain_command("node-failing")
-            yield FindingDraft(listed(map(cluster.name, ids)), evidence, fix, about=addresses)
+            yield FindingDraft(listed(map(cluster.name_of, ids)), evidence, fix, about=addresses)
 
 
 def _addresses(cluster: Cluster, ids: list[str]) -> list[Address]:
-    return list(dict.fromkeys(line.address for i in ids for _, line in cluster.lines[i] if line.address.host))
+    return list(
+        dict.fromkeys(line.address for i in ids for _, line in cluster.lines_by_id[i] if line.address.host)
+    )
 
 
 def _forget_fix(checkup: Checkup, cluster: Cluster, ids: list[str]) -> tuple[str, ...]:
     """Returns CLUSTER FORGET commands for all nodes, or the reason why that is unsafe."""
-    if risk := next((f"{cluster.name(i)}: {r}" for i in ids if (r := forget_risk(cluster, i))), ""):
+    if risk := next((f"{cluster.name_of(i)}: {r}" for i in ids if (r := forget_risk(cluster, i))), ""):
         advice = f"the other nodes must not forget this node ({risk}). How to bring it back or replace it:"
         return advice, explain_command("node-failing")
-    commands = forget_everywhere(checkup, cluster.first_node, ids[:_MAX_FORGET])
+    commands = forget_commands(checkup, cluster.first_node, ids[:_MAX_FORGET])
     return "if it is gone for good, make all other nodes forget it:", *commands
 
 
 @rule("node-stale", "warning", needs=("cluster",))
 def node_stale(checkup: Checkup) -> Iterator[FindingDraft]:
     for cluster in clusters(checkup):
-        yield from _leftovers(checkup, cluster)
+        yield from _leftover_entries(checkup, cluster)
         yield from _partly_listed(checkup, cluster)
 
 
-def _leftovers(checkup: Checkup, cluster: Cluster) -> Iterator[FindingDraft]:
+def _leftover_entries(checkup: Checkup, cluster: Cluster) -> Iterator[FindingDraft]:
     """Reports entries that are in handshake or have no address."""
     why = (
         "This is an entry of a former node, or of one whose bus port cannot be reached. It has no vote, and may come "
         "back later."
     )
-    lines = [pair for pairs in cluster.lines.values() for pair in pairs] if cluster.flags & _LEFTOVER else []
+    lines = (
+        [pair for pairs in cluster.lines_by_id.values() for pair in pairs]
+        if cluster.flags & _LEFTOVER
+        else []
+    )
     # by address, because the ID changes at every attempt of a handshake
     in_handshake = by_key((str(line.address), node.name) for node, line in lines if "handshake" in line.flags)
     for nodes, addresses in _group_by_nodes(in_handshake).items():
@@ -101,15 +107,15 @@ def _group_by_nodes(nodes_by_entry: dict[str, list[str]]) -> dict[tuple[str, ...
 
 def _partly_listed(checkup: Checkup, cluster: Cluster) -> Iterator[FindingDraft]:
     total, unknown_to = len(cluster.members), {}
-    for node_id, reports in cluster.entries.items():
+    for node_id, reports in cluster.reports_by_id.items():
         leftover = all(line.flags & _LEFTOVER for line, _ in reports)
         if not leftover and sum(len(nodes) for _, nodes in reports) != total:
             listed_by = {node.name for _, nodes in reports for node in nodes}
             unknown_to[node_id] = [node.name for node, _ in cluster.members if node.name not in listed_by]
     for names, ids in _group_by_nodes(unknown_to).items():
-        alive, first = [i for i in ids if i in cluster.ids], checkup.by_name[names[0]]
+        alive, first = [i for i in ids if i in cluster.members_by_id], checkup.by_name[names[0]]
         yield FindingDraft(
-            listed(map(cluster.name, ids)),
+            listed(map(cluster.name_of, ids)),
             f"not known to {listed(names)}, but known to the rest of the {total} nodes (CLUSTER NODES)",
             _meet_fix(checkup, cluster, first, alive[0]) if alive else _forget_fix(checkup, cluster, ids),
             why="Nodes share their node lists, so this node will reappear on all of them. Until then, "
@@ -126,13 +132,13 @@ def _meet_fix(checkup: Checkup, cluster: Cluster, node: Node, other: str) -> Fix
             "deletes its keys when they meet",
             explain_command("slots-disputed"),
         )
-    return meet(checkup, cluster, node, other)
+    return meet_command(checkup, cluster, node, other)
 
 
 @rule("foreign-node", "error", needs=("cluster",))
 def foreign_node(checkup: Checkup) -> Iterator[FindingDraft]:
     for cluster in clusters(checkup):
-        for node_id, nodes in cluster.ids.items():
+        for node_id, nodes in cluster.members_by_id.items():
             if len({n.live_view.run_id for n in nodes if n.live_view}) > 1:
                 yield FindingDraft(
                     listed(nodes),
@@ -155,11 +161,15 @@ def _duplicate_id_fix(checkup: Checkup, cluster: Cluster, node_id: str, nodes: l
         advice = f"{keys}: delete nothing, and first check which server clients use"
         return advice, explain_command("foreign-node")
     original, *copies = *with_keys, *empty
-    other = next((i for i in cluster.ids if i != node_id), node_id)
+    other = next((i for i in cluster.members_by_id if i != node_id), node_id)
     fix = []
     for copy in copies:
         advice = f"{copy} is an empty copy of {original}. It gets an ID of its own, and joins as a new node:"
-        fix += [advice, cli(checkup, copy, "CLUSTER", "RESET", "HARD"), meet(checkup, cluster, copy, other)]
+        fix += [
+            advice,
+            cli(checkup, copy, "CLUSTER", "RESET", "HARD"),
+            meet_command(checkup, cluster, copy, other),
+        ]
     return fix
 
 
@@ -172,8 +182,8 @@ def _not_in_file(checkup: Checkup, cluster: Cluster) -> Iterator[FindingDraft]:
         in_file |= {Address(ip, port) for ip in (host.private, host.public) if ip for port in ports}
     foreign = {
         node_id: [node.name for node, _ in lines]
-        for node_id, lines in cluster.lines.items()
-        if node_id not in cluster.ids
+        for node_id, lines in cluster.lines_by_id.items()
+        if node_id not in cluster.members_by_id
         and not all(line.flags & _LEFTOVER for _, line in lines)
         and not any(line.address in in_file for _, line in lines)
     }
@@ -182,7 +192,7 @@ def _not_in_file(checkup: Checkup, cluster: Cluster) -> Iterator[FindingDraft]:
             "if these nodes belong here, add them to the file. Otherwise block the Cluster bus to them, then:"
         )
         yield FindingDraft(
-            listed(map(cluster.name, ids)),
+            listed(map(cluster.name_of, ids)),
             f"known to {listed(names)} (CLUSTER NODES), but not in the deployment file",
             (advice, *_forget_fix(checkup, cluster, ids)),
             why="Two Clusters whose nodes know each other become one: hash slots and replicas of one go to the other.",
@@ -194,7 +204,7 @@ def _other_clusters(checkup: Checkup, main: Cluster, *others: Cluster) -> Iterat
     id_at = {line.address: line.id for line in main.distinct_lines}
     for node, view in (member for cluster in others for member in cluster.members):
         expected_id = id_at.get(node.address, "")
-        if not (expected_id or checkup.spec or (main.voters and is_blank(node))):
+        if not (expected_id or checkup.spec or (main.voters and is_blank_node(node))):
             continue  # two Clusters are fine if the user gave addresses of both
         peers = len(view.nodes) - 1
         knows = f"it knows {peers} other nodes, none of this Cluster" if peers else "it knows no other node"
@@ -203,7 +213,7 @@ def _other_clusters(checkup: Checkup, main: Cluster, *others: Cluster) -> Iterat
             node.name,
             f"its node ID is {view.my_id[:12]} (CLUSTER NODES){expected if expected_id else ''}; {knows}",
             _join_fix(checkup, main, node),
-            about=(node, *_replaced_ids(main), *_without_replica(main)[:1]) if is_blank(node) else (),
+            about=(node, *_replaced_ids(main), *_without_replica(main)[:1]) if is_blank_node(node) else (),
             why="It belongs to another Cluster, or it has lost its nodes.conf. Clients that are sent there get the wrong "
             "data, or none.",
         )
@@ -216,12 +226,12 @@ def _join_fix(checkup: Checkup, main: Cluster, node: Node) -> Fix:
         return "redkeep apply lets it join again"
     primaries = _without_replica(main)
     if not (primaries and primaries[0].cluster):
-        return "if this node is yours:", meet(checkup, main, node, main.members[0][1].my_id)
+        return "if this node is yours:", meet_command(checkup, main, node, main.members[0][1].my_id)
     primary_id = primaries[0].cluster.my_id
     return (
         f"if this node is yours, join it as the replica of {primaries[0]}, which has none:",
-        *forget_everywhere(checkup, primaries[0], _replaced_ids(main)[:_MAX_FORGET]),
-        meet(checkup, main, node, primary_id),
+        *forget_commands(checkup, primaries[0], _replaced_ids(main)[:_MAX_FORGET]),
+        meet_command(checkup, main, node, primary_id),
         Command(f"sleep {_HANDSHAKE_S}"),
         cli(checkup, node, "CLUSTER", "REPLICATE", primary_id),
     )
@@ -275,7 +285,7 @@ def epoch_collision(checkup: Checkup) -> Iterator[FindingDraft]:
         by_epoch = by_key(
             (view.me.config_epoch, view.my_id)
             for node, view in cluster.members
-            if view.me.is_primary and view.me.slots and node is cluster.ids[view.my_id][0]
+            if view.me.is_primary and view.me.slots and node is cluster.members_by_id[view.my_id][0]
         )
         for epoch, ids in by_epoch.items():
             if len(ids) < 2:
@@ -289,8 +299,8 @@ def epoch_collision(checkup: Checkup) -> Iterator[FindingDraft]:
                 command = explain_command("slots-disputed")
             else:
                 advice = "open the bus ports between the nodes, and introduce them again:"
-                command = meet(checkup, cluster, cluster.ids[ids[0]][0], ids[-1])
+                command = meet_command(checkup, cluster, cluster.members_by_id[ids[0]][0], ids[-1])
             evidence = (
                 f"config epoch {epoch} at each of {len(ids)} primaries (their own line of CLUSTER NODES)"
             )
-            yield FindingDraft(listed(map(cluster.name, ids)), evidence, (advice, command))
+            yield FindingDraft(listed(map(cluster.name_of, ids)), evidence, (advice, command))

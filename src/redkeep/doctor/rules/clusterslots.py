@@ -7,19 +7,19 @@ from collections import defaultdict
 from collections.abc import Iterator
 from functools import partial
 
-from redkeep.doctor.repairs.cluster import cancel_move
+from redkeep.doctor.repairs.clusterrepairs import cancel_move
 from redkeep.doctor.rulehelpers.clusterfixes import (
     cluster_cli,
-    cover_fix,
-    forget_everywhere,
-    meet,
+    forget_commands,
+    meet_command,
     newest_replica,
     orphaned_replicas,
     owners_down_fix,
-    promote,
+    promote_command,
+    uncovered_slots_fix,
 )
-from redkeep.doctor.rulehelpers.clusterviews import Cluster, clusters, is_blank, slots_text
-from redkeep.doctor.rulehelpers.commands import cli, explain_command, set_on_each, user_of
+from redkeep.doctor.rulehelpers.clusterviews import Cluster, clusters, is_blank_node, slots_text
+from redkeep.doctor.rulehelpers.commands import cli, explain_command, set_on_each, user_of_check
 from redkeep.doctor.rulehelpers.registry import FindingDraft, Fix, rule
 from redkeep.model.checkup import Checkup, Node
 from redkeep.model.finding import Command, by_key, listed
@@ -34,24 +34,24 @@ _MIN_PRIMARIES = 3
 
 @rule("slots-uncovered", "error", needs=("cluster",))
 def slots_uncovered(checkup: Checkup) -> Iterator[FindingDraft]:
-    if issue := _not_created(checkup) or _never_met(checkup):
-        yield issue
+    if finding := _not_created(checkup) or _separate_groups(checkup):
+        yield finding
         return
-    lost = [issue for cluster in clusters(checkup) for issue in _owners_without_address(checkup, cluster)]
+    lost = [finding for cluster in clusters(checkup) for finding in _owners_without_address(checkup, cluster)]
     yield from lost
     for cluster in clusters(checkup):
         nodes = [node for node, _ in cluster.members]
-        if len(cluster.entries) == 1 and (lost or is_blank(nodes[0])):
+        if len(cluster.reports_by_id) == 1 and (lost or is_blank_node(nodes[0])):
             continue
-        if uncovered := [slot for slot in range(SLOTS) if not any(m.owners[slot] for m in cluster.maps)]:
+        if uncovered := [slot for slot in range(SLOTS) if not any(m.owners[slot] for m in cluster.slot_maps)]:
             source = f"all {len(nodes)} nodes" if len(nodes) > 1 else nodes[0].name
             evidence = f"{len(uncovered)} of {SLOTS} slots have no owner (CLUSTER NODES of {source})"
-            fix: Fix = cover_fix(checkup, cluster)
+            fix: Fix = uncovered_slots_fix(checkup, cluster)
             yield FindingDraft(slots_text(uncovered), evidence, fix, about=orphaned_replicas(cluster))
-        for owner, slots in _with_owner_marked(cluster, "fail").items():
-            if not any(owner in issue.about for issue in lost):
-                addresses = [line.address for _, line in cluster.lines[owner]]
-                evidence = f"their owner {cluster.name(owner)} is marked fail (CLUSTER NODES)"
+        for owner, slots in _slots_of_flagged_owners(cluster, "fail").items():
+            if not any(owner in finding.about for finding in lost):
+                addresses = [line.address for _, line in cluster.lines_by_id[owner]]
+                evidence = f"their owner {cluster.name_of(owner)} is marked fail (CLUSTER NODES)"
                 fix = owners_down_fix(checkup, cluster, [owner], addresses[:1])
                 yield FindingDraft(slots_text(slots), evidence, fix, about=addresses)
 
@@ -83,12 +83,14 @@ def _not_created(checkup: Checkup) -> FindingDraft | None:
     )
 
 
-def _never_met(checkup: Checkup) -> FindingDraft | None:
+def _separate_groups(checkup: Checkup) -> FindingDraft | None:
     """Reports groups of nodes that do not list each other, if together they own each slot exactly once."""
     groups = clusters(checkup)
     if len(groups) < 2 or not all(group.voters for group in groups):
         return None
-    if any(sum(map(bool, ids)) != 1 for ids in zip(*(group.maps[0].owners for group in groups), strict=True)):
+    if any(
+        sum(map(bool, ids)) != 1 for ids in zip(*(group.slot_maps[0].owners for group in groups), strict=True)
+    ):
         return None
     nodes = [node for group in groups for node, _ in group.members]
     introduce = partial(cli, checkup, nodes[0], "CLUSTER", "MEET")
@@ -106,21 +108,26 @@ def _never_met(checkup: Checkup) -> FindingDraft | None:
     )
 
 
-def _with_owner_marked(cluster: Cluster, flag: str) -> dict[str, list[int]]:
+def _slots_of_flagged_owners(cluster: Cluster, flag: str) -> dict[str, list[int]]:
     """Returns owner -> its slots, for the owners that have this flag in most views."""
     if flag not in cluster.flags:
         return {}
     marked = {
-        i for i, lines in cluster.lines.items() if sum(flag in n.flags for _, n in lines) * 2 > len(lines)
+        i
+        for i, lines in cluster.lines_by_id.items()
+        if sum(flag in n.flags for _, n in lines) * 2 > len(lines)
     }
-    return by_key((owner, slot) for slot, owner in enumerate(cluster.maps[0].owners) if owner in marked)
+    return by_key((owner, slot) for slot, owner in enumerate(cluster.slot_maps[0].owners) if owner in marked)
 
 
 def _owners_without_address(checkup: Checkup, cluster: Cluster) -> Iterator[FindingDraft]:
     """Nodes drop a peer's address when another node ID answers there. They may never mark that peer as failed."""
-    for owner, slots in _with_owner_marked(cluster, "noaddr").items():
-        if owner not in cluster.ids:
-            shard = [owner, *(i for i, lines in cluster.lines.items() if lines[0][1].primary_id == owner)]
+    for owner, slots in _slots_of_flagged_owners(cluster, "noaddr").items():
+        if owner not in cluster.members_by_id:
+            shard = [
+                owner,
+                *(i for i, lines in cluster.lines_by_id.items() if lines[0][1].primary_id == owner),
+            ]
             yield FindingDraft(
                 slots_text(slots),
                 f"their owner {owner[:8]} has no address (noaddr in CLUSTER NODES)",
@@ -135,7 +142,7 @@ def _rejoin_fix(checkup: Checkup, cluster: Cluster, shard: list[str], slots: lis
     """Gives the slots to a server that lost its nodes.conf. ``shard``: the old IDs, the primary's first."""
     first, view = min(cluster.members, key=lambda member: member[1].my_id in shard)
     if (replica := newest_replica(cluster, shard[0])) and replica.keys:
-        return f"promote its replica {replica}:", promote(checkup, cluster, replica)
+        return f"promote its replica {replica}:", promote_command(checkup, cluster, replica)
     # without nodes.conf, a server claims the slots of the keys that it loads
     alone = [
         node
@@ -154,9 +161,9 @@ def _rejoin_fix(checkup: Checkup, cluster: Cluster, shard: list[str], slots: lis
         f"Otherwise give {node} the slots, remove the old IDs, and join it:",
         *(Command(f"seq {part.first} {part.last} | {add}") for part in to_ranges(slots)),
         # these replicas are empty, and a replica cannot forget its primary
-        *(cli(checkup, n, "CLUSTER", "RESET") for i in shard for n in cluster.ids.get(i, [])),
-        *forget_everywhere(checkup, first, shard),
-        meet(checkup, cluster, node, view.my_id),
+        *(cli(checkup, n, "CLUSTER", "RESET") for i in shard for n in cluster.members_by_id.get(i, [])),
+        *forget_commands(checkup, first, shard),
+        meet_command(checkup, cluster, node, view.my_id),
     )
 
 
@@ -168,13 +175,15 @@ def slots_open(checkup: Checkup) -> Iterator[FindingDraft]:
             evidence = "; ".join(
                 f"{slots_text(slots)} {side} at {name}" for (side, name), slots in sides.items()
             )
-            first = next((n for i in (source, target) for n in cluster.ids.get(i, [])), cluster.first_node)
+            first = next(
+                (n for i in (source, target) for n in cluster.members_by_id.get(i, [])), cluster.first_node
+            )
             yield FindingDraft(
                 slots_text({slot for _, _, slot in open_slots}),
-                f"from {cluster.name(source)} to {cluster.name(target)}: {evidence} (CLUSTER NODES)",
+                f"from {cluster.name_of(source)} to {cluster.name_of(target)}: {evidence} (CLUSTER NODES)",
                 ("if no move is running, finish it:", Command("redkeep reshard"))
                 if checkup.spec
-                else (*_move_keys(checkup, cluster, source, target), cluster_cli(checkup, first, "fix")),
+                else (*_move_keys_fix(checkup, cluster, source, target), cluster_cli(checkup, first, "fix")),
                 repairs=[
                     partial(cancel_move, cluster, n, slot)
                     for side, n, slot in open_slots
@@ -192,7 +201,7 @@ def _open_slots(cluster: Cluster) -> Iterator[tuple[tuple[str, str], tuple[str, 
         yield from (((other, owner), ("importing", node, slot)) for slot, other in view.me.importing.items())
 
 
-def _move_keys(checkup: Checkup, cluster: Cluster, source: str, target: str) -> tuple[str, ...]:
+def _move_keys_fix(checkup: Checkup, cluster: Cluster, source: str, target: str) -> tuple[str, ...]:
     """Returns the steps before ``--cluster fix``, which stops at a key that differs on the two sides.
 
     ``--cluster-replace`` is unsafe: it keeps the values of the side with fewer keys, which may be the old ones.
@@ -200,13 +209,13 @@ def _move_keys(checkup: Checkup, cluster: Cluster, source: str, target: str) -> 
     advice = "if no move is running, finish it"
     sides = {v.my_id: (n, v.me) for n, v in cluster.members if n.keys}
     importing = sides[target][1].importing if source in sides and target in sides else {}
-    slots = [str(s) for s in importing if all(m.owners[s] == source for m in cluster.maps)]
+    slots = [str(s) for s in importing if all(m.owners[s] == source for m in cluster.slot_maps)]
     if not slots:
         return (f"{advice}:",)
     owner = sides[source][0]
     client, to = cli(checkup, owner), sides[target][1].address
     migrate = f"MIGRATE {shlex.quote(to.host)} {to.port}"
-    auth = f"AUTH2 {shlex.quote(user)}" if (user := user_of(checkup, owner)) else "AUTH"
+    auth = f"AUTH2 {shlex.quote(user)}" if (user := user_of_check(checkup, owner)) else "AUTH"
     return (
         f'{advice}. A key on both sides ("Target key exists") keeps the value that clients read now, from {owner}; '
         "its other value is overwritten:",
@@ -225,7 +234,9 @@ def slots_disputed(checkup: Checkup) -> Iterator[FindingDraft]:
     for cluster in clusters(checkup):
         for slots, opinions in _disputes(cluster):
             evidence = "; ".join(
-                f"{listed(map(cluster.name, owners)) if any(owners) else 'no node'} owns them according to {listed(nodes)}"
+                f"{listed(map(cluster.name_of, owners))} owns them according to {listed(nodes)}"
+                if any(owners)
+                else f"no node owns them according to {listed(nodes)}"
                 for owners, nodes in opinions
             )
             fix = (
@@ -239,12 +250,12 @@ def slots_disputed(checkup: Checkup) -> Iterator[FindingDraft]:
 
 def _disputes(cluster: Cluster) -> Iterator[tuple[list[int], list[tuple[list[str], list[Node]]]]]:
     """Yields disputed slots, and each opinion about them: the IDs of their owners, and the nodes that say so."""
-    if len(cluster.maps) == 1:
+    if len(cluster.slot_maps) == 1:
         return
     # the owner in each slot map -> the slots with these owners
     disputed = by_key(
         (owners, slot)
-        for slot, owners in enumerate(zip(*(m.owners for m in cluster.maps), strict=True))
+        for slot, owners in enumerate(zip(*(m.owners for m in cluster.slot_maps), strict=True))
         if owners.count(owners[0]) != len(owners)
     )
     # slots that have no owner in the same slot maps form one dispute, even if they belong to different nodes
@@ -253,7 +264,7 @@ def _disputes(cluster: Cluster) -> Iterator[tuple[list[int], list[tuple[list[str
         single_owner = len(set(owners) - {""}) == 1
         merged[tuple("*" if owner else "" for owner in owners) if single_owner else owners].append(owners)
     for same in merged.values():
-        maps = zip(same[0], cluster.maps, strict=True)
+        maps = zip(same[0], cluster.slot_maps, strict=True)
         opinions = by_key((owner, node) for owner, slot_map in maps for node in slot_map.reporters)
         slots = [slot for owners in same for slot in disputed[owners]]
         owner_ids = [next(filter(None, owners)) for owners in same]

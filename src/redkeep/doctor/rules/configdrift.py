@@ -8,7 +8,7 @@ from datetime import datetime
 
 from redkeep.doctor.rulehelpers.downnodes import down_nodes
 from redkeep.doctor.rulehelpers.registry import FindingDraft, rule
-from redkeep.doctor.rulehelpers.settingdifferences import Difference, differences
+from redkeep.doctor.rulehelpers.settingdifferences import SettingDifference, setting_differences
 from redkeep.model.checkup import Checkup, Node, number
 from redkeep.model.engine import immutable_settings
 from redkeep.model.finding import Command, listed
@@ -24,7 +24,7 @@ _FILE_PLACEHOLDER = "\0"
 def config_drift(checkup: Checkup) -> Iterator[FindingDraft]:
     groups: dict[tuple[str, tuple[str, ...], bool], list[Node]] = defaultdict(list)
     for node, _ in checkup.servers:
-        if diffs := list(differences(node)):
+        if diffs := list(setting_differences(node)):
             edited = _edit_time(checkup, node)
             evidence = listed((d.describe(_FILE_PLACEHOLDER) for d in diffs), 4, "; ") + _origin(
                 node, diffs, edited
@@ -46,7 +46,7 @@ def _edit_time(checkup: Checkup, node: Node) -> datetime | None:
     return datetime.fromtimestamp(changed, checkup.time.tzinfo) if changed > started + _PRECISION_S else None
 
 
-def _origin(node: Node, diffs: list[Difference], edited: datetime | None) -> str:
+def _origin(node: Node, diffs: list[SettingDifference], edited: datetime | None) -> str:
     """Returns where the difference comes from, if that is known."""
     on_disk = [d for d in diffs if d.file is not None]
     if not on_disk or node.process is None or node.process.file_changed is None:

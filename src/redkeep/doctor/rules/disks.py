@@ -6,7 +6,7 @@ import shlex
 from collections.abc import Iterator
 
 from redkeep.doctor.rulehelpers.commands import set_and_save
-from redkeep.doctor.rulehelpers.machines import machines
+from redkeep.doctor.rulehelpers.inspectedhosts import inspected_hosts
 from redkeep.doctor.rulehelpers.registry import FindingDraft, rule
 from redkeep.model.checkup import Checkup, number
 from redkeep.model.finding import Command, by_key, listed
@@ -16,15 +16,13 @@ from redkeep.planning.placing.preflight import LEAST_DISK
 
 @rule("disk-low", "warning", needs=("process",))
 def disk_low(checkup: Checkup) -> Iterator[FindingDraft]:
-    for machine in machines(checkup):
-        by_disk = by_key(
-            (n.disk.id, (n, view, n.disk)) for n, view in machine.servers if n.disk and n.persists
-        )
+    for host in inspected_hosts(checkup):
+        by_disk = by_key((n.disk.id, (n, view, n.disk)) for n, view in host.servers if n.disk and n.persists)
         for servers in by_disk.values():
             disk, needed = servers[0][2], sum(view.memory for _, view, _ in servers) + LEAST_DISK
             if disk.free < needed:
                 yield FindingDraft(
-                    machine.name,
+                    host.name,
                     f"{human(disk.free)} of {human(disk.size)} are free in {disk.folder}; the next snapshots or "
                     f"rewrites of {listed(n for n, _, _ in servers)} may take {human(needed)}",
                     (

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from redkeep.doctor.rulehelpers.addresses import at_address, listens_to_all
+from redkeep.doctor.rulehelpers.addresses import address_suffix, listens_on_all_addresses
 from redkeep.doctor.rulehelpers.commands import set_and_save
 from redkeep.doctor.rulehelpers.logins import acl_users, locked_by_protected_mode
 from redkeep.doctor.rulehelpers.registry import FindingDraft, rule
@@ -28,7 +28,7 @@ def protected_mode_off(checkup: Checkup) -> Iterator[FindingDraft]:
                     "refuses every remote client"
                 )
             yield FindingDraft(node.name, "protected-mode no (CONFIG GET), and no password is set", fix)
-        elif listens_to_all(node) and any(
+        elif listens_on_all_addresses(node) and any(
             map(is_public, (checkup.ip_of(node), *(facts.addresses if facts else ())))
         ):
             bind = node.setting("bind") or "(all)"
@@ -63,7 +63,7 @@ def public_exposure(checkup: Checkup) -> Iterator[FindingDraft]:
         if places and any(is_public(visit.ip or node.address.host) for visit in visits.values() if visit):
             yield FindingDraft(
                 node.name,
-                f"answers from {listed(places)} without TLS{at_address(node)}",
+                f"answers from {listed(places)} without TLS{address_suffix(node)}",
                 "let only known clients reach this port (security group, allow_from), and switch TLS on (tls-port, "
                 "tls-cert-file, tls-key-file, tls-ca-cert-file)",
             )

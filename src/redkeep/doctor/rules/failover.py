@@ -5,23 +5,29 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Callable, Iterator, Sequence
 
-from redkeep.doctor.rulehelpers.clusterfixes import cluster_tool
+from redkeep.doctor.rulehelpers.clusterfixes import cluster_cli_prefix
 from redkeep.doctor.rulehelpers.clusterviews import clusters
-from redkeep.doctor.rulehelpers.commands import RESTART_ORDER, cli, new_names, set_and_save, set_on_each
+from redkeep.doctor.rulehelpers.commands import (
+    RESTART_ORDER,
+    cli,
+    new_command_names,
+    set_and_save,
+    set_on_each,
+)
 from redkeep.doctor.rulehelpers.logins import grant_fix, missing_sentinel_rights
 from redkeep.doctor.rulehelpers.promotion import (
-    in_tilt,
     renamed_commands,
     renamed_sentinel_command,
+    sentinels_in_tilt,
     why_ineligible,
 )
 from redkeep.doctor.rulehelpers.registry import FindingDraft, Fix, rule
 from redkeep.doctor.rulehelpers.sentinelfixes import sentinel_set
 from redkeep.doctor.rulehelpers.sentinelgroups import sentinel_groups
 from redkeep.doctor.rulehelpers.timeouts import (
-    CLUSTER_MIN_MS,
-    SENTINEL_MIN_MS,
-    SLOW_MS,
+    MAX_DETECTION_MS,
+    MIN_CLUSTER_DETECTION_MS,
+    MIN_SENTINEL_DETECTION_MS,
     down_after_ms,
     node_timeout_ms,
 )
@@ -61,7 +67,7 @@ def failover_blocked(checkup: Checkup) -> Iterator[FindingDraft]:
         )
         yield FindingDraft("Sentinels", renamed.evidence, renamed.fix, why)
     yield from _isolated_sentinels(checkup)
-    for name, tilted in in_tilt(checkup).items():
+    for name, tilted in sentinels_in_tilt(checkup).items():
         yield FindingDraft(
             name,
             f"{listed(tilted)}: TILT mode (INFO sentinel)",
@@ -73,7 +79,7 @@ def failover_blocked(checkup: Checkup) -> Iterator[FindingDraft]:
 
 def _rename_fix(checkup: Checkup, nodes: list[Node], missing: Sequence[str]) -> Fix:
     """Returns the fix: give the Sentinels the new names from the servers' files, or else restore the commands."""
-    names = new_names(nodes)
+    names = new_command_names(nodes)
     if names.keys() >= set(missing):
         return [
             cli(checkup, sentinel, "SENTINEL", "SET", entry.name, "rename-command", name.upper(), names[name])
@@ -160,12 +166,12 @@ def _add_replica_fix(checkup: Checkup, primary: Node) -> Fix:
         )
     add = f"add-node NEW:PORT {primary.address} --cluster-slave --cluster-master-id {primary.cluster.my_id}"
     advice = "start an empty server on another host, and put its address in place of NEW:PORT:"
-    return advice, Command(f"{cluster_tool(checkup, primary)} {add}")
+    return advice, Command(f"{cluster_cli_prefix(checkup, primary)} {add}")
 
 
 def _spare_node(checkup: Checkup, primary: Node) -> Node | None:
     """Returns an unused primary of the same Cluster, if possible on another host."""
-    cluster = next(cluster for cluster in clusters(checkup) if primary.name in cluster.names)
+    cluster = next(cluster for cluster in clusters(checkup) if primary.name in cluster.member_names)
     spare = [
         node
         for node, view in cluster.members
@@ -199,25 +205,25 @@ def no_eligible_replica(checkup: Checkup) -> Iterator[FindingDraft]:
 
 @rule("failover-slow", "warning", needs=("config", "cluster", "sentinel"))
 def failover_slow(checkup: Checkup) -> Iterator[FindingDraft]:
-    yield from _timeout_issues(checkup, lambda ms, _: ms > SLOW_MS)
+    yield from _timeout_findings(checkup, lambda ms, _: ms > MAX_DETECTION_MS)
 
 
 @rule("failover-hair-trigger", "warning", needs=("config", "cluster", "sentinel", "latency"))
 def failover_hair_trigger(checkup: Checkup) -> Iterator[FindingDraft]:
-    yield from _timeout_issues(checkup, lambda ms, minimum: ms < minimum)
+    yield from _timeout_findings(checkup, lambda ms, minimum: ms < minimum)
     yield from _long_stalls(checkup)
 
 
-def _timeout_issues(checkup: Checkup, is_wrong: Callable[[int, int], bool]) -> Iterator[FindingDraft]:
+def _timeout_findings(checkup: Checkup, is_wrong: Callable[[int, int], bool]) -> Iterator[FindingDraft]:
     """Reports Cluster nodes and Sentinels for which ``is_wrong(failure detection time, its minimum)`` holds."""
     for ms, nodes in by_key((node_timeout_ms(n, 0), n) for n, v in checkup.servers if v.cluster).items():
-        if ms and is_wrong(ms, CLUSTER_MIN_MS):
+        if ms and is_wrong(ms, MIN_CLUSTER_DETECTION_MS):
             fix = set_on_each(checkup, nodes, "cluster-node-timeout", str(_SUGGESTED_MS))
             yield FindingDraft(listed(nodes), f"cluster-node-timeout {ms} (CONFIG GET)", fix)
     suggested = ("down-after-milliseconds", str(_SUGGESTED_MS), "failover-timeout", str(3 * _SUGGESTED_MS))
     for group in sentinel_groups(checkup):
         for ms, nodes in by_key((down_after_ms(entry, 0), n) for n, entry in group.entries).items():
-            if ms and is_wrong(ms, SENTINEL_MIN_MS):
+            if ms and is_wrong(ms, MIN_SENTINEL_DETECTION_MS):
                 evidence = f"down-after-milliseconds {ms} at {listed(nodes)} (SENTINEL MASTER)"
                 yield FindingDraft(group.name, evidence, sentinel_set(checkup, nodes, group.name, *suggested))
 

@@ -6,10 +6,10 @@ from collections.abc import Iterator, Sequence
 from functools import partial
 
 from redkeep.doctor.rulehelpers.clusterfixes import (
-    cover_fix,
     newest_replica,
     orphaned_replicas,
     owners_down_fix,
+    uncovered_slots_fix,
 )
 from redkeep.doctor.rulehelpers.clusterviews import Cluster, clusters, slots_text
 from redkeep.doctor.rulehelpers.commands import explain_command, on_host, set_now
@@ -18,11 +18,11 @@ from redkeep.doctor.rulehelpers.downnodes import DownShard, down_nodes, down_sha
 from redkeep.doctor.rulehelpers.minreplicas import fewer_replicas_fix, lacks_replicas, required_replicas
 from redkeep.doctor.rulehelpers.promotion import (
     demote_advice,
-    in_tilt,
-    obstacle,
     promote_and_repoint,
     promote_by_hand,
+    promotion_obstacle,
     renamed_sentinel_command,
+    sentinels_in_tilt,
     why_ineligible,
 )
 from redkeep.doctor.rulehelpers.registry import FindingDraft, Fix, rule
@@ -50,8 +50,8 @@ def host_down(checkup: Checkup) -> Iterator[FindingDraft]:
     for host, down in by_key((node.host, node) for node in primaries_first).items():
         nodes = []
         for node in down:
-            if issue := _listens_only_on_loopback(checkup, node):
-                yield issue
+            if finding := _listens_only_on_loopback(checkup, node):
+                yield finding
             else:
                 nodes.append(node)
         if not nodes:
@@ -59,9 +59,9 @@ def host_down(checkup: Checkup) -> Iterator[FindingDraft]:
         visit = checkup.visit(nodes[0])
         no_route = visit is None or visit.outcome in ("timeout", "unreachable")
         if no_route and not any(n.host == host for n, _ in checkup.answering):
-            yield down_issue(checkup, host, f"Host {host}", nodes)
+            yield down_finding(checkup, host, f"Host {host}", nodes)
         else:
-            yield down_issue(checkup, listed(nodes), nodes[0].name, nodes)
+            yield down_finding(checkup, listed(nodes), nodes[0].name, nodes)
 
 
 def _listens_only_on_loopback(checkup: Checkup, node: Node) -> FindingDraft | None:
@@ -92,7 +92,7 @@ def _listens_only_on_loopback(checkup: Checkup, node: Node) -> FindingDraft | No
     )
 
 
-def down_issue(checkup: Checkup, subject: str, name: str, nodes: list[Node]) -> FindingDraft:
+def down_finding(checkup: Checkup, subject: str, name: str, nodes: list[Node]) -> FindingDraft:
     """Describes these nodes of one host, which are down. The evidence refers to them as ``name``."""
     addresses, visit = [n.address for n in nodes], checkup.visit(nodes[0])
     reason = (visit.detail or visit.outcome) if visit else getattr(nodes[0].view, "reason", "")
@@ -102,7 +102,7 @@ def down_issue(checkup: Checkup, subject: str, name: str, nodes: list[Node]) -> 
     also = f" Also down: {listed(nodes[1:])}." if nodes[1:] and subject != nodes[0].host else ""
     shard = down_shard(checkup, nodes[0])
     if shard is None:
-        writes = f" Writes: {_writes(checkup, addresses)}." if checkup.primaries else ""
+        writes = f" Writes: {_state_of_writes(checkup, addresses)}." if checkup.primaries else ""
         why, fix = _lost_redundancy(checkup, nodes)
         return FindingDraft(
             subject, f"{name} does not answer: {reason}.{also}{writes}", fix, why, about=nodes
@@ -110,7 +110,7 @@ def down_issue(checkup: Checkup, subject: str, name: str, nodes: list[Node]) -> 
     seconds = max((number(n.info.get("master_link_down_since_seconds")) for n in shard.replicas), default=0)
     since = f"has not answered for {duration(seconds)}" if seconds > 0 else "does not answer"
     if shard.cluster:
-        role, writes = "a primary", _writes(checkup, addresses)
+        role, writes = "a primary", _state_of_writes(checkup, addresses)
         why, fix = _cluster_outage(checkup, shard.cluster, nodes)
     else:
         role, writes = "the primary", "stopped"
@@ -132,10 +132,10 @@ def _lost_redundancy(checkup: Checkup, nodes: list[Node]) -> tuple[str, Fix]:
     for cluster in () if checkup.spec else clusters(checkup):
         if set(addresses) & set(orphaned_replicas(cluster)):
             why = "Its primary was removed from the Cluster, so the hash slots of that shard have no owner."
-            return why, cover_fix(checkup, cluster)
+            return why, uncovered_slots_fix(checkup, cluster)
     only_sentinels = set(addresses) <= {n.address for n in sentinel_nodes(checkup)}
     missing = f"{'One' if len(nodes) == 1 else 'At least one'} {'Sentinel' if only_sentinels else 'copy of the data'}"
-    why = _missing_votes(checkup, [entry for _, entry in checkup.monitored])
+    why = _why_too_few_votes(checkup, [entry for _, entry in checkup.monitored])
     why = why or f"{missing} is missing. The next failure may stop all writes."
     if checkup.spec:
         return why, _replace_host_fix(checkup, nodes[0].host, addresses)
@@ -159,7 +159,7 @@ def _replace_host_fix(checkup: Checkup, host: str, addresses: list[Address]) -> 
     )
 
 
-def _missing_votes(checkup: Checkup, entries: list[SentinelEntry]) -> str:
+def _why_too_few_votes(checkup: Checkup, entries: list[SentinelEntry]) -> str:
     """Returns an explanation if too few Sentinels are left for a failover, even before they notice it themselves."""
     down = {node.address for node in down_nodes(checkup)}
     for same_name in by_key((entry.name, entry) for entry in entries).values():
@@ -186,7 +186,7 @@ def _sentinel_outage(checkup: Checkup, shard: DownShard, addresses: list[Address
     sentinel, entry = max(shard.sentinels, key=lambda pair: votes(pair[1])[0])
     by_hand, newest = sentinel_failover(checkup, sentinel, entry), newest_copy(shard.replicas)
     if newest is None:
-        return _no_copy(checkup, shard, addresses, sentinel, entry)
+        return _outage_without_copy(checkup, shard, addresses, sentinel, entry)
     peers = [peer for _, e in shard.sentinels for peer in e.replica_details]
     if not checkup.spec and all("s_down" in p.flags and checkup.at(p.address) is not newest for p in peers):
         why = (
@@ -196,16 +196,16 @@ def _sentinel_outage(checkup: Checkup, shard: DownShard, addresses: list[Address
         advice = f"promote {newest}, and point the other nodes to it (name all of them to redkeep check):"
         commands = promote_by_hand(checkup, newest, shard.replicas, shard.sentinels)
         return why, fix(advice, *commands, demote_advice(newest))
-    if why := _missing_votes(checkup, [entry]):
+    if why := _why_too_few_votes(checkup, [entry]):
         advice = (
             "let this Sentinel promote a replica without the others. If the primary still runs, you will have two "
             "primaries:"
         )
         return why, fix(advice, *by_hand)
-    if entry.name in in_tilt(checkup):
+    if entry.name in sentinels_in_tilt(checkup):
         why = "The Sentinels are in TILT mode and start no failover for 30 s: their clock jumped, or they were blocked."
         return why, fix("wait 30 s for the failover, and check again")
-    obstacles = {node.name: obstacle(checkup, node, sentinel, entry) for node in shard.replicas}
+    obstacles = {node.name: promotion_obstacle(checkup, node, sentinel, entry) for node in shard.replicas}
     if all(obstacles.values()) and (reason := obstacles[newest.name]):
         why = (
             f"The Sentinels cannot promote a replica: {reason.evidence}. Writes stay stopped until the server is "
@@ -218,7 +218,7 @@ def _sentinel_outage(checkup: Checkup, shard: DownShard, addresses: list[Address
     return why, fix(advice, *by_hand)
 
 
-def _no_copy(
+def _outage_without_copy(
     checkup: Checkup, shard: DownShard, addresses: list[Address], sentinel: Node, entry: SentinelEntry
 ) -> tuple[str, Fix]:
     """Returns the explanation and fix if the Sentinels have no replica with data to promote."""
@@ -253,7 +253,7 @@ def _standalone_outage(checkup: Checkup, shard: DownShard, addresses: list[Addre
     return f"{why} or you promote a replica.", _promote_or_start(checkup, addresses, advice, *steps)
 
 
-def _writes(checkup: Checkup, addresses: list[Address]) -> str:
+def _state_of_writes(checkup: Checkup, addresses: list[Address]) -> str:
     """Returns the state of writes in the whole deployment of these nodes."""
     owners = {shard.node_id for node in down_nodes(checkup) if (shard := down_shard(checkup, node))}
     for cluster in clusters(checkup):
@@ -261,7 +261,7 @@ def _writes(checkup: Checkup, addresses: list[Address]) -> str:
             states = [v.state_ok for _, v in cluster.members if v.me.slots]
             if len(owners) * 2 >= len(cluster.voters) or (states and not any(states)):
                 return "stopped for all slots"
-            slots = [s for s, owner in enumerate(cluster.maps[0].owners) if not owner or owner in owners]
+            slots = [s for s, owner in enumerate(cluster.slot_maps[0].owners) if not owner or owner in owners]
             if slots:
                 return f"stopped for {slots_text(slots)}"
     refusing = [n for n, _ in checkup.primaries if lacks_replicas(n)]
@@ -280,15 +280,16 @@ def _cluster_outage(checkup: Checkup, cluster: Cluster, nodes: list[Node]) -> tu
 
 def _why_no_failover(checkup: Checkup, cluster: Cluster, owners: list[str]) -> str:
     if not cluster.has_majority:
+        answering = cluster.voters & cluster.members_by_id.keys()
         return (
-            f"No majority for a failover: {len(cluster.voters & cluster.ids.keys())} of {len(cluster.voters)} primaries "
+            f"No majority for a failover: {len(answering)} of {len(cluster.voters)} primaries "
             "answer, and more than half must. Applications get CLUSTERDOWN for all keys."
         )
     for owner in owners:
         newest = newest_replica(cluster, owner)
         if newest is None:
             return (
-                f"{cluster.name(owner)} has no replica that could be promoted. Its keys cannot be read or written until "
+                f"{cluster.name_of(owner)} has no replica that could be promoted. Its keys cannot be read or written until "
                 "it is back; with cluster-require-full-coverage yes, no key can."
             )
         if reason := why_ineligible(checkup, newest, newest):

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 
 from redkeep.doctor.rulehelpers.commands import cli, set_and_save, set_on_each
-from redkeep.doctor.rulehelpers.machines import machines
+from redkeep.doctor.rulehelpers.inspectedhosts import inspected_hosts
 from redkeep.doctor.rulehelpers.registry import FindingDraft, Fix, rule
 from redkeep.model.checkup import Checkup, Node, number
 from redkeep.model.finding import Command, listed
@@ -183,7 +183,7 @@ def oom_killed(checkup: Checkup) -> Iterator[FindingDraft]:
                 "ps aux --sort=-rss | head"
             )
         elif not checkup.spec:
-            commands = _set_limit(checkup, [node], _available_bytes(checkup, [node]))
+            commands = _set_limit_fix(checkup, [node], _available_bytes(checkup, [node]))
             fix = "limit its memory, so that it refuses writes instead:", *commands
         yield FindingDraft(
             node.name,
@@ -206,11 +206,11 @@ def maxmemory_unset(checkup: Checkup) -> Iterator[FindingDraft]:
             f"maxmemory 0 ({source}); up to {human(used)} in use (INFO memory)",
             "write maxmemory into the deployment file, then run redkeep apply"
             if checkup.spec
-            else _set_limit(checkup, nodes, _available_bytes(checkup, nodes)),
+            else _set_limit_fix(checkup, nodes, _available_bytes(checkup, nodes)),
         )
 
 
-def _set_limit(checkup: Checkup, nodes: list[Node], limit: int) -> Sequence[str]:
+def _set_limit_fix(checkup: Checkup, nodes: list[Node], limit: int) -> Sequence[str]:
     with_primaries = [*nodes, *(p for n in nodes if (p := checkup.primary_of(n)))]
     used, mib = max(n.live_view.memory for n in with_primaries if n.live_view), limit // 1024**2
     if limit < used * _HEADROOM:
@@ -226,15 +226,15 @@ def _set_limit(checkup: Checkup, nodes: list[Node], limit: int) -> Sequence[str]
 
 @rule("maxmemory-over-host", "error", needs=("host",))
 def maxmemory_over_host(checkup: Checkup) -> Iterator[FindingDraft]:
-    for machine in machines(checkup):
-        limits = [(n, _limit(n)) for n, _ in machine.servers]
+    for host in inspected_hosts(checkup):
+        limits = [(n, _limit(n)) for n, _ in host.servers]
         total = sum(limit for _, limit in limits)
-        if total <= machine.facts.memory * MEMORY_SHARE:
+        if total <= host.facts.memory * MEMORY_SHARE:
             continue
         limited = [n for n, limit in limits if limit]
         yield FindingDraft(
-            machine.name,
+            host.name,
             f"maxmemory of {len(limits)} server{'s' * (len(limits) != 1)} adds up to {human(total)} (CONFIG GET); the "
-            f"host has {human(machine.facts.memory)} (/proc/meminfo), of which a quarter is for forks and buffers",
-            _set_limit(checkup, limited, int(machine.facts.memory * MEMORY_SHARE / max(1, len(limited)))),
+            f"host has {human(host.facts.memory)} (/proc/meminfo), of which a quarter is for forks and buffers",
+            _set_limit_fix(checkup, limited, int(host.facts.memory * MEMORY_SHARE / max(1, len(limited)))),
         )

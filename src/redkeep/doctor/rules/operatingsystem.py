@@ -6,7 +6,7 @@ from collections import defaultdict
 from collections.abc import Iterator, Sequence
 
 from redkeep.doctor.rulehelpers.commands import RESTART_ORDER
-from redkeep.doctor.rulehelpers.machines import HostCommand, Machine, machines
+from redkeep.doctor.rulehelpers.inspectedhosts import HostCommand, InspectedHost, inspected_hosts
 from redkeep.doctor.rulehelpers.registry import FindingDraft, Fix, rule
 from redkeep.model.checkup import Checkup, Node, number
 from redkeep.model.finding import Command, by_key, listed
@@ -24,9 +24,13 @@ _MAX_BACKLOG = 65_535
 @rule("overcommit", "warning", needs=("host",))
 def overcommit(checkup: Checkup) -> Iterator[FindingDraft]:
     name = "vm.overcommit_memory"
-    affected = [m for m in machines(checkup) if m.servers and m.facts.kernel.get(name) in ("0", "2")]
+    affected = [
+        host
+        for host in inspected_hosts(checkup)
+        if host.servers and host.facts.kernel.get(name) in ("0", "2")
+    ]
     script = f"sysctl -q -w {name}=1; echo {name} = 1 >/etc/sysctl.d/90-redkeep-check.conf"
-    yield from _kernel_issues(checkup, name, "/proc/sys/vm/overcommit_memory", affected, script)
+    yield from _kernel_findings(checkup, name, "/proc/sys/vm/overcommit_memory", affected, script)
 
 
 @rule("transparent-huge-pages", "warning", needs=("host",))
@@ -36,23 +40,24 @@ def transparent_huge_pages(checkup: Checkup) -> Iterator[FindingDraft]:
         return bool(node.process and node.process.huge_pages is False) or node.setting("disable-thp") == "yes"
 
     name, file = "transparent_hugepage", "/sys/kernel/mm/transparent_hugepage/enabled"
-    enabled = [m for m in machines(checkup) if m.facts.kernel.get(name) == "always"]
-    affected = [m for m in enabled if not all(opts_out(node) for node, _ in m.servers)]
+    enabled = [host for host in inspected_hosts(checkup) if host.facts.kernel.get(name) == "always"]
+    affected = [host for host in enabled if not all(opts_out(node) for node, _ in host.servers)]
     script = f"echo madvise >{file}; echo w {file} - - - - madvise >/etc/tmpfiles.d/redkeep-check.conf"
-    yield from _kernel_issues(checkup, name, file, affected, script, f"then {RESTART_ORDER}")
+    yield from _kernel_findings(checkup, name, file, affected, script, f"then {RESTART_ORDER}")
 
 
-def _kernel_issues(
-    checkup: Checkup, name: str, file: str, affected: list[Machine], script: str, next_step: str = ""
+def _kernel_findings(
+    checkup: Checkup, name: str, file: str, affected: list[InspectedHost], script: str, next_step: str = ""
 ) -> Iterator[FindingDraft]:
     groups = by_key(
-        ((m.facts.kernel[name], m.facts.root and f"{name}:read-only" in m.facts.kernel), m) for m in affected
+        ((host.facts.kernel[name], host.facts.root and f"{name}:read-only" in host.facts.kernel), host)
+        for host in affected
     )
     for (value, read_only), hosts in groups.items():
         yield FindingDraft(
-            listed(m.name for m in hosts),
+            listed(host.name for host in hosts),
             f"{name} {value} ({file})",
-            _as_root(checkup, hosts, script, next_step),
+            _as_root_fix(checkup, hosts, script, next_step),
             accepted="the container's host sets this, and it cannot be changed inside" if read_only else "",
             safe=not read_only and value != "2",  # vm.overcommit_memory 2 is a deliberate choice
         )
@@ -60,33 +65,33 @@ def _kernel_issues(
 
 @rule("swapping", "warning", needs=("process",))
 def swapping(checkup: Checkup) -> Iterator[FindingDraft]:
-    for machine in machines(checkup):
-        swapped = {node.name: node.process.swapped or 0 for node, _ in machine.servers if node.process}
+    for host in inspected_hosts(checkup):
+        swapped = {node.name: node.process.swapped or 0 for node, _ in host.servers if node.process}
         if large := [f"{human(size)} of {name}" for name, size in swapped.items() if size >= _MIN_SWAP_BYTES]:
-            swappiness = machine.facts.kernel.get("vm.swappiness", "not known")
+            swappiness = host.facts.kernel.get("vm.swappiness", "not known")
             evidence = (
                 f"swapped out: {listed(large)} (VmSwap in /proc/PID/status); vm.swappiness {swappiness}"
             )
             advice = "add memory to the host or run fewer servers on it, then run there:"
-            yield FindingDraft(machine.name, evidence, (advice, Command("sysctl -w vm.swappiness=1")))
+            yield FindingDraft(host.name, evidence, (advice, Command("sysctl -w vm.swappiness=1")))
 
 
 @rule("listen-backlog", "warning", needs=("host", "config"))
 def listen_backlog(checkup: Checkup) -> Iterator[FindingDraft]:
     name = "net.core.somaxconn"
-    for machine in machines(checkup):
-        limit = machine.facts.kernel.get(name, "")
-        wanted = {node.name: number(node.setting("tcp-backlog")) for node, _ in machine.servers}
+    for host in inspected_hosts(checkup):
+        limit = host.facts.kernel.get(name, "")
+        wanted = {node.name: number(node.setting("tcp-backlog")) for node, _ in host.servers}
         capped = [server for server, backlog in wanted.items() if limit.isdigit() and backlog > int(limit)]
         if capped:
             largest = max(wanted.values())
             script = f"sysctl -q -w {name}={largest}; echo {name} = {largest} >/etc/sysctl.d/90-redkeep-check-backlog.conf"
             next_step = f"then {RESTART_ORDER}. Or write tcp-backlog {limit} into their files"
             yield FindingDraft(
-                machine.name,
+                host.name,
                 f"{name} {limit} (/proc/sys/net/core/somaxconn), and tcp-backlog {largest} of {listed(capped)} (CONFIG GET)",
-                _as_root(checkup, [machine], script, next_step),
-                safe=largest <= _MAX_BACKLOG and f"{name}:read-only" not in machine.facts.kernel,
+                _as_root_fix(checkup, [host], script, next_step),
+                safe=largest <= _MAX_BACKLOG and f"{name}:read-only" not in host.facts.kernel,
             )
 
 
@@ -113,14 +118,18 @@ def file_limit(checkup: Checkup) -> Iterator[FindingDraft]:
 
 @rule("clock-skew", "warning", needs=("host",))
 def clocks(checkup: Checkup) -> Iterator[FindingDraft]:
-    if skew := clock_skew({m.name: m.facts for m in machines(checkup)}):
+    if skew := clock_skew({host.name: host.facts for host in inspected_hosts(checkup)}):
         fix = f"on {skew.fast} and {skew.slow}, use chrony or run:", Command("timedatectl set-ntp true")
         yield FindingDraft(skew.fast, f"{skew} (date on both)", fix)
 
 
-def _as_root(checkup: Checkup, on: Sequence[Machine], script: str, next_step: str = "") -> Fix:
+def _as_root_fix(checkup: Checkup, hosts: Sequence[InspectedHost], script: str, next_step: str = "") -> Fix:
     """Returns a fix that runs the script as root on these hosts."""
     command = HostCommand(script)
-    command.machines = on
+    command.hosts = hosts
     by_apply = "redkeep apply does this; by hand, " if checkup.spec and not checkup.spec.is_local else ""
-    return f"{by_apply}as root on {listed(m.name for m in on)}:", command, *([next_step] if next_step else [])
+    return (
+        f"{by_apply}as root on {listed(host.name for host in hosts)}:",
+        command,
+        *([next_step] if next_step else []),
+    )

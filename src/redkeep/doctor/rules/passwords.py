@@ -5,7 +5,7 @@ from __future__ import annotations
 import shlex
 from collections.abc import Iterator
 
-from redkeep.doctor.rulehelpers.addresses import at_address, listen_setting, listens_to_others
+from redkeep.doctor.rulehelpers.addresses import address_suffix, listen_setting, listens_beyond_loopback
 from redkeep.doctor.rulehelpers.commands import NEW_PASSWORD, config_file_of, loop_cli, shell_loop
 from redkeep.doctor.rulehelpers.logins import acl_users, locked_by_protected_mode
 from redkeep.doctor.rulehelpers.registry import FindingDraft, Fix, rule
@@ -24,7 +24,7 @@ def no_password(checkup: Checkup) -> Iterator[FindingDraft]:
             continue
         sentinel, settings = node.role == "sentinel", ""
         if is_loopback(checkup.ip_of(node)):
-            if not listens_to_others(node) or listen_setting(node, "protected-mode") != "no":
+            if not listens_beyond_loopback(node) or listen_setting(node, "protected-mode") != "no":
                 continue
             source = "its file" if sentinel else "CONFIG GET"
             settings = f"bind {listen_setting(node, 'bind') or '(all)'}, protected-mode no ({source}), and "
@@ -36,7 +36,7 @@ def no_password(checkup: Checkup) -> Iterator[FindingDraft]:
         intended = checkup.spec and checkup.spec.sentinel_auth == "none" and not checkup.spec.adopted
         yield FindingDraft(
             node.name,
-            f"{settings}{' and '.join(answered)} without a password {were} answered{at_address(node)}",
+            f"{settings}{' and '.join(answered)} without a password {were} answered{address_suffix(node)}",
             _password_fix(checkup, node),
             why=_OPEN_SENTINEL if sentinel else "",
             accepted="the deployment file says sentinel_auth: none" if sentinel and intended else "",

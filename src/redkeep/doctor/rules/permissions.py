@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from redkeep.doctor.rulehelpers.aclrights import AclUser, harmless, permitted
-from redkeep.doctor.rulehelpers.commands import cli, save_users
+from redkeep.doctor.rulehelpers.aclrights import AclUser, is_harmless, may_run
+from redkeep.doctor.rulehelpers.commands import cli, save_users_command
 from redkeep.doctor.rulehelpers.logins import acl_users, grant_fix
 from redkeep.doctor.rulehelpers.registry import FindingDraft, Fix, rule
 from redkeep.model.application import alternative_to
@@ -21,7 +21,7 @@ def dangerous_commands(checkup: Checkup) -> Iterator[FindingDraft]:
     for node, view in checkup.servers:
         existing = [c for c in _DANGEROUS if node.details.commands is None or c in node.details.commands]
         accounts = _application_users(node)
-        allowed = [c for c in existing if accounts and all(permitted(user, c) for user in accounts.values())]
+        allowed = [c for c in existing if accounts and all(may_run(user, c) for user in accounts.values())]
         if view.engine.version.major >= 6 and allowed:
             yield _too_many_rights(checkup, node, list(accounts), allowed)
         elif view.engine.version.major < 6 and existing:
@@ -51,7 +51,7 @@ def _too_many_rights(checkup: Checkup, node: Node, names: list[str], allowed: li
     fix = (
         f"this also affects you if you log in as {listed(names)}; ACL SETUSER {names[0]} +@all undoes it:",
         *(cli(checkup, node, "ACL", "SETUSER", name, *rights) for name in names),
-        save_users(checkup, node),
+        save_users_command(checkup, node),
         *([advice] if revoked != allowed else []),
     )
     return FindingDraft(node.name, evidence, fix)
@@ -60,9 +60,9 @@ def _too_many_rights(checkup: Checkup, node: Node, names: list[str], allowed: li
 def _application_users(node: Node) -> dict[str, AclUser]:
     """Returns the users that applications may use: ``default``, or if that is unusable, all users with data access."""
     enabled = {name: user for name, user in acl_users(node).items() if user.on}
-    if "default" in enabled and not harmless(enabled["default"]):
+    if "default" in enabled and not is_harmless(enabled["default"]):
         return {"default": enabled["default"]}
-    return {name: user for name, user in enabled.items() if permitted(user, "get") or permitted(user, "set")}
+    return {name: user for name, user in enabled.items() if may_run(user, "get") or may_run(user, "set")}
 
 
 #: Maximum age of reported ACL LOG entries. Servers keep old entries until the log is full.
@@ -76,7 +76,7 @@ def refused_command(checkup: Checkup) -> Iterator[FindingDraft]:
         for node, _ in checkup.servers
         for denial in node.details.acl_log
         if denial.reason == "command" and denial.seconds_ago < _DAY_S
-        if (account := _application_users(node).get(denial.user)) and not permitted(account, denial.what)
+        if (account := _application_users(node).get(denial.user)) and not may_run(account, denial.what)
     )
     for (user, has_alternative), denials in sorted(groups.items()):
         denials.sort(key=lambda pair: pair[1].what)

@@ -7,7 +7,7 @@ import shlex
 from collections.abc import Iterator
 
 from redkeep.doctor.rulehelpers.commands import cli, on_host, set_now
-from redkeep.doctor.rulehelpers.promotion import replace_primary
+from redkeep.doctor.rulehelpers.promotion import replace_primary_fix
 from redkeep.doctor.rulehelpers.registry import FindingDraft, Fix, rule
 from redkeep.doctor.rulehelpers.startfailures import (
     DEFAULT_DATA_DIR,
@@ -50,7 +50,7 @@ def persistence_failing(checkup: Checkup) -> Iterator[FindingDraft]:
 def _failover_fix(checkup: Checkup, node: Node, view: NodeView) -> tuple[str, ...]:
     """Sentinels replace a primary that cannot save, but a Cluster does not. Empty unless all replicas are healthy."""
     healthy = [v.link_up and not any(_failures(checkup, n, v)) for n, v in checkup.replicas_of(node)]
-    if not (view.cluster and healthy and all(healthy) and (promote := replace_primary(checkup, node))):
+    if not (view.cluster and healthy and all(healthy) and (promote := replace_primary_fix(checkup, node))):
         return ()
     return (
         "the Cluster starts no failover for this. Promote the replica:",

@@ -6,14 +6,14 @@ from collections import defaultdict
 from collections.abc import Iterator
 
 from redkeep.doctor.rulehelpers.commands import cli, explain_command
-from redkeep.doctor.rulehelpers.machines import host_name
+from redkeep.doctor.rulehelpers.inspectedhosts import host_name
 from redkeep.doctor.rulehelpers.registry import FindingDraft, Fix, rule
 from redkeep.model.checkup import Checkup, Node
 from redkeep.model.finding import by_key, listed
 from redkeep.planning.placing.placement import majority
 
 
-def _host_or_zone(checkup: Checkup, node: Node, domain: str) -> str:
+def _domain_name(checkup: Checkup, node: Node, domain: str) -> str:
     """``domain``: the failure domain, "host" or "zone". Returns its name for this node; empty if the zone is unknown."""
     if domain == "host":
         return host_name(checkup, node)
@@ -26,7 +26,7 @@ def colocated_replica(checkup: Checkup) -> Iterator[FindingDraft]:
     for primary, _ in checkup.primaries:
         shard = checkup.shard_of(primary)
         for domain in ("host", "zone"):
-            places = {_host_or_zone(checkup, node, domain) for node in shard}
+            places = {_domain_name(checkup, node, domain) for node in shard}
             if len(shard) > 1 and len(places) == 1 and "" not in places:
                 groups[domain, places.pop()].append(shard)
                 break
@@ -65,7 +65,7 @@ def _majority_in(checkup: Checkup, domain: str) -> Iterator[FindingDraft]:
     voters = [n for n, view in checkup.primaries if view.cluster and view.cluster.me.slots]
     if not any(map(checkup.replicas_of, voters)):
         return  # without replicas, there is no failover to vote on
-    for place, primaries in by_key((_host_or_zone(checkup, node, domain), node) for node in voters).items():
+    for place, primaries in by_key((_domain_name(checkup, node, domain), node) for node in voters).items():
         left, needed = len(voters) - len(primaries), majority(len(voters))
         if not place or left >= needed:
             continue
@@ -74,9 +74,7 @@ def _majority_in(checkup: Checkup, domain: str) -> Iterator[FindingDraft]:
             f"spread primaries over three {domain}s: add a {domain} with replicas, and promote them there "
             "(CLUSTER FAILOVER)"
         )
-        if elsewhere := [
-            node for node in replicas if _host_or_zone(checkup, node, domain) not in ("", place)
-        ]:
+        if elsewhere := [node for node in replicas if _domain_name(checkup, node, domain) not in ("", place)]:
             advice = (
                 f"promote replicas elsewhere, one at a time, until no {domain} has half of the primaries:"
             )

@@ -7,7 +7,7 @@ from collections import defaultdict
 from collections.abc import Callable, Iterator
 from functools import partial
 
-from redkeep.doctor.repairs.sentinels import set_quorum
+from redkeep.doctor.repairs.sentinelrepairs import set_quorum
 from redkeep.doctor.rulehelpers.commands import cli, on_host
 from redkeep.doctor.rulehelpers.registry import FindingDraft, rule
 from redkeep.doctor.rulehelpers.sentinelfixes import SENTINELS_BY_APPLY, quorum_fix
@@ -58,8 +58,8 @@ def quorum_unreachable(checkup: Checkup) -> Iterator[FindingDraft]:
             missing = f"; seen as down: {listed(down)}" if (down := entry.down_sentinels) else ""
             evidence = f"{up} of {voters} Sentinels are up, quorum {entry.quorum}, majority {majority(voters)}{missing}"
             groups[entry.name, evidence].append(node)
-    if clones := _clones(checkup):
-        commands = [line for node in clones[1:] for line in _new_id(checkup, node)]
+    if clones := _sentinels_with_same_id(checkup):
+        commands = [line for node in clones[1:] for line in _new_id_fix(checkup, node)]
         yield FindingDraft(
             listed(clones),
             "these Sentinels have the same ID (SENTINEL MYID): their file was copied, including the sentinel myid line",
@@ -79,7 +79,7 @@ def quorum_unreachable(checkup: Checkup) -> Iterator[FindingDraft]:
         yield FindingDraft(name, f"according to {listed(nodes)}: {evidence} (SENTINEL SENTINELS {name})", fix)
 
 
-def _clones(checkup: Checkup) -> list[Node]:
+def _sentinels_with_same_id(checkup: Checkup) -> list[Node]:
     """Returns Sentinels that have the same ID but are different processes."""
     by_id: dict[str, dict[str, Node]] = defaultdict(dict)
     for node, view in checkup.sentinels:
@@ -88,7 +88,7 @@ def _clones(checkup: Checkup) -> list[Node]:
     return next((list(nodes.values()) for nodes in by_id.values() if len(nodes) > 1), [])
 
 
-def _new_id(checkup: Checkup, node: Node) -> tuple[str, ...]:
+def _new_id_fix(checkup: Checkup, node: Node) -> tuple[str, ...]:
     """The Sentinel is stopped first, because it rewrites its file while it runs."""
     file = shlex.quote(node.info.get("config_file") or "sentinel.conf")
     remove = f"sed -i '/^sentinel myid/d' {file}"

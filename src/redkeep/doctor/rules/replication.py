@@ -7,9 +7,9 @@ from collections import defaultdict
 from collections.abc import Iterator, Sequence
 from functools import partial
 
-from redkeep.doctor.repairs.replication import save_replicaof
+from redkeep.doctor.repairs.replicationrepairs import save_replicaof
 from redkeep.doctor.rulehelpers.commands import cli, set_on_each
-from redkeep.doctor.rulehelpers.logins import login_error
+from redkeep.doctor.rulehelpers.logins import replication_login_error
 from redkeep.doctor.rulehelpers.registry import FindingDraft, Fix, rule
 from redkeep.doctor.rulehelpers.startadvice import start_advice
 from redkeep.doctor.rulehelpers.timeouts import detection_seconds
@@ -57,7 +57,7 @@ def _link_problem(checkup: Checkup, node: Node, view: NodeView, address: Address
     )
     if view.syncing or accepted:
         return _SYNCING
-    if error := login_error(checkup, node):
+    if error := replication_login_error(checkup, node):
         state = error
     elif primary and primary.live_view:
         state, visit, tls = (
@@ -84,7 +84,7 @@ def _link_fix(checkup: Checkup, node: Node, address: Address) -> Fix:
         and (tls == "yes") != visit.tls
     ):
         return set_on_each(checkup, [node, primary], "tls-replication", "yes" if visit.tls else "no")
-    if login_error(checkup, node):
+    if replication_login_error(checkup, node):
         return "fix replication-auth; the replica then reconnects within a second"
     if primary and primary.live_view:
         return (
@@ -220,7 +220,9 @@ def _backlog_fix(checkup: Checkup, nodes: list[Node], wanted: int) -> Fix:
 @rule("write-safety", "info", needs=("config",))
 def write_safety(checkup: Checkup) -> Iterator[FindingDraft]:
     groups = by_key(
-        (_unguarded_writes(node), node) for node, _ in checkup.primaries if checkup.has_replicas(node)
+        (_evidence_of_unsafe_writes(node), node)
+        for node, _ in checkup.primaries
+        if checkup.has_replicas(node)
     )
     groups.pop("", None)
     for evidence, nodes in groups.items():
@@ -236,7 +238,7 @@ def write_safety(checkup: Checkup) -> Iterator[FindingDraft]:
         )
 
 
-def _unguarded_writes(node: Node) -> str:
+def _evidence_of_unsafe_writes(node: Node) -> str:
     """Returns evidence that the primary accepts writes without any replica; empty if it does not, or if unknown."""
     min_replicas = node.setting("min-replicas-to-write")
     lag = node.setting("min-replicas-max-lag")

@@ -6,17 +6,21 @@ from collections import defaultdict
 from collections.abc import Iterator
 from functools import partial
 
-from redkeep.doctor.repairs.replication import log_in_sentinel, log_in_to_next_primary, log_in_to_primary
-from redkeep.doctor.rulehelpers.commands import cli, save_role, set_now, set_on_each, user_of
+from redkeep.doctor.repairs.replicationrepairs import (
+    log_in_sentinel,
+    log_in_to_next_primary,
+    log_in_to_primary,
+)
+from redkeep.doctor.rulehelpers.commands import cli, save_role_commands, set_now, set_on_each, user_of_check
 from redkeep.doctor.rulehelpers.logins import (
-    OTHER_PASSWORD,
+    PASSWORD_REFUSED,
     RefusedSentinel,
     ReplicaLogin,
-    login_error,
-    login_of,
-    refusal,
     refused_sentinels,
     refuses_password,
+    replication_login,
+    replication_login_error,
+    why_login_refused,
 )
 from redkeep.doctor.rulehelpers.registry import FindingDraft, Fix, rule
 from redkeep.doctor.rulehelpers.sentinelfixes import sentinel_password_fix
@@ -30,12 +34,12 @@ from redkeep.model.topology import NodeView
 def primary_cannot_rejoin(checkup: Checkup) -> Iterator[FindingDraft]:
     groups: dict[tuple[str, str], list[tuple[Node, Node]]] = defaultdict(list)
     for primary, _ in checkup.primaries:
-        login = login_of(primary)
+        login = replication_login(primary)
         if login is None or not checkup.has_replicas(primary):
             continue
         # replicas that could not be asked usually have the same settings as their primary
         for successor in checkup.shard_of(primary)[1:] or [primary]:
-            if reason := refusal(successor, login):
+            if reason := why_login_refused(successor, login):
                 groups[str(login), reason].append((primary, successor))
                 break
     for (login_text, reason), pairs in groups.items():
@@ -52,13 +56,13 @@ def primary_cannot_rejoin(checkup: Checkup) -> Iterator[FindingDraft]:
 
 
 def _login_fix(checkup: Checkup, nodes: list[Node], reason: str) -> Fix:
-    if OTHER_PASSWORD in reason and not checkup.spec:
+    if PASSWORD_REFUSED in reason and not checkup.spec:
         return (
             "the password was changed on the primary. Put its new password in place of PASSWORD:",
             *set_on_each(checkup, nodes, "masterauth", "PASSWORD"),
         )
     if "AUTH is an error" in reason:
-        if any(refusal(other, ReplicaLogin("", "")) for other, _ in checkup.servers):
+        if any(why_login_refused(other, ReplicaLogin("", "")) for other, _ in checkup.servers):
             return "give every server the same requirepass: some have one, and some have none"
         return set_on_each(checkup, nodes, "masterauth", "")
     if "has no user" in reason or "switched off" in reason or "may not use" in reason:
@@ -71,7 +75,7 @@ def _login_fix(checkup: Checkup, nodes: list[Node], reason: str) -> Fix:
     fix = ["give the server the login of this check (the password is read from REDISCLI_AUTH):"]
     for node in nodes:
         # that password is valid only for the user of this check
-        login, user = login_of(node), user_of(checkup, node) or "default"
+        login, user = replication_login(node), user_of_check(checkup, node) or "default"
         if login and (login.user or "default") != user:
             fix.append(set_now(checkup, node, "masteruser", user))
         save = cli(checkup, node, "CONFIG", "REWRITE")
@@ -82,9 +86,9 @@ def _login_fix(checkup: Checkup, nodes: list[Node], reason: str) -> Fix:
 @rule("replication-auth", "error", needs=("config",))
 def replication_auth(checkup: Checkup) -> Iterator[FindingDraft]:
     groups = by_key(
-        ((str(login_of(node)), reason, view.link_up), (node, primary))
+        ((str(replication_login(node)), reason, view.link_up), (node, primary))
         for node, view in checkup.replicas
-        if (primary := checkup.primary_of(node)) and (reason := login_error(checkup, node))
+        if (primary := checkup.primary_of(node)) and (reason := replication_login_error(checkup, node))
     )
     for (login_text, reason, link_up), pairs in groups.items():
         nodes = [node for node, _ in pairs]
@@ -106,18 +110,18 @@ def replication_auth(checkup: Checkup) -> Iterator[FindingDraft]:
                 primary.name,
                 "its password was changed on one side: it has no connected replica (INFO replication), and "
                 f"{listed(replicas)} refused the password that it accepts (WRONGPASS)",
-                _spread_password_fix(checkup, primary, replicas),
+                _copy_password_fix(checkup, primary, replicas),
                 about=shard,
                 repairs=[partial(log_in_sentinel, r) for r in refusals if r.server in shard],
             )
     for same_primary in by_key((r.name, r) for r in refusals if r.server not in explained).values():
-        yield _refused_sentinels_issue(checkup, same_primary)
+        yield _refused_sentinels_finding(checkup, same_primary)
 
 
 def _replicas_with_old_password(checkup: Checkup, primary: Node, view: NodeView) -> list[Node]:
     """If the primary has lost all its replicas, returns the replicas that refuse the primary's password."""
-    login = login_of(primary)
-    if checkup.spec or view.replicas or not primary.setting("requirepass") or user_of(checkup, primary):
+    login = replication_login(primary)
+    if checkup.spec or view.replicas or not primary.setting("requirepass") or user_of_check(checkup, primary):
         return []
     if login is None or login.user not in ("", "default"):
         return []
@@ -131,8 +135,8 @@ def _replicas_with_old_password(checkup: Checkup, primary: Node, view: NodeView)
     return [n for n in checkup.nodes if n.address in addresses and refuses_password(checkup, n)]
 
 
-def _spread_password_fix(checkup: Checkup, primary: Node, replicas: list[Node]) -> Fix:
-    login, old = login_of(primary), "first put the old password into the shell variable OLD"
+def _copy_password_fix(checkup: Checkup, primary: Node, replicas: list[Node]) -> Fix:
+    login, old = replication_login(primary), "first put the old password into the shell variable OLD"
     if login and login.password not in ("", primary.setting("requirepass")):
         old = Command(f"OLD=$({cli(checkup, primary, 'CONFIG', 'GET', 'masterauth')} | tail -1)")
     fix = ["give the replicas the new password too. Applications that read there then need it:", old]
@@ -141,7 +145,7 @@ def _spread_password_fix(checkup: Checkup, primary: Node, replicas: list[Node]) 
             # the shell expands the argument before it sets the variable
             fix.append(Command(f"REDISCLI_AUTH=$OLD {_set_to_password(checkup, node, name)}"))
         fix.append(cli(checkup, node, "CONFIG", "REWRITE"))
-    fix += [_set_to_password(checkup, primary, "masterauth"), *save_role(checkup, primary)]
+    fix += [_set_to_password(checkup, primary, "masterauth"), *save_role_commands(checkup, primary)]
     for name, sentinels in by_key(
         (entry.name, node) for node, entry in checkup.sentinels_of(primary)
     ).items():
@@ -153,7 +157,7 @@ def _set_to_password(checkup: Checkup, node: Node, name: str) -> Command:
     return Command(f'{cli(checkup, node, "CONFIG", "SET", name)} "$REDISCLI_AUTH"')
 
 
-def _refused_sentinels_issue(checkup: Checkup, refusals: list[RefusedSentinel]) -> FindingDraft:
+def _refused_sentinels_finding(checkup: Checkup, refusals: list[RefusedSentinel]) -> FindingDraft:
     sentinels, name, server = [r.sentinel for r in refusals], refusals[0].name, refusals[0].server
     return FindingDraft(
         listed(sentinels),

@@ -10,7 +10,7 @@ from redkeep.doctor.rulehelpers.registry import FindingDraft, Fix, rule
 from redkeep.doctor.rulehelpers.startadvice import start_risks_data
 from redkeep.doctor.rulehelpers.startfailures import restart_command, start_failure
 from redkeep.doctor.rulehelpers.timeouts import detection_seconds
-from redkeep.doctor.rules.hostdown import down_issue
+from redkeep.doctor.rules.hostdown import down_finding
 from redkeep.model.checkup import Checkup, Node
 from redkeep.model.finding import Command, by_key, listed
 from redkeep.model.process import ProcessFacts
@@ -38,7 +38,7 @@ def _early_restarts(checkup: Checkup, primaries: list[Node]) -> Iterator[Finding
         ((node.setting("save") or '""', restarter, node.process.gate), node)
         for node in primaries
         if node.process and node.setting("appendonly") == "no" and checkup.has_replicas(node)
-        if (restarter := _restarter(node.process, detection_seconds(checkup, node)))
+        if (restarter := _describe_early_restart(node.process, detection_seconds(checkup, node)))
     )
     for (save, restarter, gate), nodes in groups.items():
         evidence = f"appendonly no, save {save} (CONFIG GET); {restarter}"
@@ -47,7 +47,7 @@ def _early_restarts(checkup: Checkup, primaries: list[Node]) -> Iterator[Finding
         yield FindingDraft(listed(nodes), evidence, fix, accepted=accepted)
 
 
-def _restarter(process: ProcessFacts, detection_s: float | None) -> str:
+def _describe_early_restart(process: ProcessFacts, detection_s: float | None) -> str:
     """Describes what restarts the server before a failover. Empty if nothing does, or if unknown (containers)."""
     if process.restart in ("no", "") and not (
         process.gate or process.supervisor.endswith(_INSTANT_SUPERVISORS)
@@ -126,7 +126,7 @@ def start_failed(checkup: Checkup) -> Iterator[FindingDraft]:
             lines = [*([] if state.get("LoadState") == "masked" else lines), Command("redkeep apply")]
         fix: Fix = (failure.advice, *lines)
         if start_risks_data(checkup, [node.address]):
-            first = down_issue(checkup, node.name, node.name, [node]).fix
+            first = down_finding(checkup, node.name, node.name, [node]).fix
             # as text, so that pasting the commands does not start the server too early
             later = f"after that, {failure.advice} {'; '.join(lines)}"
             fix = (first, later) if isinstance(first, str) else (*first, later)

@@ -111,7 +111,7 @@ def _repeated_syncs(
     started = f"{syncs} full syncs were started (sync_full)"
     if error or (number(view.info.get("used_memory_peak")) >= lowest and disconnects != "0"):
         evidence = f"{started}, and the last was cut off: client-output-buffer-limit is {human(limit)}"
-        fix = _larger_buffers(checkup, primary, view, limit)
+        fix = _larger_buffers_fix(checkup, primary, view, limit)
     elif waiting:
         evidence = f"{started}, and the link is still down. The primary's output buffer never reached its limit (INFO)"
         fix = (
@@ -134,7 +134,7 @@ def _last_sync_error(node: Node) -> re.Match[str] | None:
     return None
 
 
-def _larger_buffers(checkup: Checkup, primary: Node, view: NodeView, limit: int) -> Fix:
+def _larger_buffers_fix(checkup: Checkup, primary: Node, view: NodeView, limit: int) -> Fix:
     """The output buffer holds the writes during a full sync. The backlog avoids a full sync after a short disconnect."""
     memory = number(view.info.get("total_system_memory")) or 4 * 1024**3
     wanted = int(min(max(limit * 4, 1024**3), memory / 4)) // 1024**2

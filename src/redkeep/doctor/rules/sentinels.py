@@ -6,7 +6,7 @@ from collections import Counter, defaultdict
 from collections.abc import Collection, Iterator
 from functools import partial
 
-from redkeep.doctor.repairs.sentinels import reset_sentinel
+from redkeep.doctor.repairs.sentinelrepairs import reset_sentinel
 from redkeep.doctor.rulehelpers.commands import cli, explain_command
 from redkeep.doctor.rulehelpers.dataloss import may_come_back, replicaof_risk, reset_risk
 from redkeep.doctor.rulehelpers.logins import sentinel_setting
@@ -14,7 +14,7 @@ from redkeep.doctor.rulehelpers.registry import FindingDraft, Fix, rule
 from redkeep.doctor.rulehelpers.sentinelfixes import monitor_fix, quorum_fix, reset_fix, sentinel_set
 from redkeep.doctor.rulehelpers.sentinelgroups import (
     MIN_SENTINELS,
-    Entry,
+    SentinelAndEntry,
     SentinelGroup,
     monitored_primaries,
     sentinel_groups,
@@ -225,7 +225,7 @@ def sentinel_ghost(checkup: Checkup) -> Iterator[FindingDraft]:
         )
 
 
-def _stale_peer_fix(checkup: Checkup, kind: str, address: Address, entries: list[Entry]) -> Fix:
+def _stale_peer_fix(checkup: Checkup, kind: str, address: Address, entries: list[SentinelAndEntry]) -> Fix:
     if checkup.spec is not None:
         advice = "this starts the node if it belongs to the deployment, and otherwise removes it from the Sentinels' lists:"
         return advice, Command("redkeep apply")

@@ -7,7 +7,7 @@ from collections.abc import Iterator, Sequence
 from redkeep.doctor.rulehelpers.commands import NEW_PASSWORD, cli, explain_command, on_host, set_now
 from redkeep.doctor.rulehelpers.downnodes import down_replicas
 from redkeep.doctor.rulehelpers.minreplicas import fewer_replicas_fix, lacks_replicas, required_replicas
-from redkeep.doctor.rulehelpers.promotion import replace_primary
+from redkeep.doctor.rulehelpers.promotion import replace_primary_fix
 from redkeep.doctor.rulehelpers.registry import FindingDraft, Fix, rule
 from redkeep.doctor.rulehelpers.sentinelgroups import sentinel_nodes
 from redkeep.doctor.rulehelpers.startadvice import overwrite_warning
@@ -49,7 +49,7 @@ _MEANING = {
 
 
 def _refusal_fix(checkup: Checkup, node: Node, reply: str) -> Fix:
-    promote = replace_primary(checkup, node)
+    promote = replace_primary_fix(checkup, node)
     if reply.startswith("LOADING"):
         wait = Command(f"{cli(checkup, node, 'INFO', 'persistence')} | grep loading_eta")
         if not promote:

@@ -30,7 +30,7 @@ def version_end_of_life(checkup: Checkup) -> Iterator[FindingDraft]:
             package = package if package and is_distro_package(package) else None
             texts, accepted = list(problems), ""
             if package:
-                texts, accepted = _after_patches(checkup, node, package, problems)
+                texts, accepted = _problems_after_backports(checkup, node, package, problems)
             evidence = f"{view.engine} (INFO server): {'; '.join(texts)}"
             groups[evidence, accepted, _upgrade_fix(view.engine, package)].append(node)
     for (evidence, accepted, fix), nodes in groups.items():
@@ -53,7 +53,7 @@ def _problems(checkup: Checkup, node: Node, view: NodeView) -> dict[str, str]:
     return problems
 
 
-def _after_patches(
+def _problems_after_backports(
     checkup: Checkup, node: Node, package: Package, problems: dict[str, str]
 ) -> tuple[list[str], str]:
     """Returns the problems that remain in a distribution's package, and the reason to accept them, if any."""

@@ -8,7 +8,7 @@ from redkeep.doctor.rulehelpers.commands import cli, explain_command
 from redkeep.doctor.rulehelpers.dataloss import replicaof_risk
 from redkeep.doctor.rulehelpers.promotion import promote_by_hand
 from redkeep.doctor.rulehelpers.registry import FindingDraft, Fix, rule
-from redkeep.doctor.rulehelpers.sentinelfixes import follow_fix
+from redkeep.doctor.rulehelpers.sentinelfixes import repoint_fix
 from redkeep.model.checkup import Checkup, Node
 from redkeep.model.finding import by_key, listed
 from redkeep.model.topology import Address, NodeView
@@ -19,7 +19,7 @@ def wrong_primary(checkup: Checkup) -> Iterator[FindingDraft]:
     listed_addresses = {a for _, entry in checkup.monitored for a in (entry.address, *entry.replicas)}
     chains = [_chain(checkup, node) for node, _ in checkup.replicas]
     for same_loop in by_key((frozenset(map(str, _loop(c))), c) for c in chains if _loop(c)).values():
-        yield _loop_issue(checkup, _loop(same_loop[0]), [chain[0] for chain in same_loop])
+        yield _loop_finding(checkup, _loop(same_loop[0]), [chain[0] for chain in same_loop])
     for (node, view), chain in zip(checkup.replicas, chains, strict=True):
         if not _loop(chain) and (mismatch := _primary_mismatch(checkup, chain, view)):
             expected, evidence = mismatch
@@ -118,7 +118,7 @@ def _loop(chain: list[Node]) -> list[Node]:
     return chain[chain.index(chain[-1]) : -1]
 
 
-def _loop_issue(checkup: Checkup, loop: list[Node], replicas: list[Node]) -> FindingDraft:
+def _loop_finding(checkup: Checkup, loop: list[Node], replicas: list[Node]) -> FindingDraft:
     """``replicas``: the servers in the loop, and those that follow them."""
     monitored = {str(checkup.at(e.address)) for _, e in checkup.monitored}
     safe = [new for new in replicas if not any(replicaof_risk(n, new) for n in replicas if n is not new)]
@@ -150,7 +150,7 @@ def _replicaof_fix(checkup: Checkup, node: Node, wanted: Node) -> Fix:
         )
     if wanted.cluster:
         return cli(checkup, node, "CLUSTER", "REPLICATE", wanted.cluster.my_id)
-    return follow_fix(checkup, wanted, [node])
+    return repoint_fix(checkup, wanted, [node])
 
 
 def _key_counts(nodes: Iterable[Node]) -> str:
