@@ -1,16 +1,21 @@
 #!/usr/bin/env bash
-# backup due                          for the timer: takes and verifies this host's due backups, and deletes old ones
+# Takes, verifies and deletes backups on one host. hosts.py installs this script as bin/backup.
+#
+# backup due                          for the timer: takes and verifies the backups that are due, and deletes old ones
 # backup writes                       for the timer: stores what was written since the last minute (chain.sh)
-# backup take ID NODE_FOLDER KIND     streams the node's snapshot into the store; the receipt is written last. KIND:
-#                                     timer, now, or restore (the keys that a restore replaces)
-# backup prove ID NAME                loads a stored snapshot into a clean server, and stores a proof with the key count
+# backup take ID NODE_FOLDER KIND     streams a server's snapshot into the store. KIND is timer (scheduled),
+#                                     now (manual), or restore (the keys that a restore is going to replace)
+# backup prove ID NAME                verifies a stored snapshot: loads it into a temporary server
 # backup list                         prints all receipts and proofs, one JSON document per line
 # backup fetch ID NAME                prints a stored snapshot (RDB, compressed by gzip)
-# backup chains                       lists the stored chains of writes
+# backup chains                       lists the stored chains (append-only files, see chain.sh)
 # backup appended NAME/CHAIN          prints the commands of a chain
 #
-# In the store, for each backup ID and node NAME: ID/NAME.rdb.gz, ID/NAME.json (the receipt), ID/NAME.proof.json. All of it
-# is encrypted; the names are not. A snapshot without a receipt does not count.
+# The store has up to three files for each backup ID and server NAME (HOST-PORT):
+#   ID/NAME.rdb.gz        the snapshot
+#   ID/NAME.json          the receipt, written after the upload. A snapshot without a receipt is ignored.
+#   ID/NAME.proof.json    the proof, written after the verification. It has the number of keys.
+# The contents of these files are encrypted, but their names are not.
 #
 # Needs bash >= 4.4, coreutils and gzip. Only root may read backup/settings and backup/credentials: they contain the
 # encryption key and the store's credentials.
@@ -53,14 +58,15 @@ record_failure() {
     fail "$@"
 }
 
-# Each retry waits longer: 2 tries take seconds, 10 take minutes.
+# How often rclone tries a request. Each retry waits longer: 2 tries take seconds, 10 take minutes.
 TRIES=5
+# store ARGUMENTS: runs rclone, which reads and writes the store. Its errors go to $TEMP/store.log.
 store() { "$RCLONE" --config /dev/null --log-level ERROR --retries 1 --low-level-retries $TRIES "$@" 2>"$TEMP/store.log"; }
 # The last line of rclone's log, without its timestamp and error prefix.
 store_error() { sed -n '$s/^[0-9/]* [0-9:]* *\(ERROR : \)\{0,1\}\(.*request send failed, \)\{0,1\}//p' "$TEMP/store.log"; }
 store_failed() { record_failure "the backup store: $(store_error)"; }
 
-# Prints the prefix that runs a command as the service user.
+# Prints the words that must come before a command so that it runs as the service user.
 as_service() {
     [ "$EUID" != 0 ] || [ -z "$SERVICE_USER" ] ||
         echo "setpriv --reuid=$(id -u "$SERVICE_USER") --regid=$(id -g "$SERVICE_USER") --clear-groups"
@@ -82,7 +88,7 @@ id_time() { date -u -d "${1:0:8} ${1:9:2}:${1:11:2}:${1:13:2}" +"${2:-%s}"; }
 
 # ---------------------------------------------------------------- take
 
-# open_node FOLDER: loads the node's connection settings and replication password.
+# open_node FOLDER: loads a server's connection settings and replication password. That server is then the "open node".
 open_node() {
     local line
     # shellcheck source=/dev/null
@@ -95,7 +101,7 @@ open_node() {
 
 query_node() { query "127.0.0.1,$PORT" "$@"; }
 
-# Prints the snapshot of the node that open_node loaded. The server sends it as to a replica, without using its disk.
+# Prints the snapshot of the open node. The server sends it as it would to a replica, without using its disk.
 snapshot() {
     if [ -n "$CLI" ]; then
         REDISCLI_AUTH=$PASSWORD VALKEYCLI_AUTH=$PASSWORD "$CLI" -h 127.0.0.1 -p "$PORT" --user replication \
@@ -118,7 +124,7 @@ snapshot() {
             -*) echo "${line#-}" >"$TEMP/engine.log" && return 1 ;;
         esac
     done
-    # The server repeats the end mark after the last byte. If it is missing, the connection broke.
+    # The server repeats the 40-byte end mark after the last byte. If the mark is missing, the connection broke.
     mkfifo "$TEMP/end.pipe"
     tail -c 40 <"$TEMP/end.pipe" >"$TEMP/end" &
     tee "$TEMP/end.pipe" <&"$fd"
@@ -126,27 +132,32 @@ snapshot() {
     [ "$(tr -d '\0' <"$TEMP/end")" = "${line#\$EOF:}" ] || { echo "the connection broke" >"$TEMP/engine.log" && return 1; }
 }
 
-# shard_slots: prints the slots of the open node's shard, or "all" without a Cluster. Asks the primary, because a
-# replica may not report migrating slots, whose keys the snapshot could miss. Prints nothing while slots migrate, or if
-# the primary cannot reach a majority of primaries, since it may have been replaced.
+# shard_slots: prints the slots of the open node's shard, or "all" outside Cluster mode. It asks the shard's primary,
+# because a replica may not report migrating slots, and the snapshot could miss their keys. It prints nothing while
+# slots migrate. It also prints nothing if the primary cannot reach most primaries, because then it may have been
+# replaced.
 shard_slots() {
     local nodes primary
     [ "$MODE" = cluster ] || { echo all && return; }
     nodes=$(query_node CLUSTER NODES)
     primary=$(sed -n 's/.* myself,slave[^ ]* \([^ ]*\) .*/\1/p' <<<"$nodes")
     [ -z "$primary" ] || nodes=$(query "$(sed -n "s/^$primary \([^@ ]*\):\([0-9]*\).*/\1,\2/p" <<<"$nodes")" CLUSTER NODES)
+    # Continue only if more than half of the primaries that have slots are not marked as failing.
     [ $(($(grep -c ' \(myself,\)*master - .* connected [0-9]' <<<"$nodes") * 2)) -gt \
         "$(grep -c ' [^ ]*master[^ ]* - .*connected [0-9]' <<<"$nodes")" ] || return
+    # The slots follow the first eight fields of the primary's own line. A "[" in that line marks a migrating slot.
     sed -n '/ myself,master/{/\[/!s/^\([^ ]* \)\{8\}//p}' <<<"$nodes" | tr ' ' ,
 }
 
-# No scheduled backup during an operator's command or an unfinished restore: the keys may be partly replaced.
+# require_idle KIND: refuses a scheduled backup while a Redkeep command runs or a restore is unfinished, because the
+# keys may be partly replaced.
 require_idle() {
     [ "$1" != timer ] || {
         flock -n "$BASE/operator.lock" true && ! grep -qs '"restore": ' "$BASE/unfinished.json"
     } || fail "a Redkeep command is running, or a restore is unfinished; the next try is in 5 minutes"
 }
 
+# take ID NODE_FOLDER KIND: uploads a snapshot and then its receipt, and prints the receipt.
 take() {
     local id=$1 node=$2 kind=$3 slots name size status begun=$SECONDS
     open_node "$node"
@@ -174,10 +185,13 @@ take() {
 
 fetch() { store cat "backup:$1/$2.rdb.gz"; }
 
+# prove ID NAME: verifies a stored snapshot, and stores and prints its proof.
+#
 # A temporary server reads the snapshot from a pipe, so it needs memory but no disk. It listens on a private socket,
 # checks the RDB checksum, and is stopped as soon as it logs the number of keys.
-# Functions in a snapshot run while it loads and can log anything, so only numbers are read from the log. A forged
-# last line stops the server early; this is detected because more than the end mark of the stream is left unread.
+# Redis functions in a snapshot run while it loads and can log anything, so only numbers are read from the log. A
+# forged "keys loaded" line would stop the server early. That is detected, because more than the stream's 40-byte end
+# mark is then left unread.
 #
 # An earlier proof is revoked only if the stored bytes differ from those sent. Any other failure may be caused by this
 # host or the network.
@@ -240,7 +254,7 @@ prove() {
     else
         record_failure "$id/$name could not be read: $(store_error)"
     fi
-    [ -n "$keys" ] && [ "$unread" -le 40 ] || record_failure "a clean server does not load $id/$name: ${last:-it was ended early}"
+    [ -n "$keys" ] && [ "$unread" -le 40 ] || record_failure "a temporary server does not load $id/$name: ${last:-it was ended early}"
     write_proof "$id" "$name" $((keys + expired)) || store_failed
     cat "$TEMP/proof"
 }
@@ -260,8 +274,9 @@ revoke_proof() {
 
 # ---------------------------------------------------------------- scheduled backups
 
-# is_source NODE_FOLDER: whether this node backs up its shard: the first healthy replica, or the primary if there is
-# none. Each node decides independently, so no leader is needed. Status 2: unknown at the moment.
+# is_source NODE_FOLDER: whether this server takes the backups of its shard. That is the first healthy replica, or the
+# primary if there is none. Each server decides by itself, so no leader is needed. Status 2 means that it cannot be
+# decided at the moment.
 is_source() {
     open_node "$1"
     local info primary_info first
@@ -310,8 +325,9 @@ is_cluster_source() {
     [ -n "$slots" ] && [ "$(sort <<<"${replicas:-$primary}" | grep -m 1 .)" = "$id" ]
 }
 
-# All hosts derive the same backup ID from the time. Failures are retried at the next tick of the timer.
-# backup/done-PORT has the ID of the last finished backup, "unverified", or "damaged ID".
+# due: takes and verifies each of this host's snapshots that is due. All hosts derive the same backup ID from the time.
+# A failure is retried in the timer's next run. The file backup/done-PORT has the result of the server's last run: the
+# ID of the finished backup, "unverified", or "damaged ID".
 due() {
     local now id node port status last result taken failed=0 worked=0
     export SCHEDULED=due
@@ -327,17 +343,18 @@ due() {
         status=$?
         [ $status != 2 ] || { failed=1 && continue; }
         if [ $status = 0 ]; then
-            # A new node must not add its snapshot to a complete backup: that backup comes from hosts that were lost.
+            # A new server must not add its snapshot to a backup that is already complete: lost hosts took that backup.
             "$SELF" list >"$TEMP/all" || { failed=1 && continue; }
             if [ -e "$BASE/backup/done-$port" ] || ! complete_ids "$TEMP/all" | grep -qx "$id"; then
-                # Lost hosts may have had the same names. So a node overwrites only its own damaged snapshot.
+                # Lost hosts may have had the same names. So a server overwrites a snapshot only if it took that
+                # snapshot itself and found it damaged.
                 if [ "$last" = "damaged $id" ] ||
                     ! grep -q "\"id\": \"$id\", \"name\": \"$HOST-$port\", \"kind\"\|{\"unreadable\": \"$id/" "$TEMP/all"; then
                     "$SELF" take "$id" "$node" timer || { failed=1 && continue; }
                     taken=1
                 fi
                 "$SELF" prove "$id" "$HOST-$port"
-                case $?,$taken in # 3: the stored snapshot is damaged
+                case $?,$taken in # status 3 of prove: the stored snapshot is damaged
                     0,*) ;;
                     3,1) failed=1 result="damaged $id" ;;
                     3,0) failed=1 ;;
@@ -352,9 +369,10 @@ due() {
     return $failed
 }
 
-# Keeps the newest verified backup of each of the last KEEP hours, days and weeks that have one. Manual and
-# pre-restore backups are kept for a week. Unverified backups are deleted after a day, if a newer one is verified
-# and their interval has ended: until then, the hosts may still repair them.
+# prune: deletes old backups. It keeps the newest verified backup of each of the last KEEP_HOURLY hours, KEEP_DAILY
+# days and KEEP_WEEKLY weeks that have a backup. Manual backups, and those taken before a restore, are kept for a week.
+# An unverified backup is deleted after a day, if a newer one is verified and its interval (EVERY seconds) has ended.
+# Until then, the hosts may still take or verify it again.
 prune() {
     local id time age keep last unit format count now proved
     now=$(date +%s)
@@ -387,7 +405,7 @@ prune() {
         age=$((now - time))
         [[ $'\n'$keep$'\n' != *$'\n'$id$'\n'* ]] || continue
         [[ $'\n'$proved$'\n' = *$'\n'$id$'\n'* ]] || [ "$age" -gt $((EVERY > DAY ? EVERY : DAY)) ] || continue
-        [ $((time % EVERY)) = 0 ] || [ "$age" -gt $((7 * DAY)) ] || continue # not scheduled
+        [ $((time % EVERY)) = 0 ] || [ "$age" -gt $((7 * DAY)) ] || continue # keep an unscheduled backup for a week
         [[ $id < ${proved%%$'\n'*} ]] || continue
         ! grep -qF "{\"unreadable\": \"$id/" "$TEMP/all" || continue # may be encrypted with an earlier key
         delete "$id" || return 0
@@ -395,7 +413,8 @@ prune() {
     prune_chains
 }
 
-# delete FOLDER: status 1 if the credentials do not allow deletion; a lifecycle rule of the store has to do it then.
+# delete FOLDER: returns status 1 if the credentials do not allow deletion. Then a lifecycle rule of the store must
+# delete old backups.
 delete() {
     store purge "backup:$1" && return
     ! grep -q AccessDenied "$TEMP/store.log" || { echo "$1 could not be deleted: the store refuses it" >&2 && return 1; }
@@ -442,7 +461,7 @@ download_json() {
 # list_objects FOLDER PATTERN: prints the names of the matching objects. Status 3 of rclone: no such folder.
 list_objects() { store lsf -R --files-only --include "$2" "backup:$1" || [ $? = 3 ] || store_failed; }
 
-# Leaves out the proof of a snapshot that is no longer in the store.
+# list: prints all receipts and proofs, except the proof of a snapshot that is no longer in the store.
 list() {
     TRIES=2
     download_json '' '/*/*.json'

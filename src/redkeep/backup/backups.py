@@ -1,4 +1,8 @@
-"""Lists backups from the store's receipts (written after an upload) and proofs (written after a verification)."""
+"""Determines which backups the backup store has, and which of them are verified.
+
+``backup.sh`` stores two JSON files next to each snapshot: a receipt after the upload, and a proof after a temporary
+server has loaded the snapshot. A snapshot with a proof is verified.
+"""
 
 from __future__ import annotations
 
@@ -16,30 +20,37 @@ from redkeep.model.deploymentfile.spec import Spec
 from redkeep.model.slots import SLOTS, in_ranges, parse_ranges
 from redkeep.model.values import Value
 
-_ID = re.compile(r"\d{8}-\d{6}", re.ASCII)
-_NAME = re.compile(r"\w[\w.-]*-\d{1,5}", re.ASCII)
+_ID = re.compile(r"\d{8}-\d{6}", re.ASCII)  # the date and time in UTC: 20261224-140305
+_NAME = re.compile(r"\w[\w.-]*-\d{1,5}", re.ASCII)  # HOST-PORT
 _RECEIPT_FIELDS = ("name", "kind", "slots", "time", "bytes", "sha256", "installation")
 
 
 class Chain(Value):
-    """The base snapshot of an append-only file and the commands after it (``chain.sh``). Times are Unix seconds."""
+    """The base snapshot of one server's append-only file, and the commands after it (see ``chain.sh``).
+
+    All times are Unix times in seconds.
+    """
 
     name: str
     id: str
     slots: frozenset[int]
     #: the chain has every write from this time on
     since: int
-    #: for each uploaded piece of the commands: its end offset, and the time up to which it has every write
+    #: The commands are uploaded in pieces. For each piece: the byte offset of its end, and the time up to which the
+    #: chain then has every write.
     pieces: tuple[tuple[int, int], ...]
-    #: the time up to which the chain is verified (a temporary server loaded it and had the source's keys), or 0
+    #: the time up to which the chain is verified, or 0
     verified_until: int
-    #: the time to which the host's clock was set back; later timestamps are wrong
-    limit: int
+    #: If the host's clock was set back, the chain's timestamps are wrong after this time. Otherwise it is far in the
+    #: future.
+    clock_valid_until: int
     receipt: Mapping[str, Any] = field(compare=False)
 
     @property
     def until(self) -> int:
-        return min(self.limit, max([self.verified_until, *(until for _, until in self.pieces)]))
+        """The last second that can be restored from this chain."""
+        stored_until = max([self.verified_until, *(until for _, until in self.pieces)])
+        return min(self.clock_valid_until, stored_until)
 
     def until_byte(self, size: int) -> int:
         """The second up to which the first ``size`` bytes of commands have every write."""
@@ -47,21 +58,21 @@ class Chain(Value):
 
 
 class ShardSnapshot(Value):
-    """The snapshot of one shard, taken from the node ``name`` (HOST-PORT).
+    """The snapshot of one shard."""
 
-    ``kind``: what started it: timer, now, restore or chain. ``installation``: a random ID that all hosts share; it
-    changes only if all hosts are replaced. ``keys``: the number of keys found by the verification; ``None`` if
-    unverified. ``chain``: set for ``restore --at``.
-    """
-
+    #: the server from which it was taken, as HOST-PORT
     name: str
+    #: why it was taken: "timer" (scheduled), "now" (manual), "restore" (before a restore) or "chain" (a chain's base)
     kind: str
     slots: str
     time: str
     bytes: int
     sha256: str
+    #: A random ID that all hosts of the deployment share. It changes only if all hosts are replaced at once.
     installation: str
+    #: the number of keys that the verification found, or ``None`` if the snapshot is not verified
     keys: int | None = None
+    #: the chain that has the writes after the snapshot; only set for ``redkeep restore --at``
     chain: Chain | None = None
 
     def as_json(self) -> dict[str, Any]:
@@ -76,7 +87,9 @@ class Backup(Value):
 
     @property
     def has_duplicate_slots(self) -> bool:
-        """Whether two nodes stored the same slots. If so, one of them was an isolated former primary with stale values."""
+        """Whether two servers stored the same slots. Then one of them was an isolated former primary with stale
+        values.
+        """
         return sum(len(slots_of(snapshot.slots)) for snapshot in self.snapshots) > SLOTS
 
     @property
@@ -85,7 +98,10 @@ class Backup(Value):
 
     @property
     def can_be_default(self) -> bool:
-        """False if the backup is empty, unverified, dated in the future, or holds the keys that a restore replaced."""
+        """Whether ``redkeep restore`` may choose this backup if the user gives no ID.
+
+        It may not if the backup is empty, unverified or dated in the future, or has the keys that a restore replaced.
+        """
         return (
             bool(self.keys)
             and not self.in_future
@@ -94,7 +110,7 @@ class Backup(Value):
 
     @property
     def in_future(self) -> bool:
-        """True if a host's clock was ahead, or the local clock is behind."""
+        """Whether the backup is dated in the future: a host's clock was ahead, or this computer's clock is behind."""
         return self.id > f"{datetime.now(UTC):%Y%m%d-%H%M%S}"
 
     @property
@@ -118,8 +134,8 @@ class Backup(Value):
         return self.as_dict("id", "time", "keys", "bytes", "verified")
 
 
-def backups(documents: Iterable[Mapping[str, Any]]) -> list[Backup]:
-    """Returns the complete backups, newest first. ``documents``: receipts and proofs in any order."""
+def complete_backups(documents: Iterable[Mapping[str, Any]]) -> list[Backup]:
+    """Returns the complete backups, newest first. ``documents`` are the receipts and proofs, in any order."""
     # Validate IDs and names: they are used in paths, and every host can write into the store.
     valid = [d for d in documents if _ID.fullmatch(str(d.get("id"))) and _NAME.fullmatch(str(d.get("name")))]
     verified_keys = {(proof["id"], proof["name"]): proof["keys"] for proof in valid if "proved" in proof}

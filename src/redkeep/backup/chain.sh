@@ -1,20 +1,24 @@
 # ---------------------------------------------------------------- continuous backup of writes
 # Included by backup.sh; chains.py reads the result.
 #
-# A chain is a base of the append-only file (RDB) and all commands appended to it. The store has, for each chain:
-# chains/NAME/ID/base.rdb.gz, chain.json (the receipt, written after the base), one START-END-UNTIL.aof.gz per minute
-# (bytes START to END of the commands, with every write up to the second UNTIL), and proof.json.
+# A chain is the base of an append-only file (an RDB snapshot) and all commands appended to it. For each chain, the
+# folder chains/NAME/ID in the store has these files:
+#   base.rdb.gz               the base
+#   chain.json                the receipt, written after the base is uploaded
+#   START-END-UNTIL.aof.gz    one piece per minute: bytes START to END of the commands, complete up to the second UNTIL
+#   proof.json                written after prove_chain has verified the chain
+#   limit.json                written if the host's clock was set back (see clock_ahead)
 #
 # The server deletes its files after writing a new base; hard links in backup/chain-PORT keep them until they are
 # uploaded. A new base or a restart ends the chain: after a full resynchronization the keys may differ, and after a
 # restart the file may have been truncated.
 
 # Seconds until a write is certainly in the file: the server delays it by up to 2 seconds while the disk is busy.
-WRITTEN=3
+AOF_DELAY_S=3
 DAY=86400
 
-# Run by the timer, and by restore.py. backup/writes records the time of the last success, and that of the oldest
-# unverified writes.
+# writes: uploads the new writes of this host's servers. The timer and restore.py run it. The file backup/writes
+# records the time of the last success, and the time of the oldest unverified write.
 writes() {
     local node failed=0 now
     export SCHEDULED=writes
@@ -26,9 +30,10 @@ writes() {
     rm -f "$BASE/backup/problem-writes"
 }
 
-# upload_writes NODE_FOLDER: uploads new writes if is_source chose the node in this run and in the previous run.
-# Otherwise a replica's restart would make the primary upload a whole base. A primary also uploads for ten minutes after
-# a replica's full resynchronization, because that replica's chain lacks the writes just before its new base.
+# upload_writes NODE_FOLDER: uploads new writes if is_source (backup.sh) chose this server in this run and also in the
+# previous run. Without the second condition, each restart of a replica would make the primary upload a whole base. A
+# primary also uploads for ten minutes after a replica's full resynchronization, because that replica's chain lacks the
+# writes just before its new base.
 upload_writes() {
     local node=$1 data=$1/data/appendonlydir folder lock now slots info manifest base since ahead status
     open_node "$node"
@@ -66,10 +71,12 @@ upload_writes() {
         *) fail "the append-only file of $HOST:$PORT has no snapshot as its base: aof-use-rdb-preamble is off" ;;
     esac
     if [ -e "$folder/id" ]; then
+        # If the base, the server process and the slots are still the same, continue the current chain.
         if [ "$data/$base" -ef "$folder/$base" ] && [ "$(field run_id "$info") $slots" = "$(<"$folder/source")" ]; then
             link_files "$data" "$folder" "$manifest"
-            upload_commands "$folder" $((now - WRITTEN))
+            upload_commands "$folder" $((now - AOF_DELAY_S))
             report_clock "$ahead" "$now"
+            # Start a new chain once a day.
             [ $((now - $(id_time "$(<"$folder/id")"))) -lt $DAY ] ||
                 query_node BGREWRITEAOF >/dev/null
             return
@@ -77,7 +84,7 @@ upload_writes() {
         end_chain "$data" "$folder" "$manifest" "$(field run_id "$info") $slots"
     fi
     rm -f "$folder"/{*.rdb,*.aof}
-    # After a restart, the server appends to a file that still has future timestamps.
+    # If the clock was ahead, a restarted server appends to a file that still has timestamps in the future.
     [ -z "$ahead" ] || [ "$ahead" -gt "$now" ] || [ "$(base_time "$data/$base")" -ge "$ahead" ] || {
         query_node BGREWRITEAOF >/dev/null
         record_failure "the clock of $HOST was ahead; $HOST:$PORT writes a new base first"
@@ -85,11 +92,12 @@ upload_writes() {
     link_files "$data" "$folder" "$manifest"
     since=$(printf '%s\n' "$(base_time "$folder/$base")" "$(stat -c %Y "$folder/slots")" "$ahead" | sort -n | tail -n 1)
     begin_chain "$folder" "$base" "$since" "$slots" "$(field run_id "$info")"
-    upload_commands "$folder" $((now - WRITTEN))
+    upload_commands "$folder" $((now - AOF_DELAY_S))
     report_clock "$ahead" "$now"
 }
 
-# report_clock AHEAD NOW: fails as long as the server's timestamps are wrong, because these seconds cannot be restored.
+# report_clock AHEAD NOW: fails until the time AHEAD (from clock_ahead). Until then the server's timestamps are wrong,
+# so its writes cannot be restored.
 report_clock() {
     [ "${1:-0}" -le "$2" ] ||
         record_failure "the clock of $HOST was ahead; $HOST:$PORT writes wrong timestamps until $(date -d "@$1" '+%F %T%:z'), or a restart"
@@ -105,8 +113,9 @@ sent_full_sync() {
     [ "$(field role "$info")" = master ] && [ "$now" -lt "${until:-0}" ]
 }
 
-# clock_ahead FOLDER NOW RUN_ID: if the clock was set back, prints when the server's timestamps become correct again
-# (they never decrease). The clock changed after the previous run, so the chain is valid only up to that run.
+# clock_ahead FOLDER NOW RUN_ID: detects that the host's clock was ahead and has been set back. A server's timestamps
+# never decrease, so they stay wrong for a while. This prints the time at which they become correct again. The clock
+# changed after the previous run of this function, so the chain is valid only up to that run.
 clock_ahead() {
     local folder=$1 now=$2 run_id=$3 last='' last_up='' up ahead='' run=''
     read -r up _ </proc/uptime
@@ -128,7 +137,8 @@ clock_ahead() {
     echo "$ahead"
 }
 
-# manifest_files TYPE: names in the manifest on standard input; b: the base, i: files with commands, in their order.
+# manifest_files TYPE: reads an AOF manifest from standard input, and prints the names of its files of one type. Type b
+# is the base, and type i are the files with commands.
 manifest_files() { sed -n "s/^file \([A-Za-z0-9._-]*\) seq [0-9]* type $1.*/\1/p"; }
 
 # link_files DATA FOLDER MANIFEST: creates hard links in FOLDER to the server's files.
@@ -141,7 +151,8 @@ link_files() {
     [ "$(<"$data/appendonly.aof.manifest")" = "$manifest" ] || fail "the server began a new base at this moment; the next try is in a minute"
 }
 
-# base_time FILE: prints the time at which the server began to write this base.
+# base_time FILE: prints the time at which the server began to write this base. That is the RDB field "ctime"
+# (hexadecimal 6374696d65), a 32-bit little-endian number.
 base_time() {
     [[ $(head -c 200 "$1" | od -An -v -tx1 | tr -d ' \n') =~ 056374696d65c2(..)(..)(..)(..) ]] &&
         echo $((16#${BASH_REMATCH[4]}${BASH_REMATCH[3]}${BASH_REMATCH[2]}${BASH_REMATCH[1]}))
@@ -186,8 +197,8 @@ upload_commands() {
 }
 
 # end_chain DATA FOLDER MANIFEST SOURCE: uploads the rest of the old files, and keeps them for prove_chain if the new
-# base directly follows them. Skips both after a restart or a change of hash slots: the files may no longer match the
-# chain.
+# base directly follows them. SOURCE is the server's run ID and hash slots. If either has changed, nothing is uploaded
+# or kept, because the files may no longer match the chain.
 end_chain() {
     local data=$1 folder=$2 manifest=$3 source=$4 file total=0 ended=${2/chain-/ended-}
     for file in $(manifest_files i <<<"$manifest"); do rm -f "$folder/$file"; done # these follow the new base
@@ -212,8 +223,8 @@ aof_number() { sed -n '1s/.*\.\([0-9]*\)\.incr\.aof$/\1/p'; }
 # has_room FOLDER: old files may be kept only while the disk is not nearly full.
 has_room() { [ "$(df --output=pcent "$1" | tr -dc 0-9)" -lt 90 ]; }
 
-# prove_chain PORT: loads the chain, and then the base that followed it, into clean servers. Both must have the same
-# keys, unless there was a full resynchronization in between.
+# prove_chain PORT: verifies the chain that ended last. It loads that chain into one temporary server, and the base
+# that followed it into another. Both must have the same keys, unless there was a full resynchronization in between.
 prove_chain() {
     local ended=$BASE/backup/ended-$1 name=$HOST-$1 id needed next replayed
     [ -e "$ended/id" ] && [ -z "$(find "$ended/tried" -mmin -60 2>/dev/null)" ] || return 0
@@ -221,7 +232,7 @@ prove_chain() {
     open_node "$BASE/$1"
     needed=$(field used_memory "$(query_node INFO)")
     [ "$(free_memory_kb)" -gt $((${needed:-0} / 1024 * 5 / 4)) ] ||
-        fail "a clean server needs $((needed >> 20)) MB of memory to load the writes of $HOST:$1; free some"
+        fail "a temporary server needs $((needed >> 20)) MB of memory to load the writes of $HOST:$1; free some"
     touch "$ended/tried"
     id=$(<"$ended/id")
     cmp -s <(store cat "backup:chains/$name/$id/base.rdb.gz" | gzip -dc) "$ended"/chain/appendonlydir/*.rdb ||
@@ -238,7 +249,7 @@ prove_chain() {
     echo $((next - 1)) >"$BASE/backup/chain-$1/unproved"
 }
 
-# digest_of FOLDER: loads FOLDER/appendonlydir into a clean server, and sets DIGEST to the digest of all keys.
+# digest_of FOLDER: loads FOLDER/appendonlydir into a temporary server, and sets DIGEST to the digest of all keys.
 digest_of() {
     local file port=$((20000 + RANDOM % 10000)) secret count=0
     secret=$(head -c 32 /dev/urandom | sha256sum | cut -c -64)
@@ -269,7 +280,7 @@ CONF
     done
     kill -9 $SERVER_PID 2>/dev/null
     wait $SERVER_PID 2>/dev/null
-    [ -n "$DIGEST" ] || fail "a clean server does not load ${1##*/}: $(tail -n 1 "$TEMP/server.log")"
+    [ -n "$DIGEST" ] || fail "a temporary server does not load ${1##*/}: $(tail -n 1 "$TEMP/server.log")"
 }
 
 # appended NAME/ID: prints all commands of a chain up to the first piece that is missing or damaged.

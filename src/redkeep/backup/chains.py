@@ -20,17 +20,21 @@ from redkeep.backup.backups import Backup, Chain, ShardSnapshot, slots_of
 from redkeep.errors import UsageError
 from redkeep.model.slots import SLOTS
 
-_OBJECT = re.compile(r"(\w[\w.-]*-\d{1,5})/(\d{8}-\d{6})/(\d{1,15})-(\d{1,15})-(\d{1,11})\.aof\.gz", re.ASCII)
+#: The path of one piece in the store: HOST-PORT/CHAIN_ID/START-END-UNTIL.aof.gz. The piece has the bytes START to END
+#: of the commands. With it, the chain has every write up to the Unix time UNTIL.
+_PIECE_PATH = re.compile(
+    r"(\w[\w.-]*-\d{1,5})/(\d{8}-\d{6})/(\d{1,15})-(\d{1,15})-(\d{1,11})\.aof\.gz", re.ASCII
+)
 _HPERSIST = re.compile(rb"\*(?P<words>\d+)\r\n\$8\r\nHPERSIST\r\n\$(?P<key_length>\d+)\r\n", re.IGNORECASE)
 
 
 def parse_chains(text: str) -> list[Chain]:
-    """Parses the output of ``backup chains``, newest first."""
+    """Parses the output of ``chains`` in ``chain.sh``. Returns the complete chains, newest first."""
     receipts: defaultdict[tuple[str, str], dict[str, Any]] = defaultdict(dict)
     pieces: defaultdict[tuple[str, str], list[tuple[int, ...]]] = defaultdict(list)
     lines = set(text.splitlines())
     for line in lines:
-        if match := _OBJECT.fullmatch(line):
+        if match := _PIECE_PATH.fullmatch(line):
             pieces[match[1], match[2]].append(tuple(map(int, match.groups()[2:])))
         elif line.startswith("{"):
             document = json.loads(line)
@@ -43,7 +47,7 @@ def parse_chains(text: str) -> list[Chain]:
             since=int(receipt["since"]),
             pieces=tuple(_contiguous(pieces[name, id_])),
             verified_until=int(receipt.get("proved", 0)),
-            limit=int(receipt.get("limit", 1 << 40)),
+            clock_valid_until=int(receipt.get("limit", 1 << 40)),  # the default means "no limit"
             receipt=receipt,
         )
         for (name, id_), receipt in receipts.items()
@@ -53,43 +57,51 @@ def parse_chains(text: str) -> list[Chain]:
 
 
 def _contiguous(pieces: Sequence[tuple[int, ...]]) -> Iterator[tuple[int, int]]:
-    """Yields (END, UNTIL) of each (START, END, UNTIL) piece up to the first gap. For equal starts, the longest wins."""
-    start = 0
-    while candidates := [(piece[1], piece[2]) for piece in pieces if piece[0] == start]:
+    """Yields (END, UNTIL) of each (START, END, UNTIL) piece, from byte 0 up to the first gap.
+
+    If several pieces have the same start, the longest one is used.
+    """
+    offset = 0
+    while candidates := [(end, until) for start, end, until in pieces if start == offset]:
         end, until = max(candidates)
         yield end, until
-        if end == start:
+        if end == offset:
             return
-        start = end
+        offset = end
 
 
 def backup_at(available: Sequence[Chain], second: int) -> Backup:
     """Returns a backup of the data at the end of the Unix time ``second``. Raises ``UsageError`` if no chains cover it."""
     chosen = _chains_covering(available, second)
     if not chosen:
-        later = [c.since for c in available if c.since > second and _chains_covering(available, c.since)]
-        near = filter(None, (last_second(available, before=second), min(later, default=0)))
+        later_starts = [
+            c.since for c in available if c.since > second and _chains_covering(available, c.since)
+        ]
+        nearest_seconds = filter(
+            None, (last_restorable_second(available, before=second), min(later_starts, default=0))
+        )
         raise UsageError(
-            f"the backups do not have all writes up to {iso(second)}",
+            f"the backups do not have all writes up to {iso_time(second)}",
             where="the backup store",
-            next=" or ".join(f"redkeep restore --at {iso(n)}" for n in near) or "redkeep backup list",
+            next=" or ".join(f"redkeep restore --at {iso_time(n)}" for n in nearest_seconds)
+            or "redkeep backup list",
         )
     snapshots = []
     for chain in chosen:
         fields = {name: chain.receipt[name] for name in ("name", "slots", "bytes", "sha256", "installation")}
-        snapshots.append(ShardSnapshot(**fields, kind="chain", time=iso(second), chain=chain))
-    return Backup(f"--at {iso(second)}", tuple(snapshots))
+        snapshots.append(ShardSnapshot(**fields, kind="chain", time=iso_time(second), chain=chain))
+    return Backup(f"--at {iso_time(second)}", tuple(snapshots))
 
 
-def last_second(available: Sequence[Chain], before: float = math.inf) -> int:
-    """Returns the newest second that can be restored, or 0."""
+def last_restorable_second(available: Sequence[Chain], before: float = math.inf) -> int:
+    """Returns the newest Unix time before ``before`` that the chains can restore, or 0 if there is none."""
     return max(
         (c.until for c in available if c.until < before and _chains_covering(available, c.until)), default=0
     )
 
 
 def _chains_covering(available: Sequence[Chain], second: int) -> list[Chain]:
-    """Returns for each hash slot the newest chain that covers ``second``; an empty list if any slot has none."""
+    """Returns the newest chains that cover ``second``, one for each shard. Returns none if a hash slot has no chain."""
     chosen: list[Chain] = []
     slots: frozenset[int] = frozenset()
     for chain in available:
@@ -99,7 +111,7 @@ def _chains_covering(available: Sequence[Chain], second: int) -> list[Chain]:
     return chosen if len(slots) == SLOTS else []
 
 
-def iso(second: int) -> str:
+def iso_time(second: int) -> str:
     """Formats a Unix time in the local time zone: 2026-12-24T14:03:05+08:00."""
     return datetime.fromtimestamp(second).astimezone().isoformat()
 
@@ -113,12 +125,12 @@ def prepare_aof(path: Path, second: int) -> None:
     if not path.stat().st_size:
         return
     with path.open("rb") as file, mmap.mmap(file.fileno(), 0, access=mmap.ACCESS_READ) as data:
-        end, persists = _scan(data, second)
-        if persists:
+        end, hpersists = _scan(data, second)
+        if hpersists:
             path.unlink()  # the mapping stays readable
             with path.open("wb") as changed, memoryview(data) as view:
                 copied = 0
-                for start, stop in persists:
+                for start, stop in hpersists:
                     changed.write(view[copied:start])
                     changed.write(_far_expiry_command(data[start:stop]))
                     copied = start
@@ -132,40 +144,44 @@ def _scan(data: mmap.mmap, second: int) -> tuple[int, list[tuple[int, int]]]:
 
     The server writes #TS:SECONDS before the first command of each second.
     """
-    size, end, persists = len(data), 0, list[tuple[int, int]]()
+    size, end, hpersists = len(data), 0, list[tuple[int, int]]()
     while (line := data.readline()).endswith(b"\n"):
         if line.startswith(b"*"):
             for _ in range(int(line[1:])):
-                position = int(data.readline()[1:] or b"0") + 2 + data.tell()
+                argument_length = int(data.readline()[1:] or b"0")
+                position = data.tell() + argument_length + len(b"\r\n")
                 if position > size:  # the last command is incomplete
-                    return end, persists
+                    return end, hpersists
                 data.seek(position)
             if _HPERSIST.match(data, end):
-                persists.append((end, data.tell()))
+                hpersists.append((end, data.tell()))
         elif line.startswith(b"#TS:") and int(line[4:]) > second:
             break
         end = data.tell()
-    return end, persists
+    return end, hpersists
 
 
-def _far_expiry_command(persist: bytes) -> bytes:
+def _far_expiry_command(hpersist: bytes) -> bytes:
     """Turns ``HPERSIST key FIELDS ...`` into ``HPEXPIREAT key TIME FIELDS ...``, with a time in the year 2286."""
-    match = _HPERSIST.match(persist)
+    match = _HPERSIST.match(hpersist)
     assert match is not None
-    key_end = match.end() + int(match["key_length"]) + 2
-    name = b"*%d\r\n$10\r\nHPEXPIREAT\r\n$" % (int(match["words"]) + 1)
+    key_end = match.end() + int(match["key_length"]) + len(b"\r\n")
+    header = b"*%d\r\n$10\r\nHPEXPIREAT\r\n$" % (int(match["words"]) + 1)
     return (
-        name + persist[match.start("key_length") : key_end] + b"$13\r\n9999999999999\r\n" + persist[key_end:]
+        header
+        + hpersist[match.start("key_length") : key_end]
+        + b"$13\r\n9999999999999\r\n"
+        + hpersist[key_end:]
     )
 
 
 def parse_time(text: str, today: date) -> int:
     """Parses ``yesterday 14:03``, ``14:03:05`` or an ISO time (default zone: local). Raises ``UsageError``."""
     day, _, clock = text.strip().rpartition(" ")
-    days = {"": 0, "today": 0, "yesterday": 1}
+    days_ago = {"": 0, "today": 0, "yesterday": 1}
     try:
-        if day in days and ":" in clock and "-" not in clock:
-            parsed = datetime.combine(today - timedelta(days[day]), time.fromisoformat(clock))
+        if day in days_ago and ":" in clock and "-" not in clock:
+            parsed = datetime.combine(today - timedelta(days_ago[day]), time.fromisoformat(clock))
         else:
             parsed = datetime.fromisoformat(text.strip())
     except ValueError:

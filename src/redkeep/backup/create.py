@@ -10,8 +10,8 @@ from datetime import UTC, datetime
 from pathlib import Path
 from typing import Any
 
-from redkeep.backup.backups import Backup, ShardSnapshot, backups
-from redkeep.backup.hosts import applied_settings, call_json, prepare, server_hosts
+from redkeep.backup.backups import Backup, ShardSnapshot, complete_backups
+from redkeep.backup.hosts import applied_settings, install_script, run_script_json, server_hosts
 from redkeep.errors import RedkeepError, RefusedError, UsageError
 from redkeep.keys.primaries import primaries_of
 from redkeep.model.deploymentfile.spec import Spec
@@ -43,7 +43,7 @@ async def open_for_backup(
     async with open_deployment(spec, file, save_state=True, approve=approve) as deployment:
         state = await deployment.observe()
         deployment.require_all_hosts(state)
-        await prepare(deployment, state, emit)
+        await install_script(deployment, state, emit)
         yield deployment, state
 
 
@@ -52,22 +52,24 @@ async def take(spec: Spec, file: Path, *, approve: Approve, emit: Emit) -> Backu
     started = time.monotonic()
     async with open_for_backup(spec, file, approve, emit) as (deployment, state):
         async with deployment.locked("backup"):  # so that no slots move during the backup
-            backup = await take_now(deployment, state, "now", emit)
+            backup = await take_while_locked(deployment, state, "now", emit)
         return BackupResult(backup, time.monotonic() - started)
 
 
-async def take_now(deployment: Deployment, state: State, kind: str, emit: Emit) -> Backup:
-    """Takes a backup. The caller must hold the deployment lock. ``kind``: "now", or "restore" before a restore."""
+async def take_while_locked(deployment: Deployment, state: State, kind: str, emit: Emit) -> Backup:
+    """Takes a backup. The caller must hold the deployment lock.
+
+    ``kind`` is "now" for a manual backup, and "restore" for the backup that is taken before a restore.
+    """
     sources = _snapshot_sources(state)
     now = datetime.now(UTC)
-    id_ = (
-        f"{now.replace(second=now.second or 1):%Y%m%d-%H%M%S}"  # IDs with second 0 are for scheduled backups
-    )
+    # Avoid second 0: IDs that end in 00 are reserved for scheduled backups.
+    id_ = f"{now.replace(second=now.second or 1):%Y%m%d-%H%M%S}"
     locks = {node.host: asyncio.Lock() for node in sources}  # one snapshot per host at a time
 
     async def take_snapshot(node: DesiredNode) -> None:
         async with locks[node.host]:
-            (receipt,) = await call_json(deployment, node.host, "take", id_, node.paths.folder, kind)
+            (receipt,) = await run_script_json(deployment, node.host, "take", id_, node.paths.folder, kind)
             emit(Note(f"{node.name}: {human(receipt['bytes'])} stored"))
             await _verify_snapshot(deployment, node.host, id_, receipt["name"], emit)
 
@@ -85,12 +87,12 @@ async def take_now(deployment: Deployment, state: State, kind: str, emit: Emit) 
 async def verify(spec: Spec, file: Path, id_: str, *, approve: Approve, emit: Emit) -> Backup:
     """Loads every snapshot of a backup into a temporary server, preferably on the host that took it."""
     async with open_for_backup(spec, file, approve, emit) as (deployment, state):
-        chosen = choose(await read_backups(deployment, state), id_)
+        chosen = find_backup(await read_backups(deployment, state), id_)
         for snapshot in chosen.snapshots:
             await _verify_snapshot(
                 deployment, host_for(state, snapshot), chosen.id, snapshot.name, emit, strict=True
             )
-        return choose(await read_backups(deployment, state), chosen.id)
+        return find_backup(await read_backups(deployment, state), chosen.id)
 
 
 async def list_backups(spec: Spec, file: Path, *, approve: Approve, emit: Emit) -> list[Backup]:
@@ -99,19 +101,20 @@ async def list_backups(spec: Spec, file: Path, *, approve: Approve, emit: Emit) 
 
 
 async def key(spec: Spec, file: Path, *, approve: Approve) -> str:
+    """Returns the key with which the backups are encrypted."""
     async with open_deployment(spec, file, save_state=True, approve=approve) as deployment:
-        applied_settings(deployment)
+        applied_settings(deployment)  # raises an error if the hosts do not use this key yet
         return deployment.secrets_file.passwords[BACKUP]
 
 
 async def read_backups(deployment: Deployment, state: State, emit: Emit = ignore) -> list[Backup]:
-    documents = await call_json(deployment, server_hosts(state)[0], "list")
+    documents = await run_script_json(deployment, server_hosts(state)[0], "list")
     if names := [str(d["unreadable"]) for d in documents if "unreadable" in d]:
         emit(Note(f"warning  damaged, or encrypted with another key: {listed(names, 1)}"))
-    return backups(documents)
+    return complete_backups(documents)
 
 
-def choose(available: Sequence[Backup], id_: str) -> Backup:
+def find_backup(available: Sequence[Backup], id_: str) -> Backup:
     """Returns the backup with this ID, or the newest if the ID is empty. Raises ``UsageError``."""
     for backup in available:
         if id_ in ("", backup.id):
@@ -124,10 +127,10 @@ def choose(available: Sequence[Backup], id_: str) -> Backup:
 async def _verify_snapshot(
     deployment: Deployment, host: str, id_: str, name: str, emit: Emit, *, strict: bool = False
 ) -> None:
-    """Verifies one snapshot. A failure is a warning, unless ``strict`` is set."""
+    """Verifies one snapshot. A failure raises an error if ``strict`` is true, and is only a warning otherwise."""
     try:
-        (proof,) = await call_json(deployment, host, "prove", id_, name)
-        emit(Note(f"{name}: loaded into a clean server, {proof['keys']:,} keys"))
+        (proof,) = await run_script_json(deployment, host, "prove", id_, name)
+        emit(Note(f"{name}: loaded into a temporary server, {proof['keys']:,} keys"))
     except RedkeepError as error:
         if strict:
             raise
@@ -141,15 +144,19 @@ def host_for(state: State, snapshot: ShardSnapshot) -> str:
 
 
 def _snapshot_sources(state: State) -> list[DesiredNode]:
-    """Returns the node to take each shard's snapshot from. Raises ``RefusedError`` if no primary answers."""
+    """Returns the server from which each shard's snapshot is taken: a healthy replica, or else the primary.
+
+    Raises ``RefusedError`` if no primary answers.
+    """
     views = state.observed.views
     sources = []
-    for node in primaries_of(state):
-        view = views.get(node.name)
+    for primary in primaries_of(state):
+        view = views.get(primary.name)
         if view is None or (view.cluster and not view.cluster.me.slots):
             continue
         answering = (other for other in state.desired.servers if other.name in views)
-        sources.append(next((n for n in answering if _replicates_from(views[n.name], node, view)), node))
+        replicas = (other for other in answering if _replicates_from(views[other.name], primary, view))
+        sources.append(next(replicas, primary))
     if not sources:
         raise RefusedError("no primary answers", where=state.desired.spec.name, next="redkeep status")
     return sources

@@ -13,7 +13,7 @@ from pathlib import Path
 from typing import Any
 
 from redkeep.backup.store import remotes
-from redkeep.backup.timer import script_path, timer_off, timer_on, units
+from redkeep.backup.timer import enable_timers_command, remove_timers_command, script_path, units
 from redkeep.errors import RedkeepError, RefusedError, UsageError
 from redkeep.hosts.base import Host
 from redkeep.model.deploymentfile.sections import BackupSpec
@@ -27,13 +27,13 @@ from redkeep.run.installers.installation import install_folder
 from redkeep.run.passwords import BACKUP
 
 #: Seconds that one snapshot may take.
-_TIMEOUT = 12 * 3600.0
+_TIMEOUT_S = 12 * 3600.0
 
 
 def applied_settings(deployment: Deployment) -> BackupSpec:
-    """Returns the backup settings. Raises ``UsageError`` if the key ``backup`` is missing or not applied yet."""
-    spec = deployment.spec.backup
-    if spec is None:
+    """Returns the section ``backup`` of the deployment file. Raises ``UsageError`` if it is missing or not applied."""
+    backup_spec = deployment.spec.backup
+    if backup_spec is None:
         raise UsageError(
             "the deployment file does not say where to store backups",
             where=str(deployment.file),
@@ -46,60 +46,65 @@ def applied_settings(deployment: Deployment) -> BackupSpec:
             where=str(deployment.file),
             next="redkeep apply",
         )
-    return spec
+    return backup_spec
 
 
-async def prepare(deployment: Deployment, state: State, emit: Emit) -> None:
+async def install_script(deployment: Deployment, state: State, emit: Emit) -> None:
     """Writes the script and its settings to every host with servers, and installs rclone if it is missing."""
-    spec = applied_settings(deployment)
-    values = {name: os.environ[name] for name in spec.environment if os.environ.get(name)}
-    missing = [name for name in spec.environment if name not in values]
+    backup_spec = applied_settings(deployment)
+    credentials = {name: os.environ[name] for name in backup_spec.environment if os.environ.get(name)}
+    missing_variables = [name for name in backup_spec.environment if name not in credentials]
     layout = deployment.layout
-    existing_id = await installation(deployment, state)
+    existing_id = await installation_id(deployment, state)
     settings = {
         "INSTALLATION": existing_id or os.urandom(8).hex(),
         "BACKUP_KEY": deployment.secrets_file.passwords[BACKUP],
         "SERVICE_USER": layout.user,
-        "EVERY": str(spec.every or 3600),
+        "EVERY": str(backup_spec.every or 3600),
         "WRITES": "yes" if deployment.spec.backs_up_writes(deployment.expected_engine) else "no",
     }
-    settings |= {f"KEEP_{unit.upper()}": str(count) for unit, count in spec.keep}
+    settings |= {f"KEEP_{unit.upper()}": str(count) for unit, count in backup_spec.keep}
 
     async def install(name: str) -> None:
         host, facts = deployment.fleet.hosts[name], state.observed.hosts[name]
         assert isinstance(facts, HostFacts)
-        if missing and await host.read(f"{layout.base}/backup/credentials") is None:
+        if missing_variables and await host.read(f"{layout.base}/backup/credentials") is None:
             raise UsageError(
-                f"the environment variable {missing[0]} is not set",
+                f"the environment variable {missing_variables[0]} is not set",
                 where=f"{deployment.file}: backup.environment",
-                next=f"read -rs {missing[0]} && export {missing[0]}, then try again",
+                next=f"read -rs {missing_variables[0]} && export {missing_variables[0]}, then try again",
             )
         host_settings = settings | {"HOST": name, "RCLONE": await _rclone(host, facts, emit)}
         text = "".join(f"{key}={shlex.quote(value)}\n" for key, value in host_settings.items())
-        text += _exports(remotes(spec.to, deployment.spec.name))
+        text += _exports(remotes(backup_spec.to, deployment.spec.name))
         written = [
             RemoteFile(script_path(deployment.layout), script().encode(), 0o755),
             RemoteFile(f"{layout.base}/backup/settings", text.encode(), 0o600),
         ]
-        if not missing:
-            written.append(RemoteFile(f"{layout.base}/backup/credentials", _exports(values).encode(), 0o600))
-        await host.write([*written, *(units(layout) if deployment.systemd and spec.every else ())])
+        if not missing_variables:
+            written.append(
+                RemoteFile(f"{layout.base}/backup/credentials", _exports(credentials).encode(), 0o600)
+            )
+        await host.write([*written, *(units(layout) if deployment.systemd and backup_spec.every else ())])
         if deployment.systemd:
-            await host.run(timer_on(layout) if spec.every else timer_off(layout))
+            await host.run(
+                enable_timers_command(layout) if backup_spec.every else remove_timers_command(layout)
+            )
 
     names = server_hosts(state)
-    if spec.to.startswith("/") and len(names) > 1:
-        await _require_shared(deployment, names, spec.to)
+    if backup_spec.to.startswith("/") and len(names) > 1:
+        await _require_shared(deployment, names, backup_spec.to)
     await asyncio.gather(*map(install, names))
     if not existing_id:
         emit(Note("warning  if all hosts are lost, you need the backup key. Save it now: redkeep backup key"))
 
 
 def server_hosts(state: State) -> list[str]:
+    """Returns the names of the hosts that have at least one server."""
     return list(dict.fromkeys(node.host for node in state.desired.servers))
 
 
-async def installation(deployment: Deployment, state: State) -> str:
+async def installation_id(deployment: Deployment, state: State) -> str:
     """Returns the random ID that the hosts write into their receipts, or "" before backups are set up.
 
     A receipt is the JSON file stored with each snapshot. An added host gets the ID of the other hosts. So a receipt
@@ -112,18 +117,18 @@ async def installation(deployment: Deployment, state: State) -> str:
 
 
 async def set_up(deployment: Deployment, state: State, emit: Emit) -> None:
-    """Applies the backup settings to the hosts. Runs at the end of ``apply``."""
-    spec = deployment.spec.backup
-    if spec is None:
+    """Applies the backup settings to the hosts. Runs at the end of ``redkeep apply``."""
+    backup_spec = deployment.spec.backup
+    if backup_spec is None:
         if deployment.systemd and BACKUP in deployment.secrets_file.passwords:
-            off = timer_off(deployment.layout)
-            await asyncio.gather(*(host.run(off) for host in deployment.fleet.reachable_hosts.values()))
+            command = remove_timers_command(deployment.layout)
+            await asyncio.gather(*(host.run(command) for host in deployment.fleet.reachable_hosts.values()))
         return
     try:
-        await prepare(deployment, state, emit)
+        await install_script(deployment, state, emit)
     except RedkeepError as error:
         emit(Note(f"warning  backups are not set up: {error.what}. {error.next}"))
-    if spec.every and not deployment.systemd:
+    if backup_spec.every and not deployment.systemd:
         emit(
             Note(
                 "warning  no scheduled backups: this machine has no systemd. To take one: redkeep backup now"
@@ -132,12 +137,12 @@ async def set_up(deployment: Deployment, state: State, emit: Emit) -> None:
 
 
 async def _require_shared(deployment: Deployment, names: Sequence[str], folder: str) -> None:
-    """Raises ``RefusedError`` unless all hosts share ``folder``; otherwise each would have only a part of a backup."""
+    """Raises ``RefusedError`` unless all hosts share ``folder``. Otherwise each host would have only part of a backup."""
     hosts = [deployment.fleet.hosts[name] for name in names]
-    mark = shlex.quote(f"{folder}/.redkeep-{os.urandom(8).hex()}")
-    await hosts[0].run(f"mkdir -p {shlex.quote(folder)} && touch {mark}")
-    results = await asyncio.gather(*(host.run(f"[ -e {mark} ]", check=False) for host in hosts))
-    await hosts[0].run(f"rm -f {mark}")
+    test_file = shlex.quote(f"{folder}/.redkeep-{os.urandom(8).hex()}")
+    await hosts[0].run(f"mkdir -p {shlex.quote(folder)} && touch {test_file}")
+    results = await asyncio.gather(*(host.run(f"[ -e {test_file} ]", check=False) for host in hosts))
+    await hosts[0].run(f"rm -f {test_file}")
     for name, result in zip(names, results, strict=True):
         if not result.ok:
             raise RefusedError(
@@ -148,7 +153,7 @@ async def _require_shared(deployment: Deployment, names: Sequence[str], folder: 
 
 
 def script() -> str:
-    """Returns the text of the backup script, with its includes expanded."""
+    """Returns the text of the backup script, with each ``#include`` line replaced by that file."""
     folder = files("redkeep.backup")
     chain = folder.joinpath("chain.sh").read_text(encoding="utf-8")
     text = folder.joinpath("backup.sh").read_text(encoding="utf-8")
@@ -160,7 +165,10 @@ def _exports(values: dict[str, str]) -> str:
 
 
 async def _rclone(host: Host, facts: HostFacts, emit: Emit) -> str:
-    """Installs the pinned rclone and returns its path. On other architectures, uses the host's own rclone."""
+    """Installs the bundled rclone on the host and returns its path.
+
+    If no rclone is bundled for the host's CPU architecture, returns the path of the host's own rclone.
+    """
     program = next((p for p in condaforge.pinned(facts.architecture) if p.name == "rclone"), None)
     if program:
         base = Path(install_folder(host, facts)).parent
@@ -175,10 +183,10 @@ async def _rclone(host: Host, facts: HostFacts, emit: Emit) -> str:
     return result.stdout.strip()
 
 
-async def call(deployment: Deployment, host: str, *words: str) -> str:
+async def run_script(deployment: Deployment, host: str, *words: str) -> str:
     """Runs the script on a host and returns its output. Raises ``RedkeepError`` with the script's error message."""
     command = shlex.join([script_path(deployment.layout), *words])
-    result = await deployment.fleet.hosts[host].run(command, timeout=_TIMEOUT, check=False)
+    result = await deployment.fleet.hosts[host].run(command, timeout=_TIMEOUT_S, check=False)
     if not result.ok:
         lines = result.stderr.strip().splitlines()
         raise RedkeepError(
@@ -189,6 +197,6 @@ async def call(deployment: Deployment, host: str, *words: str) -> str:
     return result.stdout
 
 
-async def call_json(deployment: Deployment, host: str, *words: str) -> list[dict[str, Any]]:
-    """Like ``call``, for commands that print one JSON document per line."""
-    return [json.loads(line) for line in (await call(deployment, host, *words)).splitlines()]
+async def run_script_json(deployment: Deployment, host: str, *words: str) -> list[dict[str, Any]]:
+    """Like ``run_script``, for commands that print one JSON document per line."""
+    return [json.loads(line) for line in (await run_script(deployment, host, *words)).splitlines()]

@@ -16,9 +16,9 @@ from pathlib import Path
 from typing import Any
 
 from redkeep.backup.backups import Backup, Chain, ShardSnapshot, local_time, slots_of
-from redkeep.backup.chains import backup_at, iso, last_second, parse_chains, prepare_aof
-from redkeep.backup.create import choose, host_for, open_for_backup, read_backups, take_now
-from redkeep.backup.hosts import call, installation, server_hosts
+from redkeep.backup.chains import backup_at, iso_time, last_restorable_second, parse_chains, prepare_aof
+from redkeep.backup.create import find_backup, host_for, open_for_backup, read_backups, take_while_locked
+from redkeep.backup.hosts import installation_id, run_script, server_hosts
 from redkeep.backup.timer import script_path
 from redkeep.errors import RedkeepError, RefusedError, UsageError
 from redkeep.keys.comparing import compare
@@ -42,41 +42,47 @@ from redkeep.run.deployment import Deployment, State
 from redkeep.run.opening import open_deployment
 from redkeep.run.progress import ProgressMeter
 
-#: Number of databases of the temporary server, regardless of the deployment's setting.
+#: Number of databases in the temporary server. It is high so that a snapshot with any usual setting can be loaded.
 _DATABASES = 1024
 #: Key in unfinished.json on the hosts. While it is there, backup.sh takes no scheduled backups.
 _REQUEST_KEY = "restore"
-#: Seconds until a write is certainly in the append-only file: WRITTEN in chain.sh.
-_WRITTEN_S = 3
+#: Seconds until a write is certainly in the append-only file. chain.sh has the same constant.
+_AOF_DELAY_S = 3
 
 
 class RestoreOptions(Value):
-    """What to restore: the backup ``id``, or the data at the Unix time ``second``. ``match``: a pattern for key names.
+    """What to restore, and where. By default, the keys go back into the deployment that was backed up."""
 
-    The keys go into the same deployment, another deployment (``into``), or an RDB file (``out``). ``prefix`` is added
-    to each key name. ``server``: the server program that loads the snapshots on this machine.
-    """
-
+    #: the ID of the backup; if empty, Redkeep chooses one
     id: str
+    #: a Unix time; if set, the data of that second is restored instead of a backup with an ID
     second: int | None
+    #: if not empty, only keys that match this pattern are restored
     match: str
+    #: added to the name of each restored key
     prefix: str
+    #: another deployment to restore into: its parsed deployment file, and the path of that file
     into: tuple[Spec, Path] | None
+    #: an RDB file to restore into
     out: Path | None
+    #: the server program that loads the snapshots on the operator's computer
     server: Path | None
 
     @property
     def pattern(self) -> str:
         """The pattern that matches the restored keys, including their prefix."""
-        return re.sub(r"[*?[\\]", r"\\\g<0>", self.prefix) + (self.match or "*")
+        escaped_prefix = re.sub(r"[*?[\\]", r"\\\g<0>", self.prefix)
+        return escaped_prefix + (self.match or "*")
 
 
 class Restored(Value):
-    """Result of a restore. ``kept``: the backup ID or RDB file that has the replaced keys; empty if there were none."""
+    """The result of a restore."""
 
     backup: Backup
+    #: The number of keys that were compared with the backup afterwards, and the number of those that differed.
     keys: int
     different: int
+    #: The ID of the backup, or the RDB file, that has the replaced keys. Empty if no keys were replaced.
     kept: str
     seconds: float
     #: The server program that wrote the RDB files; ``None`` for the bundled Valkey.
@@ -97,15 +103,16 @@ async def restore(
 ) -> Restored:
     """Saves the current keys, then replaces all of them. If ``options.match`` is set, deletes nothing.
 
-    Nothing is deleted until a temporary server on this machine has loaded every snapshot. That server's engine may
-    differ from the engine on the hosts.
+    Nothing is deleted until a temporary server on the operator's computer has loaded every snapshot. That server's
+    engine may differ from the engine on the hosts.
     """
     started = time.monotonic()
     async with contextlib.AsyncExitStack() as stack:
         enter = stack.enter_async_context
         origin, state = await enter(open_for_backup(spec, file, approve, emit))
-        chosen = await _choose(origin, state, options, emit)
-        deployment, arguments = origin, chosen.id  # the same arguments continue an interrupted restore
+        chosen = await _choose_backup(origin, state, options, emit)
+        deployment = origin
+        arguments = chosen.id  # a restore with the same arguments continues an interrupted one
         if options.into:
             deployment = await enter(open_deployment(*options.into, save_state=True, approve=approve))
             arguments += " " + shlex.join(["-f", str(file), "--into", str(deployment.file)])
@@ -117,38 +124,49 @@ async def restore(
         folders = stack.enter_context(_temporary_folders(deployment, chosen, pattern_slot(options.match)))
 
         progress = ProgressMeter("downloading", sum(snapshot.bytes for snapshot in folders), emit)
-        await asyncio.gather(*(_fetch(origin, state, chosen, p, f, progress) for p, f in folders.items()))
+        await asyncio.gather(
+            *(
+                _download_snapshot(origin, state, chosen, snapshot, folder, progress)
+                for snapshot, folder in folders.items()
+            )
+        )
         progress.end()
         needs_redis = any(map(_needs_redis, folders.values()))
         binary = await binary_at(options.server, emit, "redis" if needs_redis else "valkey")
         if options.out:
-            engine = await enter(_empty_engine(deployment, binary, emit))
+            engine = await enter(_empty_server(deployment, binary, emit))
             target = await engine.primaries()
-        sources, memory = await _load_all(stack, folders, binary, target, emit)
+        running_servers, memory = await _load_all(stack, folders, binary, target, emit)
 
         await target.refresh()
-        kept, replaces_all = "", not (options.match or options.out)
+        kept = ""
+        replaces_all = not (options.match or options.out)
         if replaces_all:
             require_memory(memory, target, emptied=True)
-            earlier = await _earlier_saved_keys(deployment, arguments)
-            kept = await _save_all(deployment, target, binary, emit) if earlier is None else earlier
+            saved_earlier = await _earlier_saved_keys(deployment, arguments)
+            kept = (
+                await _save_current_keys(deployment, target, binary, emit)
+                if saved_earlier is None
+                else saved_earlier
+            )
             await deployment.unfinished.put(_REQUEST_KEY, {"id": arguments, "kept": kept})
             await _flush_all(target)
         elif not options.out:
             kept = await _save_to_file(deployment, target, binary, options.pattern, emit)
 
-        nodes = [node for source in sources.values() for node in source.nodes]
-        counts = [await _copy(Primaries("the backup", nodes), target, options, emit)]
+        nodes = [node for source in running_servers.values() for node in source.nodes]
+        counts = [await _copy_and_compare(Primaries("the backup", nodes), target, options, emit)]
         for snapshot, folder in folders.items():
-            if folder not in sources:
+            if folder not in running_servers:  # there was not enough memory to keep this snapshot loaded
                 async with _load_snapshot(folder, binary, snapshot, emit) as source:
-                    counts.append(await _copy(source, target, options, emit))
+                    counts.append(await _copy_and_compare(source, target, options, emit))
         keys, different = map(sum, zip(*counts, strict=True))
         if replaces_all:
             await deployment.unfinished.put(_REQUEST_KEY, None)
         elif options.out and (keys or not options.match):
-            await engine.save(saved := engine.folder.with_suffix(".rdb"))
-            shutil.move(saved, options.out)  # may be on another file system
+            saved = engine.folder.with_suffix(".rdb")
+            await engine.save(saved)
+            shutil.move(saved, options.out)  # a rename would fail if the file is on another file system
     server = binary.path if needs_redis or options.server else None
     return Restored(chosen, keys, different, kept, time.monotonic() - started, server)
 
@@ -159,29 +177,35 @@ def _needs_redis(folder: Path) -> bool:
         return b"REDIS0012" <= file.read(9) <= b"REDIS9999"
 
 
-async def _choose(deployment: Deployment, state: State, options: RestoreOptions, emit: Emit) -> Backup:
+async def _choose_backup(deployment: Deployment, state: State, options: RestoreOptions, emit: Emit) -> Backup:
     """Returns the backup to restore. Raises ``RefusedError`` if it is not verified.
 
-    The default is the newest snapshot. If all hosts were lost, it is the last second whose writes they stored.
+    The default is the newest verified backup. But if the hosts that took that backup were all lost, the default is the
+    last second for which they stored their writes.
     """
     if options.second is not None:
         return await _backup_at(deployment, state, options.second, emit)
     available = await read_backups(deployment, state, emit)
     if options.id:
-        chosen = choose(available, options.id)
+        chosen = find_backup(available, options.id)
     else:
-        current_installation = await installation(deployment, state)
+        current_installation = await installation_id(deployment, state)
         of_lost_hosts = [b for b in available if b.installation != current_installation]
-        chosen = choose([b for b in available if b.can_be_default] or of_lost_hosts or available, "")
-        stored = await _read_chains(deployment, state)
-        stored = [chain for chain in stored if chain.receipt["installation"] == chosen.installation]
-        if (last := last_second(stored)) > datetime.fromisoformat(chosen.time).timestamp():
+        chosen = find_backup([b for b in available if b.can_be_default] or of_lost_hosts or available, "")
+        chains = await _read_chains(deployment, state)
+        chains = [chain for chain in chains if chain.receipt["installation"] == chosen.installation]
+        last = last_restorable_second(chains)
+        if last > datetime.fromisoformat(chosen.time).timestamp():
             if chosen.installation != current_installation:
-                emit(Note(f"the previous hosts stored their writes up to {local_time(iso(last))}"))
+                emit(Note(f"the previous hosts stored their writes up to {local_time(iso_time(last))}"))
                 emit(Note(f"to restore only their last snapshot: redkeep restore {chosen.id}"))
-                return backup_at(stored, last)
+                return backup_at(chains, last)
             # Do not restore the newest writes by default: they include the mistake that the user wants to undo.
-            emit(Note(f"warning  writes after this snapshot are left out. To include them: --at {iso(last)}"))
+            emit(
+                Note(
+                    f"warning  writes after this snapshot are left out. To include them: --at {iso_time(last)}"
+                )
+            )
     if chosen.has_duplicate_slots:
         raise RefusedError(
             "two nodes stored the same hash slots: one of them had been cut off, and has old values",
@@ -198,17 +222,17 @@ async def _choose(deployment: Deployment, state: State, options: RestoreOptions,
 
 
 async def _read_chains(deployment: Deployment, state: State) -> list[Chain]:
-    return parse_chains(await call(deployment, server_hosts(state)[0], "chains"))
+    return parse_chains(await run_script(deployment, server_hosts(state)[0], "chains"))
 
 
 async def _backup_at(deployment: Deployment, state: State, second: int, emit: Emit) -> Backup:
     """Returns the backup at a Unix time. If the store lacks that second, makes the hosts upload their writes now."""
-    for _ in range(2):  # after a failover, a node uploads nothing on the first call
+    for _ in range(2):  # after a failover, a server uploads nothing on the first call
         with contextlib.suppress(UsageError):
             return backup_at(await _read_chains(deployment, state), second)
         emit(Note("storing the newest writes first"))
-        await asyncio.sleep(min(_WRITTEN_S, second + _WRITTEN_S - time.time()))
-        uploads = (call(deployment, host, "writes") for host in server_hosts(state))
+        await asyncio.sleep(min(_AOF_DELAY_S, second + _AOF_DELAY_S - time.time()))
+        uploads = (run_script(deployment, host, "writes") for host in server_hosts(state))
         for result in await asyncio.gather(*uploads, return_exceptions=True):
             if isinstance(result, RedkeepError):
                 emit(Note(f"warning  {result.where}: {result.what}"))
@@ -251,7 +275,10 @@ async def _load_all(
     target: Primaries,
     emit: Emit,
 ) -> tuple[dict[Path, Primaries], int]:
-    """Loads every snapshot once. Returns the servers that still run, and the memory of all keys in bytes."""
+    """Loads every snapshot into a temporary server, to check it before anything is deleted.
+
+    Returns the temporary servers that still run (by folder), and the bytes of memory that all keys need.
+    """
     sources: dict[Path, Primaries] = {}
     memory = 0
     unloaded_bytes = {f: sum(p.stat().st_size for p in f.rglob("*.*")) for f in folders.values()}
@@ -276,7 +303,7 @@ async def _load_all(
 
 
 async def _flush_all(target: Primaries) -> None:
-    """Deletes all keys and functions. Waits until the memory is freed: otherwise new keys might be refused."""
+    """Deletes all keys and functions. Waits until the memory is freed, because a full server would refuse new keys."""
     for node in target.nodes:
         await node.client.call("FLUSHALL", "ASYNC")
         if _has_functions(node):
@@ -295,7 +322,10 @@ def _has_functions(node: Primary) -> bool:
 def _temporary_folders(
     deployment: Deployment, backup: Backup, slot: int | None
 ) -> Iterator[dict[ShardSnapshot, Path]]:
-    """Yields a private temporary folder for each snapshot that covers ``slot``, beside the deployment file."""
+    """Yields a private temporary folder in the local state for each snapshot.
+
+    If ``slot`` is given, only the snapshot that has this hash slot gets a folder.
+    """
     root = deployment.local_state.folder / "restore"
     shutil.rmtree(root, ignore_errors=True)  # left over from a killed restore
     try:
@@ -314,17 +344,18 @@ def _temporary_folders(
         shutil.rmtree(root, ignore_errors=True)
 
 
-async def _save_all(deployment: Deployment, target: Primaries, binary: Binary, emit: Emit) -> str:
-    """Backs up the current keys and returns the ID, or the path of a file if the deployment has no backup store.
+async def _save_current_keys(deployment: Deployment, target: Primaries, binary: Binary, emit: Emit) -> str:
+    """Backs up the current keys. Raises ``RefusedError`` if that backup cannot be verified.
 
-    Raises ``RefusedError`` if the backup cannot be verified.
+    Returns the backup's ID, or the path of an RDB file if the deployment has no backup store. Returns an empty string
+    if there is nothing to save.
     """
     if not target.databases and not any(map(_has_functions, target.nodes)):
         return ""
     emit(Note("backing up the current keys first"))
     if deployment.spec.backup is None:
         return await _save_to_file(deployment, target, binary, "", emit)
-    backup = await take_now(deployment, await deployment.observe(), "restore", emit)
+    backup = await take_while_locked(deployment, await deployment.observe(), "restore", emit)
     arguments = shlex.join([backup.id, "-f", str(deployment.file)])
     if backup.verified:
         emit(Note(f"to get them back: redkeep restore {arguments}"))
@@ -339,12 +370,12 @@ async def _save_all(deployment: Deployment, target: Primaries, binary: Binary, e
 async def _save_to_file(
     deployment: Deployment, target: Primaries, binary: Binary, match: str, emit: Emit
 ) -> str:
-    """Saves the matching keys to a new RDB file; without ``match``, all keys and functions.
+    """Saves the keys that match the pattern ``match`` to a new RDB file, or all keys and functions if it is empty.
 
     Returns the path, or an empty string if there is nothing to save.
     """
     path = deployment.local_state.folder / f"replaced-{datetime.now(UTC):%Y%m%d-%H%M%S}.rdb"
-    async with _empty_engine(deployment, binary, emit) as engine:
+    async with _empty_server(deployment, binary, emit) as engine:
         saved = await engine.primaries()
         libraries = {} if match else await copy_functions(target, saved, replace=True)
         copied = await copy(target, saved, match=match or "*", emit=emit)
@@ -354,7 +385,7 @@ async def _save_to_file(
     return str(path)
 
 
-def _empty_engine(
+def _empty_server(
     deployment: Deployment, binary: Binary, emit: Emit
 ) -> contextlib.AbstractAsyncContextManager[TemporaryServer]:
     folder = deployment.local_state.folder / "restore/output"
@@ -362,7 +393,7 @@ def _empty_engine(
     return run_temporary_server(folder, binary, LoadOptions(databases=_DATABASES), emit)
 
 
-async def _fetch(
+async def _download_snapshot(
     deployment: Deployment,
     state: State,
     backup: Backup,
@@ -373,27 +404,30 @@ async def _fetch(
     """Downloads the files of one snapshot into ``folder``, and checks the SHA-256."""
 
     async def download(path: Path, *words: str) -> str:
-        return await _download(deployment, host_for(state, snapshot), path, words, progress)
+        return await _download_file(deployment, host_for(state, snapshot), path, words, progress)
 
     if snapshot.chain is None:
         digest = await download(folder / "dump.rdb", "fetch", backup.id, snapshot.name)
     else:
         second = int(datetime.fromisoformat(snapshot.time).timestamp())
-        files, chain = folder / "appendonlydir", f"{snapshot.name}/{snapshot.chain.id}"
-        files.mkdir(mode=0o700)
-        digest = await download(files / "base.rdb", "fetch", f"chains/{chain}", "base")
-        await download(files / "commands.aof", "appended", chain)
-        size = (files / "commands.aof").stat().st_size
-        if size < snapshot.chain.pieces[-1][0] and second > (intact_until := snapshot.chain.until_byte(size)):
-            last_good = iso(max(intact_until, snapshot.chain.since))
+        aof_folder = folder / "appendonlydir"
+        chain = f"{snapshot.name}/{snapshot.chain.id}"
+        aof_folder.mkdir(mode=0o700)
+        digest = await download(aof_folder / "base.rdb", "fetch", f"chains/{chain}", "base")
+        await download(aof_folder / "commands.aof", "appended", chain)
+        size = (aof_folder / "commands.aof").stat().st_size
+        expected_size, _ = snapshot.chain.pieces[-1]
+        intact_until = snapshot.chain.until_byte(size)
+        if size < expected_size and second > intact_until:
+            last_good = iso_time(max(intact_until, snapshot.chain.since))
             raise RedkeepError(
                 "a part of the stored writes is damaged, or the store cannot be read; nothing was changed",
                 where=f"backup chain {chain}, after {last_good}",
                 next=f"redkeep restore --at {last_good}",
             )
-        await asyncio.to_thread(prepare_aof, files / "commands.aof", second)
+        await asyncio.to_thread(prepare_aof, aof_folder / "commands.aof", second)
         manifest = "file base.rdb seq 1 type b\nfile commands.aof seq 1 type i\n"
-        (files / "appendonly.aof.manifest").write_text(manifest, encoding="ascii")
+        (aof_folder / "appendonly.aof.manifest").write_text(manifest, encoding="ascii")
     if digest != snapshot.sha256:
         raise RedkeepError(
             "a snapshot is damaged or missing, or its download failed; nothing was changed",
@@ -404,16 +438,19 @@ async def _fetch(
         )
 
 
-async def _download(
+async def _download_file(
     deployment: Deployment, host: str, path: Path, words: Sequence[str], progress: ProgressMeter
 ) -> str:
-    """Saves the output of backup.sh to ``path`` and returns its SHA-256. Only the host needs access to the store."""
+    """Runs backup.sh with the arguments ``words``, saves its output to ``path``, and returns the file's SHA-256.
+
+    The download goes through the host, so the operator's computer needs no access to the store.
+    """
     unpacker = zlib.decompressobj(wbits=31) if words[0] == "fetch" else None  # 31: gzip
     command = shlex.join([script_path(deployment.layout), *words])
     session = await deployment.fleet.hosts[host].start(f"exec {command}")
     digest = hashlib.sha256()
     try:
-        # The caller detects damage by the digest.
+        # Errors in the compressed data are ignored here. The caller detects them, because the SHA-256 then differs.
         with path.open("wb") as file, contextlib.suppress(zlib.error):
 
             def write(data: bytes) -> None:
@@ -447,12 +484,15 @@ async def _add_prefix(source: Primaries, options: RestoreOptions) -> None:
         for node in source.nodes:
             keys, prefixed = await node.client.all([("KEYS", options.match), ("KEYS", options.pattern)])
             await node.client.all([("UNLINK", key) for key in set(prefixed) - set(keys)])
-            keys.sort(key=len, reverse=True)  # the new name of one key may be the old name of a longer one
+            # Rename long keys first: the new name of one key may be the old name of a longer one.
+            keys.sort(key=len, reverse=True)
             # RENAME fails for a key that has expired meanwhile, so errors are ignored.
             await node.client.pipeline([("RENAME", key, prefix + key) for key in keys])
 
 
-async def _copy(source: Primaries, target: Primaries, options: RestoreOptions, emit: Emit) -> tuple[int, int]:
+async def _copy_and_compare(
+    source: Primaries, target: Primaries, options: RestoreOptions, emit: Emit
+) -> tuple[int, int]:
     """Copies the keys and compares them. Returns the number of compared keys, and of keys that differ."""
     libraries = {} if options.match else await copy_functions(source, target, replace=True)
     for name, refused in libraries.items():

@@ -8,8 +8,9 @@ from redkeep.model.files import RemoteFile
 from redkeep.planning.hostfiles.layout import Layout
 
 _FOLDER = "/etc/systemd/system"
-#: Command of backup.sh -> (suffix of the unit's name, schedule). The command ``due`` runs more often than snapshots are
-#: needed, so that a failure is retried soon. The command ``writes`` has its own unit, so it never waits for a snapshot.
+#: Command of backup.sh -> (suffix of the unit's name, systemd schedule).
+#: The command ``due`` runs every five minutes and takes a snapshot only if one is due, so a failure is retried soon.
+#: The command ``writes`` runs every minute. It has its own unit, so that it never waits for a snapshot.
 _TIMERS = {"due": ("backup", "*:0/5"), "writes": ("backup-writes", "*:*")}
 
 
@@ -53,16 +54,16 @@ WantedBy=timers.target
     return tuple(files)
 
 
-def timer_on(layout: Layout) -> str:
-    return f"systemctl daemon-reload && systemctl enable -q --now {_timers(layout)}"
+def enable_timers_command(layout: Layout) -> str:
+    return f"systemctl daemon-reload && systemctl enable -q --now {_timer_names(layout)}"
 
 
-def timer_off(layout: Layout) -> str:
+def remove_timers_command(layout: Layout) -> str:
     """Returns a shell command that removes the timers, if they exist."""
     files = shlex.join(file.path for file in units(layout))
     absent = f"[ ! -e {shlex.quote(f'{_FOLDER}/redkeep-{layout.name}-backup.timer')} ]"
-    return f"{absent} || {{ systemctl disable -q --now {_timers(layout)}; rm -f {files}; systemctl daemon-reload; }}"
+    return f"{absent} || {{ systemctl disable -q --now {_timer_names(layout)}; rm -f {files}; systemctl daemon-reload; }}"
 
 
-def _timers(layout: Layout) -> str:
+def _timer_names(layout: Layout) -> str:
     return shlex.join(f"redkeep-{layout.name}-{suffix}.timer" for suffix, _ in _TIMERS.values())

@@ -1,8 +1,9 @@
-"""Compares two servers statistically.
+"""Compares two servers, A and B, statistically.
 
-They are measured in short alternating rounds: A B B A, then B A A B. Four rounds give one ratio of B to A, in which
-steady drift cancels out, and one ratio of A to itself as a control. The confidence interval comes from Wilcoxon's
-signed-rank test. It needs no normal distribution, only symmetric noise, which the alternation provides.
+The servers are measured in short alternating rounds: A B B A, then B A A B. Each group of four rounds gives one ratio
+of B to A, in which a steady drift of the conditions cancels out. It also gives one ratio of A to itself, as a control.
+The confidence interval comes from Wilcoxon's signed-rank test. That test needs no normal distribution, only symmetric
+noise, which the alternation provides.
 """
 
 from __future__ import annotations
@@ -19,25 +20,27 @@ from redkeep.bench.target import BenchTarget
 from redkeep.model.events import Emit, Progress
 from redkeep.model.values import Value
 
+#: "a" or "b" is the better server.
 Verdict = Literal["a", "b", "equal", "undecided"]
 
 #: Sample sizes (number of ratios) at which the result is tested. The first clear verdict ends the comparison.
 CHECKPOINTS = (12, 24, 48)
-#: Total probability of a wrong interval, over all checkpoints and both deciding metrics.
+#: Total probability of a wrong confidence interval, over all checkpoints and both ``_DECIDING_METRICS``.
 ERROR_PROBABILITY = 0.01
 #: Differences below this percentage count as equal.
 EQUAL_PERCENT = 5.0
 #: Seconds of full load in each round. With this value, the longest comparison takes just under a minute.
-_SECONDS = 0.2
-#: Number of requests whose latency is measured in each round. Fewer if they would take longer than ``_SECONDS``.
+_ROUND_SECONDS = 0.2
+#: Number of requests whose latency is measured in each round. Fewer if they would take longer than ``_ROUND_SECONDS``.
 _LATENCY_REQUESTS = 600
 #: Load at which latency is compared, as a fraction of the slower server's throughput.
 _LATENCY_LOAD = 0.25
-#: A server below this CPU utilization was not saturated. A saturated server that shares a CPU with the load
-#: generator reaches only 0.5.
+#: A server whose CPU utilization is below this fraction was not saturated. The value is so low because a saturated
+#: server reaches only 0.5 if it shares a CPU with the load generator.
 _MIN_UTILIZATION = 0.4
-#: ``cpu_us``: the server's CPU time per operation, in microseconds. For it and for latencies, lower is better.
-_DECIDING_METRICS, _LATENCIES = ("throughput", "cpu_us"), ("p50_ms", "p99_ms")
+#: The metrics that decide the verdict. ``cpu_us`` is the server's CPU time per operation in microseconds.
+_DECIDING_METRICS = ("throughput", "cpu_us")
+_LATENCIES = ("p50_ms", "p99_ms")
 
 
 class Interval(Value):
@@ -51,7 +54,9 @@ class Interval(Value):
     def verdict(self) -> Verdict:
         if self.low >= -EQUAL_PERCENT and self.high <= EQUAL_PERCENT:
             return "equal"
-        return "b" if self.low > 0 else "a" if self.high < 0 else "undecided"
+        if self.low > 0:
+            return "b"
+        return "a" if self.high < 0 else "undecided"
 
 
 def interval(ratios: Sequence[float], error: float = ERROR_PROBABILITY / (2 * len(CHECKPOINTS))) -> Interval:
@@ -76,23 +81,26 @@ def _means_outside(count: int, error: float) -> int:
 
 @dataclass
 class BenchComparison:
-    """Measurements of two servers. ``rounds`` come in groups of four; a round's key ``of`` is its server: "a" or "b"."""
+    """Measurements of two servers. The rounds come in groups of four. In each, ``round["of"]`` is "a" or "b"."""
 
     a: BenchTarget
     b: BenchTarget
     rounds: list[dict[str, Any]]
 
-    def median_of(self, side: str, name: str) -> float:
-        return median(float(r[name]) for r in self.rounds if r["of"] == side)
+    def median_of(self, side: str, metric: str) -> float:
+        return median(float(r[metric]) for r in self.rounds if r["of"] == side)
 
-    def ratios(self, name: str, *, control: bool = False) -> list[float]:
-        """Returns the ratios of B to A (above 1: B is better), or with ``control``, of A's second round to its first."""
+    def ratios(self, metric: str, *, control: bool = False) -> list[float]:
+        """Returns one ratio of B to A for each group of four rounds. A ratio above 1 means that B is better.
+
+        If ``control`` is true, the ratios compare A's second round with its first round instead.
+        """
         ratios = []
         for start in range(0, len(self.rounds), 4):
             group = self.rounds[start : start + 4]
-            a, b = ([max(r[name], 1e-9) for r in group if r["of"] == side] for side in "ab")
+            a, b = ([max(r[metric], 1e-9) for r in group if r["of"] == side] for side in "ab")
             ratio = a[1] / a[0] if control else math.sqrt(b[0] * b[1] / (a[0] * a[1]))
-            ratios.append(ratio if name == "throughput" else 1 / ratio)
+            ratios.append(ratio if metric == "throughput" else 1 / ratio)  # for times, lower is better
         return ratios
 
     @property
@@ -110,8 +118,8 @@ class BenchComparison:
     def decision(self) -> tuple[Verdict, str]:
         """The verdict, and the metric that decided it.
 
-        Throughput comes first, if the servers were saturated. CPU time can show a difference that noise or the load
-        generator hides in throughput. Servers are equal only if they are equal in both metrics.
+        Throughput decides first, if the servers were saturated. CPU time decides next: it can show a difference even
+        if noise or a slow load generator hides it in the throughput. The servers are equal only if both metrics are.
         """
         if self.steady:
             verdicts = {name: interval(self.ratios(name)).verdict for name in _DECIDING_METRICS}
@@ -175,14 +183,14 @@ class BenchComparison:
 async def compare(a: BenchTarget, b: BenchTarget, emit: Emit) -> BenchComparison:
     """Measures both servers until the verdict is clear, or up to the last checkpoint."""
     comparison = BenchComparison(a, b, [])
-    first = [await target.measure(1) for target in (a, b)]
-    rate = max(1, _LATENCY_LOAD * min(result["throughput"] for result in first))
-    latency_seconds = min(_SECONDS, _LATENCY_REQUESTS / rate)
+    first_results = [await target.measure(1) for target in (a, b)]
+    rate = max(1, _LATENCY_LOAD * min(result["throughput"] for result in first_results))
+    latency_seconds = min(_ROUND_SECONDS, _LATENCY_REQUESTS / rate)
     for number in range(1, CHECKPOINTS[-1] + 1):
         emit(Progress("comparing (may end early)", number, CHECKPOINTS[-1], "rounds"))
         for side in "abba" if number % 2 else "baab":
             target = a if side == "a" else b
-            at_full_load = await target.measure(_SECONDS)
+            at_full_load = await target.measure(_ROUND_SECONDS)
             at_low_load = await target.measure(latency_seconds, rate)
             values = {name: at_full_load[name] for name in (*_DECIDING_METRICS, "server_busy")}
             comparison.rounds.append(

@@ -13,6 +13,8 @@ if TYPE_CHECKING:
 
 #: Duration of each tool's test, in seconds.
 _SECONDS = 2
+#: Prints six lines: the CPU model, the number of vCPUs, the threads of the first core, the memory in KiB, the clock
+#: source, and the CPU time counters.
 _FACTS_SCRIPT = r"""sys=/sys/devices/system
 sed -n 's/^model name[^:]*: //p' /proc/cpuinfo | head -n 1
 getconf _NPROCESSORS_ONLN
@@ -21,7 +23,7 @@ sed -n 's/^MemTotal: *\([0-9]*\).*/\1/p' /proc/meminfo
 cat $sys/clocksource/clocksource0/current_clocksource || echo
 head -n 1 /proc/stat
 """
-#: Each command runs in an empty folder of its own.
+#: Tool -> its shell command. Each command runs in an empty folder of its own.
 _TOOLS = {
     "fio": "fio --name=f --rw=write --bs=4k --size=64m --fdatasync=1 --time_based --output-format=json "
     f"--runtime={_SECONDS}",
@@ -31,19 +33,25 @@ _TOOLS = {
 
 
 async def measure_host(host: Host, cli: str) -> dict[str, Any]:
-    """Returns the host's metrics. ``missing`` lists the tools that are not installed. ``cli``: path of valkey-cli."""
-    cpu, vcpus, siblings, memory, clock, before = (await _run(host, _FACTS_SCRIPT)).split("\n")[:6]
-    ranges = [part.split("-") for part in siblings.split(",") if part]
+    """Returns the host's metrics. The entry "missing" lists the tools that are not installed.
+
+    ``cli`` is the path of valkey-cli on the host.
+    """
+    cpu, vcpus, siblings, memory, clock, counters_before = (await _run(host, _FACTS_SCRIPT)).split("\n")[:6]
+    thread_ranges = [part.split("-") for part in siblings.split(",") if part]
     metrics: dict[str, Any] = {
         "cpu": cpu,
         "vcpus": int(vcpus),
-        "threads_per_core": sum(int(r[-1]) - int(r[0]) + 1 for r in ranges) or None,
+        "threads_per_core": sum(int(r[-1]) - int(r[0]) + 1 for r in thread_ranges) or None,
         "memory_bytes": int(memory) * 1024,
         "clock_source": clock,
     }
-    pause = re.findall(r"far: (\d+)", await _run(host, f"{shlex.quote(cli)} --intrinsic-latency {_SECONDS}"))
-    if pause:
-        metrics["longest_pause_ms"] = int(pause[-1]) / 1000
+    # valkey-cli prints "Max latency so far: N microseconds."
+    pauses_us = re.findall(
+        r"far: (\d+)", await _run(host, f"{shlex.quote(cli)} --intrinsic-latency {_SECONDS}")
+    )
+    if pauses_us:
+        metrics["longest_pause_ms"] = int(pauses_us[-1]) / 1000
     outputs, metrics["missing"] = await _run_tools(host, _TOOLS)
     with contextlib.suppress(ValueError, LookupError):
         text = outputs["fio"]
@@ -56,8 +64,8 @@ async def measure_host(host: Host, cli: str) -> dict[str, Any]:
         if match := re.search(pattern, outputs["sysbench"]):
             metrics[name] = float(match[1])
     # fields of /proc/stat (proc(5)): user nice system idle iowait irq softirq steal
-    after = (await _run(host, "head -n 1 /proc/stat")).split()[1:9]
-    ticks = [int(b) - int(a) for a, b in zip(before.split()[1:9], after, strict=True)]
+    counters_after = (await _run(host, "head -n 1 /proc/stat")).split()[1:9]
+    ticks = [int(b) - int(a) for a, b in zip(counters_before.split()[1:9], counters_after, strict=True)]
     metrics["steal_percent"] = round(100 * ticks[7] / max(1, sum(ticks)), 1)
     return metrics
 
@@ -68,14 +76,14 @@ async def measure_network(source: Host, host: Host, address: str, port: int) -> 
     In the result, ``missing_between`` lists the network tools that are not installed on ``source``.
     """
     metrics: dict[str, Any] = {}
-    client = f"-c {address} -p {port} -t {_SECONDS}"
+    client_options = f"-c {address} -p {port} -t {_SECONDS}"
     session = await host.start(f"""
 iperf3 -s -p {port} >/dev/null 2>&1 & first=$!
 sockperf server --tcp -i {address} -p {port + 1} >/dev/null 2>&1 & trap "kill $first $!" EXIT
 trap exit HUP INT TERM; sleep 1; echo started; cat""")
     await session.line(timeout=20)
     commands = {
-        "iperf3": f"iperf3 -J {client}; iperf3 -J -u -b 0 -l 64 {client}",
+        "iperf3": f"iperf3 -J {client_options}; iperf3 -J -u -b 0 -l 64 {client_options}",
         "sockperf": f"sockperf ping-pong --tcp --full-rtt -i {address} -p {port + 1} -t {_SECONDS}",
     }
     try:
@@ -83,13 +91,13 @@ trap exit HUP INT TERM; sleep 1; echo started; cat""")
     finally:
         await session.close()
     with contextlib.suppress(ValueError, LookupError):
-        tcp, end = json.JSONDecoder().raw_decode(outputs["iperf3"])
+        tcp, tcp_json_end = json.JSONDecoder().raw_decode(outputs["iperf3"])
         metrics["gbit_per_second"] = round(tcp["end"]["sum_received"]["bits_per_second"] / 1e9, 2)
-        udp = json.loads(outputs["iperf3"][end:])["end"]["sum"]
+        udp = json.loads(outputs["iperf3"][tcp_json_end:])["end"]["sum"]
         metrics["packets_per_second"] = round((udp["packets"] - udp["lost_packets"]) / udp["seconds"])
-    for part in (50, 99):
-        if match := re.search(rf"percentile {part}.000 = *([\d.]+)", outputs["sockperf"]):
-            metrics[f"round_trip_p{part}_us"] = float(match[1])
+    for percentile in (50, 99):
+        if match := re.search(rf"percentile {percentile}.000 = *([\d.]+)", outputs["sockperf"]):
+            metrics[f"round_trip_p{percentile}_us"] = float(match[1])
     return metrics
 
 

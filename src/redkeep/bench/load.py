@@ -1,12 +1,13 @@
-"""The load generator. ``target.py`` sends this source to a local or remote Python (3.6 or later).
+"""The load generator. ``target.py`` sends this source code to a local or remote Python (3.6 or later).
 
-It reads JSON lines: first the connection settings, then ``{"seconds": 1, "rate": 5000}`` for each measurement. Rate 0
-means unlimited. It answers each input line with one JSON line.
+It reads JSON lines: first the connection settings, then ``{"seconds": 1, "rate": 5000}`` for each measurement. The
+rate is in operations per second, and 0 means unlimited. It answers each input line with one JSON line.
 
 Requests are encoded in advance and replies are only counted, so an operation takes no more CPU time here than in the
 server (both 9 µs with Valkey 9.1).
-With a rate, latency counts from when a request was due, not from when a connection was free to send it. Otherwise a
-one-second stall would be counted only once per connection (coordinated omission).
+
+If the rate is limited, latency counts from when a request was due, not from when a connection was free to send it.
+Otherwise a one-second stall would be counted only once per connection (coordinated omission).
 """
 
 import array
@@ -23,17 +24,18 @@ import sys
 import time
 from typing import Any, Iterator
 
-KEYS = 10000
+#: Number of test keys, and also of the requests that each worker prepares.
+KEY_COUNT = 10000
 CLOCK = time.perf_counter
 
 
-def pack(*words: object) -> bytes:
+def encode_command(*words: object) -> bytes:
     parts = [w if isinstance(w, bytes) else str(w).encode() for w in words]
     return b"*%d\r\n" % len(parts) + b"".join(b"$%d\r\n%s\r\n" % (len(p), p) for p in parts)
 
 
 class TlsSocket:
-    """A TLS socket; ``recv`` returns ``None`` until a whole record has come."""
+    """A TLS socket whose ``recv`` returns ``None`` until a whole TLS record has arrived."""
 
     def __init__(self, plain: Any, ca: str, name: str) -> None:
         context = ssl.create_default_context(cadata=ca or None)
@@ -69,7 +71,7 @@ def connect(config: "dict[str, Any]") -> Any:
 
 def call(connection: Any, *words: object) -> bytes:
     """Sends one command and returns the raw reply. Raises ``OSError`` for an error reply."""
-    connection.sendall(pack(*words))
+    connection.sendall(encode_command(*words))
     reply = b""
     while True:
         data = connection.recv(65536)
@@ -77,7 +79,8 @@ def call(connection: Any, *words: object) -> bytes:
             raise OSError("the server closed the connection")
         reply += data or b""
         first_line, end, rest = reply.partition(b"\r\n")
-        if end and (first_line[:1] != b"$" or first_line == b"$-1" or len(rest) >= int(first_line[1:]) + 2):
+        has_payload = first_line[:1] == b"$" and first_line != b"$-1"
+        if end and (not has_payload or len(rest) >= int(first_line[1:]) + 2):
             if first_line[:1] == b"-":
                 raise OSError(first_line[1:].decode(errors="replace"))
             return rest if first_line[:1] == b"$" else first_line
@@ -104,39 +107,45 @@ class Worker:
         rng = random.Random(number)
         value = b"x" * config["value"]
         reply_size = len(b"$%d\r\n%s\r\n" % (len(value), value))
-        self.requests = []  # (bytes, length of the reply)
-        for _ in range(KEYS):
-            key = f"{config['prefix']}{rng.randrange(KEYS)}"
+        self.requests = []  # (encoded command, expected length of its reply)
+        for _ in range(KEY_COUNT):
+            key = f"{config['prefix']}{rng.randrange(KEY_COUNT)}"
             if rng.random() < config["writes"]:
-                self.requests.append((pack("SET", key, value), len(b"+OK\r\n")))
+                self.requests.append((encode_command("SET", key, value), len(b"+OK\r\n")))
             else:
-                self.requests.append((pack("GET", key), reply_size))
-        # Random pauses between requests, with a mean of 1.
-        self.gaps = [rng.expovariate(1) for _ in range(KEYS)]
-        self.next = 0
+                self.requests.append((encode_command("GET", key), reply_size))
+        # Random pauses between requests, with a mean of 1. Dividing one by the rate gives seconds.
+        self.gaps = [rng.expovariate(1) for _ in range(KEY_COUNT)]
+        self.next_request = 0
 
     def measure(self, seconds: float, rate: float) -> "tuple[Any, ...]":
-        """Returns the number of operations, this process's CPU utilization, the latencies, and its sending delays."""
+        """Sends requests for ``seconds``, at ``rate`` per second or as fast as possible.
+
+        Returns the number of answered requests, this process's CPU utilization, the latencies, and how late this
+        process sent requests after it had waited. Both lists are in seconds, and are empty if the rate is unlimited.
+        """
         connections, requests, poll, gaps = self.connections, self.requests, self.poll, self.gaps
         idle = list(connections)
         pending_bytes: "dict[int, int]" = {}  # reply bytes still expected
         due_at: "dict[int, float]" = {}
         latencies, send_delays = array.array("f"), array.array("f")
-        usage = resource.getrusage(resource.RUSAGE_SELF)
+        usage_before = resource.getrusage(resource.RUSAGE_SELF)
         began = now = due = CLOCK()
-        end, answered, number, waited = began + seconds, 0, self.next, True
+        end = began + seconds
+        answered, number = 0, self.next_request
+        waited = True  # whether this process has slept since it sent the last request
         while now < end or pending_bytes:
             if now > end + 30:
                 raise OSError("no answer for 30 seconds")
             while idle and now < end and due <= now:
                 fd = idle.pop()
-                request, pending_bytes[fd] = requests[number % KEYS]
+                request, pending_bytes[fd] = requests[number % KEY_COUNT]
                 if rate:
                     due_at[fd] = due
                     if waited:
                         send_delays.append(now - due)
                         waited = False
-                    due += gaps[number % KEYS] / rate
+                    due += gaps[number % KEY_COUNT] / rate
                 connections[fd].send(request)
                 number += 1
             # select has a timeout in microseconds, epoll only in milliseconds
@@ -164,15 +173,16 @@ class Worker:
             now = CLOCK()
         while rate and due < end:  # requests that were due, but found no free connection
             latencies.append(now - due)
-            due += gaps[number % KEYS] / rate
+            due += gaps[number % KEY_COUNT] / rate
             number += 1
-        self.next = number % KEYS
-        after = resource.getrusage(resource.RUSAGE_SELF)
-        busy = after.ru_utime + after.ru_stime - usage.ru_utime - usage.ru_stime
-        return answered, busy / (now - began), latencies, send_delays
+        self.next_request = number % KEY_COUNT
+        usage_after = resource.getrusage(resource.RUSAGE_SELF)
+        cpu_used = usage_after.ru_utime + usage_after.ru_stime - usage_before.ru_utime - usage_before.ru_stime
+        return answered, cpu_used / (now - began), latencies, send_delays
 
 
 def work(pipe: Any, config: "dict[str, Any]", number: int, parent: int) -> None:
+    """The main function of a worker process: runs each measurement that the parent sends through ``pipe``."""
     try:
         worker = Worker(config, number)
         pipe.send(None)
@@ -186,6 +196,7 @@ def work(pipe: Any, config: "dict[str, Any]", number: int, parent: int) -> None:
 
 
 def receive_all(pipes: "list[Any]") -> "list[Any]":
+    """Returns one result from each worker. Raises ``OSError`` if a worker sends a string, which is an error message."""
     results = [pipe.recv() for pipe in pipes]
     for result in results:
         if isinstance(result, str):
@@ -193,16 +204,16 @@ def receive_all(pipes: "list[Any]") -> "list[Any]":
     return results
 
 
-def percentile(values: "list[float]", part: float) -> float:
+def percentile(values: "list[float]", fraction: float) -> float:
     """Returns a percentile of sorted ``values`` (seconds) in milliseconds."""
-    return round(values[min(len(values) - 1, int(part * len(values)))] * 1000, 3) if values else 0.0
+    return round(values[min(len(values) - 1, int(fraction * len(values)))] * 1000, 3) if values else 0.0
 
 
 def main(lines: "Iterator[str]") -> None:
     config = json.loads(next(lines))
     control = connect(config)
     is_local = control.getpeername()[0] == control.getsockname()[0]
-    keys = [f"{config['prefix']}{number}" for number in range(KEYS)]
+    keys = [f"{config['prefix']}{number}" for number in range(KEY_COUNT)]
     # Use up to four CPUs, but leave one for a local server.
     processes = max(1, min(4, len(os.sched_getaffinity(0)) - is_local))
     config["connections"] = max(1, config["connections"] // processes)
@@ -218,7 +229,7 @@ def main(lines: "Iterator[str]") -> None:
     for signal_number in (signal.SIGTERM, signal.SIGHUP):
         signal.signal(signal_number, signal.default_int_handler)
     try:
-        for first in range(0, KEYS, 1000):  # so that each read finds its key
+        for first in range(0, KEY_COUNT, 1000):  # so that each read finds its key
             batch = keys[first : first + 1000]
             call(control, "MSET", *(word for key in batch for word in (key, "x" * config["value"])))
         receive_all(pipes)
@@ -230,17 +241,18 @@ def main(lines: "Iterator[str]") -> None:
                 pipe.send((request["seconds"], request["rate"] / processes))
             results = receive_all(pipes)
             cpu, took = cpu_seconds(control) - cpu, CLOCK() - began
-            operations = sum(result[0] for result in results)
-            latencies = sorted(value for result in results for value in result[2])
+            counts, utilizations, worker_latencies, worker_delays = zip(*results)  # noqa: B905 (Python 3.6)
+            operations = sum(counts)
+            latencies = sorted(value for values in worker_latencies for value in values)
             report = {
                 "load": request["rate"],
                 "throughput": round(operations / request["seconds"]),
                 "cpu_us": round(cpu / max(1, operations) * 1e6, 3),
                 "server_busy": round(cpu / took, 3),
-                "generator_busy": round(max(result[1] for result in results), 3),
+                "generator_busy": round(max(utilizations), 3),
             }
             if request["rate"]:
-                send_delays = sorted(value for result in results for value in result[3])
+                send_delays = sorted(value for values in worker_delays for value in values)
                 report.update({f"p{p}_ms": percentile(latencies, float(f"0.{p}")) for p in (50, 99, 999)})
                 report["generator_late_p99_ms"] = percentile(send_delays, 0.99)
             print(json.dumps(report), flush=True)

@@ -34,10 +34,10 @@ _CONNECTIONS = 50
 _GRACE_SECONDS = 60.0
 #: Starts Python, which reads the source code of ``load.py`` from the first line of standard input (a JSON string) and
 #: runs it. ``load.py`` then reads its settings and requests from the following lines.
-_START = "exec {python} -u -c 'import sys, json; exec(json.loads(sys.stdin.readline()))'"
+_START_GENERATOR = "exec {python} -u -c 'import sys, json; exec(json.loads(sys.stdin.readline()))'"
 #: Shell script that runs a temporary server. It reads the server's configuration from standard input, up to an empty
 #: line, and stops the server when standard input is closed.
-_SERVER = """d=$(mktemp -d) && chmod 755 "$d" && cd "$d" || exit
+_SERVER_SCRIPT = """d=$(mktemp -d) && chmod 755 "$d" && cd "$d" || exit
 conf=; while IFS= read -r line && [ "$line" ]; do conf="$conf$line
 "; done
 [ "$(id -u)" != 0 ] || as='setpriv --reuid=65534 --regid=65534 --clear-groups'
@@ -52,30 +52,29 @@ cat >/dev/null
 
 
 class BenchOptions(Value):
-    """``value``: value size in bytes. ``writes``: fraction of operations that write.
-
-    ``allow_keys``: test even if the server already has keys (--with-data).
-    """
-
     access: Access
-    value: int = 100
+    value_bytes: int = 100
+    #: the fraction of operations that are writes
     writes: float = 0.2
+    #: test the server even if it already has keys (--with-data)
     allow_keys: bool = False
 
 
 @dataclass
 class BenchTarget:
-    """A server and its load generator. ``source``: the generator's host. ``host``: host metrics, if available."""
+    """A server, and the session in which its load generator (``load.py``) runs."""
 
     name: str
     engine: str
+    #: the host on which the load generator runs
     source: str
+    #: the metrics of the server's host (``hostfacts.py``); empty if the server was given by its address
     host: dict[str, Any]
     address: str
     session: RunningCommand = field(repr=False)
 
     async def measure(self, seconds: float, rate: float = 0) -> dict[str, Any]:
-        """Runs one measurement (see ``load.py``). ``rate``: operations per second; 0 for unlimited."""
+        """Runs one measurement at ``rate`` operations per second. A rate of 0 means unlimited."""
         await self.session.send(json.dumps({"seconds": seconds, "rate": rate}).encode() + b"\n")
         return await self.read_result(seconds)
 
@@ -91,7 +90,7 @@ class BenchTarget:
         return reply
 
 
-def _is_server(name: str) -> bool:
+def _is_server_address(name: str) -> bool:
     """Whether ``name`` is a URL or HOST:PORT, rather than an SSH login or ``local``."""
     return "://" in name or (":" in name and "@" not in name)
 
@@ -100,14 +99,17 @@ def _is_server(name: str) -> bool:
 async def open_target(
     name: str, load_host: str, options: BenchOptions, approve: Approve, emit: Emit, *, number: int = 0
 ) -> AsyncIterator[BenchTarget]:
-    """Prepares the server and starts the load generator. ``number``: the target's index in a comparison.
+    """Prepares the server and starts the load generator on ``load_host``.
 
-    ``load_host``: the generator's host. If empty, the load comes from the target host, or for a URL from this computer.
+    If ``load_host`` is empty, the generator runs on the target host, or on the operator's computer if ``name`` is a
+    server's address. ``number`` is 1 for the second target of a comparison.
     """
     metrics: dict[str, Any] = {}
     async with contextlib.AsyncExitStack() as stack:
-        source = await _connect_host(load_host or ("local" if _is_server(name) else name), approve, stack)
-        if _is_server(name):
+        source = await _connect_host(
+            load_host or ("local" if _is_server_address(name) else name), approve, stack
+        )
+        if _is_server_address(name):
             engine, config = await _connect_server(name, options, source, stack)
         else:
             host = await _connect_host(name, approve, stack) if load_host else source
@@ -118,12 +120,12 @@ async def open_target(
                 emit(Note(f"Measuring the network from {source.name} to {host.name}."))
                 metrics |= await measure_network(source, host, config["host"], PORT + 10)
         python = sys.executable if source.is_local else "python3"
-        session = await source.start(_START.format(python=shlex.quote(python)))
+        session = await source.start(_START_GENERATOR.format(python=shlex.quote(python)))
         stack.push_async_callback(session.close)
         program = files("redkeep.bench").joinpath("load.py").read_text(encoding="utf-8")
-        config |= {"connections": _CONNECTIONS, "value": options.value, "writes": options.writes}
+        config |= {"connections": _CONNECTIONS, "value": options.value_bytes, "writes": options.writes}
         await session.send(f"{json.dumps(program)}\n{json.dumps(config)}\n".encode())
-        display_name = str(parse_target(name)) if _is_server(name) else name
+        display_name = str(parse_target(name)) if _is_server_address(name) else name
         address = f"{config['host']}:{config['port']}"
         target = BenchTarget(display_name, engine, source.name, metrics, address, session)
         await target.read_result()
@@ -181,16 +183,20 @@ async def _connect_server(
 async def _start_server(
     host: Host, port: int, stack: contextlib.AsyncExitStack, *, remote: bool, emit: Emit
 ) -> tuple[str, dict[str, Any], dict[str, Any]]:
-    """Runs the newest Valkey, with a password, until ``stack`` closes. ``remote``: accept clients from other hosts."""
+    """Runs the bundled Valkey, with a password, until ``stack`` closes.
+
+    If ``remote`` is true, the server accepts clients from other hosts. Returns the engine's name, the settings for
+    ``load.py``, and the host's metrics.
+    """
 
     def note(text: str) -> None:
         emit(Note(text))
 
-    lines = (await host.run("uname -m; hostname -I", root=False)).stdout.split("\n")
-    program = next((p for p in condaforge.pinned(lines[0]) if p.name == "valkey-server"), None)
+    architecture, addresses, *_ = (await host.run("uname -m; hostname -I", root=False)).stdout.split("\n")
+    program = next((p for p in condaforge.pinned(architecture) if p.name == "valkey-server"), None)
     if program is None:
         hint = "install and start redis-server there, then run: redkeep bench redis://HOST:6379"
-        raise EngineError(f"there is no bundled server for {lines[0]}", where=host.name, next=hint)
+        raise EngineError(f"there is no bundled server for {architecture}", where=host.name, next=hint)
     base = ""
     if host.is_local:
         folder = str(await condaforge.fetch(program, note))
@@ -199,10 +205,12 @@ async def _start_server(
         base = result.stdout.strip()
         stack.push_async_callback(host.run, f"rm -rf {base}", check=False)
         folder = await condaforge.copy(program, host, base, note)
-    address = [*lines[1].split(), "127.0.0.1"][0] if remote else "127.0.0.1"
+    address = [*addresses.split(), "127.0.0.1"][0] if remote else "127.0.0.1"
     password = secrets.token_hex(16)
     settings = [f"port {port}", f"bind {address}", f"requirepass {password}", 'save ""', "appendonly no"]
-    session = await host.start(_SERVER.format(server=shlex.quote(f"{folder}/bin/valkey-server"), copy=base))
+    session = await host.start(
+        _SERVER_SCRIPT.format(server=shlex.quote(f"{folder}/bin/valkey-server"), copy=base)
+    )
     stack.push_async_callback(session.close)
     await session.send("\n".join([*settings, "", ""]).encode())
     first_line = await session.line(timeout=20)

@@ -31,22 +31,23 @@ def cache() -> Path:
 
 
 class BuiltProgram(Value):
-    """``argv`` needs one more argument: ``settings`` (use Redkeep's settings) or ``naive`` (the library's defaults).
-    ``library``: the library's name and version.
-    """
+    """A test program that is ready to run."""
 
+    #: The command line. The caller adds "settings" (use Redkeep's settings) or "naive" (use the library's defaults).
     argv: tuple[str, ...]
     folder: Path
+    #: the name and version of the client library
     library: str = ""
 
 
 class ClientProgram(Value):
-    """The test program of a library. ``name``: as in ``redkeep client``. ``folder``: its source code, below
-    ``clients/programs``. ``tools`` must be on the PATH.
-    """
+    """The test program of one client library."""
 
+    #: the library's name in ``redkeep client``
     name: str
+    #: the folder of the source code, below ``clients/programs``
     folder: str
+    #: the commands that must be on the PATH to build and run the program
     tools: tuple[str, ...]
 
     def missing(self) -> str:
@@ -56,18 +57,21 @@ class ClientProgram(Value):
 
     @property
     def version(self) -> str:
-        """The installed library version, if no lock file pins it; else empty."""
+        """The installed version of redis-py. Empty for the other libraries, whose build files set the version."""
         return f"redis-py {metadata.version('redis')}" if self.name == "redis-py" else ""
 
     def build(self, settings: Mapping[str, str], folder: Path) -> BuiltProgram:
-        """Creates ``folder`` and builds the program there. ``settings``: file name -> text from ``redkeep client``.
-        Raises ``RedkeepError`` if a download or the compiler fails.
+        """Creates ``folder`` and builds the program there. Raises ``RedkeepError`` if a download or the compiler
+        fails.
+
+        ``settings`` has the name and the text of each file that ``redkeep client`` prints.
         """
         folder.mkdir(parents=True)
         for name, text in settings.items():
             (folder / name).parent.mkdir(parents=True, exist_ok=True)
             (folder / name).write_text(text, encoding="utf-8")
-        for name in (self.folder, "java") if "javac" in self.tools else (self.folder,):
+        source_folders = (self.folder, "java") if "javac" in self.tools else (self.folder,)
+        for name in source_folders:
             for entry in files("redkeep").joinpath("clients/programs", name).iterdir():
                 if entry.is_file():
                     (folder / entry.name).write_bytes(entry.read_bytes())
@@ -106,16 +110,17 @@ def require_program(name: str) -> ClientProgram:
 
 
 def _build_java(name: str, folder: Path) -> BuiltProgram:
-    """Spring reads application.yml from the class path. Old frameworks need ``--add-opens`` on newer Java."""
+    # Spring reads application.yml from the class path.
     classes = f"{folder}:{folder}/src/main/resources:{class_path(name, folder)}"
-    java = [str(p) for p in folder.rglob("*.java")]
-    _run(["javac", "-nowarn", "-parameters", "-d", str(folder), "-cp", classes, *java], folder)
-    small = ("-Xmx256m", "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC")
-    opens = "--add-opens=java.base/java.lang=ALL-UNNAMED"
-    return BuiltProgram(("java", *small, opens, "-cp", classes, "com.example.demo.Main"), folder)
+    sources = [str(p) for p in folder.rglob("*.java")]
+    _run(["javac", "-nowarn", "-parameters", "-d", str(folder), "-cp", classes, *sources], folder)
+    low_footprint = ("-Xmx256m", "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC")
+    opens = "--add-opens=java.base/java.lang=ALL-UNNAMED"  # old frameworks need this on newer Java
+    return BuiltProgram(("java", *low_footprint, opens, "-cp", classes, "com.example.demo.Main"), folder)
 
 
 def class_path(name: str, folder: Path) -> str:
+    """Returns the Java class path for the ``pom.xml`` in ``folder``. Maven downloads the libraries if necessary."""
     pom = (folder / "pom.xml").read_bytes()
     cached = cache() / f"{name}-{hashlib.sha256(pom).hexdigest()[:16]}.classpath"
     with _tool_lock("maven"):

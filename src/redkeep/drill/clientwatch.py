@@ -1,4 +1,4 @@
-"""Runs a client library's test program on this machine, and measures how a fault affects its writes."""
+"""Runs a client library's test program on the operator's computer, and measures how a fault affects its writes."""
 
 from __future__ import annotations
 
@@ -26,39 +26,40 @@ from redkeep.wire.client import Client
 BUCKET_MS = 10
 #: A pause of this length counts as an outage. The program normally writes to each hash tag every 10 ms.
 OUTAGE_MS = 250
-#: Timeouts for a program's first writes, and for its writes to resume after all nodes are healthy again.
-START_S, RESUME_S = 120.0, 30.0
-#: Number of writers per shard.
-WORKERS = 2
+#: How long to wait for a program's first writes.
+START_S = 120.0
+#: How long to wait for its writes to resume after all nodes are healthy again.
+RESUME_S = 30.0
+WRITERS_PER_SHARD = 2
 
 
 class ClientOutage(Value):
-    """The outage that one program measured, in milliseconds.
+    """The outage that one program measured. The program writes to one hash tag for each shard."""
 
-    ``longest_gap_ms``: the longest time without a write to the failed primary's hash tags. ``resumed_ms``: the time
-    from the fault to the end of that gap; ``None`` if writes never resumed. ``failed``: the number of failed
-    operations on all hash tags.
-    """
-
+    #: the time from the fault to the end of the longest gap, or ``None`` if writes never resumed
     resumed_ms: int | None
+    #: the longest time without a write to the failed primary's hash tags
     longest_gap_ms: int
+    #: the number of failed operations on all hash tags
     failed: int
     errors: tuple[str, ...]
 
 
 @dataclass
 class RunningClient:
-    """A running program. ``ok`` and ``failed``: hash tag -> milliseconds since the epoch -> number of operations.
+    """A running test program, and what it has reported. Times are Unix times in milliseconds (see ``now``).
 
-    The program prints ``B START TAG OK,OK,... FAILED,FAILED,...`` with one counter for each ``BUCKET_MS``, and
-    ``E TAG TEXT`` for an error. ``tail`` has the last lines of all other output.
+    The program prints ``B START TAG OK,OK,... FAILED,FAILED,...`` with one counter for each ``BUCKET_MS``, and ``E TAG
+    TEXT`` for an error.
     """
 
     name: str
     process: subprocess.Popen[str]
+    #: hash tag -> time -> number of successful or failed operations
     ok: dict[str, Counter[int]] = field(default_factory=dict)
     failed: dict[str, Counter[int]] = field(default_factory=dict)
     errors: list[str] = field(default_factory=list)
+    #: the last lines of all other output
     tail: list[str] = field(default_factory=list)
     reported_until: int = 0
 
@@ -84,32 +85,36 @@ class RunningClient:
     def writes_since(self, tag: str, at: int) -> bool:
         return any(t >= at for t in list(self.ok.get(tag, ())))
 
-    def is_healthy(self, tags: tuple[str, ...], at: int) -> bool:
-        """Whether every tag had writes and no errors in each of the last two seconds. Both seconds must be after ``at``."""
-        now = self.reported_until
-        if now - 2000 < at:
+    def is_healthy(self, tags: tuple[str, ...], since: int) -> bool:
+        """Whether every tag had writes and no errors in each of the last two seconds, and both are after ``since``."""
+        latest = self.reported_until
+        if latest - 2000 < since:
             return False
         for tag in tags:
-            times = [t for t in list(self.ok.get(tag, ())) if t >= now - 2000]
-            if not any(t < now - 1000 for t in times) or not any(t >= now - 1000 for t in times):
+            times = [t for t in list(self.ok.get(tag, ())) if t >= latest - 2000]
+            if not any(t < latest - 1000 for t in times) or not any(t >= latest - 1000 for t in times):
                 return False
-            if any(t >= now - 2000 for t in list(self.failed.get(tag, ()))):
+            if any(t >= latest - 2000 for t in list(self.failed.get(tag, ()))):
                 return False
         return True
 
-    def outage(self, affected_tags: tuple[str, ...], at: int) -> ClientOutage:
-        """Returns the outage from a fault at ``at`` that hit the primary of the tags in ``affected_tags``."""
+    def outage(self, affected_tags: tuple[str, ...], fault_time: int) -> ClientOutage:
+        """Returns the outage that a fault caused. ``affected_tags`` are the hash tags of the primaries that it hit."""
         longest = 0
         resumed_ms: int | None = 0
         for tag in affected_tags:
-            times = [at, *sorted(t for t in self.ok.get(tag, ()) if t > at), self.reported_until]
+            times = [
+                fault_time,
+                *sorted(t for t in self.ok.get(tag, ()) if t > fault_time),
+                self.reported_until,
+            ]
             gap, end = max((b - a, b) for a, b in pairwise(times))
             longest = max(longest, gap)
             if end == self.reported_until and gap > 2 * OUTAGE_MS:
                 resumed_ms = None
             elif gap >= OUTAGE_MS and resumed_ms is not None:
-                resumed_ms = max(resumed_ms, end - at)
-        failed = sum(n for counter in self.failed.values() for t, n in counter.items() if t >= at)
+                resumed_ms = max(resumed_ms, end - fault_time)
+        failed = sum(n for counter in self.failed.values() for t, n in counter.items() if t >= fault_time)
         return ClientOutage(resumed_ms, longest, failed, tuple(self.errors))
 
     async def wait_for_writes(self, streams: Sequence[WriteStream]) -> None:
@@ -130,13 +135,16 @@ class RunningClient:
     async def impact(
         self, streams: Sequence[WriteStream], affected: Sequence[WriteStream], at: float
     ) -> ClientImpact:
-        """Waits up to ``RESUME_S`` for writes to resume. ``at``: the monotonic time of the fault."""
+        """Waits up to ``RESUME_S`` for writes to resume, and returns the program's outage.
+
+        ``at`` is the time of the fault on the monotonic clock.
+        """
         since, deadline = now(), time.monotonic() + RESUME_S
-        epoch = since - int((time.monotonic() - at) * 1000)
+        fault_unix_ms = since - int((time.monotonic() - at) * 1000)
         tags = tuple(stream.tag for stream in streams)
         while not self.is_healthy(tags, since) and time.monotonic() < deadline:  # noqa: ASYNC110
             await asyncio.sleep(0.1)
-        outage = self.outage(tuple(stream.tag for stream in affected) or tags, epoch)
+        outage = self.outage(tuple(stream.tag for stream in affected) or tags, fault_unix_ms)
         errors = tuple(error.partition(" ")[2] for error in outage.errors)  # without the tag
         return ClientImpact(
             self.name, outage.resumed_ms, outage.failed, (time.monotonic() - at) * 1000, errors
@@ -145,10 +153,10 @@ class RunningClient:
 
 @asynccontextmanager
 async def client_load(
-    command: BuiltProgram | None, access: AppAccess, streams: Sequence[WriteStream]
+    built: BuiltProgram | None, access: AppAccess, streams: Sequence[WriteStream]
 ) -> AsyncIterator[RunningClient | None]:
     """Starts the program and yields it once it writes. The program exits by itself if this process is killed."""
-    if command is None:
+    if built is None:
         yield None
         return
     nodes = access.sentinels if access.mode == "sentinel" else access.servers
@@ -157,11 +165,11 @@ async def client_load(
         PASSWORD_VARIABLE: access.password or "",
         "LOAD_MODE": access.mode,
         "LOAD_TAGS": ",".join(stream.tag for stream in streams),
-        "LOAD_WORKERS": str(WORKERS),
+        "LOAD_WORKERS": str(WRITERS_PER_SHARD),
         "LOAD_NODES": ",".join(f"{host}:{port}" for host, port in nodes),
         "LOAD_NAME": access.primary_name,
     }
-    with run_client(command.library, command, "settings", environment) as program:
+    with run_client(built.library, built, "settings", environment) as program:
         await program.wait_for_writes(streams)
         yield program
 
@@ -169,24 +177,27 @@ async def client_load(
 async def remove_keys(clients: dict[str, Client], streams: Sequence[WriteStream]) -> None:
     """Removes the keys that the program wrote."""
     for stream in streams:
-        for client in [c for s, c in clients.items() if s == stream.shard] or list(clients.values()):
-            await client.call("UNLINK", *(f"{PREFIX}:{{{stream.tag}}}:client-{i}" for i in range(WORKERS)))
+        for client in [clients[stream.shard]] if stream.shard in clients else clients.values():
+            await client.call(
+                "UNLINK", *(f"{PREFIX}:{{{stream.tag}}}:client-{i}" for i in range(WRITERS_PER_SHARD))
+            )
 
 
 @contextmanager
 def run_client(
-    name: str, command: BuiltProgram, kind: str, environment: Mapping[str, str]
+    name: str, built: BuiltProgram, kind: str, environment: Mapping[str, str]
 ) -> Iterator[RunningClient]:
-    """Runs the program, and kills it when the block ends."""
+    """Runs the program, and kills it when the block ends. ``kind`` is "settings" or "naive" (see ``BuiltProgram``)."""
     process = subprocess.Popen(
-        [*command.argv, kind],
-        cwd=command.folder,
+        [*built.argv, kind],
+        cwd=built.folder,
         env=dict(environment),
         stdin=subprocess.PIPE,
         stdout=subprocess.PIPE,
         stderr=subprocess.STDOUT,
         text=True,
-        start_new_session=True,  # Linux shares the CPU among sessions; a starved program would report outages
+        # Linux divides CPU time among sessions. With too little CPU time, the program would report false outages.
+        start_new_session=True,
     )
     assert process.stdin is not None
     assert process.stdout is not None

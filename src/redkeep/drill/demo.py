@@ -43,13 +43,17 @@ class Demo(Value):
 
 
 async def demo(mode: Mode, *, emit: Emit, ready: Callable[[Demo], Awaitable[None]]) -> None:
-    """Starts a deployment, kills a primary and measures the outage. The deployment ends when ``ready`` returns."""
+    """Starts a deployment, kills a primary and measures the outage.
+
+    Then calls ``ready`` with the result. The deployment is removed when ``ready`` returns.
+    """
     await bundled.on_this_computer(lambda text: emit(Note(text)))
     async with _temporary_folder() as folder:
         file, base = folder / "redkeep.yaml", str(folder / "servers")
-        first = free_block(23)
+        first_port = free_block(23)  # 20 ports for servers, then 3 for Sentinels
         file.write_text(
-            f"name: demo\nmode: {mode}\nhosts: [local]\nport: {first}\nsentinel_port: {first + 20}\nfailover: fast\n"
+            f"name: demo\nmode: {mode}\nhosts: [local]\n"
+            f"port: {first_port}\nsentinel_port: {first_port + 20}\nfailover: fast\n"
             # without a replica, only the append-only file keeps the writes after a kill
             f"persistence: {'aof' if mode == 'standalone' else 'rdb'}\ndrills: allowed\n",
             encoding="utf-8",

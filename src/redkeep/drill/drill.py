@@ -41,27 +41,28 @@ from redkeep.run.deployment import Deployment, State
 from redkeep.run.eventlog import EventLog, record_events
 from redkeep.run.localstate import LocalState
 from redkeep.run.opening import open_deployment
-from redkeep.usecases import client as settings
+from redkeep.usecases import client as client_settings
 
 #: Seconds of undisturbed load before the fault and after the recovery.
 BASELINE_S = 1.5
 #: Seconds between reads of a shard's last acknowledged write.
-READ_INTERVAL = 0.02
+READ_INTERVAL_S = 0.02
 
 
 class DrillOptions(Value):
-    """``target``: node, host or shard; by default the first suitable one. ``rate``: writes per second to each shard.
-    ``keep``: leave the test keys until they expire. ``groups``: the two sides of a partition. ``client``: a client
-    library to measure as well. ``hold``: the duration of the fault in seconds.
-    """
-
     faults: tuple[FaultKind, ...]
+    #: the node, host or shard to break; by default the first suitable one
     target: str | None = None
     runs: int = 1
+    #: the duration of the fault in seconds
     hold: float | None = None
+    #: writes per second to each shard
     rate: int = 500
+    #: leave the test keys in the deployment until they expire
     keep: bool = False
+    #: the hosts on the two sides of a partition, such as "a,b/c"
     groups: str | None = None
+    #: the name of a client library whose outage is measured as well
     client: str | None = None
 
 
@@ -85,7 +86,9 @@ async def drill(
         for target in targets:  # all faults must be possible before the first one is caused
             prepare(deployment, state, target)
         what = ", ".join(dict.fromkeys(options.faults)) + f" of {targets[0].subject}"
-        question = f"break {spec.name} on purpose: {what}{f', {options.runs} times' * (options.runs > 1)}?"
+        if options.runs > 1:
+            what += f", {options.runs} times"
+        question = f"break {spec.name} on purpose: {what}?"
         if not await approve(Approval("ordinary", question, FAULTS[options.faults[0]])):
             raise RefusedError("nothing was broken", next="run redkeep drill again and confirm")
         runs: list[DrillRun] = []
@@ -96,7 +99,8 @@ async def drill(
                     current = await _wait_for_next_run(deployment, state) if runs else state
                     emit(Note(f"run {len(runs) + 1} of {options.runs * len(options.faults)}: {kind}"))
                     target = _target(deployment, current, kind, options)
-                    runs.append(run := await _run(deployment, current, target, options, emit, client))
+                    run = await _run_once(deployment, current, target, options, emit, client)
+                    runs.append(run)
                     summary = f"{kind} of {run.subject}: {run.window_ms:.0f} ms, {run.lost} lost"
                     deployment.journal("drill").note(summary)
         except BaseException:
@@ -141,7 +145,10 @@ def _save_record(
 
 @contextlib.asynccontextmanager
 async def _crash_limit_suspended(deployment: Deployment) -> AsyncIterator[None]:
-    """Suspends a limit of ``crashed.sh`` for at most half an hour: it handles one crash of a shard in ten minutes."""
+    """Lets ``crashed.sh`` handle every crash during the drill, for at most half an hour.
+
+    That script runs on a host when a server has crashed. Normally it handles only one crash of a shard in ten minutes.
+    """
     path = shlex.quote(deployment.layout.drill_until)
     hosts = list(deployment.fleet.reachable_hosts.values())
     await asyncio.gather(*(h.run(f"echo $(( $(date +%s) + 1800 )) >{path}; chmod 644 {path}") for h in hosts))
@@ -173,7 +180,7 @@ async def _build_client(
         return
     library = find(name)
     program = clientprograms.require_program(library.name)
-    printed = await settings.client(spec, file, library, approve=approve)
+    printed = await client_settings.client(spec, file, library, approve=approve)
     with tempfile.TemporaryDirectory(prefix="redkeep-client-") as folder:
         emit(Note(f"building a program with {library.title}; the first build downloads it"))
         texts = {f.name: f.text for f in printed.files}
@@ -181,7 +188,7 @@ async def _build_client(
         yield replace(command, library=program.version or library.tested_with)
 
 
-async def _run(
+async def _run_once(
     deployment: Deployment,
     state: State,
     target: FaultTarget,
@@ -194,7 +201,7 @@ async def _run(
     shards = await measure.current_primaries(deployment, state)
     connect, _ = measure.load_connector(deployment, state, avoid=target.hosts)
     tags = measure.new_hash_tags({name: slot for name, (_, slot) in shards.items()})
-    load = Load(connect, tags, interval=1 / options.rate, read_interval=READ_INTERVAL)
+    load = Load(connect, tags, interval=1 / options.rate, read_interval=READ_INTERVAL_S)
     affected_shards = set(map(measure.shard_name, target.shards))
     affected = [stream for stream in load.streams if stream.shard in affected_shards]
     async with (
@@ -207,19 +214,19 @@ async def _run(
             await load.wait_for_writes()
             await asyncio.sleep(BASELINE_S)
             emit(Note(f"{target.fault}: {target.subject}"))
-            at, recovery_s = await _inject(deployment, state, target, fault, affected, log)
-            client_impact = await program.impact(load.streams, affected, at) if program else None
+            fault_time, recovery_s = await _cause_and_undo(deployment, state, target, fault, affected, log)
+            client_impact = await program.impact(load.streams, affected, fault_time) if program else None
             await asyncio.sleep(BASELINE_S)
         finally:
             await load.stop()
     async with measure.primary_clients(deployment, state) as clients:
-        impacts = [await _shard_impact(stream, at, clients) for stream in load.streams]
+        impacts = [await _shard_impact(stream, fault_time, clients) for stream in load.streams]
         if not options.keep:
             await measure.remove_test_keys(clients, load.streams)
         if client:
             await remove_keys(clients, load.streams)
     affected_impacts = [impact for impact in impacts if impact.shard in affected_shards] or impacts
-    events = tuple(NodeEvent((when - at) * 1000, node, what) for when, node, what in log.events)
+    events = tuple(NodeEvent((when - fault_time) * 1000, node, what) for when, node, what in log.events)
     promotions = [e for e in events if e.at_ms > 0 and e.what == "is primary" and e.node not in target.nodes]
     return DrillRun(
         fault=target.fault,
@@ -236,7 +243,7 @@ async def _run(
     )
 
 
-async def _inject(
+async def _cause_and_undo(
     deployment: Deployment,
     state: State,
     target: FaultTarget,
@@ -273,15 +280,15 @@ async def _drop_connections(deployment: Deployment, state: State, target: FaultT
     """Closes our connections to the broken servers, so that the next check opens new ones."""
     for name in target.nodes:
         deployment.fleet.drop(state.desired.node(name))
-    await asyncio.sleep(0)
+    await asyncio.sleep(0)  # let the event loop close the sockets
 
 
 async def _writes_resumed(stream: WriteStream, at: float) -> bool:
-    """Whether writes are acknowledged again, or were never interrupted."""
+    """Whether writes are acknowledged again after the fault at the time ``at``, or were never interrupted."""
     now = time.monotonic()
-    failed = [t for t, _ in stream.errors if t >= at]
-    last = stream.times[-1] if stream.times else 0.0
-    return last > (failed[-1] if failed else at) and now - last < 0.5 and now - at > 1.0
+    error_times = [t for t, _ in stream.errors if t >= at]
+    last_write = stream.times[-1] if stream.times else 0.0
+    return last_write > (error_times[-1] if error_times else at) and now - last_write < 0.5 and now - at > 1.0
 
 
 async def _start_snapshots(deployment: Deployment, state: State, target: FaultTarget) -> None:
@@ -307,7 +314,7 @@ async def _shard_impact(stream: WriteStream, at: float, clients: dict[str, Any])
         acknowledged=totals.acknowledged,
         lost=totals.lost,
         errors=len(stream.errors),
-        keys=stream.key(0)[:-1],
+        keys=stream.key(0)[:-1],  # the prefix of the keys, without the number
         sent=stream.sent,
         unacknowledged=tuple(sorted(set(range(stream.sent)) - set(stream.acknowledged))),
         series=_series(stream, at),
@@ -315,7 +322,11 @@ async def _shard_impact(stream: WriteStream, at: float, clients: dict[str, Any])
 
 
 def _series(stream: WriteStream, at: float) -> tuple[tuple[float, int, float, int], ...]:
-    """Returns ``ShardImpact.series``."""
+    """Returns ``ShardImpact.series``: one entry for each time slice of ``SLICE_MS``.
+
+    An entry has the slice's start in milliseconds after the fault, the number of acknowledged writes, their highest
+    latency in milliseconds, and the number of errors.
+    """
 
     def slice_of(when: float) -> float:
         return (when - at) * 1000 // SLICE_MS * SLICE_MS

@@ -1,6 +1,7 @@
 """Shell scripts that cause and undo faults. The longer ones are in ``faults.sh``.
 
-An undo timer is set on the host first, so a fault ends even if Redkeep is killed or loses its connection.
+Before a fault is caused, a timer on the host is set to undo it. So the fault ends even if Redkeep is killed or loses
+its connection.
 """
 
 from __future__ import annotations
@@ -16,15 +17,18 @@ from redkeep.model.values import Value
 GRACE_S = 15
 
 
-class Fault(Value):
-    """Two shell scripts. ``cause`` fails if it has no effect. ``undo`` is empty if there is nothing to undo."""
+class FaultScripts(Value):
+    """The script ``cause`` fails if it has no effect. The script ``undo`` is empty if there is nothing to undo."""
 
     cause: str
     undo: str = ""
 
 
-def cause_script(fault: Fault, *, name: str, seconds: float, systemd: bool, folder: str) -> str:
-    """Sets the undo timer, then causes the fault. ``name``: a unique timer name. ``folder``: Redkeep's base folder."""
+def cause_script(fault: FaultScripts, *, name: str, seconds: float, systemd: bool, folder: str) -> str:
+    """Returns a script that sets the undo timer and then causes the fault, which should last ``seconds``.
+
+    ``name`` is a unique name for the timer. ``folder`` is Redkeep's base folder on the host.
+    """
     if not fault.undo:
         return f"set -e\n{fault.cause}"
     wait = int(seconds) + GRACE_S
@@ -39,20 +43,21 @@ def cause_script(fault: Fault, *, name: str, seconds: float, systemd: bool, fold
     return f"set -e\n{timer}\n{fault.cause}"
 
 
-def undo_script(fault: Fault, *, name: str, systemd: bool, folder: str, finished: bool = True) -> str:
-    """Undoes the fault and cancels the timer. The script is idempotent.
+def undo_script(fault: FaultScripts, *, name: str, systemd: bool, folder: str, finished: bool = True) -> str:
+    """Returns a script that undoes the fault and cancels the timer. The script is idempotent.
 
-    ``finished``: the fault script is known to have ended. If not, the timer is kept, and undoes the fault again.
+    ``finished`` is false if the script that causes the fault may still be running. Then the timer is not cancelled, so
+    it undoes the fault again later.
     """
     if not finished:
         return fault.undo
     pid_file = _pid_file(folder, name)
-    disarm = (
+    cancel_timer = (
         f"systemctl stop {name}.timer 2>/dev/null || true"
         if systemd
         else f'[ ! -e {pid_file} ] || {{ kill -- -"$(cat {pid_file})" 2>/dev/null || true; rm -f {pid_file}; }}'
     )
-    return f"{fault.undo}\n{disarm}"
+    return f"{fault.undo}\n{cancel_timer}"
 
 
 def _pid_file(folder: str, name: str) -> str:
@@ -67,18 +72,19 @@ class Process(Value):
 
     @property
     def identity_test(self) -> str:
+        """A shell test that fails if the PID no longer belongs to this server."""
         return f"[ /proc/{self.pid}/cwd -ef {shlex.quote(self.folder)} ]"
 
 
-def kill(processes: Sequence[Process]) -> Fault:
+def kill(processes: Sequence[Process]) -> FaultScripts:
     """Sends SIGKILL to all processes at once."""
     checks = "\n".join(p.identity_test for p in processes)
-    return Fault(f"{checks}\nkill -KILL {' '.join(str(p.pid) for p in processes)}")
+    return FaultScripts(f"{checks}\nkill -KILL {' '.join(str(p.pid) for p in processes)}")
 
 
-def hang(process: Process) -> Fault:
+def hang(process: Process) -> FaultScripts:
     undo = f"{process.identity_test} && kill -CONT {process.pid} || true"
-    return Fault(f"{process.identity_test}\nkill -STOP {process.pid}", undo)
+    return FaultScripts(f"{process.identity_test}\nkill -STOP {process.pid}", undo)
 
 
 def _call(*words: object) -> str:
@@ -87,39 +93,38 @@ def _call(*words: object) -> str:
     return f"{script}\n{shlex.join(map(str, words))}"
 
 
-def host_loss(processes: Sequence[Process], *, name: str, ssh_port: int) -> Fault:
+def host_loss(processes: Sequence[Process], *, name: str, ssh_port: int) -> FaultScripts:
     """Simulates a lost host: blocks all traffic except SSH, then kills the servers, so no peer sees a TCP reset."""
     table = name.replace("-", "_")
-    return Fault(f"{_call('cut_off', table, ssh_port)}\n{kill(processes).cause}", _delete_table(table))
+    return FaultScripts(f"{_call('cut_off', table, ssh_port)}\n{kill(processes).cause}", _delete_table(table))
 
 
-def partition(others: Iterable[str], ports: Iterable[int], *, name: str) -> Fault:
+def partition(others: Iterable[str], ports: Iterable[int], *, name: str) -> FaultScripts:
     """Blocks traffic between the servers on this host and those at the addresses in ``others``."""
     table = name.replace("-", "_")
     families: dict[str, list[str]] = {}
     for address in sorted(map(ipaddress.ip_address, others), key=str):
         families.setdefault("ip" if address.version == 4 else "ip6", []).append(str(address))
     words = [word for family, addresses in families.items() for word in (family, ", ".join(addresses))]
-    numbers = ", ".join(map(str, sorted(set(ports))))
-    return Fault(_call("partition", table, numbers, *words), _delete_table(table))
+    port_list = ", ".join(map(str, sorted(set(ports))))
+    return FaultScripts(_call("partition", table, port_list, *words), _delete_table(table))
 
 
 def _delete_table(table: str) -> str:
     return f"nft delete table inet {table} 2>/dev/null || true"
 
 
-def full_disk(folder: str, *, name: str, user: str) -> Fault:
+def full_disk(folder: str, *, name: str, user: str) -> FaultScripts:
     """Fills all space that the servers' ``user`` can use in the data ``folder``."""
     file = f"{folder}/{name}.fill"
     path = shlex.quote(file)
-    return Fault(_call("full_disk", folder, file, user), f"rm -f {path} {path}.rest")
+    return FaultScripts(_call("full_disk", folder, file, user), f"rm -f {path} {path}.rest")
 
 
-#: Writes per second that the slow disk allows.
-SLOW_WRITES = 10
+SLOW_WRITES_PER_SECOND = 10
 #: Prefix of a script's message if the host does not support the fault.
 REFUSED = "refused: "
-#: Must not contain ``$`` followed by a brace, which systemd-run would expand itself.
+#: This script must not contain ``${``, because systemd-run would expand that itself.
 _UNDO_SLOW_DISK = """for group in $(find /sys/fs/cgroup -type d -name {name} 2>/dev/null); do
     tries=0
     until rmdir "$group" 2>/dev/null || [ $tries = 50 ]; do
@@ -137,10 +142,10 @@ for unit in {units}; do
 done"""
 
 
-def slow_disk(processes: Sequence[Process], units: Sequence[str], folder: str, *, name: str) -> Fault:
-    """Limits the servers' disk writes. ``units`` is empty without systemd."""
+def slow_disk(processes: Sequence[Process], units: Sequence[str], folder: str, *, name: str) -> FaultScripts:
+    """Limits the servers' disk writes. ``units`` are their systemd units, if the host has systemd."""
     pids = " ".join(str(p.pid) for p in processes)
-    slow = _call("slow_disk", name, SLOW_WRITES, folder, pids, " ".join(units))
+    slow = _call("slow_disk", name, SLOW_WRITES_PER_SECOND, folder, pids, " ".join(units))
     undo = _UNDO_SLOW_DISK.format(name=name, units=" ".join(map(shlex.quote, units)))
     checks = "\n".join(p.identity_test for p in processes)
-    return Fault(f"{checks}\n{slow}", undo)
+    return FaultScripts(f"{checks}\n{slow}", undo)

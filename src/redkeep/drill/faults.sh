@@ -8,8 +8,9 @@ chains() { # TABLE
     done
 }
 
-# The SSH port in the deployment file may be forwarded or hidden by an alias. SSH_CONNECTION (sshd(8)) has the real
-# port. It is also read from parent processes, because sudo clears the environment.
+# Prints PORT, which is the SSH port in the deployment file, and the port on which sshd really listens. They differ if
+# the port is forwarded or comes from an SSH alias. The variable SSH_CONNECTION (sshd(8)) has the real port. It is also
+# read from the parent processes, because sudo clears the environment.
 ssh_ports() { # PORT
     echo "$1"
     pid=$$
@@ -64,9 +65,9 @@ full_disk() { # FOLDER FILE [USER]
         dd if=/dev/zero of="$2.rest" bs=4096 2>/dev/null || true' sh "$1" "$2"
 }
 
-# Limits the writes of these servers' control group only. Uses systemd's IOWriteIOPSMax (systemd.resource-control(5))
-# with cgroup v2, and blkio.throttle.write_iops_device (Documentation/admin-guide/cgroup-v1/blkio-controller.rst) with
-# v1.
+# Limits the disk writes of these servers to WRITES per second. Other processes are not limited. With cgroup v2, this
+# uses systemd's IOWriteIOPSMax (systemd.resource-control(5)). With cgroup v1, it uses blkio.throttle.write_iops_device
+# (Documentation/admin-guide/cgroup-v1/blkio-controller.rst).
 slow_disk() { # NAME WRITES FOLDER PIDS UNITS; UNITS is empty without systemd
     dev=$(findmnt -n -o MAJ:MIN -T "$3" | head -n 1 | tr -d ' ')
     if [ ! -e "/sys/dev/block/$dev" ]; then
@@ -74,7 +75,7 @@ slow_disk() { # NAME WRITES FOLDER PIDS UNITS; UNITS is empty without systemd
         echo "refused: the data lies on $kind, not on a block device that can be slowed" >&2
         exit 1
     fi
-    # limits are set for whole disks
+    # A limit applies to a whole disk, so use the disk instead of its partition.
     if [ -e "/sys/dev/block/$dev/partition" ]; then dev=$(cat "/sys/dev/block/$dev/../dev"); fi
     v1=$(awk '$(NF-2) == "cgroup" && $NF ~ /(^|,)blkio(,|$)/ { print $5; exit }' /proc/self/mountinfo)
     if [ -n "$v1" ]; then

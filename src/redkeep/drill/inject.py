@@ -9,7 +9,7 @@ from dataclasses import field
 from pathlib import Path
 
 from redkeep.drill import faults
-from redkeep.drill.faults import Fault, Process, cause_script, undo_script
+from redkeep.drill.faults import FaultScripts, Process, cause_script, undo_script
 from redkeep.errors import CommandFailed, HostError, RefusedError
 from redkeep.model.drill import FaultTarget
 from redkeep.model.topology import BUS_OFFSET
@@ -21,8 +21,11 @@ class PreparedFault(Value):
     """A fault that is ready to be caused, on one host or at once on several."""
 
     deployment: Deployment
-    faults: Mapping[str, Fault]
+    #: host -> the scripts that cause and undo the fault there
+    scripts: Mapping[str, FaultScripts]
+    #: a unique name for the undo timer and for whatever the fault creates
     name: str
+    #: the planned duration of the fault
     seconds: float
     #: hosts on which the fault script has finished, successfully or not
     finished: set[str] = field(default_factory=set)
@@ -32,7 +35,7 @@ class PreparedFault(Value):
 
         Raises ``RefusedError`` if a host does not support the fault, and ``HostError`` if the script fails.
         """
-        for result in await asyncio.gather(*map(self._cause_on, self.faults), return_exceptions=True):
+        for result in await asyncio.gather(*map(self._cause_on, self.scripts), return_exceptions=True):
             if isinstance(result, BaseException):
                 await self.undo()
                 raise result
@@ -40,7 +43,7 @@ class PreparedFault(Value):
     async def _cause_on(self, host: str) -> None:
         systemd, folder = self.deployment.systemd, self.deployment.layout.base
         script = cause_script(
-            self.faults[host], name=self.name, seconds=self.seconds, systemd=systemd, folder=folder
+            self.scripts[host], name=self.name, seconds=self.seconds, systemd=systemd, folder=folder
         )
         try:
             await self.deployment.fleet.hosts[host].run(script, timeout=120.0)
@@ -65,12 +68,12 @@ class PreparedFault(Value):
 
         If a host is unreachable, or its fault script still runs after an interruption, the timer there undoes the fault.
         """
-        for result in await asyncio.gather(*map(self._undo_on, self.faults), return_exceptions=True):
+        for result in await asyncio.gather(*map(self._undo_on, self.scripts), return_exceptions=True):
             if isinstance(result, BaseException):
                 raise result
 
     async def _undo_on(self, host: str) -> None:
-        fault, finished = self.faults[host], host in self.finished
+        fault, finished = self.scripts[host], host in self.finished
         if fault.undo:
             systemd, folder = self.deployment.systemd, self.deployment.layout.base
             script = undo_script(fault, name=self.name, systemd=systemd, folder=folder, finished=finished)
@@ -80,7 +83,7 @@ class PreparedFault(Value):
 def prepare(deployment: Deployment, state: State, target: FaultTarget) -> PreparedFault:
     """Builds the fault's scripts. Raises ``RefusedError`` if a host lacks a tool or the fault does not apply there."""
     name = f"redkeep-drill-{secrets.token_hex(4)}"
-    by_host = {host: _fault(deployment, state, target, host, name) for host in target.hosts}
+    by_host = {host: _scripts_for_host(deployment, state, target, host, name) for host in target.hosts}
     for host in target.hosts:
         facts = state.observed.facts.get(host)
         if target.fault in ("host-loss", "partition") and facts and "nft" not in facts.tools:
@@ -92,7 +95,9 @@ def prepare(deployment: Deployment, state: State, target: FaultTarget) -> Prepar
     return PreparedFault(deployment, by_host, name, target.hold)
 
 
-def _fault(deployment: Deployment, state: State, target: FaultTarget, host: str, name: str) -> Fault:
+def _scripts_for_host(
+    deployment: Deployment, state: State, target: FaultTarget, host: str, name: str
+) -> FaultScripts:
     desired, views = state.desired, state.observed.views  # all nodes answer, or the drill was refused
     processes = [Process(int(views[n].info["process_id"]), desired.node(n).paths.data) for n in target.nodes]
     match target.fault:

@@ -68,12 +68,14 @@ def choose_target(
     groups: str | None,
     hold: float | None,
 ) -> FaultTarget:
-    """Returns the target of one run. ``requested`` is a node, a host, or a shard (``shard 1`` or ``1``), which means
-    its current primary. Of the two ``groups`` of a partition, the target is the one whose loss the deployment survives.
-    ``hold``: the duration of the fault in seconds.
+    """Returns what one run of the drill breaks.
 
-    Raises ``UsageError`` if nothing matches. Raises ``RefusedError`` if the deployment has problems, is nearly full, or
-    would not recover by itself.
+    ``requested`` is a node, a host, or a shard (``shard 1`` or ``1``). A shard stands for its current primary. Of the
+    two ``groups`` of a partition, the target is the group whose loss the deployment survives. ``hold`` is the duration
+    of the fault in seconds.
+
+    Raises ``UsageError`` if nothing matches. Raises ``RefusedError`` if the deployment has problems, is nearly full,
+    or would not recover by itself.
     """
     spec, problem = desired.spec, ""
     roles = {name: view.role for name, view in observed.views.items()}
@@ -84,6 +86,7 @@ def choose_target(
         survivable = [loss.writes and loss.data for loss in losses]
         if not any(survivable):
             problem = f"neither side can continue alone: {losses[0].why}; {losses[1].why}"
+        # Prefer the side with fewer nodes as the target.
         hosts, other_side = reversed(sides) if survivable[1] and not survivable[0] else sides
         nodes = [n for host in hosts for n in desired.on(host)]
     else:
@@ -112,7 +115,8 @@ def choose_target(
 def _pick_node(
     kind: FaultKind, desired: Desired, roles: dict[str, Role], requested: str | None
 ) -> DesiredNode:
-    role: Role = "sentinel" if kind == "sentinel-kill" else "replica" if kind == "replica-kill" else "primary"
+    role_by_fault: dict[FaultKind, Role] = {"sentinel-kill": "sentinel", "replica-kill": "replica"}
+    role = role_by_fault.get(kind, "primary")
     candidates = [n for n in desired.nodes if roles.get(n.name) == role]
     if requested is None:
         matches = candidates

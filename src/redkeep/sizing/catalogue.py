@@ -1,4 +1,7 @@
-"""Cloud server types, from ``types.csv`` and the user's files. Empty values are unknown, and never guessed."""
+"""The types of cloud hosts (instance types), from ``types.csv`` and the user's files.
+
+An empty value in these files is unknown, and is never guessed.
+"""
 
 from __future__ import annotations
 
@@ -11,13 +14,13 @@ from pathlib import Path
 
 from redkeep.errors import UsageError
 from redkeep.model.values import Value
-from redkeep.sizing.importing import rows
+from redkeep.sizing.importing import response_rows
 
-SHIPPED = Path(__file__).with_name("types.csv")
+BUILT_IN_TYPES = Path(__file__).with_name("types.csv")
 
 
-class ServerType(Value):
-    """A type of cloud server. ``memory`` is in bytes. A limit of 0 means that the limit is unknown."""
+class HostType(Value):
+    """A type of cloud host. ``memory`` is in bytes. A limit of 0 means that the limit is unknown."""
 
     provider: str
     name: str
@@ -33,14 +36,14 @@ class ServerType(Value):
     operations: float = 0
 
 
-def catalogue(files: Iterable[Path]) -> list[ServerType]:
+def catalogue(files: Iterable[Path]) -> list[HostType]:
     """Returns all types that are for sale. Later files update rows with the same provider and type, or add new ones.
 
     A file is CSV, or the JSON output of a cloud's command-line tool.
     """
     merged: dict[tuple[str, str], dict[str, str]] = {}
     locations: dict[tuple[str, str], str] = {}
-    for file in (SHIPPED, *files):
+    for file in (BUILT_IN_TYPES, *files):
         try:
             for number, cells in _read_rows(file):
                 key = (cells.get("provider", ""), cells.get("type", ""))
@@ -59,12 +62,12 @@ def _read_rows(file: Path) -> Iterator[tuple[int, dict[str, str]]]:
     """Yields the number of each line or JSON entry that is not empty, and its values."""
     text = _decode(file.read_bytes())
     if text.lstrip().startswith(("{", "[")):
-        numbered = enumerate(rows(json.loads(text), file.stem), 1)
+        numbered = enumerate(response_rows(json.loads(text), file.stem), 1)
     else:
         delimiter = max(",;\t", key=text.partition("\n")[0].count)
         numbered = enumerate(csv.DictReader(text.splitlines(), delimiter=delimiter, restkey=""), 2)
     for number, row in numbered:
-        if any(row.pop("", "") or ""):
+        if any(row.pop("", "") or ""):  # the CSV reader puts surplus values under the key ""
             raise ValueError(f"line {number} has more values than the first line has names")
         cells = {k.strip().lower(): str(v).strip() for k, v in row.items() if v and str(v).strip()}
         if not "".join(cells.values()).isprintable():
@@ -83,25 +86,25 @@ def _decode(data: bytes) -> str:
         return data.decode("gbk")
 
 
-def _number(text: str) -> float:
+def _parse_number(text: str) -> float:
     """Parses ``1.5`` or ``300,000``. Raises ``ValueError``."""
     if not re.fullmatch(r"\d{1,12}(,\d{3}){0,3}(\.\d+)?", text):
         raise ValueError(text)
     return float(text.replace(",", ""))
 
 
-def _parse_row(row: Mapping[str, str], where: str) -> ServerType:
+def _parse_row(row: Mapping[str, str], where: str) -> HostType:
     try:
-        return ServerType(
+        return HostType(
             row["provider"],
             row["type"],
-            int(_number(row["vcpu"])),
-            int(_number(row["memory_gib"]) * 2**30),
-            _number(row.get("packets_per_second", "0")),
-            _number(row.get("bandwidth_gbps", "0")),
+            int(_parse_number(row["vcpu"])),
+            int(_parse_number(row["memory_gib"]) * 2**30),
+            _parse_number(row.get("packets_per_second", "0")),
+            _parse_number(row.get("bandwidth_gbps", "0")),
             row.get("currency", ""),
-            _number(row["price_month"]) if "price_month" in row else None,
-            _number(row.get("operations_per_second", "0")),
+            _parse_number(row["price_month"]) if "price_month" in row else None,
+            _parse_number(row.get("operations_per_second", "0")),
         )
     except KeyError as error:
         hint = "needed for a new type: provider,type,vcpu,memory_gib"

@@ -1,4 +1,4 @@
-"""Imports server types and prices from the output of cloud command-line tools; see docs/size.md.
+"""Imports host types and prices from the output of cloud command-line tools; see docs/size.md.
 
 Supports ``tccli cvm DescribeZoneInstanceConfigInfos``, ``aliyun ecs DescribeInstanceTypes`` and ``aliyun ecs
 DescribePrice``. Missing values stay empty.
@@ -12,22 +12,22 @@ from typing import Any
 Row = dict[str, str]
 
 
-def rows(response: Any, name: str) -> list[Row]:
+def response_rows(response: Any, file_name: str) -> list[Row]:
     """Converts a response to rows like those of ``types.csv``. Raises ``ValueError``.
 
-    ``name``: the file's name. It is used as the server type for DescribePrice, whose response does not have the type.
+    The response of DescribePrice does not say which host type it is about, so ``file_name`` is used as the type.
     """
     if isinstance(response, Mapping):
         response = response.get("Response", response)
         try:
             if "InstanceTypeQuotaSet" in response:
-                return _tencent(response["InstanceTypeQuotaSet"])
+                return _tencent_rows(response["InstanceTypeQuotaSet"])
             if "InstanceTypes" in response:
                 items = response["InstanceTypes"]["InstanceType"]
                 # Skip burstable types: they get a whole CPU only for a short time.
-                return [_alibaba(i) for i in items if i.get("InstanceFamilyLevel") != "CreditEntryLevel"]
+                return [_alibaba_row(i) for i in items if i.get("InstanceFamilyLevel") != "CreditEntryLevel"]
             if "PriceInfo" in response:
-                return [_alibaba_price(response["PriceInfo"]["Price"], name)]
+                return [_alibaba_price_row(response["PriceInfo"]["Price"], file_name)]
         except (KeyError, TypeError, AttributeError) as error:
             raise ValueError(f"a field is missing or has another form: {error}") from None
     raise ValueError(
@@ -35,7 +35,7 @@ def rows(response: Any, name: str) -> list[Row]:
     )
 
 
-def _tencent(items: list[dict[str, Any]]) -> list[Row]:
+def _tencent_rows(items: list[dict[str, Any]]) -> list[Row]:
     """Merges the entries for all zones and billing modes of a type, and takes the lowest available price."""
     by_name: dict[str, Row] = {}
     prices: dict[str, list[float]] = {}
@@ -50,7 +50,7 @@ def _tencent(items: list[dict[str, Any]]) -> list[Row]:
         if item.get("Status") == "SELL":
             row["for_sale"] = "yes"
             price = _tencent_monthly_price(item.get("Price") or {})
-            # Skip spot prices: such a server can be reclaimed at any time.
+            # Skip spot prices: such a host can be reclaimed at any time.
             if price and item.get("InstanceChargeType") != "SPOTPAID":
                 prices.setdefault(name, []).append(price)
     for name, offers in prices.items():  # prices are in yuan, according to tccli's documentation
@@ -59,7 +59,7 @@ def _tencent(items: list[dict[str, Any]]) -> list[Row]:
 
 
 def _tencent_monthly_price(price: Mapping[str, Any]) -> float:
-    """Returns the monthly price: prepaid, or for 730 hours, with cheaper tiers after 96 and 360 hours."""
+    """Returns the prepaid monthly price, or else the price of 730 hours. Hours get cheaper after the 96th and 360th."""
     if price.get("DiscountPrice"):
         return float(price["DiscountPrice"])
     first = price.get("UnitPriceDiscount") or price.get("UnitPrice") or 0.0
@@ -68,7 +68,7 @@ def _tencent_monthly_price(price: Mapping[str, Any]) -> float:
     return float(96 * first + (360 - 96) * second + (730 - 360) * third)
 
 
-def _alibaba(item: Mapping[str, Any]) -> Row:
+def _alibaba_row(item: Mapping[str, Any]) -> Row:
     """Alibaba states a limit per direction. To be safe, it is used as the limit for both directions together."""
     row = {"provider": "alibaba", "type": item["InstanceTypeId"]}
     row |= {"vcpu": str(item["CpuCoreCount"]), "memory_gib": str(item["MemorySize"])}
@@ -79,12 +79,14 @@ def _alibaba(item: Mapping[str, Any]) -> Row:
     return row
 
 
-def _alibaba_price(price: Mapping[str, Any], name: str) -> Row:
+def _alibaba_price_row(price: Mapping[str, Any], name: str) -> Row:
     if not name.startswith("ecs."):
         raise ValueError(
             "this response does not name the server type, so name the file after it: ecs.g7.large.json"
         )
     parts = price.get("DetailInfos", {}).get("DetailInfo", [])
-    server = next((part for part in parts if part.get("Resource", "").lower() == "instancetype"), price)
-    amount = str(server["TradePrice"])
+    instance_price = next(
+        (part for part in parts if part.get("Resource", "").lower() == "instancetype"), price
+    )
+    amount = str(instance_price["TradePrice"])
     return {"provider": "alibaba", "type": name, "currency": price["Currency"], "price_month": amount}

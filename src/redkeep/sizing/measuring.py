@@ -26,23 +26,25 @@ from redkeep.sizing.shapes import Shape
 from redkeep.wire import replies
 from redkeep.wire.client import Client
 
-#: Limits of one sample: enough keys for a stable mean, and few enough bytes to load quickly.
-_KEYS, _BYTES = 8192, 8 << 20
+#: The limits of one sample: enough keys for a stable mean, and few enough bytes to load quickly.
+_SAMPLE_KEYS, _SAMPLE_BYTES = 8192, 8 << 20
 #: Maximum number of commands, and of bytes, in one pipeline.
-_BATCH, _BATCH_BYTES = 1000, 4 << 20
+_BATCH_COMMANDS, _BATCH_BYTES = 1000, 4 << 20
 
 
 class MemoryModel(Value):
-    """Memory of a server: ``fixed`` bytes, plus ``per_key`` bytes for each key. ``sample``: the number of keys loaded."""
+    """The memory of a server is ``fixed`` bytes, plus ``per_key`` bytes for each key."""
 
     fixed: float
     per_key: float
+    #: the number of keys that were loaded to measure this
     sample: int
-    largest_slot: int = 0  # bytes in the fullest hash slot, if known
+    #: bytes in the fullest hash slot, or 0 if unknown
+    largest_slot: int = 0
 
 
-#: Loads the sample keys with numbers in range(first, last).
-Fill = Callable[[Client, int, int], Awaitable[None]]
+#: A function (client, first, last) that writes the sample keys with the numbers in range(first, last).
+Loader = Callable[[Client, int, int], Awaitable[None]]
 
 
 @contextlib.asynccontextmanager
@@ -57,7 +59,7 @@ async def empty_engine(binary: Binary, emit: Emit, *settings: str) -> AsyncItera
 async def cluster_node(binary: Binary, emit: Emit) -> AsyncIterator[TemporaryServer]:
     """Runs an empty temporary Cluster node that owns all hash slots."""
     settings = ["cluster-enabled yes"]
-    if binary.engine.supports(Capability.PROTECTED_CONFIGS):  # introduced together with cluster-port
+    if binary.engine.supports(Capability.PROTECTED_CONFIGS):  # the same versions support cluster-port
         with socket.socket() as probe:
             probe.bind(("127.0.0.1", 0))
             port = probe.getsockname()[1]
@@ -66,13 +68,13 @@ async def cluster_node(binary: Binary, emit: Emit) -> AsyncIterator[TemporarySer
     async with empty_engine(binary, emit, *settings) as engine:
         client = await engine.client()
         await client.call("CLUSTER", "ADDSLOTS", *range(SLOTS))
-        # A new node waits two seconds (cluster.c: CLUSTER_WRITABLE_DELAY).
+        # A new server accepts writes only after two seconds (cluster.c: CLUSTER_WRITABLE_DELAY).
         while "cluster_state:ok" not in replies.text(await client.call("CLUSTER", "INFO")):  # noqa: ASYNC110
             await asyncio.sleep(0.05)
         yield engine
 
 
-async def fit_model(engine: TemporaryServer, keys: int, fill: Fill) -> MemoryModel:
+async def fit_model(engine: TemporaryServer, keys: int, fill: Loader) -> MemoryModel:
     """Fits a memory model to two samples of ``keys`` keys each."""
     client = await engine.client()
     await client.call("FLUSHALL")
@@ -88,9 +90,10 @@ async def fit_model(engine: TemporaryServer, keys: int, fill: Fill) -> MemoryMod
 
 
 async def used_memory(client: Client, keys: int) -> int:
-    """Returns ``used_memory`` after rehashing has finished and other connections have closed.
+    """Returns the server's ``used_memory`` after rehashing has finished and other connections have closed.
 
-    Each key access advances the rehash (dict.c: _dictRehashStep; hashtable.c: rehashStepOnReadIfNeeded).
+    Each key access advances the rehashing (dict.c: _dictRehashStep; hashtable.c: rehashStepOnReadIfNeeded). So this
+    function first makes two accesses for each of the server's ``keys``.
     """
     for _ in range(0, 2 * keys, 100):
         await client.pipeline([("EXISTS", "none")] * 100)
@@ -103,22 +106,24 @@ async def used_memory(client: Client, keys: int) -> int:
         await asyncio.sleep(0.15)  # the server's cron runs every 0.1 s
 
 
-def sample_size(total: int, bytes_per_key: float, max_keys: int = _KEYS) -> int:
-    """Returns the largest ``total`` / 2^k (k >= 1) within the key and byte limits of a sample."""
+def sample_size(total: int, bytes_per_key: float, max_keys: int = _SAMPLE_KEYS) -> int:
+    """Returns the number of keys for a sample: ``total``, halved once or more until it is within the sample limits."""
     keys = total / 2
-    while keys > 8 and (keys > max_keys or keys * bytes_per_key > _BYTES):
+    while keys > 8 and (keys > max_keys or keys * bytes_per_key > _SAMPLE_BYTES):
         keys /= 2
     return max(1, round(keys))
 
 
 async def measure_shapes(
-    engine: TemporaryServer, shapes: Sequence[Shape], *, max_keys: int = _KEYS
+    engine: TemporaryServer, shapes: Sequence[Shape], *, max_keys: int = _SAMPLE_KEYS
 ) -> MemoryModel:
-    """Measures all shapes; ``per_key`` of the result is the mean over all keys. ``max_keys``: maximum keys per sample."""
+    """Measures a sample of each shape (kind of key). In the result, ``per_key`` is the mean over all keys."""
     total = sum(s.keys for s in shapes)
     fixed, memory, sample = 0.0, 0.0, 0
     for shape in shapes:
-        if shape.approximate_bytes * 8 > _BYTES and shape.elements > 1:  # huge keys: sample elements instead
+        if (
+            shape.approximate_bytes * 8 > _SAMPLE_BYTES and shape.elements > 1
+        ):  # huge keys: sample elements instead
             elements = sample_size(shape.elements, shape.approximate_bytes / shape.elements)
             model = await fit_model(engine, elements, _element_loader(shape))
             per_key = model.per_key * shape.elements
@@ -156,8 +161,8 @@ async def cluster_extra(binary: Binary, emit: Emit, keys: int, shards: int) -> M
     )
 
 
-def _key_loader(shape: Shape, slots: int = 0) -> Fill:
-    """Returns a loader for keys of a shape. With ``slots``, each sample uses that number of hash slots of its own."""
+def _key_loader(shape: Shape, slots: int = 0) -> Loader:
+    """Returns a loader for keys of a shape. If ``slots`` is not 0, each sample gets that number of hash slots."""
     tag_of_slot: dict[int, bytes] = {}
     all_tags = (b"{%x}" % number for number in count())
     while len(tag_of_slot) < min(2 * slots, SLOTS):
@@ -173,7 +178,7 @@ def _key_loader(shape: Shape, slots: int = 0) -> Fill:
         for number in range(first, last):
             commands += shape.commands(shape.key(number, rng.choice(own_tags) if own_tags else b""))
             size += shape.approximate_bytes
-            if len(commands) >= _BATCH or size >= _BATCH_BYTES:
+            if len(commands) >= _BATCH_COMMANDS or size >= _BATCH_BYTES:
                 await client.all(commands)
                 commands, size = [], 0
         await client.all(commands)
@@ -181,9 +186,13 @@ def _key_loader(shape: Shape, slots: int = 0) -> Fill:
     return fill
 
 
-def _element_loader(shape: Shape) -> Fill:
+def _element_loader(shape: Shape) -> Loader:
+    """Returns a loader that adds elements to one key, for a shape whose keys are too large to load several of them."""
+
     async def fill(client: Client, first: int, last: int) -> None:
-        for start in range(first, last, 10 * _BATCH):
-            await client.all(list(shape.commands(shape.key(0), start, min(last - start, 10 * _BATCH))))
+        for start in range(first, last, 10 * _BATCH_COMMANDS):
+            await client.all(
+                list(shape.commands(shape.key(0), start, min(last - start, 10 * _BATCH_COMMANDS)))
+            )
 
     return fill

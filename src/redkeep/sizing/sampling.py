@@ -21,8 +21,10 @@ from redkeep.model.values import Value
 from redkeep.sizing.measuring import MemoryModel, empty_engine, fit_model, sample_size, used_memory
 from redkeep.wire.client import Client
 
-#: Maximum number of keys whose size is read, and maximum number of keys from which the sample is chosen.
-_SCAN_KEYS, _CANDIDATES = 1_000_000, 40_000
+#: Maximum number of keys whose size is read.
+_MAX_SCANNED = 1_000_000
+#: Maximum number of keys from which the sample is chosen.
+_MAX_CANDIDATES = 40_000
 _SCAN_COUNT = 500
 _DESCRIBE_INSTEAD = "describe your keys instead: redkeep size --keys 10M --value 200B"
 #: Larger keys are not copied into the sample. For them, the size that the source reports is used.
@@ -36,10 +38,11 @@ class _Key(Value):
 
 
 async def measure_deployment(url: str, access: Access, binary: Binary, emit: Emit) -> tuple[int, MemoryModel]:
-    """Returns the number of keys, and the memory that they need in the engine ``binary``.
+    """Returns the number of keys, and the memory that they need in the server program ``binary``.
 
-    The sample is chosen evenly by size. If a few keys are very large, the sample probably misses them. So the result
-    is corrected by the difference between the mean size of all keys and that of the sample.
+    The keys are sorted by size, and the sample takes keys at equal distances from that list. If a few keys are very
+    large, the sample probably misses them. So the result is corrected by the difference between the mean size of all
+    keys and that of the sample.
     """
     async with primaries_at_url(url, access) as source:
         await source.refresh()
@@ -49,10 +52,14 @@ async def measure_deployment(url: str, access: Access, binary: Binary, emit: Emi
         _warn_of_databases(source, emit)
         candidates, mean_bytes, largest_slot = await _scan_keys(source, total, emit)
         candidates.sort(key=lambda k: k.info.memory)
+        # Two keys are needed for the two samples, even if they are large.
         small = candidates[:2] + [k for k in candidates[2:] if k.info.memory <= _LARGE_BYTES]
-        keys = min(sample_size(total, fmean(k.info.memory for k in small)), len(small) // 2)
-        chosen = [small[int((i + 0.5) * len(small) / (2 * keys))] for i in range(2 * keys)]
-        samples = {0: chosen[::2], keys: chosen[1::2]}
+        keys_per_sample = min(sample_size(total, fmean(k.info.memory for k in small)), len(small) // 2)
+        chosen = [
+            small[int((i + 0.5) * len(small) / (2 * keys_per_sample))] for i in range(2 * keys_per_sample)
+        ]
+        # ``fit_model`` loads two samples. Each is stored here under the number of its first key.
+        samples = {0: chosen[::2], keys_per_sample: chosen[1::2]}
         async with empty_engine(binary, emit) as engine:
             target = await engine.primaries()
 
@@ -66,33 +73,33 @@ async def measure_deployment(url: str, access: Access, binary: Binary, emit: Emi
                         ]
                         await copy_keys(source, target, node, batch)
 
-            model = await fit_model(engine, keys, fill)
-        missed = mean_bytes - fmean(k.info.memory for k in samples[keys])
-        return total, MemoryModel(model.fixed, model.per_key + missed, model.sample, largest_slot)
+            model = await fit_model(engine, keys_per_sample, fill)
+        correction = mean_bytes - fmean(k.info.memory for k in samples[keys_per_sample])
+        return total, MemoryModel(model.fixed, model.per_key + correction, model.sample, largest_slot)
 
 
 async def _scan_keys(source: Primaries, total: int, emit: Emit) -> tuple[list[_Key], float, int]:
     """Returns random keys (SCAN yields them in hash order), the mean bytes per key, and the bytes of the fullest slot."""
-    candidates, count, slots = [], 0, Counter[int]()
+    candidates, count, bytes_by_slot = [], 0, Counter[int]()
     for database in source.databases:
         await source.select(database)
         for node in source.nodes:
             share = node.keyspace.get(database, {}).get("keys", 0) / total
             cursor, scanned = b"0", 0
-            while scanned < _SCAN_KEYS * share:
+            while scanned < _MAX_SCANNED * share:
                 cursor, keys = await node.client.call("SCAN", cursor, "COUNT", _SCAN_COUNT)
                 infos = [info for info in await key_infos(node, keys) if info]
-                if scanned < _CANDIDATES * share:
+                if scanned < _MAX_CANDIDATES * share:
                     candidates += [_Key(database, node, info) for info in infos]
                 for info in infos:
-                    slots[key_slot(info.key)] += info.memory
+                    bytes_by_slot[key_slot(info.key)] += info.memory
                 count += len(infos)
                 scanned += len(keys)
-                emit(Progress("reading sizes", count, min(total, _SCAN_KEYS), "keys"))
+                emit(Progress("reading sizes", count, min(total, _MAX_SCANNED), "keys"))
                 if cursor == b"0":
                     break
-    mean, largest_slot = slots.total() / count, max(slots.values())
-    if total <= _SCAN_KEYS:
+    mean, largest_slot = bytes_by_slot.total() / count, max(bytes_by_slot.values())
+    if total <= _MAX_SCANNED:
         return candidates, mean, largest_slot
     # The scan may have missed a giant key, or met one by chance. The memory totals from INFO limit both errors.
     lower_bound, upper_bound = (
@@ -103,7 +110,7 @@ async def _scan_keys(source: Primaries, total: int, emit: Emit) -> tuple[list[_K
 
 
 async def measure_rdb(file: Path, binary: Binary, emit: Emit) -> tuple[int, MemoryModel]:
-    """Loads the whole file into the engine ``binary``. Returns the number of keys, and their memory."""
+    """Loads the whole file into the server program ``binary``. Returns the number of keys, and their memory."""
     with tempfile.TemporaryDirectory(prefix="redkeep-size-") as folder:
         try:
             with file.open("rb") as stream:

@@ -12,7 +12,7 @@ from redkeep.model.values import Value
 
 KINDS = ("string", "hash", "set", "zset", "list", "stream")
 #: Estimated bytes per element for pointers, field names and scores. Only used to limit the sample size.
-_OVERHEAD = 50
+_OVERHEAD_BYTES = 50
 #: Elements per command.
 _BATCH = 1000
 #: Expiry of sample keys: 1 January 2100, in Unix milliseconds.
@@ -23,7 +23,11 @@ _VALUE = re.compile(r"(?:(?P<kind>[a-z]+):)?(?:(?P<elements>[^x]+)x)?(?P<size>[^
 
 
 class Shape(Value):
-    """A number of ``keys`` of one kind, each with ``elements`` of ``size`` bytes, and a name of ``name_bytes``."""
+    """A group of keys that all look the same.
+
+    There are ``keys`` keys of the data type ``kind``. Each has ``elements`` elements of ``size`` bytes, and a name
+    that is ``name_bytes`` long.
+    """
 
     kind: str
     keys: int
@@ -35,14 +39,14 @@ class Shape(Value):
     @property
     def approximate_bytes(self) -> int:
         """Bytes of one key, roughly."""
-        return _OVERHEAD + self.name_bytes + self.elements * (self.size + _OVERHEAD)
+        return _OVERHEAD_BYTES + self.name_bytes + self.elements * (self.size + _OVERHEAD_BYTES)
 
     def key(self, number: int, tag: bytes = b"") -> bytes:
-        """Returns a key name, padded to the requested length. ``tag``: a hash tag prefix."""
+        """Returns a key name of ``name_bytes`` bytes. It starts with the hash tag ``tag``, and ends with the number."""
         return tag + b"%0*d" % (max(0, self.name_bytes - len(tag)), number)
 
     def commands(self, key: bytes, first: int = 0, count: int = 0) -> Iterator[tuple[Any, ...]]:
-        """The commands for ``count`` elements of a key, from element ``first`` on; default: all of them."""
+        """Yields the commands that write ``count`` elements of a key, starting at ``first``. By default, all elements."""
         end = first + (count or self.elements)
         if self.kind == "string":
             yield ("SET", key, self._element(first))
@@ -88,7 +92,8 @@ def parse(keys: str, value: str, *, name_bytes: int = 20, expires: bool = False)
     except ValueError as error:
         hint = "write it like --keys 10M --value 200B, or --keys 1M --value hash:10x50B"
         raise UsageError(str(error), where=where, next=hint) from None
-    if kind not in KINDS or (kind == "string") == bool(match["elements"]):
+    needs_elements = kind != "string"
+    if kind not in KINDS or needs_elements != bool(match["elements"]):
         hint = f"write SIZE for a string, or KIND:ELEMENTSxSIZE for {', '.join(KINDS[1:])}: hash:10x50B"
         raise UsageError(f"invalid --value: {value}", where=where, next=hint)
     if not shape.keys or not shape.elements or not shape.size:

@@ -1,4 +1,4 @@
-"""``redkeep size``: measures the data, and finds server layouts for it."""
+"""``redkeep size``: measures the data, and finds the number and type of hosts that it needs."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from redkeep.model.sizes import human
 from redkeep.model.targets import Access
 from redkeep.model.values import Value
 from redkeep.sizing.catalogue import catalogue
-from redkeep.sizing.layouts import Demand, ServerLayout, layouts
+from redkeep.sizing.layouts import Demand, HostLayout, layouts
 from redkeep.sizing.measuring import cluster_extra, empty_engine, measure_shapes
 from redkeep.sizing.sampling import measure_deployment, measure_rdb
 from redkeep.sizing.shapes import Shape
@@ -29,9 +29,11 @@ _JSON_NAMES = {"CPU core": "server thread"}
 
 class SizingResult(Value):
     engine: Engine
+    #: whether the data was measured in the bundled Valkey, and not in a server program of the user
     bundled: bool
     demand: Demand
-    options: list[ServerLayout]
+    #: the best layout comes first
+    options: list[HostLayout]
 
     def as_json(self) -> dict[str, Any]:
         return {
@@ -44,7 +46,7 @@ class SizingResult(Value):
                 {
                     "provider": o.type.provider,
                     "type": o.type.name,
-                    "count": o.servers,
+                    "count": o.hosts,
                     "mode": o.mode,
                     "fits": o.fits,
                     "limited_by": _JSON_NAMES.get(o.limits[0][0], o.limits[0][0]),
@@ -77,19 +79,19 @@ class SizingResult(Value):
                 next=hint,
             )
         first = ipaddress.ip_address("192.0.2.11")  # in the range reserved for documentation
-        hosts = tuple({"name": f"h{i + 1}", "ssh": f"root@{first + i}"} for i in range(best.servers))
+        hosts = tuple({"name": f"h{i + 1}", "ssh": f"root@{first + i}"} for i in range(best.hosts))
         flavor, source = ("valkey", "bundled") if self.bundled else (self.engine.flavor, "package")
         maxmemory = f"{best.maxmemory >> 20}MiB"
         text = render(Answers(best.mode, hosts, flavor=flavor, source=source, maxmemory=maxmemory))
-        if best.mode == "cluster" and best.servers != 3:
-            text = text.replace("\nclients:", f"\nshards: {best.servers}\nclients:", 1)
+        if best.mode == "cluster" and best.hosts != 3:
+            text = text.replace("\nclients:", f"\nshards: {best.hosts}\nclients:", 1)
         if best.settings:
             text += "settings:\n" + "".join(f"  {key}: {value}\n" for key, value in best.settings.items())
-        return f"# For {best.servers} x {best.type.name}. Replace the example addresses 192.0.2.x.\n{text}"
+        return f"# For {best.hosts} x {best.type.name}. Replace the example addresses 192.0.2.x.\n{text}"
 
 
-def explain_layout(option: ServerLayout) -> str:
-    """Describes a layout's data size and headroom in one sentence."""
+def explain_layout(option: HostLayout) -> str:
+    """Describes in one sentence how much data a layout has, and how far it is from its limits."""
     (resource, times), (next_resource, next_times) = option.limits[:2]
     data = f"{human(option.data)} of data in each primary, maxmemory {human(option.maxmemory)}"
     if not option.fits:
@@ -111,8 +113,12 @@ async def size(
     types: Sequence[Path],
     emit: Emit,
 ) -> SizingResult:
-    """Measures the data of the ``shapes``, or of the ``source`` (a URL or an RDB file), and finds servers for it."""
-    server_types = catalogue(types)
+    """Measures the data, and finds hosts for it.
+
+    The data is described by ``shapes``. If there are none, it is read from ``source``: a URL or an RDB file.
+    ``server`` is the server program to measure with, and ``types`` are files with more host types.
+    """
+    host_types = catalogue(types)
     binary = await binary_at(server, emit)
     emit(Note(f"Measuring a sample in {binary.engine} on this computer."))
     if shapes:
@@ -126,4 +132,4 @@ async def size(
     value_size = sum(s.keys * s.size for s in shapes) / keys if shapes else data.per_key
     extra = await cluster_extra(binary, emit, keys, shards=3)
     demand = Demand(keys, data, extra, reads, writes, value_size, connections)
-    return SizingResult(binary.engine, server is None, demand, layouts(demand, server_types, mode))
+    return SizingResult(binary.engine, server is None, demand, layouts(demand, host_types, mode))

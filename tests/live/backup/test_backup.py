@@ -298,7 +298,7 @@ def test_backup_stays_verified_if_the_test_server_does_not_start(site: Site) -> 
         for file, text in zip(files, texts, strict=True):
             file.write_text(f"{text}\nSERVER=/bin/false\n")
         site.run("backup", "verify", backup_id := complete_backup(site)).error(
-            1, "a clean server does not load"
+            1, "a temporary server does not load"
         )
     finally:
         for file, text in zip(files, texts, strict=True):

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
-from redkeep.backup.backups import backups
+from redkeep.backup.backups import complete_backups
 
 
 def stored_records(
@@ -23,22 +23,22 @@ def test_backup_is_not_verified_if_two_nodes_stored_the_same_slot() -> None:
     shards = stored_records("20261222-100000", "a11-7000", "0-8000") + stored_records(
         "20261222-100000", "a12-7000", "8001-16383"
     )
-    (complete,) = backups(shards)
+    (complete,) = complete_backups(shards)
     assert complete.keys == 10
-    (overlapping,) = backups([*shards, *stored_records("20261222-100000", "a13-7000", "8000")])
+    (overlapping,) = complete_backups([*shards, *stored_records("20261222-100000", "a13-7000", "8000")])
     assert (overlapping.verified, overlapping.has_duplicate_slots) == (False, True)
-    assert not backups(stored_records("20261222-100000", "a11-7000", "0-8000,8002-16383"))
+    assert not complete_backups(stored_records("20261222-100000", "a11-7000", "0-8000,8002-16383"))
 
 
 def test_new_hosts_do_not_complete_a_backup_of_lost_hosts() -> None:
     lost = stored_records("20261222-100000", "a11-7000", "0-8000")
-    assert not backups(
+    assert not complete_backups(
         lost + stored_records("20261222-100000", "a22-7000", "8001-16383", keys=0, installation="b")
     )
 
 
 def test_default_backup_is_not_empty_not_made_by_a_restore_and_not_from_the_future() -> None:
-    listed = backups(
+    listed = complete_backups(
         [
             *stored_records("20261222-100000", "a11-7000", "all"),
             *stored_records("20261222-110000", "a11-7000", "all", kind="restore"),
@@ -55,6 +55,6 @@ def test_invalid_files_in_the_store_hide_no_backup() -> None:
         {"id": "20261222-110000", "name": "a11-7000"},
         *stored_records("20261222-120000", "a11-7000", "x"),
     ]
-    assert [b.id for b in backups([*invalid, *stored_records("20261222-100000", "a11-7000", "all")])] == [
-        "20261222-100000"
-    ]
+    assert [
+        b.id for b in complete_backups([*invalid, *stored_records("20261222-100000", "a11-7000", "all")])
+    ] == ["20261222-100000"]

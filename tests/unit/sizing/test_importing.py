@@ -12,7 +12,7 @@ from typing import Any
 import pytest
 
 from redkeep.errors import UsageError
-from redkeep.sizing.catalogue import ServerType, catalogue
+from redkeep.sizing.catalogue import HostType, catalogue
 
 GIB = 1 << 30
 
@@ -22,7 +22,7 @@ def tencent(name: str, price: dict[str, Any], **other: Any) -> dict[str, Any]:
     return {**item, "InstanceChargeType": "POSTPAID_BY_HOUR", "Status": "SELL", "Price": price, **other}
 
 
-def imported(folder: Path, **outputs: Any) -> dict[str, ServerType]:
+def imported(folder: Path, **outputs: Any) -> dict[str, HostType]:
     files = []
     for name, output in outputs.items():
         files.append(folder / f"{name.replace('_', '.')}.json")
@@ -43,11 +43,11 @@ def test_tencent_types_and_prices_are_imported(tmp_path: Path) -> None:
     ]
     for answer in ({"InstanceTypeQuotaSet": items}, {"Response": {"InstanceTypeQuotaSet": items}}):
         by_name = imported(tmp_path, types=answer)
-        assert by_name["X1.MEDIUM4"] == ServerType(
+        assert by_name["X1.MEDIUM4"] == HostType(
             "tencent", "X1.MEDIUM4", 2, 4 * GIB, 300_000, 1.5, "CNY", 96 + 132 + 37
         )
         assert by_name["X2.MEDIUM4"].price == 80
-        assert by_name["X3.MEDIUM4"] == ServerType("tencent", "X3.MEDIUM4", 2, 4 * GIB)
+        assert by_name["X3.MEDIUM4"] == HostType("tencent", "X3.MEDIUM4", 2, 4 * GIB)
         assert "S5.MEDIUM4" not in by_name, "it is sold out"
 
 
@@ -62,9 +62,7 @@ def test_alibaba_types_and_prices_are_imported(tmp_path: Path) -> None:
         types={"InstanceTypes": {"InstanceType": [item, burst]}, "NextToken": ""},
         ecs_x_large={"PriceInfo": {"Price": price}},
     )
-    assert by_name["ecs.x.large"] == ServerType(
-        "alibaba", "ecs.x.large", 2, 8 * GIB, 900_000, 2.0, "USD", 100
-    )
+    assert by_name["ecs.x.large"] == HostType("alibaba", "ecs.x.large", 2, 8 * GIB, 900_000, 2.0, "USD", 100)
     assert "ecs.t.large" not in by_name
 
 

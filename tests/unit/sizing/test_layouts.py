@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from redkeep.errors import UsageError
-from redkeep.sizing.catalogue import ServerType, catalogue
+from redkeep.sizing.catalogue import HostType, catalogue
 from redkeep.sizing.layouts import Demand, layouts
 from redkeep.sizing.measuring import MemoryModel
 
@@ -20,8 +20,8 @@ def demand(gib: float, *, reads: float = 8000, writes: float = 2000, size: float
     return Demand(keys, MemoryModel(0, gib * GIB / keys, 0), NO_MEMORY, reads, writes, size)
 
 
-def server_type(name: str, memory: float, price: float | None = None) -> ServerType:
-    return ServerType("a", name, 2, int(memory * GIB), 300_000, 1.5, "CNY", price)
+def server_type(name: str, memory: float, price: float | None = None) -> HostType:
+    return HostType("a", name, 2, int(memory * GIB), 300_000, 1.5, "CNY", price)
 
 
 def test_cheapest_first_where_prices_are_known() -> None:
@@ -62,8 +62,8 @@ def test_many_writes_leave_less_room_for_data() -> None:
 def test_a_cluster_gets_as_many_servers_as_the_data_needs() -> None:
     (layout,) = layouts(demand(20), [server_type("s", 8)], "cluster")
     assert layout.fits
-    assert layout.servers * 8 > 2 * 20 / 0.75  # each key twice, and a quarter of each host stays free
-    assert layout.data == pytest.approx(20 * GIB / layout.servers, rel=0.001)
+    assert layout.hosts * 8 > 2 * 20 / 0.75  # each key twice, and a quarter of each host stays free
+    assert layout.data == pytest.approx(20 * GIB / layout.hosts, rel=0.001)
 
 
 def test_a_cluster_does_not_help_with_one_giant_key() -> None:
@@ -133,7 +133,7 @@ def test_nearest_layout_is_small_if_the_cpu_core_is_the_limit() -> None:
 def test_catalogue_saved_by_a_spreadsheet_is_read(encoding: str, tmp_path: Path) -> None:
     file = tmp_path / "types.csv"
     file.write_text("Provider;Type;vCPU;memory_gib;price_month\r\n华为;x;2;8;1,500\r\n;;;;\r\n", encoding)
-    assert catalogue([file])[-1] == ServerType("华为", "x", 2, 8 * GIB, price=1500)
+    assert catalogue([file])[-1] == HostType("华为", "x", 2, 8 * GIB, price=1500)
 
 
 @pytest.mark.parametrize("row", ["o,x,2,8,1,500", "o,x,2,inf,1", "o,\x1b[2J,2,8,1", "o,x,2,8,-1"])

@@ -131,14 +131,14 @@ def _text(result: SizingResult) -> str:
     for option in result.options:
         type_, (limit, times) = option.type, option.limits[0]
         price = "unknown" if option.price is None else f"{option.price:,.0f} {type_.currency}"
-        name, cores = f"{option.servers} x {type_.name}", f"{type_.vcpu}/{type_.memory / 2**30:g}"
+        name, cores = f"{option.hosts} x {type_.name}", f"{type_.vcpu}/{type_.memory / 2**30:g}"
         rows.append((name, option.mode, cores, price, f"{_factor_text(times)} ({limit})"))
     lines += ["", table(rows if priced else [row[:3] + row[4:] for row in rows])]
     used = human(sum(best.memory.values()))
     lines += ["", f"Memory of one {best.type.name}, {used} of {human(best.type.memory)}:"]
     lines += [f"  {human(part):>9}  {name}" for name, part in best.memory.items() if part]
     if best.mode == "cluster":
-        lines.append(f"It has the primary of one of {best.servers} shards, and the replica of another.")
+        lines.append(f"It has the primary of one of {best.hosts} shards, and the replica of another.")
     fill = f"Data may fill 90 % of maxmemory, {human(best.maxmemory)} for each server."
     lines.append(wrapped(f"{fill} Snapshots then need {human(best.disk)} of free disk space."))
     load = f"{demand.reads:,.0f} reads and {demand.writes:,.0f} writes a second"
