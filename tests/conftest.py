@@ -6,6 +6,7 @@ import gc
 import os
 import signal
 from fnmatch import fnmatch
+from itertools import groupby
 from pathlib import Path
 
 import pytest
@@ -28,8 +29,14 @@ os.environ.pop("PYTHONDONTWRITEBYTECODE", None)
 gc.set_threshold(50_000, 20, 20)
 
 ROOT = Path(__file__).parent.parent
-#: These files take minutes. If they started in alphabetical order, the other workers would be idle at the end.
-START_FIRST = ("tests/live/test_switchover.py", "tests/live/test_reshard.py", "tests/rescue/test_mysql.py")
+#: These files take minutes. If they started late, the other workers would be idle at the end.
+START_FIRST = (
+    "tests/live/test_switchover.py",
+    "tests/live/test_reshard.py",
+    "tests/live/test_reshard_halfway.py",
+    "tests/live/drill/test_drill.py",
+    "tests/rescue/test_mysql.py",
+)
 
 
 @pytest.fixture(scope="session")
@@ -45,8 +52,24 @@ def pytest_collection_finish() -> None:
 
 @pytest.hookimpl(tryfirst=True)
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
-    """Moves the slowest files to the front, and marks the tests that ``long.txt`` lists."""
-    items.sort(key=lambda item: not item.nodeid.startswith(START_FIRST))
+    """Orders the files so that all cores stay busy, and marks the tests that ``long.txt`` lists.
+
+    The tests of some folders mostly compute (``lab``), and those of others mostly wait (``live/doctor``). So the files
+    of each folder are spread evenly over the run. The quick unit tests come last.
+    """
+    position: dict[Path, float] = {}
+    for _, group in groupby(
+        sorted({item.path for item in items}, key=lambda f: (f.parent, f)), lambda f: f.parent
+    ):
+        files = list(group)
+        position |= {file: index / len(files) for index, file in enumerate(files)}
+    items.sort(
+        key=lambda item: (
+            not item.nodeid.startswith(START_FIRST),
+            item.nodeid.startswith("tests/unit/"),
+            position[item.path],
+        )
+    )
     lines = (ROOT / "tests/long.txt").read_text().splitlines()
     patterns = [f"tests/{line}*" for line in lines if line and not line.startswith("#")]
     for item in items:
