@@ -14,8 +14,8 @@ import redis
 import redis.asyncio
 import redis.cluster
 
-from redkeep.model.application import Application
 from redkeep.model.commands import commands as known_commands
+from redkeep.model.deploymentfile.application import Application
 from redkeep.model.deploymentfile.spec import Mode
 from redkeep.model.engine import Capability, Engine
 from redkeep.model.topology import Address

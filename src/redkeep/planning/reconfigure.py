@@ -14,7 +14,7 @@ from redkeep.planning.cluster import in_creation
 from redkeep.planning.desired import Desired, DesiredNode
 from redkeep.planning.hostfiles.acl import acl_changes
 from redkeep.planning.hostfiles.redisconf import SECRET_SETTINGS, creation_settings, same_value
-from redkeep.planning.rolling import rolling_restart
+from redkeep.planning.rollingrestart import rolling_restart
 from redkeep.planning.upgrade import upgrade_reason
 
 _AFTER_CREATION = "the short timeouts were needed only during creation"

@@ -12,8 +12,8 @@ from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import replace
 
 from redkeep.errors import RefusedError
-from redkeep.model.application import alternative_to
 from redkeep.model.commands import allowed, commands_in
+from redkeep.model.deploymentfile.application import alternative_to
 from redkeep.model.deploymentfile.spec import Spec
 from redkeep.model.engine import Capability
 from redkeep.model.plan import Step
@@ -22,7 +22,7 @@ from redkeep.model.topology import HostFacts, NodeView, Observed, Role, Unreacha
 from redkeep.planning.desired import Desired, DesiredNode
 from redkeep.planning.hostfiles.acl import APP, acl_changes, open_to_all
 from redkeep.planning.placing.membership import ObservedRole, StoredMembership
-from redkeep.planning.rolling import rolling_restart
+from redkeep.planning.rollingrestart import rolling_restart
 from redkeep.planning.switchover import PrimaryChange, is_primary, switchover_step
 
 #: Settings that an old server needs to replicate from a Redkeep server and to announce the planned address.

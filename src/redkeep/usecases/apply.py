@@ -17,13 +17,13 @@ from redkeep.model.topology import Unreachable
 from redkeep.model.values import Value
 from redkeep.planning.capacity import evictions, memory_overflows
 from redkeep.planning.cluster import forget_rejoined
-from redkeep.planning.placing.safety import (
+from redkeep.planning.placing.survival import placement_risk
+from redkeep.planning.placing.unsafesettings import (
     check_firewall,
     check_passwordless,
     one_way_failover,
     vulnerable_engine,
 )
-from redkeep.planning.placing.survival import placement_risk
 from redkeep.planning.planner import plan as whole_plan
 from redkeep.planning.switchover import replica_to_promote
 from redkeep.planning.takeover import final_switchover

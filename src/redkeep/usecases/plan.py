@@ -14,15 +14,15 @@ from redkeep.model.finding import Finding
 from redkeep.model.plan import Plan
 from redkeep.model.topology import Role, Unreachable
 from redkeep.model.values import Value
-from redkeep.planning.applications import application_changes
+from redkeep.planning.applicationchanges import application_changes
 from redkeep.planning.capacity import check_room, evictions, memory_overflows
 from redkeep.planning.hostfiles.acl import publishing_note
 from redkeep.planning.identity import check_identity, identities, stored_membership
 from redkeep.planning.placing.firewall import InboundRule, open_ports_warning, security_group_rules
 from redkeep.planning.placing.networks import with_network_zones
 from redkeep.planning.placing.placement import unused_hosts
-from redkeep.planning.placing.safety import check_firewall, check_passwordless
 from redkeep.planning.placing.survival import Survival, placement_risk, survives
+from redkeep.planning.placing.unsafesettings import check_firewall, check_passwordless
 from redkeep.planning.planner import plan as whole_plan
 from redkeep.planning.removal import check_leaving_nodes, unreachable_host_notes
 from redkeep.planning.scaling import TransferSize, sync_size, total_move_size

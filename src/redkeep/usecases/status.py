@@ -20,10 +20,10 @@ from redkeep.planning.clientlimit import describe_top_client, full_servers
 from redkeep.planning.desired import Desired, DesiredNode
 from redkeep.planning.identity import check_owner
 from redkeep.planning.planner import steps_left
-from redkeep.planning.pressure import limit_of, pressures
 from redkeep.planning.quorum import vote_faults
 from redkeep.planning.reshard import primary_of_node
 from redkeep.planning.switchover import suggestions, writable
+from redkeep.planning.writewarnings import limit_of, pressures
 from redkeep.run.backuptimes import backup_times
 from redkeep.run.deployment import State
 from redkeep.run.lock import lock_holder

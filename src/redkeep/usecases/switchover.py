@@ -22,7 +22,7 @@ from redkeep.model.deploymentfile.spec import Spec
 from redkeep.model.events import Approve, Emit, Note, confirm, question
 from redkeep.model.plan import Plan, Step
 from redkeep.model.values import Value
-from redkeep.planning.applications import change_of_primary
+from redkeep.planning.applicationchanges import change_of_primary
 from redkeep.planning.desired import Desired, DesiredNode
 from redkeep.planning.switchover import (
     PrimaryChange,

@@ -12,7 +12,7 @@ from redkeep.cli.terminal import event_line
 from redkeep.model.events import StageStarted
 from redkeep.model.plan import Step
 from redkeep.model.topology import Address
-from redkeep.planning.pressure import pressures
+from redkeep.planning.writewarnings import pressures
 from redkeep.usecases.apply import ApplyResult
 from redkeep.usecases.status import problems_of
 from redkeep.usecases.url import Endpoint

@@ -5,8 +5,8 @@ from __future__ import annotations
 import pytest
 
 from redkeep.errors import SpecError, UsageError
-from redkeep.model.application import Application
 from redkeep.model.commands import allowed
+from redkeep.model.deploymentfile.application import Application
 from redkeep.model.deploymentfile.load import load
 from redkeep.model.engine import Engine, Version
 

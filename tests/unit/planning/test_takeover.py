@@ -18,7 +18,7 @@ from tests.unit.planning.test_switchover import (
 )
 
 from redkeep.errors import RefusedError
-from redkeep.model.application import Application
+from redkeep.model.deploymentfile.application import Application
 from redkeep.model.engine import Engine, Version
 from redkeep.model.process import ProcessFacts
 from redkeep.model.topology import Observed, Unreachable

@@ -8,8 +8,8 @@ from redkeep.doctor.rulehelpers.aclrights import AclUser, is_harmless, may_run
 from redkeep.doctor.rulehelpers.commands import cli, save_users_command
 from redkeep.doctor.rulehelpers.logins import acl_users, grant_fix
 from redkeep.doctor.rulehelpers.registry import FindingDraft, Fix, rule
-from redkeep.model.application import alternative_to
 from redkeep.model.checkup import Checkup, Node
+from redkeep.model.deploymentfile.application import alternative_to
 from redkeep.model.finding import by_key, listed
 
 #: Commands that applications do not need, and that can take over or stop a server.

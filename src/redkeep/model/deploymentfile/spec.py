@@ -10,9 +10,8 @@ from typing import Annotated, Any, Literal
 
 from pydantic import AfterValidator, BeforeValidator, Field, StrictBool, StrictInt, StrictStr, model_validator
 
-from redkeep.model import managedsettings
-from redkeep.model.application import Application
-from redkeep.model.deploymentfile import sections
+from redkeep.model.deploymentfile import managedsettings, sections
+from redkeep.model.deploymentfile.application import Application
 from redkeep.model.deploymentfile.hosts import LOCAL, HostSpec, Name, SpecModel
 from redkeep.model.deploymentfile.sections import AlertsSpec, BackupSpec, EngineSpec, Passwords, Suppression
 from redkeep.model.engine import Capability, Engine

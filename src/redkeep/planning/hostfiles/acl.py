@@ -1,7 +1,7 @@
 """The ACL users of servers and Sentinels, as lines of an aclfile.
 
     user          on a server                                   on a Sentinel
-    default       the application (model/application.py),       discovery of the primary
+    default       the application (model/deploymentfile/application.py),       discovery of the primary
                   no messages to Sentinels
     redkeep       administration: everything                    administration: everything
     replication   what a replica sends to its primary           -
@@ -33,7 +33,7 @@ from redkeep.model.values import Value
 from redkeep.planning.hostfiles.quoting import acl_word
 
 if TYPE_CHECKING:
-    from redkeep.model.application import Application
+    from redkeep.model.deploymentfile.application import Application
     from redkeep.model.deploymentfile.spec import Mode
     from redkeep.planning.desired import DesiredNode
 
@@ -119,7 +119,9 @@ def server_users(
     application: Application | None = None,
 ) -> tuple[str, ...]:
     """Returns the lines of a server's aclfile. ``gate_rules``: the start gate's commands (``+role +cluster|nodes``)."""
-    from redkeep.model.application import Application  # imports pydantic, which redkeep watch avoids
+    from redkeep.model.deploymentfile.application import (
+        Application,  # imports pydantic, which redkeep watch avoids
+    )
 
     rules = (application or Application()).rules(engine)
     app_rules, channels = " ".join(rules), "&*"

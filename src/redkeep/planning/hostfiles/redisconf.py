@@ -39,7 +39,7 @@ CREATION_SETTINGS = {
 #: Milliseconds of timeout per node. All nodes ping each other twice per timeout, which would overload a large Cluster.
 CREATION_TIMEOUT_PER_NODE = 30
 
-#: Aliases of settings in ``DEFAULTS``, except those that ``model/managedsettings.py`` converts.
+#: Aliases of settings in ``DEFAULTS``, except those that ``model/deploymentfile/managedsettings.py`` converts.
 _OTHER_NAMES = {
     "lua-time-limit": "busy-reply-threshold",
     "repl-ping-replica-period": "repl-ping-slave-period",

@@ -1,6 +1,6 @@
 """Restarts one server or Sentinel with its new files, only while all other nodes are healthy.
 
-Before a primary with a replica is restarted, the plan does a switchover (``planning/rolling.py``). Files for another
+Before a primary with a replica is restarted, the plan does a switchover (``planning/rollingrestart.py``). Files for another
 engine are written while the node is stopped, so that an unplanned start always finds files that match its engine.
 """
 

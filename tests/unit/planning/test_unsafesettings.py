@@ -12,7 +12,7 @@ from redkeep.model.engine import Engine, Version
 from redkeep.planning.placing.addresses import addresses
 from redkeep.planning.placing.firewall import firewall
 from redkeep.planning.placing.placement import place
-from redkeep.planning.placing.safety import check_passwordless, vulnerable_engine
+from redkeep.planning.placing.unsafesettings import check_passwordless, vulnerable_engine
 
 BUNDLED = Engine("valkey", Version(9, 1, 2), tls=False)
 

@@ -12,7 +12,7 @@ from redkeep.errors import RefusedError
 from redkeep.model.deploymentfile.spec import Spec
 from redkeep.model.engine import Engine, EngineRequest, Installed, Version
 from redkeep.planning.identity import check_identity
-from redkeep.planning.rolling import rolling_restart
+from redkeep.planning.rollingrestart import rolling_restart
 from redkeep.planning.upgrade import check_upgrade, retained_engines, suggested_restarts
 
 HOSTS = [{"name": f"h{i}", "private": f"10.0.0.{i}", "zone": f"c/{'ab'[i % 2]}"} for i in range(1, 5)]
