@@ -14,7 +14,7 @@ import redis
 import redis.asyncio
 import redis.cluster
 
-from redkeep.model.commands import commands as known_commands
+from redkeep.model.commands import command_categories as known_commands
 from redkeep.model.deploymentfile.application import Application
 from redkeep.model.deploymentfile.spec import Mode
 from redkeep.model.engine import Capability, Engine
@@ -113,14 +113,14 @@ FORBIDDEN_MIGRATION = (
 )
 
 
-def commands(text: str) -> list[list[str]]:
+def command_categories(text: str) -> list[list[str]]:
     return [command.split(" ") for command in text.strip().replace("\n", "|").split("|")]
 
 
 def test_application_user_may_run_application_commands(server: Server) -> None:
     engine = server.binary.engine
-    wanted = commands(APPLICATION) + (
-        commands(SINCE_7) if engine.supports(Capability.ACL_SUBCOMMANDS) else []
+    wanted = command_categories(APPLICATION) + (
+        command_categories(SINCE_7) if engine.supports(Capability.ACL_SUBCOMMANDS) else []
     )
     refused = []
     for command in wanted:
@@ -132,9 +132,9 @@ def test_application_user_may_run_application_commands(server: Server) -> None:
 
 def test_application_user_may_not_run_admin_commands(server: Server) -> None:
     engine = server.binary.engine
-    unwanted = commands(FORBIDDEN)
+    unwanted = command_categories(FORBIDDEN)
     if engine.supports(Capability.ATOMIC_MIGRATION_SOURCE):
-        unwanted += commands(FORBIDDEN_MIGRATION)
+        unwanted += command_categories(FORBIDDEN_MIGRATION)
     with server.client(password="app-pw") as client:
         allowed = [" ".join(command) for command in unwanted if permitted(client, *command)]
         if not engine.supports(Capability.PAUSE_WRITES):

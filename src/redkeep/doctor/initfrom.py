@@ -18,7 +18,7 @@ from redkeep.model.engine import DEFAULTS
 from redkeep.model.privateranges import is_loopback, is_public
 from redkeep.model.targets import Access, Target
 from redkeep.model.topology import Address, NodeView, Unreachable
-from redkeep.planning.hostfiles.acl import APP, open_to_all
+from redkeep.planning.hostfiles.acl import APP, needs_no_password
 from redkeep.planning.hostfiles.layout import deployment_of
 from redkeep.planning.hostfiles.redisconf import SAVE_POINTS
 from redkeep.usecases.init import one_line, scalar
@@ -126,7 +126,7 @@ def _topology(checkup: Checkup, mode: str) -> Iterable[str]:
     if mode == "sentinel":
         yield _line("sentinels", str(max((len(g.voters) for g in groups), default=0)))
         yield _ports("sentinel_port", [n.address.port for n, _ in checkup.sentinels])
-        if any(open_to_all(APP, v.acl) for _, v in checkup.sentinels):
+        if any(needs_no_password(APP, v.acl) for _, v in checkup.sentinels):
             yield _line("sentinel_auth", "none", "applications send them no password")
 
 

@@ -21,7 +21,7 @@ def _lines() -> tuple[tuple[str, str, frozenset[str]], ...]:
 
 
 @cache
-def commands(engine: Engine | None = None) -> Mapping[str, frozenset[str]]:
+def command_categories(engine: Engine | None = None) -> Mapping[str, frozenset[str]]:
     """Returns the categories of each command of this engine, or of all known commands if no engine is given."""
     if engine is None:
         return {name: categories for name, _, categories in _lines()}
@@ -37,7 +37,7 @@ def commands(engine: Engine | None = None) -> Mapping[str, frozenset[str]]:
 @cache
 def commands_in(word: str, engine: Engine | None = None) -> frozenset[str]:
     """Returns the commands that ``@category``, ``command`` or ``command|subcommand`` covers; empty if it is unknown."""
-    known = commands(engine)
+    known = command_categories(engine)
     if word == "@all":
         return frozenset(known)
     if word.startswith("@"):
@@ -45,7 +45,7 @@ def commands_in(word: str, engine: Engine | None = None) -> frozenset[str]:
     return frozenset(name for name in known if name == word or name.startswith(f"{word}|"))
 
 
-def allowed(rules: Iterable[str], engine: Engine | None = None) -> frozenset[str]:
+def allowed_commands(rules: Iterable[str], engine: Engine | None = None) -> frozenset[str]:
     """Returns the commands that the rules allow, applied in order. Ignores other rules, such as ``~*``."""
     permitted: frozenset[str] = frozenset()
     for rule in rules:

@@ -9,12 +9,12 @@ from redkeep.errors import RefusedError
 from redkeep.model.plan import Step
 from redkeep.model.values import Value
 
-Status = Literal["done", "failed"]
+StepStatus = Literal["done", "failed"]
 
 #: Kinds of questions. ``--yes`` answers only ``ordinary`` ones. The others need an interactive answer, a specific
 #: option, or a line in the deployment file. The kind ``applications`` is for a change after which applications lose
 #: access unless they are reconfigured.
-Kind = Literal["ordinary", "host-key", "risk", "clear-text", "applications"]
+ApprovalKind = Literal["ordinary", "host-key", "risk", "clear-text", "applications"]
 
 
 class StageStarted(Value):
@@ -31,7 +31,7 @@ class StepStarted(Value):
 class StepDone(Value):
     step: Step
     seconds: float
-    status: Status = "done"
+    status: StepStatus = "done"
 
 
 class Note(Value):
@@ -60,7 +60,7 @@ class Approval(Value):
     avoid the question. ``applications`` lists the changes that applications must adapt to.
     """
 
-    kind: Kind
+    kind: ApprovalKind
     text: str
     detail: str = ""
     file_hint: str = ""
@@ -72,7 +72,7 @@ Approve = Callable[[Approval], Awaitable[bool]]
 
 def question(text: str, detail: str = "", *, applications: Sequence[str] = ()) -> Approval:
     """Returns the confirmation for a plan. If ``applications`` is not empty, ``--yes`` alone does not confirm it."""
-    kind: Kind = "applications" if applications else "ordinary"
+    kind: ApprovalKind = "applications" if applications else "ordinary"
     return Approval(kind, text, detail, applications=tuple(applications))
 
 

@@ -7,7 +7,7 @@ from collections.abc import Collection, Iterator
 from redkeep.model.plan import Plan
 from redkeep.model.topology import Address, Observed
 from redkeep.planning.desired import Desired, DesiredNode
-from redkeep.planning.hostfiles.acl import APP, open_to_all, revoked_rights
+from redkeep.planning.hostfiles.acl import APP, needs_no_password, revoked_rights
 from redkeep.planning.hostfiles.redisconf import event_flags
 from redkeep.planning.identity import recorded_addresses
 from redkeep.planning.switchover import is_primary
@@ -81,7 +81,7 @@ def _lost_rights(
         passwords = {word for word in revoked if word.startswith("#")}
         if "nopass" in revoked:
             yield "applications must send the password: redkeep url --reveal"
-        elif passwords and open_to_all(APP, node.acl):
+        elif passwords and needs_no_password(APP, node.acl):
             yield "applications must not send a password any more"
         elif passwords and "app" not in rotating:
             yield "a current password will be refused. Show the valid password: redkeep url --reveal"

@@ -74,7 +74,7 @@ def memory_overflows(
     return tuple(overflows)
 
 
-def check_room(overflows: Iterable[MemoryOverflow], *, where: str, instead: str) -> None:
+def check_keys_fit(overflows: Iterable[MemoryOverflow], *, where: str, instead: str) -> None:
     """Raises ``RefusedError`` if a server would refuse writes. ``instead``: an alternative to suggest."""
     full = [o for o in overflows if not o.evicts]
     if full:
@@ -88,7 +88,7 @@ def check_room(overflows: Iterable[MemoryOverflow], *, where: str, instead: str)
         )
 
 
-def evictions(overflows: Iterable[MemoryOverflow]) -> RefusedError | None:
+def eviction_risk(overflows: Iterable[MemoryOverflow]) -> RefusedError | None:
     """Returns an error if keys would be evicted, otherwise ``None``."""
     evicting = [o for o in overflows if o.evicts]
     if not evicting:

@@ -17,12 +17,12 @@ from redkeep.planning.provision import is_removed
 
 #: Up to this number of nodes, every pair gets a CLUSTER MEET. With more nodes, fewer pairs are faster. Measured for
 #: 100 nodes on two cores: ring with shortcuts 3-4 s, plain ring or eight hubs 4 s, star 5 s, full mesh 8 s.
-FULL_MESH = 30
+FULL_MESH_MAX_NODES = 30
 
 
 def cluster_steps(desired: Desired, observed: Observed) -> Iterator[Step]:
     """Yields the steps that join running nodes into a Cluster. Yields nothing if the Cluster is complete."""
-    views, down = views_of(desired, observed), _down_members(desired, observed)
+    views, down = cluster_views(desired, observed), _down_members(desired, observed)
     if all(n.name in views or is_removed(n, observed) for n in desired.leaving):
         yield from _assign_slot_steps(desired, views, down)
     if not _is_formed(desired, views, down):
@@ -35,12 +35,12 @@ def in_creation(desired: Desired, observed: Observed) -> bool:
     """Whether the Cluster is still being created. It has no clients yet, so short timeouts are safe and save seconds."""
     if desired.spec.mode != "cluster":
         return False
-    views = views_of(desired, observed)
+    views = cluster_views(desired, observed)
     serving = any(v.slots_assigned == SLOTS for v in views.values())
     return not serving and not _is_formed(desired, views, _down_members(desired, observed))
 
 
-def views_of(desired: Desired, observed: Observed) -> dict[str, ClusterView]:
+def cluster_views(desired: Desired, observed: Observed) -> dict[str, ClusterView]:
     """Returns the Cluster view of each reachable server by name, including servers that are being removed."""
     return {n.name: v.cluster for n, v in desired.answering_servers(observed) if v.cluster}
 
@@ -50,17 +50,17 @@ def _down_members(desired: Desired, observed: Observed) -> frozenset[str]:
 
     Their role is unknown until they run again.
     """
-    views = views_of(desired, observed)
+    views = cluster_views(desired, observed)
     down = set()
     for node in desired.servers:
         facts = observed.facts.get(node.host)
         started = facts is not None and node.paths.nodes_conf in facts.existing_paths
-        if node.name not in views and started and all(lines_at(node, v) for v in views.values()):
+        if node.name not in views and started and all(entries_for(node, v) for v in views.values()):
             down.add(node.name)
     return frozenset(down)
 
 
-def lines_at(node: DesiredNode, view: ClusterView) -> list[ClusterNode]:
+def entries_for(node: DesiredNode, view: ClusterView) -> list[ClusterNode]:
     """Returns the entries of the view that have this node's address."""
     return [n for n in view.nodes if n.address == node.announced and "handshake" not in n.flags]
 
@@ -73,9 +73,9 @@ def _is_formed(desired: Desired, views: Mapping[str, ClusterView], down: Abstrac
     return all(ids <= {n.id for n in v.nodes if "handshake" not in n.flags} for v in views.values())
 
 
-def introductions(count: int) -> list[tuple[int, int]]:
+def meet_pairs(count: int) -> list[tuple[int, int]]:
     """Returns the index pairs for CLUSTER MEET: a full mesh, or a ring with shortcuts at distances of 4, 16, 64 ..."""
-    if count <= FULL_MESH:
+    if count <= FULL_MESH_MAX_NODES:
         return [(a, b) for a in range(count) for b in range(count) if a != b]
     distances = [4**power for power in range(count.bit_length()) if 4**power < count]
     return [(a, (a + distance) % count) for a in range(count) for distance in distances]
@@ -107,7 +107,7 @@ def _replicate_steps(
     desired: Desired, views: Mapping[str, ClusterView], down: AbstractSet[str]
 ) -> Iterator[Step]:
     """Makes each node that has neither slots nor a primary a replica in its shard."""
-    primaries = primaries_of(desired, views)
+    primaries = primaries_by_shard(desired, views)
     for node in desired.servers:
         primary = primaries[node.shard]
         if _is_unassigned(views.get(node.name)) and node.name not in down and node.name != primary:
@@ -115,7 +115,7 @@ def _replicate_steps(
             yield node.step("replicate", "replicate", why, primary=primary)
 
 
-def primaries_of(desired: Desired, views: Mapping[str, ClusterView]) -> dict[int, str]:
+def primaries_by_shard(desired: Desired, views: Mapping[str, ClusterView]) -> dict[int, str]:
     """Returns shard -> the current owner of its slots: the planned primary, or a replica that was promoted since.
 
     Includes nodes and shards that are being removed.
@@ -132,7 +132,7 @@ def primaries_of(desired: Desired, views: Mapping[str, ClusterView]) -> dict[int
             primaries.setdefault(node.shard, by_id[view.me.primary_id])
     for node in desired.all_servers:
         # For an unreachable node, use the role that the other nodes report.
-        lines = [n for v in views.values() for n in lines_at(node, v)] if node.name not in views else []
+        lines = [n for v in views.values() for n in entries_for(node, v)] if node.name not in views else []
         if any(n.is_primary and n.slots for n in lines):
             primaries.setdefault(node.shard, node.name)
     for node in desired.servers:
@@ -150,7 +150,7 @@ def forget_rejoined(desired: Desired, observed: Observed, addresses: Collection[
 
     Since Valkey 8.1, such nodes rejoin by themselves when the 60 s ban of CLUSTER FORGET expires.
     """
-    views = views_of(desired, observed)
+    views = cluster_views(desired, observed)
     lines = {n.id: n for view in views.values() for n in view.nodes if n.address.host in addresses}
     for line in lines.values():
         if desired.at(line.address) is None and not line.slots:

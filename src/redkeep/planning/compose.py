@@ -17,7 +17,7 @@ from redkeep.planning.hostfiles.gate import GateSettings, gate_acl_rules, gate_e
 from redkeep.planning.hostfiles.layout import Layout
 from redkeep.planning.identity import Identity
 from redkeep.planning.placing.addresses import AddressPlan, removed_host_addresses
-from redkeep.planning.placing.firewall import firewall
+from redkeep.planning.placing.firewall import nftables_rules
 from redkeep.planning.placing.membership import Membership
 from redkeep.planning.placing.placement import PlacedNode, Placement
 
@@ -119,15 +119,17 @@ def _host(inputs: ComposeInputs, name: str) -> DesiredHost:
     if not inputs.systemd:
         files.append(RemoteFile(layout.supervise, hook("supervise").encode(), 0o755))
     else:
-        files.append(RemoteFile(layout.sysctl, units.sysctl(inputs.somaxconn.get(name, 0)).encode(), 0o644))
+        files.append(
+            RemoteFile(layout.sysctl, units.sysctl_file(inputs.somaxconn.get(name, 0)).encode(), 0o644)
+        )
         files.append(RemoteFile(layout.tmpfiles, units.TMPFILES.encode(), 0o644))
-        files.append(RemoteFile(layout.logrotate, units.logrotate(layout).encode(), 0o644))
+        files.append(RemoteFile(layout.logrotate, units.logrotate_file(layout).encode(), 0o644))
     certificate = inputs.certificates.get(name) if inputs.tls else None
     if certificate:
         files.append(RemoteFile(layout.ca, certificate.ca, 0o644))
         files.append(RemoteFile(layout.certificate, certificate.certificate, 0o644))
         files.append(RemoteFile(layout.key, certificate.key, 0o400, layout.user or "root"))
-    rules = firewall(
+    rules = nftables_rules(
         inputs.spec,
         inputs.all_nodes,
         inputs.all_addresses,

@@ -180,7 +180,7 @@ def returned_hosts(
     return {name: facts for name, facts in hosts.items() if name in former and isinstance(facts, HostFacts)}
 
 
-def still_serving(
+def hosts_with_old_servers(
     former: Mapping[str, HostFacts],
     hosts: Mapping[str, HostFacts | Unreachable],
     confirmed: Collection[str] = (),
@@ -203,7 +203,7 @@ def former_members(records: Mapping[str, Identity], confirmed: Collection[str] =
     Redkeep stop the other servers, or adopt its passwords and CA. ``confirmed``: hosts whose removal the operator or
     the local records confirm. For these, one report is enough.
     """
-    reports = removed_by(records)
+    reports = removal_reports(records)
     return frozenset(
         name
         for name, hosts in reports.items()
@@ -211,7 +211,7 @@ def former_members(records: Mapping[str, Identity], confirmed: Collection[str] =
     )
 
 
-def removed_by(records: Mapping[str, Identity]) -> dict[str, list[str]]:
+def removal_reports(records: Mapping[str, Identity]) -> dict[str, list[str]]:
     """Returns host -> the hosts whose newer records list it as removed."""
     reports = {
         name: [

@@ -7,7 +7,7 @@ from redkeep.model.topology import Observed, Unreachable
 from redkeep.planning.clientlimit import close_connection_steps
 from redkeep.planning.cluster import cluster_steps
 from redkeep.planning.desired import Desired
-from redkeep.planning.provision import locked_out, provision_steps
+from redkeep.planning.provision import has_other_credentials, provision_steps
 from redkeep.planning.reconfigure import reconfigure_steps
 from redkeep.planning.removal import removal_steps
 from redkeep.planning.replication import monitoring_steps, replication_steps, sentinel_address_steps
@@ -22,7 +22,7 @@ def steps_left(desired: Desired, observed: Observed) -> tuple[Step, ...]:
     Raises ``RedkeepError`` if the deployment file asks for something that is refused.
     """
     answers = [*observed.hosts.values(), *observed.nodes.values()]
-    if any(isinstance(a, Unreachable) and not locked_out(a) for a in answers):
+    if any(isinstance(a, Unreachable) and not has_other_credentials(a) for a in answers):
         return ()
     return tuple(plan(desired, observed))
 

@@ -55,7 +55,7 @@ def provision_steps(
                 yield from _node_steps(desired, observed, node)
 
 
-def locked_out(view: Unreachable) -> bool:
+def has_other_credentials(view: Unreachable) -> bool:
     """Whether the server's passwords or CA differ from ours, after a manual change or a restore of its host."""
     refused = view.reason.startswith(("WRONGPASS", "NOAUTH", "ERR invalid password"))
     return refused or "CERTIFICATE_VERIFY_FAILED" in view.reason
@@ -67,22 +67,22 @@ def _node_steps(desired: Desired, observed: Observed, node: DesiredNode) -> Iter
     changed = changed_files(node.files, facts, desired.final.node(node.name).files if desired.final else ())
     if (new or changed) and not awaits_engine(desired, observed, node):
         yield node.step("files", "write-files", "the node is new" if new else _describe_update(changed))
-    if facts is None or not running(node, host, facts):
-        disabled = facts is not None and started(node, host, facts)
+    if facts is None or not _is_started_and_enabled(node, host, facts):
+        disabled = facts is not None and is_started(node, host, facts)
         why = "it would not start after a reboot" if disabled else "it is not running"
         # Sentinels start after the servers, so that they discover all of them immediately.
         yield node.step("monitor" if node.sentinel else "start", "start", why)
-    elif isinstance(view, Unreachable) and locked_out(view):
+    elif isinstance(view, Unreachable) and has_other_credentials(view):
         why = "it runs with old passwords or an old CA: its files are restored, and it is restarted"
         yield node.step("start", "start-anew", why)
 
 
-def running(node: DesiredNode, host: DesiredHost, facts: HostFacts) -> bool:
+def _is_started_and_enabled(node: DesiredNode, host: DesiredHost, facts: HostFacts) -> bool:
     """Whether the node is started and will start again after a reboot."""
-    return started(node, host, facts) and (not host.systemd or node.paths.unit in facts.enabled_units)
+    return is_started(node, host, facts) and (not host.systemd or node.paths.unit in facts.enabled_units)
 
 
-def started(node: DesiredNode, host: DesiredHost, facts: HostFacts) -> bool:
+def is_started(node: DesiredNode, host: DesiredHost, facts: HostFacts) -> bool:
     """Whether the node's process runs, even if its unit has since been masked or disabled."""
     if not host.systemd:
         return node.paths.folder in facts.services

@@ -24,7 +24,9 @@ def epoch_of(entry: SentinelEntry) -> int:
     return entry.config_epoch % 2**64
 
 
-def vote_faults(desired: Desired, views: Mapping[str, NodeView | Unreachable]) -> Iterator[tuple[str, str]]:
+def failover_conditions(
+    desired: Desired, views: Mapping[str, NodeView | Unreachable]
+) -> Iterator[tuple[str, str]]:
     """Yields each condition for a failover, with a text on the problem and its fix (empty if the condition holds)."""
     entries = desired.sentinel_entries(views).values()
     unknown = {a: None for e in entries for a in e.sentinels if desired.at(a) is None}

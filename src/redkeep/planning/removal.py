@@ -11,7 +11,7 @@ from collections.abc import Iterator, Mapping
 from redkeep.errors import RefusedError
 from redkeep.model.plan import Step
 from redkeep.model.topology import ClusterView, Observed, Unreachable
-from redkeep.planning.cluster import forget_step, lines_at, primaries_of, views_of
+from redkeep.planning.cluster import cluster_views, entries_for, forget_step, primaries_by_shard
 from redkeep.planning.desired import Desired, DesiredNode
 from redkeep.planning.provision import changed_files, is_removed
 from redkeep.planning.replication import current_primary
@@ -22,7 +22,7 @@ def removal_steps(desired: Desired, observed: Observed) -> Iterator[Step]:
     """Yields the steps that remove the leaving nodes, and the final steps of any membership change."""
     if (final := desired.final) is None:
         return
-    for name, successor in successors(desired, observed).items():
+    for name, successor in switchover_candidates(desired, observed).items():
         yield switchover_step(
             desired, name, successor.name, f"it is being removed, and {successor.name} stays"
         )
@@ -31,7 +31,7 @@ def removal_steps(desired: Desired, observed: Observed) -> Iterator[Step]:
             why = f"{'the Sentinel' if node.sentinel else 'the server'} is no longer wanted; its data is kept"
             yield Step("remove", "remove-node", node.host, node.name, why=why, destructive=True)
     if desired.spec.mode == "cluster":
-        yield from _forget_steps(desired, views_of(desired, observed))
+        yield from _forget_steps(desired, cluster_views(desired, observed))
     yield from _reset_steps(desired, observed)
     for host in desired.hosts.values():
         facts = observed.facts.get(host.name)
@@ -44,7 +44,7 @@ def removal_steps(desired: Desired, observed: Observed) -> Iterator[Step]:
             yield Step("tidy", "tidy", host.name, why=why)
 
 
-def successors(desired: Desired, observed: Observed) -> dict[str, DesiredNode]:
+def switchover_candidates(desired: Desired, observed: Observed) -> dict[str, DesiredNode]:
     """Returns leaving primary -> its successor, for shards that stay.
 
     Prefers a node with the same engine, since promoting a newer one needs approval; then the planned primary.
@@ -53,7 +53,7 @@ def successors(desired: Desired, observed: Observed) -> dict[str, DesiredNode]:
         return {}
     chosen = {}
     if desired.spec.mode == "cluster":
-        primaries = primaries_of(desired, views_of(desired, observed))
+        primaries = primaries_by_shard(desired, cluster_views(desired, observed))
     else:
         primaries = {0: current_primary(desired, observed).name}
     leaving = {n.name for n in desired.leaving}
@@ -78,7 +78,7 @@ def _forget_steps(desired: Desired, views: Mapping[str, ClusterView]) -> Iterato
         ids = {views[node.name].my_id} if node.name in views else set()
         for name, view in views.items():
             if name not in leaving:
-                ids |= {line.id for line in lines_at(node, view)}
+                ids |= {line.id for line in entries_for(node, view)}
         for node_id in sorted(ids - current):
             yield forget_step(node_id, "other nodes still list it", node.name)
 
@@ -113,9 +113,9 @@ def check_leaving_nodes(desired: Desired, observed: Observed) -> None:
                 error.next = f"bring it back. If it is lost for good, redkeep apply --lost {primary.host} promotes a replica"
             raise error
         return
-    views = views_of(desired, observed)
+    views = cluster_views(desired, observed)
     for node in unreachable:
-        lines = [line for v in views.values() for line in lines_at(node, v)]
+        lines = [line for v in views.values() for line in entries_for(node, v)]
         if any(line.slots for line in lines):
             failed = any("fail" in line.flags for line in lines)
             state = "but it is down and no replica has taken over yet" if failed else "and it serves them"

@@ -1,6 +1,6 @@
 """Computes hash slot moves from the current contents of the shards. Pure.
 
-    current = shards(desired, observed)
+    current = current_shards(desired, observed)
     moves = rebalance(current, weights={"sz-1:6379": 2.0})
     steps = move_steps(desired, moves, why="even shares")
 
@@ -20,7 +20,7 @@ from redkeep.model.plan import Plan, Step
 from redkeep.model.slots import SlotRange, in_ranges, to_ranges
 from redkeep.model.topology import ClusterView, Observed
 from redkeep.model.values import Value
-from redkeep.planning.cluster import views_of
+from redkeep.planning.cluster import cluster_views
 from redkeep.planning.desired import Desired, DesiredNode
 
 BalanceBy = Literal["slots", "keys", "memory"]
@@ -28,7 +28,7 @@ MoveMethod = Literal["atomic", "migrate"]
 
 #: Maximum seconds that clients of the source wait during an atomic change of owner (measured: 0.07 to 0.17 on Valkey
 #: 9.1, 0.05 on Redis 8.6).
-ATOMIC_PAUSE = 0.2
+ATOMIC_PAUSE_SECONDS = 0.2
 
 #: When balancing by keys or memory, which change constantly, a deviation below this fraction of a shard's share is
 #: ignored. (redis-cli also uses 2 %.)
@@ -75,7 +75,7 @@ class SlotMove(Value):
         return sum(r.size for r in self.slots)
 
 
-def shards(desired: Desired, observed: Observed) -> tuple[Shard, ...]:
+def current_shards(desired: Desired, observed: Observed) -> tuple[Shard, ...]:
     """Returns a shard for every reachable primary, with or without slots, in placement order."""
     return tuple(
         Shard(node.name, view.cluster.me.slots, view.keys, data_bytes(view.info))
@@ -195,7 +195,7 @@ def settle_steps(desired: Desired, observed: Observed, also: Iterable[int] = ())
 
     ``also``: slots with keys on a node that does not own them, which the Cluster views do not show.
     """
-    slots = sorted({*unsettled_slots(views_of(desired, observed)), *also})
+    slots = sorted({*unsettled_slots(cluster_views(desired, observed)), *also})
     if slots:
         count = f"{len(slots)} hash slots were" if len(slots) > 1 else "a hash slot was"
         why = f"{count} left in the middle of a move"
@@ -222,7 +222,7 @@ def unsettled_slots(views: Mapping[str, ClusterView]) -> tuple[int, ...]:
 
 def primary_of_node(name: str, desired: Desired, observed: Observed) -> DesiredNode | None:
     """Returns the primary of this node's shard, which may be the node itself, or ``None`` if unknown."""
-    views = views_of(desired, observed)
+    views = cluster_views(desired, observed)
     view = views.get(name)
     if view is None:
         return None
@@ -241,7 +241,7 @@ def move_method(observed: Observed, source: str, target: str, max_pause: float |
     several_databases = any(v and int(v.config.get("cluster-databases", "1")) > 1 for v in views)
     return (
         "atomic"
-        if supported and (max_pause is None or max_pause >= ATOMIC_PAUSE or several_databases)
+        if supported and (max_pause is None or max_pause >= ATOMIC_PAUSE_SECONDS or several_databases)
         else "migrate"
     )
 

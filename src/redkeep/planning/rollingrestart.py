@@ -14,8 +14,14 @@ from dataclasses import replace
 from redkeep.model.plan import Step
 from redkeep.model.topology import Observed
 from redkeep.planning.desired import Desired, DesiredNode
-from redkeep.planning.removal import successors
-from redkeep.planning.switchover import is_primary, obstacles, primaries_near, replicas_of, switchover_step
+from redkeep.planning.removal import switchover_candidates
+from redkeep.planning.switchover import (
+    count_nearby_primaries,
+    is_primary,
+    promotion_obstacles,
+    replicas_of,
+    switchover_step,
+)
 
 
 def rolling_restart(desired: Desired, observed: Observed, reasons: Mapping[str, str]) -> Iterator[Step]:
@@ -23,7 +29,7 @@ def rolling_restart(desired: Desired, observed: Observed, reasons: Mapping[str, 
     if not reasons:
         return
     current = [n for n in desired.servers if is_primary(observed, n)]
-    primaries = sorted((*current, *successors(desired, observed).values()), key=lambda n: n.shard)
+    primaries = sorted((*current, *switchover_candidates(desired, observed).values()), key=lambda n: n.shard)
     remaining = [n for n in desired.servers if n.name in reasons]
     final_primaries = {n.name: n for n in primaries}  # updated with each planned switchover
     for primary in primaries:
@@ -61,9 +67,11 @@ def _switchover(
     eligible = [
         n
         for n in replicas
-        if not any("must not" in o for o in obstacles(desired, observed, primary, n, one_way=True))
+        if not any("must not" in o for o in promotion_obstacles(desired, observed, primary, n, one_way=True))
     ]
-    successor = min(eligible or replicas, key=lambda n: (primaries_near(desired, n, other_primaries), n.name))
+    successor = min(
+        eligible or replicas, key=lambda n: (count_nearby_primaries(desired, n, other_primaries), n.name)
+    )
     step = switchover_step(desired, primary.name, successor.name, "switchover before the primary restarts")
     view = observed.views.get(primary.name)
     if view is not None and not view.engine.loads_from(successor.engine):

@@ -14,7 +14,7 @@ from redkeep.model.sizes import duration, human
 from redkeep.model.slots import SLOTS, even_shares
 from redkeep.model.topology import Observed
 from redkeep.model.values import Value
-from redkeep.planning.cluster import primaries_of, views_of
+from redkeep.planning.cluster import cluster_views, primaries_by_shard
 from redkeep.planning.desired import Desired
 from redkeep.planning.replication import current_primary
 from redkeep.planning.reshard import Shard, SlotMove, data_bytes, distribute, move_steps
@@ -61,9 +61,9 @@ def scaling_moves(desired: Desired, observed: Observed) -> tuple[SlotMove, ...]:
     if desired.spec.mode != "cluster" or not (desired.joining or _removed_shards(desired)):
         return ()
     shares = {number: share.size for number, share in enumerate(even_shares(desired.spec.shards))}
-    views = views_of(desired, observed)
+    views = cluster_views(desired, observed)
     current, wanted = [], {}
-    for number, name in sorted(primaries_of(desired, views).items()):
+    for number, name in sorted(primaries_by_shard(desired, views).items()):
         view = views.get(name)
         current.append(Shard(name, view.me.slots if view and view.me.is_primary else ()))
         wanted[name] = shares.get(number, 0)

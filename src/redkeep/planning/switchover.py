@@ -21,9 +21,9 @@ from redkeep.planning.placing.placement import majority
 #: No server listens at this address. A replica of this address accepts no writes, and keeps its data.
 NOWHERE = Address("127.0.0.1", 1)
 #: Maximum lag of a candidate in bytes: what it can catch up while writes are paused.
-LAG_LIMIT = 16 * 1024**2
+MAX_LAG_BYTES = 16 * 1024**2
 #: Maximum seconds since a candidate last heard from its primary, which pings every ten seconds.
-SILENCE_LIMIT = 15
+MAX_SILENCE_SECONDS = 15
 #: Lag is compared in units of this number of bytes, so that small differences do not count.
 _LAG_UNIT = 1024**2
 
@@ -95,7 +95,7 @@ def is_primary(observed: Observed, node: DesiredNode) -> bool:
     return view.cluster is None or bool(view.cluster.me.slots)
 
 
-def writable(desired: Desired, observed: Observed) -> bool:
+def is_writable(desired: Desired, observed: Observed) -> bool:
     """Whether applications can write all keys, according to the servers."""
     primaries = [v for _, v in desired.answering_servers(observed) if v.role == "primary"]
     if desired.spec.mode != "cluster":
@@ -169,7 +169,9 @@ def choose_candidate(
             f"no replica can take over from {primary.name}: {what}", where=shard, next="see redkeep status"
         )
     problems = {
-        n.name: list(obstacles(desired, observed, primary, n, named=to is not None, one_way=one_way))
+        n.name: list(
+            promotion_obstacles(desired, observed, primary, n, named=to is not None, one_way=one_way)
+        )
         for n in replicas
     }
     eligible = [n for n in replicas if not problems[n.name]]
@@ -184,12 +186,17 @@ def choose_candidate(
 
     def rank(replica: DesiredNode) -> tuple[int, tuple[int, int], int, str]:
         lag = observed.views[primary.name].offset - observed.views[replica.name].offset
-        return max(0, lag) // _LAG_UNIT, primaries_near(desired, replica, other_primaries), lag, replica.name
+        return (
+            max(0, lag) // _LAG_UNIT,
+            count_nearby_primaries(desired, replica, other_primaries),
+            lag,
+            replica.name,
+        )
 
     return min(eligible, key=rank)
 
 
-def obstacles(
+def promotion_obstacles(
     desired: Desired,
     observed: Observed,
     primary: DesiredNode,
@@ -215,11 +222,11 @@ def obstacles(
         yield "is still copying the data"
     elif not view.link_up:
         yield "has no link to the primary"
-    elif int(view.info.get("master_last_io_seconds_ago", "0")) > SILENCE_LIMIT:
+    elif int(view.info.get("master_last_io_seconds_ago", "0")) > MAX_SILENCE_SECONDS:
         yield f"has received nothing from the primary for {view.info['master_last_io_seconds_ago']} s"
     behind = primary_view.offset - view.offset
-    if behind > LAG_LIMIT:
-        yield f"is {behind / 1024**2:.0f} MiB behind (at most {LAG_LIMIT // 1024**2})"
+    if behind > MAX_LAG_BYTES:
+        yield f"is {behind / 1024**2:.0f} MiB behind (at most {MAX_LAG_BYTES // 1024**2})"
     priority = view.config.get("replica-priority") or view.info.get("slave_priority")
     if priority == "0" and (desired.spec.mode == "sentinel" or not named):
         yield "must not be promoted (replica-priority 0)"
@@ -254,7 +261,9 @@ def _shard_obstacles(desired: Desired, observed: Observed, primary: DesiredNode)
         yield f"{len(answering)} of {len(desired.sentinels)} Sentinels answer, which is not a majority"
 
 
-def primaries_near(desired: Desired, node: DesiredNode, primaries: Sequence[DesiredNode]) -> tuple[int, int]:
+def count_nearby_primaries(
+    desired: Desired, node: DesiredNode, primaries: Sequence[DesiredNode]
+) -> tuple[int, int]:
     """Returns the number of ``primaries`` on the node's host, and in its zone."""
     zones = desired.spec.zones
     on_host = sum(n.host == node.host for n in primaries)
@@ -309,7 +318,7 @@ def needs_new_approval(desired: Desired, observed: Observed, move: PrimaryChange
     return desired.spec.mode == "standalone" and not is_primary(observed, desired.node(move.replica))
 
 
-def suggestions(
+def primary_hints(
     desired: Desired, observed: Observed, unfinished: Sequence[PrimaryChange] = ()
 ) -> tuple[str, ...]:
     """Returns hints about a blocked or missing primary, interrupted switchovers, and unevenly spread primaries."""

@@ -12,7 +12,7 @@ from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import replace
 
 from redkeep.errors import RefusedError
-from redkeep.model.commands import allowed, commands_in
+from redkeep.model.commands import allowed_commands, commands_in
 from redkeep.model.deploymentfile.application import alternative_to
 from redkeep.model.deploymentfile.spec import Spec
 from redkeep.model.engine import Capability
@@ -20,7 +20,7 @@ from redkeep.model.plan import Step
 from redkeep.model.privateranges import is_loopback
 from redkeep.model.topology import HostFacts, NodeView, Observed, Role, Unreachable
 from redkeep.planning.desired import Desired, DesiredNode
-from redkeep.planning.hostfiles.acl import APP, acl_changes, open_to_all
+from redkeep.planning.hostfiles.acl import APP, acl_changes, needs_no_password
 from redkeep.planning.placing.membership import ObservedRole, StoredMembership
 from redkeep.planning.rollingrestart import rolling_restart
 from redkeep.planning.switchover import PrimaryChange, is_primary, switchover_step
@@ -171,7 +171,7 @@ def _obstacles(spec: Spec, node: DesiredNode, view: NodeView, supervisor: str) -
         if [e.name for e in view.monitored] != [spec.name]:
             names = ", ".join(e.name for e in view.monitored) or "nothing"
             yield f"it watches {names}, but the deployment file has `name: {spec.name}`"
-    elif open_to_all(APP, view.acl) != (spec.auth == "none"):
+    elif needs_no_password(APP, view.acl) != (spec.auth == "none"):
         yield "applications send no password: write `auth: none` and set the key `allow_from`, or set a password first"
     databases = int(node.settings.get("databases", "16"))
     used = [int(key[2:]) for key in view.info if key[:2] == "db" and key[2:].isdigit()]
@@ -210,8 +210,8 @@ def _refused_commands(desired: Desired, old: Iterable[tuple[DesiredNode, NodeVie
     denied = set()
     for _, view in old:
         used = {key.removeprefix("cmdstat_") for key in view.info if key.startswith("cmdstat_")}
-        rights = allowed(desired.spec.application.rules(view.engine), view.engine)
-        denied |= used & (allowed(["+@all"], view.engine) - rights)
+        rights = allowed_commands(desired.spec.application.rules(view.engine), view.engine)
+        denied |= used & (allowed_commands(["+@all"], view.engine) - rights)
     return {word for word in denied - _REDKEEP_COMMANDS if word.split("|")[0] not in _ADMIN_COMMANDS}
 
 
@@ -226,7 +226,7 @@ def _exposed_commands(desired: Desired, observed: Observed) -> dict[str, bool]:
         process, view = observed.adopted.get(node.name), observed.views.get(node.name)
         if process is None or view is None:
             continue
-        rights = allowed(application.rules(view.engine), view.engine)
+        rights = allowed_commands(application.rules(view.engine), view.engine)
         can_deny = view.engine.supports(Capability.ACL_SUBCOMMANDS)
         for line in (process.settings or {}).get("rename-command", ()):
             name = line.lower().partition(" ")[0]

@@ -14,26 +14,26 @@ from redkeep.planning.placing.placement import host_of
 NEARLY_FULL = 0.9
 
 
-class Pressure(NamedTuple):
+class WriteWarning(NamedTuple):
     """A warning for the user. ``refused``: writes are already refused."""
 
     refused: bool
     text: str
 
 
-def pressures(observed: Observed) -> Iterator[Pressure]:
+def write_warnings(observed: Observed) -> Iterator[WriteWarning]:
     for name, view in observed.views.items():
         if view.role == "primary":
-            yield from _server_pressures(name, view)
+            yield from _server_warnings(name, view)
     for host, facts in observed.facts.items():
         data = sum(v.memory for n, v in observed.views.items() if host_of(n) == host)
         if facts.disk_free < data:
             text = f"{host}: {human(facts.disk_free)} of disk are free, and a snapshot may need {human(data)}"
-            yield Pressure(False, text)
+            yield WriteWarning(False, text)
 
 
-def _server_pressures(name: str, view: NodeView) -> Iterator[Pressure]:
-    info, limit = view.info, limit_of(view)
+def _server_warnings(name: str, view: NodeView) -> Iterator[WriteWarning]:
+    info, limit = view.info, maxmemory_of(view)
     policy = info.get("maxmemory_policy", "noeviction")
     # volatile-* policies evict only keys with a TTL
     expiring = any(k[:2] == "db" and "expires=" in v and "expires=0" not in v for k, v in info.items())
@@ -42,7 +42,7 @@ def _server_pressures(name: str, view: NodeView) -> Iterator[Pressure]:
         full = view.memory >= limit
         state = "refuses writes: its memory is" if full else "soon refuses writes: its memory is nearly"
         used = f"{human(view.memory)} of {human(limit)}"
-        yield Pressure(
+        yield WriteWarning(
             full, f"{name} {state} full ({used}). Raise `maxmemory` in the file, then run redkeep apply"
         )
     saves = view.config.get("save", "") != ""
@@ -50,9 +50,11 @@ def _server_pressures(name: str, view: NodeView) -> Iterator[Pressure]:
     if info.get("aof_last_write_status") == "err" or (
         info.get("rdb_last_bgsave_status") == "err" and stops_on_error
     ):
-        yield Pressure(True, f"{name} refuses writes: it cannot save to its disk. For details: redkeep check")
+        yield WriteWarning(
+            True, f"{name} refuses writes: it cannot save to its disk. For details: redkeep check"
+        )
 
 
-def limit_of(view: NodeView) -> int:
+def maxmemory_of(view: NodeView) -> int:
     """``maxmemory`` in bytes; 0 without a limit."""
     return number(view.info.get("maxmemory"))

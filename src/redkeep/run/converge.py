@@ -9,7 +9,7 @@ from collections.abc import Awaitable, Callable, Mapping
 from typing import Any, Generic, TypeVar
 
 from redkeep.errors import StuckError
-from redkeep.model.events import Emit, StageStarted, Status, StepDone, StepStarted
+from redkeep.model.events import Emit, StageStarted, StepDone, StepStarted, StepStatus
 from redkeep.model.plan import Plan, Step
 from redkeep.model.values import Value
 from redkeep.run.journal import Journal
@@ -34,7 +34,7 @@ class Round(Generic[C], Value):
 
 class StepResult(Value):
     step: Step
-    status: Status
+    status: StepStatus
     seconds: float
 
     def as_json(self) -> dict[str, Any]:
@@ -69,7 +69,7 @@ async def converge(
                 raise
             record(step, "done", time.monotonic() - begun, None)
 
-    def record(step: Step, status: Status, seconds: float, error: BaseException | None) -> None:
+    def record(step: Step, status: StepStatus, seconds: float, error: BaseException | None) -> None:
         done.append(StepResult(step, status, seconds))
         journal.ended(step, status, seconds, error)
         emit(StepDone(step, seconds, status))

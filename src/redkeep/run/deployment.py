@@ -31,13 +31,13 @@ from redkeep.planning.identity import (
     stored_membership,
     without_old_servers,
 )
-from redkeep.planning.placing.addresses import AddressPlan, TlsDecision, addresses, decide_tls
+from redkeep.planning.placing.addresses import AddressPlan, TlsDecision, decide_tls, plan_addresses
 from redkeep.planning.placing.membership import Membership, ObservedRole, observed_roles, plan_membership
 from redkeep.planning.placing.networks import with_network_zones
 from redkeep.planning.placing.placement import Placement, host_of
 from redkeep.planning.provision import is_removed
 from redkeep.planning.replication import current_primary
-from redkeep.planning.switchover import writable
+from redkeep.planning.switchover import is_writable
 from redkeep.planning.takeover import existing_members
 from redkeep.planning.upgrade import retained_engines
 from redkeep.run import installers, members, oldnodes
@@ -327,7 +327,7 @@ class Deployment:
         If that fails while a host is unreachable, reports the unreachable host instead of an error in the deployment file.
         """
         try:
-            return addresses(self.spec, self._facts, self.expected_engine, stored_decisions(self._facts))
+            return plan_addresses(self.spec, self._facts, self.expected_engine, stored_decisions(self._facts))
         except SpecError as error:
             self._require_reachable(self._facts)
             error.where = f"{self.file}: {error.where}"
@@ -335,7 +335,7 @@ class Deployment:
 
     def require_all_hosts(self, state: State) -> None:
         """Raises ``HostUnreachable`` if any host of the deployment file is unreachable."""
-        can_write = writable(state.desired, state.observed)
+        can_write = is_writable(state.desired, state.observed)
         impact = "applications can write" if can_write else "applications probably cannot write"
         self._require_reachable(state.observed.hosts, impact)
 

@@ -6,7 +6,7 @@ from operator import attrgetter
 
 from redkeep.errors import RefusedError, SpecError
 from redkeep.model.topology import Unreachable
-from redkeep.planning.identity import check_identity, identities, removed_by
+from redkeep.planning.identity import check_identity, identities, removal_reports
 from redkeep.run.deployment import Deployment, State
 from redkeep.run.lock import require_unlocked
 from redkeep.run.unfinished import MIGRATE
@@ -56,7 +56,7 @@ def require_majority(deployment: Deployment, state: State, *, migrating: bool = 
     if newest is None:
         return
     # records of hosts whose removal is certain are already excluded
-    for name, others in removed_by(records).items():
+    for name, others in removal_reports(records).items():
         raise RefusedError(
             f"hosts disagree about {name}: {' and '.join(others)} has recorded that it was removed from the deployment",
             where=f"{deployment.layout.identity} on these hosts",

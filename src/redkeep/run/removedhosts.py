@@ -14,7 +14,7 @@ from redkeep.hosts.base import Host
 from redkeep.hosts.facts import FactsQuery, gather_facts
 from redkeep.hosts.sessions import Sessions, connect_removed
 from redkeep.model.topology import HostFacts
-from redkeep.planning.identity import still_serving
+from redkeep.planning.identity import hosts_with_old_servers
 from redkeep.run import members
 from redkeep.run.deployment import Deployment, State
 

@@ -21,7 +21,7 @@ from redkeep.model.slots import SLOTS, SlotRange, key_slot
 from redkeep.model.topology import NodeView, Observed, Unreachable
 from redkeep.model.values import Value
 from redkeep.planning.desired import Desired, DesiredNode
-from redkeep.planning.quorum import vote_faults
+from redkeep.planning.quorum import failover_conditions
 from redkeep.planning.switchover import is_primary
 from redkeep.run.deployment import Deployment, State
 from redkeep.wire.client import Client
@@ -116,7 +116,7 @@ def _check_sentinels(desired: Desired, reachable: dict[str, NodeView]) -> Iterat
     yield Check(
         "every Sentinel knows all replicas", all(len(e.replicas) >= replicas for e in entries.values())
     )
-    for title, fault in vote_faults(desired, reachable):
+    for title, fault in failover_conditions(desired, reachable):
         yield Check(title, not fault, fault)
 
 

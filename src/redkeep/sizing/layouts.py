@@ -10,8 +10,8 @@ from collections.abc import Sequence
 
 from redkeep.model.deploymentfile.spec import Mode
 from redkeep.model.values import Value
-from redkeep.planning.hostfiles.redisconf import BACKLOG
-from redkeep.planning.placing.preflight import LEAST_DISK, MEMORY_SHARE
+from redkeep.planning.hostfiles.redisconf import BACKLOG_BYTES
+from redkeep.planning.placing.preflight import MEMORY_SHARE, MIN_DISK_BYTES
 from redkeep.sizing.catalogue import HostType
 from redkeep.sizing.measuring import MemoryModel
 
@@ -94,7 +94,7 @@ class HostLayout(Value):
     @property
     def disk(self) -> int:
         """Bytes of disk that one host needs when its memory is full: for each server, an old and a new snapshot."""
-        return LEAST_DISK + 2 * self.maxmemory * (2 if self.mode == "cluster" else 1)
+        return MIN_DISK_BYTES + 2 * self.maxmemory * (2 if self.mode == "cluster" else 1)
 
     @property
     def price(self) -> float | None:
@@ -167,7 +167,7 @@ def _layout(demand: Demand, type_: HostType, mode: Mode, hosts: int) -> HostLayo
     copied_share = 1 - math.exp(-2 * 4096 * writes / SNAPSHOT_RATE)
     # The primary buffers all writes during a full synchronization.
     buffered_writes = writes * (demand.value_bytes + _PROTOCOL_BYTES) * data / SNAPSHOT_RATE
-    replication_bytes = round(BACKLOG + buffered_writes) if replicas else 0
+    replication_bytes = round(BACKLOG_BYTES + buffered_writes) if replicas else 0
     settings = {}
     if replicas and buffered_writes > _SOFT_BUFFER:
         buffer_mib = max(_HARD_BUFFER, round(2 * buffered_writes)) // _MIB

@@ -11,18 +11,18 @@ from typing import Any
 from redkeep.errors import HostError, RefusedError
 from redkeep.hosts.sessions import Sessions
 from redkeep.model.deploymentfile.spec import Spec
-from redkeep.model.events import Approval, Approve, Emit, Kind, Note, confirm, question, these_steps
+from redkeep.model.events import Approval, ApprovalKind, Approve, Emit, Note, confirm, question, these_steps
 from redkeep.model.plan import Plan
 from redkeep.model.topology import Unreachable
 from redkeep.model.values import Value
-from redkeep.planning.capacity import evictions, memory_overflows
+from redkeep.planning.capacity import eviction_risk, memory_overflows
 from redkeep.planning.cluster import forget_rejoined
 from redkeep.planning.placing.survival import placement_risk
 from redkeep.planning.placing.unsafesettings import (
     check_firewall,
     check_passwordless,
-    one_way_failover,
-    vulnerable_engine,
+    one_way_failover_risk,
+    vulnerability_risk,
 )
 from redkeep.planning.planner import plan as whole_plan
 from redkeep.planning.switchover import replica_to_promote
@@ -283,7 +283,7 @@ async def _converge(
             check_upgrade(state.desired, state.observed)
         serving = {n.host for n in state.desired.servers}
         engines = {host: i.engine for host, i in state.installed.items() if host in serving}
-        if after in ("", "engine") and (risk := one_way_failover(engines)):
+        if after in ("", "engine") and (risk := one_way_failover_risk(engines)):
             await confirm_risk(approve, risk, deployment.spec)
         passwords = {"sentinel": deployment.secrets.sentinel}
         context = Context(
@@ -390,8 +390,8 @@ async def _confirm_plan(
     check_passwordless(spec, state.addresses)
     for risk in (
         placement_risk(spec, deployment.placement),
-        vulnerable_engine(spec, deployment.expected_engine, tls=state.tls.on),
-        evictions(memory_overflows(state.desired, state.observed)),
+        vulnerability_risk(spec, deployment.expected_engine, tls=state.tls.on),
+        eviction_risk(memory_overflows(state.desired, state.observed)),
     ):
         if risk:
             await confirm_risk(approve, risk, spec)
@@ -411,7 +411,7 @@ async def _confirm_plan(
     await confirm(approve, approval, where=str(deployment.file), next="to see the plan again: redkeep plan")
 
 
-async def confirm_risk(approve: Approve, risk: RefusedError, spec: Spec, kind: Kind = "risk") -> None:
+async def confirm_risk(approve: Approve, risk: RefusedError, spec: Spec, kind: ApprovalKind = "risk") -> None:
     """Raises ``risk`` if it is not accepted."""
     hint = "write accept_risk: true into the deployment file to accept this risk"
     if not spec.accept_risk and not await approve(Approval(kind, "continue anyway?", str(risk), hint)):

@@ -15,18 +15,18 @@ from redkeep.model.plan import Plan
 from redkeep.model.topology import Role, Unreachable
 from redkeep.model.values import Value
 from redkeep.planning.applicationchanges import application_changes
-from redkeep.planning.capacity import check_room, evictions, memory_overflows
+from redkeep.planning.capacity import check_keys_fit, eviction_risk, memory_overflows
 from redkeep.planning.hostfiles.acl import publishing_note
 from redkeep.planning.identity import check_identity, identities, stored_membership
 from redkeep.planning.placing.firewall import InboundRule, open_ports_warning, security_group_rules
 from redkeep.planning.placing.networks import with_network_zones
 from redkeep.planning.placing.placement import unused_hosts
-from redkeep.planning.placing.survival import Survival, placement_risk, survives
+from redkeep.planning.placing.survival import Survival, failure_outcomes, placement_risk
 from redkeep.planning.placing.unsafesettings import check_firewall, check_passwordless
 from redkeep.planning.planner import plan as whole_plan
 from redkeep.planning.removal import check_leaving_nodes, unreachable_host_notes
 from redkeep.planning.scaling import TransferSize, sync_size, total_move_size
-from redkeep.planning.switchover import suggestions
+from redkeep.planning.switchover import primary_hints
 from redkeep.planning.takeover import check_takeover
 from redkeep.planning.upgrade import suggested_restarts
 from redkeep.run.deployment import Deployment, State
@@ -130,7 +130,7 @@ def plan_report(deployment: Deployment, state: State, removed_hosts: Sequence[st
     return PlanReport(
         spec=spec,
         plan=steps,
-        survives=survives(with_network_zones(spec, observed.hosts), deployment.placement, roles),
+        survives=failure_outcomes(with_network_zones(spec, observed.hosts), deployment.placement, roles),
         rules=security_group_rules(spec, deployment.placement, state.addresses),
         address_reason=state.addresses.why,
         tls=f"{'on' if state.tls.on else 'off'}: {state.tls.why}",
@@ -139,7 +139,7 @@ def plan_report(deployment: Deployment, state: State, removed_hosts: Sequence[st
         notes=tuple(filter(None, _notes(deployment, state, steps, old_servers, existing=existing))),
         suggestions=(
             *filter(None, [state.addresses.suggestion]),
-            *suggestions(desired, observed, switchovers),
+            *primary_hints(desired, observed, switchovers),
             *unfinished_lines(deployment.unfinished, observed),
             *suggested_restarts(desired, observed),
         ),
@@ -195,7 +195,7 @@ def _notes(
             )
             break
     yield unused_hosts(with_network_zones(spec, observed.hosts), deployment.placement)
-    if evicted := evictions(memory_overflows(state.desired, observed)):
+    if evicted := eviction_risk(memory_overflows(state.desired, observed)):
         yield evicted.what
     yield engine.warning()
     if spec.mode == "sentinel":
@@ -221,7 +221,9 @@ def check_applicable(deployment: Deployment, state: State) -> None:
     check_identity(state.desired, state.observed, state.identity)
     check_leaving_nodes(state.desired, state.observed)
     instead = "add more shards" if state.desired.spec.mode == "cluster" else "undo the edit"
-    check_room(memory_overflows(state.desired, state.observed), where=str(deployment.file), instead=instead)
+    check_keys_fit(
+        memory_overflows(state.desired, state.observed), where=str(deployment.file), instead=instead
+    )
 
 
 def _roles(state: State, plan: Plan) -> dict[str, Role]:

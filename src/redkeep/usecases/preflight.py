@@ -14,7 +14,7 @@ from redkeep.model.plan import Plan
 from redkeep.observe.reachability import probe
 from redkeep.planning.placing.preflight import memory_findings, preflight
 from redkeep.planning.placing.probes import wanted_probes
-from redkeep.planning.provision import started
+from redkeep.planning.provision import is_started
 from redkeep.run.deployment import Deployment, State
 from redkeep.run.installers.installation import is_requested
 
@@ -28,7 +28,7 @@ async def run_preflight(deployment: Deployment, state: State, plan: Plan) -> lis
     """Returns the problems that affect the plan. If the plan starts no new process, checks only memory."""
     hosts, facts = state.desired.hosts, state.observed.facts
     already_running = {
-        n.name for n in state.desired.nodes if n.host in facts and started(n, hosts[n.host], facts[n.host])
+        n.name for n in state.desired.nodes if n.host in facts and is_started(n, hosts[n.host], facts[n.host])
     }
     starting = {s.node for s in plan if s.action == "start"} - already_running
     if not starting:

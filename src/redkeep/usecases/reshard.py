@@ -18,8 +18,8 @@ from redkeep.model.slots import SLOTS, in_ranges, ranges_text
 from redkeep.model.topology import Observed
 from redkeep.model.values import Value
 from redkeep.planning import reshard as planning
-from redkeep.planning.capacity import check_room, evictions, memory_overflows
-from redkeep.planning.cluster import views_of
+from redkeep.planning.capacity import check_keys_fit, eviction_risk, memory_overflows
+from redkeep.planning.cluster import cluster_views
 from redkeep.planning.desired import Desired
 from redkeep.planning.reshard import (
     BalanceBy,
@@ -311,7 +311,7 @@ async def _preview(
         size = shard.memory * keys / max(shard.keys, 1)
         method = planning.move_method(state.observed, move.source, move.target, request.max_pause)
         estimates.append(MoveEstimate(move, keys, size, method))
-    open_slots = {*unsettled_slots(views_of(state.desired, state.observed)), *stray}
+    open_slots = {*unsettled_slots(cluster_views(state.desired, state.observed)), *stray}
     return ReshardPreview(deployment.spec.name, goal.request, tuple(estimates), len(open_slots), resumed)
 
 
@@ -320,8 +320,8 @@ async def _check_memory(preview: ReshardPreview, state: State, spec: Spec, appro
     moves = ((estimate.move, estimate.keys, estimate.size) for estimate in preview.estimates)
     shortages = memory_overflows(state.desired, state.observed, moves)
     instead = "choose another target or fewer slots (--abandon cancels this request)"
-    check_room(shortages, where=f"redkeep reshard {preview.request}", instead=instead)
-    if risk := evictions(shortages):
+    check_keys_fit(shortages, where=f"redkeep reshard {preview.request}", instead=instead)
+    if risk := eviction_risk(shortages):
         await confirm_risk(approve, risk, spec)
 
 
@@ -346,7 +346,7 @@ async def _wait_until_healthy(deployment: Deployment, emit: Emit) -> State:
 
 def _why_slots_cannot_move(desired: Desired, observed: Observed) -> tuple[str, str] | None:
     """Returns (what, where) if no slot can be moved now, else ``None``."""
-    views = views_of(desired, observed)
+    views = cluster_views(desired, observed)
     unreachable = ", ".join(n for n in observed.nodes if n not in observed.views)
     if not views:
         return "no server answers", unreachable

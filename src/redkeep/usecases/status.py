@@ -20,10 +20,10 @@ from redkeep.planning.clientlimit import describe_top_client, full_servers
 from redkeep.planning.desired import Desired, DesiredNode
 from redkeep.planning.identity import check_owner
 from redkeep.planning.planner import steps_left
-from redkeep.planning.quorum import vote_faults
+from redkeep.planning.quorum import failover_conditions
 from redkeep.planning.reshard import primary_of_node
-from redkeep.planning.switchover import suggestions, writable
-from redkeep.planning.writewarnings import limit_of, pressures
+from redkeep.planning.switchover import is_writable, primary_hints
+from redkeep.planning.writewarnings import maxmemory_of, write_warnings
 from redkeep.run.backuptimes import backup_times
 from redkeep.run.deployment import State
 from redkeep.run.lock import lock_holder
@@ -74,7 +74,7 @@ class NodeStatus(Value):
             primary or (str(view.primary) if view.primary else None),
             view.cluster.me.slot_count if view.cluster else None,
             view.memory,
-            limit_of(view),
+            maxmemory_of(view),
             "up" if view.link_up else "syncing" if view.syncing else "down",
             max(0, primary_view.offset - view.offset) if primary_view else None,
             str(view.engine),
@@ -116,7 +116,9 @@ async def status(spec: Spec, file: Path, *, approve: Approve) -> Status:
         # A migration can change the layout on purpose. Then differences from the file are expected.
         reshaped = migration is not None and migration.reshaped
         problems = [*second_primary(spec, observed), *problems_of(observed)]
-        problems += [fault for _, fault in vote_faults(desired, observed.nodes) if fault and not reshaped]
+        problems += [
+            fault for _, fault in failover_conditions(desired, observed.nodes) if fault and not reshaped
+        ]
         problems += [
             f"{host} is not in the deployment file any more, and its old servers run: redkeep apply stops them"
             for host in await removed.with_old_servers(state)
@@ -130,9 +132,9 @@ async def status(spec: Spec, file: Path, *, approve: Approve) -> Status:
         elif pending and not problems:  # otherwise the problems explain the steps
             problems.append(f"the deployment differs from its file: redkeep apply ({pending})")
         if not reshaped:
-            advice += suggestions(desired, observed, deployment.unfinished.switchover)
+            advice += primary_hints(desired, observed, deployment.unfinished.switchover)
         advice += unfinished_lines(deployment.unfinished, observed)
-        health = "down" if any(p.refused for p in pressures(observed)) else _health(desired, observed)
+        health = "down" if any(p.refused for p in write_warnings(observed)) else _health(desired, observed)
         if migration and reshaped and len(observed.views) == len(nodes):
             health = "migrating" if migration.healthy else "down"
         elif migration and health == "ok":
@@ -157,7 +159,7 @@ def second_primary(spec: Spec, observed: Observed) -> Iterator[str]:
 
 def problems_of(observed: Observed) -> Iterator[str]:
     """Yields problems that can stop writes or applications even if the deployment matches its file."""
-    yield from (p.text for p in pressures(observed))
+    yield from (p.text for p in write_warnings(observed))
     yield from _expiring_certificates(observed)
     for name, view in full_servers(observed.nodes):
         yield f"{name} accepts no new client: {describe_top_client(view)}; redkeep apply closes these connections"
@@ -202,7 +204,7 @@ def _node(node: DesiredNode, desired: Desired, observed: Observed) -> NodeStatus
 
 def _health(desired: Desired, observed: Observed) -> Health:
     """``down``: some keys cannot be written. ``degraded``: writes work, but a node or a replication link is missing."""
-    if not writable(desired, observed):
+    if not is_writable(desired, observed):
         return "down"
     views = [v for n in desired.all_servers if (v := observed.views.get(n.name))]
     linked = all((v := observed.views.get(n.name)) and v.link_up for n in desired.nodes)

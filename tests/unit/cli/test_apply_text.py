@@ -12,7 +12,7 @@ from redkeep.cli.terminal import event_line
 from redkeep.model.events import StageStarted
 from redkeep.model.plan import Step
 from redkeep.model.topology import Address
-from redkeep.planning.writewarnings import pressures
+from redkeep.planning.writewarnings import write_warnings
 from redkeep.usecases.apply import ApplyResult
 from redkeep.usecases.status import problems_of
 from redkeep.usecases.url import Endpoint
@@ -25,7 +25,7 @@ def test_apply_reports_a_full_disk_like_status() -> None:
     )
     assert list(problems_of(healthy)) == []
     problems = tuple(problems_of(full))
-    assert problems == tuple(p.text for p in pressures(full)) != ()
+    assert problems == tuple(p.text for p in write_warnings(full)) != ()
     endpoint = Endpoint("h1:6379", "server", Address("10.0.0.1", 6379))
     output = _text(ApplyResult(False, 1.0, (), (), (endpoint,), problems=problems), "shop")
     assert "has problems:" in output

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from redkeep.errors import SpecError, UsageError
-from redkeep.model.commands import allowed
+from redkeep.model.commands import allowed_commands
 from redkeep.model.deploymentfile.application import Application
 from redkeep.model.deploymentfile.load import load
 from redkeep.model.engine import Engine, Version
@@ -60,14 +60,14 @@ def test_invalid_rules_are_refused_with_a_hint(text: str, what: str, next: str) 
 def test_dangerous_commands_cannot_be_allowed(harmful: str) -> None:
     with pytest.raises(SpecError, match="refused"):
         parse_application(f'allow: ["{harmful}"]')
-    assert harmful not in allowed(Application().rules(VALKEY_91), VALKEY_91)
+    assert harmful not in allowed_commands(Application().rules(VALKEY_91), VALKEY_91)
 
 
 def test_more_specific_rule_wins() -> None:
     application = parse_application(
         'deny: [client, "@scripting", slowlog], allow: ["CLIENT KILL", eval, "slowlog|get"]'
     )
-    permitted = allowed(application.rules(REDIS_70), REDIS_70)
+    permitted = allowed_commands(application.rules(REDIS_70), REDIS_70)
     assert {"client|kill", "eval", "slowlog|get", "flushdb"} <= permitted
     assert not {"client|list", "evalsha", "slowlog|len"} & permitted
 

@@ -40,7 +40,7 @@ from redkeep.planning.hostfiles.acl import Secrets
 from redkeep.planning.hostfiles.layout import Layout
 from redkeep.planning.hostfiles.redisconf import creation_settings, sentinel_settings
 from redkeep.planning.identity import Identity, merge_identities
-from redkeep.planning.placing.addresses import addresses, decide_tls
+from redkeep.planning.placing.addresses import decide_tls, plan_addresses
 from redkeep.planning.placing.membership import Membership, ObservedRole, StoredMembership, plan_membership
 from redkeep.planning.placing.placement import Placement, place
 from redkeep.planning.replication import current_primary
@@ -229,7 +229,7 @@ def _compose_inputs(
     }
     engines = [i.engine for i in installed.values()]
     expected = min(engines, key=lambda e: e.version) if engines else _expected_engine(setup)
-    plan = addresses(spec, None, expected)
+    plan = plan_addresses(spec, None, expected)
     tls = decide_tls(spec, plan, expected).on
     return ComposeInputs(
         spec=spec,

@@ -16,8 +16,8 @@ from redkeep.planning.placing.addresses import (
     AddressMode,
     AddressPlan,
     NetworkDecisions,
-    addresses,
     decide_tls,
+    plan_addresses,
 )
 
 REDIS = Engine("redis", Version(7, 0, 15))
@@ -151,7 +151,7 @@ def test_announced_addresses_of_each_kind_of_network(
     client_announce: str,
     public_traffic: list[str],
 ) -> None:
-    plan = addresses(spec_of(hosts, mode, clients=clients), None, engine)
+    plan = plan_addresses(spec_of(hosts, mode, clients=clients), None, engine)
     assert (plan.address_mode, plan["h1"].announce, plan["h1"].client_announce) == (
         address_mode,
         announce,
@@ -171,24 +171,24 @@ def stored(plan: AddressPlan, clients: str, *, tls: bool = True) -> NetworkDecis
 
 def test_decisions_are_kept_when_hosts_fail_leave_or_join() -> None:
     spec = spec_of(TWO_NETWORKS, "sentinel")
-    before = stored(addresses(spec, None, REDIS), "private")
+    before = stored(plan_addresses(spec, None, REDIS), "private")
     facts: dict[str, HostFacts | Unreachable] = {f"h{i}": facts_of(f"10.0.0.{i}") for i in (1, 2, 4)}
     facts["h3"] = Unreachable("timeout")
     public_only = tuple({"name": h["name"], "public": h["public"]} for h in (*TWO_NETWORKS, host(4)))
     for hosts in (TWO_NETWORKS, public_only[:3], public_only[:2], (*public_only[:2], public_only[3])):
         later = spec_of(hosts, "sentinel")
-        plan = addresses(later, facts, REDIS, before)
+        plan = plan_addresses(later, facts, REDIS, before)
         assert [entry.announce for entry in plan.hosts.values()] == [h["public"] for h in hosts]
         assert decide_tls(later, plan, REDIS, before).on
     assert "remove the key `public`" in plan.suggestion
     private = tuple({k: v for k, v in h.items() if k != "public"} for h in TWO_NETWORKS[:2])
-    assert addresses(spec_of(private, "sentinel"), facts, REDIS, before).address_mode == "private"
+    assert plan_addresses(spec_of(private, "sentinel"), facts, REDIS, before).address_mode == "private"
 
 
 def test_host_in_another_network_changes_addresses_and_not_tls() -> None:
-    before = stored(addresses(spec_of(ONE_NETWORK[:2], "sentinel"), None, REDIS), "private", tls=False)
+    before = stored(plan_addresses(spec_of(ONE_NETWORK[:2], "sentinel"), None, REDIS), "private", tls=False)
     later = spec_of(TWO_NETWORKS, "sentinel")
-    plan = addresses(later, None, REDIS, before)
+    plan = plan_addresses(later, None, REDIS, before)
     assert plan.address_mode == "public"
     assert decide_tls(later, plan, REDIS, before).on, (
         "TLS must be on, so that apply refuses the change until the file says tls: false"
@@ -196,20 +196,20 @@ def test_host_in_another_network_changes_addresses_and_not_tls() -> None:
 
 
 def test_a_new_host_without_a_public_address_makes_all_announce_private_ones() -> None:
-    before = stored(addresses(spec_of(TWO_NETWORKS, "sentinel"), None, REDIS), "private")
+    before = stored(plan_addresses(spec_of(TWO_NETWORKS, "sentinel"), None, REDIS), "private")
     hosts = ({"name": "h1"}, {"name": "h2"}, {"name": "h4"})
     facts = {f"h{i}": facts_of(f"10.0.0.{i}", f"203.0.113.{i}", outgoing=f"10.0.0.{i}") for i in (1, 2)}
     facts["h4"] = facts_of("10.0.0.4", outgoing="10.0.0.4")
-    assert addresses(spec_of(hosts[:2], "sentinel"), facts, REDIS, before).address_mode == "public"
-    assert addresses(spec_of(hosts, "sentinel"), facts, REDIS, before).address_mode == "private"
+    assert plan_addresses(spec_of(hosts[:2], "sentinel"), facts, REDIS, before).address_mode == "public"
+    assert plan_addresses(spec_of(hosts, "sentinel"), facts, REDIS, before).address_mode == "private"
 
 
 def test_a_host_that_gets_another_address_keeps_the_one_it_announces() -> None:
     spec = spec_of(({"name": "h1"},), "standalone")
-    first = addresses(spec, {"h1": facts_of("10.0.0.7", outgoing="10.0.0.7")})
+    first = plan_addresses(spec, {"h1": facts_of("10.0.0.7", outgoing="10.0.0.7")})
     two_addresses = facts_of("10.0.0.7", "10.9.0.7", outgoing="10.9.0.7")
     assert (
-        addresses(spec, {"h1": two_addresses}, None, stored(first, "private", tls=False))["h1"].announce
+        plan_addresses(spec, {"h1": two_addresses}, None, stored(first, "private", tls=False))["h1"].announce
         == "10.0.0.7"
     )
 
@@ -217,37 +217,37 @@ def test_a_host_that_gets_another_address_keeps_the_one_it_announces() -> None:
 def test_a_cluster_keeps_public_addresses_when_its_engine_changes() -> None:
     """Redis 7.0 would give clients the private address of a Valkey node that has a separate client address."""
     spec = spec_of(ONE_NETWORK, clients="public")
-    before = addresses(spec, None, REDIS)
-    kept = addresses(spec, None, VALKEY, stored(before, "public"))
+    before = plan_addresses(spec, None, REDIS)
+    kept = plan_addresses(spec, None, VALKEY, stored(before, "public"))
     assert kept.hosts == before.hosts
     assert "unchanged since the first apply" in kept.why
-    separate = addresses(spec, None, VALKEY)
-    again = addresses(spec, None, VALKEY, stored(separate, "public"))
+    separate = plan_addresses(spec, None, VALKEY)
+    again = plan_addresses(spec, None, VALKEY, stored(separate, "public"))
     assert (separate.address_mode, again) == ("client-address", separate)
 
 
 def test_plan_explains_the_announced_address() -> None:
-    assert "NAT (hairpin)" in addresses(spec_of(ONE_NETWORK, clients="public"), None, REDIS).why
+    assert "NAT (hairpin)" in plan_addresses(spec_of(ONE_NETWORK, clients="public"), None, REDIS).why
     assert (
         "redis 7.0.15 has no separate address"
-        in addresses(spec_of(ONE_NETWORK, clients="public"), None, REDIS).why
+        in plan_addresses(spec_of(ONE_NETWORK, clients="public"), None, REDIS).why
     )
-    inside = addresses(spec_of(TWO_NETWORKS, "sentinel"), None, REDIS).why
+    inside = plan_addresses(spec_of(TWO_NETWORKS, "sentinel"), None, REDIS).why
     assert "because the hosts are in 2 networks" in inside
     assert "hosts within aliyun reach each other" in inside
-    assert "hairpin" not in addresses(spec_of((host(1), host(2, "b", 1)), "standalone", replicas=1)).why
+    assert "hairpin" not in plan_addresses(spec_of((host(1), host(2, "b", 1)), "standalone", replicas=1)).why
 
 
 def test_this_machine_announces_loopback() -> None:
     spec = Spec.model_validate({"mode": "cluster", "hosts": ("local",)})
-    plan = addresses(spec, {"local": facts_of("192.168.1.5", outgoing="192.168.1.5")}, VALKEY)
+    plan = plan_addresses(spec, {"local": facts_of("192.168.1.5", outgoing="192.168.1.5")}, VALKEY)
     assert plan["local"].announce == "127.0.0.1"
     assert plan["local"].bind == ("127.0.0.1",)
     assert not plan.public_traffic
 
 
 def test_this_machine_announces_its_private_address_if_it_has_one() -> None:
-    plan = addresses(spec_of(({"name": "here", "ssh": "local", "private": "10.0.0.5"},), "standalone"))
+    plan = plan_addresses(spec_of(({"name": "here", "ssh": "local", "private": "10.0.0.5"},), "standalone"))
     assert plan["here"].announce == "10.0.0.5"
 
 
@@ -265,7 +265,7 @@ def test_this_machine_announces_its_private_address_if_it_has_one() -> None:
     ],
 )
 def test_the_private_address_is_found_on_the_host(facts: HostFacts, private: str) -> None:
-    plan = addresses(spec_of(({"name": "h1"},), "standalone"), {"h1": facts})
+    plan = plan_addresses(spec_of(({"name": "h1"},), "standalone"), {"h1": facts})
     assert plan["h1"].announce == private
     assert plan["h1"].bind[0] == private
     assert len(plan.notes) == 1
@@ -273,14 +273,14 @@ def test_the_private_address_is_found_on_the_host(facts: HostFacts, private: str
 
 
 def test_address_of_an_unreachable_host_is_unknown() -> None:
-    plan = addresses(spec_of(({"name": "h1"},), "standalone"), {"h1": Unreachable("timeout")})
+    plan = plan_addresses(spec_of(({"name": "h1"},), "standalone"), {"h1": Unreachable("timeout")})
     assert plan["h1"].announce == ""
 
 
 @pytest.mark.parametrize("facts", [{}, {"h1": facts_of("172.17.0.1", "127.0.0.1")}])
 def test_unknown_address_must_be_in_the_file(facts: dict[str, HostFacts | Unreachable]) -> None:
     with pytest.raises(SpecError) as caught:
-        addresses(spec_of(({"name": "h1"},), "standalone"), facts)
+        plan_addresses(spec_of(({"name": "h1"},), "standalone"), facts)
     assert str(caught.value).split("\n") == [
         "the private address of h1 could not be found on the host",
         "hosts: h1",
@@ -291,7 +291,7 @@ def test_unknown_address_must_be_in_the_file(facts: dict[str, HostFacts | Unreac
 def test_an_address_that_the_host_does_not_have_is_refused() -> None:
     spec = spec_of(({"name": "h1", "private": "10.0.0.9"},), "standalone")
     with pytest.raises(SpecError, match=r"10\.0\.0\.9 is not an address of h1"):
-        addresses(spec, {"h1": facts_of("10.0.0.7", outgoing="10.0.0.7")})
+        plan_addresses(spec, {"h1": facts_of("10.0.0.7", outgoing="10.0.0.7")})
 
 
 def test_several_networks_need_public_addresses() -> None:
@@ -299,7 +299,7 @@ def test_several_networks_need_public_addresses() -> None:
     with pytest.raises(
         SpecError, match="no public address is known for h2, and the other hosts use public addresses"
     ) as caught:
-        addresses(spec_of(hosts, "standalone", replicas=1))
+        plan_addresses(spec_of(hosts, "standalone", replicas=1))
     assert "`network`" in caught.value.next
     assert "bastion.example" in caught.value.next
 
@@ -307,27 +307,27 @@ def test_several_networks_need_public_addresses() -> None:
 def test_networks_without_a_name_come_from_the_discovered_address() -> None:
     spec = spec_of(({"name": "a"}, {"name": "b"}), "standalone", replicas=1)
     near = {"a": facts_of("10.1.0.1", outgoing="10.1.0.1"), "b": facts_of("10.1.7.1", outgoing="10.1.7.1")}
-    assert addresses(spec, near).address_mode == "private"
+    assert plan_addresses(spec, near).address_mode == "private"
     with pytest.raises(SpecError, match="no public address is known for a, b,"):
-        addresses(spec, near | {"b": facts_of("10.2.0.1", outgoing="10.2.0.1")})
+        plan_addresses(spec, near | {"b": facts_of("10.2.0.1", outgoing="10.2.0.1")})
 
 
 def test_a_public_address_on_an_interface_is_bound() -> None:
     """The host has one interface per network. Outgoing traffic uses the interface of the default route."""
     facts = {f"h{i}": facts_of(f"203.0.113.{i}", f"10.0.0.{i}", outgoing=f"203.0.113.{i}") for i in (1, 2, 3)}
-    outside = addresses(spec_of(ONE_NETWORK, clients="public"), facts, REDIS)
+    outside = plan_addresses(spec_of(ONE_NETWORK, clients="public"), facts, REDIS)
     assert outside.address_mode == "public"
     assert outside["h1"].bind == ("203.0.113.1", "10.0.0.1", "127.0.0.1")
-    split = addresses(spec_of(ONE_NETWORK, clients="public"), facts, VALKEY)
+    split = plan_addresses(spec_of(ONE_NETWORK, clients="public"), facts, VALKEY)
     assert split["h1"].bind == ("10.0.0.1", "203.0.113.1", "127.0.0.1")
-    inside = addresses(spec_of(ONE_NETWORK), facts, REDIS)
+    inside = plan_addresses(spec_of(ONE_NETWORK), facts, REDIS)
     assert inside["h1"].bind == ("10.0.0.1", "127.0.0.1")
 
 
 def test_hosts_with_public_addresses_only_cross_the_internet() -> None:
     hosts = tuple({"name": f"h{i}", "network": "rented"} for i in (1, 2, 3))
     facts = {f"h{i}": facts_of(f"203.0.113.{i}", outgoing=f"203.0.113.{i}") for i in (1, 2, 3)}
-    plan = addresses(spec_of(hosts), facts, REDIS)
+    plan = plan_addresses(spec_of(hosts), facts, REDIS)
     assert (plan.address_mode, plan["h1"].announce) == ("private", "203.0.113.1")
     assert kinds(plan) == ["server-server", "server-client"]
     assert decide_tls(spec_of(hosts), plan, REDIS).on
@@ -348,14 +348,14 @@ def test_tls_depends_on_public_traffic_the_engine_and_the_file(
     keys: dict[str, Any], engine: Engine, on: bool, clear_text_count: int
 ) -> None:
     spec = spec_of(ONE_NETWORK, **keys)
-    decision = decide_tls(spec, addresses(spec, None, engine), engine)
+    decision = decide_tls(spec, plan_addresses(spec, None, engine), engine)
     assert (decision.on, len(decision.clear_text)) == (on, clear_text_count)
     assert decision.why
 
 
 def test_unencrypted_connections_are_named() -> None:
     spec = spec_of(ONE_NETWORK, clients="public", tls=False)
-    assert decide_tls(spec, addresses(spec, None, REDIS), REDIS).clear_text == (
+    assert decide_tls(spec, plan_addresses(spec, None, REDIS), REDIS).clear_text == (
         "hosts within aliyun: the Cluster bus and replication, over their provider's NAT, by public addresses",
         "applications and h1, h2, h3: commands, replies and passwords, over the internet",
     )
@@ -364,16 +364,16 @@ def test_unencrypted_connections_are_named() -> None:
 def test_tls_that_the_engine_does_not_have_is_refused() -> None:
     spec = spec_of(ONE_NETWORK, tls=True)
     with pytest.raises(SpecError, match="was built without TLS"):
-        decide_tls(spec, addresses(spec, None, BUNDLED), BUNDLED)
+        decide_tls(spec, plan_addresses(spec, None, BUNDLED), BUNDLED)
 
 
 def test_source_addresses_depend_on_the_networks() -> None:
-    inside = addresses(spec_of(ONE_NETWORK), None, REDIS)
+    inside = plan_addresses(spec_of(ONE_NETWORK), None, REDIS)
     assert inside.source_addresses("h1", "h2") == ("10.0.0.1",)
     assert not inside.uses_hairpin("h1")
-    split = addresses(spec_of(ONE_NETWORK, clients="public"), None, VALKEY)
+    split = plan_addresses(spec_of(ONE_NETWORK, clients="public"), None, VALKEY)
     assert split.source_addresses("h1", "h2") == ("10.0.0.1",)
-    outside = addresses(spec_of(TWO_NETWORKS, clients="public"), None, REDIS)
+    outside = plan_addresses(spec_of(TWO_NETWORKS, clients="public"), None, REDIS)
     assert outside.source_addresses("h1", "h2") == ("203.0.113.1", "10.0.0.1")
     assert outside.source_addresses("h1", "h3") == ("203.0.113.1",)
     assert outside.uses_hairpin("h1")
@@ -390,7 +390,7 @@ def test_address_rules_hold_for_any_hosts(
 ) -> None:
     hosts = tuple(host(i + 1, cloud, ord(cloud)) for i, cloud in enumerate(clouds))
     spec = spec_of(hosts, mode, clients=clients)
-    plan = addresses(spec, None, engine)
+    plan = plan_addresses(spec, None, engine)
     clients_use_public = {entry.for_clients == entry.public for entry in plan.hosts.values()}
     assert clients_use_public == {clients == "public" or len(set(clouds)) > 1}
     if len(set(clouds)) > 1:

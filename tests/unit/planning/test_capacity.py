@@ -13,7 +13,7 @@ from redkeep.errors import RefusedError
 from redkeep.model.deploymentfile.spec import Spec
 from redkeep.model.slots import to_ranges
 from redkeep.model.topology import NodeView, Observed
-from redkeep.planning.capacity import check_room, evictions, memory_overflows
+from redkeep.planning.capacity import check_keys_fit, eviction_risk, memory_overflows
 from redkeep.planning.desired import Desired
 from redkeep.planning.reshard import SlotMove
 
@@ -48,7 +48,7 @@ def test_data_does_not_fit_into_fewer_shards() -> None:
     assert len(overflows) == 3
     assert all(t.used == 56 * MIB and t.incoming > 18 * MIB for t in overflows)
     with pytest.raises(RefusedError, match="would not fit") as refused:
-        check_room(overflows, where="redkeep.yaml", instead="more shards")
+        check_keys_fit(overflows, where="redkeep.yaml", instead="more shards")
     assert "maxmemory: 90MiB or more, or more shards" in refused.value.next
 
 
@@ -56,8 +56,8 @@ def test_eviction_needs_confirmation() -> None:
     cache = CLUSTER | {"eviction": "allkeys-lru"}
     desired, observed = changed(cache | {"shards": 4}, cache | {"shards": 3}, 55 * MIB)
     overflows = memory_overflows(desired, observed)
-    check_room(overflows, where="", instead="")
-    assert "would be evicted (allkeys-lru)" in str(evictions(overflows))
+    check_keys_fit(overflows, where="", instead="")
+    assert "would be evicted (allkeys-lru)" in str(eviction_risk(overflows))
 
 
 @pytest.mark.parametrize(

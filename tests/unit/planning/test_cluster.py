@@ -23,7 +23,13 @@ from tests.unit.planning.simulate import (
 from redkeep.model.deploymentfile.spec import Spec
 from redkeep.model.slots import SLOTS, SlotRange, in_ranges
 from redkeep.model.topology import Address, Observed, Unreachable
-from redkeep.planning.cluster import FULL_MESH, cluster_steps, forget_rejoined, in_creation, introductions
+from redkeep.planning.cluster import (
+    FULL_MESH_MAX_NODES,
+    cluster_steps,
+    forget_rejoined,
+    in_creation,
+    meet_pairs,
+)
 
 
 def setup_of(**keys: Any) -> Setup:
@@ -219,10 +225,10 @@ def test_node_without_an_address_is_not_forgotten_while_another_node_is_down() -
     assert not any(i.startswith("forget") for i in ids(UP, replace(observed, nodes=nodes)))
 
 
-@pytest.mark.parametrize("count", [1, 2, 6, FULL_MESH, FULL_MESH + 1, 100, 1000])
+@pytest.mark.parametrize("count", [1, 2, 6, FULL_MESH_MAX_NODES, FULL_MESH_MAX_NODES + 1, 100, 1000])
 def test_all_nodes_are_introduced(count: int) -> None:
     """Gossip spreads the rest, so the introductions only have to form a connected graph."""
-    pairs = introductions(count)
+    pairs = meet_pairs(count)
     assert all(a != b for a, b in pairs)
     reached, frontier = {0}, {0}
     while frontier:
@@ -231,7 +237,7 @@ def test_all_nodes_are_introduced(count: int) -> None:
         reached |= frontier
     assert reached == set(range(count))
     assert len(pairs) == len(set(pairs))
-    if count > FULL_MESH:
+    if count > FULL_MESH_MAX_NODES:
         assert len(pairs) <= count * 6
 
 

@@ -15,10 +15,10 @@ from hypothesis import strategies as st
 from redkeep.model.deploymentfile.hosts import merge_cidrs
 from redkeep.model.deploymentfile.spec import Spec
 from redkeep.model.engine import Engine, Version
-from redkeep.planning.placing.addresses import addresses
+from redkeep.planning.placing.addresses import plan_addresses
 from redkeep.planning.placing.firewall import (
     InboundRule,
-    firewall,
+    nftables_rules,
     open_ports_warning,
     security_group_rules,
 )
@@ -37,7 +37,7 @@ def spec_of(networks: str = "aaa", mode: str = "cluster", **keys: Any) -> Spec:
 
 
 def rules_of(spec: Spec, engine: Engine = REDIS) -> tuple[InboundRule, ...]:
-    return security_group_rules(spec, place(spec), addresses(spec, None, engine))
+    return security_group_rules(spec, place(spec), plan_addresses(spec, None, engine))
 
 
 def allows(rules: tuple[InboundRule, ...], host: str, port: int, source: str) -> bool:
@@ -128,7 +128,7 @@ def test_rules_convert_to_json() -> None:
 )
 def test_only_nodes_may_use_the_bus(networks: str, mode: str, clients: str) -> None:
     spec = spec_of(networks, mode, clients=clients)
-    placement, plan = place(spec), addresses(spec, None, REDIS)
+    placement, plan = place(spec), plan_addresses(spec, None, REDIS)
     rules = security_group_rules(spec, placement, plan)
     used = {node.host for node in placement.nodes}
     for node in placement.nodes:
@@ -143,7 +143,7 @@ def test_only_nodes_may_use_the_bus(networks: str, mode: str, clients: str) -> N
 
 
 def firewall_of(spec: Spec, host: str = "h1") -> str:
-    return firewall(spec, place(spec), addresses(spec, None, REDIS), host, tls=True)
+    return nftables_rules(spec, place(spec), plan_addresses(spec, None, REDIS), host, tls=True)
 
 
 def test_firewall_accepts_the_hosts_and_allow_from_and_drops_the_rest() -> None:
@@ -220,26 +220,28 @@ def test_collapsed_ranges_are_the_same_addresses_without_overlap(drawn: list[tup
 
 def test_bus_without_tls_is_always_protected_by_a_firewall() -> None:
     spec = spec_of(clients="public")
-    placement, plan = place(spec), addresses(spec, None, REDIS)
-    text = firewall(spec, placement, plan, "h1", tls=False)
+    placement, plan = place(spec), plan_addresses(spec, None, REDIS)
+    text = nftables_rules(spec, placement, plan, "h1", tls=False)
     assert "tcp dport { 16379-16380 } jump ours" in text
     assert "6379-6380 }" not in text.replace("16379-16380 }", "")
-    assert firewall(spec, placement, plan, "h1", tls=True) == ""
-    assert firewall(spec_of(mode="standalone"), place(spec), plan, "h1", tls=False) == ""
+    assert nftables_rules(spec, placement, plan, "h1", tls=True) == ""
+    assert nftables_rules(spec_of(mode="standalone"), place(spec), plan, "h1", tls=False) == ""
 
 
 def test_former_hosts_can_still_reach_the_server_ports() -> None:
     spec = spec_of(allow_from=["203.0.113.0/24"])
-    text = firewall(spec, place(spec), addresses(spec, None, REDIS), "h1", tls=False, former=["10.9.9.9"])
+    text = nftables_rules(
+        spec, place(spec), plan_addresses(spec, None, REDIS), "h1", tls=False, former=["10.9.9.9"]
+    )
     assert 'ip saddr { 10.9.9.9/32 } tcp dport { 6379-6380 } accept comment "former hosts"' in text
 
 
 def test_other_users_cannot_open_the_ports_of_servers_without_tls() -> None:
     spec = spec_of(mode="standalone")
-    placement, plan = place(spec), addresses(spec, None, REDIS)
-    text = firewall(spec, placement, plan, "h1", tls=False, nft=True)
+    placement, plan = place(spec), plan_addresses(spec, None, REDIS)
+    text = nftables_rules(spec, placement, plan, "h1", tls=False, nft=True)
     assert (
         "tcp sport { 6379 } tcp flags & (syn | ack) == syn | ack meta skuid != { root, redkeep } drop" in text
     )
     assert "input" not in text
-    assert firewall(spec, placement, plan, "h1", tls=True, nft=True) == ""
+    assert nftables_rules(spec, placement, plan, "h1", tls=True, nft=True) == ""

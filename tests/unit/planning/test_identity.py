@@ -18,12 +18,12 @@ from redkeep.planning.identity import (
     Identity,
     check_identity,
     former_members,
-    removed_by,
+    hosts_with_old_servers,
+    removal_reports,
     returned_hosts,
-    still_serving,
     stored_membership,
 )
-from redkeep.planning.placing.addresses import addresses
+from redkeep.planning.placing.addresses import plan_addresses
 from redkeep.planning.placing.membership import Membership, StoredMembership, plan_membership
 from redkeep.planning.placing.placement import place
 from redkeep.planning.placing.survival import placement_risk
@@ -214,7 +214,7 @@ def test_removed_host_may_connect_from_an_address_that_is_not_in_the_file() -> N
     spec = spec_of(hosts=({"name": "h1"}, {"name": "h2"}))
     facts = observation().hosts["h1"]
     assert isinstance(facts, HostFacts)
-    plan = addresses(spec, {f"h{i}": replace(facts, addresses=(f"10.0.0.{i}",)) for i in (1, 2)})
+    plan = plan_addresses(spec, {f"h{i}": replace(facts, addresses=(f"10.0.0.{i}",)) for i in (1, 2)})
     before = Identity.of(spec, Membership(place(spec)), "d-1", plan)
     assert before.after([before], ["h2"]).retired == {"h2": ["10.0.0.2"]}
 
@@ -226,9 +226,9 @@ def test_a_removed_host_that_is_in_the_file_under_another_name_is_in_use() -> No
     assert isinstance(base, HostFacts)
     hosts = {"h1": replace(base, identity=newest.text(), boot_id="1", addresses=("10.0.0.1",))}
     former = replace(base, identity=old.text(), boot_id="2", addresses=("10.0.0.9",))
-    assert still_serving({"h9": former}, hosts, {"h9"}) == {"h9"}
+    assert hosts_with_old_servers({"h9": former}, hosts, {"h9"}) == {"h9"}
     renamed = replace(former, boot_id="1", addresses=("10.0.0.1",))
-    assert still_serving({"h9": renamed}, hosts, {"h9"}) == frozenset()
+    assert hosts_with_old_servers({"h9": renamed}, hosts, {"h9"}) == frozenset()
 
 
 def test_one_host_cannot_remove_the_others() -> None:
@@ -238,7 +238,7 @@ def test_one_host_cannot_remove_the_others() -> None:
     forged = replace(IDENTITY, hosts={"h1": {"entry": {}}}, retired={"h2": [], "h3": []}, serial=10**6)
     records = {"h1": forged, "h2": member, "h3": member}
     assert former_members(records) == frozenset()
-    assert removed_by(records) == {"h2": ["h1"], "h3": ["h1"]}
+    assert removal_reports(records) == {"h2": ["h1"], "h3": ["h1"]}
     assert former_members(records, {"h3"}) == {"h3"}, "the operator confirmed it"
     removed = replace(IDENTITY, hosts={"h1": {}, "h2": {}}, retired={"h3": []}, serial=5)
     assert former_members({"h1": removed, "h2": removed, "h3": member}) == {"h3"}

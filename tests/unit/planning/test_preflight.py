@@ -14,7 +14,7 @@ from redkeep.model.deploymentfile.spec import Spec
 from redkeep.model.engine import Engine, Version
 from redkeep.model.finding import Finding
 from redkeep.model.topology import HostFacts, Listener, Unreachable
-from redkeep.planning.placing.addresses import addresses
+from redkeep.planning.placing.addresses import plan_addresses
 from redkeep.planning.placing.placement import place
 from redkeep.planning.placing.preflight import preflight
 from redkeep.planning.placing.probes import HERE, Probe, wanted_probes
@@ -61,7 +61,7 @@ def spec_of(networks: str = "aaa", mode: str = "cluster", **keys: Any) -> Spec:
 
 
 def planned_probes(spec: Spec, engine: Engine = REDIS) -> tuple[Probe, ...]:
-    return wanted_probes(spec, place(spec), addresses(spec, None, engine))
+    return wanted_probes(spec, place(spec), plan_addresses(spec, None, engine))
 
 
 def run_checks(
@@ -72,7 +72,7 @@ def run_checks(
 ) -> list[Finding]:
     """Runs the checks on healthy hosts, with ``more`` applied to h1. ``outcome`` gives each probe's result."""
     running = more.pop("running", ())
-    placement, plan = place(spec), addresses(spec, None, engine)
+    placement, plan = place(spec), plan_addresses(spec, None, engine)
     probes = [replace(probe, outcome=outcome(probe)) for probe in wanted_probes(spec, placement, plan)]  # type: ignore[arg-type]
     facts: dict[str, HostFacts | Unreachable] = {host.name: HEALTHY for host in spec.hosts}
     facts["h1"] = replace(HEALTHY, **more)
@@ -181,7 +181,7 @@ def test_port_closed_to_clients_is_reported() -> None:
 
 def test_the_reason_of_a_failed_probe_is_shown() -> None:
     spec = spec_of()
-    plan = addresses(spec, None, REDIS)
+    plan = plan_addresses(spec, None, REDIS)
     probe = Probe("h1", "h2", "10.0.0.2", 6379, "server", "unreachable", "No route to host")
     (finding,) = preflight(spec, place(spec), plan, [probe], {})
     assert "unreachable (No route to host)" in finding.evidence
@@ -328,5 +328,6 @@ def test_old_systemd_or_bash_is_reported(
 def test_unreachable_host_has_no_preflight_problems() -> None:
     spec = spec_of()
     assert (
-        preflight(spec, place(spec), addresses(spec, None, REDIS), [], {"h1": Unreachable("timeout")}) == []
+        preflight(spec, place(spec), plan_addresses(spec, None, REDIS), [], {"h1": Unreachable("timeout")})
+        == []
     )

@@ -12,7 +12,7 @@ from hypothesis import strategies as st
 from redkeep.model.deploymentfile.spec import Spec
 from redkeep.model.topology import Role
 from redkeep.planning.placing.placement import PlacedNode, Placement, place
-from redkeep.planning.placing.survival import placement_risk, survives
+from redkeep.planning.placing.survival import failure_outcomes, placement_risk
 
 
 def spec_of(mode: str, hosts: int, zones: str = "", **keys: Any) -> Spec:
@@ -98,7 +98,7 @@ def test_survival_claims_agree_with_the_simulation(deployment: tuple[Spec, Place
         losses[f"zone {zone}"] = {h.name for h in spec.hosts if h.zone == zone}
     for first, second in combinations([h.name for h in spec.hosts], 2):
         losses[f"hosts {first} + {second}"] = {first, second}
-    claims = survives(spec, placement)
+    claims = failure_outcomes(spec, placement)
     assert {s.loss for s in claims} == set(losses)
     for survival in claims:
         simulated = Simulation(spec.mode, placement.nodes, losses[survival.loss])
@@ -107,31 +107,31 @@ def test_survival_claims_agree_with_the_simulation(deployment: tuple[Spec, Place
 
 @given(deployments())
 def test_nothing_accepts_writes_without_data(deployment: tuple[Spec, Placement]) -> None:
-    assert all(s.data or not s.writes for s in survives(*deployment))
+    assert all(s.data or not s.writes for s in failure_outcomes(*deployment))
 
 
 @pytest.mark.parametrize("hosts", [3, 4, 5, 6, 9])
 def test_cluster_survives_the_loss_of_any_host(hosts: int) -> None:
     spec = spec_of("cluster", hosts)
-    singles = [s for s in survives(spec, place(spec)) if s.loss.startswith("host ")]
+    singles = [s for s in failure_outcomes(spec, place(spec)) if s.loss.startswith("host ")]
     assert len(singles) == hosts
     assert all(s.writes and s.data for s in singles)
 
 
 def test_cluster_survives_the_loss_of_any_of_three_zones() -> None:
     spec = spec_of("cluster", 6, "aabbcc")
-    assert all(s.writes and s.data for s in survives(spec, place(spec)) if s.loss.startswith("zone "))
+    assert all(s.writes and s.data for s in failure_outcomes(spec, place(spec)) if s.loss.startswith("zone "))
 
 
 def test_sentinel_deployment_survives_the_loss_of_either_zone() -> None:
     spec = spec_of("sentinel", 4, "aabb", replicas=1)
-    assert all(s.writes and s.data for s in survives(spec, place(spec)) if s.loss.startswith("zone "))
+    assert all(s.writes and s.data for s in failure_outcomes(spec, place(spec)) if s.loss.startswith("zone "))
 
 
 def _outcome(
     spec: Spec, placement: Placement, loss: str, roles: dict[str, Role] | None = None
 ) -> tuple[bool, bool, str]:
-    survival = next(s for s in survives(spec, placement, roles) if s.loss == loss)
+    survival = next(s for s in failure_outcomes(spec, placement, roles) if s.loss == loss)
     return survival.writes, survival.data, survival.why
 
 
@@ -189,10 +189,10 @@ def test_loss_of_an_unused_host_has_no_effect() -> None:
 
 def test_pairs_of_hosts_are_grouped_by_outcome() -> None:
     spec = spec_of("cluster", 20, shards=10)
-    pairs = [s for s in survives(spec, place(spec)) if "two hosts" in s.loss]
+    pairs = [s for s in failure_outcomes(spec, place(spec)) if "two hosts" in s.loss]
     assert [(s.writes, s.data) for s in pairs] == [(True, True), (False, False)]
     assert [s.loss for s in pairs] == ["two hosts, 180 of 190 pairs", "two hosts, 10 of 190 pairs"]
-    assert len(survives(spec, place(spec))) == 22
+    assert len(failure_outcomes(spec, place(spec))) == 22
 
 
 @pytest.mark.parametrize(

@@ -22,16 +22,16 @@ from redkeep.model.deploymentfile.spec import Spec
 from redkeep.model.engine import Engine, Version
 from redkeep.model.topology import NodeView, Observed
 from redkeep.planning.switchover import (
-    LAG_LIMIT,
+    MAX_LAG_BYTES,
     PrimaryChange,
     check_roles_known,
     choose_candidate,
     is_primary,
-    obstacles,
+    primary_hints,
     primary_of_shard,
+    promotion_obstacles,
     replicas_of,
     restoring_switchovers,
-    suggestions,
     switchover_step,
 )
 
@@ -103,7 +103,10 @@ def test_unfit_replica_is_skipped_and_the_reason_is_given(
 
 def test_replica_that_is_too_far_behind_is_refused() -> None:
     behind = observation(
-        STANDALONE, one={"offset": LAG_LIMIT * 3}, two={"offset": LAG_LIMIT}, three={"offset": LAG_LIMIT}
+        STANDALONE,
+        one={"offset": MAX_LAG_BYTES * 3},
+        two={"offset": MAX_LAG_BYTES},
+        three={"offset": MAX_LAG_BYTES},
     )
     with pytest.raises(RefusedError, match="is 32 MiB behind"):
         chosen(STANDALONE, behind)
@@ -173,7 +176,9 @@ def test_each_primary_of_a_cluster_has_its_own_replica() -> None:
         assert choose_candidate(desired, observed, primary) == replica
         other = primary_of_shard(desired, observed, (shard + 1) % 3)
         assert other is not None
-        assert list(obstacles(desired, observed, other, replica)) == [f"does not follow {other.name}"]
+        assert list(promotion_obstacles(desired, observed, other, replica)) == [
+            f"does not follow {other.name}"
+        ]
         with pytest.raises(RefusedError, match="is not its replica"):
             choose_candidate(desired, observed, other, to=replica.name)
 
@@ -192,7 +197,7 @@ def test_switchovers_that_restore_the_placement_are_suggested() -> None:
     spread = setup_of("cluster", hosts=3, shards=3, replicas=1)
     world = apply_all(spread, bare(spread))
     desired = desired_of(spread, world)
-    assert suggestions(desired, observe(spread, world)) == ()
+    assert primary_hints(desired, observe(spread, world)) == ()
     primaries = {n.shard: n for n in desired.servers if n.initial_role == "primary"}
     moved = next(n for n in desired.servers if n.initial_role == "replica")
     world = switch_over(world, primaries[moved.shard].name)
@@ -200,7 +205,7 @@ def test_switchovers_that_restore_the_placement_are_suggested() -> None:
     assert restoring_switchovers(desired, observed) == (
         PrimaryChange(moved.shard, moved.name, primaries[moved.shard].name),
     )
-    (line,) = suggestions(desired, observed)
+    (line,) = primary_hints(desired, observed)
     assert f"host {moved.host} has 2 of 3 primaries" in line
     assert "redkeep switchover --restore" in line
 
@@ -212,10 +217,10 @@ def test_interrupted_switchover_is_suggested_again() -> None:
         (TWO, "before the primary changed; redkeep switchover begins it again"),
         (ONE, "redkeep apply continues it"),
     ):
-        (line,) = suggestions(desired, observed, [PrimaryChange(0, ONE, replica)])
+        (line,) = primary_hints(desired, observed, [PrimaryChange(0, ONE, replica)])
         assert line.startswith("a switchover was interrupted (h")
         assert line.endswith(next_step)
-    assert suggestions(desired, observed, [PrimaryChange(0, ONE, "removed:6379")]) == ()
+    assert primary_hints(desired, observed, [PrimaryChange(0, ONE, "removed:6379")]) == ()
 
 
 def test_switchover_step_names_both_nodes() -> None:

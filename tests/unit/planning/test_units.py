@@ -15,9 +15,9 @@ from redkeep.planning.hostfiles.units import (
     SOMAXCONN,
     TMPFILES,
     firewall_unit,
+    nftables_table_name,
     node_unit,
-    sysctl,
-    table,
+    sysctl_file,
 )
 
 LAYOUT = Layout("/var/lib/redkeep/shop-1", "shop-1")
@@ -70,13 +70,13 @@ def test_firewall_unit_loads_and_deletes_its_table() -> None:
     assert options(text)["ExecStart"] == f"/sbin/nft -f {LAYOUT.firewall}"
     assert options(text)["ExecStop"] == "/sbin/nft delete table inet redkeep_shop_1"
     assert "network-pre.target" in options(text)["Before"]
-    assert table("shop-1") == "redkeep_shop_1"
+    assert nftables_table_name("shop-1") == "redkeep_shop_1"
 
 
 @pytest.mark.parametrize("backlog", [0, 128, 65535])
 def test_written_kernel_settings_match_the_wanted_ones(backlog: int) -> None:
     """A written value that differs from the desired one would be written again on every run."""
-    written = dict(line.split(" = ") for line in sysctl(backlog).splitlines() if " = " in line)
+    written = dict(line.split(" = ") for line in sysctl_file(backlog).splitlines() if " = " in line)
     assert written["vm.overcommit_memory"] in KERNEL_WANTED["vm.overcommit_memory"]
     assert int(written["net.core.somaxconn"]) == max(SOMAXCONN, backlog), "the host's value is never lowered"
     assert TMPFILES.split()[-1] in KERNEL_WANTED["transparent_hugepage"]
@@ -105,4 +105,4 @@ def test_systemd_accepts_the_units(kind: str, tmp_path: Path) -> None:
 
 
 def test_a_host_with_a_longer_backlog_keeps_it() -> None:
-    assert "net.core.somaxconn = 65535" in sysctl(65535)
+    assert "net.core.somaxconn = 65535" in sysctl_file(65535)

@@ -9,10 +9,10 @@ import pytest
 from redkeep.errors import RefusedError
 from redkeep.model.deploymentfile.spec import Spec
 from redkeep.model.engine import Engine, Version
-from redkeep.planning.placing.addresses import addresses
-from redkeep.planning.placing.firewall import firewall
+from redkeep.planning.placing.addresses import plan_addresses
+from redkeep.planning.placing.firewall import nftables_rules
 from redkeep.planning.placing.placement import place
-from redkeep.planning.placing.unsafesettings import check_passwordless, vulnerable_engine
+from redkeep.planning.placing.unsafesettings import check_passwordless, vulnerability_risk
 
 BUNDLED = Engine("valkey", Version(9, 1, 2), tls=False)
 
@@ -26,7 +26,7 @@ def spec_of(networks: str, private: str = "10.0.0", **keys: Any) -> Spec:
 
 
 def check(spec: Spec) -> None:
-    check_passwordless(spec, addresses(spec, None, BUNDLED))
+    check_passwordless(spec, plan_addresses(spec, None, BUNDLED))
 
 
 NO_PASSWORD: dict[str, Any] = {"auth": "none", "allow_from": ("10.0.0.0/8",)}
@@ -57,10 +57,10 @@ def test_local_without_an_address_needs_no_password() -> None:
 def test_bundled_engine_with_a_tls_vulnerability_is_reported() -> None:
     redis = Engine("redis", Version(7, 2, 11))
     bundled = spec_of("aaa", engine={"flavor": "redis", "source": "bundled"})
-    assert "tarball of 7.2.16" in str(vulnerable_engine(bundled, redis, tls=True))
-    assert not vulnerable_engine(bundled, redis, tls=False)
-    assert not vulnerable_engine(bundled, Engine("valkey", Version(9, 1)), tls=True)
-    assert not vulnerable_engine(spec_of("aaa", engine={"source": "package"}), redis, tls=True)
+    assert "tarball of 7.2.16" in str(vulnerability_risk(bundled, redis, tls=True))
+    assert not vulnerability_risk(bundled, redis, tls=False)
+    assert not vulnerability_risk(bundled, Engine("valkey", Version(9, 1)), tls=True)
+    assert not vulnerability_risk(spec_of("aaa", engine={"source": "package"}), redis, tls=True)
 
 
 @pytest.mark.parametrize(
@@ -69,5 +69,7 @@ def test_bundled_engine_with_a_tls_vulnerability_is_reported() -> None:
 )
 def test_this_machine_gets_a_firewall_only_if_others_can_reach_it(host: Any, closed: bool) -> None:
     spec = Spec.model_validate({"mode": "standalone", "hosts": (host,), "allow_from": ("10.0.0.9",)})
-    rules = firewall(spec, place(spec), addresses(spec, None, BUNDLED), spec.hosts[0].name, tls=False)
+    rules = nftables_rules(
+        spec, place(spec), plan_addresses(spec, None, BUNDLED), spec.hosts[0].name, tls=False
+    )
     assert ("10.0.0.9" in rules) is closed

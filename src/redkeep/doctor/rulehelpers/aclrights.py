@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 from functools import lru_cache
 
-from redkeep.model.commands import allowed, commands_in
+from redkeep.model.commands import allowed_commands, commands_in
 from redkeep.model.values import Value
 
 #: Commands that reveal no data and change nothing. A load balancer's health check may run them without a password.
@@ -69,11 +69,11 @@ def _command_rules(words: Iterable[str]) -> tuple[str, ...]:
 
 def is_harmless(user: AclUser) -> bool:
     """Whether the user can only run commands that reveal no data and change nothing."""
-    return all(allowed(rules) <= _HARMLESS for rules in (user.rules, *user.selectors))
+    return all(allowed_commands(rules) <= _HARMLESS for rules in (user.rules, *user.selectors))
 
 
 @lru_cache(maxsize=1024)
 def may_run(user: AclUser, command: str) -> bool:
     """Whether any of the user's rule sets allows the whole command, or ``command|subcommand``."""
     parts = {name for name in commands_in(command) if "|" in name and not name.endswith("|help")} or {command}
-    return any(parts <= allowed(rules) for rules in (user.rules, *user.selectors))
+    return any(parts <= allowed_commands(rules) for rules in (user.rules, *user.selectors))

@@ -11,7 +11,7 @@ from redkeep.doctor.rulehelpers.registry import FindingDraft, rule
 from redkeep.model.checkup import Checkup, number
 from redkeep.model.finding import Command, by_key, listed
 from redkeep.model.sizes import duration, human
-from redkeep.planning.placing.preflight import LEAST_DISK
+from redkeep.planning.placing.preflight import MIN_DISK_BYTES
 
 
 @rule("disk-low", "warning", needs=("process",))
@@ -19,7 +19,7 @@ def disk_low(checkup: Checkup) -> Iterator[FindingDraft]:
     for host in inspected_hosts(checkup):
         by_disk = by_key((n.disk.id, (n, view, n.disk)) for n, view in host.servers if n.disk and n.persists)
         for servers in by_disk.values():
-            disk, needed = servers[0][2], sum(view.memory for _, view, _ in servers) + LEAST_DISK
+            disk, needed = servers[0][2], sum(view.memory for _, view, _ in servers) + MIN_DISK_BYTES
             if disk.free < needed:
                 yield FindingDraft(
                     host.name,

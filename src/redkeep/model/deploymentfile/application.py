@@ -13,7 +13,7 @@ from typing import Annotated
 from pydantic import AfterValidator, Field, StrictStr, model_validator
 
 from redkeep.errors import UsageError
-from redkeep.model.commands import allowed, commands, commands_in
+from redkeep.model.commands import allowed_commands, command_categories, commands_in
 from redkeep.model.deploymentfile.hosts import SpecModel
 from redkeep.model.deploymentfile.problems import BadValue, Conflicts, did_you_mean
 from redkeep.model.deploymentfile.yamltext import Problem
@@ -50,8 +50,8 @@ def _acl_name(word: str) -> str:
     """Validates a command or category and returns its ACL spelling: ``CLIENT KILL`` becomes ``client|kill``."""
     name = "|".join(word.lower().split())
     if not commands_in(name):
-        categories = {f"@{category}" for row in commands().values() for category in row}
-        hint = did_you_mean(name, categories if "@" in name else commands())
+        categories = {f"@{category}" for row in command_categories().values() for category in row}
+        hint = did_you_mean(name, categories if "@" in name else command_categories())
         raise BadValue(f"not a command: {word[:80]}", hint)
     return name
 
@@ -87,7 +87,9 @@ class Application(SpecModel):
                     "stop the server, or copy its data"
                 )
                 yield Problem(where, what, alternative_to(word))
-        if denied := ", ".join(sorted(_TEST_COMMANDS - allowed([*_DEFAULT.split(), *self._extra_rules()]))):
+        if denied := ", ".join(
+            sorted(_TEST_COMMANDS - allowed_commands([*_DEFAULT.split(), *self._extra_rules()]))
+        ):
             what = f"Redkeep needs {denied} to test whether applications can work"
             yield Problem(("deny",), what, f"add to allow: {denied}")
 
@@ -114,7 +116,7 @@ class Application(SpecModel):
 
 @cache
 def _harmless_commands() -> frozenset[str]:
-    return allowed(_DEFAULT.split()).union(*map(commands_in, _OPTIONAL))
+    return allowed_commands(_DEFAULT.split()).union(*map(commands_in, _OPTIONAL))
 
 
 def alternative_to(word: str) -> str:

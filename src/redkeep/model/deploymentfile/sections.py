@@ -21,7 +21,7 @@ _MIN_MEMORY = 1024**2
 _MAX_MEMORY = 1024**5
 
 
-def size(value: Any) -> Any:
+def validate_memory(value: Any) -> Any:
     """Validates a memory size and returns it in bytes, or ``None`` if it is not set."""
     if value is None:
         return None
@@ -39,7 +39,7 @@ def size(value: Any) -> Any:
     return parsed
 
 
-def failover(value: Any) -> Any:
+def validate_failover(value: Any) -> Any:
     """Validates ``failover``: a preset name or milliseconds."""
     if isinstance(value, str) and value in DETECTION_MS:
         return value
@@ -51,7 +51,7 @@ def failover(value: Any) -> Any:
     )
 
 
-def network(value: str) -> str:
+def validate_network(value: str) -> str:
     """Validates an address or a range, and returns its canonical spelling."""
     try:
         parsed = ipaddress.ip_network(value) if "/" in value else ipaddress.ip_address(value)

@@ -65,7 +65,7 @@ class Spec(SpecModel):
         description="Replicas of each primary. Default: 1 in a cluster, 2 in sentinel mode, 0 in standalone mode.",
     )
     maxmemory: Annotated[
-        int | None, BeforeValidator(sections.size, json_schema_input_type=str | int | None)
+        int | None, BeforeValidator(sections.validate_memory, json_schema_input_type=str | int | None)
     ] = Field(
         default=None,
         description="Memory for data on each node: 2GiB, 512mb, or bytes; units as in redis.conf. Default: the engine's.",
@@ -93,7 +93,7 @@ class Spec(SpecModel):
     sentinel_port: Annotated[StrictInt, Field(ge=1024, le=65535)] = Field(
         default=26379, description="The Sentinels' port. On the host `local`, the port of the first Sentinel."
     )
-    allow_from: tuple[Annotated[StrictStr, AfterValidator(sections.network)], ...] = Field(
+    allow_from: tuple[Annotated[StrictStr, AfterValidator(sections.validate_network)], ...] = Field(
         default=(),
         description="Addresses and ranges that may connect. Default: all that the cloud's security group allows.",
     )
@@ -127,7 +127,7 @@ class Spec(SpecModel):
     failover: Annotated[
         Any,
         BeforeValidator(
-            sections.failover, json_schema_input_type=Literal["fast", "balanced", "patient"] | int
+            sections.validate_failover, json_schema_input_type=Literal["fast", "balanced", "patient"] | int
         ),
     ] = Field(
         default="balanced", description="Time until a primary counts as down: a preset, or milliseconds."

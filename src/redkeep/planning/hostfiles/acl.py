@@ -26,7 +26,7 @@ from dataclasses import field, replace
 from functools import partial
 from typing import TYPE_CHECKING
 
-from redkeep.model.commands import allowed, commands_in
+from redkeep.model.commands import allowed_commands, commands_in
 from redkeep.model.engine import Capability, Engine
 from redkeep.model.topology import HostFacts, NodeView, Unreachable
 from redkeep.model.values import Value
@@ -126,7 +126,7 @@ def server_users(
     rules = (application or Application()).rules(engine)
     app_rules, channels = " ".join(rules), "&*"
     if mode == "sentinel" and engine.supports(Capability.ACL_SELECTORS):
-        if "publish" in allowed(rules, engine):
+        if "publish" in allowed_commands(rules, engine):
             app_rules += f" -publish (resetchannels {_NOT_HELLO} -@all +publish)"
     elif mode == "sentinel":
         channels = f"resetchannels {_NOT_HELLO} {_EVENTS}"
@@ -265,7 +265,7 @@ def revoked_rights(user: str, wanted: Iterable[str], listed: Iterable[str], engi
     return frozenset(lost | {word for word in after - before if word.startswith("-")})
 
 
-def open_to_all(user: str, lines: Iterable[str]) -> bool:
+def needs_no_password(user: str, lines: Iterable[str]) -> bool:
     """Whether a user needs no password."""
     return any("nopass" in line.split() for line in lines if line.split()[1] == user)
 
@@ -317,7 +317,7 @@ def _rights(words: list[str], engine: Engine | None) -> tuple[tuple[str, ...], f
         return (), _sentinel_commands(rules)
     if engine:
         others = (r for r in rules if r[0] not in "+-" or not commands_in(r[1:], engine))
-        return tuple(sorted(allowed(normalized, engine))), frozenset(others)
+        return tuple(sorted(allowed_commands(normalized, engine))), frozenset(others)
     categories = tuple(word for word in rules if word[1:2] == "@")
     return categories, frozenset(rules) - frozenset(categories)
 

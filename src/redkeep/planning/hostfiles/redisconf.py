@@ -23,10 +23,10 @@ from redkeep.planning.hostfiles.quoting import quote
 SAVE_POINTS = "3600 1 300 100 60 10000"
 
 #: Seconds. Some cloud networks drop idle connections sooner than the engines' default of 300 s.
-TCP_KEEPALIVE = 60
+TCP_KEEPALIVE_SECONDS = 60
 
 #: Bytes kept for replicas that disconnect briefly. The default of 1 MiB lasts only seconds.
-BACKLOG = 64 * 1024**2
+BACKLOG_BYTES = 64 * 1024**2
 
 #: Used only while a Cluster is being created. Nodes rejoin after clamp(node timeout, 500, 5000) ms, so the shortest
 #: timeout cuts creation from 7 s to 0.5 s (measured on Redis 7.0 and Valkey 9.1). Diskless loading avoids another
@@ -37,7 +37,7 @@ CREATION_SETTINGS = {
     "repl-diskless-load": "on-empty-db",
 }
 #: Milliseconds of timeout per node. All nodes ping each other twice per timeout, which would overload a large Cluster.
-CREATION_TIMEOUT_PER_NODE = 30
+CREATION_TIMEOUT_MS_PER_NODE = 30
 
 #: Aliases of settings in ``DEFAULTS``, except those that ``model/deploymentfile/managedsettings.py`` converts.
 _OTHER_NAMES = {
@@ -83,14 +83,14 @@ def server_settings(
         "aclfile": paths.acl,
         # The gate reads the log to see whether the last shutdown was clean.
         "logfile": f"{paths.data}/server.log",
-        "tcp-keepalive": str(TCP_KEEPALIVE),
+        "tcp-keepalive": str(TCP_KEEPALIVE_SECONDS),
         "masteruser": "replication",
         "masterauth": replication_password,
         "replica-announce-ip": network.announce,
         "replica-announce-port": str(network.port),
         # A switchover briefly changes a replica's priority. This restores it after an interruption.
         "replica-priority": "100",
-        "repl-backlog-size": str(BACKLOG),
+        "repl-backlog-size": str(BACKLOG_BYTES),
         "repl-diskless-sync": "yes",
         # The delay lets several replicas share one snapshot. A single replica needs no delay.
         "repl-diskless-sync-delay": "1" if spec.replicas > 1 else "0",
@@ -121,7 +121,7 @@ def creation_settings(settings: Mapping[str, str], nodes: int = 0) -> dict[str, 
     overrides = {k: v for k, v in CREATION_SETTINGS.items() if settings.get(k, v) != v}
     name = "cluster-node-timeout"
     if name in overrides:
-        overrides[name] = str(max(int(overrides[name]), CREATION_TIMEOUT_PER_NODE * nodes))
+        overrides[name] = str(max(int(overrides[name]), CREATION_TIMEOUT_MS_PER_NODE * nodes))
         if int(overrides[name]) >= int(settings[name]):
             del overrides[name]
     return overrides

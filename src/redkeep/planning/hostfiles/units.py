@@ -11,7 +11,7 @@ OPEN_FILES = 65536
 SOMAXCONN = 4096
 
 
-def sysctl(backlog: int) -> str:
+def sysctl_file(backlog: int) -> str:
     """Returns the sysctl file. ``backlog`` is the host's current somaxconn, which is never lowered."""
     return f"""\
 # Written by Redkeep. Lets a server fork for a snapshot when memory is nearly full, and queues bursts of connections.
@@ -26,7 +26,7 @@ w- /sys/kernel/mm/transparent_hugepage/enabled - - - - madvise
 """
 
 
-def logrotate(layout: Layout) -> str:
+def logrotate_file(layout: Layout) -> str:
     """Returns the logrotate file. A server reopens its log for each line, so renaming the log is enough."""
     return f"""\
 # Written by Redkeep.
@@ -155,13 +155,13 @@ Type=oneshot
 RemainAfterExit=yes
 ExecStart={nft} -f {layout.firewall}
 ExecReload={nft} -f {layout.firewall}
-ExecStop={nft} delete table inet {table(layout.name)}
+ExecStop={nft} delete table inet {nftables_table_name(layout.name)}
 
 [Install]
 WantedBy=multi-user.target
 """
 
 
-def table(name: str) -> str:
+def nftables_table_name(name: str) -> str:
     """Returns the name of a deployment's nftables table."""
     return "redkeep_" + name.replace("-", "_")

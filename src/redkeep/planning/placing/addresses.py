@@ -92,7 +92,7 @@ class TlsDecision(Value):
     clear_text: tuple[str, ...] = ()
 
 
-def addresses(
+def plan_addresses(
     spec: Spec,
     facts: Mapping[str, HostFacts | Unreachable] | None = None,
     engine: Engine | None = None,

@@ -98,7 +98,7 @@ def _client_sources(spec: Spec, address: str) -> list[tuple[str, str]]:
     return [(ANYWHERE[":" in address], "applications, from anywhere; set allow_from to narrow it")]
 
 
-def firewall(
+def nftables_rules(
     spec: Spec,
     placement: Placement,
     plan: AddressPlan,
@@ -150,7 +150,7 @@ def firewall(
         # applications, replicas, Sentinels and Redkeep. So drop the SYN-ACK of such a listener.
         syn_ack = f"tcp sport {_port_set(ports | bus_ports)} tcp flags & (syn | ack) == syn | ack"
         chains["answers"] = [_HOOK.format("output"), f"{syn_ack} {other_users} drop"]
-    table = f"table inet {units.table(spec.name)}"
+    table = f"table inet {units.nftables_table_name(spec.name)}"
     header = (
         "# Written by Redkeep: the firewall of this deployment. Loading this file again replaces the table."
     )

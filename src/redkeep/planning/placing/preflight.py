@@ -20,12 +20,12 @@ _MIB, _GIB = 1024**2, 1024**3
 #: Fraction of a host's memory for data. The rest is for copy-on-write after a fork, buffers and the system.
 MEMORY_SHARE = 0.75
 #: Minimum free disk space: room for the server software, logs, and small data.
-LEAST_DISK = 256 * _MIB
+MIN_DISK_BYTES = 256 * _MIB
 #: Maximum clock difference in seconds. Larger jumps put Sentinels into TILT mode and break leases, and logs
 #: cannot be compared.
 _MAX_CLOCK_SKEW_SECONDS = 0.5
 #: The bundled servers are for this architecture, and built against this C library.
-_ARCHITECTURE, LEAST_GLIBC = "x86_64", (2, 17)
+_ARCHITECTURE, MIN_GLIBC = "x86_64", (2, 17)
 #: The oldest versions that can run the start gate. Before systemd 231, ``ExecStartPre=+...`` is ignored, and the server
 #: starts without the gate. Before bash 4.4, an empty array counts as unset, and the gate ends with an error.
 _MIN_VERSIONS = {"systemd": (231, 0), "bash": (4, 4)}
@@ -170,8 +170,8 @@ def _check_disk(
     servers = [node for node in nodes if node.kind == "server"]
     started = sum(node.name in running for node in servers) if copies else 0
     data = spec.maxmemory or 0
-    needed = LEAST_DISK + (copies * len(servers) - started) * data
-    minimum = LEAST_DISK + (len(servers) - started) * data * (copies > 0)
+    needed = MIN_DISK_BYTES + (copies * len(servers) - started) * data
+    minimum = MIN_DISK_BYTES + (len(servers) - started) * data * (copies > 0)
     if facts.disk_free >= needed:
         return
     yield Finding(
@@ -261,7 +261,7 @@ def _check_bundled(spec: Spec, host: str, facts: HostFacts) -> Iterator[Finding]
         why = "a binary for one architecture does not start on another"
         yield Finding("preflight-architecture", "error", host, evidence, why, fix)
     version = re.fullmatch(r"glibc (\d+)\.(\d+).*", facts.libc)
-    if not version or (int(version[1]), int(version[2])) < LEAST_GLIBC:
+    if not version or (int(version[1]), int(version[2])) < MIN_GLIBC:
         evidence = f"the C library of {host} is {facts.libc or 'not known'}"
         yield Finding(
             "preflight-libc", "error", host, evidence, "the bundled server needs glibc 2.17 or later", fix

@@ -32,7 +32,7 @@ class Survival(Value):
     why: str
 
 
-def survives(
+def failure_outcomes(
     spec: Spec, placement: Placement, roles: Mapping[str, Role] | None = None
 ) -> tuple[Survival, ...]:
     """Returns the outcome of losing each host, each pair of hosts, and each zone and each cloud in the hosts' ``zone`` keys.

@@ -15,7 +15,7 @@ from redkeep.planning.placing.addresses import AddressPlan
 from redkeep.planning.placing.networks import LOOPBACK
 
 
-def one_way_failover(engines: Mapping[str, Engine]) -> RefusedError | None:
+def one_way_failover_risk(engines: Mapping[str, Engine]) -> RefusedError | None:
     """Returns an error if one host's engine cannot load the data of another host's engine.
 
     After a failover to the newer engine, the older one could never rejoin, and the redundancy would be lost.
@@ -31,7 +31,7 @@ def one_way_failover(engines: Mapping[str, Engine]) -> RefusedError | None:
     return None
 
 
-def vulnerable_engine(spec: Spec, engine: Engine, *, tls: bool) -> RefusedError | None:
+def vulnerability_risk(spec: Spec, engine: Engine, *, tls: bool) -> RefusedError | None:
     """Returns an error if the bundled server can be exploited without a password. Distributions patch their packages."""
     for flaw in VULNERABILITIES if spec.engine.source == "bundled" else ():
         if flaw.pre_auth and (tls or not flaw.tls) and flaw.fix(engine) is not None:

@@ -13,7 +13,7 @@ from redkeep.errors import EngineError
 from redkeep.hosts.base import Host
 from redkeep.model.engine import Engine, EngineRequest, Flavor, Installed, Version
 from redkeep.model.topology import HostFacts
-from redkeep.planning.placing.preflight import LEAST_GLIBC
+from redkeep.planning.placing.preflight import MIN_GLIBC
 from redkeep.run import condaforge
 from redkeep.run.condaforge import Program
 from redkeep.run.installers.installation import (
@@ -44,9 +44,9 @@ async def install(job: Installation) -> Installed:
         available = f"only {offers}" if offers else "none"
         raise job.failure(f"{request} was requested, but for {facts.architecture} there is {available}")
     glibc = re.fullmatch(r"glibc (\d+)\.(\d+).*", facts.libc)
-    if not glibc or (int(glibc[1]), int(glibc[2])) < LEAST_GLIBC:
+    if not glibc or (int(glibc[1]), int(glibc[2])) < MIN_GLIBC:
         raise job.failure(
-            f"the bundled server needs glibc {LEAST_GLIBC[0]}.{LEAST_GLIBC[1]} or later, and the host has "
+            f"the bundled server needs glibc {MIN_GLIBC[0]}.{MIN_GLIBC[1]} or later, and the host has "
             f"{facts.libc or 'an unknown C library'}"
         )
     check_engine(host, request, _engine(program), job.note)

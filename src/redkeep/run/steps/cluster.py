@@ -10,7 +10,7 @@ from redkeep.errors import EngineError, ReplyError
 from redkeep.model.plan import Step
 from redkeep.model.slots import in_ranges
 from redkeep.model.topology import BUS_OFFSET, ClusterView
-from redkeep.planning.cluster import FULL_MESH, in_creation, introductions
+from redkeep.planning.cluster import FULL_MESH_MAX_NODES, in_creation, meet_pairs
 from redkeep.planning.desired import DesiredNode
 from redkeep.planning.hostfiles.redisconf import creation_settings
 from redkeep.run.steps.context import Context, reports_primary
@@ -48,7 +48,7 @@ async def meet(context: Context, step: Step) -> None:
     creating = in_creation(context.desired, context.observed)
     clients = await asyncio.gather(*(context.fleet.client(n) for n in nodes))
     meets: list[list[tuple[Any, ...]]] = [[] for _ in nodes]
-    for a, b in introductions(len(nodes)):
+    for a, b in meet_pairs(len(nodes)):
         own, other = _view_of(context, nodes[a]), _view_of(context, nodes[b])
         entry = own.by_id(other.my_id) if own and other else None
         if not entry or "handshake" in entry.flags:
@@ -77,7 +77,9 @@ async def meet(context: Context, step: Step) -> None:
             for reply in await _call_all(context, nodes, "CLUSTER", "NODES")
         )
 
-    if not await becomes_true(all_known, within=MEET_LIMIT, poll=0.02 if len(nodes) <= FULL_MESH else 0.25):
+    if not await becomes_true(
+        all_known, within=MEET_LIMIT, poll=0.02 if len(nodes) <= FULL_MESH_MAX_NODES else 0.25
+    ):
         ports = sorted({n.port + BUS_OFFSET for n in context.desired.servers})
         raise EngineError(
             f"the nodes did not find each other within {MEET_LIMIT:.0f} s",

@@ -8,7 +8,7 @@ import time
 from redkeep.errors import EngineError, ReplyError, WireError
 from redkeep.model.engine import Capability
 from redkeep.model.plan import Step
-from redkeep.planning.cluster import FULL_MESH
+from redkeep.planning.cluster import FULL_MESH_MAX_NODES
 from redkeep.planning.desired import DesiredNode
 from redkeep.planning.hostfiles.acl import acl_changes
 from redkeep.planning.hostfiles.redisconf import creation_settings
@@ -60,7 +60,7 @@ async def _wait_until_settled(context: Context, node: DesiredNode) -> None:
                 await client.call("CLUSTER", "SETSLOT", view.me.slots[0].first, "STABLE")
         except (WireError, ValueError):
             return
-        await asyncio.sleep(POLL if len(view.nodes) > FULL_MESH else POLL / 4)
+        await asyncio.sleep(POLL if len(view.nodes) > FULL_MESH_MAX_NODES else POLL / 4)
 
 
 async def set_users(context: Context, step: Step) -> None:

@@ -12,7 +12,7 @@ from redkeep.model.engine import Capability
 from redkeep.model.plan import Step
 from redkeep.model.slots import in_ranges
 from redkeep.planning.desired import DesiredNode
-from redkeep.planning.reshard import ATOMIC_PAUSE, move_method
+from redkeep.planning.reshard import ATOMIC_PAUSE_SECONDS, move_method
 from redkeep.run.slotmoves.atomic import move_atomically, wait_for_migrations
 from redkeep.run.slotmoves.largekeys import find_large_keys
 from redkeep.run.slotmoves.settle import settle
@@ -114,7 +114,7 @@ async def _split_by_method(
     if move_method(context.observed, source.name, target.name, None) == "migrate":
         return [], slots
     large_keys = await find_large_keys(sender, await sender.counts(slots))
-    large = {key.slot for key in large_keys if key.cost > ATOMIC_PAUSE}
+    large = {key.slot for key in large_keys if key.cost > ATOMIC_PAUSE_SECONDS}
     return [s for s in slots if s in large], [s for s in slots if s not in large]
 
 
