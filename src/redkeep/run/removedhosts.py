@@ -41,7 +41,7 @@ class RemovedHosts:
     async def with_old_servers(self, state: State) -> ReachedHosts:
         """Returns the removed hosts that are reachable again and still have their old servers."""
         hosts = {n: entry for n, entry in (await self.reachable()).items() if n not in state.desired.hosts}
-        old = still_serving(
+        old = hosts_with_old_servers(
             {n: facts for n, (_, facts) in hosts.items()}, state.observed.hosts, self._removed_here
         )
         return {name: entry for name, entry in hosts.items() if name in old}

@@ -261,7 +261,7 @@ def _require_unchanged(deployment: Deployment, stored: Mapping[str, Any]) -> Non
 
 
 def _shards(state: State) -> tuple[Shard, ...]:
-    return planning.shards(state.desired, state.observed)
+    return planning.current_shards(state.desired, state.observed)
 
 
 def _moves(shards: Sequence[Shard], state: State, request: ReshardRequest) -> tuple[SlotMove, ...]:
