@@ -32,6 +32,7 @@ class Case:
 
     post: BlogPost
     run: Redkeep
+    repaired: bool = False
 
     def check(self, *arguments: str) -> list[Finding]:
         return [
@@ -139,6 +140,7 @@ def test_fix_repairs_and_then_changes_nothing(case: Case) -> None:
     other_rules = {"primary-cannot-rejoin", "protected-mode-off", "sentinels-disagree", "overcommit"}
     assert not rules & (address_rules | other_rules), fixed
     fixed = case.fix(*case.post.cluster())
+    case.repaired = True
     assert fixed["fix"]["changed"]
     rules = {f["rule"] for f in fixed["findings"]}
     assert not rules & {"announce-unroutable", "announce-differs", "protected-mode-off"}, fixed
@@ -148,8 +150,20 @@ def test_fix_repairs_and_then_changes_nothing(case: Case) -> None:
         assert not {f["rule"] for f in again["findings"]} & address_rules
 
 
-def test_the_password_is_changed_by_the_printed_commands(case: Case) -> None:
-    """The commands run unchanged from a shell on the internet, while clients keep working."""
+@pytest.fixture
+def repaired(case: Case) -> None:
+    """Runs ``check --fix``, unless an earlier test has run it."""
+    if not case.repaired:
+        case.fix(*case.sentinel_targets)
+        case.fix(*case.post.cluster())
+        case.repaired = True
+
+
+@pytest.fixture
+def new_password(case: Case, repaired: None) -> None:
+    """Replaces the weak password with the printed commands, unless an earlier test has replaced it."""
+    if case.post.password != WEAK_PASSWORD:
+        return
     post = case.post
     sentinel_findings, cluster_findings = case.check(*case.sentinel_targets), case.check(*post.cluster())
     lines = [
@@ -165,6 +179,12 @@ def test_the_password_is_changed_by_the_printed_commands(case: Case) -> None:
     assert result.returncode == 0, result.stdout + result.stderr
     assert "ERR" not in result.stdout
     post.password = new
+
+
+@pytest.mark.usefixtures("new_password")
+def test_the_password_is_changed_by_the_printed_commands(case: Case) -> None:
+    """The commands run unchanged from a shell on the internet, while clients keep working."""
+    post = case.post
     assert not [
         f
         for t in (case.sentinel_targets, post.cluster())
@@ -173,6 +193,7 @@ def test_the_password_is_changed_by_the_printed_commands(case: Case) -> None:
     ]
 
 
+@pytest.mark.usefixtures("new_password")
 def test_init_from_writes_a_working_file_for_running_servers(case: Case) -> None:
     """``status`` and ``check`` work with the file, and ``plan`` shows the takeover."""
     run, secret = case.run, {"REDKEEP_PASSWORD": case.post.password}
@@ -189,6 +210,7 @@ def test_init_from_writes_a_working_file_for_running_servers(case: Case) -> None
     assert "takes over the running servers" in run("plan", env=secret).ok().text
 
 
+@pytest.mark.usefixtures("new_password")
 def test_a_failover_works_from_outside_and_the_old_primaries_rejoin(case: Case) -> None:
     """One power cut stops both the primary that the Sentinels monitor and a primary of the Cluster."""
     post, lab = case.post, case.post.lab

@@ -265,9 +265,12 @@ def test_backup_fails_if_the_store_is_down(site: Site, store: Store) -> None:
 
 
 def test_wrong_key_and_damaged_receipt_are_reported(site: Site, store: Store) -> None:
+    receipts = f"{site.name}/*/*[0-9].json.bin"
+    if not any(store.bucket.rglob(receipts)):
+        site.run("backup", "now").ok()
     wrong_key = {"REDKEEP_BACKUP_KEY": "another-key"}
     site.run("backup", "list", env=wrong_key).error(2, "different backup key", "unset REDKEEP_BACKUP_KEY")
-    receipt = next(store.bucket.rglob(f"{site.name}/*/*[0-9].json.bin"))
+    receipt = next(store.bucket.rglob(receipts))
     content = receipt.read_bytes()
     receipt.write_bytes(content[:-1] + bytes([content[-1] ^ 1]))
     result = site.run("backup", "list").ok()
@@ -294,12 +297,11 @@ def test_new_hosts_keep_the_last_backup_of_lost_hosts(site: Site) -> None:
 def test_backup_stays_verified_if_the_test_server_does_not_start(site: Site) -> None:
     files = list(deployment_folder(site).glob("[0-9]*/conf/gate.env"))
     texts = [file.read_text() for file in files]
+    backup_id = complete_backup(site)
     try:
         for file, text in zip(files, texts, strict=True):
             file.write_text(f"{text}\nSERVER=/bin/false\n")
-        site.run("backup", "verify", backup_id := complete_backup(site)).error(
-            1, "a temporary server does not load"
-        )
+        site.run("backup", "verify", backup_id).error(1, "a temporary server does not load")
     finally:
         for file, text in zip(files, texts, strict=True):
             file.write_text(text)

@@ -92,6 +92,13 @@ def migrate(site: Site, *arguments: str) -> Any:
     return site.run("migrate", *arguments, "--yes", "--applications-ready", "--json").ok().json
 
 
+@pytest.fixture
+def following(site: Site, old: Server) -> None:
+    """The deployment replicates from the old server. Starts the migration, unless an earlier test has left one."""
+    if "migrate" not in StoredRequests(site.admin(site.port)).requests:
+        migrate(site, f"redis://:{OLD_PASSWORD}@127.0.0.1:{old.port}")
+
+
 def test_cut_over_and_back_lose_no_write(site: Site, old: Server) -> None:
     with Writer(lambda: primary_client(site, old), interval=0.002) as writer:
         result = migrate(site, f"redis://:{OLD_PASSWORD}@127.0.0.1:{old.port}")
@@ -114,6 +121,7 @@ def test_cut_over_and_back_lose_no_write(site: Site, old: Server) -> None:
     assert writer.lost() == []
 
 
+@pytest.mark.usefixtures("following")
 def test_the_new_server_follows_again_after_a_crash(site: Site, old: Server) -> None:
     new = site.admin(site.port)
     before = new.info("server")
@@ -123,6 +131,7 @@ def test_the_new_server_follows_again_after_a_crash(site: Site, old: Server) -> 
     assert site.mode == "cluster" or new.config_get("replica-priority") == {"replica-priority": "0"}
 
 
+@pytest.mark.usefixtures("following")
 def test_killed_back_command_and_a_crash_leave_one_primary(site: Site, old: Server) -> None:
     migrate(site, "--cut-over")
     new = site.admin(site.port)
@@ -144,6 +153,7 @@ def test_killed_back_command_and_a_crash_leave_one_primary(site: Site, old: Serv
 
 @pytest.mark.long
 @pytest.mark.parametrize("host_died", [False, True])
+@pytest.mark.usefixtures("following")
 def test_a_cut_over_that_was_killed_is_finished_or_undone(site: Site, old: Server, host_died: bool) -> None:
     """With ``host_died``, the script on the host is killed too."""
     stored = StoredRequests(site.admin(site.port))
@@ -270,6 +280,7 @@ def test_cut_over_from_an_old_redis_under_load(mode: str, version: Version, tmp_
         site.destroy()
 
 
+@pytest.mark.usefixtures("following")
 def test_finished_migration_leaves_an_ordinary_deployment(site: Site, old: Server) -> None:
     """A crash before ``--finish`` must not lose the keys, although the new server has saved no snapshot of them."""
     migrate(site, "--cut-over")
@@ -287,8 +298,7 @@ def test_finished_migration_leaves_an_ordinary_deployment(site: Site, old: Serve
     assert old.client(password=OLD_PASSWORD).info("replication")["master_port"] == 1
     assert old.client(password=OLD_PASSWORD).config_get("masterauth") == {"masterauth": OLD_PASSWORD}
 
-
-def test_a_deployment_with_keys_is_refused(site: Site, old: Server) -> None:
+    # The deployment has keys now, so it refuses another migration.
     with running(available()[0], old.folder / "another") as another:
         site.run("migrate", f"127.0.0.1:{another.port}", "--yes").error(4, "has keys already")
 
