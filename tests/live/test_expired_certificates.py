@@ -145,7 +145,11 @@ def test_crashed_primaries_do_not_return_with_old_snapshots(site: ExpiringSite) 
     for port, log in zip(primaries, logs, strict=True):
         until(partial(gate_decided, site, port, log), what="the gate")
 
-    if site.mode != "cluster":
+    if site.mode == "standalone":
+        site.run("apply", "--yes")
+        until(lambda: "has writes that this node lacks" in logs[0].read_text(), what="the gate")
+        until(lambda: not logs[0].with_name("gate.returns").exists(), what="the end of the recovery")
+    elif site.mode == "sentinel":
         # The operator promotes a replica, as the gate advises. Sentinels that started after the links broke never do:
         # they skip a replica whose link has been down much longer than they have seen the primary down.
         site.run("apply", "--yes")

@@ -69,8 +69,10 @@ def store(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Store]:
 
 
 def application(site: Site) -> Any:
-    """A client that closes all of its connections."""
-    return site.client() if site.mode == "cluster" else site.app(site.password())
+    """A client of the current primaries that closes all of its connections."""
+    if site.mode == "cluster":
+        return site.client()
+    return site.app(site.password(), next(port for port, role in site.roles().items() if role == "master"))
 
 
 def configure_backups(site: Site, store: Store) -> None:

@@ -43,6 +43,8 @@ def add_replica(replica: Server, primary: Server, *others: Server) -> None:
         replica.client().execute_command("CLUSTER", "MEET", "127.0.0.1", server.port)
     until(lambda: replica.client().execute_command("CLUSTER", "REPLICATE", my_id(primary)))
     until(lambda: all(my_id(replica) in str(cluster_nodes(s)) for s in others))
+    # A new node learns the owners of the slots only from a later ping, which can come after its first sync.
+    until(lambda: cluster_ok(replica), what="the owners of the slots")
     wait_for_sync(replica, primary)
 
 
