@@ -16,7 +16,7 @@ from redkeep.model.checkup import Checkup, HostView, Node, Visit
 from redkeep.model.deploymentfile.load import load
 from redkeep.model.deploymentfile.spec import Spec
 from redkeep.model.engine import Engine, Version
-from redkeep.model.nodedetails import Details
+from redkeep.model.nodedetails import Details, ServerLog
 from redkeep.model.process import ProcessFacts
 from redkeep.model.topology import (
     Address,
@@ -326,3 +326,33 @@ def test_unit_of_a_deployment_is_repaired_by_apply() -> None:
     ]
     assert "systemctl enable redkeep-shop-6379.service" in fixes[0]
     assert fixes[1].strip() == "redkeep apply"
+
+
+@pytest.mark.parametrize(
+    ("target", "reported"),
+    [
+        ("redis://203.0.113.11:6379", True),
+        ("redis://203.0.113.12:6379, rediss://203.0.113.11:6379", True),
+        ("redis://203.0.113.11:63790", False),
+    ],
+)
+def test_writes_to_a_replica_are_reported_only_at_a_given_address(target: str, reported: bool) -> None:
+    primary = Address("203.0.113.12", 6379)
+    replica = node(6379, role="replica", primary=primary, info={"errorstat_READONLY": "count=3"})
+    assert ("server-refuses" in rules(replace(checkup(replica), target=target))) == reported
+
+
+def test_copy_for_a_new_data_folder_does_not_need_redkeep_on_the_host() -> None:
+    log = ServerLog(
+        lines=("Failed opening the temp RDB file temp-1.rdb for saving: No such file or directory",)
+    )
+    failing = node(6379, config={"dir": "/srv/redis"}, info={"rdb_last_bgsave_status": "err"})
+    snapshot = replace(
+        checkup(replace(failing, host="h1", log=log), spec=load("mode: standalone\nhosts: [{name: h1}]")),
+        hosts={"h1": HostView(Unreachable("timeout"))},
+    )
+    (finding,) = (f for f in run_rules(snapshot).report.findings if f.rule == "persistence-failing")
+    here, on_the_host = finding.commands[-1].split(" && ssh ")
+    assert here == "redkeep cli -f test -- 203.0.113.11:6379 --rdb copy-h1-6379.rdb"
+    assert "redkeep" not in on_the_host
+    assert on_the_host.endswith(" < copy-h1-6379.rdb")

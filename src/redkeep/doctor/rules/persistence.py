@@ -111,9 +111,10 @@ def _restart_with_data(
         f"mv {file}.new {file}",
         f"{{ systemctl kill -s KILL {unit}; systemctl restart {unit}; }}",
     )
+    in_subshell = f"({' && '.join(steps)})"  # so that the pipe reaches `cat`, also without ssh
     return (
         cli(checkup, node, "CLIENT", "PAUSE", "30000", "WRITE"),
-        Command(f"{cli(checkup, node)} --rdb - | {on_host(checkup, node, ' && '.join(steps))}"),
+        Command(f"{cli(checkup, node, '--rdb', '-')} | {on_host(checkup, node, in_subshell)}"),
     )
 
 
@@ -185,16 +186,20 @@ def _new_folder_fix(checkup: Checkup, node: Node, removed: str, owner: str) -> t
     path, file = shlex.quote(folder), _snapshot_path(node, folder)
     append_only = node.setting("appendonly") == "yes"
     change = ([] if removed else [f"dir {folder}"]) + (["appendonly no"] if append_only else [])
-    create = f'mkdir -p {path} && [ -z "$(ls -A {path})" ]'
+    create, chown = f'mkdir -p {path} && [ -z "$(ls -A {path})" ]', f"chown {owner} {path} {file}"
+    if checkup.spec:  # `redkeep cli` exists only on the operator's computer, so the copy is made there
+        copy = f"copy-{node.host}-{node.address.port}.rdb"
+        upload = on_host(checkup, node, f"({create} && cat > {file} && {chown})")
+        save_copy = Command(f"{cli(checkup, node, '--rdb', copy)} && {upload} < {shlex.quote(copy)}")
+    else:
+        save_copy = on_host(checkup, node, f"{create} && {cli(checkup, node)} --rdb {file} && {chown}")
     return (
         "the data folder was removed while the server ran, and a new folder needs a restart"
         if removed
         else "the server cannot use its data folder. Give it a folder of its own",
         "accept writes again, and save a copy:",
         set_now(checkup, node, "stop-writes-on-bgsave-error", "no"),
-        on_host(
-            checkup, node, f"{create} && {cli(checkup, node)} --rdb {file} && chown {owner} {path} {file}"
-        ),
+        save_copy,
         (f"write {' and '.join(change)} into its configuration file, " if change else "")
         + "then restart the server without saving (SHUTDOWN NOSAVE). It loads this copy, so later writes are lost"
         + (". Afterwards: CONFIG SET appendonly yes, and the same in the file" if append_only else ""),

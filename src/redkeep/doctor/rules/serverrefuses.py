@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterator, Sequence
 
 from redkeep.doctor.rulehelpers.commands import NEW_PASSWORD, cli, explain_command, on_host, set_now
@@ -148,7 +149,10 @@ def _paused(checkup: Checkup, node: Node) -> Iterator[FindingDraft]:
 def _readonly_errors(checkup: Checkup, node: Node, view: NodeView) -> Iterator[FindingDraft]:
     """Reports writes to a replica, but only if the user gave its address: every failover causes a few READONLY errors."""
     count = node.error_count("READONLY")
-    if not count or view.cluster or str(node.address) not in checkup.target:
+    given = re.split(
+        ", |/", checkup.target
+    )  # the user's URLs, such as "redis://HOST:PORT, redis://HOST:PORT"
+    if not count or view.cluster or str(node.address) not in given:
         return
     address = primary.address if (primary := checkup.primary_of(node)) else view.primary
     evidence = (
