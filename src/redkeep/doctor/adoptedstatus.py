@@ -1,4 +1,4 @@
-"""``status`` for deployments that Redkeep did not create (``adopted: true``), using the addresses in their file."""
+"""``redkeep status`` for an adopted deployment: one that Redkeep did not create (``adopted: true``)."""
 
 from __future__ import annotations
 
@@ -27,11 +27,12 @@ async def status_of(spec: Spec, file: Path, access: Access, approve: Approve) ->
     if checkup is None or not checkup.answering:  # the nodes may be reachable only from their hosts
         async with source_of_file(spec, file, access, approve) as source:
             checkup, _ = await source.observe()
-    withheld = any(visit.login == "withheld" for visit in checkup.visits.values())
-    if not checkup.answering or (withheld and not checkup.servers):  # do not report unqueried servers as down
+    password_withheld = any(visit.login == "withheld" for visit in checkup.visits.values())
+    # A server that did not get the password could not be queried, so it must not be reported as down.
+    if not checkup.answering or (password_withheld and not checkup.servers):
         raise_unreachable(checkup)
     engines = Counter(str(v.engine) for _, v in checkup.servers or checkup.answering)
-    nodes = tuple(_node(checkup, n) for n in checkup.nodes)
+    nodes = tuple(_node_status(checkup, n) for n in checkup.nodes)
     managed = [n.name for n, v in checkup.answering if deployment_of(v.info.get("config_file", ""))]
     unmanaged = [n.name for n, _ in checkup.answering if n.name not in managed]
     hint = f"redkeep apply was interrupted; run it again to take over {listed(unmanaged)}"
@@ -40,7 +41,7 @@ async def status_of(spec: Spec, file: Path, access: Access, approve: Approve) ->
     return Status(spec.name, spec.mode, engine, _health(spec, checkup), nodes, suggestions=suggestions)
 
 
-def _node(checkup: Checkup, node: Node) -> NodeStatus:
+def _node_status(checkup: Checkup, node: Node) -> NodeStatus:
     view = node.view
     if isinstance(view, Unreachable):
         visit = checkup.visit(node)

@@ -41,13 +41,17 @@ _REFUSALS = {
 async def examine(
     targets: Sequence[Target], access: Access, points: VantagePoints | None = None, spec: Spec | None = None
 ) -> tuple[Checkup, Visitor]:
-    """Observes the targets and their hosts. Raises the same errors as ``check``. ``spec`` provides the host names."""
+    """Observes the targets and their hosts. Returns the observation, and the ``Visitor`` that can log in to the nodes.
+
+    ``points`` has the hosts to inspect, and the vantage points: the hosts from which connections are tested. ``spec``
+    provides the names of the hosts. Raises the same errors as ``check``.
+    """
     points = points or VantagePoints()
     visitor = visitor_for(targets, access)
     visitors = Visitors(visitor, points.visitors(visitor))
     title = ", ".join(map(str, targets))
     names = frozenset(t.name for t in targets if t.name)
-    # this machine is examined at the same time
+    # If a target is on the operator's computer, that computer is inspected while the nodes are queried.
     facts = asyncio.create_task(local_facts()) if any(is_here(t.address.host) for t in targets) else None
     try:
         checkup = await explore(title, [t.address for t in targets], visitors, names, points.names)
@@ -101,7 +105,7 @@ def raise_unreachable(checkup: Checkup) -> None:
 
 
 async def refuse_all(approval: Approval) -> bool:
-    """An ``Approve`` callback for non-interactive callers."""
+    """An ``Approve`` callback that always says no. It is for callers that cannot ask the user."""
     return False
 
 
@@ -114,7 +118,11 @@ def parse_targets(texts: Sequence[str]) -> tuple[Target, ...]:
 
 
 class CheckSource(Value):
-    """A deployment that can be observed repeatedly. ``spec``: its deployment file, if any."""
+    """A deployment that can be observed repeatedly.
+
+    ``points`` has the open SSH sessions to its hosts and vantage points. ``spec`` is its deployment file, if it has
+    one.
+    """
 
     observe: Callable[[], Awaitable[tuple[Checkup, Visitor]]]
     points: VantagePoints
@@ -127,7 +135,10 @@ class CheckSource(Value):
 
 
 async def check(source: AbstractAsyncContextManager[CheckSource]) -> CheckResult:
-    """Raises ``WireError`` if no node answered, ``RefusedError`` if a password was withheld for safety."""
+    """Runs all rules once.
+
+    Raises ``WireError`` if no node answered, and ``RefusedError`` if it was not safe to send the password.
+    """
     async with source as opened:
         return (await opened.check())[0]
 
@@ -181,7 +192,7 @@ async def source_of_file(
 
 
 def targets_of_file(spec: Spec) -> tuple[Target, ...]:
-    """Returns each host's first server port and its Sentinel port. The other nodes are discovered from these."""
+    """Returns the first server port and the Sentinel port of each host. The other nodes are discovered from them."""
 
     def address(host: HostSpec) -> str:
         if host.is_local:
@@ -189,7 +200,9 @@ def targets_of_file(spec: Spec) -> tuple[Target, ...]:
         preferred = host.public if spec.clients == "public" else host.private
         return preferred or host.private or host.public or host.ssh_host
 
-    ports = [(spec.port, False), *([(spec.sentinel_port, True)] if spec.mode == "sentinel" else [])]
+    ports = [(spec.port, False)]  # each port, and whether a Sentinel listens there
+    if spec.mode == "sentinel":
+        ports.append((spec.sentinel_port, True))
     return tuple(
         Target(Address(address(host), port), tls=spec.tls is True, sentinel=sentinel)
         for host in spec.hosts
@@ -200,7 +213,7 @@ def targets_of_file(spec: Spec) -> tuple[Target, ...]:
 async def examine_adopted(
     spec: Spec, file: Path, access: Access, points: VantagePoints | None = None
 ) -> tuple[Checkup, Visitor]:
-    """Observes an adopted deployment. Falls back to SSH if no server is reachable directly."""
+    """Observes a deployment that Redkeep did not create. Connects through SSH if no server is reachable directly."""
     guesses = targets_of_file(spec)
     via_ssh = None
     if points and points.to_examine and not points.names:
@@ -218,7 +231,10 @@ async def examine_adopted(
 
 
 def without_wrong_guesses(checkup: Checkup, guesses: set[Address]) -> Checkup:
-    """Drops guessed addresses that refuse connections and that no node lists, if their host has other nodes."""
+    """Removes the nodes at guessed addresses where no node exists.
+
+    A guess is wrong if the address refuses connections, no node lists it, and another node answers on its host.
+    """
     used_hosts = {n.address.host for n, _ in checkup.answering}
     unlisted = guesses - {h.address for h in advertised_addresses(checkup)}
     refused = {n.address for n in checkup.nodes if isinstance(n.view, Unreachable) and n.view.refused}

@@ -23,7 +23,7 @@ _FIRST_CHINESE = "\u2e80"
 
 
 class Page(Value):
-    """One page. ``lang``: the language of ``text``. ``note``: set if that is not the requested language."""
+    """One page. ``lang`` is the language of ``text``. If the user asked for another language, ``note`` says so."""
 
     topic: str
     lang: str

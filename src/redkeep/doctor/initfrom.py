@@ -23,15 +23,16 @@ from redkeep.planning.hostfiles.layout import deployment_of
 from redkeep.planning.hostfiles.redisconf import SAVE_POINTS
 from redkeep.usecases.init import one_line, scalar
 
-#: Settings that Redkeep does not set by itself, and their usual values.
-_USUAL = {
+#: The default values of settings that the generated file lists only if the servers have another value.
+_USUAL_SETTINGS = {
     "databases": "16",
     "maxclients": "10000",
     "save": SAVE_POINTS,
     "client-output-buffer-limit": "normal 0 0 0 slave 268435456 67108864 60 pubsub 33554432 8388608 60",
 }
 _UNREADABLE = "could not be read. Write it here before redkeep apply, or the default replaces it"
-_NAME = re.compile(r"[a-z][a-z0-9-]{0,30}", re.ASCII)
+#: A valid name of a deployment.
+_DEPLOYMENT_NAME = re.compile(r"[a-z][a-z0-9-]{0,30}", re.ASCII)
 _COMMENT_COLUMN = 32
 
 
@@ -41,7 +42,8 @@ async def generate_deployment_file(targets: Sequence[Target], access: Access) ->
     if not checkup.answering:
         raise_unreachable(checkup)
     _refuse_managed(checkup)
-    if checkup.sentinels:  # Sentinels that monitor 127.0.0.1 do not discover each other
+    # Sentinels that monitor 127.0.0.1 do not discover each other, so try the Sentinel ports on every host.
+    if checkup.sentinels:
         ports = {n.address.port for n, _ in checkup.sentinels}
         guesses = {Address(n.host, port) for n, _ in checkup.answering for port in ports}
         guesses -= {n.address for n, _ in checkup.answering}
@@ -61,8 +63,9 @@ async def generate_deployment_file(targets: Sequence[Target], access: Access) ->
 
 
 def _refuse_managed(checkup: Checkup) -> None:
-    """Raises ``RefusedError`` for servers that Redkeep deployed. The application's user cannot read their settings,
-    and applying a file without those settings would change them.
+    """Raises ``RefusedError`` for servers that Redkeep deployed.
+
+    The application's user cannot read their settings, and applying a file without those settings would change them.
     """
     for node, view in checkup.answering:
         if name := deployment_of(view.info.get("config_file", "")):
@@ -87,45 +90,45 @@ def _render(checkup: Checkup) -> str:
     clustered = any(v.cluster for _, v in checkup.servers)
     mode = "cluster" if clustered else "sentinel" if checkup.sentinels else "standalone"
     parts = [
-        _HEAD.format(date=f"{checkup.time:%Y-%m-%d}", count=len(checkup.answering)),
-        _ADOPTED,
-        *_topology(checkup, mode),
+        _HEADER.format(date=f"{checkup.time:%Y-%m-%d}", count=len(checkup.answering)),
+        _ADOPTED_LINE,
+        *_topology_lines(checkup, mode),
         "",
-        *_settings(checkup),
-        *([] if mode == "standalone" else [_failover(checkup, mode)]),
+        *_setting_lines(checkup),
+        *([] if mode == "standalone" else [_failover_line(checkup, mode)]),
         "",
-        *_hosts(checkup),
+        *_host_lines(checkup),
     ]
     return "\n".join(parts) + "\n"
 
 
-_HEAD = """\
+_HEADER = """\
 # An existing deployment, as its servers described it on {date} (nodes that answered: {count}).
 # The password is not in here: set REDKEEP_PASSWORD, or you are asked for it.
 """
 
-#: Must be a single line, because ``apply`` removes it.
-_ADOPTED = (
+#: This text must be a single line, because ``redkeep apply`` removes that line from the file.
+_ADOPTED_LINE = (
     "adopted: true    # Redkeep did not make it. redkeep plan shows what apply would do to take it over\n"
 )
 
 
-def _topology(checkup: Checkup, mode: str) -> Iterable[str]:
+def _topology_lines(checkup: Checkup, mode: str) -> Iterable[str]:
     groups = sentinel_groups(checkup)
-    name = next((g.name for g in groups if _NAME.fullmatch(g.name)), "main")
+    name = next((g.name for g in groups if _DEPLOYMENT_NAME.fullmatch(g.name)), "main")
     yield _line("name", scalar(name))
     yield _line("mode", mode)
-    yield _engine(checkup)
+    yield _engine_line(checkup)
     if mode == "cluster":
         shards = [n for n, v in checkup.primaries if v.cluster and v.cluster.me.slots]
         yield _line("shards", str(max(1, len(shards))))
     counts = [_replica_count(checkup, n, v) for n, v in checkup.primaries] or [0]
     uneven = f"not the same everywhere: {min(counts)} to {max(counts)}" if len(set(counts)) > 1 else ""
     yield _line("replicas", str(max(counts)), uneven or "of each primary")
-    yield _ports("port", [n.address.port for n, _ in checkup.servers])
+    yield _port_line("port", [n.address.port for n, _ in checkup.servers])
     if mode == "sentinel":
         yield _line("sentinels", str(max((len(g.voters) for g in groups), default=0)))
-        yield _ports("sentinel_port", [n.address.port for n, _ in checkup.sentinels])
+        yield _port_line("sentinel_port", [n.address.port for n, _ in checkup.sentinels])
         if any(needs_no_password(APP, v.acl) for _, v in checkup.sentinels):
             yield _line("sentinel_auth", "none", "applications send them no password")
 
@@ -136,13 +139,13 @@ def _replica_count(checkup: Checkup, node: Node, view: NodeView) -> int:
     return max(len(list(checkup.replicas_of(node))), len(listed))
 
 
-def _ports(key: str, ports: list[int]) -> str:
+def _port_line(key: str, ports: list[int]) -> str:
     if not ports:
         return _line(key, comment="none was seen")
     return _line(key, str(min(ports)), f"up to {max(ports)}" if len(set(ports)) > 1 else "")
 
 
-def _engine(checkup: Checkup) -> str:
+def _engine_line(checkup: Checkup) -> str:
     """Returns the line for the most common engine, with its package if known, else with the path of its binary."""
     nodes = checkup.servers or checkup.answering
     engines = Counter((v.engine.flavor, str(v.engine.version)) for _, v in nodes)
@@ -158,7 +161,7 @@ def _engine(checkup: Checkup) -> str:
     return _line("engine", f"{{flavor: {flavor}, source: package}}", f"{label}{more}")
 
 
-def _settings(checkup: Checkup) -> Iterable[str]:
+def _setting_lines(checkup: Checkup) -> Iterable[str]:
     memory = _shared_value(checkup, "maxmemory")
     if number(memory) >= 1024**2:
         yield _line("maxmemory", str(number(memory)), "bytes, of each node")
@@ -169,11 +172,11 @@ def _settings(checkup: Checkup) -> Iterable[str]:
         yield _line("eviction", str(eviction))
     else:
         yield _line("eviction", comment=_why_unset(checkup, "maxmemory-policy", _UNREADABLE))
-    yield _persistence(checkup)
+    yield _persistence_line(checkup)
     fsync = _shared_value(checkup, "appendfsync")
     if fsync in ("everysec", "always", "no"):
         yield _line("appendfsync", str(fsync))
-    usual = DEFAULTS | _USUAL
+    usual = DEFAULTS | _USUAL_SETTINGS
     others = {
         k: v for k, default in usual.items() if (v := _shared_value(checkup, k)) not in (None, "", default)
     }
@@ -190,6 +193,7 @@ def _shared_value(checkup: Checkup, setting: str) -> str | None:
 
 
 def _why_unset(checkup: Checkup, setting: str, otherwise: str) -> str:
+    """Returns the comment for a setting that is left out. ``otherwise`` applies if all servers report one value."""
     settings = {n.setting(setting) for n, _ in checkup.servers}
     values = sorted(value for value in settings if value is not None)
     if len(values) > 1:
@@ -197,20 +201,19 @@ def _why_unset(checkup: Checkup, setting: str, otherwise: str) -> str:
     return _UNREADABLE if None in settings or not settings else otherwise
 
 
-def _persistence(checkup: Checkup) -> str:
-    counts = Counter(
-        "+".join(filter(None, ("rdb" * bool(n.setting("save")), "aof" * (n.setting("appendonly") == "yes"))))
-        or "none"
-        for n, _ in checkup.servers
-        if n.setting("appendonly") is not None
-    )
+def _persistence_line(checkup: Checkup) -> str:
+    counts: Counter[str] = Counter()
+    for node, _ in checkup.servers:
+        if node.setting("appendonly") is not None:
+            enabled = {"rdb": node.setting("save"), "aof": node.setting("appendonly") == "yes"}
+            counts["+".join(kind for kind, is_on in enabled.items() if is_on) or "none"] += 1
     if not counts:
         return _line("persistence", comment=_UNREADABLE)
     (most_common, _), *others = counts.most_common()
     return _line("persistence", most_common, f"some have {', '.join(o for o, _ in others)}" if others else "")
 
 
-def _failover(checkup: Checkup, mode: str) -> str:
+def _failover_line(checkup: Checkup, mode: str) -> str:
     if mode == "cluster":
         setting = "cluster-node-timeout"
         values = {value for n, _ in checkup.servers if (value := n.setting(setting))}
@@ -218,12 +221,13 @@ def _failover(checkup: Checkup, mode: str) -> str:
         setting = "down-after-milliseconds"
         entries = [e for _, v in checkup.sentinels for e in v.monitored]
         values = {value for e in entries if (value := e.settings.get(setting))}
+    # The deployment file accepts only times in this range.
     if len(values) == 1 and 200 <= (milliseconds := number(min(values))) <= 600_000:
         return _line("failover", str(milliseconds), f"milliseconds: {setting}")
     return _line("failover", comment=f"{setting} is {', '.join(sorted(values)) or 'not known'}")
 
 
-def _hosts(checkup: Checkup) -> Iterable[str]:
+def _host_lines(checkup: Checkup) -> Iterable[str]:
     addresses = list(dict.fromkeys(n.host for n, _ in checkup.answering if not is_loopback(n.host)))
     if not addresses:
         yield "clients: private"
@@ -240,7 +244,7 @@ def _hosts(checkup: Checkup) -> Iterable[str]:
             visit = checkup.visit(node)
             reason = (visit.login_detail if visit else "") or node.view.reason
             yield f"  # {one_line(node.name)} was not asked: {one_line(reason)}"
-    unreachable: dict[str, dict[str, None]] = {}
+    unreachable: dict[str, dict[str, None]] = {}  # host -> its unreachable other addresses, as an ordered set
     for alias, name in checkup.aliases.items():
         node, visit = next(n for n in checkup.nodes if n.name == name), checkup.visits.get(alias)
         if not (visit and visit.connects):

@@ -30,15 +30,21 @@ from redkeep.wire.client import Client
 from redkeep.wire.nodeview import observe
 from redkeep.wire.replies import text
 
-#: Timeout and polling interval, in seconds, for a repair to take effect.
-_EFFECT_TIMEOUT_S, POLL = 45.0, 0.25
+#: Maximum time for a repair to take effect.
+_EFFECT_TIMEOUT_S = 45.0
+#: Time between two checks for that effect.
+_POLL_INTERVAL_S = 0.25
 
-#: Subcommand -> the error which means that the node or the primary was already removed.
+#: For CLUSTER FORGET and SENTINEL REMOVE: the error which means that there is nothing left to remove.
 _ALREADY_DONE = {"FORGET": "unknown node", "REMOVE": "no such master"}
 
 
 class RepairContext(Value):
-    """What was observed, how to connect to nodes, and the repair of each step."""
+    """What the steps of ``check --fix`` need.
+
+    ``visitor`` connects and logs in to nodes. ``repairs`` has the repair for each step ID. ``limit`` is the maximum
+    time in seconds for a repair to take effect.
+    """
 
     inputs: RepairInput
     visitor: Visitor
@@ -50,7 +56,10 @@ class RepairContext(Value):
 
 
 async def repair(context: RepairContext, step: Step) -> None:
-    """Raises ``EngineError`` if a precondition fails, the server refuses a command, or the repair has no effect."""
+    """Runs the repair of one node.
+
+    Raises ``EngineError`` if a precondition fails, the server refuses a command, or the repair has no effect.
+    """
     planned = context.repairs[step.id]
     assert isinstance(planned, Repair)
     node = context.inputs.checkup.by_name[planned.node]
@@ -101,6 +110,7 @@ def _resolve_secrets(context: RepairContext, command: ServerCommand) -> list[str
 
 
 def _redacted(command: ServerCommand) -> str:
+    """Returns the command as text. A ``Secret`` is shown as the word PASSWORD."""
     return " ".join(map(str, command))
 
 
@@ -133,7 +143,7 @@ async def _wait_for_effect(context: RepairContext, node: Node, planned: Repair) 
             return
         if time.monotonic() > deadline:
             break
-        await asyncio.sleep(POLL)
+        await asyncio.sleep(_POLL_INTERVAL_S)
     if planned.undo:
         async with _connect(context, node) as client:
             await _send(context, node, client, planned.undo)
@@ -165,7 +175,10 @@ ACTIONS = {"repair": repair, "repair-machine": repair_host}
 
 
 class FixResult(Value):
-    """The completed repairs and the final check. ``by_apply``: Redkeep manages the deployment."""
+    """The final check and the completed repairs.
+
+    ``by_apply`` is true if Redkeep manages the deployment, so that ``redkeep apply`` repairs its servers.
+    """
 
     checked: CheckResult
     steps: tuple[StepResult, ...] = ()
@@ -185,7 +198,7 @@ def _plan_repairs(
     checked: CheckResult, checkup: Checkup, visitor: Visitor, source: CheckSource, emit: Emit
 ) -> Round[RepairContext]:
     login, given = visitor.logins.get(None), None
-    # with several logins, it is not known which one is valid for a node that the user did not list
+    # If the user gave several logins, it is not known which one is valid for a discovered node.
     if login is not None and login.password and len(set(visitor.logins.values())) == 1:
         given = ReplicaLogin("" if login.user == "default" else login.user, login.password)
     here = source.spec is not None and source.spec.is_local
@@ -196,19 +209,21 @@ def _plan_repairs(
     return Round(plan, RepairContext(inputs, visitor, by_id, emit, machines=source.points.to_examine))
 
 
-Show = Callable[[Sequence[Repair | HostRepair]], None]
+ShowRepairs = Callable[[Sequence[Repair | HostRepair]], None]
 
 
 async def fix(
     source: AbstractAsyncContextManager[CheckSource],
     approve: Approve,
     emit: Emit,
-    show: Show = lambda _: None,
+    show: ShowRepairs = lambda _: None,
 ) -> FixResult:
-    """Runs the safe repairs. In a Redkeep deployment, it changes only local kernel settings: ``apply`` does the rest.
+    """Runs the safe repairs.
 
-    ``show`` receives the repairs that need approval. Raises ``RefusedError`` without approval, and passes on the
-    errors of the check and the repairs.
+    If Redkeep manages the deployment, only kernel settings of the operator's computer are repaired. ``redkeep apply``
+    repairs the rest. ``show`` receives the repairs that need approval.
+
+    Raises ``RefusedError`` if the user does not approve them, and passes on the errors of the check and the repairs.
     """
     checked: CheckResult
     approved: set[str] = set()

@@ -343,9 +343,7 @@ def test_writes_to_a_replica_are_reported_only_at_a_given_address(target: str, r
 
 
 def test_copy_for_a_new_data_folder_does_not_need_redkeep_on_the_host() -> None:
-    log = ServerLog(
-        lines=("Failed opening the temp RDB file temp-1.rdb for saving: No such file or directory",)
-    )
+    log = ServerLog("redis.log", ("Failed opening the temp RDB file for saving: No such file or directory",))
     failing = node(6379, config={"dir": "/srv/redis"}, info={"rdb_last_bgsave_status": "err"})
     snapshot = replace(
         checkup(replace(failing, host="h1", log=log), spec=load("mode: standalone\nhosts: [{name: h1}]")),

@@ -1,6 +1,7 @@
-"""Computes the numbers on ``redkeep explain`` pages for a running, planned or example deployment.
+"""Computes the figures on ``redkeep explain`` pages for a running, planned or example deployment.
 
-The sentences are in ``pages/<language>/figures.txt``: a key in brackets, then a sentence with ``{placeholders}``.
+A figure is a sentence with numbers of that deployment. The sentences are in ``pages/<language>/figures.txt``: each
+has a key in brackets, and a text with ``{placeholders}``.
 """
 
 from __future__ import annotations
@@ -47,12 +48,12 @@ TOPICS: Final = (*_PAGES, "consistency")
 def figures(
     topic: str, shape: DeploymentShape, drills: Sequence[Mapping[str, Any]] = ()
 ) -> tuple[Figure, ...]:
-    """Raises ``KeyError`` for a page without figures."""
+    """Returns the figures of a page. Raises ``KeyError`` for a page without figures."""
     return tuple(consistency(shape, drills) if topic == "consistency" else _PAGES[topic](shape))
 
 
 class Figures(Value):
-    """``about``: a sentence that says which deployment is meant. ``lines``: each figure with its sentence."""
+    """The figures of one page. ``about`` says which deployment they describe. ``lines`` has each figure with its text."""
 
     source: ShapeSource
     heading: str
@@ -130,6 +131,7 @@ def _shape_of(checkup: Checkup, name: str) -> DeploymentShape:
 def _render(
     topic: str, shape: DeploymentShape, lang: str, drills: Sequence[Mapping[str, Any]] = (), why: str = ""
 ) -> Figures:
+    """``why`` is the reason why the deployment could not be observed. It is shown only for a planned deployment."""
     texts = sentences(lang)
     lines = tuple((item, texts[item.key].format(**item.values)) for item in figures(topic, shape, drills))
     about = texts[f"about.{shape.source}"].format(name=shape.name, why=why, topic=topic)

@@ -1,7 +1,9 @@
-"""Figures of the pages ``gossip``, ``election``, ``quorum`` and ``consistency``.
+"""Figures of the ``redkeep explain`` pages ``gossip``, ``election``, ``quorum`` and ``consistency``.
 
-Source: cluster_legacy.c (clusterCron, clusterHandleReplicaFailover, clusterGetReplicaRank, clusterGossip) and sentinel.c
-(sentinelSendPeriodicCommands, sentinelSelectReplica) of Redis 7 and Valkey 8.
+Each call of ``figure`` fills the sentence with that key in ``pages/<language>/figures.txt``.
+
+Source: cluster_legacy.c (clusterCron, clusterHandleReplicaFailover, clusterGetReplicaRank, clusterGossip) and
+sentinel.c (sentinelSendPeriodicCommands, sentinelSelectReplica) of Redis 7 and Valkey 8.
 """
 
 from __future__ import annotations
@@ -36,10 +38,12 @@ def gossip(shape: DeploymentShape) -> Iterator[Figure]:
 
 def _cluster_gossip(shape: DeploymentShape) -> Iterator[Figure]:
     nodes = len(shape.members)
+    # A message describes a tenth of the nodes, at least three, but never its sender or receiver.
     entries = min(max(nodes // 10, 3), max(nodes - 2, 0))
     size = _HEADER_BYTES + entries * _ENTRY_BYTES
     # a node pings one random node per second, and every node whose last reply is older than half the timeout
-    pings = max(1.0, (nodes - 1) / (shape.detection_ms / 2000))
+    half_timeout_s = shape.detection_ms / 2000
+    pings = max(1.0, (nodes - 1) / half_timeout_s)
     yield figure("gossip.links", nodes=nodes, links=nodes * (nodes - 1))
     yield figure("gossip.size", told=entries, others=max(nodes - 1, 0), bytes=size)
     kilobytes, messages = pings * 2 * size / 1024, nodes * pings * 2  # each PING has a PONG
@@ -87,7 +91,7 @@ def _shard_election(shape: DeploymentShape, primary: ServerSummary) -> Iterator[
     if not candidates:
         yield figure("election.all-barred", shard=primary.shard + 1, primary=primary.name)
     else:
-        key = f"election.{_reason(shape, candidates)}"
+        key = f"election.{_winning_criterion(shape, candidates)}"
         yield figure(key, shard=primary.shard + 1, primary=primary.name, successor=candidates[0].name)
     for place, replica in enumerate(candidates, start=1):
         ahead = sum((other.offset or 0) > (replica.offset or 0) for other in candidates)
@@ -107,7 +111,7 @@ def _shard_election(shape: DeploymentShape, primary: ServerSummary) -> Iterator[
             yield figure("election.barred", node=replica.name, why=replica.why_ineligible)
 
 
-def _reason(shape: DeploymentShape, candidates: list[ServerSummary]) -> str:
+def _winning_criterion(shape: DeploymentShape, candidates: list[ServerSummary]) -> str:
     """Returns the criterion by which the first candidate wins."""
     if len(candidates) == 1:
         return "only"
@@ -118,7 +122,9 @@ def _reason(shape: DeploymentShape, candidates: list[ServerSummary]) -> str:
         return "by-priority"
     if first.offset != second.offset:
         return "by-offset"
-    return "by-run-id" if shape.mode == "sentinel" else "by-node-id" if shape.elects_at_once else "by-chance"
+    if shape.mode == "sentinel":
+        return "by-run-id"
+    return "by-node-id" if shape.elects_at_once else "by-chance"
 
 
 def _election_time(shape: DeploymentShape) -> Iterator[Figure]:
@@ -160,7 +166,7 @@ def quorum(shape: DeploymentShape) -> Iterator[Figure]:
 
 
 def consistency(shape: DeploymentShape, drills: Sequence[Mapping[str, Any]]) -> Iterator[Figure]:
-    """``drills``: documents of ``redkeep drill --json``, the oldest first."""
+    """``drills`` has the results of earlier runs of ``redkeep drill`` in their JSON form, the oldest first."""
     unreplicated = [p.name for p in shape.primaries if not shape.replicas_of(p)]
     if unreplicated:
         yield figure("consistency.bare", nodes=listed(unreplicated))

@@ -13,14 +13,16 @@ from redkeep.model.values import Value
 from redkeep.planning.reshard import Shard, rebalance
 
 #: Number of sample keys to hash.
-SAMPLES = 20_000
-#: Ring points per server, as in libketama and most clients.
-POINTS = 160
+_SAMPLE_KEYS = 20_000
+#: Number of points that each server has on the ring of consistent hashing, as in libketama and most clients.
+_RING_POINTS = 160
 
 
 class Spread(Value):
-    """``moved``: the fraction of sample keys that change servers.
-    ``uneven``: how far the fullest server is above the average before the change, as a fraction.
+    """How one hashing method spreads keys when the number of servers changes.
+
+    ``moved`` is the fraction of the sample keys that move to another server. ``uneven`` is the fraction by which the
+    fullest server exceeds the average before the change.
     """
 
     moved: float
@@ -29,7 +31,7 @@ class Spread(Value):
 
 def compare_hashing(shards: int, wanted: int) -> dict[str, Spread]:
     """Compares three ways to place sample keys, for a change from ``shards`` to ``wanted`` servers (both above 0)."""
-    keys = [f"user:{i}:profile".encode() for i in range(SAMPLES)]
+    keys = [f"user:{i}:profile".encode() for i in range(_SAMPLE_KEYS)]
     hashes = list(map(_hash, keys))
     before, after = ([f"server-{i}" for i in range(n)] for n in (shards, wanted))
 
@@ -38,7 +40,7 @@ def compare_hashing(shards: int, wanted: int) -> dict[str, Spread]:
 
     def ring(servers: Sequence[str]) -> list[str]:
         """A key belongs to the next point on the ring. A server keeps its points when other servers come or go."""
-        points = sorted((_hash(f"{s}-{i}".encode()), s) for s in servers for i in range(POINTS))
+        points = sorted((_hash(f"{s}-{i}".encode()), s) for s in servers for i in range(_RING_POINTS))
         positions = [position for position, _ in points]
         return [points[bisect_right(positions, h) % len(points)][1] for h in hashes]
 
@@ -75,7 +77,7 @@ def _hash(key: bytes) -> int:
 
 
 #: Example keys. The second and third have the same hash tag, so they are in the same slot.
-_KEYS = ("user:1000", "{user:1000}.cart", "{user:1000}.orders", "user:1001")
+_EXAMPLE_KEYS = ("user:1000", "{user:1000}.cart", "{user:1000}.orders", "user:1001")
 #: Maximum number of shards to list, and of slot ranges per shard.
 _MAX_SHARDS, _MAX_RANGES = 12, 4
 
@@ -83,7 +85,7 @@ _MAX_SHARDS, _MAX_RANGES = 12, 4
 def slots(shape: DeploymentShape) -> Iterator[Figure]:
     primaries = [m for m in shape.primaries if m.slots]
     if not primaries:
-        keys = ", ".join(f"{key} = {key_slot(key.encode())}" for key in _KEYS)
+        keys = ", ".join(f"{key} = {key_slot(key.encode())}" for key in _EXAMPLE_KEYS)
         yield figure("slots.none", mode=shape.mode, keys=keys)
         return
     for member in primaries[:_MAX_SHARDS]:
@@ -102,7 +104,7 @@ def slots(shape: DeploymentShape) -> Iterator[Figure]:
     uncovered = SLOTS - sum(m.slot_count for m in primaries)
     if uncovered > 0:
         yield figure("slots.uncovered", count=uncovered)
-    for key in _KEYS:
+    for key in _EXAMPLE_KEYS:
         slot = key_slot(key.encode())
         owner = next((m.name for m in primaries for r in m.slots if slot in r), "?")
         yield figure("slots.key", key=key, slot=slot, node=owner)
@@ -129,7 +131,7 @@ def hashing(shape: DeploymentShape) -> Iterator[Figure]:
     if shape.mode != "cluster":
         yield figure("hashing.one", mode=shape.mode)
         shards = 3
-    yield figure("hashing.sample", keys=SAMPLES)
+    yield figure("hashing.sample", keys=_SAMPLE_KEYS)
     changes = {wanted: compare_hashing(shards, wanted) for wanted in (shards + 1, shards - 1) if wanted}
     for wanted, spreads in changes.items():
         moved = {method: percent(spread.moved) for method, spread in spreads.items()}

@@ -35,19 +35,20 @@ def percent(fraction: float) -> str:
     return f"{fraction:.1%}".replace("%", " %")
 
 
-#: ``seen``: observed; ``planned``: from the deployment file; ``example``: no deployment was named.
+#: Where a shape comes from: running servers ("seen"), the deployment file ("planned"), or the function ``example``.
 ShapeSource = Literal["seen", "planned", "example"]
 
 #: Both engines' default of replica-priority.
-_PRIORITY = 100
+_DEFAULT_PRIORITY = 100
 #: Both engines' default failure detection times in milliseconds: (cluster-node-timeout, down-after-milliseconds).
 _CLUSTER_DEFAULT_MS, _SENTINEL_DEFAULT_MS = DETECTION_MS["patient"]
 
 
 class ServerSummary(Value):
-    """A server. ``offset`` and ``id`` are known only if it runs.
+    """One server. ``offset`` (its replication offset) and ``id`` are known only if it runs.
 
-    ``id``: its node ID, or its run ID outside a Cluster. ``barred``: why it cannot be promoted, if that is so.
+    ``id`` is its node ID in a Cluster, and otherwise its run ID. ``why_ineligible`` is empty unless it is a replica
+    that cannot be promoted.
     """
 
     name: str
@@ -56,7 +57,7 @@ class ServerSummary(Value):
     shard: int
     slots: tuple[SlotRange, ...] = ()
     offset: int | None = None
-    priority: int = _PRIORITY
+    priority: int = _DEFAULT_PRIORITY
     id: str = ""
     why_ineligible: str = ""
 
@@ -66,19 +67,20 @@ class ServerSummary(Value):
 
 
 class DeploymentShape(Value):
-    """``voters``: node name -> host, for the primaries with slots or the Sentinels.
-
-    ``hook``: a crashed server process starts a failover at once (``Spec.crash_failover``).
-    """
+    """The facts about a deployment from which figures are computed."""
 
     name: str
     mode: Literal["standalone", "sentinel", "cluster"]
     source: ShapeSource
     members: tuple[ServerSummary, ...]
+    #: node name -> host, for the nodes that vote in a failover: the Sentinels, or the primaries with slots
     voters: Mapping[str, str]
+    #: cluster-node-timeout or down-after-milliseconds
     detection_ms: int
     quorum: int = 0
+    #: the best replica in a Cluster asks for votes without a delay
     elects_at_once: bool = False
+    #: a crash of a server process starts a failover at once
     crash_failover: bool = False
     settings: Mapping[str, str] = field(default_factory=dict)
 
@@ -194,7 +196,7 @@ def _summarize(node: Node, view: NodeView, shard: int, *, in_cluster: bool) -> S
         shard,
         view.cluster.me.slots if view.cluster and view.role == "primary" else (),
         view.offset,
-        number(view.info.get("slave_priority"), _PRIORITY),
+        number(view.info.get("slave_priority"), _DEFAULT_PRIORITY),
         view.cluster.my_id if view.cluster else view.run_id,
         _why_ineligible(view, in_cluster=in_cluster) if view.role == "replica" else "",
     )

@@ -1,8 +1,8 @@
-"""Plans the repairs of ``redkeep check --fix``. No I/O.
+"""Plans the repairs of ``redkeep check --fix``. It does no I/O: ``doctor/runrepairs.py`` runs the repairs.
 
-Only rules detect problems, and each finding carries its repairs. A rule that yields ``FindingDraft(..., safe=True)`` lets
-``check --fix`` run the commands of its fix. Other repairs need a password, a certain order, or further safety checks:
-for those, the rule puts a function of this folder into ``FindingDraft.repairs``.
+Only rules detect problems, and each finding carries its repairs. If a rule yields ``FindingDraft(..., safe=True)``,
+the commands of that fix become repairs. Other repairs need a password, a certain order, or more safety checks. For
+those, the rule puts a function of this folder into ``FindingDraft.repairs``.
 """
 
 from __future__ import annotations
@@ -34,18 +34,20 @@ def repairs(inputs: RepairInput) -> tuple[Repair, ...]:
     for plan in dict.fromkeys(plan for finding in inputs.findings for plan in finding.repairs):
         planned += plan(inputs)
     # several findings can ask for the same commands
-    return tuple(same[0] for same in by_key(((r.node, r.commands_text), r) for r in planned).values())
+    duplicates = by_key(((repair.node, repair.commands_text), repair) for repair in planned)
+    return tuple(same[0] for same in duplicates.values())
 
 
 def steps(
     inputs: RepairInput, pending: Iterable[Repair | HostRepair]
 ) -> tuple[Plan, Mapping[str, Repair | HostRepair]]:
-    """The plan, and the repair of each of its steps."""
+    """Returns a plan with one step for each repair, and the repair for each step ID."""
     planned = [(repair, repair.step(inputs)) for repair in pending]
     return Plan.of(step for _, step in planned), {step.id: repair for repair, step in planned}
 
 
 def host_repairs(inputs: RepairInput) -> Iterator[HostRepair]:
+    """Yields the repairs of kernel settings, for the hosts where this check may run commands as root."""
     for finding in inputs.findings:
         for command in finding.changes:
             for host in command.hosts if isinstance(command, HostCommand) else ():

@@ -1,7 +1,7 @@
-"""Repairs of announced addresses: each server and Sentinel announces the address at which it answered.
+"""Repairs that make a server or Sentinel announce the address at which it answered this check.
 
-A finding reports one wrong address, but several nodes may announce it (127.0.0.1), and other nodes pass it on. So these
-repairs go through all nodes.
+A finding reports one wrong address, such as 127.0.0.1. Several nodes may announce that address, and other nodes pass
+it on. So these repairs examine all nodes, not only the node in the finding.
 """
 
 from __future__ import annotations
@@ -34,10 +34,11 @@ def repair_replicas(inputs: RepairInput) -> Repairs:
     """Repairs replica-announce-ip outside a Cluster. Includes primaries, which use it after a failover."""
     for node, view in inputs.checkup.servers:
         if view.cluster is None and (ip := reachable_address(inputs.checkup, node)):
-            yield from _replica(inputs.checkup, node, view, ip)
+            yield from _repair_replica(inputs.checkup, node, view, ip)
 
 
-def _replica(checkup: Checkup, node: Node, view: NodeView, ip: str) -> Repairs:
+def _repair_replica(checkup: Checkup, node: Node, view: NodeView, ip: str) -> Repairs:
+    """Yields at most one repair that makes the server announce ``ip``, or announce its configured address again."""
     port = number(node.setting("replica-announce-port")) or number(view.info.get("tcp_port"))
     configured = node.setting("replica-announce-ip")
     if configured is None or port != node.address.port:
@@ -45,8 +46,8 @@ def _replica(checkup: Checkup, node: Node, view: NodeView, ip: str) -> Repairs:
     primary = checkup.primary_of(node) if view.role == "replica" else None
     if primary and (login := replication_login(node)) and why_login_refused(primary, login):
         return  # it could not authenticate again after a disconnect
-    line = listed_address(checkup, primary, node) if primary else None
-    announced = configured or (line.host if line else "")
+    known_as = listed_address(checkup, primary, node) if primary else None
+    announced = configured or (known_as.host if known_as else "")
     commands, how_saved = config_set(node, ("replica-announce-ip", ip))
     if announced not in ("", ip) and is_unusable(checkup, Address(announced, port), node):
         undo, _ = config_set(node, ("replica-announce-ip", configured))
@@ -92,40 +93,40 @@ def repair_sentinels(inputs: RepairInput) -> Repairs:
         announced = [
             a for a in advertised_addresses(checkup) if a.sentinel and checkup.by_id(a.identity) is node
         ]
-        bad = next((a.address for a in announced if is_unusable(checkup, a.address, node)), None)
-        if bad is None or bad.port != node.address.port or bad.host == ip:
+        unusable = next((a.address for a in announced if is_unusable(checkup, a.address, node)), None)
+        if unusable is None or unusable.port != node.address.port or unusable.host == ip:
             continue
         listing = tuple(sorted({n.name for a in announced if a.audience == "clients" for n in a.advertisers}))
         yield Repair(
-            rule_for_address(bad),
+            rule_for_address(unusable),
             node.name,
-            f"announce {ip} instead of {bad.host}, which other nodes cannot use",
+            f"announce {ip} instead of {unusable.host}, which other nodes cannot use",
             (("SENTINEL", "CONFIG", "SET", "announce-ip", ip),),
             SAVED_BY_SENTINEL,
-            confirmation=AddressListed(Address(ip, bad.port), listing) if listing else None,
+            confirmation=AddressListed(Address(ip, unusable.port), listing) if listing else None,
         )
 
 
 def repair_cluster_nodes(inputs: RepairInput) -> Repairs:
-    """Repairs the addresses of Cluster nodes, but only if every node answered, so that its address is known to work."""
+    """Repairs the addresses of Cluster nodes, but only if every node answered. That proves that the new addresses work."""
     for cluster in clusters(inputs.checkup):
         real_ids = {line.id for line in cluster.distinct_lines if not line.flags & {"noaddr", "handshake"}}
         if real_ids - cluster.members_by_id.keys():
             continue
         for node_id, nodes in cluster.members_by_id.items():
             if len(nodes) == 1 and (ip := reachable_address(inputs.checkup, nodes[0])):
-                yield from _cluster_node(inputs.checkup, cluster, node_id, ip)
+                yield from _repair_cluster_node(inputs.checkup, cluster, node_id, ip)
 
 
-def _cluster_node(checkup: Checkup, cluster: Cluster, node_id: str, ip: str) -> Repairs:
+def _repair_cluster_node(checkup: Checkup, cluster: Cluster, node_id: str, ip: str) -> Repairs:
     node = cluster.members_by_id[node_id][0]
     announced = {
         a.address
         for a in advertised_addresses(checkup)
         if a.identity == node_id and a.source.startswith("CLUSTER")
     }
-    bad = next((a for a in sorted(announced, key=str) if is_unusable(checkup, a, node)), None)
-    if bad is None or bad.port != node.address.port:
+    unusable = next((a for a in sorted(announced, key=str) if is_unusable(checkup, a, node)), None)
+    if unusable is None or unusable.port != node.address.port:
         return
     # changing only the address for clients is safer than changing the bus address, but all nodes must support that
     client_only = all(
@@ -140,21 +141,21 @@ def _cluster_node(checkup: Checkup, cluster: Cluster, node_id: str, ip: str) -> 
     undo, _ = config_set(node, (setting, before))
     others = tuple(n.name for n, _ in cluster.members if n is not node)
     yield Repair(
-        rule_for_address(bad),
+        rule_for_address(unusable),
         node.name,
-        f"advertise {ip} instead of {bad.host}, which clients cannot use",
+        f"advertise {ip} instead of {unusable.host}, which clients cannot use",
         commands,
         how_saved,
         stage="settings" if client_only else "in-turn",
-        confirmation=AddressListed(Address(ip, bad.port), others) if others else None,
+        confirmation=AddressListed(Address(ip, unusable.port), others) if others else None,
         undo=undo,
-        # the bus uses this address, too: after the node timeout, the others would regard the node as down
+        # The Cluster bus uses this address too. Undo a wrong address before the others regard the node as down.
         timeout_s=None if client_only else node_timeout_ms(node) / 1000,
     )
 
 
 def is_unusable(checkup: Checkup, address: Address, owner: Node) -> bool:
-    """Whether the address fails to reach its owner from at least one vantage point."""
+    """Whether the address fails to reach the node ``owner`` from one of the hosts that tested it (vantage points)."""
     if is_loopback(address.host):
         return serves_other_hosts(checkup)
     for vantage in checkup.vantages.values():

@@ -9,7 +9,7 @@ from redkeep.model.checkup import Node
 
 
 def cancel_move(cluster: Cluster, target: Node, slot: int, inputs: RepairInput) -> Repairs:
-    """Cancels the import of a slot, first on the source, then on the target. Only if the target has no key in it."""
+    """Cancels the move of a slot, first on the source and then on the target, if the target has no key in the slot."""
     if target.cluster is None or target.details.open_slot_keys.get(slot) != 0:
         return
     target_id, source_id = target.cluster.my_id, target.cluster.me.importing[slot]
@@ -24,7 +24,7 @@ def cancel_move(cluster: Cluster, target: Node, slot: int, inputs: RepairInput) 
     migrating_to, keys = source.cluster.me.migrating.get(slot), source.details.open_slot_keys.get(slot)
     if migrating_to is not None and (migrating_to != target_id or keys is None):
         return
-    stable: tuple[ServerCommand, ...] = (("CLUSTER", "SETSLOT", str(slot), "STABLE"),)
+    cancel: tuple[ServerCommand, ...] = (("CLUSTER", "SETSLOT", str(slot), "STABLE"),)
     count: ServerCommand = ("CLUSTER", "COUNTKEYSINSLOT", str(slot))
     why = f"slot {slot} stays with {source.name}: {target.name} has no keys in this slot"
     if migrating_to is not None:
@@ -33,28 +33,27 @@ def cancel_move(cluster: Cluster, target: Node, slot: int, inputs: RepairInput) 
             "slots-open",
             source.name,
             why,
-            stable,
+            cancel,
             SAVED_IN_NODES_CONF,
             stage="slots",
             preconditions=preconditions,
         )
-    yield Repair("slots-open", target.name, why, stable, SAVED_IN_NODES_CONF, preconditions=((count, "0"),))
+    yield Repair("slots-open", target.name, why, cancel, SAVED_IN_NODES_CONF, preconditions=((count, "0"),))
 
 
 def forget_node(cluster: Cluster, node_id: str, inputs: RepairInput) -> Repairs:
-    """Makes all nodes forget a node that owns no slots.
+    """Makes all nodes forget a node that owns no slots and is gone.
 
-    The node must have no address, or be marked as failed and be listed by only some nodes.
+    A node is gone if it has no address. It is also gone if it is marked as failed and only some nodes still list it.
     """
     # a running node that this check cannot reach would spread the entry again by gossip
     unasked = [line for line in cluster.distinct_lines if line.id not in cluster.members_by_id]
     if not all(line.flags & {"handshake", "noaddr", "fail"} for line in unasked):
         return
     lines = cluster.lines_by_id[node_id]
-    gone = {"noaddr", "fail"} if len(lines) < len(cluster.members) else {"noaddr"}
-    if all(line.flags & gone and "handshake" not in line.flags for _, line in lines) and not forget_risk(
-        cluster, node_id
-    ):
+    flags_of_gone_node = {"noaddr", "fail"} if len(lines) < len(cluster.members) else {"noaddr"}
+    is_gone = all(line.flags & flags_of_gone_node and "handshake" not in line.flags for _, line in lines)
+    if is_gone and not forget_risk(cluster, node_id):
         command: ServerCommand = ("CLUSTER", "FORGET", node_id)
         why = f"make all nodes forget {node_id[:12]}, which is gone"
         for node, _ in lines:

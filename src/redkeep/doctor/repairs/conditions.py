@@ -1,4 +1,4 @@
-"""Conditions that confirm that a repair took effect. ``check --fix`` waits for them, and otherwise undoes the repair."""
+"""Conditions that confirm that a repair took effect. If one does not hold in time, ``check --fix`` undoes the repair."""
 
 from __future__ import annotations
 
@@ -10,12 +10,12 @@ from redkeep.model.topology import Address, NodeView
 from redkeep.model.values import Value
 from redkeep.observe.advertised import advertised_by
 
-#: Flags of servers and Sentinels that are not available.
-DOWN = frozenset({"s_down", "o_down", "failover_in_progress", "disconnected"})
+#: The flags with which a Sentinel marks a server or another Sentinel as not available.
+DOWN_FLAGS = frozenset({"s_down", "o_down", "failover_in_progress", "disconnected"})
 
 
 class Condition(Protocol):
-    """``holds`` receives the views of those ``nodes`` that answered."""
+    """``nodes`` has the names of the nodes to query. ``holds`` receives the views of the nodes that answered."""
 
     @property
     def nodes(self) -> tuple[str, ...]: ...
@@ -67,14 +67,17 @@ class LinkUp(Value):
 
     def _reaches_replica(self, sentinel: NodeView) -> bool:
         return any(
-            peer.address == self.address and not peer.flags & DOWN
+            peer.address == self.address and not peer.flags & DOWN_FLAGS
             for entry in sentinel.monitored
             for peer in entry.replica_details
         )
 
 
 class SentinelReady(Value):
-    """A Sentinel reports that the primary ``name`` is up, and lists at least ``replicas`` and ``sentinels`` peers."""
+    """A Sentinel reports that the primary ``name`` is up, and has discovered enough nodes.
+
+    ``replicas`` and ``sentinels`` are the minimum numbers of replicas and of other Sentinels that it must list.
+    """
 
     sentinel: str
     name: str
@@ -88,7 +91,7 @@ class SentinelReady(Value):
     def holds(self, views: Mapping[str, NodeView]) -> bool:
         view = views.get(self.sentinel)
         entry = next((e for e in view.monitored if e.name == self.name), None) if view else None
-        if entry is None or entry.flags & DOWN or not entry.settings.get("runid"):
+        if entry is None or entry.flags & DOWN_FLAGS or not entry.settings.get("runid"):
             return False
-        up = [peer for peer in entry.sentinel_details if not peer.flags & DOWN]
+        up = [peer for peer in entry.sentinel_details if not peer.flags & DOWN_FLAGS]
         return len(entry.replica_details) >= self.replicas and len(up) >= self.sentinels

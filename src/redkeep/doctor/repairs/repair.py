@@ -22,8 +22,10 @@ from redkeep.observe.passwordpolicy import PasswordPolicy, Peer
 class Secret(Value):
     """A reference to a password. It is resolved when the command is sent, and never shown.
 
-    Sources: ``setting`` (the node's masterauth), ``file`` (a Sentinel's auth-pass for ``name``), ``given`` (the
-    password that the user gave to the check).
+    ``source`` says where the password is:
+    - "setting": in the setting masterauth of the server ``node``;
+    - "file": in the configuration file of the Sentinel ``node``, as auth-pass of the primary ``name``;
+    - "given": the user gave it to the check.
     """
 
     source: Literal["setting", "file", "given"]
@@ -39,22 +41,22 @@ ServerCommand = tuple[Word, ...]
 
 
 class Repair(Value):
-    """Commands for one node. ``keeps``: how the change is persisted. ``stage``: its stage in the plan.
-
-    ``guards``: (command, expected reply) pairs to check first.
-    ``settled``: the condition that confirms the repair. If it does not become true in time, ``undo`` is sent.
-    """
+    """Commands that ``check --fix`` sends to one node."""
 
     rule: str
     node: str
     why: str
     commands: tuple[ServerCommand, ...]
+    #: tells the user whether and where the change is saved for the next start
     how_saved: str
+    #: the stage of the plan in which the repair runs (model/plan.py)
     stage: str = "settings"
+    #: commands to send first, each with the reply that it must return
     preconditions: tuple[tuple[ServerCommand, str], ...] = ()
+    #: must become true after the repair; otherwise the commands in ``undo`` are sent
     confirmation: Condition | None = None
     undo: tuple[ServerCommand, ...] = ()
-    #: shorter timeout for ``settled``, in seconds
+    #: shortens the time to wait for ``confirmation``
     timeout_s: float | None = None
 
     @property
@@ -75,10 +77,13 @@ class Repair(Value):
 
 
 class RepairInput(Value):
-    """The input for planning repairs. ``findings`` excludes suppressed ones.
+    """The input for planning repairs.
 
-    ``given``: the user's login for all nodes. ``named``: the addresses that the user gave.
-    ``policy`` and ``named`` decide which nodes may receive a password.
+    ``findings`` does not include the findings that the deployment file suppresses. ``given`` is the login that the
+    user gave for all nodes.
+
+    Three fields decide which nodes may receive a password: ``policy``, ``named`` (the addresses that the user gave),
+    and ``own_ca`` (whether the user gave a CA certificate).
     """
 
     checkup: Checkup
@@ -87,7 +92,7 @@ class RepairInput(Value):
     policy: PasswordPolicy = field(default_factory=PasswordPolicy)
     named: frozenset[Address] = frozenset()
     own_ca: bool = False
-    #: the deployment file has only local hosts, so this machine may be changed
+    #: the deployment file has only local hosts, so the operator's computer may be changed
     is_here: bool = False
 
     def trusts(self, node: Node) -> bool:
@@ -119,7 +124,7 @@ class RepairInput(Value):
         return frozenset(addresses)
 
     def given_password_fits(self, server: Node) -> bool:
-        """Whether the server accepted the user's password for ``default``, the user of SENTINEL SET auth-pass."""
+        """Whether the server accepted the given password for the user ``default``, which Sentinels use by default."""
         visit = self.checkup.visit(server)
         return bool(self.given and not self.given.user and visit and visit.login == "ok")
 
@@ -141,7 +146,10 @@ SAVED_IN_NODES_CONF = "the node keeps it in its nodes.conf"
 
 
 def config_set(node: Node, *pairs: tuple[str, Word]) -> tuple[tuple[ServerCommand, ...], str]:
-    """Returns the CONFIG SET commands (plus CONFIG REWRITE if there is a file), and a note on how they are persisted."""
+    """Returns the commands that change these settings, and the text for ``Repair.how_saved``.
+
+    The commands end with CONFIG REWRITE if the server has a configuration file.
+    """
     commands: tuple[ServerCommand, ...] = tuple(("CONFIG", "SET", name, value) for name, value in pairs)
     if file := node.info.get("config_file"):
         return (*commands, ("CONFIG", "REWRITE")), f"CONFIG REWRITE writes it into {file}"
@@ -153,13 +161,13 @@ Repairs = Iterator[Repair]
 
 
 class HostRepair(Value):
-    """Like ``Repair``, but a script that runs as root on the host named ``node``."""
+    """Shell commands that ``check --fix`` runs as root on a host. ``node`` is the name of that host."""
 
     rule: str
     node: str
     why: str
     commands_text: str
-    #: the SSH login that the user gave; empty for this machine
+    #: the SSH login that the user gave; empty for the operator's computer
     login: str = ""
     how_saved: str = "a file in /etc sets it again at every boot"
 

@@ -18,6 +18,7 @@ from redkeep.model.checkup import Node
 
 
 def log_in_to_next_primary(primary: Node, inputs: RepairInput) -> Repairs:
+    """Gives a primary a login that its replicas accept. It needs that login when it is a replica after a failover."""
     replicas = [node for node, _ in inputs.checkup.replicas_of(primary)]
     if change := _change_login(inputs, primary, replicas, accepted_by=replicas):
         why = "let it log in to the next primary, with the login that its replicas use"
@@ -35,9 +36,13 @@ def log_in_to_primary(replica: Node, primary: Node, inputs: RepairInput) -> Repa
 def _change_login(
     inputs: RepairInput, node: Node, replicas: list[Node], accepted_by: list[Node]
 ) -> tuple[tuple[ServerCommand, ...], str] | None:
-    """Gives the node a login that the servers in ``accepted_by`` accept: a replica's login, or else the user's login."""
+    """Returns ``config_set`` for a login that all servers in ``accepted_by`` accept, or ``None``.
+
+    It tries the logins of the ``replicas`` first, then the login that the user gave.
+    """
     current = replication_login(node)
-    # if no server refuses the current login, it works or the servers' users are unknown: no other login can be verified
+    # If no server refuses the current login, either that login works, or the servers' users could not be read.
+    # In the second case, no other login can be verified.
     if (
         current is None
         or not any(why_login_refused(s, current) for s in accepted_by)
@@ -60,7 +65,7 @@ def log_in_sentinel(refused: RefusedSentinel, inputs: RepairInput) -> Repairs:
 
 
 def save_replicaof(node: Node, inputs: RepairInput) -> Repairs:
-    """Runs CONFIG REWRITE if the primary is trusted.
+    """Saves a replica's role with CONFIG REWRITE, if its primary is trusted (``RepairInput.trusts``).
 
     That command saves all settings, so it runs only if no other setting differs from the configuration file.
     """

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from redkeep.doctor.repairs.addressrepairs import is_unusable, rule_for_address
-from redkeep.doctor.repairs.conditions import DOWN, SentinelReady
+from redkeep.doctor.repairs.conditions import DOWN_FLAGS, SentinelReady
 from redkeep.doctor.repairs.repair import (
     SAVED_BY_SENTINEL,
     Repair,
@@ -26,17 +26,17 @@ _GLOB_CHARACTERS = frozenset("*?[\\")
 #: Maximum age of a live Sentinel's last hello message. It sends one every two seconds.
 _MAX_HELLO_AGE_MS = 10_000
 #: Settings for scripts. By default, SENTINEL SET refuses to change them.
-_SCRIPTS = ("notification-script", "client-reconfig-script")
+_SCRIPT_SETTINGS = ("notification-script", "client-reconfig-script")
 
 
 def reset_sentinel(node: Node, entry: SentinelEntry, inputs: RepairInput) -> Repairs:
-    """Makes the Sentinel drop its stale peers. After SENTINEL RESET, the Sentinel finds the running peers again."""
-    checkup, primary = inputs.checkup, _primary(inputs.checkup, entry)
+    """Makes the Sentinel forget the replicas and Sentinels that are gone. It then finds the running ones again."""
+    checkup, primary = inputs.checkup, _current_primary(inputs.checkup, entry)
     if primary is None or set(entry.name) & _GLOB_CHARACTERS or reset_risk(checkup, entry):
         return
     stale = [peer for _, peer, _ in stale_peers(checkup, entry)]
     if gone := [str(peer.address) for peer in stale if not _is_rediscovered(checkup, entry, primary, peer)]:
-        alive = [peer for peer in entry.sentinel_details if peer not in stale and not peer.flags & DOWN]
+        alive = [peer for peer in entry.sentinel_details if peer not in stale and not peer.flags & DOWN_FLAGS]
         yield Repair(
             "sentinel-ghost",
             node.name,
@@ -44,7 +44,7 @@ def reset_sentinel(node: Node, entry: SentinelEntry, inputs: RepairInput) -> Rep
             (("SENTINEL", "RESET", entry.name),),
             SAVED_BY_SENTINEL,
             stage="in-turn",
-            confirmation=SentinelReady(node.name, entry.name, _online_replicas(primary), len(alive)),
+            confirmation=SentinelReady(node.name, entry.name, _count_online_replicas(primary), len(alive)),
         )
 
 
@@ -59,7 +59,7 @@ def _is_rediscovered(checkup: Checkup, entry: SentinelEntry, primary: Node, peer
     return 0 <= number(peer.fields.get("last-hello-message"), -1) < _MAX_HELLO_AGE_MS
 
 
-def _primary(checkup: Checkup, entry: SentinelEntry) -> Node | None:
+def _current_primary(checkup: Checkup, entry: SentinelEntry) -> Node | None:
     """Returns the monitored server, found by run ID or address; or its primary, if it is a replica now."""
     node = checkup.by_id(entry.settings.get("runid", "")) or checkup.at(entry.address)
     if node and node.role == "replica":
@@ -67,17 +67,18 @@ def _primary(checkup: Checkup, entry: SentinelEntry) -> Node | None:
     return node if node and node.role == "primary" else None
 
 
-def _online_replicas(primary: Node) -> int:
+def _count_online_replicas(primary: Node) -> int:
     lines = primary.live_view.replicas if primary.live_view else ()
     return len({line.address for line in lines if line.state == "online"})
 
 
 def set_quorum(rule: str, group: SentinelGroup, nodes: list[Node], inputs: RepairInput) -> Repairs:
-    """Sets the quorum if the number of Sentinels is certain: all of them answered, and no entry is stale."""
+    """Sets the quorum, but only if the number of Sentinels is certain: all answered, and none needs a reset."""
     checkup = inputs.checkup
     servers = {str(checkup.at(a)) for _, e in group.entries for a in (e.address, *e.replicas)}
-    if inputs.named and not {str(checkup.at(a)) for a in inputs.named} & (servers | group.voters.keys()):
-        return  # the user named no Sentinel and no server of this group
+    given_nodes = {str(checkup.at(address)) for address in inputs.named}
+    if given_nodes and given_nodes.isdisjoint(servers | group.voters.keys()):
+        return  # the user gave no address of a Sentinel or server of this group
     # a smaller number may be incomplete: a new Sentinel has not discovered the others yet
     if group.down or len(group.voters) < MIN_SENTINELS:
         return
@@ -90,8 +91,11 @@ def set_quorum(rule: str, group: SentinelGroup, nodes: list[Node], inputs: Repai
 
 
 def _awaits_reset(checkup: Checkup, entry: SentinelEntry) -> bool:
-    """Whether the entry has stale peers, other than replicas that remain listed anyway. Replicas do not vote."""
-    primary = _primary(checkup, entry)
+    """Whether the Sentinel lists a node that is gone.
+
+    A replica does not count if it would still be listed after the repairs, because replicas do not vote.
+    """
+    primary = _current_primary(checkup, entry)
     return any(
         kind == "Sentinel"
         or primary is None
@@ -107,7 +111,7 @@ def monitor_usable_address(inputs: RepairInput) -> Repairs:
     primaries = [node for node, view in checkup.primaries if not view.cluster]
     only_primary = primaries[0] if len(primaries) == 1 else None
     for node, entry in checkup.monitored:
-        primary = _primary(checkup, entry) or only_primary
+        primary = _current_primary(checkup, entry) or only_primary
         if primary is None or not is_unusable(checkup, entry.address, primary):
             continue
         ip, login = reachable_address(checkup, primary), _sentinel_login(inputs, node, entry, primary)
@@ -122,25 +126,34 @@ def monitor_usable_address(inputs: RepairInput) -> Repairs:
             rule_for_address(entry.address),
             node.name,
             f"watch {correct} instead of {entry.address}, and advertise it to clients",
-            _monitor_again(entry, correct, login),
+            _monitor_again_commands(entry, correct, login),
             SAVED_BY_SENTINEL,
             stage="in-turn",
-            confirmation=SentinelReady(node.name, entry.name, _online_replicas(primary), peers),
-            undo=_monitor_again(entry, entry.address, login),
+            confirmation=SentinelReady(node.name, entry.name, _count_online_replicas(primary), peers),
+            undo=_monitor_again_commands(entry, entry.address, login),
         )
 
 
 def _can_monitor_again(checkup: Checkup, node: Node, entry: SentinelEntry) -> bool:
-    """Whether SENTINEL REMOVE and MONITOR is safe.
+    """Whether it is safe to remove the entry (SENTINEL REMOVE) and create it again (SENTINEL MONITOR).
 
-    They reset the epoch to 0, so another Sentinel with a higher epoch would undo the change.
+    The new entry has the epoch 0, so another Sentinel with a higher epoch would undo the change. The new entry also
+    lacks renamed commands and scripts.
     """
     no_failover_yet = all(e.config_epoch == 0 for _, e in checkup.monitored if e.name == entry.name)
-    # a Sentinel marks a monitored replica as down; that is no real failover, and nothing can be lost
+    # A Sentinel that monitors a replica marks it as down. That is no real failover, so nothing can be lost.
     server = checkup.by_id(entry.settings.get("runid", ""))
-    busy = (server is None or server.role == "primary") and entry.flags & {"failover_in_progress", "o_down"}
+    failing_over = (server is None or server.role == "primary") and entry.flags & {
+        "failover_in_progress",
+        "o_down",
+    }
     renamed = sentinel_setting(node, "rename-command", entry.name)
-    return no_failover_yet and not busy and not renamed and not any(entry.settings.get(s) for s in _SCRIPTS)
+    return (
+        no_failover_yet
+        and not failing_over
+        and not renamed
+        and not any(entry.settings.get(s) for s in _SCRIPT_SETTINGS)
+    )
 
 
 def _sentinel_login(
@@ -166,7 +179,7 @@ def _sentinel_login(
     return {"auth-user": user, "auth-pass": secret} if user else {"auth-pass": secret}
 
 
-def _monitor_again(
+def _monitor_again_commands(
     entry: SentinelEntry, address: Address, login: dict[str, Word]
 ) -> tuple[ServerCommand, ...]:
     settings = login | {key: entry.settings[key] for key in ENTRY_SETTINGS if entry.settings.get(key)}

@@ -1,6 +1,6 @@
-"""Decides whether the deployment file accepts a finding.
+"""Decides whether the deployment file accepts the risk in a finding. Such a finding is only information.
 
-If that depends on more than the file, the rule itself sets ``FindingDraft.accepted``.
+If that depends on more than the deployment file, the rule itself sets ``FindingDraft.accepted``.
 """
 
 from __future__ import annotations
@@ -18,18 +18,19 @@ if TYPE_CHECKING:
 
 
 def accepted_reason(rule: str, spec: Spec | None) -> str:
-    """Why the deployment file accepts findings of this rule; empty if it does not."""
+    """Returns why the deployment file accepts the findings of this rule; empty if it does not."""
     if spec is None:
         return ""
     file = "the deployment file"
-    risk = f"{file} says accept_risk: true" if spec.accept_risk else ""
-    one_host = f"{file} has one host" if len(spec.hosts) == 1 else risk
-    one_zone = f"{file} has one zone" if len({host.zone for host in spec.hosts}) == 1 else risk
+    # Each of these texts is empty if its reason does not apply.
+    risk_accepted = f"{file} says accept_risk: true" if spec.accept_risk else ""
+    one_host = f"{file} has one host" if len(spec.hosts) == 1 else risk_accepted
+    one_zone = f"{file} has one zone" if len({host.zone for host in spec.hosts}) == 1 else risk_accepted
     failover, detection_ms = f"{file} says failover: {spec.failover}", spec.timing.detection_ms
     shortest_ms = MIN_CLUSTER_DETECTION_MS if spec.mode == "cluster" else MIN_SENTINEL_DETECTION_MS
     in_memory = f"{file} says persistence: none" if not (spec.rdb or spec.aof) else ""
     no_password = f"{file} says auth: none, with allow_from" if spec.auth == "none" else ""
-    limited = f"{file} limits who may connect (allow_from)" if spec.allow_from else risk
+    limited = f"{file} limits who may connect (allow_from)" if spec.allow_from else risk_accepted
     clear_text = f"{file} says tls: false" if spec.tls is False else limited
     local_only = (
         f"{file} says hosts: [local], and apply does not change this computer" if spec.is_local else ""

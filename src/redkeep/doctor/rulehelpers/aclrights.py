@@ -16,10 +16,11 @@ _HARMLESS = frozenset().union(*map(commands_in, _HARMLESS_WORDS.split()))
 
 
 class AclUser(Value):
-    """One line of ACL LIST. ``digests``: SHA-256 of the passwords. ``rules``: the command rules, in order.
+    """One line of ACL LIST.
 
-    ``selectors``: the command rules of each selector (Redis 7.0 or later). A command is allowed if any set of
-    rules allows it.
+    ``digests`` has the SHA-256 of each password. ``rules`` has the command rules, such as ``+@read``, in order.
+    ``selectors`` has the command rules of each selector (Redis 7.0 or later). A command is allowed if ``rules`` or
+    any selector allows it.
     """
 
     name: str
@@ -43,13 +44,16 @@ def _parse_cached(lines: tuple[str, ...]) -> tuple[AclUser, ...]:
 
 
 def _parse_user(words: list[str]) -> AclUser:
-    rule_sets: list[list[str]] = [[]]
+    rule_sets: list[list[str]] = [[]]  # the user's own rules, then the rules of each selector
     in_selector = False
     for word in words[2:]:
         if word.startswith("("):
             rule_sets.append([])
             in_selector = True
-        (rule_sets[-1] if in_selector else rule_sets[0]).append(word.strip("()") if in_selector else word)
+        if in_selector:
+            rule_sets[-1].append(word.strip("()"))
+        else:
+            rule_sets[0].append(word)
         in_selector = in_selector and not word.endswith(")")
     rules = rule_sets[0]
     return AclUser(
@@ -74,6 +78,6 @@ def is_harmless(user: AclUser) -> bool:
 
 @lru_cache(maxsize=1024)
 def may_run(user: AclUser, command: str) -> bool:
-    """Whether any of the user's rule sets allows the whole command, or ``command|subcommand``."""
+    """Whether the user may run ``command|subcommand``, or ``command`` with all its subcommands."""
     parts = {name for name in commands_in(command) if "|" in name and not name.endswith("|help")} or {command}
     return any(parts <= allowed_commands(rules) for rules in (user.rules, *user.selectors))

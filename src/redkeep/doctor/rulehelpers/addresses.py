@@ -12,7 +12,7 @@ _WILDCARDS = ("*", "0.0.0.0", "::", "::*")
 
 
 def serves_other_hosts(checkup: Checkup) -> bool:
-    """Whether any node was reached at, announces, or listens on an address that other machines can use."""
+    """Whether any node was reached at, announces, or listens on an address that other hosts can use."""
     if any(not is_loopback(checkup.ip_of(n)) for n in checkup.nodes):
         return True
     if any(a.address.host and not is_loopback(a.address.host) for a in advertised_addresses(checkup)):
@@ -31,7 +31,10 @@ def listens_beyond_loopback(node: Node) -> bool:
 
 
 def listen_setting(node: Node, name: str) -> str | None:
-    """Returns ``bind`` or ``protected-mode``. Sentinels have no CONFIG GET, so their configuration file is read."""
+    """Returns the value of the setting ``name``, which is bind or protected-mode.
+
+    A Sentinel has no CONFIG GET, so its value is read from its configuration file.
+    """
     if node.role != "sentinel" or node.process is None or node.process.settings is None:
         return node.setting(name)
     default = {"bind": "", "protected-mode": "no"}[name]  # initSentinelConfig in sentinel.c
@@ -45,7 +48,9 @@ def listens_on_all_addresses(node: Node) -> bool:
 def _bind_addresses(node: Node) -> list[str]:
     """Returns the addresses in ``bind``; none if it is unknown. An empty value means all addresses."""
     bind = listen_setting(node, "bind")
-    return [] if bind is None else [word.removeprefix("-") for word in bind.split()] or ["*"]
+    if bind is None:
+        return []
+    return [word.removeprefix("-") for word in bind.split()] or ["*"]
 
 
 def announcing_peers(checkup: Checkup, node: Node) -> list[Node]:
@@ -65,7 +70,7 @@ def parse_ip(host: str) -> str:
 
 
 def reachable_address(checkup: Checkup, node: Node) -> str:
-    """Returns the IP address at which the node answered; empty if other machines cannot use it."""
+    """Returns the IP address at which the node answered; empty if other hosts cannot use that address."""
     visits = [vantage.visits.get(node.address) for vantage in checkup.vantages.values()]
     blocked = any(visit and visit.outcome != "untried" and not visit.connects for visit in visits)
     ip = parse_ip(node.address.host)

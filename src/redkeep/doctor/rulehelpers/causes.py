@@ -8,7 +8,7 @@ from redkeep.model.checkup import Checkup
 from redkeep.model.finding import Finding
 
 #: Findings that an unreachable node causes on other nodes.
-_NODE_DOWN = {
+_EFFECTS_OF_DOWN_NODE = {
     "announce-differs",
     "announce-unroutable",
     "bus-unreachable",
@@ -21,7 +21,7 @@ _NODE_DOWN = {
 }
 
 #: Findings that a broken replication link causes on the replica and its primary.
-_LINK_DOWN = {
+_EFFECTS_OF_BROKEN_LINK = {
     "backlog-too-small",
     "no-eligible-replica",
     "no-replica",
@@ -29,7 +29,8 @@ _LINK_DOWN = {
     "replication-lag",
 }
 
-#: Rule -> the rules that it triggers for the same node. The first matching cause wins.
+#: For each rule, the rules that also report a node because of the same problem. The first matching cause wins.
+#: "NOREPLICAS" is not a rule: see the function ``kind`` below.
 _EFFECTS = {
     "signs-of-intrusion": {
         "host-down",
@@ -38,12 +39,18 @@ _EFFECTS = {
         "replication-not-persisted",
         "server-refuses",
     },
-    "start-failed": {*_NODE_DOWN, "host-down"},
-    "deployment-degraded": {*_NODE_DOWN, *_LINK_DOWN}
+    "start-failed": {*_EFFECTS_OF_DOWN_NODE, "host-down"},
+    "deployment-degraded": {*_EFFECTS_OF_DOWN_NODE, *_EFFECTS_OF_BROKEN_LINK}
     | {"address-changed", "config-drift", "replication-not-persisted", "wrong-primary", "replication-auth"},
-    "address-changed": {*_NODE_DOWN, "host-down", "no-replica", "quorum-unreachable", "wrong-primary"},
+    "address-changed": {
+        *_EFFECTS_OF_DOWN_NODE,
+        "host-down",
+        "no-replica",
+        "quorum-unreachable",
+        "wrong-primary",
+    },
     "wrong-primary": {"host-down", "no-replica", "not-checked", "replication-broken", "sentinel-ghost"},
-    "host-down": {*_NODE_DOWN, "NOREPLICAS"},
+    "host-down": {*_EFFECTS_OF_DOWN_NODE, "NOREPLICAS"},
     "slots-uncovered": {"node-stale"},
     "foreign-node": {"no-replica", "node-failing", "node-stale"},
     "maxclients-reached": {"no-replica", "not-checked"},
@@ -51,9 +58,9 @@ _EFFECTS = {
     | {"bus-unreachable", "node-failing", "slots-uncovered"},
     "sentinel-monitors-replica": {"quorum-unreachable", "sentinel-ghost", "sentinels-disagree"},
     "sentinels-disagree": {"sentinel-ghost"},
-    "cannot-load": {*_LINK_DOWN, "NOREPLICAS"},
-    "resync-loop": {*_LINK_DOWN, "NOREPLICAS"},
-    "replication-auth": {*_LINK_DOWN, "NOREPLICAS", "not-checked"},
+    "cannot-load": {*_EFFECTS_OF_BROKEN_LINK, "NOREPLICAS"},
+    "resync-loop": {*_EFFECTS_OF_BROKEN_LINK, "NOREPLICAS"},
+    "replication-auth": {*_EFFECTS_OF_BROKEN_LINK, "NOREPLICAS", "not-checked"},
 }
 #: Deployment-wide findings that any node that is down can cause.
 _GLOBAL_EFFECTS = {"no-eligible-replica", "no-replica", "quorum-unreachable"}
@@ -68,7 +75,10 @@ def with_causes(checkup: Checkup, findings: list[Finding]) -> list[Finding]:
         return frozenset(names.get(key, key) for key in finding.about or (finding.subject,))
 
     def kind(finding: Finding) -> str:
-        """MASTERDOWN and NOREPLICAS are how servers report a broken link to their clients."""
+        """Returns the finding's key in ``_EFFECTS``, which is usually its rule.
+
+        Two findings of server-refuses have another key: servers answer MASTERDOWN or NOREPLICAS if a link is broken.
+        """
         if finding.evidence.startswith("NOREPLICAS"):
             return "NOREPLICAS"
         return "replication-broken" if finding.evidence.startswith("MASTERDOWN") else finding.rule
@@ -87,7 +97,10 @@ def with_causes(checkup: Checkup, findings: list[Finding]) -> list[Finding]:
     refusals = [(f, cause_of(f)) for f in findings if kind(f) == "NOREPLICAS"]
 
     def with_cause(finding: Finding) -> Finding:
-        """The report shows only the rule names of effects. So this adds the texts of NOREPLICAS to its cause."""
+        """Sets the cause of the finding.
+
+        The report shows only the rule of an effect. So the cause of a NOREPLICAS error also gets that error's fix.
+        """
         cause, why, fix = cause_of(finding), finding.why, finding.fix
         for refusal in (f for f, its_cause in refusals if its_cause is finding):
             why = f"{refusal.subject} refuses all writes (NOREPLICAS). {why}"

@@ -16,6 +16,7 @@ from redkeep.model.topology import Address
 
 
 def cluster_cli_prefix(checkup: Checkup, node: Node) -> str:
+    """Returns ``redis-cli --cluster`` with the TLS and user options for this node."""
     return shlex.join(("redis-cli", *tls_options(checkup, node), *user_option(checkup, node), "--cluster"))
 
 
@@ -25,11 +26,15 @@ def cluster_cli(checkup: Checkup, node: Node, verb: str, *words: str) -> Command
 
 
 def forget_commands(checkup: Checkup, node: Node, ids: Iterable[str]) -> list[Command]:
+    """Returns commands that make all nodes of the Cluster forget the nodes with these IDs."""
     return [cluster_cli(checkup, node, "call", "CLUSTER", "FORGET", node_id) for node_id in ids]
 
 
 def meet_command(checkup: Checkup, cluster: Cluster, node: Node, other: str) -> Command:
-    """Returns the CLUSTER MEET that introduces ``other`` to ``node``. It uses the IP address that the Cluster lists."""
+    """Returns the CLUSTER MEET that ``node`` runs to connect to the node with the ID ``other``.
+
+    The command uses the IP address that the Cluster lists.
+    """
     peer = cluster.members_by_id[other][0]
     own = next(line for owner, line in cluster.lines_by_id[other] if owner is peer)
     host = next(
@@ -47,7 +52,11 @@ def orphaned_replicas(cluster: Cluster) -> list[Address]:
 
 
 def uncovered_slots_fix(checkup: Checkup, cluster: Cluster) -> Fix:
-    """``--cluster fix`` gives a slot to the primary that has its keys. It does not look for keys on other servers."""
+    """Returns the fix for slots without an owner.
+
+    ``redis-cli --cluster fix`` looks for the keys of a slot only on the Cluster's primaries. So that command is
+    suggested only if no other server may have those keys.
+    """
     if len(clusters(checkup)) > 1:
         return "first check which nodes belong together (see foreign-node): they may have the keys of these slots"
     first = cluster.first_node
@@ -95,19 +104,26 @@ def uncovered_slots_fix(checkup: Checkup, cluster: Cluster) -> Fix:
 
 
 def newest_replica(cluster: Cluster, owner: str) -> Node | None:
-    """Returns the replica with the newest data. A manual failover ignores how long its link has been down."""
+    """Returns the replica with the newest data, of the primary with the ID ``owner``.
+
+    The replica's link may have been down for a long time, because a manual failover does not check that.
+    """
     return newest_copy(n for n, v in cluster.members if v.me.primary_id == owner)
 
 
 def promote_command(checkup: Checkup, cluster: Cluster, replica: Node) -> Command:
-    """FORCE needs the votes of most primaries; TAKEOVER needs none."""
+    """Returns CLUSTER FAILOVER with FORCE, which needs the votes of most primaries, or else with TAKEOVER."""
     return cli(checkup, replica, "CLUSTER", "FAILOVER", "FORCE" if cluster.has_majority else "TAKEOVER")
 
 
 def owners_down_fix(
     checkup: Checkup, cluster: Cluster, owners: list[str], addresses: list[Address]
 ) -> tuple[str, ...]:
-    """Returns the fix for primaries that are down. Unless gate.sh protects their replicas, those are promoted first."""
+    """Returns the fix for primaries that are down. ``owners`` has their node IDs.
+
+    Their replicas are promoted first, because a primary that restarts empty overwrites its replicas. If Redkeep
+    manages the deployment, its start script gate.sh prevents that, so the primaries are started first.
+    """
     start = how_to_start(checkup, addresses)
     replicas = [n for owner in owners if (n := newest_replica(cluster, owner))]
     if not replicas:

@@ -1,6 +1,6 @@
-"""Compares the CLUSTER NODES output of all nodes of a Cluster.
+"""Compares the CLUSTER NODES output of all nodes of a Cluster. The output of one node is its *view*.
 
-200 nodes give 40,000 lines, so each view is read once, and equal views are merged.
+200 nodes report 40,000 lines, so each view is read once, and equal lines are merged.
 """
 
 from __future__ import annotations
@@ -15,6 +15,7 @@ from redkeep.model.topology import ClusterNode, ClusterView
 from redkeep.model.values import Value
 from redkeep.observe.clusterlines import ReportedLine, cluster_members, group_lines, reported_lines
 
+#: A node that answered, and its view.
 Member = tuple[Node, ClusterView]
 
 #: Maximum number of slot ranges in a message.
@@ -30,7 +31,9 @@ class SlotMap(Value):
 
 class Cluster(Value):
     """Nodes that list each other, in at least one direction.
-    ``reports_by_id``: node ID -> its distinct CLUSTER NODES lines, each with the nodes that report it.
+
+    ``members`` has the nodes that answered. ``reports_by_id`` has every node ID that a member lists, with the
+    different lines about that ID. Each line comes with the members that report it.
     """
 
     members: tuple[Member, ...]
@@ -43,7 +46,7 @@ class Cluster(Value):
 
     @cached_property
     def lines_by_id(self) -> Mapping[str, list[tuple[Node, ClusterNode]]]:
-        """Node ID -> (reporting node, its line for that ID)."""
+        """For each node ID, the members that list it, each with its own line about that ID."""
         order = {node.name: place for place, (node, _) in enumerate(self.members)}
         pairs = {
             i: [(node, line) for line, nodes in reports for node in nodes]
@@ -57,12 +60,12 @@ class Cluster(Value):
 
     @cached_property
     def flags(self) -> frozenset[str]:
-        """The union of all lines' flags. Lets rules skip the search for an absent flag."""
+        """The flags that occur in any line. A rule can skip its search if a flag does not occur."""
         return frozenset(flag for line in self.distinct_lines for flag in line.flags)
 
     @cached_property
     def members_by_id(self) -> Mapping[str, list[Node]]:
-        """Node ID -> the members with this ID. If an ID is missing here, its node did not answer."""
+        """The members with each node ID; usually one. If an ID is missing here, its node did not answer."""
         return by_key((view.my_id, node) for node, view in self.members)
 
     @cached_property
@@ -77,9 +80,10 @@ class Cluster(Value):
     @cached_property
     def slot_maps(self) -> list[SlotMap]:
         """The distinct slot maps, the most common first."""
-        # compare only ID and slots: a node's own line differs from the others' in the remaining fields
+        # A claim is a node ID with its slots. The other fields of a line differ between views, and are ignored.
+        # Each claim gets a number, because numbers are faster to compare. A line without slots gets -1.
         claims: dict[tuple[str, tuple[SlotRange, ...]], int] = {}
-        claim_of_line = {  # numbers are faster to compare than slot ranges; -1 stands for no slots
+        claim_of_line = {
             id(line): claims.setdefault((line.id, line.slots), len(claims)) if line.slots else -1
             for line in self.distinct_lines
         }
@@ -88,15 +92,20 @@ class Cluster(Value):
             for node, view in self.members
         )
         groups = sorted(by_claims.values(), key=len, reverse=True)
-        return [SlotMap(_owners(same[0][1]), tuple(node for node, _ in same)) for same in groups]
+        slot_maps = []
+        for group in groups:
+            _, view = group[0]
+            slot_maps.append(SlotMap(_slot_owners(view), tuple(node for node, _ in group)))
+        return slot_maps
 
     @cached_property
     def voters(self) -> frozenset[str]:
-        """IDs of the primaries that own slots."""
+        """The IDs of the primaries that own slots. Only they vote in a failover."""
         return frozenset(self.slot_maps[0].owners) - {""}
 
     @property
     def has_majority(self) -> bool:
+        """Whether more than half of the voters answered."""
         return len(self.voters & self.members_by_id.keys()) * 2 > len(self.voters)
 
     def name_of(self, node_id: str) -> str:
@@ -150,7 +159,7 @@ def is_blank_node(node: Node) -> bool:
     return bool(node.cluster and len(node.cluster.nodes) == 1 and not node.keys and not node.cluster.me.slots)
 
 
-def _owners(view: ClusterView) -> tuple[str, ...]:
+def _slot_owners(view: ClusterView) -> tuple[str, ...]:
     owners = [""] * SLOTS
     for line in view.nodes:
         for part in line.slots:
@@ -159,7 +168,7 @@ def _owners(view: ClusterView) -> tuple[str, ...]:
 
 
 def slots_text(slots: Iterable[int]) -> str:
-    """``slot 5``, ``slots 0-99, 200 and 3 more ranges``"""
+    """Returns a text such as "slot 5" or "slots 0-99, 200 and 3 more ranges"."""
     ranges = to_ranges(slots)
     plural = sum(r.size for r in ranges) > 1
     more = f" and {len(ranges) - _MAX_RANGES} more ranges" if len(ranges) > _MAX_RANGES else ""

@@ -10,7 +10,11 @@ from redkeep.model.finding import Command
 
 
 def cli(checkup: Checkup, node: Node, *command: str) -> Command:
-    """Returns the shell command that sends ``command`` to the node. redis-cli reads the password from REDISCLI_AUTH."""
+    """Returns the shell command that sends ``command`` to the node.
+
+    That is ``redkeep cli`` if Redkeep manages the deployment. Otherwise it is redis-cli, which reads the password
+    from the variable REDISCLI_AUTH.
+    """
     if checkup.spec is not None:
         file = [] if checkup.target == "redkeep.yaml" else ["-f", checkup.target]
         options = ["--"] if any(word.startswith("-") for word in command) else []
@@ -29,7 +33,7 @@ def new_command_names(nodes: Iterable[Node]) -> dict[str, str]:
 
 
 def user_of_check(checkup: Checkup, node: Node) -> str:
-    """Returns the user whose password is in REDISCLI_AUTH; empty for ``default``, and in Redkeep deployments."""
+    """Returns the user that this check logged in as. It is empty for ``default``, and if Redkeep manages the node."""
     visit = checkup.visit(node)
     return visit.user if visit and not checkup.spec else ""
 
@@ -48,7 +52,10 @@ def tls_options(checkup: Checkup, node: Node) -> tuple[str, ...]:
 
 
 class SettingCommand(Command):
-    """Changes a setting of one node at run time and in its file. ``check --fix`` does the same (``FindingDraft.safe``)."""
+    """A command that changes a setting of one node, at run time and in its configuration file.
+
+    ``check --fix`` makes the same change if the finding is marked as ``safe``.
+    """
 
     node: Node
     name: str
@@ -60,7 +67,10 @@ def explain_command(topic: str) -> Command:
 
 
 def set_and_save(checkup: Checkup, node: Node, name: str, value: str) -> str:
-    """Returns a fix that changes a setting at run time and in the file. In Redkeep deployments, ``apply`` does that."""
+    """Returns a line of a fix that changes a setting at run time and in the node's configuration file.
+
+    The line is a sentence if CONFIG cannot be used, or if Redkeep manages the deployment.
+    """
     renamed = "config" in new_command_names([node])
     if node.live_view and not node.live_view.config and not renamed:
         if node.info.get("config_file") and "config" not in (node.details.commands or ("config",)):
@@ -74,7 +84,7 @@ def set_and_save(checkup: Checkup, node: Node, name: str, value: str) -> str:
         return f"redkeep apply sets it again; by hand: {change}"
     line = f"{change} && {cli(checkup, node, 'CONFIG', 'REWRITE')}"
     if renamed:
-        return Command(line)  # ``check --fix`` uses only the usual name
+        return Command(line)  # ``check --fix`` cannot send a renamed CONFIG
     setting = SettingCommand(line)
     setting.node, setting.name, setting.value = node, name, value
     return setting
@@ -95,7 +105,7 @@ NEW_PASSWORD = Command("NEW=$(openssl rand -hex 16); echo $NEW")
 
 
 def save_users_command(checkup: Checkup, node: Node) -> Command:
-    """Saves changes of ACL SETUSER for the next start."""
+    """Returns the command that saves the changes of ACL SETUSER for the next start."""
     return cli(checkup, node, *(("ACL", "SAVE") if node.setting("aclfile") else ("CONFIG", "REWRITE")))
 
 

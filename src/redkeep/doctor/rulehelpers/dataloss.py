@@ -32,9 +32,10 @@ def forget_risk(cluster: Cluster, node_id: str) -> str:
 
 
 def newest_copy(replicas: Iterable[Node]) -> Node | None:
-    """Returns the replica with the newest data; never one that started empty and has not reached its primary since.
+    """Returns the replica with the newest data, but never one that started empty and has not reached its primary since.
 
-    Replicas with keys are preferred, even with a lower offset: a server that loaded an append-only file has no offset.
+    A replica with keys is preferred even if its offset is lower, because a server has no offset after it has loaded
+    an append-only file.
     """
     copies = [
         (node, view)
@@ -57,8 +58,11 @@ def _has_all_writes(primary: Node, node: Node) -> bool:
     """Whether the primary has all writes of ``node``. Compares replication IDs and offsets, as PSYNC does."""
     offset = number(node.info.get("master_repl_offset"))
 
-    def histories(server: Node) -> set[str]:
-        """A promoted server's former ID counts if ``node`` has no write from after the promotion."""
+    def replication_ids(server: Node) -> set[str]:
+        """Returns the server's replication IDs.
+
+        The ID from before a promotion is included only if ``node`` has no write from after that promotion.
+        """
         former = (
             server.info.get("master_replid2", "")
             if offset < number(server.info.get("second_repl_offset"))
@@ -66,7 +70,8 @@ def _has_all_writes(primary: Node, node: Node) -> bool:
         )
         return {server.info.get("master_replid", ""), former}
 
-    return any(replid.strip("0") for replid in histories(node) & histories(primary))
+    # An ID of only zeros means that there is no ID.
+    return any(replid.strip("0") for replid in replication_ids(node) & replication_ids(primary))
 
 
 def meet_risk(node: Node) -> str:
@@ -100,7 +105,7 @@ def reset_risk(checkup: Checkup, entry: SentinelEntry) -> str:
 
 
 def may_come_back(checkup: Checkup, replica: SentinelPeer) -> bool:
-    """Whether the replica is down and does not run at another address."""
+    """Whether the replica is down and may start again at this address. That is not so if it runs at another address."""
     node, visit = checkup.at(replica.address), checkup.visits.get(replica.address)
     silent = (node is None or node.live_view is None) and (visit is None or not visit.connects)
     return silent and "s_down" in replica.flags and checkup.by_id(replica.run_id) is None

@@ -15,7 +15,7 @@ _RECENT_MS, _RECENT_S = 3000, 10
 
 
 def down_nodes(checkup: Checkup) -> list[Node]:
-    """Returns the nodes that answer neither this check nor any other node; an empty list if no node answered."""
+    """Returns the nodes that answer neither this check nor any other node. Returns none if no node answered at all."""
     return checkup.cached(_find_down_nodes)
 
 
@@ -33,6 +33,7 @@ def down_replicas(checkup: Checkup, primary: NodeView) -> list[Node]:
 
 
 def _is_down(checkup: Checkup, node: Node) -> bool:
+    # ``client_counts`` is set if the server runs but has reached maxclients.
     if not isinstance(node.view, Unreachable) or node.view.client_counts:
         return False
     visit, host = checkup.visit(node), checkup.hosts.get(node.host)
@@ -46,6 +47,7 @@ def _is_down(checkup: Checkup, node: Node) -> bool:
 
 
 def _peers_reach(checkup: Checkup, node: Node) -> bool:
+    """Whether a replica, a primary, a Cluster node or a Sentinel has recently heard from this node."""
     if any(not view.link_up and not view.syncing for _, view in checkup.replicas_of(node)):
         return False
     for _, view in checkup.answering:

@@ -1,4 +1,4 @@
-"""The hosts of a checkup, with their servers."""
+"""The hosts that a check has inspected, with their servers."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from redkeep.model.values import Value
 
 
 class InspectedHost(Value):
-    """An examined host. ``name``: its display name. ``login``: the user's SSH login that was used for it."""
+    """A host and the servers on it. ``name`` is the name in findings. ``login`` is the SSH login that the user gave."""
 
     name: str
     facts: HostFacts
@@ -20,13 +20,16 @@ class InspectedHost(Value):
 
 
 class HostCommand(Command):
-    """Changes a kernel setting of these hosts, as root. ``check --fix`` does the same (``FindingDraft.safe``)."""
+    """A command that changes a kernel setting of these hosts, as root.
+
+    ``check --fix`` runs the command if the finding is marked as ``safe``.
+    """
 
     hosts: Sequence[InspectedHost]
 
 
 def inspected_hosts(checkup: Checkup) -> Iterator[InspectedHost]:
-    """Yields each machine once, even if it was found under several addresses."""
+    """Yields each host once, even if it was found under several addresses."""
     for names in by_key((id(host.facts), name) for name, host in checkup.hosts.items()).values():
         host = checkup.hosts[names[0]]
         if host.live_facts:

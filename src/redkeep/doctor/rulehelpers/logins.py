@@ -65,7 +65,7 @@ def missing_sentinel_rights(node: Node) -> dict[str, Sequence[str]]:
 
 
 def grant_fix(checkup: Checkup, node: Node, user: str, rights: Sequence[str]) -> tuple[Command, ...]:
-    """``rights``: commands, and channels with ``&`` in front."""
+    """Returns commands that grant the ``rights`` to the user. A right is a command, or ``&`` followed by a channel."""
     return change_user_commands(
         checkup, node, user, *(right if right[0] == "&" else f"+{right}" for right in rights)
     )
@@ -94,7 +94,11 @@ def why_login_refused(node: Node, login: ReplicaLogin) -> str:
 
 
 class RefusedSentinel(Value):
-    """A Sentinel that cannot log in to a server of the primary ``name``. ``milliseconds``: how long this has lasted."""
+    """A Sentinel that cannot log in to a server.
+
+    ``name`` is the name under which the Sentinel monitors the primary. ``milliseconds`` is the time since the last
+    valid reply of the server.
+    """
 
     sentinel: Node
     name: str
@@ -107,7 +111,10 @@ _REFUSED_MS = 1000
 
 
 def refused_sentinels(checkup: Checkup) -> Iterator[RefusedSentinel]:
-    """Sentinels do not show their passwords, so a wrong one is inferred from the reply times."""
+    """Yields the Sentinels whose login a server refuses.
+
+    Sentinels do not show their passwords, so a wrong password is inferred from the times of the last replies.
+    """
     for sentinel, entry in checkup.monitored:
         replicas = [(peer.address, peer.fields) for peer in entry.replica_details]
         for address, fields in [(entry.address, entry.settings), *replicas]:
@@ -133,9 +140,10 @@ def sentinel_setting(node: Node, directive: str, name: str) -> str | None:
 
 
 def locked_by_protected_mode(node: Node) -> bool:
-    """Whether protected mode would lock out remote clients of an otherwise secured server.
+    """Whether the server is secured by ACL users, and protected mode would lock out its remote clients.
 
-    It refuses all users while ``default`` has no password, even if ``default`` is off or limited to health checks.
+    Protected mode refuses all remote users while the user ``default`` has no password. That is so even if ``default``
+    is switched off or limited to health checks.
     """
     default = acl_users(node).get("default")
     return default is not None and default.nopass and (not default.on or is_harmless(default))
@@ -152,8 +160,10 @@ def replication_login_error(checkup: Checkup, node: Node) -> str:
     visit = checkup.visit(primary)
     if primary.live_view is None and visit and visit.ping.startswith("NOAUTH") and not login.password:
         return "it asks for a password (NOAUTH)"
-    # the replica accepted the password of this check, so its masterauth is the password that the primary refused
-    same = login == ReplicaLogin("", node.setting("requirepass") or "") and not user_of_check(checkup, node)
-    if same and login.password and refuses_password(checkup, primary):
+    # The replica accepted the password of this check, so that password is its requirepass. If its masterauth is
+    # the same, and the primary refused this check, then the primary also refuses the replica.
+    own_login = ReplicaLogin("", node.setting("requirepass") or "")
+    same_as_check = login == own_login and not user_of_check(checkup, node)
+    if same_as_check and login.password and refuses_password(checkup, primary):
         return PASSWORD_REFUSED
     return why_login_refused(primary, login)

@@ -24,7 +24,7 @@ from redkeep.model.values import Value
 from redkeep.planning.quorum import votes
 
 #: Sentinel ignores a replica whose link is down for longer than ten times down-after-milliseconds (sentinel.c).
-_SENTINEL_FACTOR = 10
+_MAX_LINK_DOWN_FACTOR = 10
 
 
 class Ineligible(Value):
@@ -48,7 +48,7 @@ def why_ineligible(checkup: Checkup, primary: Node, node: Node) -> Ineligible | 
     listings = [[p for p in entry.replica_details if checkup.at(p.address) is node] for entry in entries]
     if all(peers and all("s_down" in peer.flags for peer in peers) for peers in listings):
         return Ineligible(f"s_down (SENTINEL REPLICAS {entries[0].name})")
-    return _stale_link(node, max(map(down_after_ms, entries)) * _SENTINEL_FACTOR)
+    return _link_down_too_long(node, max(map(down_after_ms, entries)) * _MAX_LINK_DOWN_FACTOR)
 
 
 def _ineligible_in_cluster(node: Node, view: ClusterView) -> Ineligible | None:
@@ -60,16 +60,16 @@ def _ineligible_in_cluster(node: Node, view: ClusterView) -> Ineligible | None:
     # both settings are 10 by default
     factor = number(node.setting(_setting_name(node, "cluster-replica-validity-factor")), 10)
     ping_ms = number(node.setting("repl-ping-replica-period"), 10) * 1000
-    return _stale_link(node, node_timeout_ms(node) * factor + ping_ms) if factor else None
+    return _link_down_too_long(node, node_timeout_ms(node) * factor + ping_ms) if factor else None
 
 
 def _setting_name(node: Node, name: str) -> str:
-    """Returns the name with ``slave`` in place of ``replica`` if the server has only that name."""
+    """Returns this server's name for the setting. Older servers have ``slave`` in place of ``replica``."""
     old = name.replace("replica", "slave")
     return old if node.setting(name) is None and node.setting(old) is not None else name
 
 
-def _stale_link(node: Node, allowed_ms: int) -> Ineligible | None:
+def _link_down_too_long(node: Node, allowed_ms: int) -> Ineligible | None:
     """Returns a reason if the replication link has been down for too long, or was never up."""
     view, since = node.live_view, node.info.get("master_link_down_since_seconds")
     if view is None or view.link_up or view.syncing or not since:
@@ -83,10 +83,10 @@ def _stale_link(node: Node, allowed_ms: int) -> Ineligible | None:
 
 
 #: Commands in the transaction that a Sentinel sends to change a server's role (sentinelSendReplicaOf in sentinel.c).
-_ROLE_CHANGE = ("multi", "slaveof", "config", "client", "exec")
+_ROLE_CHANGE_COMMANDS = ("multi", "slaveof", "config", "client", "exec")
 
 #: Time that a Sentinel needs to refresh the replicas' INFO and choose one, while the primary is down.
-_INFO_SECONDS = 2
+_CHOOSE_REPLICA_S = 2
 
 
 class Obstacle(Value):
@@ -97,7 +97,7 @@ class Obstacle(Value):
 
 
 def sentinels_in_tilt(checkup: Checkup) -> dict[str, list[Node]]:
-    """Returns primary name -> its Sentinels in TILT mode, if too few others are left for a failover."""
+    """Returns the Sentinels in TILT mode for each primary name, if too few other Sentinels are left for a failover."""
     tilted = by_key((e.name, node) for node, e in checkup.monitored if node.info.get("sentinel_tilt") == "1")
     blocked = {}
     for _, entry in checkup.monitored:
@@ -117,11 +117,13 @@ def renamed_commands(checkup: Checkup, node: Node) -> list[str]:
         for line in sentinel.file_values("sentinel")
         if (words := line.split())[0] == "rename-command" and len(words) > 2
     }
-    return [name for name in _ROLE_CHANGE if name not in node.details.commands and name not in configured]
+    return [
+        name for name in _ROLE_CHANGE_COMMANDS if name not in node.details.commands and name not in configured
+    ]
 
 
 def renamed_sentinel_command(checkup: Checkup) -> Obstacle | None:
-    """Returns an obstacle for Sentinels whose SENTINEL command is renamed, unless they use the new name."""
+    """Returns an obstacle if Sentinels have renamed their own command SENTINEL, but still call it by the old name."""
     entries = [
         (node, name)
         for node, view in checkup.sentinels
@@ -168,7 +170,10 @@ _RECENT_LINK_S = 300
 
 
 def replace_primary_fix(checkup: Checkup, primary: Node) -> tuple[str, ...]:
-    """Returns the steps that replace a primary that runs but cannot work; none if no replica has recent data."""
+    """Returns the steps that replace a primary that runs but cannot work.
+
+    Returns no steps if no replica has recent data, or if Redkeep manages the deployment.
+    """
     replicas = [n for n, v in checkup.replicas if v.primary and checkup.at(v.primary) is primary]
     replica = newest_copy(
         n for n in replicas if 0 <= number(n.info.get("master_link_down_since_seconds")) <= _RECENT_LINK_S
@@ -191,7 +196,10 @@ def promote_and_repoint(checkup: Checkup, replica: Node, replicas: Sequence[Node
 
 
 def promotion_obstacle(checkup: Checkup, node: Node, sentinel: Node, entry: SentinelEntry) -> Obstacle | None:
-    """Returns what prevents the promotion of ``node``, if anything. The fix sends its commands to ``sentinel``."""
+    """Returns what keeps the Sentinels from promoting the replica ``node``, or ``None``.
+
+    The SENTINEL commands in the fix go to ``sentinel``. ``entry`` is that Sentinel's entry for the primary.
+    """
     fail_over = cli(checkup, sentinel, "SENTINEL", "FAILOVER", entry.name)
     with_retries = sentinel_failover(checkup, sentinel, entry)
     # if the server refuses the Sentinel's commands, the failover waits; REPLICAOF NO ONE completes it
@@ -222,7 +230,7 @@ def promotion_obstacle(checkup: Checkup, node: Node, sentinel: Node, entry: Sent
         "later writes are lost if you promote this replica. To do so, raise the Sentinel's limit temporarily:",
         set_down_after(str(seconds * 1000)),
         fail_over,
-        Command(f"sleep {_INFO_SECONDS}"),
+        Command(f"sleep {_CHOOSE_REPLICA_S}"),
         set_down_after(str(down_after_ms(entry))),
     )
     return Obstacle(f"{node} lost its link too long ago: {reason.evidence}", fix)

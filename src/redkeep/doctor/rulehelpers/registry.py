@@ -11,7 +11,7 @@ from redkeep.model.finding import Severity
 from redkeep.model.topology import Address
 from redkeep.model.values import Value
 
-#: Data that a rule needs in addition to each node's INFO. ``_NEEDS`` in rules/notchecked.py describes each kind.
+#: A kind of data that a rule needs besides each node's INFO. ``_NEEDS`` in rules/notchecked.py describes each kind.
 Need = Literal[
     "config",
     "acl",
@@ -28,7 +28,7 @@ Need = Literal[
 ]
 
 
-#: Sentences and commands, one per line.
+#: The advice in a finding: sentences and commands, one per line.
 Fix = str | Sequence[str]
 
 
@@ -40,7 +40,7 @@ class FindingDraft(Value):
 
     #: a node's name, a shard, a host, or ``deployment``
     subject: str
-    #: the value, and where it was read
+    #: what is wrong, and where that was read
     evidence: str
     #: each ``Command`` in it must work when pasted, and must not lose data or lock out clients
     fix: Fix
@@ -48,7 +48,7 @@ class FindingDraft(Value):
     why: str = ""
     #: overrides the severity of the rule
     severity: Severity | None = None
-    #: the reason to report this as information only
+    #: why the risk is acceptable; if set, the finding is only information
     accepted: str = ""
     #: the affected nodes or addresses, if the subject is not a node; ``causes.py`` links findings by them
     about: Sequence[Node | Address | str] = ()
@@ -72,7 +72,11 @@ RULES: dict[str, Rule] = {}
 
 
 def rule(identifier: str, severity: Severity, *, needs: tuple[Need, ...] = ()) -> Callable[[Check], Check]:
-    """Registers a rule. A rule skips missing data; ``needs`` reports that data as ``not-checked``."""
+    """Registers a rule.
+
+    A rule silently skips nodes whose data is missing. If that data is listed in ``needs``, a finding of the rule
+    ``not-checked`` tells the user so.
+    """
 
     def register(check: Check) -> Check:
         assert identifier not in RULES, identifier

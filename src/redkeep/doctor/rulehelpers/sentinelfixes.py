@@ -20,7 +20,10 @@ SENTINELS_BY_APPLY = (
 
 
 def quorum_fix(checkup: Checkup, group: SentinelGroup, nodes: list[Node]) -> tuple[str, ...]:
-    """Returns commands that set the quorum to the majority, unless a Sentinel is down and the count is uncertain."""
+    """Returns commands that set the quorum to the majority.
+
+    If a Sentinel is down, the number of Sentinels is uncertain, so the fix is to start that Sentinel first.
+    """
     if group.down and checkup.spec is not None:
         return SENTINELS_BY_APPLY
     if group.down:
@@ -45,9 +48,10 @@ _DISCOVERY_S = 30
 
 
 def reset_fix(checkup: Checkup, name: str, sentinels: Iterable[Node]) -> list[Command]:
-    """Resets the Sentinels one at a time, so that the others keep monitoring."""
+    """Returns commands that reset the Sentinels one at a time, so that the others keep monitoring."""
     commands = dict.fromkeys(cli(checkup, node, "SENTINEL", "RESET", name) for node in sentinels)
-    return [line for command in commands for line in (command, Command(f"sleep {_DISCOVERY_S}"))][:-1]
+    with_pauses = [line for command in commands for line in (command, Command(f"sleep {_DISCOVERY_S}"))]
+    return with_pauses[:-1]  # no pause after the last reset
 
 
 def monitor_fix(checkup: Checkup, sentinel: Node, entry: SentinelEntry, primary: Node) -> tuple[str, ...]:
@@ -84,7 +88,8 @@ def repoint_fix(
 def _sentinel_login(checkup: Checkup, server: Node) -> str:
     """Returns the arguments of SENTINEL SET for the login that this check used on the server."""
     user = user_of_check(checkup, server)
-    return f'{f"auth-user {shlex.quote(user)} " if user else ""}auth-pass "$REDISCLI_AUTH"'
+    password = 'auth-pass "$REDISCLI_AUTH"'
+    return f"auth-user {shlex.quote(user)} {password}" if user else password
 
 
 def sentinel_password_fix(
@@ -99,9 +104,9 @@ def sentinel_password_fix(
 
 
 def sentinel_failover(checkup: Checkup, sentinel: Node, entry: SentinelEntry) -> tuple[str, ...]:
-    """Returns commands that repeat SENTINEL FAILOVER, unless another failover has replaced the primary meanwhile.
+    """Returns a shell loop that repeats SENTINEL FAILOVER until it is accepted, or the primary has changed.
 
-    A Sentinel answers NOGOODSLAVE until its next INFO from the replicas, for up to ten seconds.
+    A Sentinel answers NOGOODSLAVE until it gets the next INFO from the replicas, which takes up to ten seconds.
     """
     ask = partial(cli, checkup, sentinel, "SENTINEL")
     old = shlex.quote(f"{entry.address.host} {entry.address.port}")

@@ -1,4 +1,4 @@
-"""The Sentinels of a checkup, grouped by the primary that they monitor."""
+"""The Sentinels that a check has found, grouped by the primary that they monitor."""
 
 from __future__ import annotations
 
@@ -23,7 +23,8 @@ SentinelAndEntry = tuple[Node, SentinelEntry]
 class SentinelGroup(Value):
     """The Sentinels that monitor one primary under one name. Another group may use the same name.
 
-    ``voters``: name or address -> host, for every Sentinel that any member lists.
+    ``entries`` has the Sentinels that answered. ``voters`` also has the Sentinels that they list: it maps the name or
+    address of each Sentinel to its host.
     """
 
     name: str
@@ -61,7 +62,10 @@ def peer_node(checkup: Checkup, peer: SentinelPeer) -> Node | None:
 
 
 def stale_peers(checkup: Checkup, entry: SentinelEntry) -> Iterator[tuple[str, SentinelPeer, str]]:
-    """Yields ("replica" or "Sentinel", peer, reason) for each peer that the Sentinel should no longer list."""
+    """Yields each replica or Sentinel (a *peer*) that this entry should no longer list.
+
+    The values are the kind of peer ("replica" or "Sentinel"), the peer, and the reason.
+    """
     for kind, peers in (("replica", entry.replica_details), ("Sentinel", entry.sentinel_details)):
         for peer in peers:
             if reason := _why_stale(checkup, entry, kind, peer):
@@ -76,6 +80,7 @@ def monitored_primaries(checkup: Checkup, group: SentinelGroup) -> list[tuple[No
 
 def _split_groups(checkup: Checkup, entries: list[SentinelAndEntry]) -> list[list[SentinelAndEntry]]:
     """Splits entries into groups whose Sentinels list each other or monitor the same servers."""
+    # for each group so far: the names of all its Sentinels and servers, and its entries
     parts: list[tuple[set[str], list[SentinelAndEntry]]] = []
     for node, entry in entries:
         # collect the entry's Sentinels and servers, and the primaries of those servers
@@ -112,7 +117,7 @@ def _why_stale(checkup: Checkup, entry: SentinelEntry, kind: str, peer: Sentinel
 
 
 def sentinel_nodes(checkup: Checkup) -> list[Node]:
-    """Returns all Sentinels. Nodes that did not answer count if a Sentinel lists them, or they announced themselves."""
+    """Returns all Sentinels. That includes nodes that did not answer, if a Sentinel or a hello message lists them."""
     addresses = {peer.address for _, entry in checkup.monitored for peer in entry.sentinel_details}
     addresses |= {hello.address for node in checkup.nodes for hello in node.details.hellos}
     return [n for n in checkup.nodes if (n.role == "sentinel" if n.live_view else n.address in addresses)]

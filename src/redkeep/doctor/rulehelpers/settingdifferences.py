@@ -8,8 +8,8 @@ from redkeep.model.checkup import Node
 from redkeep.model.values import Value
 from redkeep.planning.hostfiles.redisconf import SECRET_SETTINGS, same_value
 
-#: Directives that do not predict the running value: lists of other things, values that depend on the start or the
-#: role, and values that the operating system lowers (see the check ``file-limit``).
+#: Settings whose running value normally differs from the configuration file. They are lists, or depend on how the
+#: server was started or on its role. The operating system can lower maxclients (see the rule ``file-limit``).
 _NOT_COMPARED = frozenset(
     {"user", "loadmodule", "rename-command", "replicaof", "sentinel", "daemonize", "supervised", "maxclients"}
 )
@@ -18,10 +18,11 @@ _MAX_CHARS = 60
 
 
 class SettingDifference(Value):
-    """A setting whose ``running`` value differs from the configuration ``file``, or from the ``wanted`` value.
+    """A setting whose ``running`` value differs from its value in the configuration file or in the deployment file.
 
-    ``file`` and ``wanted`` (from the deployment file) are ``None`` if they are unknown or equal to ``running``.
-    ``by_server``: the server itself wrote this line of the configuration file.
+    ``file`` is the value in the configuration file, and ``wanted`` is the value in the deployment file. Each is
+    ``None`` if it is unknown or equal to ``running``. ``by_server`` is true if CONFIG REWRITE wrote the value in
+    ``file``.
     """
 
     name: str
@@ -49,7 +50,7 @@ def setting_differences(node: Node) -> Iterator[SettingDifference]:
     view, process = node.live_view, node.process
     if view is None or not view.config:
         return
-    in_file = _in_file(process.settings) if process and process.settings else {}
+    in_file = _values_in_file(process.settings) if process and process.settings else {}
     skipped = _NOT_COMPARED | (process.options if process else frozenset())
     wanted = node.desired_settings or {}
     for name in sorted(in_file.keys() | wanted.keys()):
@@ -70,7 +71,7 @@ def setting_differences(node: Node) -> Iterator[SettingDifference]:
             )
 
 
-def _in_file(settings: Mapping[str, tuple[str, ...]]) -> dict[str, str]:
+def _values_in_file(settings: Mapping[str, tuple[str, ...]]) -> dict[str, str]:
     """Returns one value per setting. The last line wins, except for settings whose lines accumulate."""
     effective = {name: values[-1] for name, values in settings.items() if values}
     if "save" in settings:
@@ -84,4 +85,4 @@ def _in_file(settings: Mapping[str, tuple[str, ...]]) -> dict[str, str]:
 
 
 def _shorten(value: str) -> str:
-    return (value if len(value) <= _MAX_CHARS else f"{value[:_MAX_CHARS]}...") if value else "(empty)"
+    return f"{value[:_MAX_CHARS]}..." if len(value) > _MAX_CHARS else value or "(empty)"

@@ -17,7 +17,10 @@ def overwrite_warning(replicas: Iterable[Node] = ()) -> str:
 
 
 def start_risks_data(checkup: Checkup, addresses: Sequence[Address]) -> bool:
-    """Whether replicas may lose keys when these servers start. In Redkeep deployments, gate.sh prevents that."""
+    """Whether replicas may lose keys when these servers start.
+
+    If Redkeep manages the deployment, its start script gate.sh prevents that loss.
+    """
     if checkup.spec:
         return False
     primaries = [view.primary for _, view in checkup.replicas if view.keys and view.primary]
@@ -47,8 +50,11 @@ def start_advice(checkup: Checkup, addresses: Sequence[Address]) -> str:
 
 
 def how_to_start(checkup: Checkup, addresses: Iterable[Address]) -> str:
-    """Returns advice that depends on how the connection failed. It does not protect replicas: see ``start_advice``."""
-    by_failure = by_key((_failure(checkup.visits.get(address)), address) for address in addresses)
+    """Returns how to start these nodes, depending on how the connection failed.
+
+    Unlike ``start_advice``, this advice does not protect the data of replicas.
+    """
+    by_failure = by_key((_kind_of_failure(checkup.visits.get(address)), address) for address in addresses)
     parts = []
     if hosts_off := by_failure.get("host off"):
         parts.append(
@@ -77,7 +83,7 @@ def how_to_start(checkup: Checkup, addresses: Iterable[Address]) -> str:
     return "; ".join(parts)
 
 
-def _failure(visit: Visit | None) -> str:
+def _kind_of_failure(visit: Visit | None) -> str:
     if visit is None:
         return "other"
     if visit.detail.startswith(UNKNOWN_NAME):

@@ -18,7 +18,7 @@ _SAFE_IN_COMMAND = re.compile(r"[\w./:*-]*", re.ASCII)
 
 
 class StartFailure(Value):
-    """``log_line``: the log line that shows the cause. ``advice`` is printed before the commands."""
+    """Why a server does not start. ``log_line`` shows the cause. ``advice`` is printed before the commands."""
 
     log_line: str
     advice: str
@@ -129,12 +129,13 @@ def is_dedicated_folder(path: str) -> bool:
     )
 
 
-def _chown(log: ServerLog, path: str, *, create: bool = False) -> tuple[str, ...]:
-    """Returns the command that makes the server's user own the path. Empty for paths that other programs need."""
+def _chown_commands(log: ServerLog, path: str, *, create: bool = False) -> tuple[str, ...]:
+    """Returns the command that makes the server's user own the path, or no command if other programs need the path."""
     if not is_dedicated_folder(path):
         return ()
     quoted = shlex.quote(path)
-    return (f"{f'mkdir -p {quoted} && ' if create else ''}chown -R {_quoted_user(log)}: {quoted}",)
+    chown = f"chown -R {_quoted_user(log)}: {quoted}"
+    return (f"mkdir -p {quoted} && {chown}" if create else chown,)
 
 
 def _set_selinux_label(folder: str) -> tuple[str, ...]:
@@ -169,7 +170,9 @@ def allow_write_command(unit: str, folder: str) -> str:
 def _allow_data_writes(log: ServerLog, groups: Groups) -> tuple[str, ...]:
     folder = _data_folder(log)
     return (
-        (allow_write_command(log.unit, folder), *_chown(log, folder)) if is_dedicated_folder(folder) else ()
+        (allow_write_command(log.unit, folder), *_chown_commands(log, folder))
+        if is_dedicated_folder(folder)
+        else ()
     )
 
 
@@ -179,13 +182,16 @@ def _allow_log_writes(log: ServerLog, groups: Groups) -> tuple[str, ...]:
     if not is_dedicated_folder(path):
         return ()
     return (
-        *_chown(log, folder, create=True),
+        *_chown_commands(log, folder, create=True),
         f"touch {shlex.quote(path)} && chown {_quoted_user(log)}: {shlex.quote(path)}",
     )
 
 
 def _repair_aof(log: ServerLog, groups: Groups) -> tuple[str, ...]:
-    """Returns the command that copies and repairs the append-only file. Since Redis 7.0, it is a folder with a manifest."""
+    """Returns the command that copies and then repairs the append-only file.
+
+    Since Redis 7.0, that file consists of several parts in a folder, and a manifest lists the parts.
+    """
     folder = _data_folder(log).rstrip("/")
     multipart = ".aof." in groups[0]
     name = log.settings.get("appendfilename", "appendonly.aof")
@@ -226,7 +232,7 @@ def _make_bind_optional(log: ServerLog, groups: Groups) -> tuple[str, ...]:
     return (f"sed -i -E '/^ *bind /s/(^| )({address})( |$)/\\1-\\2\\3/' {shlex.quote(log.config_file)}",)
 
 
-#: Log pattern, advice, and commands to run before the restart.
+#: Each known cause: its pattern in the log, the advice, and the function for the commands to run before the restart.
 _CAUSES: tuple[tuple[str, str, MakeCommands | None], ...] = (
     (
         r"most hosts do not answer, and may have elected another primary",  # planning/hostfiles/hooks/gate.sh
@@ -242,7 +248,7 @@ _CAUSES: tuple[tuple[str, str, MakeCommands | None], ...] = (
     (
         r">>> 'dir .*'\n.*",
         "give the server access to this folder (or correct the setting `dir`, if the path is wrong):",
-        lambda log, groups: _chown(log, _data_folder(log), create=True),
+        lambda log, groups: _chown_commands(log, _data_folder(log), create=True),
     ),
     (
         r"at line (\d+)\n>>> '(\S*).*'\n.*",
@@ -252,12 +258,15 @@ _CAUSES: tuple[tuple[str, str, MakeCommands | None], ...] = (
     (
         r"can't open config file '(.*)': Permission denied",
         "let the server's user read the file:",
-        lambda log, groups: _chown(log, log.config_file),
+        lambda log, groups: _chown_commands(log, log.config_file),
     ),
     (
         r"entinel config file (\S+) is not writable: .*",
         "a Sentinel needs write access to its configuration file and folder:",
-        lambda log, groups: (*_chown(log, log.config_file.rpartition("/")[0]), *_chown(log, log.config_file)),
+        lambda log, groups: (
+            *_chown_commands(log, log.config_file.rpartition("/")[0]),
+            *_chown_commands(log, log.config_file),
+        ),
     ),
     (
         r"(?:Bad file format|Unexpected end of file) reading the append only file ?(\S*).*",
@@ -278,7 +287,7 @@ _CAUSES: tuple[tuple[str, str, MakeCommands | None], ...] = (
     (
         r"/run/systemd/unit-root(/[^:\s]+): No such file or directory",
         "its systemd unit refers to a folder that no longer exists:",
-        lambda log, groups: _chown(log, groups[0], create=True),
+        lambda log, groups: _chown_commands(log, groups[0], create=True),
     ),
     (
         r"Unrecoverable error: corrupted cluster config file.*",
@@ -298,7 +307,10 @@ _CAUSES: tuple[tuple[str, str, MakeCommands | None], ...] = (
     (
         r".*: Permission denied.*",
         "let the server's user write into its data folder, and set the SELinux label if needed:",
-        lambda log, groups: (*_chown(log, _data_folder(log)), *_set_selinux_label(_data_folder(log))),
+        lambda log, groups: (
+            *_chown_commands(log, _data_folder(log)),
+            *_set_selinux_label(_data_folder(log)),
+        ),
     ),
     (
         r".*socket (\S+?):?\d*: bind: Cannot assign requested address",

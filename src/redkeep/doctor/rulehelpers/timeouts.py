@@ -5,12 +5,14 @@ from __future__ import annotations
 from redkeep.model.checkup import Checkup, Node, number
 from redkeep.model.topology import SentinelEntry
 
-#: Limits for the failure detection time: the maximum, and the minimum for Sentinel and for Cluster.
-MAX_DETECTION_MS, MIN_SENTINEL_DETECTION_MS, MIN_CLUSTER_DETECTION_MS = 10_000, 1_000, 500
+#: The rule failover-slow reports a longer failure detection time.
+MAX_DETECTION_MS = 10_000
+#: The rule failover-hair-trigger reports a shorter failure detection time.
+MIN_SENTINEL_DETECTION_MS, MIN_CLUSTER_DETECTION_MS = 1_000, 500
 
 
 def node_timeout_ms(node: Node, default: int = 15_000) -> int:
-    """The default is that of Redis and Valkey. It applies if CONFIG GET was refused."""
+    """Returns cluster-node-timeout. If CONFIG GET was refused, it assumes the default of Redis and Valkey."""
     return number(node.setting("cluster-node-timeout"), default)
 
 

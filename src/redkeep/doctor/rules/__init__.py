@@ -2,23 +2,25 @@
 
 Each file of this folder has the rules on one subject. Code that rules share is in ``doctor/rulehelpers``.
 
-A new rule is a function in any file of this folder, a page ``pages/en/RULE.md`` and a test. Users write its name into
-their deployment files, so the name must not change::
+A new rule is a function in any file of this folder, a page ``pages/en/RULE.md`` and a test. Users write its ID into
+their deployment files, so the ID must not change::
 
     @rule("keepalive-off", "warning", needs=("config",))
     def keepalive_off(checkup: Checkup) -> Iterator[FindingDraft]:
         for node, view in checkup.servers:
-            if node.setting("tcp-keepalive") == "0":  # None: it could not be read. ``needs`` reports that
+            if node.setting("tcp-keepalive") == "0":  # None if it could not be read
                 yield FindingDraft(
                     subject=node.name,
                     evidence="tcp-keepalive 0 (CONFIG GET)",
                     fix=set_and_save(checkup, node, "tcp-keepalive", "60"),
-                    safe=True,  # ``check --fix`` may do it
+                    safe=True,  # ``check --fix`` may run this fix
                 )
 
 The finding takes its explanation from the first paragraph of "What it means" on that page. Many nodes with the same
 problem are one finding: group them with ``by_key``, and list them with ``listed``. If the deployment file can accept
 the risk, add the reason to rulehelpers/acceptedrisks.py.
+
+``checkup.spec`` is set only if Redkeep manages the deployment. The fix is then usually ``redkeep apply``.
 
 Rules do no I/O. ``Checkup`` (model/checkup.py) has everything that was observed. To observe more, extend
 observe/discovery.py or wire/nodedetails.py.
@@ -89,29 +91,31 @@ URGENT = (
 )
 
 
-#: Rules about where servers run. They are listed after the other obstacles to a failover.
-_PLACEMENT = ("no-replica", "sentinels-too-few", "colocated-replica", "host-majority", "zone-majority")
+#: Rules about where servers run. Within each severity, they are listed last.
+_PLACEMENT_RULES = ("no-replica", "sentinels-too-few", "colocated-replica", "host-majority", "zone-majority")
 
 #: Rules that apply while a migration has changed the servers' roles on purpose. The fixes of other rules could make the
 #: new server a second primary.
-_DURING_MIGRATION = (
+_RULES_DURING_MIGRATION = (
     *("deployment-degraded", "signs-of-intrusion", "start-failed", "oom-killed", "memory-full"),
     *("persistence-failing", "certificate-expiring", "disk-low", "maxclients-reached", "resync-loop"),
 )
 
 
 class CheckResult(Value):
-    """The result of a check. ``suppressed``: findings that the deployment file suppresses, each with the reason.
-    ``vantages``: where addresses were tested from. ``failed``: errors from connecting to the hosts that the user gave.
-    ``needs_password``: the commands in the fixes read a password from REDISCLI_AUTH.
-    """
+    """The result of a check."""
 
     report: Report
+    #: the numbers of servers and Sentinels that were found
     servers: int
     sentinels: int
+    #: findings that the deployment file suppresses, each with the reason
     suppressed: tuple[tuple[Finding, str], ...] = ()
+    #: the hosts from which connections were tested
     vantages: tuple[str, ...] = ("here",)
+    #: errors from connecting to the hosts that the user gave
     failed: tuple[RedkeepError, ...] = ()
+    #: whether the commands in the fixes read a password from REDISCLI_AUTH
     needs_password: bool = False
 
     def as_json(self) -> dict[str, Any]:
@@ -126,21 +130,21 @@ class CheckResult(Value):
         }
 
 
-def run_rules(checkup: Checkup, accepts: Spec | None = None) -> CheckResult:
+def run_rules(checkup: Checkup, adopted_spec: Spec | None = None) -> CheckResult:
     """Runs all rules, and reports what could not be checked.
 
-    ``accepts`` is the file of an adopted deployment. That file describes the current state, not the desired one, so
-    only its ``suppress`` list applies.
+    ``adopted_spec`` is the file of a deployment that Redkeep did not create. That file describes the current state,
+    not the desired one, so only its ``suppress`` list applies.
     """
-    spec = checkup.spec or accepts
+    spec = checkup.spec or adopted_spec
     reshaped = checkup.migration is not None and checkup.migration.reshaped
-    rules = [RULES[name] for name in (_DURING_MIGRATION if reshaped else RULES)]
+    rules = [RULES[name] for name in (_RULES_DURING_MIGRATION if reshaped else RULES)]
     findings = [finding for rule in rules for finding in _run_rule(rule, checkup)]
     kept, suppressed = [], []
     for finding in with_causes(checkup, [*findings, *not_checked(checkup, rules)]):
-        named = (s for s in (spec.suppress if spec else ()) if s.rule == finding.rule)
-        if accepted := next((s for s in named if fnmatchcase(finding.subject, s.subject)), None):
-            suppressed.append((finding, accepted.because))
+        of_this_rule = (s for s in (spec.suppress if spec else ()) if s.rule == finding.rule)
+        if suppression := next((s for s in of_this_rule if fnmatchcase(finding.subject, s.subject)), None):
+            suppressed.append((finding, suppression.because))
         else:
             kept.append(finding)
     report = Report(checkup.target, tuple(sorted(kept, key=_importance)))
@@ -154,26 +158,26 @@ def run_rules(checkup: Checkup, accepts: Spec | None = None) -> CheckResult:
 
 def _importance(finding: Finding) -> tuple[int, bool, int, str, str]:
     """The sort key of findings. Within each severity, causes come before their effects."""
-    order = (*URGENT, "any other rule", *_PLACEMENT)
+    order = (*URGENT, "any other rule", *_PLACEMENT_RULES)
     place = order.index(finding.rule) if finding.rule in order else len(URGENT)
     severity = ("error", "warning", "info").index(finding.severity)
     return severity, bool(finding.cause), place, finding.rule, finding.subject
 
 
 def _run_rule(rule: Rule, checkup: Checkup) -> list[Finding]:
-    """An unreadable reply is reported as ``not-checked``, and does not stop the other rules."""
+    """Runs one rule. If it fails on an unexpected reply, that is reported as ``not-checked``, and other rules go on."""
     try:
         drafts = list(rule.check(checkup))
     except (ValueError, ArithmeticError, LookupError, TypeError, AttributeError) as error:
         evidence = f"unexpected reply from a server ({type(error).__name__}: {str(error)[:80]})"
         fix = "if the server is healthy, please report this as a bug in Redkeep"
         return [skipped_rules([rule], ["deployment"], evidence, fix)]
-    return [_finding(rule, draft, checkup.spec) for draft in drafts]
+    return [_complete_finding(rule, draft, checkup.spec) for draft in drafts]
 
 
-def _finding(rule: Rule, draft: FindingDraft, spec: Spec | None) -> Finding:
+def _complete_finding(rule: Rule, draft: FindingDraft, spec: Spec | None) -> Finding:
     parts = (draft.fix,) if isinstance(draft.fix, str) else draft.fix
-    why = draft.why or _meaning(rule.id)
+    why = draft.why or _explanation_on_page(rule.id)
     accepted = draft.accepted or accepted_reason(rule.id, spec)
     return Finding(
         rule.id,
@@ -189,7 +193,7 @@ def _finding(rule: Rule, draft: FindingDraft, spec: Spec | None) -> Finding:
 
 
 @cache
-def _meaning(rule: str) -> str:
+def _explanation_on_page(rule: str) -> str:
     """Returns the first paragraph of "What it means" on the rule's page."""
     page = Path(__file__).parents[2] / "pages/en" / f"{rule}.md"
     paragraph = page.read_text(encoding="utf-8").partition("## What it means\n")[2].partition("\n\n")[0]

@@ -17,7 +17,7 @@ from redkeep.model.topology import Address
 
 @rule("address-changed", "error", needs=("cluster",))
 def address_changed(checkup: Checkup) -> Iterator[FindingDraft]:
-    """A node announces its new address to its peers. If all nodes move at once, they cannot find each other."""
+    """A node announces its new address to its peers. But if all nodes move at once, they cannot find each other."""
     yield from _primary_moved(checkup)
     for cluster in clusters(checkup):
         moved = [
@@ -40,50 +40,58 @@ def address_changed(checkup: Checkup) -> Iterator[FindingDraft]:
 def _primary_moved(checkup: Checkup) -> Iterator[FindingDraft]:
     """Reports a primary that runs at a new address while its Sentinels and replicas still use the old one."""
     sentinels_at = by_key((entry.address, (node, entry)) for node, entry in checkup.monitored)
-    orphans_of = by_key(
+    replicas_at = by_key(
         (v.primary, n) for n, v in checkup.replicas if v.primary and not v.link_up and not v.cluster
     )
-    for old in dict.fromkeys([*sentinels_at, *orphans_of]):
+    for old in dict.fromkeys([*sentinels_at, *replicas_at]):
         # Sentinels that list the address as a replica have done a failover, and repoint the replicas themselves
         if not checkup.connection_failed_at(old) or any(
             old in entry.replicas for _, entry in checkup.monitored
         ):
             continue
-        sentinels, orphans = sentinels_at.get(old, []), orphans_of.get(old, [])
+        sentinels, stranded_replicas = sentinels_at.get(old, []), replicas_at.get(old, [])
         # skip promoted replicas: the Sentinels announce those themselves
         known = {str(checkup.at(peer.address)) for _, entry in sentinels for peer in entry.replica_details}
         candidates = [
-            n for n, _ in checkup.primaries if n.name not in known and _has_moved(checkup, n, old, orphans)
+            n
+            for n, _ in checkup.primaries
+            if n.name not in known and _has_moved(checkup, n, old, stranded_replicas)
         ]
         if len(candidates) != 1:
             continue
-        new, dependents = candidates[0], [*(node for node, _ in sentinels), *orphans]
+        new, dependents = candidates[0], [*(node for node, _ in sentinels), *stranded_replicas]
         peers = [
             p.address for _, entry in sentinels for p in (*entry.replica_details, *entry.sentinel_details)
         ]
-        unasked = len(sentinels[0][1].sentinel_details) + 1 - len(sentinels) if sentinels else 0
+        unasked = 0
+        if sentinels:
+            _, entry = sentinels[0]
+            unasked = len(entry.sentinel_details) + 1 - len(sentinels)  # a Sentinel does not list itself
         more = f" ({unasked} more Sentinels need the same: add them to redkeep check)" if unasked > 0 else ""
         yield FindingDraft(
             new.name,
             f"the primary is now at {new.address}, but its old address {old} is still used by {listed(dependents)}",
-            (f"point these nodes to the new address{more}:", *repoint_fix(checkup, new, orphans, sentinels)),
+            (
+                f"point these nodes to the new address{more}:",
+                *repoint_fix(checkup, new, stranded_replicas, sentinels),
+            ),
             about=(new, old, *dependents, *filter(checkup.connection_failed_at, peers)),
             why="The primary got a new address, or a replica was promoted by hand. Nothing answers at the old address. "
             "Replicas that use it get no data, and Sentinels that use it send applications there.",
         )
 
 
-def _has_moved(checkup: Checkup, node: Node, old: Address, orphans: list[Node]) -> bool:
-    """Whether ``node`` is the primary that ran at the address ``old``. ``orphans``: the replicas that still use ``old``."""
+def _has_moved(checkup: Checkup, node: Node, old: Address, stranded_replicas: list[Node]) -> bool:
+    """Whether ``node`` is the primary that ran at the address ``old``, which the ``stranded_replicas`` still use."""
     if node.cluster:
         return False
-    has_their_writes = not any(replicaof_risk(orphan, node) for orphan in orphans)
+    has_their_writes = not any(replicaof_risk(replica, node) for replica in stranded_replicas)
     # the replication history of replicas with keys identifies the primary at any address
-    if not checkup.spec and any(orphan.keys for orphan in orphans):
+    if not checkup.spec and any(replica.keys for replica in stranded_replicas):
         return has_their_writes
     if is_loopback(old.host) or node.address.host == old.host or checkup.replicas_of(node):
         return False
-    return has_their_writes if orphans else bool(node.keys) and node.address.port == old.port
+    return has_their_writes if stranded_replicas else bool(node.keys) and node.address.port == old.port
 
 
 def _meet_fix(checkup: Checkup, cluster: Cluster, first: Node) -> Fix:

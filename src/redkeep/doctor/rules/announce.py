@@ -1,4 +1,7 @@
-"""Rules on announced addresses: whether clients and other nodes can use them."""
+"""Rules on announced addresses: whether clients and other nodes can use them.
+
+The addresses are tested from each *vantage point*: the operator's computer, or a host given with ``--from``.
+"""
 
 from __future__ import annotations
 
@@ -30,14 +33,16 @@ def _sources(announced: Iterable[AdvertisedAddress]) -> str:
     return "; ".join(f"{source} of {listed(nodes)}" for source, nodes in by_source.items())
 
 
-def _owners(checkup: Checkup, announced: Iterable[AdvertisedAddress]) -> list[Node]:
+def _expected_nodes(checkup: Checkup, announced: Iterable[AdvertisedAddress]) -> list[Node]:
     """Returns the nodes that are expected at an address."""
     return [node for a in announced if (node := checkup.by_id(a.identity))]
 
 
 def _announce_fix(checkup: Checkup, rule_id: str, owner: Node | None) -> tuple[str, ...]:
-    """Returns the fix for a wrong announced address. Peers may depend on the old address, so ``check --fix`` changes
-    one node at a time, and reverts the change if they lose contact.
+    """Returns the fix for a wrong announced address.
+
+    The fix is ``check --fix``, because other nodes may depend on the old address. That command changes one node at a
+    time, and reverts the change if the nodes lose contact.
     """
     if checkup.spec is not None:
         return "check the keys `private` and `public` in the deployment file, then:", Command("redkeep apply")
@@ -58,7 +63,7 @@ def announce_loopback(checkup: Checkup) -> Iterator[FindingDraft]:
     by_address = by_key((a.address, a) for a in advertised_addresses(checkup) if a.audience != "servers")
     for address, announced in by_address.items() if serves_other_hosts(checkup) else ():
         if is_loopback(address.host):
-            owner = next(iter(_owners(checkup, announced)), None)
+            owner = next(iter(_expected_nodes(checkup, announced)), None)
             evidence = f"{address} is advertised ({_sources(announced)})"
             fix = _announce_fix(checkup, "announce-loopback", owner)
             yield FindingDraft(str(owner or address), evidence, fix, repairs=_REPAIRS)
@@ -69,8 +74,8 @@ def announce_unroutable(checkup: Checkup) -> Iterator[FindingDraft]:
     by_address = by_key((a.address, a) for a in live_addresses(checkup) if a.audience == "clients")
     for node in checkup.nodes if checkup.spec else ():
         by_address.setdefault(node.address, [])
-    limited = checkup.spec and checkup.spec.allow_from
-    accepted = "allow_from limits who may connect, and may exclude this computer" if limited else ""
+    has_allow_from = checkup.spec and checkup.spec.allow_from
+    accepted = "allow_from limits who may connect, and may exclude this computer" if has_allow_from else ""
     for address, announced in by_address.items():
         problems = by_key(
             ((problem, visit.connects), name)
@@ -78,16 +83,18 @@ def announce_unroutable(checkup: Checkup) -> Iterator[FindingDraft]:
             if (visit := vantage.visits.get(address))
             and (problem := _problem_at_address(checkup, address, announced, visit))
         )
-        for (problem, connects), places in problems.items():
-            owner = next(iter(_owners(checkup, announced)), None)
+        for (problem, connects), vantage_names in problems.items():
+            owner = next(iter(_expected_nodes(checkup, announced)), None)
             # Docker's networks (default-address-pools); clouds use other parts of 172.16.0.0/12
-            docker = any(address.host.startswith(f"172.{part}.") for part in range(17, 29))
-            in_docker = ": it exists only inside Docker on that host" if docker else ""
+            if any(address.host.startswith(f"172.{part}.") for part in range(17, 29)):
+                why = "Clients get this address and cannot use it: it exists only inside Docker on that host."
+            else:
+                why = "Clients get this address and cannot use it."
             yield FindingDraft(
                 str(owner or address),
-                f"{address} ({_sources(announced) or 'announced'}), from {listed(places)}: {problem}",
-                _address_fix(checkup, address, owner, connects, SILENT in problem),
-                why=f"Clients get this address and cannot use it{in_docker}. They hang or fail when they need this server.",
+                f"{address} ({_sources(announced) or 'announced'}), from {listed(vantage_names)}: {problem}",
+                _address_fix(checkup, address, owner, connects, hangs=SILENT in problem),
+                why=f"{why} They hang or fail when they need this server.",
                 accepted="" if connects else accepted,
                 about=(address, owner or address),
                 repairs=_REPAIRS,
@@ -133,7 +140,7 @@ def _guess_real_address(checkup: Checkup, announced: Address) -> Address | None:
     for _, view in () if checkup.spec else checkup.servers:
         for line in view.cluster.nodes if view.cluster else ():
             port = line.bus_port - BUS_OFFSET
-            if line.address == announced and line.link_up and 0 < port != announced.port:
+            if line.address == announced and line.link_up and port > 0 and port != announced.port:
                 return Address(announced.host, port)
     return None
 
@@ -141,6 +148,7 @@ def _guess_real_address(checkup: Checkup, announced: Address) -> Address | None:
 def _problem_at_address(
     checkup: Checkup, address: Address, announced: list[AdvertisedAddress], visit: Visit
 ) -> str:
+    """Returns why clients cannot use the address, or "". ``visit`` is the result of one connection to the address."""
     if visit.outcome == "untried":
         return ""
     if not visit.connects:
@@ -151,7 +159,7 @@ def _problem_at_address(
         return "protected mode refuses remote clients"
     node = checkup.by_id(visit.run_id)
     if node is None or node.live_view is None:  # the server there is none of the known nodes
-        if visit.run_id and (owners := _owners(checkup, announced)):
+        if visit.run_id and (owners := _expected_nodes(checkup, announced)):
             return f"another server answers there (run ID {visit.run_id[:12]}), not {listed(owners)}"
         usual = checkup.visits.get(address)
         if visit.login == "refused" and usual and usual.login == "ok":
@@ -214,11 +222,9 @@ def _cluster_address_conflicts(checkup: Checkup) -> Iterator[FindingDraft]:
     servers_with_id = Counter(view.cluster.my_id for _, view in checkup.servers if view.cluster)
     for node_id, announced in by_key((a.identity, a) for a in lines).items():
         if servers_with_id[node_id] > 1:
-            continue  # see foreign-node
-        owner, addresses = (
-            checkup.by_id(node_id),
-            by_key((a.address, n) for a in announced for n in a.advertisers),
-        )
+            continue  # the rule foreign-node reports this
+        owner = checkup.by_id(node_id)
+        addresses = by_key((a.address, n) for a in announced for n in a.advertisers)
         wanted = ""
         if owner and (configured := owner.setting("cluster-announce-ip")):
             expected = {configured, *map(owner.setting, _CLIENT_ADDRESSES)}

@@ -17,7 +17,7 @@ from redkeep.planning.hostfiles.acl import GATE, REPLICATION, SENTINEL
 _MIN_ERRORS = 10
 #: Connection pools check their connections about every 30 s, so a shorter timeout is a risk.
 _MIN_TIMEOUT_S = 60
-#: Cluster-aware clients are rarely redirected; other clients are redirected for most keys.
+#: Maximum fraction of commands that get MOVED. Cluster clients rarely get it, and other clients get it for most keys.
 _MAX_MOVED_SHARE = 0.1
 #: Maximum age of slow log entries and refused logins that are reported.
 _RECENT_S = 900
@@ -63,9 +63,10 @@ def _ignored_redirects(checkup: Checkup) -> Iterator[FindingDraft]:
 
 
 def _slow_readers(checkup: Checkup, node: Node, view: NodeView) -> Iterator[FindingDraft]:
-    """Reports clients disconnected by an output buffer limit, unless they may be replicas (see resync-loop)."""
+    """Reports clients that an output buffer limit disconnected. If they may be replicas, resync-loop reports them."""
     count = number(view.info.get("client_output_buffer_limit_disconnections"))
     words = (node.setting("client-output-buffer-limit") or "").split()
+    # The setting has this form, with limits in bytes: normal 0 0 0 ... pubsub 33554432 8388608 60
     limit = next((number(words[i + 1]) for i, word in enumerate(words[:-1]) if word == "pubsub"), 0)
     if not count or not limit or number(view.info.get("sync_full")) > len(view.replicas):
         return
@@ -143,7 +144,7 @@ def slow_commands(checkup: Checkup) -> Iterator[FindingDraft]:
 
 @rule("data-flushed", "info")
 def data_flushed(checkup: Checkup) -> Iterator[FindingDraft]:
-    """An error only if the server is still empty, because most flushes just clear a cache."""
+    """The finding is an error only if the server is still empty, because most flushes just clear a cache."""
     for node, view in checkup.primaries:
         flushes = [c for c in (*node.details.recent_flushes, *node.details.slowlog) if c.name in FLUSH]
         last = min(flushes, key=lambda command: command.seconds_ago, default=None)

@@ -33,7 +33,7 @@ def backup_overdue(checkup: Checkup) -> Iterator[FindingDraft]:
         fix = "Take a backup now. If it fails, the command shows why:", command
         yield FindingDraft("deployment", f"{state}; the file requires one every {duration(interval)}", fix)
     elif writes is not None and now - writes > _MAX_WRITES_AGE_S:
-        fix = "see the log on the hosts:", Command(f"journalctl -u {_unit(checkup)}-writes")
+        fix = "see the log on the hosts:", Command(f"journalctl -u {_backup_unit(checkup)}-writes")
         yield FindingDraft("deployment", f"new writes were not stored for {duration(now - writes)}", fix)
 
 
@@ -43,13 +43,13 @@ def backup_unproven(checkup: Checkup) -> Iterator[FindingDraft]:
     if checkup.backup and checkup.backup.problem:
         evidence = f"the last backup failed on {checkup.backup.problem}"
         yield FindingDraft(
-            "deployment", evidence, f"see the log on that host: journalctl -u '{_unit(checkup)}*'"
+            "deployment", evidence, f"see the log on that host: journalctl -u '{_backup_unit(checkup)}*'"
         )
     elif since is not None and (age := checkup.time.timestamp() - since) > _MAX_UNVERIFIED_S:
         evidence = f"the writes stored in the last {duration(age)} were never verified by loading them"
-        fix = "see the log on the hosts:", Command(f"journalctl -u {_unit(checkup)}")
+        fix = "see the log on the hosts:", Command(f"journalctl -u {_backup_unit(checkup)}")
         yield FindingDraft("deployment", evidence, fix)
 
 
-def _unit(checkup: Checkup) -> str:
+def _backup_unit(checkup: Checkup) -> str:
     return f"redkeep-{checkup.spec.name if checkup.spec else 'NAME'}-backup"

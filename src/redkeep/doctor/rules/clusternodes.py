@@ -17,9 +17,10 @@ from redkeep.model.checkup import Checkup, Node
 from redkeep.model.finding import Command, by_key, listed
 from redkeep.model.topology import BUS_OFFSET, Address
 
-_FAILING = ("fail", "fail?")
+#: Flags in CLUSTER NODES: most primaries regard the node as down ("fail"), or only the reporting node does ("fail?").
+_FAILURE_FLAGS = ("fail", "fail?")
 #: Flags of entries that have no reachable node.
-_LEFTOVER = frozenset({"handshake", "noaddr"})
+_LEFTOVER_FLAGS = frozenset({"handshake", "noaddr"})
 #: Maximum number of CLUSTER FORGET commands in one fix.
 _MAX_FORGET = 3
 
@@ -27,16 +28,19 @@ _MAX_FORGET = 3
 @rule("node-failing", "error", needs=("cluster",))
 def node_failing(checkup: Checkup) -> Iterator[FindingDraft]:
     for cluster in clusters(checkup):
-        if cluster.flags.isdisjoint(_FAILING):
+        if cluster.flags.isdisjoint(_FAILURE_FLAGS):
             continue
+        # (nodes that report "fail", nodes that report "fail?") -> the IDs about which they report that
         marked: dict[tuple[tuple[str, ...], ...], list[str]] = defaultdict(list)
         for node_id, lines in cluster.lines_by_id.items():
             flags = [(node.name, line.flags) for node, line in lines if "noaddr" not in line.flags]
-            marked_by = tuple(tuple(name for name, f in flags if flag in f) for flag in _FAILING)
+            marked_by = tuple(tuple(name for name, f in flags if flag in f) for flag in _FAILURE_FLAGS)
             if any(marked_by):
                 marked[marked_by].append(node_id)
         for marked_by, ids in marked.items():
-            marks = [f"marked {f} by {listed(by)}" for f, by in zip(_FAILING, marked_by, strict=True) if by]
+            marks = [
+                f"marked {f} by {listed(by)}" for f, by in zip(_FAILURE_FLAGS, marked_by, strict=True) if by
+            ]
             evidence, addresses = f"{'; '.join(marks)} (CLUSTER NODES)", _addresses(cluster, ids)
             fix: Fix = "open its bus port to all nodes: it is up, but the others cannot reach it"
             if up := [cluster.name_of(node_id) for node_id in ids if node_id in cluster.members_by_id]:
@@ -68,7 +72,7 @@ def _forget_fix(checkup: Checkup, cluster: Cluster, ids: list[str]) -> tuple[str
 def node_stale(checkup: Checkup) -> Iterator[FindingDraft]:
     for cluster in clusters(checkup):
         yield from _leftover_entries(checkup, cluster)
-        yield from _partly_listed(checkup, cluster)
+        yield from _partly_listed_nodes(checkup, cluster)
 
 
 def _leftover_entries(checkup: Checkup, cluster: Cluster) -> Iterator[FindingDraft]:
@@ -79,7 +83,7 @@ def _leftover_entries(checkup: Checkup, cluster: Cluster) -> Iterator[FindingDra
     )
     lines = (
         [pair for pairs in cluster.lines_by_id.values() for pair in pairs]
-        if cluster.flags & _LEFTOVER
+        if cluster.flags & _LEFTOVER_FLAGS
         else []
     )
     # by address, because the ID changes at every attempt of a handshake
@@ -101,14 +105,15 @@ def _leftover_entries(checkup: Checkup, cluster: Cluster) -> Iterator[FindingDra
 
 
 def _group_by_nodes(nodes_by_entry: dict[str, list[str]]) -> dict[tuple[str, ...], list[str]]:
-    """Groups the entries that have the same nodes: node names -> entries."""
+    """Inverts the mapping, so that entries with the same list of node names become one finding."""
     return by_key((tuple(nodes), entry) for entry, nodes in nodes_by_entry.items() if nodes)
 
 
-def _partly_listed(checkup: Checkup, cluster: Cluster) -> Iterator[FindingDraft]:
+def _partly_listed_nodes(checkup: Checkup, cluster: Cluster) -> Iterator[FindingDraft]:
+    """Reports nodes that some nodes of the Cluster list, and others do not."""
     total, unknown_to = len(cluster.members), {}
     for node_id, reports in cluster.reports_by_id.items():
-        leftover = all(line.flags & _LEFTOVER for line, _ in reports)
+        leftover = all(line.flags & _LEFTOVER_FLAGS for line, _ in reports)
         if not leftover and sum(len(nodes) for _, nodes in reports) != total:
             listed_by = {node.name for _, nodes in reports for node in nodes}
             unknown_to[node_id] = [node.name for node, _ in cluster.members if node.name not in listed_by]
@@ -147,9 +152,9 @@ def foreign_node(checkup: Checkup) -> Iterator[FindingDraft]:
                     why="One server has a copy of the other's nodes.conf. The Cluster regards both as one node: clients "
                     "are sent to one or the other, and each has its own data.",
                 )
-        yield from _not_in_file(checkup, cluster)
+        yield from _nodes_not_in_file(checkup, cluster)
     if len(clusters(checkup)) > 1:
-        yield from _other_clusters(checkup, *clusters(checkup))
+        yield from _nodes_of_other_clusters(checkup, *clusters(checkup))
 
 
 def _duplicate_id_fix(checkup: Checkup, cluster: Cluster, node_id: str, nodes: list[Node]) -> Fix:
@@ -173,7 +178,7 @@ def _duplicate_id_fix(checkup: Checkup, cluster: Cluster, node_id: str, nodes: l
     return fix
 
 
-def _not_in_file(checkup: Checkup, cluster: Cluster) -> Iterator[FindingDraft]:
+def _nodes_not_in_file(checkup: Checkup, cluster: Cluster) -> Iterator[FindingDraft]:
     if checkup.spec is None:
         return
     in_file = {n.address for n in checkup.nodes}
@@ -184,7 +189,7 @@ def _not_in_file(checkup: Checkup, cluster: Cluster) -> Iterator[FindingDraft]:
         node_id: [node.name for node, _ in lines]
         for node_id, lines in cluster.lines_by_id.items()
         if node_id not in cluster.members_by_id
-        and not all(line.flags & _LEFTOVER for _, line in lines)
+        and not all(line.flags & _LEFTOVER_FLAGS for _, line in lines)
         and not any(line.address in in_file for _, line in lines)
     }
     for names, ids in _group_by_nodes(foreign).items():
@@ -199,7 +204,7 @@ def _not_in_file(checkup: Checkup, cluster: Cluster) -> Iterator[FindingDraft]:
         )
 
 
-def _other_clusters(checkup: Checkup, main: Cluster, *others: Cluster) -> Iterator[FindingDraft]:
+def _nodes_of_other_clusters(checkup: Checkup, main: Cluster, *others: Cluster) -> Iterator[FindingDraft]:
     """Reports nodes of another Cluster at addresses that belong to the largest Cluster, ``main``."""
     id_at = {line.address: line.id for line in main.distinct_lines}
     for node, view in (member for cluster in others for member in cluster.members):
@@ -213,7 +218,9 @@ def _other_clusters(checkup: Checkup, main: Cluster, *others: Cluster) -> Iterat
             node.name,
             f"its node ID is {view.my_id[:12]} (CLUSTER NODES){expected if expected_id else ''}; {knows}",
             _join_fix(checkup, main, node),
-            about=(node, *_replaced_ids(main), *_without_replica(main)[:1]) if is_blank_node(node) else (),
+            about=(node, *_replaced_ids(main), *_primaries_without_replica(main)[:1])
+            if is_blank_node(node)
+            else (),
             why="It belongs to another Cluster, or it has lost its nodes.conf. Clients that are sent there get the wrong "
             "data, or none.",
         )
@@ -224,7 +231,7 @@ def _join_fix(checkup: Checkup, main: Cluster, node: Node) -> Fix:
         return f"do not join it to this Cluster: {reason}", explain_command("foreign-node")
     if checkup.spec:
         return "redkeep apply lets it join again"
-    primaries = _without_replica(main)
+    primaries = _primaries_without_replica(main)
     if not (primaries and primaries[0].cluster):
         return "if this node is yours:", meet_command(checkup, main, node, main.members[0][1].my_id)
     primary_id = primaries[0].cluster.my_id
@@ -242,12 +249,12 @@ _HANDSHAKE_S = 2
 
 
 def _replaced_ids(cluster: Cluster) -> list[str]:
-    """Returns the IDs that can be forgotten because a server with another ID answers at their address."""
+    """Returns the node IDs that are safe to forget, and at whose address a server with another ID answers."""
     ids = dict.fromkeys(line.id for line in cluster.distinct_lines if "noaddr" in line.flags)
     return [node_id for node_id in ids if not forget_risk(cluster, node_id)]
 
 
-def _without_replica(cluster: Cluster) -> list[Node]:
+def _primaries_without_replica(cluster: Cluster) -> list[Node]:
     """Returns the primaries that own slots and have no running replica. Those that were promoted last come first."""
     replicated = {view.me.primary_id for _, view in cluster.members}
     newest_first = sorted(cluster.members, key=lambda member: -member[1].me.config_epoch)

@@ -37,11 +37,13 @@ def slots_uncovered(checkup: Checkup) -> Iterator[FindingDraft]:
     if finding := _not_created(checkup) or _separate_groups(checkup):
         yield finding
         return
-    lost = [finding for cluster in clusters(checkup) for finding in _owners_without_address(checkup, cluster)]
-    yield from lost
+    without_address = [
+        finding for cluster in clusters(checkup) for finding in _owners_without_address(checkup, cluster)
+    ]
+    yield from without_address
     for cluster in clusters(checkup):
         nodes = [node for node, _ in cluster.members]
-        if len(cluster.reports_by_id) == 1 and (lost or is_blank_node(nodes[0])):
+        if len(cluster.reports_by_id) == 1 and (without_address or is_blank_node(nodes[0])):
             continue
         if uncovered := [slot for slot in range(SLOTS) if not any(m.owners[slot] for m in cluster.slot_maps)]:
             source = f"all {len(nodes)} nodes" if len(nodes) > 1 else nodes[0].name
@@ -49,7 +51,7 @@ def slots_uncovered(checkup: Checkup) -> Iterator[FindingDraft]:
             fix: Fix = uncovered_slots_fix(checkup, cluster)
             yield FindingDraft(slots_text(uncovered), evidence, fix, about=orphaned_replicas(cluster))
         for owner, slots in _slots_of_flagged_owners(cluster, "fail").items():
-            if not any(owner in finding.about for finding in lost):
+            if not any(owner in finding.about for finding in without_address):
                 addresses = [line.address for _, line in cluster.lines_by_id[owner]]
                 evidence = f"their owner {cluster.name_of(owner)} is marked fail (CLUSTER NODES)"
                 fix = owners_down_fix(checkup, cluster, [owner], addresses[:1])
@@ -57,6 +59,7 @@ def slots_uncovered(checkup: Checkup) -> Iterator[FindingDraft]:
 
 
 def _not_created(checkup: Checkup) -> FindingDraft | None:
+    """Reports servers in Cluster mode that were never joined: each lists only itself, and owns no slot."""
     members = cluster_members(checkup.servers)
     if not members or any(len(view.nodes) != 1 or view.me.slots for _, view in members):
         return None
@@ -75,7 +78,9 @@ def _not_created(checkup: Checkup) -> FindingDraft | None:
         command = cluster_cli(checkup, nodes[0], "create", *addresses[1:], *options)
     return FindingDraft(
         listed(nodes),
-        f"{'it knows' if len(nodes) == 1 else 'each knows'} no other node and owns no hash slot (CLUSTER NODES)",
+        "it knows no other node and owns no hash slot (CLUSTER NODES)"
+        if len(nodes) == 1
+        else "each knows no other node and owns no hash slot (CLUSTER NODES)",
         (advice, command),
         about=nodes,
         why="These servers were never joined to a Cluster, or lost their nodes.conf (a container without a volume). "
@@ -88,9 +93,8 @@ def _separate_groups(checkup: Checkup) -> FindingDraft | None:
     groups = clusters(checkup)
     if len(groups) < 2 or not all(group.voters for group in groups):
         return None
-    if any(
-        sum(map(bool, ids)) != 1 for ids in zip(*(group.slot_maps[0].owners for group in groups), strict=True)
-    ):
+    owners_of_each_slot = zip(*(group.slot_maps[0].owners for group in groups), strict=True)
+    if any(sum(map(bool, owners)) != 1 for owners in owners_of_each_slot):
         return None
     nodes = [node for group in groups for node, _ in group.members]
     introduce = partial(cli, checkup, nodes[0], "CLUSTER", "MEET")
@@ -109,7 +113,7 @@ def _separate_groups(checkup: Checkup) -> FindingDraft | None:
 
 
 def _slots_of_flagged_owners(cluster: Cluster, flag: str) -> dict[str, list[int]]:
-    """Returns owner -> its slots, for the owners that have this flag in most views."""
+    """Returns the slots of each node ID that has this flag in the CLUSTER NODES of most nodes."""
     if flag not in cluster.flags:
         return {}
     marked = {
@@ -121,7 +125,10 @@ def _slots_of_flagged_owners(cluster: Cluster, flag: str) -> dict[str, list[int]
 
 
 def _owners_without_address(checkup: Checkup, cluster: Cluster) -> Iterator[FindingDraft]:
-    """Nodes drop a peer's address when another node ID answers there. They may never mark that peer as failed."""
+    """Reports slots whose owner has the flag noaddr.
+
+    Nodes drop a peer's address when another node ID answers there. They may never mark that peer as failed.
+    """
     for owner, slots in _slots_of_flagged_owners(cluster, "noaddr").items():
         if owner not in cluster.members_by_id:
             shard = [
@@ -139,7 +146,11 @@ def _owners_without_address(checkup: Checkup, cluster: Cluster) -> Iterator[Find
 
 
 def _rejoin_fix(checkup: Checkup, cluster: Cluster, shard: list[str], slots: list[int]) -> Fix:
-    """Gives the slots to a server that lost its nodes.conf. ``shard``: the old IDs, the primary's first."""
+    """Returns the fix that gives the slots back to a server that has lost its nodes.conf.
+
+    ``shard`` has the old node IDs of the shard. The ID of the primary comes first.
+    """
+    # If possible, send the commands to a node of another shard.
     first, view = min(cluster.members, key=lambda member: member[1].my_id in shard)
     if (replica := newest_replica(cluster, shard[0])) and replica.keys:
         return f"promote its replica {replica}:", promote_command(checkup, cluster, replica)
@@ -202,9 +213,9 @@ def _open_slots(cluster: Cluster) -> Iterator[tuple[tuple[str, str], tuple[str, 
 
 
 def _move_keys_fix(checkup: Checkup, cluster: Cluster, source: str, target: str) -> tuple[str, ...]:
-    """Returns the steps before ``--cluster fix``, which stops at a key that differs on the two sides.
+    """Returns the steps to run before ``redis-cli --cluster fix``, which stops at a key that differs on the two nodes.
 
-    ``--cluster-replace`` is unsafe: it keeps the values of the side with fewer keys, which may be the old ones.
+    Its option ``--cluster-replace`` is unsafe: it keeps the values of the node with fewer keys, which may be old.
     """
     advice = "if no move is running, finish it"
     sides = {v.my_id: (n, v.me) for n, v in cluster.members if n.keys}
@@ -252,7 +263,7 @@ def _disputes(cluster: Cluster) -> Iterator[tuple[list[int], list[tuple[list[str
     """Yields disputed slots, and each opinion about them: the IDs of their owners, and the nodes that say so."""
     if len(cluster.slot_maps) == 1:
         return
-    # the owner in each slot map -> the slots with these owners
+    # The key has one owner ID for each slot map. The value has the slots with exactly these owners.
     disputed = by_key(
         (owners, slot)
         for slot, owners in enumerate(zip(*(m.owners for m in cluster.slot_maps), strict=True))
@@ -268,7 +279,11 @@ def _disputes(cluster: Cluster) -> Iterator[tuple[list[int], list[tuple[list[str
         opinions = by_key((owner, node) for owner, slot_map in maps for node in slot_map.reporters)
         slots = [slot for owners in same for slot in disputed[owners]]
         owner_ids = [next(filter(None, owners)) for owners in same]
-        yield slots, [(owner_ids if owner and len(same) > 1 else [owner], n) for owner, n in opinions.items()]
+        is_merged = len(same) > 1
+        yield (
+            slots,
+            [(owner_ids if owner and is_merged else [owner], nodes) for owner, nodes in opinions.items()],
+        )
 
 
 @rule("slots-unbalanced", "info", needs=("cluster",))

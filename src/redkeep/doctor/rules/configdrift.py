@@ -26,9 +26,8 @@ def config_drift(checkup: Checkup) -> Iterator[FindingDraft]:
     for node, _ in checkup.servers:
         if diffs := list(setting_differences(node)):
             edited = _edit_time(checkup, node)
-            evidence = listed((d.describe(_FILE_PLACEHOLDER) for d in diffs), 4, "; ") + _origin(
-                node, diffs, edited
-            )
+            evidence = listed((d.describe(_FILE_PLACEHOLDER) for d in diffs), limit=4, between="; ")
+            evidence += _origin(node, diffs, edited)
             groups[evidence, tuple(d.name for d in diffs), bool(edited)].append(node)
     for (evidence, names, was_edited), nodes in groups.items():
         files = list(dict.fromkeys(n.process.config_file if n.process else "its file" for n in nodes))
@@ -38,7 +37,10 @@ def config_drift(checkup: Checkup) -> Iterator[FindingDraft]:
 
 
 def _edit_time(checkup: Checkup, node: Node) -> datetime | None:
-    """Returns when the configuration file was changed (local clock), if that was after the server started."""
+    """Returns when the configuration file was changed, if that was after the server started.
+
+    The time is converted from the host's clock to the clock of the operator's computer.
+    """
     facts, uptime = checkup.facts_of(node), number(node.info.get("uptime_in_seconds"), -1)
     if node.process is None or node.process.file_changed is None or facts is None or uptime < 0:
         return None

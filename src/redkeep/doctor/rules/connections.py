@@ -26,16 +26,16 @@ def maxclients_reached(checkup: Checkup) -> Iterator[FindingDraft]:
 
 
 def _close_connections_fix(checkup: Checkup, node: Node) -> Fix:
-    """The server refuses redis-cli too, so the kernel has to close the connections."""
+    """Returns a fix that closes connections through the kernel, because the server also refuses redis-cli."""
     if checkup.spec:
         return "this closes the connections, and the application reconnects:", Command("redkeep apply")
     port = f'"sport = :{node.address.port}"'
-    peers = f'ss -Htn {port} | grep -o "[^ ]*:[0-9]* *$" | sed "s/:[0-9]* *$//"'
-    top = f'{peers} | sort | uniq -c | sort -n | tail -1 | grep -o "[^ ]*$"'
+    client_addresses = f'ss -Htn {port} | grep -o "[^ ]*:[0-9]* *$" | sed "s/:[0-9]* *$//"'
+    busiest_address = f'{client_addresses} | sort | uniq -c | sort -n | tail -1 | grep -o "[^ ]*$"'
     return (
         f"as root on {node.host}, close the connections of the address that has most. All clients from that address, "
         "also replicas and Sentinels, must connect again:",
-        on_host(checkup, node, f'ss -HKtn dst "$({top})" {port} | tail -3'),
+        on_host(checkup, node, f'ss -HKtn dst "$({busiest_address})" {port} | tail -3'),
         "then fix the connection leak of the application at that address. If nothing is closed:",
         explain_command("maxclients-reached"),
     )

@@ -19,7 +19,8 @@ def disk_low(checkup: Checkup) -> Iterator[FindingDraft]:
     for host in inspected_hosts(checkup):
         by_disk = by_key((n.disk.id, (n, view, n.disk)) for n, view in host.servers if n.disk and n.persists)
         for servers in by_disk.values():
-            disk, needed = servers[0][2], sum(view.memory for _, view, _ in servers) + MIN_DISK_BYTES
+            _, _, disk = servers[0]
+            needed = sum(view.memory for _, view, _ in servers) + MIN_DISK_BYTES
             if disk.free < needed:
                 yield FindingDraft(
                     host.name,
@@ -33,7 +34,7 @@ def disk_low(checkup: Checkup) -> Iterator[FindingDraft]:
                 )
 
 
-#: Delayed fsyncs are reported from this count on, and only at a rate of at least one per hour.
+#: Delayed fsyncs are reported if there are at least ``_MIN_DELAYED``, and on average at least one per hour.
 _MIN_DELAYED, _HOUR_S = 3, 3600
 
 

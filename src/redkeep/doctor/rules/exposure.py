@@ -1,4 +1,7 @@
-"""Rules on ports that are open to the internet."""
+"""Rules on ports that are open to the internet.
+
+Ports are tested from each *vantage point*: the operator's computer, or a host given with ``--from``.
+"""
 
 from __future__ import annotations
 
@@ -21,7 +24,9 @@ def protected_mode_off(checkup: Checkup) -> Iterator[FindingDraft]:
         visit, facts, default = checkup.visit(node), checkup.facts_of(node), acl_users(node).get("default")
         passwordless = default.nopass if default else node.setting("requirepass") == ""
         fix = set_and_save(checkup, node, "protected-mode", "yes")
-        if visit.allows_anonymous if visit and visit.ping else passwordless:
+        if visit and visit.ping:  # a reply to this check is better evidence than the settings
+            passwordless = visit.allows_anonymous
+        if passwordless:
             if checkup.spec is None:
                 fix = (
                     "set a password first (see no-password), then check again. Without a password, protected mode "
@@ -33,9 +38,8 @@ def protected_mode_off(checkup: Checkup) -> Iterator[FindingDraft]:
         ):
             bind = node.setting("bind") or "(all)"
             evidence = f"protected-mode no (CONFIG GET), bind {bind}, and the host has a public address"
-            yield FindingDraft(
-                node.name, evidence, fix, safe=bool(visit and visit.ping)
-            )  # safe if a password is set
+            password_confirmed = bool(visit and visit.ping)
+            yield FindingDraft(node.name, evidence, fix, safe=password_confirmed)
 
 
 @rule("bus-exposed", "error", needs=("vantage", "cluster"))
@@ -46,10 +50,10 @@ def bus_exposed(checkup: Checkup) -> Iterator[FindingDraft]:
         for address, visit in vantage.buses.items()
         if visit.connects and not visit.tls
     )
-    for address, places in vantages.items():
+    for address, vantage_names in vantages.items():
         yield FindingDraft(
             str(address),
-            f"the Cluster bus answers from {listed(places)}, without TLS",
+            f"the Cluster bus answers from {listed(vantage_names)}, without TLS",
             f"let only the nodes of the Cluster reach port {address.port} (security group), or encrypt the bus: "
             "redkeep explain bus-exposed",
         )
@@ -59,11 +63,13 @@ def bus_exposed(checkup: Checkup) -> Iterator[FindingDraft]:
 def public_exposure(checkup: Checkup) -> Iterator[FindingDraft]:
     for node in checkup.nodes:
         visits = {name: v.visits.get(node.address) for name, v in checkup.vantages.items()}
-        places = [name for name, visit in visits.items() if visit and visit.connects and not visit.tls]
-        if places and any(is_public(visit.ip or node.address.host) for visit in visits.values() if visit):
+        vantage_names = [name for name, visit in visits.items() if visit and visit.connects and not visit.tls]
+        if vantage_names and any(
+            is_public(visit.ip or node.address.host) for visit in visits.values() if visit
+        ):
             yield FindingDraft(
                 node.name,
-                f"answers from {listed(places)} without TLS{address_suffix(node)}",
+                f"answers from {listed(vantage_names)} without TLS{address_suffix(node)}",
                 "let only known clients reach this port (security group, allow_from), and switch TLS on (tls-port, "
                 "tls-cert-file, tls-key-file, tls-ca-cert-file)",
             )

@@ -53,9 +53,8 @@ def failover_blocked(checkup: Checkup) -> Iterator[FindingDraft]:
         evidence = f"Sentinels log in as {user} (CLIENT LIST), and {user} may not use {denied} ({source})"
         fix = [command for node in nodes for command in grant_fix(checkup, node, user, rights)]
         yield FindingDraft(listed(nodes), evidence, fix)
-    for missing, nodes in by_key(
-        (tuple(renamed_commands(checkup, n)), n) for n, _ in checkup.servers
-    ).items():
+    by_missing_commands = by_key((tuple(renamed_commands(checkup, n)), n) for n, _ in checkup.servers)
+    for missing, nodes in by_missing_commands.items():
         if missing and checkup.sentinels:
             names = listed(missing).upper()
             evidence = f"no command {names} (COMMAND INFO): renamed, and the Sentinels still use the old name"
@@ -140,7 +139,8 @@ def no_replica(checkup: Checkup) -> Iterator[FindingDraft]:
         if nodes[0].cluster:
             yield FindingDraft(listed(nodes), f"{evidence} (CLUSTER NODES)", fix, about=nodes)
             continue
-        # no Sentinels, and no replica for an hour (repl-backlog-ttl): the single server is probably intended
+        # A server drops its backlog an hour after its last replica left (repl-backlog-ttl). Without a backlog and
+        # without Sentinels, a single server is probably intended.
         alone = not checkup.sentinels and all(n.info.get("repl_backlog_active") == "0" for n in nodes)
         caches = all((n.setting("maxmemory-policy") or "").startswith("allkeys-") for n in nodes)
         yield FindingDraft(
@@ -215,7 +215,7 @@ def failover_hair_trigger(checkup: Checkup) -> Iterator[FindingDraft]:
 
 
 def _timeout_findings(checkup: Checkup, is_wrong: Callable[[int, int], bool]) -> Iterator[FindingDraft]:
-    """Reports Cluster nodes and Sentinels for which ``is_wrong(failure detection time, its minimum)`` holds."""
+    """Reports wrong failure detection times. ``is_wrong`` gets the time and its minimum, both in milliseconds."""
     for ms, nodes in by_key((node_timeout_ms(n, 0), n) for n, v in checkup.servers if v.cluster).items():
         if ms and is_wrong(ms, MIN_CLUSTER_DETECTION_MS):
             fix = set_on_each(checkup, nodes, "cluster-node-timeout", str(_SUGGESTED_MS))
@@ -235,10 +235,8 @@ def _long_stalls(checkup: Checkup) -> Iterator[FindingDraft]:
         stalls = [(number(view.info.get("latest_fork_usec")) // 1000, "latest_fork_usec of INFO stats")]
         stalls += [(ms, f"{event} in LATENCY LATEST") for event, ms in node.details.stalls.items()]
         longest_ms, source = max(stalls)
-        blocked, wanted = (
-            f"it was blocked for {longest_ms} ms ({source})",
-            str(max(_SUGGESTED_MS, 3 * longest_ms)),
-        )
+        blocked = f"it was blocked for {longest_ms} ms ({source})"
+        wanted = str(max(_SUGGESTED_MS, 3 * longest_ms))
         if view.cluster:
             if 0 < (timeout := node_timeout_ms(node, 0)) < longest_ms:
                 members = [n for n, v in checkup.servers if v.cluster]

@@ -45,7 +45,8 @@ from redkeep.planning.quorum import votes
 
 @rule("host-down", "error")
 def host_down(checkup: Checkup) -> Iterator[FindingDraft]:
-    # the first finding counts as the cause of deployment-wide findings, and its first node determines the fix
+    # Primaries come first, for two reasons: the first finding counts as the cause of deployment-wide findings, and
+    # the first node of a finding determines its fix.
     primaries_first = sorted(down_nodes(checkup), key=lambda node: down_shard(checkup, node) is None)
     for host, down in by_key((node.host, node) for node in primaries_first).items():
         nodes = []
@@ -93,7 +94,7 @@ def _listens_only_on_loopback(checkup: Checkup, node: Node) -> FindingDraft | No
 
 
 def down_finding(checkup: Checkup, subject: str, name: str, nodes: list[Node]) -> FindingDraft:
-    """Describes these nodes of one host, which are down. The evidence refers to them as ``name``."""
+    """Returns the finding for nodes of one host that are down. The evidence refers to them as ``name``."""
     addresses, visit = [n.address for n in nodes], checkup.visit(nodes[0])
     reason = (visit.detail or visit.outcome) if visit else getattr(nodes[0].view, "reason", "")
     reason = reason.replace("no answer in time", "timeout")
@@ -114,7 +115,8 @@ def down_finding(checkup: Checkup, subject: str, name: str, nodes: list[Node]) -
         why, fix = _cluster_outage(checkup, shard.cluster, nodes)
     else:
         role, writes = "the primary", "stopped"
-        why, fix = (_sentinel_outage if checkup.sentinels else _standalone_outage)(checkup, shard, addresses)
+        describe_outage = _sentinel_outage if checkup.sentinels else _standalone_outage
+        why, fix = describe_outage(checkup, shard, addresses)
     needing_more_replicas = [n for n in shard.replicas if required_replicas(n) >= len(shard.replicas)]
     if needing_more_replicas and not isinstance(fix, str) and newest_copy(shard.replicas):
         fix = (
@@ -134,7 +136,8 @@ def _lost_redundancy(checkup: Checkup, nodes: list[Node]) -> tuple[str, Fix]:
             why = "Its primary was removed from the Cluster, so the hash slots of that shard have no owner."
             return why, uncovered_slots_fix(checkup, cluster)
     only_sentinels = set(addresses) <= {n.address for n in sentinel_nodes(checkup)}
-    missing = f"{'One' if len(nodes) == 1 else 'At least one'} {'Sentinel' if only_sentinels else 'copy of the data'}"
+    missing = "Sentinel" if only_sentinels else "copy of the data"
+    missing = f"One {missing}" if len(nodes) == 1 else f"At least one {missing}"
     why = _why_too_few_votes(checkup, [entry for _, entry in checkup.monitored])
     why = why or f"{missing} is missing. The next failure may stop all writes."
     if checkup.spec:
@@ -151,7 +154,7 @@ def _lost_redundancy(checkup: Checkup, nodes: list[Node]) -> tuple[str, Fix]:
 
 
 def _replace_host_fix(checkup: Checkup, host: str, addresses: list[Address]) -> Fix:
-    """Returns the fix for a Redkeep deployment. ``apply`` also promotes a replica if there is no automatic failover."""
+    """Returns the fix if Redkeep manages the deployment. If no failover happens, redkeep apply promotes a replica."""
     return (
         f"{start_advice(checkup, addresses)}. If host {host} is lost for good, "
         "remove or replace it in the deployment file, then:",
@@ -177,12 +180,14 @@ _NO_COPY = "No replica that answers has a copy of the data. Writes stay stopped 
 
 
 def _sentinel_outage(checkup: Checkup, shard: DownShard, addresses: list[Address]) -> tuple[str, Fix]:
+    """Returns the explanation and fix for a primary that is down and that Sentinels monitor."""
     fix = partial(_promote_or_start, checkup, addresses)
     if not shard.sentinels:
         if renamed := renamed_sentinel_command(checkup):
             return f"The Sentinels cannot vote for a failover: {renamed.evidence}.", fix(*renamed.fix)
         why = "The Sentinels have not promoted a replica yet (INFO sentinel). They refuse SENTINEL MASTERS to this check."
         return why, fix("wait for the failover, or promote a replica by hand:", explain_command("host-down"))
+    # Use the Sentinel that reaches the most other Sentinels.
     sentinel, entry = max(shard.sentinels, key=lambda pair: votes(pair[1])[0])
     by_hand, newest = sentinel_failover(checkup, sentinel, entry), newest_copy(shard.replicas)
     if newest is None:
@@ -254,7 +259,7 @@ def _standalone_outage(checkup: Checkup, shard: DownShard, addresses: list[Addre
 
 
 def _state_of_writes(checkup: Checkup, addresses: list[Address]) -> str:
-    """Returns the state of writes in the whole deployment of these nodes."""
+    """Returns the words after "Writes:" in the evidence. They describe the whole deployment, not only these nodes."""
     owners = {shard.node_id for node in down_nodes(checkup) if (shard := down_shard(checkup, node))}
     for cluster in clusters(checkup):
         if any(line.address in addresses for line in cluster.distinct_lines):
@@ -269,6 +274,7 @@ def _state_of_writes(checkup: Checkup, addresses: list[Address]) -> str:
 
 
 def _cluster_outage(checkup: Checkup, cluster: Cluster, nodes: list[Node]) -> tuple[str, Fix]:
+    """Returns the explanation and fix for primaries of a Cluster that are down."""
     owners = [shard.node_id for node in nodes if (shard := down_shard(checkup, node))]
     fix = owners_down_fix(checkup, cluster, owners, [node.address for node in nodes])
     if why := _why_no_failover(checkup, cluster, owners):
@@ -303,9 +309,9 @@ def _why_no_failover(checkup: Checkup, cluster: Cluster, owners: list[str]) -> s
 def _promote_or_start(
     checkup: Checkup, addresses: Sequence[Address], promote: str, *steps: str
 ) -> tuple[str, ...]:
-    """Returns both ways to end the outage of a primary, in a safe order: start it, or promote a replica.
+    """Returns both ways to end the outage of a primary, in a safe order: start the primary, or promote a replica.
 
-    ``promote``: the sentence that is printed before the ``steps`` of the promotion.
+    ``promote`` is the sentence that is printed before the ``steps`` of the promotion.
     """
     advice = how_to_start(checkup, addresses)
     if not start_risks_data(checkup, addresses):

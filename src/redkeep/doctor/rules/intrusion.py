@@ -102,7 +102,8 @@ def signs_in_settings(node: Node) -> Iterator[str]:
     folder, file = node.setting("dir") or "", node.setting("dbfilename") or ""
     program = node.info.get("executable", "")
     # the server was started by hand in the folder of its program, where a dump.rdb is harmless
-    harmless = program.rpartition("/")[0] == folder.rstrip("/") != "" and file.endswith(".rdb")
+    program_folder = program.rpartition("/")[0]
+    harmless = program_folder != "" and program_folder == folder.rstrip("/") and file.endswith(".rdb")
     if _DANGEROUS_FOLDERS.fullmatch(folder) and not harmless:
         yield f"dir is {folder} (CONFIG GET), where the system may run or trust a snapshot file"
     if _DANGEROUS_FILES.fullmatch(file):
@@ -110,7 +111,10 @@ def signs_in_settings(node: Node) -> Iterator[str]:
 
 
 def _unknown_peers(checkup: Checkup, node: Node, view: NodeView) -> Iterator[str]:
-    """Reports replication with an unknown peer. Without a deployment file, only peers that are not Redis or Valkey."""
+    """Yields evidence of replication with an unknown peer.
+
+    A peer is unknown if it is not in the deployment file, or if it is a primary that is not Redis or Valkey.
+    """
     primary = checkup.primary_of(node)
     if view.primary is not None and (primary is None or primary.live_view is None):
         visit = checkup.visits.get(view.primary)

@@ -15,12 +15,13 @@ from redkeep.planning.placing.preflight import MEMORY_SHARE
 
 #: Warn from this fraction of maxmemory: at typical growth, a few days are left.
 _NEARLY_FULL = 0.9
+#: From this fraction of maxmemory, a server counts as full if it has already refused a write.
 _FULL = 0.95
 #: Minimum ratio of a suggested limit to the memory in use. A tight limit would refuse writes or evict keys.
 _HEADROOM = 1.5
 
 
-def _limit(node: Node, default: int = 0) -> int:
+def _maxmemory(node: Node, default: int = 0) -> int:
     """Returns maxmemory in bytes, or ``default`` if it is unknown. Falls back to INFO if CONFIG is denied."""
     limit = number(node.setting("maxmemory") or node.info.get("maxmemory"), -1)
     return limit if limit >= 0 else default
@@ -28,9 +29,9 @@ def _limit(node: Node, default: int = 0) -> int:
 
 @rule("memory-full", "error")
 def memory_full(checkup: Checkup) -> Iterator[FindingDraft]:
-    """Eviction is normal for a cache, unless no key is left to evict, or most memory is not used for keys."""
+    """Eviction is normal for a cache. It is reported only if no key is left to evict, or keys use little of the memory."""
     for node, view in checkup.primaries:
-        limit, policy = _limit(node), view.info.get("maxmemory_policy", "")
+        limit, policy = _maxmemory(node), view.info.get("maxmemory_policy", "")
         used = view.memory - number(view.info.get("mem_not_counted_for_evict"))
         if not limit or used < limit * _NEARLY_FULL:
             continue
@@ -39,7 +40,7 @@ def memory_full(checkup: Checkup) -> Iterator[FindingDraft]:
             databases = [text for name, text in view.info.items() if name.startswith("db")]
             evicts = any("expires=" in text and "expires=0" not in text for text in databases)
             no_ttl = ". This policy evicts only keys with a TTL, and none has one"
-        overhead, fix = _overhead(checkup, node, limit // (2 if evicts else 4))
+        overhead, fix = _non_key_memory(checkup, node, limit // (2 if evicts else 4))
         if evicts:
             if overhead:
                 why = "Keys are evicted to make room for this. When none is left, writes are refused (OOM)."
@@ -60,7 +61,7 @@ def memory_full(checkup: Checkup) -> Iterator[FindingDraft]:
         )
 
 
-def _overhead(checkup: Checkup, node: Node, threshold: int) -> tuple[str, Fix]:
+def _non_key_memory(checkup: Checkup, node: Node, threshold: int) -> tuple[str, Fix]:
     """Returns evidence and a fix if something other than keys holds more than ``threshold`` bytes."""
     clients, scripts = (number(node.info.get(k)) for k in ("mem_clients_normal", "used_memory_scripts"))
     backlog = min(number(node.info.get(k)) for k in ("mem_replication_backlog", "repl_backlog_size"))
@@ -92,8 +93,11 @@ def _overhead(checkup: Checkup, node: Node, threshold: int) -> tuple[str, Fix]:
 
 
 def _higher_limit_mib(checkup: Checkup, primary: Node) -> int:
-    """Returns twice the limit, or the current use plus headroom, as far as the hosts' memory allows; 0 if it does not."""
-    shard, limit = checkup.shard_of(primary), _limit(primary)
+    """Returns a higher maxmemory in MiB, or 0 if the hosts have no room for a limit that is at least 10 % higher.
+
+    The new limit is twice the old limit, or more if the current use needs that, but at most what the hosts allow.
+    """
+    shard, limit = checkup.shard_of(primary), _maxmemory(primary)
     used = max(n.live_view.memory for n in shard if n.live_view)
     larger_mib = min(max(limit * 2, int(used * _HEADROOM)), _available_bytes(checkup, shard)) // 1024**2
     return 0 if larger_mib * 1024**2 < max(limit, used) * 1.1 else larger_mib
@@ -121,7 +125,7 @@ def _available_bytes(checkup: Checkup, nodes: list[Node]) -> int:
         here = [(n, v) for n, v in checkup.servers if n.host == host]
         facts = checkup.hosts[host].live_facts if host in checkup.hosts else None
         memory = facts.memory if facts else max(number(v.info.get("total_system_memory")) for _, v in here)
-        others = [_limit(n) for n, _ in here if n not in nodes]
+        others = [_maxmemory(n) for n, _ in here if n not in nodes]
         shares.append((memory * MEMORY_SHARE - sum(others)) / (len(here) - len(others)))
     return int(min(shares))
 
@@ -141,8 +145,11 @@ def evicting_jobs(checkup: Checkup) -> Iterator[FindingDraft]:
 
 
 def _stop_evicting_fix(checkup: Checkup, node: Node, view: NodeView) -> Fix:
-    """A server that evicts is full. With noeviction and no higher limit, it would refuse all writes at once."""
-    group, limit = [*(n for n, _ in checkup.replicas_of(node)), node], _limit(node)
+    """Returns the fix that sets noeviction.
+
+    If the server is full, the fix first raises maxmemory. Otherwise the server would refuse all writes at once.
+    """
+    group, limit = [*(n for n, _ in checkup.replicas_of(node)), node], _maxmemory(node)
     full = 0 < limit * _NEARLY_FULL <= view.memory
     larger_mib = _higher_limit_mib(checkup, node) if full else 0
     advice = "with noeviction no job is lost, but writes are refused when memory is full"
@@ -164,20 +171,23 @@ def _stop_evicting_fix(checkup: Checkup, node: Node, view: NodeView) -> Fix:
     )
 
 
-#: Maximum age of a reported OOM kill, and maximum time between the kill and the restart.
-_DAY_S, _RESTART_S = 86_400, 600
+#: Maximum age of an OOM kill that is reported.
+_MAX_KILL_AGE_S = 86_400
+#: Maximum time between the kill and the server's start. A later start had another cause.
+_MAX_RESTART_DELAY_S = 600
 
 
 @rule("oom-killed", "error", needs=("process",))
 def oom_killed(checkup: Checkup) -> Iterator[FindingDraft]:
     for node, view in checkup.servers:
         ago = node.process.oom_killed if node.process else None
-        if ago is None or ago > _DAY_S:
+        if ago is None or ago > _MAX_KILL_AGE_S:
             continue
-        if not -1 <= ago - number(view.info.get("uptime_in_seconds")) < _RESTART_S:
+        restart_delay_s = ago - number(view.info.get("uptime_in_seconds"))
+        if not -1 <= restart_delay_s < _MAX_RESTART_DELAY_S:
             continue  # a snapshot process was killed, or the restart had another cause
         fix: Fix = "write maxmemory into the deployment file, then: redkeep apply"
-        if _limit(node):
+        if _maxmemory(node):
             fix = (
                 "the server now has a limit (maxmemory). Check which other programs on the host take memory: "
                 "ps aux --sort=-rss | head"
@@ -190,13 +200,13 @@ def oom_killed(checkup: Checkup) -> Iterator[FindingDraft]:
             f"the kernel killed the server {duration(ago)} ago, because the host had no memory left (dmesg); it was "
             "started again",
             fix,
-            severity="info" if _limit(node) else "error",
+            severity="info" if _maxmemory(node) else "error",
         )
 
 
 @rule("maxmemory-unset", "warning")
 def maxmemory_unset(checkup: Checkup) -> Iterator[FindingDraft]:
-    unlimited = [(n, v) for n, v in checkup.servers if _limit(n, default=-1) == 0]
+    unlimited = [(n, v) for n, v in checkup.servers if _maxmemory(n, default=-1) == 0]
     if unlimited:
         nodes = [n for n, _ in unlimited]
         used = max(v.memory for _, v in unlimited)
@@ -227,7 +237,7 @@ def _set_limit_fix(checkup: Checkup, nodes: list[Node], limit: int) -> Sequence[
 @rule("maxmemory-over-host", "error", needs=("host",))
 def maxmemory_over_host(checkup: Checkup) -> Iterator[FindingDraft]:
     for host in inspected_hosts(checkup):
-        limits = [(n, _limit(n)) for n, _ in host.servers]
+        limits = [(n, _maxmemory(n)) for n, _ in host.servers]
         total = sum(limit for _, limit in limits)
         if total <= host.facts.memory * MEMORY_SHARE:
             continue

@@ -11,7 +11,7 @@ from redkeep.model.topology import Unreachable
 
 NOT_CHECKED = "not-checked"
 
-#: need -> (description, how to make it available)
+#: For each kind of data that rules need: its description in a finding, and the fix that makes it available.
 _NEEDS: dict[Need, tuple[str, str]] = {
     "config": (
         "CONFIG GET",
@@ -56,7 +56,7 @@ def not_checked(checkup: Checkup, rules: Sequence[Rule]) -> Iterator[Finding]:
     for reason, names in unreachable.items():
         why = "These nodes are only known from what others report. They were not checked."
         yield Finding(
-            NOT_CHECKED, "info", listed(names), reason, why, _advice(reason), about=frozenset(names)
+            NOT_CHECKED, "info", listed(names), reason, why, _unreachable_fix(reason), about=frozenset(names)
         )
     if checkup.unqueried:
         yield Finding(
@@ -74,7 +74,7 @@ def not_checked(checkup: Checkup, rules: Sequence[Rule]) -> Iterator[Finding]:
         yield skipped_rules(skipped, [host.name], f"{what}: {host.reason}", host.next)
     for need, (what, fix) in _NEEDS.items():
         skipped = [rule for rule in rules if need in rule.needs]
-        for reason, names in by_key((_missing(checkup, n, need), n.name) for n in checkup.nodes).items():
+        for reason, names in by_key((_why_missing(checkup, n, need), n.name) for n in checkup.nodes).items():
             if skipped and reason:
                 yield skipped_rules(skipped, names, f"{what}: {reason}", fix)
 
@@ -89,7 +89,7 @@ def _login_problem(checkup: Checkup, node: Node) -> str:
     return visit.login_detail if visit and visit.login in ("withheld", "refused") else ""
 
 
-def _advice(reason: str) -> str:
+def _unreachable_fix(reason: str) -> str:
     if "--trust-discovered" in reason or "--allow-clear-text" in reason:
         return "if these are your servers, repeat the command with that option"
     if reason.startswith(("NOAUTH", "WRONGPASS", "ERR invalid password", "no password")):
@@ -102,13 +102,13 @@ def _advice(reason: str) -> str:
     )
 
 
-def _missing(checkup: Checkup, node: Node, need: Need) -> str:
+def _why_missing(checkup: Checkup, node: Node, need: Need) -> str:
     """Returns why ``need`` is unavailable for this node; empty if it is available or does not apply."""
     if need == "restart":
         hidden = node.process and node.process.supervisor == "container" and not node.process.restart
         return "it runs in a container, and the host does not show its restart policy" if hidden else ""
     if need in ("host", "process", "file"):
-        return _missing_on_host(checkup, node, need)
+        return _why_missing_on_host(checkup, node, need)
     if need == "vantage":
         tried = {name: vantage.visits.get(node.address) for name, vantage in checkup.vantages.items()}
         return "; ".join(
@@ -125,10 +125,12 @@ def _missing(checkup: Checkup, node: Node, need: Need) -> str:
         "cluster": view.cluster_hidden,
         "sentinel": "sentinel" in errors and not view.monitored,
     }.get(need, need in errors or "details" in errors)
-    return errors.get(need) or errors.get("details", "refused") if lacking else ""
+    if not lacking:
+        return ""
+    return errors.get(need) or errors.get("details", "refused")
 
 
-def _missing_on_host(checkup: Checkup, node: Node, need: Need) -> str:
+def _why_missing_on_host(checkup: Checkup, node: Node, need: Need) -> str:
     host = checkup.hosts.get(node.host)
     if host is None:
         return "no access: it is not this computer, and --ssh does not name it"

@@ -49,6 +49,7 @@ def transparent_huge_pages(checkup: Checkup) -> Iterator[FindingDraft]:
 def _kernel_findings(
     checkup: Checkup, name: str, file: str, affected: list[InspectedHost], script: str, next_step: str = ""
 ) -> Iterator[FindingDraft]:
+    """Reports the kernel setting ``name`` on the ``affected`` hosts. It was read from ``file``, and ``script`` sets it."""
     groups = by_key(
         ((host.facts.kernel[name], host.facts.root and f"{name}:read-only" in host.facts.kernel), host)
         for host in affected

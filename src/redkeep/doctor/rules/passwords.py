@@ -31,12 +31,15 @@ def no_password(checkup: Checkup) -> Iterator[FindingDraft]:
         answered = [
             name for name, ok in (("PING", visit.ping == "PONG"), ("INFO", visit.anonymous_info)) if ok
         ]
-        were = "were" if len(answered) > 1 else "was"
+        if len(answered) > 1:
+            evidence = "PING and INFO without a password were answered"
+        else:
+            evidence = f"{answered[0]} without a password was answered"
         # in Redkeep deployments, anonymous clients of a Sentinel can only look up the primary
         intended = checkup.spec and checkup.spec.sentinel_auth == "none" and not checkup.spec.adopted
         yield FindingDraft(
             node.name,
-            f"{settings}{' and '.join(answered)} without a password {were} answered{address_suffix(node)}",
+            f"{settings}{evidence}{address_suffix(node)}",
             _password_fix(checkup, node),
             why=_OPEN_SENTINEL if sentinel else "",
             accepted="the deployment file says sentinel_auth: none" if sentinel and intended else "",
@@ -104,10 +107,10 @@ def _weakness(checkup: Checkup, node: Node) -> str:
 
 
 def _new_password_fix(checkup: Checkup, is_open: bool = False) -> tuple[str, ...]:
-    """Shell commands that give the user ``default`` another password. The old one works until the last step.
+    """Returns shell commands that give the user ``default`` a new password. The old one works until the last step.
 
-    ``is_open``: there is no password yet. Since 6.0, a server then accepts any password that comes with a user name.
-    Replicas and Sentinels that log in as another user keep their password.
+    ``is_open`` means that there is no password yet. Since Redis 6.0, such a server accepts any password that comes
+    with a user name. Replicas and Sentinels that log in as another user keep their password.
     """
     servers, sentinels = [n for n, _ in checkup.servers], [n for n, _ in checkup.sentinels]
     if any(v.engine.version.major < 6 for _, v in checkup.servers):
@@ -117,16 +120,19 @@ def _new_password_fix(checkup: Checkup, is_open: bool = False) -> tuple[str, ...
         )
     client = loop_cli(checkup, servers)
     with_aclfile = [n for n in servers if n.setting("aclfile")]
-    rest = [n for n in servers if n not in with_aclfile]
+    without_aclfile = [n for n in servers if n not in with_aclfile]
     lines: list[str] = [NEW_PASSWORD]
     if not is_open:
         lines += shell_loop(servers, f'{client} ACL SETUSER default ">$NEW"')
-    default = [
+    using_default_user = [
         n for n in servers if (n.setting("masteruser") or n.setting("primaryuser")) in (None, "", "default")
     ]
     config_set = f"{client} CONFIG SET"
-    lines += shell_loop(default, f"{config_set} masteruser default; {config_set} masterauth $NEW")
-    lines += [*shell_loop(with_aclfile, f"{client} ACL SAVE"), *shell_loop(rest, f"{client} CONFIG REWRITE")]
+    lines += shell_loop(using_default_user, f"{config_set} masteruser default; {config_set} masterauth $NEW")
+    lines += [
+        *shell_loop(with_aclfile, f"{client} ACL SAVE"),
+        *shell_loop(without_aclfile, f"{client} CONFIG REWRITE"),
+    ]
     if all("default" in n.details.sentinel_users for n in servers if n.details.sentinel_users):
         sentinel = loop_cli(checkup, sentinels)
         for name in dict.fromkeys(e.name for _, e in checkup.monitored):
@@ -138,5 +144,7 @@ def _new_password_fix(checkup: Checkup, is_open: bool = False) -> tuple[str, ...
     # use a single connection: the next one would need the new password
     reset = "ACL SETUSER default resetpass >%s\\n"
     lines += shell_loop(with_aclfile, f"printf '{reset}ACL SAVE\\n' $NEW | {client}")
-    lines += shell_loop(rest, f"printf 'CONFIG SET requirepass %s\\nCONFIG REWRITE\\n' $NEW | {client}")
+    lines += shell_loop(
+        without_aclfile, f"printf 'CONFIG SET requirepass %s\\nCONFIG REWRITE\\n' $NEW | {client}"
+    )
     return tuple(lines)

@@ -13,13 +13,15 @@ from redkeep.model.deploymentfile.application import alternative_to
 from redkeep.model.finding import by_key, listed
 
 #: Commands that applications do not need, and that can take over or stop a server.
-_DANGEROUS = ("config", "module", "debug", "replicaof", "shutdown")
+_DANGEROUS_COMMANDS = ("config", "module", "debug", "replicaof", "shutdown")
 
 
 @rule("dangerous-commands", "warning", needs=("acl",))
 def dangerous_commands(checkup: Checkup) -> Iterator[FindingDraft]:
     for node, view in checkup.servers:
-        existing = [c for c in _DANGEROUS if node.details.commands is None or c in node.details.commands]
+        existing = [
+            c for c in _DANGEROUS_COMMANDS if node.details.commands is None or c in node.details.commands
+        ]
         accounts = _application_users(node)
         allowed = [c for c in existing if accounts and all(may_run(user, c) for user in accounts.values())]
         if view.engine.version.major >= 6 and allowed:
@@ -35,19 +37,24 @@ def dangerous_commands(checkup: Checkup) -> Iterator[FindingDraft]:
 
 
 def _too_many_rights(checkup: Checkup, node: Node, names: list[str], allowed: list[str]) -> FindingDraft:
-    """CONFIG REWRITE stays allowed: it saves this change, and Sentinels need it in every failover."""
+    """Reports that the users ``names`` may run the dangerous commands in ``allowed``.
+
+    The fix still allows CONFIG REWRITE: that command saves this change, and Sentinels need it in every failover.
+    """
     evidence = (
         f"the user{'s' * (len(names) > 1)} {listed(names)} may run {listed(allowed).upper()} (ACL LIST)"
     )
     # if CLIENT LIST is refused, it is unknown which user the Sentinels log in as
     unknown = "clients" in node.details.refused and checkup.sentinels
-    shared = [name for name in names if unknown or name in node.details.sentinel_users]
-    revoked = [c for c in allowed if not (shared and c == "replicaof")]
-    needed = f"Sentinels log in as {listed(shared)} and need REPLICAOF"
+    used_by_sentinels = [name for name in names if unknown or name in node.details.sentinel_users]
+    revoked = [c for c in allowed if not (used_by_sentinels and c == "replicaof")]
+    needed = f"Sentinels log in as {listed(used_by_sentinels)} and need REPLICAOF"
     advice = f"{needed}: give them their own user: redkeep explain dangerous-commands"
     if not revoked:
         return FindingDraft(node.name, evidence, advice, accepted=needed)
-    rights = [r for c in revoked for r in ((f"-{c}", "+config|rewrite") if c == "config" else (f"-{c}",))]
+    rights = []
+    for command in revoked:
+        rights += ["-config", "+config|rewrite"] if command == "config" else [f"-{command}"]
     fix = (
         f"this also affects you if you log in as {listed(names)}; ACL SETUSER {names[0]} +@all undoes it:",
         *(cli(checkup, node, "ACL", "SETUSER", name, *rights) for name in names),
@@ -66,7 +73,7 @@ def _application_users(node: Node) -> dict[str, AclUser]:
 
 
 #: Maximum age of reported ACL LOG entries. Servers keep old entries until the log is full.
-_DAY_S = 86_400
+_MAX_LOG_AGE_S = 86_400
 
 
 @rule("refused-command", "info")
@@ -75,7 +82,7 @@ def refused_command(checkup: Checkup) -> Iterator[FindingDraft]:
         ((denial.user, bool(alternative_to(denial.what))), (node, denial))
         for node, _ in checkup.servers
         for denial in node.details.acl_log
-        if denial.reason == "command" and denial.seconds_ago < _DAY_S
+        if denial.reason == "command" and denial.seconds_ago < _MAX_LOG_AGE_S
         if (account := _application_users(node).get(denial.user)) and not may_run(account, denial.what)
     )
     for (user, has_alternative), denials in sorted(groups.items()):

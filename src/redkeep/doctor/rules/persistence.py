@@ -37,7 +37,7 @@ def persistence_failing(checkup: Checkup) -> Iterator[FindingDraft]:
         consequence = "No application notices it before the next restart."
         if refusing:
             consequence = "Writes are refused until saving works again (MISCONF)."
-        if not _full_disk(node) and (reason := _reason(node)):
+        if not _full_disk(node) and (reason := _failure_reason(node)):
             failed.append(f"its log says: {reason}")
         yield FindingDraft(
             node.name,
@@ -48,7 +48,10 @@ def persistence_failing(checkup: Checkup) -> Iterator[FindingDraft]:
 
 
 def _failover_fix(checkup: Checkup, node: Node, view: NodeView) -> tuple[str, ...]:
-    """Sentinels replace a primary that cannot save, but a Cluster does not. Empty unless all replicas are healthy."""
+    """Returns the fix that promotes a replica in a Cluster; empty unless all replicas are healthy.
+
+    Sentinels replace a primary that cannot save, but a Cluster does not.
+    """
     healthy = [v.link_up and not any(_failures(checkup, n, v)) for n, v in checkup.replicas_of(node)]
     if not (view.cluster and healthy and all(healthy) and (promote := replace_primary_fix(checkup, node))):
         return ()
@@ -79,28 +82,31 @@ def _full_disk(node: Node) -> Disk | None:
 
 
 #: How both engines log that a snapshot, a rewrite or an append failed (rdb.c, aof.c).
-_REASON = re.compile(
+_FAILURE_IN_LOG = re.compile(
     r"(?:Can't (?:save in background|open|rewrite)|Failed (?:opening|to)|Write error|Error (?:moving|writing|trying)|"
     r"Background .* error|Opening the temp).*: ([A-Z][a-z][\w -]+)$|"
     r"Background (?:saving|append only file rewriting|AOF rewrite) (terminated by signal \d+)"
 )
 
 
-def _reason(node: Node) -> str:
+def _failure_reason(node: Node) -> str:
     if _full_disk(node):
         return "No space left on device"
     lines = reversed(node.log.lines if node.log else ())
-    return next((match[1] or match[2] for line in lines if (match := _REASON.search(line))), "")
+    return next((match[1] or match[2] for line in lines if (match := _FAILURE_IN_LOG.search(line))), "")
 
 
 def _snapshot_path(node: Node, folder: str) -> str:
     return shlex.quote(f"{folder}/{node.setting('dbfilename') or 'dump.rdb'}")
 
 
-def _restart_with_data(
+def _restart_with_data_commands(
     checkup: Checkup, node: Node, unit: str, folder: str, prepare: str
 ) -> tuple[Command, ...]:
-    """Returns commands that restart the server without data loss: pause writes, copy and verify a snapshot, restart."""
+    """Returns commands that restart the server without data loss: pause writes, copy and verify a snapshot, restart.
+
+    ``prepare`` is a shell command that first makes the ``folder`` usable.
+    """
     file, unit = _snapshot_path(node, folder), unit.removesuffix(".service")
     flavor = node.live_view.engine.flavor if node.live_view else "redis"
     steps = (
@@ -122,7 +128,8 @@ def _persistence_fix(checkup: Checkup, node: Node) -> Fix:
     if any(signs_in_settings(node)):
         return "do not let the server write there: see signs-of-intrusion first"
     # a server cannot report a ``dir`` that was removed, so fall back to the last ``dir`` line in its file
-    folder, reason = node.setting("dir") or ("its dir", *node.file_values("dir"))[-1], _reason(node)
+    folder = node.setting("dir") or ("its dir", *node.file_values("dir"))[-1]
+    reason = _failure_reason(node)
     path, dedicated = shlex.quote(folder), is_dedicated_folder(folder)
     append_only = node.setting("appendonly") == "yes"
     save = cli(checkup, node, "BGREWRITEAOF" if append_only else "BGSAVE")
@@ -136,7 +143,7 @@ def _persistence_fix(checkup: Checkup, node: Node) -> Fix:
         return (
             "the data folder was removed while the server ran. Create it again, and restart the server "
             "with its current data:",
-            *_restart_with_data(checkup, node, unit, folder, f"mkdir -p {path} && {chown}"),
+            *_restart_with_data_commands(checkup, node, unit, folder, f"mkdir -p {path} && {chown}"),
         )
     if reason in ("Permission denied", "No such file or directory"):
         removed = folder if reason != "Permission denied" and folder.startswith("/") else ""
@@ -144,7 +151,7 @@ def _persistence_fix(checkup: Checkup, node: Node) -> Fix:
     if reason == "Read-only file system" and unit:
         return (
             f"{unit} may not write to {folder} (ProtectSystem). Allow it, and restart the server with its current data:",
-            *_restart_with_data(checkup, node, unit, folder, allow_write_command(unit, folder)),
+            *_restart_with_data_commands(checkup, node, unit, folder, allow_write_command(unit, folder)),
         )
     if reason in ("Is a directory", "File exists", "Directory not empty"):
         advice = "a folder has the same name as the snapshot file. Move the folder away:"
@@ -178,9 +185,10 @@ def _unknown_reason_fix(checkup: Checkup, node: Node, folder: str, save: Command
 
 
 def _new_folder_fix(checkup: Checkup, node: Node, removed: str, owner: str) -> tuple[str, ...]:
-    """Saves the data in a new folder, which the server uses from its next start on. ``removed``: its former folder.
+    """Returns the fix that saves the data in a new folder, which the server uses from its next start on.
 
-    The commands stop if the folder has files: those may be the data of another server.
+    ``removed`` is the server's former folder if that was removed, and otherwise empty. ``owner`` is the argument for
+    chown. The commands stop if the new folder has files, because those may be the data of another server.
     """
     folder = removed or f"{DEFAULT_DATA_DIR}-{node.address.port}"
     path, file = shlex.quote(folder), _snapshot_path(node, folder)

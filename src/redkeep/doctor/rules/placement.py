@@ -14,7 +14,7 @@ from redkeep.planning.placing.placement import majority
 
 
 def _domain_name(checkup: Checkup, node: Node, domain: str) -> str:
-    """``domain``: the failure domain, "host" or "zone". Returns its name for this node; empty if the zone is unknown."""
+    """Returns the name of the node's host or zone; empty if the zone is unknown. ``domain`` is "host" or "zone"."""
     if domain == "host":
         return host_name(checkup, node)
     return checkup.hosts[node.host].zone if node.host in checkup.hosts else ""
@@ -43,7 +43,9 @@ def colocated_replica(checkup: Checkup) -> Iterator[FindingDraft]:
 
 def _colocation_fix(checkup: Checkup, domain: str, primary: Node) -> Fix:
     if checkup.spec is not None:
-        return f"add a host{' in another zone' if domain == 'zone' else ''} to the deployment file, then run redkeep apply"
+        if domain == "zone":
+            return "add a host in another zone to the deployment file, then run redkeep apply"
+        return "add a host to the deployment file, then run redkeep apply"
     if primary.cluster:
         advice = f"add a new replica in another {domain}, and only then retire the old replica:"
         return advice, explain_command("no-replica")
@@ -62,6 +64,7 @@ def zone_majority(checkup: Checkup) -> Iterator[FindingDraft]:
 
 
 def _majority_in(checkup: Checkup, domain: str) -> Iterator[FindingDraft]:
+    """Reports each host or zone whose loss would leave too few primaries to vote. ``domain`` is "host" or "zone"."""
     voters = [n for n, view in checkup.primaries if view.cluster and view.cluster.me.slots]
     if not any(map(checkup.replicas_of, voters)):
         return  # without replicas, there is no failover to vote on

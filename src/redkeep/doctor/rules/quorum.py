@@ -31,6 +31,7 @@ def quorum_too_high(checkup: Checkup) -> Iterator[FindingDraft]:
 def _wrong_quorums(
     checkup: Checkup, rule_id: str, is_wrong: Callable[[int, int], bool]
 ) -> Iterator[FindingDraft]:
+    """Reports Sentinels with a wrong quorum. ``is_wrong`` gets the quorum, and the majority of the Sentinels."""
     groups = by_key(
         ((quorum, len(group.voters)), (group, nodes))
         for group in sentinel_groups(checkup)
@@ -89,7 +90,7 @@ def _sentinels_with_same_id(checkup: Checkup) -> list[Node]:
 
 
 def _new_id_fix(checkup: Checkup, node: Node) -> tuple[str, ...]:
-    """The Sentinel is stopped first, because it rewrites its file while it runs."""
+    """Returns commands that give a Sentinel a new ID. They stop it first, because a running Sentinel rewrites its file."""
     file = shlex.quote(node.info.get("config_file") or "sentinel.conf")
     remove = f"sed -i '/^sentinel myid/d' {file}"
     unit = node.process.supervisor if node.process else ""

@@ -1,4 +1,4 @@
-"""Rules on replication links: broken, not saved, lagging, with a small backlog, or not required for writes."""
+"""Rules on replication links that are broken, not saved or lagging, on small backlogs, and on unreplicated writes."""
 
 from __future__ import annotations
 
@@ -60,13 +60,13 @@ def _link_problem(checkup: Checkup, node: Node, view: NodeView, address: Address
     if error := replication_login_error(checkup, node):
         state = error
     elif primary and primary.live_view:
-        state, visit, tls = (
-            "it is up, but the link is down",
-            checkup.visit(primary),
-            node.setting("tls-replication"),
-        )
-        if visit and tls == ("no" if visit.tls else "yes"):
-            state = f"it accepts {'only' if visit.tls else 'no'} TLS there, but tls-replication is {tls}"
+        visit, tls = checkup.visit(primary), node.setting("tls-replication")
+        if visit and visit.tls and tls == "no":
+            state = "it accepts only TLS there, but tls-replication is no"
+        elif visit and not visit.tls and tls == "yes":
+            state = "it accepts no TLS there, but tls-replication is yes"
+        else:
+            state = "it is up, but the link is down"
     elif (visit := checkup.visits.get(address)) and visit.outcome != "untried":
         state = visit.detail or ("it answers this check" if visit.connects else visit.outcome)
     else:
@@ -127,7 +127,7 @@ def replication_not_persisted(checkup: Checkup) -> Iterator[FindingDraft]:
 
 
 #: The default of min-replicas-max-lag. Replicas report their offset every second.
-_LAG_S = 10
+_DEFAULT_MAX_LAG_S = 10
 
 #: A replica that has been silent for this many seconds has missed two offset reports.
 _SILENT_S = 2
@@ -139,7 +139,7 @@ _IN_FLIGHT_S = 3
 @rule("replication-lag", "warning")
 def replication_lag(checkup: Checkup) -> Iterator[FindingDraft]:
     for primary, view in checkup.primaries:
-        allowed = number(primary.setting("min-replicas-max-lag"), _LAG_S) or _LAG_S
+        allowed = number(primary.setting("min-replicas-max-lag"), _DEFAULT_MAX_LAG_S) or _DEFAULT_MAX_LAG_S
         rate = write_rate(primary, view)
         for line in view.replicas:
             if line.state != "online":
@@ -160,9 +160,9 @@ def replication_lag(checkup: Checkup) -> Iterator[FindingDraft]:
 
 
 def _lag_bytes(primary: Node, view: NodeView, line: ReplicaLine, replica: Node | None) -> int:
-    """Returns the lag in bytes: the minimum of the primary's two samples and the replica's own report.
+    """Returns the smallest of three measurements of the lag: two samples of the primary's INFO, and the replica's INFO.
 
-    An unreachable replica counts as lagging only if it has not reported to its primary for two seconds.
+    A replica that did not answer this check lags only if it has not reported to its primary for two seconds.
     """
     behind = [view.offset - line.offset]
     later = primary.details.second_sample
@@ -183,7 +183,7 @@ def _lag_bytes(primary: Node, view: NodeView, line: ReplicaLine, replica: Node |
 _HEADROOM = 2
 
 #: Largest backlog to set automatically, in bytes. It needs memory in addition to maxmemory.
-LARGEST_BACKLOG = 256 * 1024**2
+MAX_BACKLOG_BYTES = 256 * 1024**2
 
 
 @rule("backlog-too-small", "warning")
@@ -209,7 +209,7 @@ def _backlog_fix(checkup: Checkup, nodes: list[Node], wanted: int) -> Fix:
             f"write `repl-backlog-size: {wanted}` under the key `settings` in the deployment file, then run redkeep "
             f"apply, for {listed(nodes)}"
         )
-    if wanted > LARGEST_BACKLOG:
+    if wanted > MAX_BACKLOG_BYTES:
         return (
             f"set repl-backlog-size {wanted} on {listed(nodes)}, if their hosts have {human(wanted)} of spare memory "
             "per server beyond maxmemory"

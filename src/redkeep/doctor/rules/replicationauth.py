@@ -70,7 +70,7 @@ def _login_fix(checkup: Checkup, nodes: list[Node], reason: str) -> Fix:
             "on every server, followed by ACL SAVE (without an aclfile: CONFIG REWRITE):",
             "ACL SETUSER USER on >PASSWORD +psync +replconf +ping",
         )
-    if checkup.spec or any(not n.setting("port") for n in nodes):
+    if checkup.spec or any(not n.setting("port") for n in nodes):  # no port: CONFIG GET was refused
         return set_on_each(checkup, nodes, "masterauth", "PASSWORD")
     fix = ["give the server the login of this check (the password is read from REDISCLI_AUTH):"]
     for node in nodes:
@@ -79,7 +79,7 @@ def _login_fix(checkup: Checkup, nodes: list[Node], reason: str) -> Fix:
         if login and (login.user or "default") != user:
             fix.append(set_now(checkup, node, "masteruser", user))
         save = cli(checkup, node, "CONFIG", "REWRITE")
-        fix.append(Command(f"{_set_to_password(checkup, node, 'masterauth')} && {save}"))
+        fix.append(Command(f"{_set_to_password_of_check(checkup, node, 'masterauth')} && {save}"))
     return fix
 
 
@@ -136,6 +136,7 @@ def _replicas_with_old_password(checkup: Checkup, primary: Node, view: NodeView)
 
 
 def _copy_password_fix(checkup: Checkup, primary: Node, replicas: list[Node]) -> Fix:
+    """Returns commands that give the primary's new password to its replicas and Sentinels."""
     login, old = replication_login(primary), "first put the old password into the shell variable OLD"
     if login and login.password not in ("", primary.setting("requirepass")):
         old = Command(f"OLD=$({cli(checkup, primary, 'CONFIG', 'GET', 'masterauth')} | tail -1)")
@@ -143,17 +144,16 @@ def _copy_password_fix(checkup: Checkup, primary: Node, replicas: list[Node]) ->
     for node in replicas:
         for name in ("masterauth", "requirepass"):
             # the shell expands the argument before it sets the variable
-            fix.append(Command(f"REDISCLI_AUTH=$OLD {_set_to_password(checkup, node, name)}"))
+            fix.append(Command(f"REDISCLI_AUTH=$OLD {_set_to_password_of_check(checkup, node, name)}"))
         fix.append(cli(checkup, node, "CONFIG", "REWRITE"))
-    fix += [_set_to_password(checkup, primary, "masterauth"), *save_role_commands(checkup, primary)]
-    for name, sentinels in by_key(
-        (entry.name, node) for node, entry in checkup.sentinels_of(primary)
-    ).items():
+    fix += [_set_to_password_of_check(checkup, primary, "masterauth"), *save_role_commands(checkup, primary)]
+    sentinels_by_name = by_key((entry.name, node) for node, entry in checkup.sentinels_of(primary))
+    for name, sentinels in sentinels_by_name.items():
         fix += sentinel_password_fix(checkup, sentinels, name, primary)
     return fix
 
 
-def _set_to_password(checkup: Checkup, node: Node, name: str) -> Command:
+def _set_to_password_of_check(checkup: Checkup, node: Node, name: str) -> Command:
     return Command(f'{cli(checkup, node, "CONFIG", "SET", name)} "$REDISCLI_AUTH"')
 
 

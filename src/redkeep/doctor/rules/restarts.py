@@ -33,7 +33,11 @@ def empty_restart_wipe(checkup: Checkup) -> Iterator[FindingDraft]:
 
 
 def _early_restarts(checkup: Checkup, primaries: list[Node]) -> Iterator[FindingDraft]:
-    """Reports primaries without AOF that are restarted before a replica can take over. gate.sh prevents the loss."""
+    """Reports primaries without an append-only file that are restarted before a replica can be promoted.
+
+    Such a primary overwrites its replicas with old data, unless Redkeep's start script gate.sh (the *gate*) prevents
+    it.
+    """
     groups = by_key(
         ((node.setting("save") or '""', restarter, node.process.gate), node)
         for node in primaries
@@ -48,10 +52,9 @@ def _early_restarts(checkup: Checkup, primaries: list[Node]) -> Iterator[Finding
 
 
 def _describe_early_restart(process: ProcessFacts, detection_s: float | None) -> str:
-    """Describes what restarts the server before a failover. Empty if nothing does, or if unknown (containers)."""
-    if process.restart in ("no", "") and not (
-        process.gate or process.supervisor.endswith(_INSTANT_SUPERVISORS)
-    ):
+    """Describes what restarts the server before a failover. Empty if nothing does, or if that is unknown (containers)."""
+    has_restart_policy = process.restart not in ("no", "")
+    if not (has_restart_policy or process.gate or process.supervisor.endswith(_INSTANT_SUPERVISORS)):
         return ""
     delay = process.restart_seconds
     if delay is not None and detection_s is not None and delay > detection_s + _ELECTION_S:

@@ -7,7 +7,7 @@ from collections.abc import Iterator
 
 from redkeep.doctor.rulehelpers.commands import set_now, set_on_each
 from redkeep.doctor.rulehelpers.registry import FindingDraft, Fix, rule
-from redkeep.doctor.rules.replication import LARGEST_BACKLOG
+from redkeep.doctor.rules.replication import MAX_BACKLOG_BYTES
 from redkeep.model.checkup import Checkup, Node, number
 from redkeep.model.engine import Engine, oldest_that_reads
 from redkeep.model.finding import by_key, listed
@@ -57,7 +57,7 @@ _SYNCED = re.compile(r"Synchronization with (?:replica|slave) .* succeeded|sync:
 #: Number of full syncs, beyond one per replica, that indicates a loop. Restarts can explain fewer.
 _EXTRA_SYNCS = 3
 #: Minimum repl-timeout to suggest; the default is 60.
-_TIMEOUT_S = 300
+_SUGGESTED_TIMEOUT_S = 300
 
 
 @rule("resync-loop", "error")
@@ -84,7 +84,7 @@ def resync_loop(checkup: Checkup) -> Iterator[FindingDraft]:
             )
         elif any(error.re is _TIMED_OUT for _, error in errors):
             seconds = max(number(n.setting("repl-timeout"), 60) for n in nodes)
-            fix = set_on_each(checkup, nodes, "repl-timeout", str(max(seconds * 5, _TIMEOUT_S)))
+            fix = set_on_each(checkup, nodes, "repl-timeout", str(max(seconds * 5, _SUGGESTED_TIMEOUT_S)))
             yield FindingDraft(
                 listed(waiting or [primary]),
                 f"full syncs are aborted after repl-timeout, {seconds} s (its log); {syncs} were started (sync_full)",
@@ -98,12 +98,16 @@ def resync_loop(checkup: Checkup) -> Iterator[FindingDraft]:
 def _repeated_syncs(
     checkup: Checkup, primary: Node, view: NodeView, waiting: list[Node], syncs: int
 ) -> Iterator[FindingDraft]:
-    """Reports full syncs that the output buffer limit ends, or that fail for a reason that no log has shown."""
+    """Reports full syncs that the output buffer limit ends, or that fail for a reason that no log shows.
+
+    ``waiting`` has the replicas whose link is down. ``syncs`` is the number of full syncs since the primary started.
+    """
     error, disconnects = _last_sync_error(primary), view.info.get("client_output_buffer_limit_disconnections")
     too_many = syncs >= len(view.replicas) + _EXTRA_SYNCS and (waiting or number(disconnects))
     if not too_many and not (error and error.re is _BUFFER_OVERRUN):
         return
-    # in bytes, 0 for no limit. Format: normal 0 0 0 slave 268435456 67108864 60 pubsub ...
+    # For each class of clients, the setting has a hard limit, a soft limit and seconds. The limits are in bytes, and
+    # 0 means no limit: normal 0 0 0 slave 268435456 67108864 60 pubsub ...
     words = (primary.setting("client-output-buffer-limit") or "").split()
     index = next((i for i, word in enumerate(words) if word in ("slave", "replica")), -1)
     limit = number(words[index + 1]) if index >= 0 else 256 * 1024**2
@@ -135,13 +139,16 @@ def _last_sync_error(node: Node) -> re.Match[str] | None:
 
 
 def _larger_buffers_fix(checkup: Checkup, primary: Node, view: NodeView, limit: int) -> Fix:
-    """The output buffer holds the writes during a full sync. The backlog avoids a full sync after a short disconnect."""
+    """Returns commands that enlarge the output buffer for replicas, and the backlog if that is too small.
+
+    The output buffer holds the writes during a full sync. The backlog avoids a full sync after a short disconnect.
+    """
     memory = number(view.info.get("total_system_memory")) or 4 * 1024**3
     wanted = int(min(max(limit * 4, 1024**3), memory / 4)) // 1024**2
     value = f"replica {wanted}mb {wanted}mb 60"
     lines = set_on_each(checkup, [primary], "client-output-buffer-limit", value)
     backlog, rate = number(view.info.get("repl_backlog_size")), input_rate(view)
     if backlog < rate * BACKLOG_S:
-        backlog_mib = min(int(rate * BACKLOG_S * 2), LARGEST_BACKLOG) // 1024**2 + 1
+        backlog_mib = min(int(rate * BACKLOG_S * 2), MAX_BACKLOG_BYTES) // 1024**2 + 1
         lines += set_on_each(checkup, [primary], "repl-backlog-size", f"{backlog_mib}mb")
     return "raise the output buffer limit for replicas:", *lines

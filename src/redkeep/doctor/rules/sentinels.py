@@ -42,7 +42,7 @@ def sentinels_too_few(checkup: Checkup) -> Iterator[FindingDraft]:
             )
             groups[f"{problem}: {where}"].append(group)
     for evidence, members in groups.items():
-        entry = members[0].entries[0][1]
+        _, entry = members[0].entries[0]
         monitor = f"sentinel monitor {entry.name} {entry.address.host} {entry.address.port} 2"
         fix = f"run three Sentinels on three independent hosts, each with: {monitor}"
         if checkup.spec:
@@ -98,7 +98,10 @@ def sentinel_monitors_replica(checkup: Checkup) -> Iterator[FindingDraft]:
 
 
 def _mixed_deployments(checkup: Checkup, group: SentinelGroup) -> FindingDraft | None:
-    """Reports primaries that each have several Sentinels, and that no failover or replication history connects."""
+    """Reports Sentinels of different deployments that list each other.
+
+    The sign is that several primaries each have two or more Sentinels, but share no failover or replication history.
+    """
     parts = monitored_primaries(checkup, group)
     ids = [primary.info.get(k, "") for primary, _ in parts for k in ("master_replid", "master_replid2")]
     related = any(i.strip("0") and ids.count(i) > 1 for i in ids)
@@ -188,7 +191,10 @@ def _disagreement_fix(checkup: Checkup, group: SentinelGroup, differing: Collect
 
 
 def _primary_advice(checkup: Checkup, group: SentinelGroup) -> str:
-    """Never suggests SENTINEL MONITOR: all other servers would become replicas of that server and lose their data."""
+    """Returns advice for Sentinels that disagree on the primary.
+
+    It never suggests SENTINEL MONITOR: all other servers would become replicas of that primary and lose their data.
+    """
     primaries = [node for node, _ in monitored_primaries(checkup, group)]
     if len(primaries) > 1:
         sizes = ", ".join(f"{n} has {n.keys} keys" for n in primaries)

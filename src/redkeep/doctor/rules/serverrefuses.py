@@ -22,12 +22,14 @@ from redkeep.model.topology import NodeView
 def server_refuses(checkup: Checkup) -> Iterator[FindingDraft]:
     protected_sentinels = []
     for node in checkup.nodes:
-        reply = checkup.error_reply(node, *_MEANING)
+        reply = checkup.error_reply(node, *_ERROR_MEANINGS)
         if reply.startswith("DENIED") and node in sentinel_nodes(checkup):
             protected_sentinels.append(node)
         elif reply:
             fix = _refusal_fix(checkup, node, reply)
-            yield FindingDraft(node.name, reply.partition(". ")[0], fix, why=_MEANING[reply.split()[0]])
+            yield FindingDraft(
+                node.name, reply.partition(". ")[0], fix, why=_ERROR_MEANINGS[reply.split()[0]]
+            )
     if protected_sentinels:
         yield _protected_sentinels(checkup, protected_sentinels)
     for node, _ in checkup.servers:
@@ -38,8 +40,8 @@ def server_refuses(checkup: Checkup) -> Iterator[FindingDraft]:
         yield from _too_few_replicas(checkup, node, view)
 
 
-#: Error prefixes in replies to PING (``processCommand`` in server.c).
-_MEANING = {
+#: The errors with which a server may answer PING (``processCommand`` in server.c), and what each means for users.
+_ERROR_MEANINGS = {
     "BUSY": "A script or function is still running. Until it ends, no other client gets an answer.",
     "DENIED": "The server has no password, so protected mode allows only local clients. Remote replicas and "
     "applications are refused.",
@@ -74,7 +76,9 @@ def _refusal_fix(checkup: Checkup, node: Node, reply: str) -> Fix:
 
 def _busy_fix(checkup: Checkup, node: Node, reply: str, promote: Sequence[str]) -> Fix:
     kill = cli(checkup, node, "FUNCTION" if "FUNCTION KILL" in reply else "SCRIPT", "KILL")
-    if checkup.spec:  # gate.sh keeps the restarted server from overwriting its replicas
+    if (
+        checkup.spec
+    ):  # Redkeep's start script gate.sh keeps the restarted server from overwriting its replicas
         return (
             "stop the script. If it has written data, the server refuses that (UNKILLABLE), and must restart. Writes "
             "that are neither on a replica nor on disk are then lost:",
@@ -101,7 +105,7 @@ def _local_cli(checkup: Checkup, node: Node) -> Command:
 
 
 def _first_password_fix(checkup: Checkup, node: Node) -> Fix:
-    """Uses a single connection, because the next one would need the password."""
+    """Returns commands that set a first password. They use one connection, because a second one would need the password."""
     pipe = "printf 'CONFIG SET requirepass %s\\nCONFIG REWRITE\\n' $NEW | "
     replicas = [cli(checkup, n, "CONFIG", "SET", "masterauth") for n, _ in checkup.replicas_of(node)]
     return (
@@ -113,7 +117,10 @@ def _first_password_fix(checkup: Checkup, node: Node) -> Fix:
 
 
 def _protected_sentinels(checkup: Checkup, nodes: list[Node]) -> FindingDraft:
-    """A Sentinel has no CONFIG SET, and sends its own password to the others, so all of them need the same one."""
+    """Reports Sentinels in protected mode.
+
+    A Sentinel sends its own password to the other Sentinels, so the fix gives all of them the same password.
+    """
     commands = "SENTINEL CONFIG SET sentinel-pass %s\\nACL SETUSER default >%s\\nSENTINEL FLUSHCONFIG\\n"
     pipe = f"printf '{commands}' $NEW $NEW | "
     return FindingDraft(

@@ -101,7 +101,9 @@ def certificate_expiring(checkup: Checkup) -> Iterator[FindingDraft]:
         by_hand = "issue a new certificate, replace the old files, and load it without a restart:", load
         yield FindingDraft(
             str(node or address),
-            f"its certificate {'expired' if expired else 'expires'} on {when}, issued by {certificate.issuer}",
+            f"its certificate expired on {when}, issued by {certificate.issuer}"
+            if expired
+            else f"its certificate expires on {when}, issued by {certificate.issuer}",
             "redkeep apply renews it" if checkup.spec else by_hand,
             severity="error" if expired else None,
         )

@@ -45,11 +45,11 @@ def _problems(checkup: Checkup, node: Node, view: NodeView) -> dict[str, str]:
         problems[f"no security fixes since {ended}"] = ""
     visit = checkup.visit(node)
     has_tls = (node.setting("tls-port") or "0") != "0" or (visit is not None and visit.tls)
-    for flaw in VULNERABILITIES:
-        fix = flaw.fix(view.engine)
-        if fix is not None and (has_tls or not flaw.tls):
-            fixed = f"fixed in {fix}" if fix else "fixed in newer release series only"
-            problems[f"{flaw.id}, {flaw.what}, is {fixed}"] = flaw.id
+    for vulnerability in VULNERABILITIES:
+        fixed_in = vulnerability.fix(view.engine)
+        if fixed_in is not None and (has_tls or not vulnerability.tls):
+            fixed = f"fixed in {fixed_in}" if fixed_in else "fixed in newer release series only"
+            problems[f"{vulnerability.id}, {vulnerability.what}, is {fixed}"] = vulnerability.id
     return problems
 
 

@@ -17,11 +17,12 @@ from redkeep.model.topology import Address, NodeView
 @rule("wrong-primary", "error")
 def wrong_primary(checkup: Checkup) -> Iterator[FindingDraft]:
     listed_addresses = {a for _, entry in checkup.monitored for a in (entry.address, *entry.replicas)}
-    chains = [_chain(checkup, node) for node, _ in checkup.replicas]
-    for same_loop in by_key((frozenset(map(str, _loop(c))), c) for c in chains if _loop(c)).values():
-        yield _loop_finding(checkup, _loop(same_loop[0]), [chain[0] for chain in same_loop])
+    chains = [_replication_chain(checkup, node) for node, _ in checkup.replicas]
+    by_loop = by_key((frozenset(map(str, loop)), chain) for chain in chains if (loop := _loop_at_end(chain)))
+    for same_loop in by_loop.values():
+        yield _loop_finding(checkup, _loop_at_end(same_loop[0]), [chain[0] for chain in same_loop])
     for (node, view), chain in zip(checkup.replicas, chains, strict=True):
-        if not _loop(chain) and (mismatch := _primary_mismatch(checkup, chain, view)):
+        if not _loop_at_end(chain) and (mismatch := _primary_mismatch(checkup, chain, view)):
             expected, evidence = mismatch
             # if only this replica still uses an address, it does not matter that nothing answers there
             unused = checkup.sentinels and not checkup.spec and view.primary not in listed_addresses
@@ -80,7 +81,7 @@ def _primary_mismatch(checkup: Checkup, chain: list[Node], view: NodeView) -> tu
     if address == view.primary or expected is None or expected is primary or expected is chain[0]:
         return None
     if primary is not None and checkup.primary_of(expected) is primary:
-        return None  # the Sentinels are wrong: sentinel-monitors-replica
+        return None  # the Sentinels are wrong, which the rule sentinel-monitors-replica reports
     return expected, f"follows {view.primary} (INFO replication), but the Sentinels monitor {expected}"
 
 
@@ -105,21 +106,21 @@ def _unlisted_primaries(checkup: Checkup, listed_addresses: set[Address]) -> Ite
             )
 
 
-def _chain(checkup: Checkup, replica: Node) -> list[Node]:
+def _replication_chain(checkup: Checkup, replica: Node) -> list[Node]:
     """Returns the replica, the server that it follows, and so on. In a loop, the last server occurs twice."""
     chain = [replica]
-    while not _loop(chain) and (primary := checkup.primary_of(chain[-1])):
+    while not _loop_at_end(chain) and (primary := checkup.primary_of(chain[-1])):
         chain.append(primary)
     return chain
 
 
-def _loop(chain: list[Node]) -> list[Node]:
+def _loop_at_end(chain: list[Node]) -> list[Node]:
     """Returns the servers at the end of the chain that follow each other; none if it ends at a primary."""
     return chain[chain.index(chain[-1]) : -1]
 
 
 def _loop_finding(checkup: Checkup, loop: list[Node], replicas: list[Node]) -> FindingDraft:
-    """``replicas``: the servers in the loop, and those that follow them."""
+    """Reports servers that follow each other in a ``loop``. ``replicas`` also has the servers that follow the loop."""
     monitored = {str(checkup.at(e.address)) for _, e in checkup.monitored}
     safe = [new for new in replicas if not any(replicaof_risk(n, new) for n in replicas if n is not new)]
     fix: Fix = (
@@ -142,7 +143,7 @@ def _loop_finding(checkup: Checkup, loop: list[Node], replicas: list[Node]) -> F
 
 
 def _replicaof_fix(checkup: Checkup, node: Node, wanted: Node) -> Fix:
-    """A new replica discards its data, so this returns a command only if nothing would be lost."""
+    """Returns the commands that make ``node`` a replica of ``wanted``, or only advice if ``node`` would lose data."""
     if lost := replicaof_risk(node, wanted):
         return (
             f"first decide which data to keep: {lost}, and replication replaces all data on {node}",
