@@ -34,7 +34,7 @@ GOALS = {60: (2.0, 400.0), 200: (1.0, 600.0)}
 #: Times the check alone: a second check in a running process, including the rendering of its text.
 _STARTED = """
 import asyncio, gc, sys, time
-from redkeep.cli.findings import checked_text
+from redkeep.cli.checkreport import checked_text
 from redkeep.doctor.check import check, of_targets, parse_targets
 from redkeep.model.targets import Access
 gc.disable()  # as the command does

@@ -17,7 +17,7 @@ import pytest
 from redis import Redis
 from redis.exceptions import NoPermissionError
 
-from redkeep.cli.session import ADOPTED
+from redkeep.cli.inputs import ADOPTED
 from redkeep.drill.clientprograms import PROGRAMS, class_path
 from tests.live.writer import Writer
 

@@ -9,8 +9,8 @@ from typing import Annotated, Any, Literal, TypeVar
 
 import typer
 
-from redkeep.cli.session import DEFAULT_FILE as DEFAULT_FILE
-from redkeep.cli.session import read_password
+from redkeep.cli.inputs import DEFAULT_FILE as DEFAULT_FILE
+from redkeep.cli.inputs import read_password
 
 T = TypeVar("T")
 

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Annotated
 
 import typer
 
-from redkeep.cli.session import load_spec
+from redkeep.cli.inputs import load_spec
 
 if TYPE_CHECKING:
     from redkeep.model.deploymentfile.spec import Spec

@@ -14,7 +14,7 @@ from typing import Any
 import pytest
 import redis
 
-from redkeep.cli.findings import checked_text
+from redkeep.cli.checkreport import checked_text
 from tests.live.deployments import has_replicas, linked, replicated
 from tests.live.doctor.diagnosis import doctor
 from tests.live.doctor.fixes import cure, run_fix, run_lines

@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 import redis
 
-from redkeep.cli.findings import checked_text
+from redkeep.cli.checkreport import checked_text
 from tests.live.deployments import replicated
 from tests.live.doctor.diagnosis import doctor
 from tests.live.doctor.fixes import run_fix

@@ -9,7 +9,7 @@ import typer
 from redkeep.cli.commands.plan import plan_text
 from redkeep.cli.options import DEFAULT_FILE, FileOption, JsonOption, ReadyOption, YesOption
 from redkeep.cli.output import bullets, clean, err, show, table
-from redkeep.cli.session import ADOPTED, load_to_change, run
+from redkeep.cli.inputs import ADOPTED, load_to_change, run
 
 if TYPE_CHECKING:
     from redkeep.model.events import Approve, Emit

@@ -11,7 +11,7 @@ import typer
 
 from redkeep.cli.options import FROM_OPTIONS, JsonOption, with_access
 from redkeep.cli.output import out, show
-from redkeep.cli.session import run
+from redkeep.cli.inputs import run
 from redkeep.errors import RedkeepError, UsageError
 
 if TYPE_CHECKING:

@@ -15,7 +15,7 @@ import typer
 
 from redkeep.cli.options import DEFAULT_FILE, FROM_OPTIONS, JsonOption, YesOption, with_access
 from redkeep.cli.output import err, out, show, show_error
-from redkeep.cli.session import ERRORS_FOUND, load_spec, run, with_adopted_password
+from redkeep.cli.inputs import ERRORS_FOUND, load_spec, run, with_adopted_password
 from redkeep.errors import RedkeepError, UsageError
 
 if TYPE_CHECKING:
@@ -85,7 +85,7 @@ def check(
         return _watch(source, watch)
     gc.disable()  # the process exits after one check, so collecting garbage is not worth its time
     checked = _check_once(source)
-    from redkeep.cli.findings import checked_text
+    from redkeep.cli.checkreport import checked_text
 
     show(checked, json, checked_text)
     return _finish(checked, json=json)
@@ -110,7 +110,7 @@ def _check_once(source: OpenSource) -> CheckResult:
 
 def _watch(source: OpenSource, seconds: float) -> int:
     """Shows all findings once, then only changes, until Ctrl-C. Continues if a later check fails."""
-    from redkeep.cli.findings import changes_text, checked_text, with_time
+    from redkeep.cli.checkreport import changes_text, checked_text, with_time
 
     before: CheckResult | None = None
     try:
@@ -132,7 +132,7 @@ def _watch(source: OpenSource, seconds: float) -> int:
 
 
 def _fix(source: OpenSource, *, yes: bool, json: bool) -> int:
-    from redkeep.cli.findings import fixed_text, proposed_text
+    from redkeep.cli.checkreport import fixed_text, proposed_text
     from redkeep.doctor.runrepairs import fix
 
     result = run(

@@ -7,7 +7,7 @@ from typing import Literal
 import typer
 
 from redkeep.cli.options import DEFAULT_FILE, FileOption
-from redkeep.cli.session import load_spec, run
+from redkeep.cli.inputs import load_spec, run
 
 
 def cli(

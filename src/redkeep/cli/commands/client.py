@@ -8,7 +8,7 @@ import typer
 
 from redkeep.cli.options import DEFAULT_FILE, FileOption, JsonOption
 from redkeep.cli.output import err, show
-from redkeep.cli.session import load_spec, run
+from redkeep.cli.inputs import load_spec, run
 
 if TYPE_CHECKING:
     from redkeep.usecases.client import ClientSettings

@@ -9,7 +9,7 @@ import typer
 from redkeep.cli.commands.drill import write_chart
 from redkeep.cli.options import JsonOption, Mode
 from redkeep.cli.output import err, show
-from redkeep.cli.session import run
+from redkeep.cli.inputs import run
 
 if TYPE_CHECKING:
     from redkeep.drill.demo import Demo

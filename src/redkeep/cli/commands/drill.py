@@ -12,7 +12,7 @@ import typer
 
 from redkeep.cli.options import DEFAULT_FILE, FileOption, JsonOption, YesOption
 from redkeep.cli.output import bars, clean, out, out_json, show
-from redkeep.cli.session import load_spec, run
+from redkeep.cli.inputs import load_spec, run
 from redkeep.errors import UsageError
 from redkeep.model.drill import FAULTS, SLICE_MS, ClientImpact, Drill, DrillRun, FaultKind
 

@@ -13,7 +13,7 @@ import typer
 
 from redkeep.cli.options import DEFAULT_FILE, FROM_OPTIONS, JsonOption, with_access
 from redkeep.cli.output import WIDTH, clean, out, out_json, show
-from redkeep.cli.session import load_spec, run, with_adopted_password
+from redkeep.cli.inputs import load_spec, run, with_adopted_password
 from redkeep.errors import UsageError
 
 if TYPE_CHECKING:

@@ -9,7 +9,7 @@ import typer
 
 from redkeep.cli.options import DEFAULT_FILE, FileOption, JsonOption
 from redkeep.cli.output import show, wrapped_lines
-from redkeep.cli.session import run
+from redkeep.cli.inputs import run
 from redkeep.cli.target import TargetArgument, load_deployment
 from redkeep.errors import RedkeepError
 

@@ -10,7 +10,7 @@ import typer
 
 from redkeep.cli.options import DEFAULT_FILE, FROM_OPTIONS, FileOption, JsonOption, with_access
 from redkeep.cli.output import err, out, out_json, wrapped
-from redkeep.cli.session import run
+from redkeep.cli.inputs import run
 from redkeep.errors import UsageError
 
 if TYPE_CHECKING:

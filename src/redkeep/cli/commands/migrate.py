@@ -9,7 +9,7 @@ import typer
 
 from redkeep.cli.options import DEFAULT_FILE, FROM_OPTIONS, JsonOption, ReadyOption, YesOption, with_access
 from redkeep.cli.output import clean, show
-from redkeep.cli.session import load_spec, run
+from redkeep.cli.inputs import load_spec, run
 from redkeep.errors import UsageError
 
 if TYPE_CHECKING:

@@ -10,7 +10,7 @@ import typer
 
 from redkeep.cli.options import DEFAULT_FILE, FileOption, JsonOption
 from redkeep.cli.output import bullets, show, table, wrapped
-from redkeep.cli.session import load_to_change, run
+from redkeep.cli.inputs import load_to_change, run
 from redkeep.model.finding import listed
 
 if TYPE_CHECKING:

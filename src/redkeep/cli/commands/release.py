@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from redkeep.cli.options import DEFAULT_FILE, FileOption, JsonOption, YesOption
 from redkeep.cli.output import bullets, out, out_json
-from redkeep.cli.session import load_spec, run
+from redkeep.cli.inputs import load_spec, run
 
 
 def release(yes: YesOption = False, file: FileOption = DEFAULT_FILE, json: JsonOption = False) -> None:

@@ -9,7 +9,7 @@ import typer
 
 from redkeep.cli.options import DEFAULT_FILE, FileOption, JsonOption, ProbeOption, YesOption
 from redkeep.cli.output import clean, err, show, table
-from redkeep.cli.session import load_spec, run
+from redkeep.cli.inputs import load_spec, run
 from redkeep.errors import UsageError
 from redkeep.model.sizes import human
 

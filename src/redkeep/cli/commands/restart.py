@@ -7,7 +7,7 @@ import typer
 from redkeep.cli.commands.plan import plan_text
 from redkeep.cli.options import DEFAULT_FILE, FileOption, JsonOption, ReadyOption, YesOption
 from redkeep.cli.output import bullets, err, show
-from redkeep.cli.session import load_spec, run
+from redkeep.cli.inputs import load_spec, run
 from redkeep.model.finding import listed
 
 

@@ -11,7 +11,7 @@ import typer
 
 from redkeep.cli.options import DEFAULT_FILE, FileOption, JsonOption, YesOption
 from redkeep.cli.output import out, out_json
-from redkeep.cli.session import load_spec, run
+from redkeep.cli.inputs import load_spec, run
 from redkeep.errors import UsageError
 
 

@@ -11,7 +11,7 @@ import typer
 
 from redkeep.cli.options import FROM_OPTIONS, JsonOption, Mode, with_access
 from redkeep.cli.output import out, show, table, wrapped
-from redkeep.cli.session import ERRORS_FOUND, run
+from redkeep.cli.inputs import ERRORS_FOUND, run
 from redkeep.errors import UsageError
 
 if TYPE_CHECKING:

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING
 
 from redkeep.cli.options import DEFAULT_FILE, FROM_OPTIONS, FileOption, JsonOption, with_access
 from redkeep.cli.output import bullets, clean, show, table
-from redkeep.cli.session import ERRORS_FOUND, load_spec, run, with_adopted_password
+from redkeep.cli.inputs import ERRORS_FOUND, load_spec, run, with_adopted_password
 from redkeep.model.sizes import duration, human
 
 if TYPE_CHECKING:

@@ -8,7 +8,7 @@ import typer
 
 from redkeep.cli.options import DEFAULT_FILE, FileOption, JsonOption, ProbeOption, ReadyOption, YesOption
 from redkeep.cli.output import show
-from redkeep.cli.session import load_spec, run
+from redkeep.cli.inputs import load_spec, run
 from redkeep.errors import UsageError
 
 if TYPE_CHECKING:

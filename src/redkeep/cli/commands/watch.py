@@ -12,7 +12,7 @@ import typer
 
 from redkeep.cli.options import DEFAULT_FILE, FROM_OPTIONS, FileOption, JsonOption, with_access
 from redkeep.cli.output import OutputError, out, out_json, show, wrapped_lines
-from redkeep.cli.session import ERRORS_FOUND, run
+from redkeep.cli.inputs import ERRORS_FOUND, run
 from redkeep.cli.target import ALERTS, TargetArgument, load_deployment
 from redkeep.errors import RedkeepError
 

@@ -11,7 +11,7 @@ import typer
 from redkeep.cli.commands.rescue.disk import run_job
 from redkeep.cli.options import JsonOption, MountOption, PartitionOption, SourceArgument
 from redkeep.cli.output import clean, show
-from redkeep.cli.session import INCOMPLETE
+from redkeep.cli.inputs import INCOMPLETE
 from redkeep.model.sizes import human as size
 
 _MAX_LINES = 40  # per list; --json has all

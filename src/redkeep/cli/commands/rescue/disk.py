@@ -10,7 +10,7 @@ import typer
 
 from redkeep.cli.options import JsonOption, MountOption, PartitionOption, SourceArgument
 from redkeep.cli.output import clean, err, show
-from redkeep.cli.session import ERRORS_FOUND, INCOMPLETE, run
+from redkeep.cli.inputs import ERRORS_FOUND, INCOMPLETE, run
 from redkeep.errors import UsageError
 
 

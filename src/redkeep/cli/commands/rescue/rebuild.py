@@ -10,7 +10,7 @@ import typer
 
 from redkeep.cli.options import JsonOption, MountOption, PartitionOption
 from redkeep.cli.output import clean, show
-from redkeep.cli.session import ERRORS_FOUND, INCOMPLETE, run
+from redkeep.cli.inputs import ERRORS_FOUND, INCOMPLETE, run
 
 if TYPE_CHECKING:
     from redkeep.rescue.runbook import Runbook

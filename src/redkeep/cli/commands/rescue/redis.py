@@ -10,7 +10,7 @@ import typer
 
 from redkeep.cli.options import FROM_OPTIONS, JsonOption, MountOption, PartitionOption, with_access
 from redkeep.cli.output import clean, show
-from redkeep.cli.session import INCOMPLETE, load_spec, run
+from redkeep.cli.inputs import INCOMPLETE, load_spec, run
 from redkeep.errors import UsageError
 from redkeep.model.sizes import human as size
 

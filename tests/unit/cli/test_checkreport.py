@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from redkeep.cli.findings import changes_text, checked_text, merge_findings
+from redkeep.cli.checkreport import changes_text, checked_text, merge_findings
 from redkeep.doctor.rules import CheckResult
 from redkeep.model.finding import Command, Finding, Report, Severity, fix_lines
 
