@@ -17,7 +17,7 @@ import pytest
 from redis import Redis
 from redis.exceptions import NoPermissionError
 
-from redkeep.cli.inputs import ADOPTED
+from redkeep.cli.inputs import ADOPTED_LINE
 from redkeep.drill.clientprograms import PROGRAMS, class_path
 from tests.live.writer import Writer
 
@@ -233,7 +233,7 @@ def test_an_old_server_whose_host_was_given_up_is_stopped_when_it_comes_back(
     assert "/var/lib/redis" in transcript, transcript
     assert not lab.exec("a11", "ss -Hltn 'sport = :6379'").stdout
     assert lab.exec("a11", "systemctl is-enabled redis-server", check=False).stdout == "disabled\n"
-    run.write(ADOPTED.sub("", original_text))
+    run.write(ADOPTED_LINE.sub("", original_text))
     run(*apply, env=PASSWORD).ok()
     assert len(old.site.status()["nodes"]) == 6
 

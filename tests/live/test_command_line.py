@@ -23,7 +23,7 @@ from redkeep.errors import RefusedError
 from redkeep.cli import main as cli
 from redkeep.cli import commandline
 from redkeep.cli import output
-from redkeep.cli import session
+from redkeep.cli import running
 from redkeep.model.events import Approval, Note, Progress, StageStarted, StepDone, StepStarted
 from redkeep.model.plan import Step
 
@@ -45,7 +45,7 @@ async def work(approve, emit):
 
 @commandline.app.command(cls=commandline.Command)
 def work_command(yes: bool = False, json: bool = False, far: bool = False):
-    session.run(work, yes=yes)
+    running.run(work, yes=yes)
     output.out("worked")
 
 cli.main(["work-command", *sys.argv[1:]])
@@ -176,8 +176,8 @@ def test_traceback_is_shown_only_with_verbose(tmp_path: Path) -> None:
 
 def test_errors_in_the_deployment_file_name_their_location(tmp_path: Path) -> None:
     code = (
-        "import sys\nfrom pathlib import Path\nfrom redkeep.cli import main as cli, commandline, output, session\n"
-        "@commandline.app.command()\ndef show(): output.out(session.load_spec(Path('redkeep.yaml')).mode)\n"
+        "import sys\nfrom pathlib import Path\nfrom redkeep.cli import main as cli, commandline, output, inputs\n"
+        "@commandline.app.command()\ndef show(): output.out(inputs.load_spec(Path('redkeep.yaml')).mode)\n"
         "cli.main(['show'])"
     )
     missing = redkeep(cwd=tmp_path, code=code)

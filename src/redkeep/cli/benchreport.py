@@ -1,4 +1,11 @@
-"""Formats the results of ``redkeep bench`` as text and as an HTML page with plots."""
+"""Formats the results of ``redkeep bench`` as text and as an HTML page with plots.
+
+Each ``result`` is the document that ``--json`` prints. The load rises in steps, and these keys describe one server:
+
+- ``engine``: one measurement for each step of the load
+- ``knee``: the last step with low latency, if there is one
+- ``most``: the measurement at unlimited load
+"""
 
 from __future__ import annotations
 
@@ -19,9 +26,10 @@ _METRICS = {
 }
 #: Latency percentile -> CSS variable with its color in the plot.
 _LATENCIES = {"p50_ms": "--good", "p99_ms": "--ack", "p999_ms": "--bad"}
+#: Size of a plot in SVG units. The other numbers in the plotting code are margins in the same units.
 _WIDTH, _HEIGHT = 1000, 300
-#: Key in ``host`` -> (label, format).
-_HOST = {
+#: Key of a measurement of the host -> (label, format of the value).
+_HOST_METRICS = {
     "cpu": ("processor", "{}"),
     "vcpus": ("vCPU", "{}"),
     "threads_per_core": ("threads per core", "{}"),
@@ -40,8 +48,6 @@ _HOST = {
 
 
 def measured_text(result: dict[str, Any]) -> str:
-    # "most": the measurement at unlimited load. "engine": one measurement for each load step.
-    # "knee": the last load step with low latency.
     maximum, knee, source = result["most"], result["knee"], result["load_from"]
     source = "this computer" if source == "local" else source
     send_delay_ms = max(step["generator_late_p99_ms"] for step in result["engine"])
@@ -71,13 +77,15 @@ def measured_text(result: dict[str, Any]) -> str:
 
 def _host_rows(host: dict[str, Any]) -> list[tuple[str, str]]:
     rows = [
-        (name, form.format(host[key])) for key, (name, form) in _HOST.items() if host.get(key) is not None
+        (name, form.format(host[key]))
+        for key, (name, form) in _HOST_METRICS.items()
+        if host.get(key) is not None
     ]
     return [*rows, ("memory", human(host["memory_bytes"]))] if host else []
 
 
 def _install_hint(*hosts: dict[str, Any]) -> list[str]:
-    # Tools that are not installed. "missing": for the host tests. "missing_between": for the network test.
+    # "missing" lists the tools that the tests of the host lack, and "missing_between" those of the network test.
     tools = {t for host in hosts for key in ("missing", "missing_between") for t in host.get(key, ())}
     text = f"For more measurements, run on the tested host: apt-get install {' '.join(sorted(tools))}"
     return ["", wrapped(text)] if tools else []
@@ -95,6 +103,7 @@ def compared_text(result: dict[str, Any]) -> str:
 
 
 def measured_page(result: dict[str, Any]) -> str:
+    """Returns the page for one server. It plots the latency, on a logarithmic scale, against the load."""
     steps = result["engine"]
     latencies = [max(step[name], 0.001) for step in steps for name in _LATENCIES]
     low, high = math.log10(min(latencies)), math.log10(max(latencies) * 1.2)
@@ -126,6 +135,7 @@ def measured_page(result: dict[str, Any]) -> str:
 
 
 def compared_page(result: dict[str, Any]) -> str:
+    """Returns the page that compares two servers, with one plot for each metric."""
     figures = []
     for name, title in _METRICS.items():
         low, high = result["figures"][name]["interval_percent"]
@@ -136,13 +146,13 @@ def compared_page(result: dict[str, Any]) -> str:
 
 
 def _points(rows: Sequence[Sequence[float]]) -> Html:
-    """Plots one row of points per server, on a common scale from 0."""
+    """Plots one row of points per server, with a line at their median. Both rows have the same scale, from 0."""
     maximum = max(max(row) for row in rows) * 1.02 or 1
     shapes = []
     for number, row in enumerate(rows):
         top = 15 + 45 * number
         shapes.append(f"<text x=5 y={top + 14}>{'AB'[number]}</text>")
-        for i, value in enumerate(row):
+        for i, value in enumerate(row):  # the points get different heights, so that equal values stay visible
             place = f"cx={30 + (_WIDTH - 40) * value / maximum:.1f} cy={top + i * 7 % 20}"
             shapes.append(f"<circle {place} r=4 fill='var(--ack)' opacity=.45></circle>")
         at = 30 + (_WIDTH - 40) * median(row) / maximum

@@ -1,4 +1,7 @@
-"""Formats findings in 80 columns, the most urgent first. Text from servers is escaped."""
+"""Formats the results of ``redkeep check`` in 80 columns, the most urgent findings first.
+
+A finding that has a ``cause`` is only the consequence of another finding. Text from servers is escaped.
+"""
 
 from __future__ import annotations
 
@@ -49,8 +52,8 @@ def checked_text(checked: CheckResult) -> str:
         # while applications get errors, less urgent findings are listed without details
         if in_detail := [f for f in causes if _is_outage(f) or not has_outage]:
             parts += [f"\n{_TITLES[severity]}", *_with_consequences(in_detail, findings)]
-        if only_named := [f.rule for f in causes if f not in in_detail]:
-            parts.append(_short_list(_SHORT_TITLES[severity], only_named))
+        if without_details := [f.rule for f in causes if f not in in_detail]:
+            parts.append(_short_list(_SHORT_TITLES[severity], without_details))
     if unchecked and not has_outage:
         reasons = "; ".join(f"{f.subject}: {f.evidence}" for f in unchecked)
         parts.append(_short_list("Not checked (details: --json)", [reasons]))
@@ -83,7 +86,7 @@ def _with_consequences(causes: list[Finding], all_findings: Sequence[Finding]) -
     """Formats the causes in full. Consequences get no details, because fixing the cause also fixes them."""
     last_why = ""
     for cause in merge_findings(causes):
-        yield _finding(replace(cause, why="") if cause.why == last_why else cause)
+        yield _finding_text(replace(cause, why="") if cause.why == last_why else cause)
         last_why = cause.why
         if rules := Counter(f.rule for f in all_findings if f.cause == f"{cause.rule} {cause.subject}"):
             names = ", ".join(rule if count == 1 else f"{rule} ({count})" for rule, count in rules.items())
@@ -91,13 +94,13 @@ def _with_consequences(causes: list[Finding], all_findings: Sequence[Finding]) -
 
 
 def changes_text(before: CheckResult, now: CheckResult) -> str:
-    """Lists new and resolved findings since the last check. Changed numbers in a finding do not count."""
+    """Lists new and resolved findings since the last check. A finding is not new if only its numbers changed."""
     key = attrgetter("rule", "severity", "subject")
     earlier, current = ([f for f in checked.report.findings if not f.cause] for checked in (before, now))
     new = [f for f in current if key(f) not in map(key, earlier)]
     resolved = [f for f in earlier if key(f) not in map(key, current)]
     summary = f"{len(new)} new, {len(resolved)} gone" if new or resolved else "no change"
-    lines = [with_time(f"{summary}. {_verdict(now)}"), *map(_finding, merge_findings(new))]
+    lines = [with_time(f"{summary}. {_verdict(now)}"), *map(_finding_text, merge_findings(new))]
     lines += [wrapped(f"gone: {f.rule}  {f.subject}", "  ", "    ") for f in resolved]
     return "\n".join(lines)
 
@@ -110,7 +113,7 @@ def with_time(text: str) -> str:
 def merge_findings(findings: list[Finding]) -> list[Finding]:
     """Merges the findings of nodes with the same problem, and keeps the fix for the first node.
 
-    The values in the findings may differ: six servers that announce a wrong address are one mistake.
+    The evidence may differ. For example, six servers that each announce a wrong address are one mistake.
     """
     groups: dict[tuple[str, str, str], list[Finding]] = {}
     similar = Counter((f.rule, f.why) for f in findings)
@@ -137,7 +140,7 @@ def _merge_group(group: list[Finding]) -> Finding:
     )
 
 
-def _finding(finding: Finding) -> str:
+def _finding_text(finding: Finding) -> str:
     lines = [wrapped(f"{finding.rule}  {finding.subject}", "  ", "    ")]
     for label, text in (("seen", finding.evidence), ("why", finding.why)):
         if text:  # a repeated reason is left empty
@@ -155,6 +158,7 @@ def _label(text: str) -> str:
 
 
 def _verdict(checked: CheckResult) -> str:
+    """Returns the last line of the report, with the numbers of errors and warnings."""
     causes = [f for f in checked.report.findings if not f.cause]
     counts = {s: len(merge_findings([f for f in causes if f.severity == s])) for s in ("error", "warning")}
     if not any(counts.values()):
@@ -168,7 +172,7 @@ def proposed_text(repairs: Sequence[Repair | HostRepair]) -> str:
     lines = [f"REPAIRS ({len(repairs)})"]
     for repair in repairs:
         lines.append(wrapped(f"{repair.rule}  {repair.node}", "  ", "    "))
-        # "saved": how the change survives a restart of the server
+        # the line "saved" says how the change survives a restart of the server
         for label, text in (("why", repair.why), ("run", repair.commands_text), ("saved", repair.how_saved)):
             lines.append(wrapped(text, _label(label), _INDENT))
     return "\n".join(lines)

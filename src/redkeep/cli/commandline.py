@@ -1,11 +1,12 @@
-"""Registers the commands, and loads them on demand.
+"""Registers the commands, loads them on demand, and formats their help.
 
-``--help`` imports every file of ``cli/commands``. To keep it fast, each command imports its use case only when it
-runs.
+``--help`` imports every file of ``cli/commands``. To keep that fast, each command imports the code that does its work
+only when it runs.
 """
 
 from __future__ import annotations
 
+import textwrap
 from importlib import import_module
 from typing import Any, cast
 
@@ -17,19 +18,25 @@ from redkeep.cli.output import CommandLineError, out
 #: Help section -> commands. Command NAME is the function or Typer group NAME in ``cli/commands/NAME``.
 COMMANDS = {
     "Set up": ("demo", "size", "bench", "init", "plan", "apply", "url", "client", "migrate"),
-    "Look": ("status", "cli", "check", "explain", "log", "history"),
+    "Inspect": ("status", "cli", "check", "explain", "log", "history"),
     "Change": ("switchover", "reshard", "restart", "rotate", "release", "destroy"),
     "Prepare for failures": ("watch", "drill", "backup"),
     "Recover": ("restore", "rescue"),
     "Other": ("schema",),
 }
 NAMES = [name for names in COMMANDS.values() for name in names]
-#: Parameter type -> placeholder in the help. Default: the name of the option.
+#: Parameter type -> placeholder in the help. Other types use the name of the option. For a choice, Typer lists
+#: the values.
 _METAVARS = {"path": "PATH", "int range": "N", "float range": "N", "int": "N", "float": "N", "choice": None}
+#: In the help, an option that needs more columns than this gets its description on the next line.
+_MAX_OPTION_WIDTH = 22
 
 
 class Command(TyperCommand):
-    """Adds --verbose to every command. ``main`` and ``view`` read it directly from the arguments."""
+    """Adds ``--verbose`` to every command, and formats the help of its options.
+
+    ``main.py`` and ``terminal.py`` read ``--verbose`` directly from the arguments.
+    """
 
     def __init__(self, *args: Any, **settings: Any) -> None:
         super().__init__(*args, **settings)
@@ -44,12 +51,47 @@ class Command(TyperCommand):
     def collect_usage_pieces(self, ctx: Any) -> list[str]:
         return [piece.strip("{}") for piece in super().collect_usage_pieces(ctx)]
 
+    def format_options(self, ctx: Any, formatter: Any) -> None:
+        """Lists the arguments and options. Typer would write ranges as formulas, and break lines at hyphens."""
+        sections: dict[str, list[tuple[str, str]]] = {"Arguments": [], "Options": []}
+        for param in self.get_params(ctx):
+            if record := param.get_help_record(ctx):
+                title = getattr(param, "rich_help_panel", None) or f"{param.param_type_name.capitalize()}s"
+                sections.setdefault(title, []).append((record[0], _description(param)))
+        for title, rows in sections.items():
+            if not rows:
+                continue
+            formatter.write(f"\n{title}:\n")
+            width = max((len(name) for name, _ in rows if len(name) <= _MAX_OPTION_WIDTH), default=2)
+            for name, description in rows:
+                lines = []
+                for paragraph in description.splitlines():
+                    lines += textwrap.wrap(
+                        paragraph,
+                        formatter.width - width - 4,
+                        subsequent_indent="  " if paragraph.startswith("- ") else "",
+                        break_on_hyphens=False,
+                    )
+                new_line = "\n" + " " * (width + 4)
+                start = f"  {name:<{width}}  " if len(name) <= width else f"  {name}{new_line}"
+                formatter.write(start + new_line.join(lines) + "\n")
+
     def parse_args(self, ctx: Any, args: list[str]) -> list[str]:
         try:
             return super().parse_args(ctx, args)
         except typer.TyperException as error:
             cast(Any, error).ctx = ctx  # some errors do not say which command failed
             raise
+
+
+def _description(param: Any) -> str:
+    """Returns the help of an argument or option, followed by its range and default. An empty default is left out."""
+    text = str(param.help)
+    if getattr(param.type, "max", None):
+        text += f" Range: {param.type.min:g} to {param.type.max:g}."
+    if param.required:
+        return f"{text} Required."
+    return f"{text} Default: {param.default}." if param.default else text
 
 
 class LazyGroup(TyperGroup):
@@ -84,7 +126,9 @@ def _load_command(name: str) -> Any:
 app = typer.Typer(
     name="redkeep",
     cls=LazyGroup,
-    help="Deploys and operates Redis and Valkey on your hosts.\n\nExample: redkeep demo",
+    help="Deploy and operate Redis and Valkey on your hosts, over SSH.\n\nExample: redkeep demo\n\n"
+    "You describe the servers in a deployment file (redkeep.yaml). To write one, run 'redkeep init'. "
+    "For help on a command, run 'redkeep COMMAND --help'.",
     rich_markup_mode=None,
     pretty_exceptions_enable=False,
     add_completion=False,
@@ -92,7 +136,7 @@ app = typer.Typer(
 )
 
 
-def _version(requested: bool) -> None:
+def _print_version(requested: bool) -> None:
     if requested:
         from redkeep import __version__
 
@@ -103,10 +147,10 @@ def _version(requested: bool) -> None:
 @app.callback()
 def _root(
     version: bool = typer.Option(
-        False, "--version", callback=_version, is_eager=True, help="Print the version."
+        False, "--version", callback=_print_version, is_eager=True, help="Print the version."
     ),
 ) -> None:
-    pass
+    """Declares the options of ``redkeep`` itself."""
 
 
 def run(arguments: list[str]) -> int:

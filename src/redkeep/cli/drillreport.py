@@ -1,4 +1,7 @@
-"""Renders a drill as an HTML page, from the template ``reports/drill.html``."""
+"""Renders a drill as an HTML page, from the template ``reports/drill.html``.
+
+A ``record`` is a drill in its JSON form (``model/drill.py``). Its *window* is the time during which no write succeeded.
+"""
 
 from __future__ import annotations
 
@@ -10,21 +13,21 @@ from redkeep.cli.htmlreport import Html, page
 
 #: Mode -> (outage in seconds after kill -9 of a primary, default cluster-node-timeout or down-after-milliseconds).
 #: Measured with the defaults of Redis 7.0.15 on one machine, with a client writing every millisecond.
-ENGINE_DEFAULTS = {"cluster": (17.9, 15_000), "sentinel": (30.6, 30_000)}
+_OUTAGE_WITH_ENGINE_DEFAULTS = {"cluster": (17.9, 15_000), "sentinel": (30.6, 30_000)}
 #: Height of a chart, and position of its middle line from the top.
 _HEIGHT, _MIDDLE = 120, 70
 
 
 def report(record: dict[str, Any], earlier_drills: Sequence[dict[str, Any]]) -> str:
-    """Returns the page for a drill's ``record``. ``earlier_drills``: earlier records, oldest first."""
+    """Returns the page for a drill's ``record``. ``earlier_drills`` are the records before it, oldest first."""
     runs, lost = record["runs"], record["lost"]
     stale = sum(run["stale_reads"] for run in runs)
     spread = "affected shard"
     if len(runs) > 1:
-        shortest, longest = (_time(record[f"{which}_window_ms"]) for which in ("shortest", "longest"))
+        shortest, longest = (_duration(record[f"{which}_window_ms"]) for which in ("shortest", "longest"))
         spread = f"median of {len(runs)}, {shortest} to {longest}"
-    tiles = [
-        ("", _time(record["median_window_ms"]), f"without writes ({spread})"),
+    tiles = [  # the large numbers at the top of the page: (CSS class, value, label)
+        ("", _duration(record["median_window_ms"]), f"without writes ({spread})"),
         (
             "bad" if lost else "good",
             f"{lost:,}",
@@ -33,7 +36,7 @@ def report(record: dict[str, Any], earlier_drills: Sequence[dict[str, Any]]) -> 
         ("bad" if stale else "good", f"{stale:,}", "stale reads"),
         (
             "",
-            _time(max((r["redundant_again_ms"] for r in runs), default=0.0)),
+            _duration(max((r["redundant_again_ms"] for r in runs), default=0.0)),
             "until every node was healthy again",
         ),
     ]
@@ -45,8 +48,8 @@ def report(record: dict[str, Any], earlier_drills: Sequence[dict[str, Any]]) -> 
         "clients": str(record["settings"]["clients"]),
         "tiles": [{"kind": kind, "value": value, "what": what} for kind, value, what in tiles],
         "compared": _comparison_rows(record, earlier_drills),
-        "libraries": [_library(n, run) for n, run in enumerate(runs, 1) if run.get("client")],
-        "runs": [_run(number, run, float(record["slice_ms"])) for number, run in enumerate(runs, 1)],
+        "libraries": [_library_values(n, run) for n, run in enumerate(runs, 1) if run.get("client")],
+        "runs": [_run_values(number, run, float(record["slice_ms"])) for number, run in enumerate(runs, 1)],
     }
     return page("drill.html", f"{record['fault']} on {record['name']}", values)
 
@@ -54,12 +57,14 @@ def report(record: dict[str, Any], earlier_drills: Sequence[dict[str, Any]]) -> 
 def _comparison_rows(
     record: dict[str, Any], earlier_drills: Sequence[dict[str, Any]]
 ) -> list[dict[str, str]]:
+    """Compares this drill with the previous drill of the same fault, and with a server that has default settings."""
     drills = [("this drill", record)]
     earlier = [
         r for r in earlier_drills if r.get("fault") == record["fault"] and r.get("mode") == record["mode"]
     ]
-    for last in earlier[-1:]:
-        drills.append((f"previous drill, {str(last['began']).replace('T', ' ').removesuffix('Z')}", last))
+    if earlier:
+        began = str(earlier[-1]["began"]).replace("T", " ").removesuffix("Z")
+        drills.append((f"previous drill, {began}", earlier[-1]))
     rows = [
         (
             what,
@@ -69,43 +74,51 @@ def _comparison_rows(
         )
         for what, drill in drills
     ]
-    if record["mode"] in ENGINE_DEFAULTS and record["fault"] in ("primary-kill", "primary-hang", "host-loss"):
-        seconds, detection = ENGINE_DEFAULTS[record["mode"]]
+    if record["mode"] in _OUTAGE_WITH_ENGINE_DEFAULTS and record["fault"] in (
+        "primary-kill",
+        "primary-hang",
+        "host-loss",
+    ):
+        seconds, detection = _OUTAGE_WITH_ENGINE_DEFAULTS[record["mode"]]
         rows.append(("the engine's defaults (kill -9, Redis 7.0)", seconds * 1000, "", detection))
     return [
-        {"what": what, "window": _time(window), "lost": lost, "detection": f"{detection:,} ms"}
+        {"what": what, "window": _duration(window), "lost": lost, "detection": f"{detection:,} ms"}
         for what, window, lost, detection in rows
     ]
 
 
-def _library(number: int, run: dict[str, Any]) -> dict[str, Any]:
+def _library_values(number: int, run: dict[str, Any]) -> dict[str, Any]:
     """Compares the user's client library with Redkeep's own writer."""
     client = run["client"]
     return {
         "run": number,
-        "window": _time(run["window_ms"]),
+        "window": _duration(run["window_ms"]),
         "errors": f"{run['errors']:,}",
         "library": client["library"],
-        "not_resumed_within": _time(client["watched_ms"]) if client["window_ms"] is None else "",
-        "client_window": _time(client["window_ms"]) if client["window_ms"] else "under 250 ms",
+        "not_resumed_within": _duration(client["watched_ms"]) if client["window_ms"] is None else "",
+        "client_window": _duration(client["window_ms"]) if client["window_ms"] else "under 250 ms",
         "failed": f"{client['failed']:,}",
         "client_errors": client["errors"][:3],
     }
 
 
-def _run(number: int, run: dict[str, Any], slice_ms: float) -> dict[str, Any]:
-    promotion = "" if run["voted_ms"] is None else f"; a replica was primary after {_time(run['voted_ms'])}"
+def _run_values(number: int, run: dict[str, Any], slice_ms: float) -> dict[str, Any]:
+    promotion = (
+        "" if run["voted_ms"] is None else f"; a replica was primary after {_duration(run['voted_ms'])}"
+    )
     summary = (
-        f"No writes for {_time(run['window_ms'])}{promotion}; {run['lost']:,} of {run['acknowledged']:,} "
+        f"No writes for {_duration(run['window_ms'])}{promotion}; {run['lost']:,} of {run['acknowledged']:,} "
         f"acknowledged writes lost; {run['errors']:,} errors; {run['stale_reads']:,} of {run['reads']:,} reads stale."
     )
+    # A sample describes one slice of time: (milliseconds since the fault, writes, highest latency, errors).
     samples = [s for shard in run["shards"] for s in shard["series"]] or [[0.0, 0, 0.0, 0]]
-    first, last = min(s[0] for s in samples), max(s[0] for s in samples) + slice_ms
-    max_writes, max_latency = (max(s[i] for s in samples) or 1 for i in (1, 2))
+    times, writes, latencies, _ = zip(*samples, strict=True)
+    first, last = min(times), max(times) + slice_ms
+    max_writes, max_latency = max(writes) or 1, max(latencies) or 1
     shards = [
         {
             "shard": shard["shard"],
-            "window": _time(shard["window_ms"]),
+            "window": _duration(shard["window_ms"]),
             "lost": f"{shard['lost']:,}",
             "chart": _chart(shard, run["events"], (first, last), (max_writes, max_latency), slice_ms),
             "first": f"{first / 1000:.1f}",
@@ -136,7 +149,10 @@ def _chart(
     maxima: tuple[float, float],
     slice_ms: float,
 ) -> Html:
-    """Draws acknowledged writes above the middle line, latency below it, and errors on it. The outage is shaded."""
+    """Draws acknowledged writes above the middle line, latency below it, and errors on it. The outage is shaded.
+
+    ``span`` is the first and last time in milliseconds. ``maxima`` are the writes and the latency of a full-height bar.
+    """
     (first, last), (max_writes, max_latency) = span, maxima
     scale = 1000 / (last - first)
     width = max(slice_ms * scale, 0.6)
@@ -176,5 +192,5 @@ def _chart(
     )
 
 
-def _time(milliseconds: float) -> str:
+def _duration(milliseconds: float) -> str:
     return f"{milliseconds / 1000:,.2f} s" if milliseconds >= 1000 else f"{milliseconds:,.0f} ms"

@@ -17,7 +17,7 @@ class Html(str):
 
 
 def page(template: str, title: str, values: Mapping[str, Any]) -> str:
-    """``values`` are escaped, unless they are ``Html``."""
+    """Returns a whole page from the template of this name. The ``values`` are escaped, unless they are ``Html``."""
     folder = files("redkeep.cli") / "reports"
     style = (folder / "style.css").read_text("utf-8")
     body = render((folder / template).read_text("utf-8"), _escaped({**values, "title": title}))

@@ -1,39 +1,45 @@
-"""Shared steps of commands: load the deployment file, read a password, run a use case. Slow imports are deferred."""
+"""Reads what commands need besides their options: the deployment file and passwords.
+
+A deployment file with ``adopted: true`` describes servers that Redkeep does not manage. ``apply`` takes them over.
+Slow modules are imported inside the functions, so that ``--help`` stays fast.
+"""
 
 from __future__ import annotations
 
+import json
 import os
 import re
 import sys
-from collections.abc import Callable, Coroutine
 from dataclasses import replace
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import TYPE_CHECKING
 
-from redkeep.errors import RedkeepError, UsageError
+from redkeep.errors import UsageError
 
 if TYPE_CHECKING:
     from redkeep.model.deploymentfile.spec import Spec
-    from redkeep.model.events import Approve, Emit
     from redkeep.model.targets import Access
 
-T = TypeVar("T")
-
 DEFAULT_FILE = Path("redkeep.yaml")
-#: Exit statuses: the work was only partly done; a check found errors.
-INCOMPLETE, ERRORS_FOUND = 1, 3
-#: The line that ``apply`` removes from the file after taking over a deployment.
-ADOPTED = re.compile(r"^adopted: *true\b.*\n?", re.MULTILINE)
+#: The line that ``apply`` removes from the deployment file after it has taken over the servers.
+ADOPTED_LINE = re.compile(r"^adopted: *true\b.*\n?", re.MULTILINE)
+#: For a deployment that is given as a URL, these environment variables replace the ``alerts:`` section of the file.
+ALERTS_VARIABLE, _HEARTBEAT_VARIABLE = "REDKEEP_ALERTS", "REDKEEP_HEARTBEAT"
+#: Environment variables with the password, in the order in which they are tried. The second one is from redis-cli.
+_PASSWORD_VARIABLES = ("REDKEEP_PASSWORD", "REDISCLI_AUTH")
 
 
-def load_to_change(file: Path) -> tuple[Spec, str | None]:
-    """Loads the file for ``plan`` and ``apply``. If it says ``adopted: true``, also returns the application password."""
+def load_for_apply(file: Path) -> tuple[Spec, str | None]:
+    """Loads the deployment file for ``plan`` and ``apply``, as if it had no line ``adopted: true``.
+
+    If the file has that line, the second result is the password of the servers to take over. Otherwise it is ``None``.
+    """
     spec = load_spec(file)
     if not spec.adopted:
         return spec, None
     from redkeep.model.deploymentfile.load import load
 
-    text = ADOPTED.sub("", file.read_text(encoding="utf-8-sig"))
+    text = ADOPTED_LINE.sub("", file.read_text(encoding="utf-8-sig"))
     return load(text, str(file)), _adopted_password(spec, file)
 
 
@@ -60,38 +66,33 @@ def load_spec(file: Path) -> Spec:
     return load(text, str(file))
 
 
-def run(
-    use_case: Callable[[Approve, Emit], Coroutine[Any, Any, T]], *, yes: bool = False, ready: bool = False
-) -> T:
-    """Runs a use case. The terminal shows its progress and asks its questions.
+def load_target_or_file(target: str, file: Path) -> Spec:
+    """Returns a minimal ``Spec`` for the URL or address ``target``. If ``target`` is empty, loads the deployment file."""
+    if not target:
+        return load_spec(file)
+    from redkeep.model.deploymentfile.load import load
+    from redkeep.model.targets import parse_target
 
-    ``run(lambda approve, emit: apply(spec, approve=approve, emit=emit), yes=yes)``. Questions and progress go to
-    standard error, with and without ``--json``.
-    """
-    import asyncio
-
-    from redkeep.cli.terminal import Terminal, view
-
-    async def main() -> T:
-        display = view()
-        try:
-            return await use_case(Terminal(display, yes=yes, ready=ready).approve, display.emit)
-        finally:
-            display.stop()
-
-    try:
-        return asyncio.run(main())
-    except BrokenPipeError as error:
-        hint = "run the same command again to finish"
-        raise RedkeepError(f"a connection broke: {error}", next=hint) from error
-
-
-#: redis-cli also reads REDISCLI_AUTH.
-_PASSWORD_VARIABLES = ("REDKEEP_PASSWORD", "REDISCLI_AUTH")
+    parsed = parse_target(target)
+    alerts: dict[str, object] = {}
+    if os.environ.get(ALERTS_VARIABLE):
+        alerts["to"] = [{"env": ALERTS_VARIABLE}]
+    if os.environ.get(_HEARTBEAT_VARIABLE):
+        alerts["heartbeat"] = {"env": _HEARTBEAT_VARIABLE}
+    # A deployment name is a letter, then letters, digits and hyphens, at most 31 characters.
+    slug = re.sub(r"[^a-z0-9]+", "-", (parsed.name or str(parsed.address)).lower()).strip("-")
+    name = slug if slug[:1].isalpha() else f"redis-{slug}"
+    document = {"name": name[:31].rstrip("-"), "mode": "standalone", "hosts": ["local"], "adopted": True}
+    if alerts:
+        document["alerts"] = alerts
+    return load(json.dumps(document), target)
 
 
 def read_password(file: Path | None) -> str:
-    """Reads the password from ``file`` (-: standard input), or from the environment. Never from the command line."""
+    """Reads the password from ``file``, or from the environment if there is no file. The file "-" is standard input.
+
+    No option takes the password itself, because other users can see a command line.
+    """
     if file is None:
         return next((value for name in _PASSWORD_VARIABLES if (value := os.environ.get(name))), "")
     if str(file) == "-":
@@ -109,14 +110,14 @@ def read_password(file: Path | None) -> str:
 
 
 def with_adopted_password(access: Access, spec: Spec, file: Path) -> Access:
-    """If the file says ``adopted: true`` (Redkeep does not manage the servers), adds a missing password to ``access``."""
+    """Adds the servers' password to ``access``, if it has none and the deployment file says ``adopted: true``."""
     if access.password or not spec.adopted:
         return access
     return replace(access, password=_adopted_password(spec, file))
 
 
 def _adopted_password(spec: Spec, file: Path) -> str:
-    """Takes the password from the environment, else from ``.redkeep``, else from a prompt."""
+    """Takes the password from the environment, else from the local state, else from a prompt."""
     from redkeep.usecases.url import stored_password
 
     password = read_password(None) or stored_password(spec, file)

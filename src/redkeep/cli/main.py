@@ -11,9 +11,9 @@ import warnings
 from redkeep.cli.output import CommandLineError, OutputClosed, OutputError, err, show_error
 from redkeep.errors import RedkeepError
 
-#: The shell's exit statuses for SIGINT and SIGPIPE.
+#: The exit statuses that a shell reports for a program that was ended by SIGINT, and by SIGPIPE.
 INTERRUPTED, OUTPUT_CLOSED = 130, 141
-#: Errors for lack of space, files or memory on this machine.
+#: Errors for lack of space, files or memory on the operator's computer.
 _RESOURCE_ERRORS = {errno.ENOSPC, errno.EDQUOT, errno.EROFS, errno.EMFILE, errno.ENFILE, errno.ENOMEM}
 
 
@@ -22,12 +22,12 @@ def main(argv: list[str] | None = None) -> None:
     arguments = sys.argv[1:] if argv is None else argv
     for stream, mode in (("stdout", "w"), ("stderr", "w"), ("stdin", "r")):
         if getattr(sys, stream) is None:  # closed by the calling program (>&-)
-            setattr(sys, stream, open(os.devnull, mode, encoding="utf-8"))  # noqa: PTH123, SIM115  stays open
+            setattr(sys, stream, open(os.devnull, mode, encoding="utf-8"))  # noqa: PTH123, SIM115  must stay open
     if sys.stdout.encoding.lower() != "utf-8" and hasattr(sys.stdout, "reconfigure"):
         sys.stdout.reconfigure(errors="backslashreplace")  # standard error has this setting by default
     if not sys.warnoptions:  # warnings of libraries do not help users; python -W shows them
         warnings.simplefilter("ignore")
-    # Garbage collection takes a twelfth of the startup time, and frees almost nothing.
+    # Collect garbage less often. By default that takes a twelfth of the startup time, and frees almost nothing.
     gc.set_threshold(100_000, 20, 20)
     # Pydantic's search for plugins takes 10 ms.
     os.environ.setdefault("PYDANTIC_DISABLE_PLUGINS", "__all__")
@@ -61,9 +61,9 @@ def _run_command(arguments: list[str]) -> int:
     except (OutputClosed, OutputError):
         raise
     except CommandLineError as error:
-        return _fail(error, as_json, verbose=False)
+        return _report(error, as_json, verbose=False)
     except RedkeepError as error:
-        return _fail(error, as_json, verbose)
+        return _report(error, as_json, verbose)
     except KeyboardInterrupt:
         err("interrupted; run the same command again to finish")
         return INTERRUPTED
@@ -73,11 +73,11 @@ def _run_command(arguments: list[str]) -> int:
             where="redkeep " + (sys.argv[1] if len(sys.argv) > 1 else ""),
             next="this is a bug in Redkeep" + ("" if verbose else "; -v shows the traceback"),
         )
-        return _fail(_local_error(error) or bug, as_json, verbose)
+        return _report(_local_error(error) or bug, as_json, verbose)
 
 
 def _local_error(error: Exception) -> RedkeepError | None:
-    """Explains an error caused by this machine, such as a full or read-only disk. Returns ``None`` for other errors."""
+    """Explains an error of the operator's computer, such as a full disk. Returns ``None`` for other errors."""
     if isinstance(error, RuntimeError) and "home directory" in str(error):  # pathlib's message
         return RedkeepError(
             "this user has no home folder",
@@ -93,7 +93,8 @@ def _local_error(error: Exception) -> RedkeepError | None:
     )
 
 
-def _fail(error: RedkeepError, as_json: bool, verbose: bool) -> int:
+def _report(error: RedkeepError, as_json: bool, verbose: bool) -> int:
+    """Prints the error, and returns its exit status."""
     if verbose:
         import traceback
 

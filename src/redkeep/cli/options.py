@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import inspect
 from collections.abc import Callable
+from functools import partial
 from pathlib import Path
 from typing import Annotated, Any, Literal, TypeVar
 
@@ -15,8 +16,29 @@ from redkeep.cli.inputs import read_password
 T = TypeVar("T")
 
 Mode = Literal["standalone", "sentinel", "cluster"]
-FileOption = Annotated[Path, typer.Option("-f", "--file", help="Deployment file.", show_default=True)]
-JsonOption = Annotated[bool, typer.Option("--json", help="Print one JSON document on standard output.")]
+FileOption = Annotated[Path, typer.Option("-f", "--file", metavar="FILE", help="Deployment file.")]
+#: For commands that must know whether the user gave ``--file``.
+OptionalFileOption = Annotated[
+    Path | None,
+    typer.Option("-f", "--file", metavar="FILE", help=f"Deployment file. Default: {DEFAULT_FILE}."),
+]
+TARGET_HELP = (
+    "Address of a running server: HOST:PORT, redis://HOST:PORT, rediss://HOST:PORT (with TLS), or "
+    "sentinel://HOST:PORT/NAME."
+)
+TargetArgument = Annotated[
+    str,
+    typer.Argument(metavar="[TARGET]", help=f"{TARGET_HELP} Default: the servers of the deployment file."),
+]
+LanguageOption = Annotated[
+    str | None,
+    typer.Option(
+        "--lang",
+        metavar="<en|zh>",
+        help="Language: English or Chinese. Default: the language of your terminal.",
+    ),
+]
+JsonOption = Annotated[bool, typer.Option("--json", help="Print the result as one JSON document.")]
 YesOption = Annotated[
     bool,
     typer.Option(
@@ -25,7 +47,7 @@ YesOption = Annotated[
         "step, and before a change that applications must adapt to.",
     ),
 ]
-ReadyOption = Annotated[
+ApplicationsReadyOption = Annotated[
     bool,
     typer.Option(
         "--applications-ready",
@@ -34,34 +56,51 @@ ReadyOption = Annotated[
     ),
 ]
 ProbeOption = Annotated[
-    bool, typer.Option("--probe", help="Write test keys during the change, and measure the longest pause.")
+    bool,
+    typer.Option("--probe", help="Write test keys during the change, and measure how long writes pause."),
 ]
+
+#: Declares an option that the help lists in a section of its own.
+_login_option = partial(
+    typer.Option, rich_help_panel="Options for logging in to servers that Redkeep does not manage"
+)
 
 
 def _access_from_options(
-    user: str = typer.Option(
-        "", "--user", help="Redis user to log in as. Default: the user named 'default'."
+    user: str = _login_option(
+        "", "--user", metavar="NAME", help="Redis user to log in as. Default: the user named 'default'."
     ),
-    password_file: Path | None = typer.Option(
+    password_file: Path | None = _login_option(
         None,
         "--password-file",
-        help="Read the password from the first line of this file. Use - for a prompt.",
+        metavar="FILE",
+        help="Read the password from the first line of this file. Give '-' to type it. Default: the environment "
+        "variable REDKEEP_PASSWORD or REDISCLI_AUTH.",
     ),
-    ca: Path | None = typer.Option(
-        None, "--ca", help="Certificate file of the CA that signed the servers' certificates."
+    ca: Path | None = _login_option(
+        None,
+        "--ca",
+        metavar="FILE",
+        help="Certificate of the authority (CA) that signed the servers' TLS certificates.",
     ),
-    cert: Path | None = typer.Option(
-        None, "--cert", help="Client certificate, if the servers require one (tls-auth-clients yes)."
+    cert: Path | None = _login_option(
+        None,
+        "--cert",
+        metavar="FILE",
+        help="Client certificate, if the servers require one (tls-auth-clients yes).",
     ),
-    key: Path | None = typer.Option(
-        None, "--key", help="Private key of the client certificate, if it is in another file."
+    key: Path | None = _login_option(
+        None,
+        "--key",
+        metavar="FILE",
+        help="Private key of the client certificate. Default: the key in the file of --cert.",
     ),
-    trust_discovered: bool = typer.Option(
+    trust_discovered: bool = _login_option(
         False,
         "--trust-discovered",
         help="Also send the password to nodes that you did not list, but that other nodes report.",
     ),
-    allow_clear_text: bool = typer.Option(
+    allow_clear_text: bool = _login_option(
         False, "--allow-clear-text", help="Allow sending the password unencrypted to public addresses."
     ),
 ) -> Any:
@@ -71,14 +110,15 @@ def _access_from_options(
     return Access(user, password, ca, trust_discovered, allow_clear_text, cert=cert, key=key)
 
 
-#: Placeholder default for the ``access`` parameter, which ``with_access`` fills in.
+#: Placeholder default for the ``access`` parameter, which ``with_login_options`` fills in.
 FROM_OPTIONS: Any = None
 
 
-def with_access(*left_out: str) -> Callable[[Callable[..., T]], Callable[..., T]]:
-    """Replaces a command's ``access`` parameter with credential options, for servers that Redkeep did not create.
+def with_login_options(*left_out: str) -> Callable[[Callable[..., T]], Callable[..., T]]:
+    """Returns a decorator that gives a command the login options above, except those named in ``left_out``.
 
-    Typer reads the options from a function's signature, so this builds a new one. ``left_out``: options to omit.
+    The command receives their values as one ``Access``, in its parameter ``access``. Typer reads the options from a
+    function's signature, so the decorator builds a new signature.
     """
     options = inspect.signature(_access_from_options, eval_str=True).parameters
 
@@ -89,9 +129,11 @@ def with_access(*left_out: str) -> Callable[[Callable[..., T]], Callable[..., T]
 
         shown = [param for name, param in options.items() if name not in left_out]
         signature = inspect.signature(command, locals={"Access": Any}, eval_str=True)
-        parts = [shown if param.name == "access" else [param] for param in signature.parameters.values()]
+        parameters = []
+        for param in signature.parameters.values():
+            parameters += shown if param.name == "access" else [param]
         run.__doc__ = command.__doc__
-        run.__signature__ = signature.replace(parameters=[param for part in parts for param in part])  # type: ignore[attr-defined]
+        run.__signature__ = signature.replace(parameters=parameters)  # type: ignore[attr-defined]
         run.__annotations__ = {}
         return run
 
@@ -104,22 +146,24 @@ SourceArgument = Annotated[
     typer.Argument(
         metavar="SOURCE",
         readable=False,  # an unreadable path gets our own error message, with the next step
-        help="The old disk attached to another host (root@HOST:/dev/vdb), a folder where the disk is mounted, or a "
-        "folder from redkeep rescue extract.",
+        help="The old disk. Give its device on the host that it is attached to (root@HOST:/dev/vdb), the folder where "
+        "it is mounted, or a folder that 'redkeep rescue extract' wrote.",
     ),
 ]
 PartitionOption = Annotated[
     str,
     typer.Option(
         "--partition",
-        help="Partition or LVM volume with the root file system, such as 2 or group/volume. Default: detect it.",
+        metavar="NAME",
+        help="Partition or LVM volume that has the root file system, such as 2 or group/volume. Default: Redkeep "
+        "searches for it.",
     ),
 ]
 MountOption = Annotated[
     bool,
     typer.Option(
         "--mount",
-        help="Allow mounting a disk or image on this computer. Needs root. Use it only on a temporary "
+        help="Allow mounting a disk or image on this computer. This needs root. Use this option only on a temporary "
         "computer that you delete afterwards.",
     ),
 ]

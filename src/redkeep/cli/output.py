@@ -48,7 +48,7 @@ def out_json(document: Any) -> None:
 
 
 def show(result: T, json: bool, text: Callable[[T], str]) -> None:
-    """Prints a result as text or as JSON. For JSON, it must be a dict or have ``as_json()``."""
+    """Prints a result as text or as JSON. For JSON, the result must be a dict or have ``as_json()``."""
     if json:
         out_json(result if isinstance(result, dict) else result.as_json())  # type: ignore[attr-defined]
     else:
@@ -65,6 +65,7 @@ def err(text: str) -> None:
 
 
 def show_error(error: RedkeepError, *, as_json: bool) -> None:
+    """Prints what happened, where, and what to do next. Programs get exactly one line for each, or JSON."""
     if as_json:
         out_json({"error": {"what": error.what, "where": error.where, "next": error.next}})
     elif sys.stderr.isatty():  # wrapped parts can take several lines, so they need labels
@@ -79,9 +80,9 @@ def clean(text: str) -> str:
     return "".join(c if c.isprintable() else f"\\x{ord(c):02x}" for c in text)
 
 
-#: Default terminal width.
+#: Text is wrapped at this number of columns, the default width of a terminal.
 WIDTH = 80
-#: A command at the end of a text, which people copy.
+#: Matches a shell command that follows a colon at the end of a text.
 _COMMAND = re.compile(r"(?<=: )(?:redkeep|sudo|sysctl|systemctl|ssh|apt-get|redis-cli|valkey-cli) [^;]*$")
 
 
@@ -119,17 +120,17 @@ def bullets(lines: Iterable[str]) -> str:
 
 
 def table(rows: Sequence[Sequence[str]], *, indent: str = "") -> str:
-    """Columns, separated by two spaces. The last column is wrapped at 80 columns."""
+    """Aligns the cells in columns. The last cell of a row is wrapped, if it has at least a quarter of the line."""
     widths = [max(len(row[i]) for row in rows) for i in range(len(rows[0]) - 1)]
     lines = []
     for *cells, last in rows:
         start = indent + "".join(f"{c.ljust(w)}  " for c, w in zip(cells, widths, strict=True))
-        fits = last and len(start) < WIDTH * 3 // 4
-        lines.append(wrapped(last, start, " " * len(start)) if fits else start + last)
+        can_wrap = last and len(start) < WIDTH * 3 // 4
+        lines.append(wrapped(last, start, " " * len(start)) if can_wrap else start + last)
     return "\n".join(map(str.rstrip, lines))
 
 
 def bars(counts: Sequence[int]) -> str:
-    """Draws the counts as a one-line bar chart."""
+    """Draws the counts as a one-line bar chart. Only a count of 0 has no bar."""
     highest = max(counts, default=0)
     return "".join(" ▁▂▃▄▅▆▇█"[max(1, round(count / highest * 8)) if count else 0] for count in counts)

@@ -1,4 +1,7 @@
-"""Progress display and confirmation prompts."""
+"""Shows the progress of a command, and asks the user for confirmations.
+
+Commands report progress as events (``model/events.py``). A stage is a group of steps of a plan (``model/plan.py``).
+"""
 
 from __future__ import annotations
 
@@ -30,14 +33,15 @@ def event_line(event: Event, *, verbose: bool) -> str | None:
     if isinstance(event, StageStarted):
         names = listed((step.node or step.host for step in event.steps), _MAX_NAMES)
         # The switchover before a primary's restart belongs to the restart stage. Give it its own title.
-        name = "switchover" if {s.action for s in event.steps} == {"switchover"} else event.name
-        return wrapped(": ".join(filter(None, (STAGES.get(name, name), names))), "", "  ")
+        stage = "switchover" if {s.action for s in event.steps} == {"switchover"} else event.name
+        title = STAGES.get(stage, stage)
+        return wrapped(": ".join(filter(None, (title, names))), "", "  ")
     if isinstance(event, Progress):
-        return _progress(event) if event.done >= event.total else None
+        return _progress_text(event) if event.done >= event.total else None
     return wrapped_lines(event.text) if isinstance(event, Note) else None
 
 
-def _progress(event: Progress) -> str:
+def _progress_text(event: Progress) -> str:
     return f"{clean(event.what)}  {event.done:.10g}/{event.total:.10g} {event.unit}".rstrip()
 
 
@@ -84,7 +88,7 @@ class LiveView(PlainView):
         elif isinstance(event, StepDone):
             self._running.pop(event.step.id, None)
         elif isinstance(event, Progress):
-            self._progress = "" if event.done >= event.total else _progress(event)
+            self._progress = "" if event.done >= event.total else _progress_text(event)
         self._refresh()
 
     def write(self, line: str) -> None:
@@ -109,30 +113,30 @@ class LiveView(PlainView):
             self._status.update(Text(text))
 
 
-def view() -> PlainView:
+def progress_view() -> PlainView:
     """Returns the live view if standard error is a terminal, otherwise the plain one."""
     verbose = not {"-v", "--verbose"}.isdisjoint(sys.argv)
     return LiveView(verbose=verbose) if sys.stderr.isatty() else PlainView(verbose=verbose)
 
 
-class Terminal:
+class Confirmations:
     """Asks the user for confirmation, unless ``--yes`` is enough. Refuses if it must ask but there is no terminal.
 
-    With ``ready`` (``--applications-ready``), ``--yes`` also accepts changes that applications must adapt to.
+    With ``--applications-ready``, ``--yes`` also accepts changes that applications must adapt to.
     """
 
-    def __init__(self, view: PlainView, *, yes: bool = False, ready: bool = False) -> None:
+    def __init__(self, view: PlainView, *, yes: bool, applications_ready: bool) -> None:
         self._view = view
         self._yes = yes
-        self._kinds_accepted_by_yes = {"ordinary", "applications"} if ready else {"ordinary"}
+        self._kinds_accepted_by_yes = {"ordinary", "applications"} if applications_ready else {"ordinary"}
         self._prompt_lock = asyncio.Lock()
 
     async def approve(self, approval: Approval) -> bool:
-        ordinary = approval.kind in self._kinds_accepted_by_yes
-        if self._yes and ordinary:
+        yes_is_enough = approval.kind in self._kinds_accepted_by_yes
+        if self._yes and yes_is_enough:
             return True
         if not (sys.stdin.isatty() and sys.stderr.isatty()):
-            raise _no_terminal(approval, ordinary=ordinary)
+            raise _no_terminal_error(approval, yes_is_enough=yes_is_enough)
         async with self._prompt_lock:  # hosts are worked on in parallel; questions come one after the other
             self._view.stop()
             if approval.detail:
@@ -144,12 +148,13 @@ class Terminal:
             return (await _read_line()).strip().lower() in ("y", "yes")
 
 
-def _no_terminal(approval: Approval, *, ordinary: bool) -> RefusedError:
+def _no_terminal_error(approval: Approval, *, yes_is_enough: bool) -> RefusedError:
     """Builds the error for a question that cannot be asked.
 
-    For a risk, ``approval.detail`` already has the three lines of an error: what, where, and the next step.
+    If the question is about a risk, ``approval.detail`` already has the three lines of an error: what happened,
+    where, and the next step.
     """
-    if approval.applications and not ordinary:
+    if approval.applications and not yes_is_enough:
         return RefusedError(
             "applications must be changed for this, and --yes does not approve that",
             where=clean("; ".join(approval.applications)),
@@ -157,7 +162,7 @@ def _no_terminal(approval: Approval, *, ordinary: bool) -> RefusedError:
         )
     lines = [line.strip() for line in approval.detail.splitlines()]
     what, where = approval.text, "; ".join(lines)
-    if ordinary:
+    if yes_is_enough:
         hint = "run it with --yes, or at a terminal"
     elif len(lines) == 3:
         what, where, hint = lines
@@ -171,7 +176,7 @@ def _no_terminal(approval: Approval, *, ordinary: bool) -> RefusedError:
 
 
 async def _read_line() -> str:
-    """Reads a line from standard input. Unlike a blocking read in a thread, Ctrl-C interrupts it at once."""
+    """Reads a line from standard input. Ctrl-C interrupts this at once, but would not interrupt a thread."""
     loop = asyncio.get_running_loop()
     answer: asyncio.Future[str] = loop.create_future()
 

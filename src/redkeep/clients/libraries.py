@@ -29,7 +29,7 @@ _GETENV = {
 
 @dataclass(frozen=True)
 class Library:
-    """One client library, or one generation of it. ``libraries.toml`` explains the fields."""
+    """One client library, or one major version of it. ``libraries.toml`` explains the fields."""
 
     name: str
     title: str
@@ -49,7 +49,7 @@ LIBRARIES: Final = tuple(Library(name, **values) for name, values in tomllib.loa
 
 
 def find(name: str) -> Library:
-    """Returns the library with this name or alias. Raises a ``UsageError`` that lists the known names."""
+    """Returns the library with this name or alias. If there is none, raises ``UsageError``."""
     normalized = name.strip().lower().replace("_", "-")
     for library in LIBRARIES:
         if normalized in (library.name, *library.aliases):

@@ -1,7 +1,7 @@
 """Generates the settings files with which a client library connects to a deployment.
 
-The files are in ``templates/``, and ``ClientFacts`` has their values. ``tests/clients`` runs them with the real
-libraries (see ``tested_with`` in ``libraries.toml``).
+The files are in ``templates/``, and ``ConnectionDetails`` has their values. ``tests/clients`` runs the files with the
+real libraries (see ``tested_with`` in ``libraries.toml``).
 """
 
 from __future__ import annotations
@@ -20,20 +20,20 @@ from redkeep.model.topology import Address
 from redkeep.model.values import Value
 
 
-class ClientFacts(Value):
-    """The properties of a deployment that the templates need.
+class ConnectionDetails(Value):
+    """The properties of a deployment that the templates need."""
 
-    ``ca`` is the CA file, empty without TLS. ``password`` is ``None`` unless the user asked to see it. ``login``:
-    whether a password is required. ``timeouts``: the result of ``client_timeouts``.
-    """
-
+    #: the name of the deployment
     deployment: str
     mode: str
     servers: tuple[Address, ...]
     sentinels: tuple[Address, ...]
+    #: the path of the CA file; empty without TLS
     ca: str
-    login: bool
+    needs_password: bool
+    #: ``None`` unless the user gave ``--reveal``
     password: str | None = field(repr=False)
+    #: the result of ``client_timeouts`` in ``timeouts.py``
     timeouts: Mapping[str, float]
 
 
@@ -44,16 +44,16 @@ class SettingsFile(Value):
     text: str = field(repr=False)
 
 
-def settings(library: Library, facts: ClientFacts) -> tuple[SettingsFile, ...]:
+def settings(library: Library, details: ConnectionDetails) -> tuple[SettingsFile, ...]:
     """Returns the files with which this library connects to the deployment and follows its failovers.
 
     Raises ``UsageError`` if the library does not support the deployment's mode.
     """
-    if facts.mode in library.unsupported_modes:
+    if details.mode in library.unsupported_modes:
         what = f"{library.title.partition(' (')[0]} cannot use a Cluster"
         hint = "create a separate deployment with mode: sentinel for this application"
         raise UsageError(what, where=f"redkeep client {library.name}", next=hint)
-    values = _values(library, facts)
+    values = _values(library, details)
     return tuple(SettingsFile(name, render(_template(file), values)) for name, file in library.files.items())
 
 
@@ -70,48 +70,49 @@ def quoted(password: str, library: Library) -> str:
     return json.dumps(password, ensure_ascii=False)
 
 
-def _values(library: Library, facts: ClientFacts) -> dict[str, Any]:
-    """Returns the template variables: flags for ``if``, lists for ``each``, and text."""
+def _values(library: Library, details: ConnectionDetails) -> dict[str, Any]:
+    """Returns the variables of the templates. ``template.py`` explains how the templates use them."""
     password = library.password_expression
-    if facts.password is not None:
-        if "${" in facts.password and library.language == "spring":
+    if details.password is not None:
+        if "${" in details.password and library.language == "spring":
             raise UsageError(
                 "Spring would read ${ in this password as a placeholder",
                 where="redkeep client --reveal",
                 next=f"leave out --reveal, and set the environment variable {PASSWORD_VARIABLE}",
             )
-        password = quoted(facts.password, library)
+        password = quoted(details.password, library)
     untested = "NOT TESTED: it cannot run where Redkeep is tested."
-    password_in_variable = facts.login and facts.password is None
+    password_in_variable = details.needs_password and details.password is None
     return {
-        "deployment": facts.deployment,
+        "deployment": details.deployment,
         "library": library.name,
         "tested": f"Tested with {library.tested_with}." if library.tested_with else untested,
         "comment": {"python": "#", "ruby": "#", "spring": "#", "rust": "//!"}.get(library.language, "//"),
         "package": "com.example.demo",
-        "rustls": ",tls-rustls" if facts.ca else "",
-        "scheme": "rediss" if facts.ca else "redis",
-        "mode": facts.mode,
-        "cluster": facts.mode == "cluster",
-        "sentinel": facts.mode == "sentinel",
-        "standalone": facts.mode == "standalone",
-        "tls": bool(facts.ca),
-        "login": facts.login,
+        "rustls": ",tls-rustls" if details.ca else "",
+        "scheme": "rediss" if details.ca else "redis",
+        "mode": details.mode,
+        "cluster": details.mode == "cluster",
+        "sentinel": details.mode == "sentinel",
+        "standalone": details.mode == "standalone",
+        "tls": bool(details.ca),
+        "login": details.needs_password,
         "password_in_variable": password_in_variable,
-        "password_argument": "password, " if facts.login else "",
-        "password_parameter": "String password, " if facts.login else "",
+        "password_argument": "password, " if details.needs_password else "",
+        "password_parameter": "String password, " if details.needs_password else "",
         "password": password,
         "variable": PASSWORD_VARIABLE,
-        "ca": json.dumps(facts.ca, ensure_ascii=False),
-        "ca_url": json.dumps(f"file:{facts.ca}", ensure_ascii=False),
-        "servers": [_address(a) for a in facts.servers],
-        "sentinels": [_address(a) for a in facts.sentinels],
-        **{f"first_{name}": value for name, value in _address(facts.servers[0]).items()},
-        **facts.timeouts,
+        "ca": json.dumps(details.ca, ensure_ascii=False),
+        "ca_url": json.dumps(f"file:{details.ca}", ensure_ascii=False),
+        "servers": [_address(a) for a in details.servers],
+        "sentinels": [_address(a) for a in details.sentinels],
+        **{f"first_{name}": value for name, value in _address(details.servers[0]).items()},
+        **details.timeouts,
     }
 
 
 def _address(address: Address) -> dict[str, Any]:
+    """Returns the template variables of one address. ``host`` and ``address`` are in quotes, and ``plain`` is not."""
     return {
         "host": json.dumps(address.host),
         "port": address.port,

@@ -1,9 +1,11 @@
 """A minimal template engine: ``{{name}}`` is replaced, and lines that begin with ``%%`` are directives.
 
-%% if tls            until %% else or %% end; also ``if not tls`` and ``if tls or login``
-%% each sentinels    repeats for each item, whose keys become variables ({{line}} if it is not a mapping);
-                     {{,}} is a comma, except for the last item
-%% end
+%% if tls            Keeps the following lines if ``tls`` is true. You can also write ``if not tls`` and
+                     ``if tls or login``.
+%% else              Keeps the following lines if the condition is false.
+%% each sentinels    Repeats the following lines for each item of a list. If the item is a mapping, its keys become
+                     variables. Otherwise the item is ``{{line}}``. ``{{,}}`` is a comma, except for the last item.
+%% end               Ends the block of an ``if`` or ``each``.
 """
 
 from __future__ import annotations
@@ -12,7 +14,7 @@ import re
 from collections.abc import Iterable, Iterator, Mapping
 from typing import Any
 
-_NAME = re.compile(r"\{\{([a-z_]+|,)\}\}")
+_PLACEHOLDER = re.compile(r"\{\{([a-z_]+|,)\}\}")
 
 
 def render(text: str, values: Mapping[str, Any]) -> str:
@@ -24,20 +26,20 @@ def _render_lines(text: Iterable[str], values: Mapping[str, Any]) -> Iterator[st
     lines = iter(text)
     for line in lines:
         if not line.startswith("%%"):
-            yield _NAME.sub(lambda match: str(values[match[1]]), line)
+            yield _PLACEHOLDER.sub(lambda match: str(values[match[1]]), line)
             continue
-        word, *condition = line.split()[1:]
-        if word == "if":
+        directive, *arguments = line.split()[1:]
+        if directive == "if":
             if_lines, end = _read_block(lines, "else", "end")
             else_lines, _ = _read_block(lines, "end") if end == "else" else ([], "")
-            if condition[0] == "not":
-                holds = not values[condition[1]]
+            if arguments[0] == "not":
+                holds = not values[arguments[1]]
             else:
-                holds = any(values[name] for name in condition if name != "or")
+                holds = any(values[name] for name in arguments if name != "or")
             yield from _render_lines(if_lines if holds else else_lines, values)
-        elif word == "each":
+        elif directive == "each":
             body, _ = _read_block(lines, "end")
-            items = values[condition[0]]
+            items = values[arguments[0]]
             for number, item in enumerate(items, start=1):
                 variables = item if isinstance(item, Mapping) else {"line": item}
                 comma = {",": "" if number == len(items) else ","}
@@ -51,9 +53,9 @@ def _read_block(lines: Iterator[str], *ends: str) -> tuple[list[str], str]:
     block: list[str] = []
     depth = 0
     for line in lines:
-        word = line.split()[1] if line.startswith("%%") else ""
-        if depth == 0 and word in ends:
-            return block, word
-        depth += {"if": 1, "each": 1, "end": -1}.get(word, 0)
+        directive = line.split()[1] if line.startswith("%%") else ""
+        if depth == 0 and directive in ends:
+            return block, directive
+        depth += {"if": 1, "each": 1, "end": -1}.get(directive, 0)
         block.append(line)
     raise ValueError(f"no {' or '.join(ends)} in a template")

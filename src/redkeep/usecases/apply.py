@@ -1,4 +1,8 @@
-"""Makes the deployment match its file. Running it again finishes interrupted work, and otherwise changes nothing."""
+"""``redkeep apply``: makes the servers match the deployment file.
+
+A second run finishes interrupted work, and otherwise changes nothing. The steps of a plan are grouped into stages
+(``model/plan.py``), and ``run/converge.py`` runs one stage after the other.
+"""
 
 from __future__ import annotations
 
@@ -53,21 +57,22 @@ from redkeep.usecases.status import problems_of
 from redkeep.usecases.url import Endpoint, application_lines, endpoints
 
 #: Seconds to wait after the last step for elections, initial syncs and Sentinel discovery.
-READY_LIMIT = 90.0
+_READY_SECONDS = 90.0
 #: Seconds between observations during that wait.
-_OBSERVE_INTERVAL = 5.0
+_OBSERVE_INTERVAL_SECONDS = 5.0
 #: Maximum number of extra rounds for steps that become necessary during that wait. If more rounds are needed,
 #: something else is undoing the steps.
 _MAX_EXTRA_ROUNDS = 3
 
-#: Stages after which hosts must be observed again; the others change only servers. "" is before the first stage.
+#: Stages after which the hosts must be observed again. The other stages change only servers. The empty name stands for
+#: the observation before the first stage.
 _HOST_STAGES = frozenset(
     {"engine", "host", "files", "start", "monitor", "restart", "remove", "clean", "tidy", ""}
 )
 _ROTATION_PAUSED = "old and new passwords and certificates both work; run the command again to continue"
 
 ShowPlan = Callable[[PlanReport], None]
-#: Hook that runs once the hosts match the deployment file. Backup uses it to install its timers.
+#: Hook that runs once the hosts match the deployment file. ``backup/`` uses it to install its timers.
 AfterHook = Callable[[Deployment, State, Emit], Awaitable[None]]
 
 
@@ -104,8 +109,10 @@ async def apply(
 ) -> ApplyResult:
     """Plans the changes, asks for confirmation, and runs them.
 
-    ``remove``: the hosts given to ``--remove``. ``lost``: permanently lost hosts. For ``sessions``, ``base``
-    and ``adopt``, see ``open_deployment``. Raises ``RefusedError``, ``LockedError``, ``HostUnreachable``, or a step's error.
+    ``remove`` and ``lost`` are the hosts that the user gave to ``--remove`` and ``--lost``. For ``sessions``, ``base``
+    and ``adopt``, see ``open_deployment``.
+
+    Raises ``RefusedError``, ``LockedError``, ``HostUnreachable``, or the error of a step.
     """
     started = sessions.begun if sessions else time.monotonic()
     async with (
@@ -123,22 +130,22 @@ async def apply(
         deployment.require_all_hosts(state)
         check_applicable(deployment, state)
         plan = whole_plan(state.desired, state.observed)
-        with_old_servers = await removed.with_old_servers(state)  # removed hosts that are reachable again
+        # A host that was unreachable when it was removed still has its servers. Stop them if it answers now.
+        with_old_servers = await removed.with_old_servers(state)
         not_cleaned_up = removed.names - (await removed.reachable()).keys()
         shown_plan = None
         if with_old_servers or deployment.returned_hosts:
             shown_plan = plan
             show(plan_report(deployment, state, tuple(with_old_servers)))
             _check_removals(deployment, state)
-            not_cleaned_up = not_cleaned_up | await _stop_old_servers(
-                deployment, state, with_old_servers, approve, emit
-            )
+            not_stopped = await _stop_old_servers(deployment, state, with_old_servers, approve, emit)
+            not_cleaned_up = not_cleaned_up | not_stopped
             state = await deployment.observe()
             plan = whole_plan(state.desired, state.observed)
         if not plan and not deployment.rotating:
             state, plan, checks = await _wait_until_ready(deployment, state)
             if not plan:
-                # a command was interrupted after its last step
+                # Nothing is left to do. Delete the request of a command that was interrupted after its last step.
                 for request in deployment.unfinished.requests.keys() & {"apply", "restart"}:
                     async with deployment.locked("apply"):
                         await deployment.unfinished.put(request, None)
@@ -193,8 +200,10 @@ async def run_plan(
 ) -> tuple[list[StepResult], State, list[Check]]:
     """Takes the lock, runs the plan, and continues any rotation of passwords or the CA.
 
-    A rotation moves to its next phase only when all checks pass. ``restarts`` (node -> run ID) are requested
-    restarts, which are stored on the hosts until they are done.
+    A rotation moves to its next phase only when all checks pass. ``restarts`` maps each node that the user wants
+    to restart to its current run ID. It is stored on the hosts until the restarts are done.
+
+    Returns the finished steps, the last observed state, and the results of the last checks.
     """
     deployment.save_secrets()
     done: list[StepResult] = []
@@ -239,13 +248,13 @@ def _result(
 
 
 async def _wait_until_ready(deployment: Deployment, state: State) -> tuple[State, Plan, list[Check]]:
-    """Waits up to ``READY_LIMIT`` seconds for all checks to pass.
+    """Waits up to ``_READY_SECONDS`` seconds for all checks to pass.
 
     The returned plan is empty unless new steps became necessary: detecting a removed Sentinel, for example, takes time.
     """
-    deadline = time.monotonic() + READY_LIMIT
+    deadline = time.monotonic() + _READY_SECONDS
     while True:
-        checks = await verify(deployment, state, seconds=_OBSERVE_INTERVAL)
+        checks = await verify(deployment, state, seconds=_OBSERVE_INTERVAL_SECONDS)
         if all(c.ok for c in checks) or time.monotonic() > deadline:
             return state, Plan(), checks
         state = await deployment.observe()
@@ -261,12 +270,14 @@ async def _converge(
 ) -> State:
     """Runs the converge loop, appends finished steps to ``done``, and returns the last observation.
 
-    The caller holds the lock. Observes again first, because another operator may have held the lock before.
+    The caller holds the lock. The loop begins with a new observation, because another operator may have changed
+    something before the caller got the lock.
     """
     state: State
     move_state = MoveState(folder=deployment.local_state.folder)
 
     async def observe(after: str) -> Round[Context]:
+        """Observes and plans again. ``after`` is the stage that has just ended, and is empty the first time."""
         nonlocal state
         # Outside a Cluster, the plan compares the new roles with those in the files on the hosts.
         roles_changed = after == "replicate" and deployment.spec.mode != "cluster"
@@ -276,13 +287,13 @@ async def _converge(
         deployment.require_all_hosts(state)
         if not after:  # another command may have started while we waited for confirmation
             require_majority(deployment, state)
-            if move := final_switchover(state.desired, state.observed):
-                await deployment.unfinished.put_switchover([move])
+            if change := final_switchover(state.desired, state.observed):  # the last step of a takeover
+                await deployment.unfinished.put_switchover([change])
         if after == "engine":
             # a package's version is known only after its installation
             check_upgrade(state.desired, state.observed)
-        serving = {n.host for n in state.desired.servers}
-        engines = {host: i.engine for host, i in state.installed.items() if host in serving}
+        server_hosts = {n.host for n in state.desired.servers}
+        engines = {host: program.engine for host, program in state.installed.items() if host in server_hosts}
         if after in ("", "engine") and (risk := one_way_failover_risk(engines)):
             await confirm_risk(approve, risk, deployment.spec)
         passwords = {"sentinel": deployment.secrets.sentinel}
@@ -291,7 +302,7 @@ async def _converge(
         )
         plan = whole_plan(state.desired, state.observed)
         if command == "apply" and any(step.stage == "restart" for step in plan):
-            # lets redkeep watch notice an interrupted upgrade
+            # with this mark on the hosts, ``redkeep watch`` can notice an interrupted upgrade
             await deployment.unfinished.put("apply", True)
         return Round(plan, context)
 
@@ -303,7 +314,7 @@ async def _converge(
 def _check_removals(deployment: Deployment, state: State) -> None:
     """Prevents an outdated copy of the deployment file from removing servers that were added later.
 
-    Raises ``RefusedError`` for the removal of a server that this computer has never seen, unless the user
+    Raises ``RefusedError`` for the removal of a server that the local state does not list, unless the user
     gave its host to ``--remove`` or ``--lost``.
     """
     known_nodes = members.read(deployment.local_state).nodes
@@ -352,13 +363,16 @@ async def _stop_old_servers(
     error, because a removed host with a broken disk must not block other changes.
     """
     failed = set()
-    hosts = {name: (deployment.fleet.hosts[name], facts) for name, facts in deployment.returned_hosts.items()}
-    targets = {**hosts, **with_old_servers}
+    returned = {
+        name: (deployment.fleet.hosts[name], facts) for name, facts in deployment.returned_hosts.items()
+    }
+    targets = {**returned, **with_old_servers}
     names = ", ".join(targets)
     approval = Approval("ordinary", f"stop the old servers of {names}? Their data is kept")
     await confirm(approve, approval, where=names, next="to see the plan again: redkeep plan")
     async with deployment.locked("apply"):
-        # forget the nodes before stopping them, so that the next run still finds them after an interruption
+        # Remove the old servers from the Cluster before stopping them. Then the next run still finds them after an
+        # interruption.
         context = Context(deployment.fleet, state.desired, state.observed, approve, emit)
         addresses = {a for name in with_old_servers for a in state.identity.retired.get(name, ())}
         for step in forget_rejoined(state.desired, state.observed, addresses):
@@ -374,10 +388,11 @@ async def _stop_old_servers(
                 emit(Note(f"warning  {name}: its old servers could not be removed: {error.what}"))
                 continue
             deployment.cleaned_hosts.add(name)
-            folders = ", ".join(dict.fromkeys([move_to, *(line for line in output if line[0] == "/")]))
+            other_folders = [line for line in output if line.startswith("/")]
+            folders = ", ".join(dict.fromkeys([move_to, *other_folders]))
             emit(Note(f"{name}: its old servers are stopped; their data is in {folders}"))
             for line in output:
-                if line[0] != "/":
+                if line not in other_folders:
                     emit(Note(f"warning  {name}: {line}"))
     return failed
 
@@ -412,7 +427,7 @@ async def _confirm_plan(
 
 
 async def confirm_risk(approve: Approve, risk: RefusedError, spec: Spec, kind: ApprovalKind = "risk") -> None:
-    """Raises ``risk`` if it is not accepted."""
+    """Raises ``risk``, unless the deployment file says ``accept_risk: true`` or the user accepts the risk."""
     hint = "write accept_risk: true into the deployment file to accept this risk"
     if not spec.accept_risk and not await approve(Approval(kind, "continue anyway?", str(risk), hint)):
         risk.next = risk.next or hint

@@ -1,4 +1,4 @@
-"""Runs redis-cli or valkey-cli on this computer, tunnelled to a server through its host."""
+"""Runs redis-cli or valkey-cli on the operator's computer, and connects it to a server through SSH."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ _CONNECT_TIMEOUT = 10.0
 async def cli(
     spec: Spec, file: Path, words: Sequence[str], *, approve: Approve, emit: Emit, user: str = "admin"
 ) -> int:
-    """Returns the client's exit status. ``words``: an optional node or host, then an optional command."""
+    """Runs the client and returns its exit status. ``words`` are an optional node or host, then an optional command."""
     program = (
         shutil.which(f"{spec.engine.flavor}-cli") or shutil.which("valkey-cli") or shutil.which("redis-cli")
     )
@@ -43,7 +43,7 @@ async def cli(
             raise RefusedError(what, where=error.what, next=hint) from None
     async with open_deployment(spec, file, save_state=False, approve=approve) as deployment:
         deployment.require_created()
-        deployment.local_state.ensure()  # the client reads the CA file
+        deployment.local_state.ensure()  # writes the CA file, which the client reads
         state = await deployment.observe()
         node, command = await _pick_node(state, words, deployment.fleet)
         password = deployment.secrets.app if user == "app" else deployment.secrets.admin
@@ -62,9 +62,9 @@ async def cli(
 
 
 async def _pick_node(state: State, words: Sequence[str], fleet: Fleet) -> tuple[DesiredNode, Sequence[str]]:
-    """Returns (node, command).
+    """Returns the node to connect to, and the words of the command.
 
-    Picks the node or host in the first word, else the primary that owns the command's key, else any primary.
+    If the first word is not a node or host, picks the primary that owns the command's key, or else any primary.
     """
     nodes = state.desired.all_nodes
     for node in nodes:

@@ -6,7 +6,7 @@ from pathlib import Path
 from typing import Any
 
 from redkeep.clients.libraries import LIBRARIES, PASSWORD_VARIABLE, Library
-from redkeep.clients.settings import ClientFacts, SettingsFile, settings
+from redkeep.clients.settings import ConnectionDetails, SettingsFile, settings
 from redkeep.clients.timeouts import client_timeouts
 from redkeep.errors import RefusedError
 from redkeep.model.deploymentfile.spec import Spec
@@ -34,7 +34,7 @@ class ClientSettings(Value):
 
 
 def libraries() -> list[dict[str, str]]:
-    """Returns the supported libraries, for display."""
+    """Returns the supported libraries, as ``redkeep client`` lists them."""
     return [
         {
             "name": lib.name,
@@ -50,7 +50,7 @@ def libraries() -> list[dict[str, str]]:
 async def client(
     spec: Spec, file: Path, library: Library, *, approve: Approve, reveal: bool = False
 ) -> ClientSettings:
-    """Returns the settings for the running deployment. Raises ``UsageError`` before the first apply."""
+    """Returns the settings for the running deployment. Raises ``UsageError`` before the first ``apply``."""
     if spec.mode == "sentinel" and (spec.auth, spec.sentinel_auth) == ("password", "none"):
         raise RefusedError(
             "these settings send the password to the Sentinels too, but yours have no password (sentinel_auth: none)",
@@ -58,14 +58,14 @@ async def client(
             next="once all applications send the password, set sentinel_auth: password, then run redkeep apply",
         )
     urls = await url(spec, file, approve=approve, reveal=reveal)
-    facts = ClientFacts(
+    details = ConnectionDetails(
         deployment=spec.name,
         mode=spec.mode,
         servers=urls.servers,
         sentinels=urls.sentinels,
         ca=urls.ca,
-        login=urls.password is not None,
+        needs_password=urls.password is not None,
         password=urls.password if reveal else None,
         timeouts=client_timeouts(spec.timing),
     )
-    return ClientSettings(library, spec.mode, settings(library, facts))
+    return ClientSettings(library, spec.mode, settings(library, details))

@@ -1,4 +1,4 @@
-"""Removes a deployment's services, units and firewall. By default the data is moved aside, not deleted.
+"""Stops a deployment's nodes, and removes their systemd units and firewall rules. By default the data is kept.
 
 Every step is idempotent, so running the command again finishes an interrupted run.
 """
@@ -77,6 +77,10 @@ async def destroy(
 
 
 def _deployed_hosts(deployment: Deployment, state: State) -> list[str]:
+    """Returns the hosts that have the deployment's identity file, or run one of its services.
+
+    Raises ``RefusedError`` if an identity file belongs to a different deployment than the local state does.
+    """
     by_host = identities(state.observed.hosts)
     contents = deployment.local_state.load_secrets()
     for host, identity in by_host.items():
@@ -94,7 +98,7 @@ def _deployed_hosts(deployment: Deployment, state: State) -> list[str]:
 
 
 async def _disable_switchover(deployment: Deployment, state: State, hosts: list[str]) -> None:
-    """Disables the switchover on shutdown. All servers stop together, so there is no candidate to wait for."""
+    """Disables the switchover that a primary does before it stops. All servers stop, so no replica could take over."""
     mark = f"touch {shlex.quote(deployment.layout.taken_down)}"
     await asyncio.gather(*(deployment.fleet.hosts[name].run(mark, check=False) for name in hosts))
     setting = "shutdown-on-sigterm"
@@ -116,10 +120,10 @@ async def _old_data_folders(deployment: Deployment, hosts: list[str]) -> dict[st
 
 
 async def take_down(deployment: Deployment, host: Host, facts: HostFacts, move_to: str) -> list[str]:
-    """Stops every server of the deployment on a host, and moves its folder to ``move_to`` (empty: deletes it).
+    """Stops the deployment's nodes on a host, and moves their folder to ``move_to``. If that is empty, deletes it.
 
-    Also stops servers that were set up by hand and not yet replaced. Returns the data folders of those servers, and
-    warnings.
+    Also stops servers that were set up by hand, and that a takeover has not replaced yet. Each returned line is the
+    data folder of such a server if it begins with "/", and a warning otherwise.
     """
     layout = deployment.layout
     nodes = _nodes(deployment, host.name, facts)
@@ -133,7 +137,7 @@ async def take_down(deployment: Deployment, host: Host, facts: HostFacts, move_t
         # stop them concurrently: a stopping primary waits for its replicas, which are stopping too
         await asyncio.gather(*(host.run(stop_supervised(node.data), timeout=60.0) for node in nodes))
     base = shlex.quote(layout.base)
-    # delete the identity last, so that the next destroy can finish an interrupted one
+    # delete the identity file last, so that the next destroy can finish an interrupted one
     keep = f"! -name identity ! -name {OPERATOR_LOCK}"
     delete = f"find {base} -mindepth 1 -maxdepth 1 {keep} -exec rm -rf {{}} + && rm -rf {base}"
     remove = f"mv -T {base} {shlex.quote(move_to)}" if move_to else delete
@@ -142,13 +146,14 @@ async def take_down(deployment: Deployment, host: Host, facts: HostFacts, move_t
 
 
 def _nodes(deployment: Deployment, host: str, facts: HostFacts) -> list[NodePaths]:
-    """Returns the host's nodes from the deployment file, the identity file and the node folders, so all get stopped."""
-    wanted = {(n.port, n.kind == "sentinel") for n in deployment.placement.on(host)}
+    """Returns every node of the host that the deployment file, the identity file or a folder on the host mentions."""
+    # each entry is a port, and whether the node is a Sentinel
+    found = {(n.port, n.kind == "sentinel") for n in deployment.placement.on(host)}
     if identity := Identity.parse(facts.identity):
         places = {**identity.nodes, **identity.leaving}
-        wanted |= {(port_of(n), role == "sentinel") for n, (_, role) in places.items() if host_of(n) == host}
+        found |= {(port_of(n), role == "sentinel") for n, (_, role) in places.items() if host_of(n) == host}
     for folder in facts.started_folders:
         kind, _, port = folder.rpartition("-")
         if port.isdigit():
-            wanted.add((int(port), kind == "sentinel"))
-    return [deployment.layout.node(port, sentinel=sentinel) for port, sentinel in sorted(wanted)]
+            found.add((int(port), kind == "sentinel"))
+    return [deployment.layout.node(port, sentinel=sentinel) for port, sentinel in sorted(found)]

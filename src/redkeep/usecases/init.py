@@ -14,7 +14,7 @@ from redkeep.model.privateranges import is_private
 from redkeep.model.values import Value
 
 _HOST_KEYS = ("private", "public", "zone", "network", "fingerprint")
-#: Text that needs no quotes in a YAML flow mapping.
+#: Text that needs no quotes in a YAML flow mapping: a word or path, an IPv4 address, or a number with a unit.
 _PLAIN = re.compile(r"[A-Za-z][A-Za-z0-9_./@-]*|[0-9]+(\.[0-9]+){3}|[0-9]+(\.[0-9]+)?[A-Za-z]+", re.ASCII)
 _YAML_KEYWORDS = ("true", "false", "null", "yes", "no", "on", "off")
 
@@ -33,7 +33,10 @@ class Answers(Value):
 
 
 def parse_host(text: str, index: int) -> dict[str, str]:
-    """Parses ``[NAME=]SSH[,key=value]...``. The default name is h1, h2, ... by ``index``, which starts at 1."""
+    """Parses a value of ``--host``, which has the form ``[NAME=]SSH[,key=value]...``.
+
+    ``index`` is the position of the host, starting at 1. Without a name, the first host is h1, the second h2, and so on.
+    """
     first, *rest = text.split(",")
     name, equals, ssh = first.partition("=")
     if not equals:
@@ -90,10 +93,14 @@ def write(text: str, file: Path, *, force: bool = False) -> Spec:
 
 
 def public_address(host: dict[str, str]) -> str:
-    """Returns the host's ``public`` value, else its SSH address if that is a public IP address, else an empty string."""
+    """Returns the host's public address, or an empty string if it is unknown.
+
+    That is the value of the key ``public``. Without this key, it is the SSH address, if that is a public IP address.
+    """
     if "public" in host:
         return host["public"]
     address = host["ssh"].rpartition("@")[2]
+    # matches "[IPv6]", "[IPv6]:port" and "host:port"
     if with_port := re.fullmatch(r"\[([^]]+)\](?::\d+)?|([^:]+):\d+", address):
         address = with_port[1] or with_port[2]
     try:

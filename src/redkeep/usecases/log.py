@@ -1,4 +1,7 @@
-"""A timeline of events from the servers' logs and Redkeep's journal."""
+"""A timeline of events from the servers' logs, systemd's logs, and Redkeep's journal.
+
+Redkeep's journal is a file in the local state. It lists the steps that commands have run (``run/journal.py``).
+"""
 
 from __future__ import annotations
 
@@ -31,12 +34,12 @@ from redkeep.run.opening import open_deployment
 _TAIL_BYTES = 2_000_000
 #: Maximum bytes that one host sends.
 _MAX_BYTES = 400_000
-#: Maximum time by which a host's clock may be ahead of this computer's clock.
+#: Maximum time by which a host's clock may be ahead of the clock of the operator's computer.
 _MAX_SKEW = timedelta(minutes=1)
 
 
 class Timeline(Value):
-    #: the journal of this computer's commands
+    #: the entries of Redkeep's journal
     entries: Sequence[dict[str, Any]]
     #: sorted by time
     events: Sequence[LogEvent]
@@ -45,7 +48,7 @@ class Timeline(Value):
 
 
 def journal(spec: Spec, file: Path) -> list[dict[str, Any]]:
-    """Returns the steps that this computer's commands ran, oldest first."""
+    """Returns the entries of Redkeep's journal, oldest first."""
     return list(read_journal(LocalState(file, spec.name).folder / "journal.jsonl"))
 
 
@@ -108,13 +111,13 @@ done | head -c {_MAX_BYTES}
 true
 """
     first, *parts = (await host.run(script, timeout=60)).stdout.split(f"\n{separator}")
-    header, _, journal = first.partition("\n")
-    offset, _, addresses = header.partition(" ")
-    events = list(unit_events(name, journal))
+    header, _, systemd_log = first.partition("\n")
+    utc_offset, _, addresses = header.partition(" ")
+    events = list(unit_events(name, systemd_log))
     for part in parts:
         path, _, text = part.partition("\n")
-        folder = path.split("/")[-3]
-        events += server_events(f"{name}:{folder.removeprefix('sentinel-')}", text, offset)
+        port = path.split("/")[-3].removeprefix("sentinel-")  # from .../[sentinel-]PORT/data/server.log
+        events += server_events(f"{name}:{port}", text, utc_offset)
     return events, addresses.split()
 
 
@@ -124,7 +127,8 @@ def _command_events(entries: Sequence[dict[str, Any]]) -> Iterator[LogEvent]:
         steps = list(run)
         done = sum(e.get("event") == "done" for e in steps)
         errors = [str(e["error"]) for e in steps if e.get("error")]
-        text = f"{command}: {done} step{'s' * (done != 1)}"
+        text = f"{command}: 1 step" if done == 1 else f"{command}: {done} steps"
+        # a step that changes a value has a reason of the form "old -> new"
         if changed := dict.fromkeys(e["why"] for e in steps if " -> " in str(e.get("why"))):
             text += f"; {listed(changed, 4)}"
         text += f"; failed: {errors[-1]}" if errors else ""

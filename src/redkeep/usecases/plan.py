@@ -1,4 +1,4 @@
-"""Shows what apply would do and why, and which failures the result survives. Changes nothing."""
+"""``redkeep plan``: reports what ``apply`` would do and why, and which failures the deployment would then survive."""
 
 from __future__ import annotations
 
@@ -48,9 +48,13 @@ class PlanReport(Value):
     spec: Spec
     plan: Plan
     survives: tuple[Survival, ...]
-    rules: tuple[InboundRule, ...]
+    #: the rules that the cloud's security group needs
+    firewall_rules: tuple[InboundRule, ...]
+    #: which addresses the servers announce, and why
     address_reason: str
+    #: "on" or "off", followed by the reason
     tls: str
+    #: the kinds of traffic that go unencrypted over public addresses
     clear_text: tuple[str, ...]
     #: addresses that are not in the deployment file, and where they were found
     detected_addresses: tuple[str, ...]
@@ -61,18 +65,22 @@ class PlanReport(Value):
     #: estimated data to move between shards, and to copy to new replicas
     moves: TransferSize
     copies: TransferSize
-    #: new deployments only: each shard's servers, initial primary first
+    #: the servers of each shard, beginning with the primary; empty unless the deployment is new
     shards: tuple[tuple[str, ...], ...] = ()
-    #: new deployments only
+    #: empty unless the deployment is new
     sentinels: tuple[str, ...] = ()
     #: hosts that left the deployment and still have their old servers, which ``apply`` stops first
-    old_servers: tuple[str, ...] = ()
-    #: preflight findings; set only by ``plan``, since ``apply`` runs the checks itself
+    hosts_with_old_servers: tuple[str, ...] = ()
+    #: the findings of ``preflight.py``; only ``redkeep plan`` sets them, because ``apply`` runs these checks later
     problems: tuple[Finding, ...] = ()
 
     @property
-    def open_to_all(self) -> str:
-        return open_ports_warning(self.spec, self.rules)
+    def is_new(self) -> bool:
+        return bool(self.shards)
+
+    @property
+    def open_ports_warning(self) -> str:
+        return open_ports_warning(self.spec, self.firewall_rules)
 
     @property
     def blocked(self) -> bool:
@@ -84,7 +92,7 @@ class PlanReport(Value):
             **self.as_dict("survives", "suggestions", "applications", "moves", "copies"),
             "addresses": self.address_reason,
             **self.as_dict("tls", "clear_text"),
-            "security_group": [r.as_json() for r in self.rules],
+            "security_group": [r.as_json() for r in self.firewall_rules],
             "notes": [*self.detected_addresses, *self.notes],
             **self.as_dict("problems"),
         }
@@ -118,25 +126,30 @@ async def observe_with_restarts(deployment: Deployment) -> State:
 
 
 def plan_report(deployment: Deployment, state: State, removed_hosts: Sequence[str] = ()) -> PlanReport:
-    """``removed_hosts``: hosts that are no longer in the deployment file, but still have their old servers."""
+    """Computes the plan and its explanations.
+
+    ``removed_hosts`` are hosts that are no longer in the deployment file, but still have their old servers.
+    """
     spec, desired, observed = deployment.spec, state.desired, state.observed
     steps = whole_plan(desired, observed)
-    # after redkeep release, servers run but the hosts have no identity file
+    # After ``redkeep release`` the hosts have no identity file, so running servers also count as a deployment.
     existing = stored_membership(observed.hosts) is not None or bool(observed.views)
-    old_servers = (*deployment.returned_hosts, *removed_hosts)
-    # A takeover stores its own last step as an unfinished switchover.
+    hosts_with_old_servers = (*deployment.returned_hosts, *removed_hosts)
+    # A takeover of existing servers stores its last step as an unfinished switchover. Do not report that one.
     switchovers = () if observed.adopted else deployment.unfinished.switchover
-    roles = _roles(state, steps) or None
+    roles = _roles_after_plan(state, steps) or None
     return PlanReport(
         spec=spec,
         plan=steps,
         survives=failure_outcomes(with_network_zones(spec, observed.hosts), deployment.placement, roles),
-        rules=security_group_rules(spec, deployment.placement, state.addresses),
+        firewall_rules=security_group_rules(spec, deployment.placement, state.addresses),
         address_reason=state.addresses.why,
         tls=f"{'on' if state.tls.on else 'off'}: {state.tls.why}",
         clear_text=state.tls.clear_text,
         detected_addresses=tuple(state.addresses.notes),
-        notes=tuple(filter(None, _notes(deployment, state, steps, old_servers, existing=existing))),
+        notes=tuple(
+            filter(None, _notes(deployment, state, steps, hosts_with_old_servers, existing=existing))
+        ),
         suggestions=(
             *filter(None, [state.addresses.suggestion]),
             *primary_hints(desired, observed, switchovers),
@@ -144,7 +157,7 @@ def plan_report(deployment: Deployment, state: State, removed_hosts: Sequence[st
             *suggested_restarts(desired, observed),
         ),
         applications=application_impact(deployment, state, steps),
-        old_servers=old_servers,
+        hosts_with_old_servers=hosts_with_old_servers,
         moves=total_move_size(desired, observed),
         copies=sync_size(desired, observed, steps),
         shards=() if existing else tuple(tuple(n.name for n in s) for s in deployment.placement.shards),
@@ -153,12 +166,17 @@ def plan_report(deployment: Deployment, state: State, removed_hosts: Sequence[st
 
 
 def _notes(
-    deployment: Deployment, state: State, steps: Plan, old_servers: Sequence[str], *, existing: bool
+    deployment: Deployment,
+    state: State,
+    steps: Plan,
+    hosts_with_old_servers: Sequence[str],
+    *,
+    existing: bool,
 ) -> Iterator[str | None]:
-    """Yields the notes below a plan. Some are empty."""
+    """Yields the notes that are printed below a plan. The caller drops empty notes and ``None``."""
     spec, engine, observed = deployment.spec, deployment.expected_engine, state.observed
     for name, facts in observed.facts.items():
-        kernel = facts.kernel  # read-only in a container
+        kernel = facts.kernel  # in a container, the kernel's settings are read-only
         if kernel.get("vm.overcommit_memory") == "0" and "vm.overcommit_memory:read-only" in kernel:
             yield f"{name}: vm.overcommit_memory is 0, and Redkeep cannot change it. Snapshots may fail when memory is low"
     for name, facts in observed.facts.items():
@@ -171,7 +189,7 @@ def _notes(
     yield from unreachable_host_notes(state.desired, observed)
     if existing and not identities(observed.hosts) and not observed.adopted:
         yield "these servers run without Redkeep (redkeep release): redkeep apply operates them again"
-    for host in old_servers:
+    for host in hosts_with_old_servers:
         yield (
             f"{host} could not be reached when it was removed from the deployment: apply stops its old servers first, and "
             "keeps their data"
@@ -188,7 +206,7 @@ def _notes(
             yield f"backup: snapshots only ({why}). Losing all hosts loses the writes since the last snapshot"
     yield from rotation_lines(deployment.secrets_file)
     for old, new in _ca_pairs(state):
-        if old != new and old.public_key() == new.public_key():
+        if old != new and old.public_key() == new.public_key():  # the same CA, with a later expiry date
             yield (
                 f"the CA file is renewed: give applications the new {deployment.local_state.ca_file}. The old CA expires on "
                 f"{old.not_valid_after_utc:%Y-%m-%d}"
@@ -208,7 +226,8 @@ def application_impact(deployment: Deployment, state: State, plan: Plan) -> tupl
     lines = application_changes(state.desired, state.observed, plan, rotating=rotating)
     ca_pairs = _ca_pairs(state)
     if CA in rotating or not ca_pairs or any(a.public_key() == b.public_key() for a, b in ca_pairs):
-        # If any host already has the desired CA, the others were restored from an old copy. Applications have that CA.
+        # If any host already has the desired CA, then applications have it too. The other hosts differ only because they
+        # were restored from an old copy.
         return lines
     return (*lines, f"applications need the new CA file: {deployment.local_state.ca_file}")
 
@@ -226,7 +245,7 @@ def check_applicable(deployment: Deployment, state: State) -> None:
     )
 
 
-def _roles(state: State, plan: Plan) -> dict[str, Role]:
+def _roles_after_plan(state: State, plan: Plan) -> dict[str, Role]:
     """Returns each node's role after the plan has run; empty if no node answers."""
     roles: dict[str, Role] = {n: v.role for n, v in state.observed.views.items()}
     if not roles:
@@ -240,7 +259,7 @@ def _roles(state: State, plan: Plan) -> dict[str, Role]:
 
 
 def _unresponsive(state: State, plan: Plan) -> Iterator[Finding]:
-    """Yields a warning for each node that may be running but does not answer, so that its steps cannot be planned."""
+    """Yields a warning for each node that may be running but does not answer. Its steps cannot be planned."""
     starting = {s.node for s in plan if s.action in ("start", "start-anew", "restart")}
     for node in state.desired.nodes:
         view = state.observed.nodes.get(node.name)

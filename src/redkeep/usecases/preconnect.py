@@ -12,8 +12,8 @@ from redkeep.model.events import Approve
 from redkeep.run.localstate import LocalState
 
 
-async def connect_early(spec: Spec, file: Path, approve: Approve, *, needed: str) -> Sessions:
-    """Returns sessions to all hosts, and imports the module ``needed`` while connecting."""
+async def connect_early(spec: Spec, file: Path, approve: Approve, *, module: str) -> Sessions:
+    """Returns SSH sessions to all hosts. While it waits for them, it imports ``module``."""
     refuse_adopted(spec, file)
     connecting = asyncio.create_task(
         connect(spec, LocalState(file, spec.name).root, host_key_prompt(approve))
@@ -21,7 +21,7 @@ async def connect_early(spec: Spec, file: Path, approve: Approve, *, needed: str
     # Let the task import the SSH client first; a concurrent import would slow it down.
     await asyncio.sleep(0)
     try:
-        await asyncio.to_thread(importlib.import_module, needed)
+        await asyncio.to_thread(importlib.import_module, module)
         return await connecting
     except BaseException:
         connecting.cancel()

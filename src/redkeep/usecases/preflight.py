@@ -21,7 +21,7 @@ from redkeep.run.installers.installation import is_requested
 #: Conflicts with software that Redkeep does not own. They raise ``RefusedError``, not ``EngineError``.
 _CONFLICT_RULES = frozenset({"preflight-port-taken", "preflight-other-redis"})
 #: Maximum number of additional errors in one message.
-_MAX_LISTED = 5
+_MAX_OTHER_ERRORS = 5
 
 
 async def run_preflight(deployment: Deployment, state: State, plan: Plan) -> list[Finding]:
@@ -34,21 +34,26 @@ async def run_preflight(deployment: Deployment, state: State, plan: Plan) -> lis
     if not starting:
         growing = {s.host for s in plan if "maxmemory" in s.args.get("settings", ())}
         return memory_findings(deployment.spec, deployment.placement, state.observed.hosts, growing)
+    # A probe tests whether one host can connect to a port of another host.
     wanted = tuple(
         w
         for w in wanted_probes(deployment.spec, deployment.placement, state.addresses)
-        if w.target not in deployment.returned_hosts  # its old firewall is removed with its old servers
+        if w.target
+        not in deployment.returned_hosts  # such a host has an old firewall, which ``apply`` removes
         and not _blocked_by_own_firewall(state, plan, w.source, w.target, w.purpose)
     )
     probes = await probe(deployment.fleet.hosts, wanted)
-    by_hand = starting & state.observed.views.keys()
-    running = [n.name for n in state.desired.nodes if n.name not in starting - by_hand]
+    by_hand = (
+        starting & state.observed.views.keys()
+    )  # these nodes answer, although their units are not started
+    not_running = starting - by_hand
+    running = [n.name for n in state.desired.nodes if n.name not in not_running]
     check = partial(
         preflight, deployment.spec, deployment.placement, state.addresses, probes, running=running
     )
     findings = check(state.observed.hosts)
     if any(finding.rule in _CONFLICT_RULES for finding in findings):
-        # The message names the program that uses the port. That lookup is slow, so it runs only after a conflict.
+        # The message shows the program that uses the port. That lookup is slow, so it runs only after a conflict.
         sockets = await asyncio.gather(*(listeners(deployment.fleet.hosts[name]) for name in facts))
         with_processes = {
             name: replace(facts[name], listeners=ports)
@@ -72,7 +77,7 @@ def _started_by_hand(node: str) -> Finding:
 
 
 def _engine_mismatch(deployment: Deployment) -> Iterator[Finding]:
-    """Yields an error if a bundled or tarball source has another flavor or version than the file requests."""
+    """Yields an error if the bundled server or the tarball is not the flavor or version in the deployment file."""
     request, engine = deployment.engine_request, deployment.expected_engine
     if request.source not in ("bundled", "tarball") or is_requested(request, engine):
         return
@@ -106,6 +111,7 @@ def raise_for_errors(findings: list[Finding]) -> None:
     if not errors:
         return
     first, rest = errors[0], errors[1:]
-    also = f"; also {listed((f'{f.subject}: {f.evidence}' for f in rest), _MAX_LISTED, '; ')}" if rest else ""
+    summaries = [f"{f.subject}: {f.evidence}" for f in rest]
+    also = f"; also {listed(summaries, _MAX_OTHER_ERRORS, '; ')}" if rest else ""
     error_type = RefusedError if first.rule in _CONFLICT_RULES else EngineError
     raise error_type(f"{first.evidence}; {first.why}", where=f"{first.subject}{also}", next=first.fix)

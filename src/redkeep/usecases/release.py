@@ -20,11 +20,14 @@ from redkeep.run.steps.removal import remove_timers_script
 
 #: Restart delay after a crash, so that the failover happens first. Otherwise a primary that has only snapshots would
 #: come back with old data, and its replicas would copy that data.
-_RESTART_SECONDS = 60
+_RESTART_DELAY_SECONDS = 60
 
 
 async def release(spec: Spec, file: Path, *, approve: Approve) -> tuple[str, ...]:
-    """Returns the names of the services. Raises ``RefusedError`` if the deployment differs from its file."""
+    """Releases the deployment, and returns the names of its systemd services.
+
+    Raises ``RefusedError`` if the deployment differs from its file.
+    """
     async with open_deployment(spec, file, save_state=False, approve=approve) as deployment:
         if not deployment.systemd:
             hint = "redkeep destroy stops the servers, and keeps their data"
@@ -52,12 +55,12 @@ async def release(spec: Spec, file: Path, *, approve: Approve) -> tuple[str, ...
             await asyncio.gather(
                 *(_install_plain_units(deployment, h, state.desired.on(h.name)) for h in hosts)
             )
-            await asyncio.gather(*(_remove_own_files(deployment, host) for host in hosts))
+            await asyncio.gather(*(_remove_redkeep_files(deployment, host) for host in hosts))
         return tuple(dict.fromkeys(n.paths.unit for n in state.desired.nodes))
 
 
 def _was_interrupted(state: State) -> bool:
-    """Whether an earlier release was interrupted: it has already deleted the settings of a server's start script."""
+    """Whether an earlier release was interrupted. Such a run has deleted ``gate.env``, which a start script reads."""
     return any(
         n.paths.gate_env not in facts.digests
         for n in state.desired.servers
@@ -68,29 +71,28 @@ def _was_interrupted(state: State) -> bool:
 async def _install_plain_units(
     deployment: Deployment, host: DesiredHost, nodes: tuple[DesiredNode, ...]
 ) -> None:
+    """Replaces the host's systemd units with units that use none of Redkeep's scripts and settings files."""
     spec, user = deployment.spec, host.layout.user
     needs_delay = spec.mode != "standalone" and spec.replicas and not spec.aof
-    seconds = _RESTART_SECONDS if needs_delay else 1
-    machine = deployment.fleet.hosts[host.name]
-    units = [
-        RemoteFile(
-            f.path, released_unit(f.content.decode(), n.paths, restart_seconds=seconds).encode(), f.mode
-        )
-        for n in nodes
-        for f in n.files
-        if f.path == n.paths.unit_file
-    ]
-    await machine.write(units)
+    seconds = _RESTART_DELAY_SECONDS if needs_delay else 1
+    session = deployment.fleet.hosts[host.name]
+    units = []
+    for node in nodes:
+        for file in node.files:
+            if file.path == node.paths.unit_file:
+                text = released_unit(file.content.decode(), node.paths, restart_seconds=seconds)
+                units.append(RemoteFile(file.path, text.encode(), file.mode))
+    await session.write(units)
     lines = ["systemctl daemon-reload", remove_timers_script(host.layout)]
     for node in nodes:
         paths = node.paths
         lines.append(f"rm -f {shlex.join([paths.managed, paths.gate_env])}")
         # after its next start, the server writes its users to the ACL file itself (ACL SAVE)
         lines.append(f"chmod 600 {shlex.quote(paths.acl)}; chown {user}: {shlex.quote(paths.conf)}")
-    await machine.run("\n".join(lines))
+    await session.run("\n".join(lines))
 
 
-async def _remove_own_files(deployment: Deployment, host: DesiredHost) -> None:
+async def _remove_redkeep_files(deployment: Deployment, host: DesiredHost) -> None:
     layout, base = host.layout, shlex.quote(host.layout.base)
     scripts = [layout.gate, layout.switchover, layout.crashed, f"{layout.base}/bin/backup"]
     records = [layout.unfinished, layout.secrets, layout.identity]

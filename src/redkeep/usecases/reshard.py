@@ -1,4 +1,11 @@
-"""Moves hash slots between shards while applications keep running. Running it again finishes an interrupted move."""
+"""Moves hash slots between shards while applications keep running.
+
+The user's request is first resolved to a goal, which gives the new owner of each slot. The goal is stored on the hosts,
+so a second run finishes an interrupted reshard.
+
+Before any move, two kinds of slots are repaired. An *open* slot is in the middle of a move. A *stray* slot has keys on
+a node that does not own the slot.
+"""
 
 from __future__ import annotations
 
@@ -42,17 +49,20 @@ from redkeep.run.unfinished import ReshardGoal
 from redkeep.run.verify import Check, Verified, verify
 from redkeep.usecases.apply import confirm_risk
 
-#: Seconds to wait for servers that are starting or failing over, and for the nodes to agree after the move.
-_HEALTHY_LIMIT, _READY_LIMIT = 30.0, 60.0
+#: Time to wait before the move, for servers that are starting or failing over.
+_HEALTHY_SECONDS = 30.0
+#: Time to wait after the move, until all servers agree on the owners of the slots.
+_READY_SECONDS = 60.0
 #: Assumed throughput of each method, for time estimates.
 _KEYS_PER_SECOND = {"atomic": 300_000.0, "migrate": 80_000.0}
 _BYTES_PER_SECOND = {"atomic": 100e6, "migrate": 50e6}
 
 
 class ReshardRequest(Value):
-    """The command's options, with node names. An empty request finishes an interrupted reshard.
+    """The options of ``redkeep reshard``. An empty request finishes an interrupted reshard.
 
-    ``max_latency`` and ``max_pause`` are in seconds, see ``MoveState``. ``probe``: measure the effect on clients.
+    ``sources``, ``target``, ``empty`` and the keys of ``weights`` are node names. ``max_latency`` and ``max_pause``
+    are in seconds, see ``MoveState``.
     """
 
     sources: tuple[str, ...] = ()
@@ -79,7 +89,7 @@ class ReshardRequest(Value):
 
 
 class MoveEstimate(Value):
-    """One planned move. ``keys`` is counted; ``size`` (bytes) is estimated from it."""
+    """One planned move, with its number of keys, and its size in bytes as estimated from that number."""
 
     move: SlotMove
     keys: int
@@ -95,17 +105,17 @@ class ReshardPreview(Value):
     name: str
     request: str
     estimates: tuple[MoveEstimate, ...]
-    #: number of slots that are in the middle of a move, or have keys on a node that does not own them
-    open_slots: int
+    #: the number of open and stray slots
+    slots_to_repair: int
+    #: whether the goal is from an interrupted run
     resumed: bool
 
 
 class ReshardResult(Verified, Value):
-    """``probed``: ``None`` if it was not measured."""
-
     move_state: MoveState
     seconds: float
     checks: tuple[Check, ...] = ()
+    #: the effect on clients; ``None`` without ``--probe``
     probed: ProbeResult | None = None
 
     def as_json(self) -> dict[str, Any]:
@@ -137,7 +147,10 @@ async def reshard(
     emit: Emit,
     show: Callable[[ReshardPreview], None] = lambda _: None,
 ) -> ReshardResult:
-    """Raises ``UsageError`` for invalid options, ``RefusedError`` if another reshard is unfinished or the user says no."""
+    """Shows the moves, asks for confirmation, and runs them.
+
+    Raises ``UsageError`` for invalid options, and ``RefusedError`` if another reshard is unfinished or the user says no.
+    """
     if spec.mode != "cluster":
         raise UsageError(
             "only a deployment with mode: cluster has hash slots",
@@ -178,10 +191,7 @@ async def _converge(
     approve: Approve,
     emit: Emit,
 ) -> ReshardResult:
-    """Runs the converge loop under the lock. Only the first round repairs the ``stray`` slots.
-
-    A stray slot has keys on a node that does not own the slot.
-    """
+    """Runs the loop of ``run/converge.py``. The caller holds the lock. Only the first round repairs the stray slots."""
     move_state = MoveState(request.max_latency, request.max_pause, deployment.local_state.folder)
     state: State
 
@@ -208,12 +218,12 @@ async def _converge(
                 )
                 raise
             seconds = time.monotonic() - started
-        checks = await verify(deployment, state, seconds=_READY_LIMIT)
+        checks = await verify(deployment, state, seconds=_READY_SECONDS)
     return ReshardResult(move_state, seconds, tuple(checks), probed)
 
 
 def _plan(state: State, goal: ReshardGoal, stray: Sequence[int]) -> Plan:
-    """Plans the repair of open slots, then the remaining moves."""
+    """Plans the repair of open and stray slots, then the remaining moves."""
     repairs = planning.settle_steps(state.desired, state.observed, also=stray)
     why = f"redkeep reshard {goal.request}"
     return Plan.of([*repairs, *planning.move_steps(state.desired, _remaining_moves(state, goal), why=why)])
@@ -225,7 +235,7 @@ def _remaining_moves(state: State, goal: ReshardGoal) -> tuple[SlotMove, ...]:
 
 
 async def _goal(deployment: Deployment, state: State, request: ReshardRequest) -> tuple[ReshardGoal, bool]:
-    """Resolves the request to a target owner for each slot. Also returns whether that goal is from an earlier run."""
+    """Returns the goal for the request, and whether that goal is from an interrupted run."""
     if request.abandon:
         return ReshardGoal("--abandon", {}), False
     if (unfinished := deployment.unfinished.reshard) is not None:
@@ -246,7 +256,9 @@ async def _goal(deployment: Deployment, state: State, request: ReshardRequest) -
             )
     if not str(request):
         return ReshardGoal("", {}), False
-    moves = _moves(await with_key_counts(deployment.fleet, state.desired, _shards(state)), state, request)
+    moves = _requested_moves(
+        await with_key_counts(deployment.fleet, state.desired, _shards(state)), state, request
+    )
     return ReshardGoal(str(request), planning.slots_by_target(moves)), False
 
 
@@ -264,7 +276,7 @@ def _shards(state: State) -> tuple[Shard, ...]:
     return planning.current_shards(state.desired, state.observed)
 
 
-def _moves(shards: Sequence[Shard], state: State, request: ReshardRequest) -> tuple[SlotMove, ...]:
+def _requested_moves(shards: Sequence[Shard], state: State, request: ReshardRequest) -> tuple[SlotMove, ...]:
     try:
         if request.empty:
             return planning.drain_shard(shards, _primary_name(request.empty, state))
@@ -311,8 +323,8 @@ async def _preview(
         size = shard.memory * keys / max(shard.keys, 1)
         method = planning.move_method(state.observed, move.source, move.target, request.max_pause)
         estimates.append(MoveEstimate(move, keys, size, method))
-    open_slots = {*unsettled_slots(cluster_views(state.desired, state.observed)), *stray}
-    return ReshardPreview(deployment.spec.name, goal.request, tuple(estimates), len(open_slots), resumed)
+    to_repair = {*unsettled_slots(cluster_views(state.desired, state.observed)), *stray}
+    return ReshardPreview(deployment.spec.name, goal.request, tuple(estimates), len(to_repair), resumed)
 
 
 async def _check_memory(preview: ReshardPreview, state: State, spec: Spec, approve: Approve) -> None:
@@ -328,7 +340,7 @@ async def _check_memory(preview: ReshardPreview, state: State, spec: Spec, appro
 async def _wait_until_healthy(deployment: Deployment, emit: Emit) -> State:
     """Returns the first observation in which slots can move. Waits for servers that are starting or failing over."""
     state = await observe_for_change(deployment)
-    deadline, notified = time.monotonic() + _HEALTHY_LIMIT, False
+    deadline, notified = time.monotonic() + _HEALTHY_SECONDS, False
     while problem := _why_slots_cannot_move(state.desired, state.observed):
         what, where = problem
         if time.monotonic() > deadline:
@@ -345,7 +357,7 @@ async def _wait_until_healthy(deployment: Deployment, emit: Emit) -> State:
 
 
 def _why_slots_cannot_move(desired: Desired, observed: Observed) -> tuple[str, str] | None:
-    """Returns (what, where) if no slot can be moved now, else ``None``."""
+    """Returns why no slot can move now, and the nodes or slots concerned. Returns ``None`` if slots can move."""
     views = cluster_views(desired, observed)
     unreachable = ", ".join(n for n in observed.nodes if n not in observed.views)
     if not views:

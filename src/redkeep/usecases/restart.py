@@ -1,6 +1,6 @@
 """Restarts servers one at a time without losing writes: a primary switches over first.
 
-The run IDs of the processes to restart are first stored on the hosts (``unfinished``). After an interruption,
+The run IDs of the processes to restart are first stored on the hosts (``run/unfinished.py``). After an interruption,
 ``restart`` and ``apply`` continue with the processes that still have these IDs.
 """
 
@@ -40,7 +40,10 @@ class RestartResult(Verified, Value):
 async def restart(
     spec: Spec, file: Path, wanted: Sequence[str], *, approve: Approve, emit: Emit, show: ShowPlan
 ) -> RestartResult:
-    """Restarts the ``wanted`` nodes or hosts (default: all). Raises ``RefusedError`` if other changes are pending."""
+    """Restarts the ``wanted`` nodes or hosts, or all nodes if ``wanted`` is empty.
+
+    Raises ``RefusedError`` if the deployment also needs other changes to match its file.
+    """
     started = time.monotonic()
     async with open_deployment(spec, file, save_state=True, approve=approve) as deployment:
         state = await observe_for_change(deployment)
@@ -56,7 +59,7 @@ async def restart(
         stored = deployment.unfinished.requests.get("restart", {})
         if remaining:
             emit(Note(f"an earlier restart was interrupted; continuing with {', '.join(remaining)}"))
-            # skip nodes that the interrupted run already restarted
+            # Add only nodes that the user named, and that were not part of the interrupted run.
             selected = [n for n in selected if wanted and n not in stored]
         views = state.observed.views
         deployment.to_restart = remaining | {name: views[name].run_id for name in selected if name in views}

@@ -1,4 +1,8 @@
-"""Rotates passwords and the CA without downtime. The applications' old credentials work until ``--finish``."""
+"""Rotates passwords and the CA without downtime. The applications' old credentials work until ``--finish``.
+
+A *role* is the name of one secret: a Redis user such as ``app``, or ``ca``. ``run/rotation.py`` describes the phases
+of a rotation.
+"""
 
 from __future__ import annotations
 
@@ -35,13 +39,13 @@ _ARGUMENTS = (*ROLES, CA, ALL)
 
 
 class RotateResult(Verified, Value):
-    """``roles``: the rotated secrets (user names and ``ca``). ``finished``: their old values were revoked.
-    ``waiting``: secrets whose old values still work. ``ca``: the new CA file, if applications need it.
-    """
-
+    #: the secrets that were rotated
     roles: tuple[str, ...]
+    #: whether their old values were revoked
     finished: bool
+    #: the secrets whose old values still work
     waiting: tuple[str, ...]
+    #: the path of the new CA file, if applications need it
     ca: str
     seconds: float
     steps: tuple[StepResult, ...]
@@ -58,7 +62,7 @@ class RotateResult(Verified, Value):
 async def rotate(
     spec: Spec, file: Path, wanted: Sequence[str], *, revoke: bool, approve: Approve, emit: Emit
 ) -> RotateResult:
-    """Rotates the ``wanted`` secrets (names or ``all``). With ``revoke``, revokes their old values instead.
+    """Rotates the ``wanted`` roles, which may be ``all``. With ``revoke`` (``--finish``), revokes their old values instead.
 
     If a rotation was interrupted, only finishes that one. Raises ``RefusedError`` if the deployment differs from its
     file, or if an old value from an earlier rotation is still valid.
@@ -70,10 +74,12 @@ async def rotate(
         unfinished = rotating_roles(deployment.secrets_file)
         if unfinished:
             roles, phases = unfinished, deployment.secrets_file.phases
+            # in these phases, the interrupted command was ``rotate --finish``
             revoked = phases.get("app") in (END, DONE) or phases.get(CA) in (USE, END, DONE)
             approval = Approval("ordinary", f"continue the interrupted change of {describe_roles(roles)}?")
         else:
-            roles, revoked = _roles(deployment, wanted, emit, revoke=revoke, tls=state.tls.on), revoke
+            roles = _select_roles(deployment, wanted, emit, revoke=revoke, tls=state.tls.on)
+            revoked = revoke
             if steps := list(whole_plan(state.desired, state.observed)):
                 raise RefusedError(
                     f"the deployment differs from its file: {len(steps)} steps are needed first",
@@ -94,7 +100,7 @@ async def rotate(
         done, _, checks = await run_plan(deployment, approve, emit, command="rotate")
         waiting = waiting_roles(deployment.secrets_file)
         if unfinished and not revoke:
-            all_roles = _roles(deployment, [ALL], emit, revoke=False, tls=state.tls.on)
+            all_roles = _select_roles(deployment, [ALL], emit, revoke=False, tls=state.tls.on)
             skipped = [r for r in all_roles if r not in (*roles, *waiting) and (ALL in wanted or r in wanted)]
             if skipped:
                 names = describe_roles(skipped)
@@ -104,10 +110,13 @@ async def rotate(
         return RotateResult(roles, revoked, waiting, ca, seconds, tuple(done), tuple(checks))
 
 
-def _roles(
+def _select_roles(
     deployment: Deployment, wanted: Sequence[str], emit: Emit, *, revoke: bool, tls: bool
 ) -> tuple[str, ...]:
-    """Returns the secrets to rotate. Passwords from an external source must be changed at that source."""
+    """Returns the roles to rotate or revoke.
+
+    A role that cannot be rotated raises ``RefusedError`` if the user named it, and is skipped if the user gave ``all``.
+    """
     choices = ", ".join(_ARGUMENTS)
     for word in wanted:
         if word not in _ARGUMENTS:
@@ -157,8 +166,8 @@ def _finish_question(roles: Sequence[str]) -> Approval:
     )
 
 
-def _app_secrets(roles: Sequence[str], age: str) -> str:
-    """Describes the secrets in ``roles`` that applications use: ``the old password and CA file``."""
+def _app_secrets(roles: Sequence[str], old_or_new: str) -> str:
+    """Describes the secrets in ``roles`` that applications use, as in "the old password and CA file"."""
     labels = {"app": "password", CA: "CA file"}
     texts = [text for role, text in labels.items() if role in roles]
-    return f"the {age} {' and '.join(texts)}" if texts else ""
+    return f"the {old_or_new} {' and '.join(texts)}" if texts else ""

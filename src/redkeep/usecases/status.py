@@ -45,12 +45,15 @@ class NodeStatus(Value):
     name: str
     host: str
     role: str
+    #: the address that the node gives to clients
     announced: str
     primary: str | None = None
+    #: the number of hash slots
     slots: int | None = None
     memory_bytes: int | None = None
     #: ``maxmemory``; 0 without a limit
     limit_bytes: int | None = None
+    #: the state of the replication link: "up", "syncing" or "down"
     link: str = ""
     lag_bytes: int | None = None
     version: str | None = None
@@ -111,9 +114,9 @@ async def status(spec: Spec, file: Path, *, approve: Approve) -> Status:
         desired, observed = state.desired, state.observed
         check_duplicate_hosts(state)
         check_owner(desired, observed, state.identity)
-        nodes = tuple(_node(n, desired, observed) for n in desired.all_nodes)
+        nodes = tuple(_node_status(n, desired, observed) for n in desired.all_nodes)
         migration = migration_status(deployment.unfinished, observed)
-        # A migration can change the layout on purpose. Then differences from the file are expected.
+        # A migration can change the servers' roles on purpose. Then differences from the deployment file are expected.
         reshaped = migration is not None and migration.reshaped
         problems = [*second_primary(spec, observed), *problems_of(observed)]
         problems += [
@@ -123,7 +126,7 @@ async def status(spec: Spec, file: Path, *, approve: Approve) -> Status:
             f"{host} is not in the deployment file any more, and its old servers run: redkeep apply stops them"
             for host in await removed.with_old_servers(state)
         ]
-        holder = lock_holder(observed)[1]
+        _, holder = lock_holder(observed)
         advice = [f"another command is changing the deployment now: {holder}"] if holder else []
         advice += rotation_lines(deployment.secrets_file)
         pending = "" if holder or migration else _pending_steps(state)
@@ -183,10 +186,12 @@ def _pending_steps(state: State) -> str:
         steps = steps_left(state.desired, state.observed)
     except RedkeepError:  # the deployment file is refused; redkeep plan shows why
         return "refused until the file is corrected"
-    return f"{len(steps)} step{'s' if len(steps) > 1 else ''}" if steps else ""
+    if not steps:
+        return ""
+    return "1 step" if len(steps) == 1 else f"{len(steps)} steps"
 
 
-def _node(node: DesiredNode, desired: Desired, observed: Observed) -> NodeStatus:
+def _node_status(node: DesiredNode, desired: Desired, observed: Observed) -> NodeStatus:
     announced = str(Address(node.network.for_clients or "?", node.port))
     view = observed.nodes.get(node.name, Unreachable("not asked"))
     if isinstance(view, Unreachable):
@@ -203,7 +208,7 @@ def _node(node: DesiredNode, desired: Desired, observed: Observed) -> NodeStatus
 
 
 def _health(desired: Desired, observed: Observed) -> Health:
-    """``down``: some keys cannot be written. ``degraded``: writes work, but a node or a replication link is missing."""
+    """Returns "down" if some keys cannot be written, and "degraded" if only a node or a replication link is missing."""
     if not is_writable(desired, observed):
         return "down"
     views = [v for n in desired.all_servers if (v := observed.views.get(n.name))]

@@ -1,7 +1,8 @@
 """A planned change of primary, without losing a write.
 
-A request such as "shard 2" is first resolved to pairs of primary and replica, which are stored on the hosts
-(``unfinished``) until they are done. After an interruption, the next run continues with these pairs.
+A request such as "shard 2" is first resolved to changes. Each ``PrimaryChange`` is a primary and the replica that
+replaces it. The changes are stored on the hosts until they are done (``run/unfinished.py``). After an interruption, the
+next run continues with them.
 
 A request for a specific node (``switchover local:7000`` or ``--to local:7003``) is idempotent, and overrides an
 unfinished switchover.
@@ -43,23 +44,25 @@ from redkeep.run.opening import open_deployment
 from redkeep.run.preconditions import require_majority
 from redkeep.run.steps import ACTIONS, Context
 
-#: ``where`` of errors about the option ``--to``.
-_TO = "redkeep switchover --to"
+#: The place that errors about the option ``--to`` show.
+_TO_OPTION = "redkeep switchover --to"
 
 
 class SwitchoverRequest(Value):
-    """``target``: a shard number, a node, or a host (all of its primaries). May be empty if there is only one shard."""
-
+    #: the primaries to replace: a shard number, a node or a host; may be empty if there is only one shard
     target: str = ""
+    #: the replica to promote, as a node or host
     to: str | None = None
+    #: move all primaries back to their planned hosts
     restore: bool = False
+    #: write test keys, and measure how long writes pause
     probe: bool = False
     #: only finish an interrupted switchover
     resume: bool = False
 
 
 class ShardResult(Value):
-    """One finished switchover, which took ``seconds``. ``probed``: ``None`` if it was not measured."""
+    """One finished switchover, which took ``seconds``. ``probed`` is ``None`` without ``--probe``."""
 
     change: PrimaryChange
     seconds: float
@@ -81,42 +84,46 @@ class ShardResult(Value):
 class SwitchoverResult(Value):
     """The finished switchovers. If there are none, ``reason`` explains why."""
 
-    moves: tuple[ShardResult, ...]
+    shards: tuple[ShardResult, ...]
     reason: str = ""
 
     @property
     def ok(self) -> bool:
-        return not any(m.probed and m.probed.audit.lost for m in self.moves)
+        return not any(shard.probed and shard.probed.audit.lost for shard in self.shards)
 
     def as_json(self) -> dict[str, Any]:
-        """Repeats the keys of a single move at the top level. They are null if there is not exactly one move."""
+        """If there was exactly one switchover, its keys are repeated at the top level. Otherwise those keys are null."""
         keys = ("shard", "from", "to", "window_ms", "acknowledged", "lost")
-        first = self.moves[0].as_json() if len(self.moves) == 1 else dict.fromkeys(keys)
+        first = self.shards[0].as_json() if len(self.shards) == 1 else dict.fromkeys(keys)
         return {
             **{k: first[k] for k in keys},
-            "changed": bool(self.moves),
-            "moves": [m.as_json() for m in self.moves],
+            "changed": bool(self.shards),
+            "moves": [shard.as_json() for shard in self.shards],
         }
 
 
 async def switchover(
     spec: Spec, file: Path, request: SwitchoverRequest, *, approve: Approve, emit: Emit
 ) -> SwitchoverResult:
-    """Raises ``UsageError`` for unknown names, ``RefusedError`` if it would not be safe or was not confirmed."""
+    """Runs the requested switchovers, and finishes interrupted ones.
+
+    Raises ``UsageError`` for an unknown name, and ``RefusedError`` if a switchover is not safe or not confirmed.
+    """
     async with open_deployment(spec, file, save_state=True, approve=approve) as deployment:
         state = await deployment.observe(engine=True)
         require_majority(deployment, state)
         _require_running(deployment, state)
-        moves, unfinished = _moves_to_run(deployment, state, request, emit)
-        if not moves:
-            if deployment.unfinished.switchover:  # clear it, or apply would resume it
+        changes, unfinished = _changes_to_run(deployment, state, request, emit)
+        if not changes:
+            if deployment.unfinished.switchover:  # delete the stored request, or ``apply`` would resume it
                 async with deployment.locked("switchover"):
                     await deployment.unfinished.put_switchover(())
             return SwitchoverResult((), _no_change_reason(request))
-        if not unfinished or {m.shard for m in moves} - {m.shard for m in unfinished}:
-            await _confirm(state.desired, moves, approve)
+        # the user has already confirmed the switchovers of an interrupted run
+        if {c.shard for c in changes} - {c.shard for c in unfinished}:
+            await _confirm(state.desired, changes, approve)
         async with deployment.locked("switchover"):
-            return await _converge(deployment, request, moves, unfinished, approve, emit)
+            return await _converge(deployment, request, changes, unfinished, approve, emit)
 
 
 def _require_running(deployment: Deployment, state: State) -> None:
@@ -137,30 +144,30 @@ def _require_running(deployment: Deployment, state: State) -> None:
         )
 
 
-def _moves_to_run(
+def _changes_to_run(
     deployment: Deployment, state: State, request: SwitchoverRequest, emit: Emit
 ) -> tuple[tuple[PrimaryChange, ...], tuple[PrimaryChange, ...]]:
     """Returns (all switchovers to run, those of them that an earlier run began)."""
     stored = [
-        m
-        for m in deployment.unfinished.switchover
-        if nodes_exist(state.desired, m) and not needs_new_approval(state.desired, state.observed, m)
+        c
+        for c in deployment.unfinished.switchover
+        if nodes_exist(state.desired, c) and not needs_new_approval(state.desired, state.observed, c)
     ]
-    unfinished = tuple(move for m in stored if (move := _resumed_move(state, request, m)))
-    for move in unfinished:
-        if is_primary(state.observed, state.desired.node(move.replica)):
+    unfinished = tuple(change for c in stored if (change := _resumed_change(state, request, c)))
+    for change in unfinished:
+        if is_primary(state.observed, state.desired.node(change.replica)):
             text = (
-                f"an earlier switchover was interrupted after {move.replica} became the primary. It is finished, and "
-                f"nothing else moves. To switch over again: redkeep switchover {move.replica}"
+                f"an earlier switchover was interrupted after {change.replica} became the primary. It is finished, and "
+                f"nothing else moves. To switch over again: redkeep switchover {change.replica}"
             )
         else:
-            text = f"a switchover is unfinished: {move}"
+            text = f"a switchover is unfinished: {change}"
         emit(Note(text))
     if request.resume:
         return unfinished, unfinished
-    busy_shards = {m.shard for m in unfinished}
+    busy_shards = {c.shard for c in unfinished}
     try:
-        wanted = _requested_moves(state, request, busy_shards)
+        wanted = _requested_changes(state, request, busy_shards)
     except RefusedError:
         if not unfinished:
             raise
@@ -169,45 +176,47 @@ def _moves_to_run(
         if not unfinished or request.target or request.to:
             raise
         wanted = ()  # no arguments: only finish the interrupted switchover
-    return (*unfinished, *(m for m in wanted if m.shard not in busy_shards)), unfinished
+    return (*unfinished, *(c for c in wanted if c.shard not in busy_shards)), unfinished
 
 
-def _resumed_move(state: State, request: SwitchoverRequest, move: PrimaryChange) -> PrimaryChange | None:
+def _resumed_change(state: State, request: SwitchoverRequest, change: PrimaryChange) -> PrimaryChange | None:
     """Adapts an interrupted switchover to the new request, or returns ``None`` to drop it.
 
-    If the new primary already satisfies the request, only the final part of the switchover remains.
+    If the request accepts the current primary, only the part of the switchover after the promotion remains.
     """
     desired = state.desired
-    servers = [n for n in desired.servers if n.shard == move.shard]
-    primary = primary_of_shard(desired, state.observed, move.shard)
+    servers = [n for n in desired.servers if n.shard == change.shard]
+    primary = primary_of_shard(desired, state.observed, change.shard)
     # after an interruption, the Sentinels may have promoted another replica
-    updated = move if primary is None or primary.name == move.replica else replace(move, primary=primary.name)
-    # ``allowed``: the servers that satisfy the request as the primary
+    updated = (
+        change if primary is None or primary.name == change.replica else replace(change, primary=primary.name)
+    )
+    # ``allowed`` are the servers that the request accepts as the new primary
     if request.restore:
         allowed = {n.name for n in servers if n.initial_role == "primary"}
-    elif request.to is not None and (node := desired.server(request.to, _TO)) in servers:
+    elif request.to is not None and (node := desired.server(request.to, _TO_OPTION)) in servers:
         allowed = {node.name}
     elif any(request.target in (n.name, n.host) for n in servers):
         allowed = {n.name for n in servers if request.target not in (n.name, n.host)}
     else:
         return updated
     if primary is not None and primary.name in allowed:
-        return None if primary.name == move.primary else replace(move, replica=primary.name)
-    return updated if move.replica in allowed else None
+        return None if primary.name == change.primary else replace(change, replica=primary.name)
+    return updated if change.replica in allowed else None
 
 
-def _requested_moves(
+def _requested_changes(
     state: State, request: SwitchoverRequest, busy_shards: set[int]
 ) -> tuple[PrimaryChange, ...]:
     desired, observed = state.desired, state.observed
     if request.restore:
         return restoring_switchovers(desired, observed)
     if request.to is not None:
-        node = desired.server(request.to, _TO)
+        node = desired.server(request.to, _TO_OPTION)
         if request.target and node.shard not in _select_shards(state, request.target):
             raise UsageError(
                 f"{request.to} belongs to shard {node.shard + 1}, not to {request.target}",
-                where=_TO,
+                where=_TO_OPTION,
                 next="redkeep status shows the replicas of each primary",
             )
         if is_primary(observed, node):
@@ -272,49 +281,55 @@ def _no_change_reason(request: SwitchoverRequest) -> str:
     return f"there is no primary on {request.target}"
 
 
-async def _confirm(desired: Desired, moves: Sequence[PrimaryChange], approve: Approve) -> None:
-    text = "; ".join(map(str, moves))
+async def _confirm(desired: Desired, changes: Sequence[PrimaryChange], approve: Approve) -> None:
+    text = "; ".join(map(str, changes))
     detail = "Writes pause for a moment, and none is lost"
-    changes = [line for m in moves for line in change_of_primary(desired, m.primary, m.replica)]
-    if not changes:
+    applications = [line for c in changes for line in change_of_primary(desired, c.primary, c.replica)]
+    if not applications:
         detail += ". Clients find the new primary by themselves"
-    approval = question(f"{text}: continue?", detail, applications=changes)
+    approval = question(f"{text}: continue?", detail, applications=applications)
     await confirm(approve, approval, next="run redkeep switchover again")
 
 
 async def _converge(
     deployment: Deployment,
     request: SwitchoverRequest,
-    moves: tuple[PrimaryChange, ...],
+    changes: tuple[PrimaryChange, ...],
     unfinished: tuple[PrimaryChange, ...],
     approve: Approve,
     emit: Emit,
 ) -> SwitchoverResult:
-    remaining, results, done = list(moves), list[ShardResult](), list[StepResult]()
+    """Runs the switchovers with the loop of ``run/converge.py``. The caller holds the lock."""
+    remaining = list(changes)
+    results: list[ShardResult] = []
+    done: list[StepResult] = []
     state: State
 
     async def observe(after: str) -> Round[Context]:
         nonlocal state
         state = await deployment.observe(hosts=False)
         promoted = {d.step.args["to"] for d in done if d.status == "done"}
-        for move in list(remaining):
-            # always run an interrupted switchover once more, to complete its final part
-            must_repeat = move in unfinished and move.replica not in promoted
-            if is_primary(state.observed, state.desired.node(move.replica)) and not must_repeat:
-                remaining.remove(move)
+        for change in list(remaining):
+            # always run an interrupted switchover once more, to complete the part after the promotion
+            must_repeat = change in unfinished and change.replica not in promoted
+            if is_primary(state.observed, state.desired.node(change.replica)) and not must_repeat:
+                remaining.remove(change)
         await deployment.unfinished.put_switchover(remaining)
-        plan = Plan.of(switchover_step(state.desired, m.primary, m.replica, "requested") for m in remaining)
+        plan = Plan.of(switchover_step(state.desired, c.primary, c.replica, "requested") for c in remaining)
         return Round(plan, Context(deployment.fleet, state.desired, state.observed, approve, emit))
 
     async def switch(context: Context, step: Step) -> None:
-        move = next(m for m in remaining if m.replica == step.args["to"])
-        name = shard_name(move.shard)
-        slots = {name: (await current_primaries(deployment, state))[name][1]} if request.probe else {}
+        change = next(c for c in remaining if c.replica == step.args["to"])
+        name = shard_name(change.shard)
+        slots = {}
+        if request.probe:
+            _, slot = (await current_primaries(deployment, state))[name]
+            slots[name] = slot
         async with probing(deployment, state, slots) if request.probe else nullcontext() as probed:
             started = time.monotonic()
             await ACTIONS["switchover"](context, step)
             seconds = time.monotonic() - started
-        results.append(ShardResult(move, seconds, probed))
+        results.append(ShardResult(change, seconds, probed))
 
     journal, actions = deployment.journal("switchover"), {**ACTIONS, "switchover": switch}
     try:

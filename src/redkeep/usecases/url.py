@@ -1,4 +1,4 @@
-"""Where and how applications connect."""
+"""The addresses, user and password with which applications connect. ``redkeep url`` and ``apply`` print them."""
 
 from __future__ import annotations
 
@@ -33,16 +33,19 @@ class Endpoint(Value):
 
 
 class Urls(Value):
-    """How one user connects. ``password`` is ``None`` if none is needed, and is shown only if ``revealed``."""
+    """Everything that one Redis user needs to connect."""
 
     user: str
+    #: ``None`` if no password is needed
     password: str | None
+    #: whether the output may show the password
     revealed: bool
     mode: str
     servers: tuple[Address, ...]
     #: the role of each server, or ``no answer``
     roles: tuple[str, ...]
     sentinels: tuple[Address, ...]
+    #: the name under which the Sentinels know the primary; empty without Sentinels
     primary_name: str
     #: path of the CA file; empty without TLS
     ca: str
@@ -52,7 +55,7 @@ class Urls(Value):
         return bool(self.ca)
 
     def urls(self, role: str = "") -> list[str]:
-        """Returns the URLs of the servers with this role (default: all)."""
+        """Returns the URLs of the servers with this role, or of all servers if ``role`` is empty."""
         password = self.password if self.revealed or self.password is None else "PASSWORD"
         return [
             redis_url(address, user=self.user, password=password, tls=self.tls)
@@ -82,10 +85,13 @@ def endpoints(deployment: Deployment, state: State) -> tuple[Endpoint, ...]:
 
 
 def _servers(nodes: Sequence[Endpoint], state: State) -> list[Endpoint]:
-    """Returns the servers for clients. Outside a Cluster the primary is first: standalone clients use only that one."""
+    """Returns the servers that clients should connect to.
+
+    Outside a Cluster the primary comes first, because a standalone client uses only the first server.
+    """
     servers = [e for e in nodes if e.kind == "server"]
     if state.desired.spec.mode == "cluster":
-        # skip nodes that have not joined: a client that contacts one first finds no keys
+        # Skip servers that have not joined the Cluster. A client that starts at such a server would find no keys.
         views = {name: view.cluster for name, view in state.observed.views.items() if view.cluster}
         alone = {name for name, view in views.items() if len(view.nodes) == 1 and not view.me.slots}
         return [e for e in servers if e.node not in alone] or servers
@@ -116,7 +122,7 @@ def application_lines(deployment: Deployment, state: State) -> tuple[str, ...]:
 
 
 async def url(spec: Spec, file: Path, *, approve: Approve, user: User = "app", reveal: bool = False) -> Urls:
-    """Raises ``UsageError`` before the first apply: there are no passwords yet."""
+    """Returns how ``user`` connects. Raises ``UsageError`` before the first ``apply``, which creates the passwords."""
     async with open_deployment(spec, file, save_state=False, approve=approve) as deployment:
         deployment.require_created()
         deployment.local_state.ensure()  # the CA file must exist, because its path is printed
@@ -140,6 +146,6 @@ async def url(spec: Spec, file: Path, *, approve: Approve, user: User = "app", r
 
 
 def stored_password(spec: Spec, file: Path) -> str:
-    """Returns the application password stored on this computer, or an empty string."""
+    """Returns the application password from the local state, or an empty string."""
     stored = LocalState(file, spec.name).load_secrets()
     return stored.passwords.get("app", "") if stored and spec.auth == "password" else ""

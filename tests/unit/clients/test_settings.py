@@ -10,7 +10,7 @@ import pytest
 import yaml
 
 from redkeep.clients.libraries import LIBRARIES, Library, find
-from redkeep.clients.settings import ClientFacts, quoted, settings
+from redkeep.clients.settings import ConnectionDetails, quoted, settings
 from redkeep.clients.template import render
 from redkeep.clients.timeouts import client_timeouts
 from redkeep.errors import UsageError
@@ -20,7 +20,7 @@ from redkeep.model.topology import Address
 SECRET = 'p\u00e4ss "word" \\ $'
 
 
-def facts(mode: str = "sentinel", **changes: Any) -> ClientFacts:
+def facts(mode: str = "sentinel", **changes: Any) -> ConnectionDetails:
     servers = tuple(Address("10.0.0.1", port) for port in (7000, 7001, 7002))
     sentinels = tuple(Address("10.0.0.2", port) for port in (8000, 8001, 8002)) if mode == "sentinel" else ()
     values: dict[str, Any] = {
@@ -29,11 +29,11 @@ def facts(mode: str = "sentinel", **changes: Any) -> ClientFacts:
         "servers": servers if mode != "standalone" else servers[:1],
         "sentinels": sentinels,
         "ca": "",
-        "login": True,
+        "needs_password": True,
         "password": None,
         "timeouts": client_timeouts(timing_of("balanced", cluster=mode == "cluster")),
     }
-    return ClientFacts(**(values | changes))
+    return ConnectionDetails(**(values | changes))
 
 
 @pytest.mark.parametrize("library", LIBRARIES, ids=lambda lib: lib.name)
@@ -46,7 +46,7 @@ def test_every_library_gets_the_right_addresses(library: Library, mode: str) -> 
             settings(library, facts(mode))
         return
     for tls, login in product(("", "/etc/shop/ca.crt"), (True, False)):
-        text = "\n".join(file.text for file in settings(library, facts(mode, ca=tls, login=login)))
+        text = "\n".join(file.text for file in settings(library, facts(mode, ca=tls, needs_password=login)))
         assert all(str(port) in text for port in wanted)
         assert not any(str(port) in text for port in others)
         assert ("/etc/shop/ca.crt" in text) is bool(tls)

@@ -1,1 +1,1 @@
-"""One file for each command, named like it: its options, questions and output."""
+"""One file for each command, with its options, questions and output. A command's docstring is its help text."""

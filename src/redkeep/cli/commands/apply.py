@@ -7,9 +7,10 @@ from typing import TYPE_CHECKING
 import typer
 
 from redkeep.cli.commands.plan import plan_text
-from redkeep.cli.options import DEFAULT_FILE, FileOption, JsonOption, ReadyOption, YesOption
+from redkeep.cli.inputs import ADOPTED_LINE, load_for_apply
+from redkeep.cli.options import DEFAULT_FILE, ApplicationsReadyOption, FileOption, JsonOption, YesOption
 from redkeep.cli.output import bullets, clean, err, show, table
-from redkeep.cli.inputs import ADOPTED, load_to_change, run
+from redkeep.cli.running import run
 
 if TYPE_CHECKING:
     from redkeep.model.events import Approve, Emit
@@ -18,9 +19,13 @@ if TYPE_CHECKING:
 
 def apply(
     yes: YesOption = False,
-    ready: ReadyOption = False,
+    applications_ready: ApplicationsReadyOption = False,
     remove: list[str] | None = typer.Option(
-        None, "--remove", metavar="HOST", help="Confirm the removal of this host's servers. Repeatable."
+        None,
+        "--remove",
+        metavar="HOST",
+        help="Confirm that this host's servers may be removed. Redkeep asks for this option if another computer added "
+        "the host, and your deployment file does not list it. Repeatable.",
     ),
     lost: list[str] | None = typer.Option(
         None,
@@ -32,17 +37,17 @@ def apply(
     file: FileOption = DEFAULT_FILE,
     json: JsonOption = False,
 ) -> int:
-    """Create or change the deployment as the file describes it.
-
-    Shows the plan and asks for confirmation. After an interruption, run it again.
+    """Create or change the servers to match the deployment file.
 
     Example: redkeep apply
+
+    Redkeep first shows the plan and asks for confirmation. After an interruption, run the command again.
     """
-    spec, adopt = load_to_change(file)
+    spec, takeover_password = load_for_apply(file)
     from redkeep.usecases.preconnect import connect_early
 
     async def work(approve: Approve, emit: Emit) -> ApplyResult:
-        sessions = await connect_early(spec, file, approve, needed="redkeep.usecases.apply")
+        sessions = await connect_early(spec, file, approve, module="redkeep.usecases.apply")
         from redkeep.backup.hosts import set_up
         from redkeep.usecases.apply import apply as use_case
 
@@ -56,7 +61,7 @@ def apply(
             remove=remove or (),
             lost=lost or (),
             after=set_up,
-            adopt=adopt,
+            adopt=takeover_password,
         )
         if not (applied.ok and applied.unfinished):
             return applied
@@ -64,9 +69,9 @@ def apply(
 
         return await resume(spec, file, applied, approve=approve, emit=emit)
 
-    result = run(work, yes=yes, ready=ready)
-    if adopt is not None and result.ok:
-        file.write_text(ADOPTED.sub("", file.read_text(encoding="utf-8-sig")), encoding="utf-8")
+    result = run(work, yes=yes, applications_ready=applications_ready)
+    if takeover_password is not None and result.ok:
+        file.write_text(ADOPTED_LINE.sub("", file.read_text(encoding="utf-8-sig")), encoding="utf-8")
     show(result, json, lambda applied: _text(applied, spec.name))
     return 0 if result.ok else 1
 
@@ -77,11 +82,11 @@ def _text(result: ApplyResult, name: str) -> str:
         problems = bullets(c.failure for c in failed)
         return f"{name} is not ready after {result.seconds:.1f} s:\n{problems}\nFor details: redkeep status"
     # Do not show the number of steps: a password change repeats the approved steps several times.
-    note = "" if result.changed else "nothing to do, "
-    lines = [f"{name} is ready ({note}{result.seconds:.1f} s)", ""]
+    took = f"{result.seconds:.1f} s" if result.changed else f"nothing to do, {result.seconds:.1f} s"
+    lines = [f"{name} is ready ({took})", ""]
     if result.problems:
         lines = [
-            f"{name} matches its deployment file ({note}{result.seconds:.1f} s), but has problems:",
+            f"{name} matches its deployment file ({took}), but has problems:",
             bullets(result.problems),
             "",
         ]

@@ -1,4 +1,4 @@
-"""``redkeep backup``: one function for each of its commands."""
+"""``redkeep backup`` and its subcommands."""
 
 from __future__ import annotations
 
@@ -6,9 +6,10 @@ from typing import TYPE_CHECKING
 
 import typer
 
+from redkeep.cli.inputs import load_spec
 from redkeep.cli.options import DEFAULT_FILE, FileOption, JsonOption
 from redkeep.cli.output import out, out_json, show
-from redkeep.cli.inputs import load_spec, run
+from redkeep.cli.running import run
 
 if TYPE_CHECKING:
     from redkeep.backup.backups import Backup
@@ -27,10 +28,10 @@ backup = typer.Typer(
 def now(file: FileOption = DEFAULT_FILE, json: JsonOption = False) -> None:
     """Take a backup, and verify that it can be loaded.
 
+    Example: redkeep backup now
+
     A replica of each shard sends the snapshot. If no replica is healthy, the primary sends it.
     Nothing is written to the hosts' disks.
-
-    Example: redkeep backup now
     """
     spec = load_spec(file)
     from redkeep.backup.create import take
@@ -62,15 +63,17 @@ def list_(file: FileOption = DEFAULT_FILE, json: JsonOption = False) -> None:
 
 @backup.command("verify")
 def verify(
-    backup_id: str = typer.Argument("", metavar="[ID]", help="Backup to verify. Default: the newest."),
+    backup_id: str = typer.Argument(
+        "", metavar="[ID]", help="Backup to verify (see 'redkeep backup list'). Default: the newest."
+    ),
     file: FileOption = DEFAULT_FILE,
     json: JsonOption = False,
 ) -> None:
     """Test a backup: load it into a temporary, empty server.
 
-    That server runs on one of the hosts, and needs as much memory as the keys of one shard.
-
     Example: redkeep backup verify
+
+    The temporary server runs on one of the hosts, and needs as much memory as the keys of one shard.
     """
     spec = load_spec(file)
     from redkeep.backup.create import verify as use_case
@@ -83,9 +86,10 @@ def verify(
 def key(file: FileOption = DEFAULT_FILE) -> None:
     """Print the key that encrypts the backups. Keep it safe.
 
-    If all hosts are lost, put this key into REDKEEP_BACKUP_KEY before you run redkeep apply for the new hosts.
-
     Example: redkeep backup key
+
+    If all hosts are lost, put this key into the environment variable REDKEEP_BACKUP_KEY before you run
+    'redkeep apply' for the new hosts.
     """
     spec = load_spec(file)
     from redkeep.backup.create import key as use_case

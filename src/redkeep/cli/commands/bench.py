@@ -9,9 +9,9 @@ from typing import TYPE_CHECKING, Annotated, Any
 
 import typer
 
-from redkeep.cli.options import FROM_OPTIONS, JsonOption, with_access
+from redkeep.cli.options import FROM_OPTIONS, JsonOption, with_login_options
 from redkeep.cli.output import out, show
-from redkeep.cli.inputs import run
+from redkeep.cli.running import run
 from redkeep.errors import RedkeepError, UsageError
 
 if TYPE_CHECKING:
@@ -19,22 +19,27 @@ if TYPE_CHECKING:
     from redkeep.model.targets import Access
 
 
-@with_access("cert", "key", "trust_discovered")
+@with_login_options("cert", "key", "trust_discovered")
 def bench(
     target: Annotated[
         list[str],
         typer.Argument(
-            metavar="[compare] TARGET...", help="SSH login of a host, redis:// URL, or local (this computer)."
+            metavar="[compare] TARGET...",
+            help="What to measure: a host (user@address), 'local' for this computer, or a running server "
+            "(redis://HOST:PORT). To compare, write the word 'compare' and two targets.",
         ),
     ],
     source: list[str] | None = typer.Option(
         None,
         "--from",
         metavar="HOST",
-        help="Host that generates the load. With compare, give one host for both targets, or one for each.",
+        help="Host that generates the load. With 'compare', give one host for both targets, or one for each. "
+        "Default: the measured host itself, or this computer if TARGET is a URL.",
     ),
-    value: int = typer.Option(100, help="Value size in bytes.", min=1, max=10_000),
-    writes: int = typer.Option(20, help="Percentage of operations that are writes.", min=0, max=100),
+    value: int = typer.Option(100, metavar="BYTES", help="Size of each value.", min=1, max=10_000),
+    writes: int = typer.Option(
+        20, metavar="PERCENT", help="Share of the operations that are writes.", min=0, max=100
+    ),
     with_data: bool = typer.Option(
         False, "--with-data", help="Allow testing a server that has keys. This slows down its applications."
     ),
@@ -44,10 +49,10 @@ def bench(
 ) -> int:
     """Measure throughput and latency of a server, or compare two servers.
 
+    Example: redkeep bench compare root@203.0.113.11 root@198.51.100.7
+
     If TARGET is a host, a temporary Valkey server runs there during the test.
     Latency includes the time that a request waits while the server is busy.
-
-    Example: redkeep bench compare root@203.0.113.11 root@198.51.100.7
     """
     from redkeep.bench.compare import compare
     from redkeep.bench.measure import measure
@@ -69,9 +74,8 @@ def bench(
         async with AsyncExitStack() as stack:
             servers = []
             for number, name in enumerate(names):
-                server = open_target(
-                    name, load_hosts[number % len(load_hosts)], options, approve, emit, number=number
-                )
+                load_host = load_hosts[number % len(load_hosts)]
+                server = open_target(name, load_host, options, approve, emit, number=number)
                 servers.append(await stack.enter_async_context(server))
             if comparing:
                 return (await compare(servers[0], servers[1], emit)).as_json()
@@ -81,7 +85,7 @@ def bench(
     page = benchreport.compared_page if comparing else benchreport.measured_page
     text = benchreport.compared_text if comparing else benchreport.measured_text
     if not json:
-        out(text(document))  # first, because saving can fail
+        out(text(document))  # print the result first, because saving it can fail
     report = _save(document, page, into)
     show(document | {"report": str(report)}, json, lambda _: f"\nWith plots: {report}")
     return 0

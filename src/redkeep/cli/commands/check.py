@@ -13,9 +13,18 @@ from typing import TYPE_CHECKING
 
 import typer
 
-from redkeep.cli.options import DEFAULT_FILE, FROM_OPTIONS, JsonOption, YesOption, with_access
+from redkeep.cli.inputs import load_spec, with_adopted_password
+from redkeep.cli.options import (
+    DEFAULT_FILE,
+    FROM_OPTIONS,
+    TARGET_HELP,
+    JsonOption,
+    OptionalFileOption,
+    YesOption,
+    with_login_options,
+)
 from redkeep.cli.output import err, out, show, show_error
-from redkeep.cli.inputs import ERRORS_FOUND, load_spec, run, with_adopted_password
+from redkeep.cli.running import ERRORS_FOUND, run
 from redkeep.errors import RedkeepError, UsageError
 
 if TYPE_CHECKING:
@@ -24,17 +33,18 @@ if TYPE_CHECKING:
     from redkeep.model.events import Approve
     from redkeep.model.targets import Access
 
+#: A function that connects to the deployment to check.
 OpenSource = Callable[["Approve"], AbstractAsyncContextManager["CheckSource"]]
 
 
-@with_access()
+@with_login_options()
 def check(
     targets: list[str] | None = typer.Argument(
         None,
         metavar="[TARGET]...",
-        help="redis://, rediss://, sentinel://HOST:PORT/NAME or HOST:PORT. Default: the deployment file.",
+        help=f"{TARGET_HELP} Default: the servers of the deployment file.",
     ),
-    file: Path | None = typer.Option(None, "-f", "--file", help="Deployment file."),
+    file: OptionalFileOption = None,
     access: Access = FROM_OPTIONS,
     from_: list[str] | None = typer.Option(
         None,
@@ -44,7 +54,10 @@ def check(
         "a host name from the deployment file, or 'here' for this computer. Repeatable.",
     ),
     ssh: list[str] | None = typer.Option(
-        None, "--ssh", metavar="LOGIN", help="Also check this host over SSH: user@host. Repeatable."
+        None,
+        "--ssh",
+        metavar="USER@HOST",
+        help="Log in to this host over SSH, and also check the host itself. Repeatable.",
     ),
     fix: bool = typer.Option(
         False, "--fix", help="Show the safe repairs, run them after confirmation, and check again."
@@ -54,31 +67,33 @@ def check(
         0,
         "--watch",
         metavar="SECONDS",
-        help="Repeat the check at this interval, until Ctrl-C.",
+        help="Repeat the check at this interval, until you press Ctrl-C. Default: check once.",
         min=0,
-        show_default=False,
     ),
     json: JsonOption = False,
 ) -> int:
     """Find what is wrong with a Redis or Valkey deployment.
 
-    Works with any deployment, even one that Redkeep did not create. Changes
-    nothing without --fix. Exit status 3: at least one finding is an error.
-
     Example: redkeep check redis://10.0.0.5:6379
+
+    This works with any deployment, even one that Redkeep did not create. Nothing is changed without --fix.
+
+    The exit status is 3 if at least one finding is an error.
     """
     conflict = ""
     if targets and file is not None:
         conflict = "a target and a deployment file cannot be combined"
-    elif watch and (fix or json):
-        conflict = f"{'--fix' if fix else '--json'} and --watch cannot be combined"
+    elif watch and fix:
+        conflict = "--fix and --watch cannot be combined"
+    elif watch and json:
+        conflict = "--json and --watch cannot be combined"
     if conflict:
         raise UsageError(conflict, where="redkeep check", next="remove one of them")
     file = file or DEFAULT_FILE
     access = replace(access, vantages=tuple(from_ or ()), machines=tuple(ssh or ()))
     if not targets:
         access = with_adopted_password(access, load_spec(file), file)
-    source = partial(_source, targets or [], file, access)
+    source = partial(_open_source, targets or [], file, access)
     if fix:
         return _fix(source, yes=yes, json=json)
     if watch:
@@ -91,10 +106,10 @@ def check(
     return _finish(checked, json=json)
 
 
-def _source(
+def _open_source(
     targets: Sequence[str], file: Path, access: Access, approve: Approve
 ) -> AbstractAsyncContextManager[CheckSource]:
-    """Opens the targets, or the deployment file if there are none."""
+    """Connects to the targets. If there are none, connects to the servers of the deployment file."""
     from redkeep.doctor.check import parse_targets, source_of_file, source_of_targets
 
     if targets:

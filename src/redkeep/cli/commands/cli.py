@@ -6,25 +6,31 @@ from typing import Literal
 
 import typer
 
+from redkeep.cli.inputs import load_spec
 from redkeep.cli.options import DEFAULT_FILE, FileOption
-from redkeep.cli.inputs import load_spec, run
+from redkeep.cli.running import run
 
 
 def cli(
     words: list[str] | None = typer.Argument(
         None,
         metavar="[NODE|HOST] [COMMAND...]",
-        help="Server to connect to (default: a primary), and command to run (default: an interactive session).",
+        help="First the node (HOST:PORT) or host to connect to. Default: a primary.\n"
+        "Then the Redis command to run. Default: an interactive session.",
     ),
-    user: Literal["admin", "app"] = typer.Option("admin", help="User to log in as."),
+    user: Literal["admin", "app"] = typer.Option(
+        "admin", help="Redis user to log in as: the administrator, or the user of your applications."
+    ),
     file: FileOption = DEFAULT_FILE,
 ) -> int:
     """Open redis-cli or valkey-cli, already connected.
 
-    The client runs on this computer and connects through SSH. Redkeep sets the address, user, password and TLS.
-    In a Cluster, a command goes to the shard of its key. Put -- before options that are meant for redis-cli.
-
     Example: redkeep cli sz-1 INFO replication
+
+    In the example, sz-1 is the name of a host in the deployment file.
+
+    The client runs on this computer and connects through SSH. Redkeep sets the address, user, password and TLS.
+    In a Cluster, a command goes to the shard of its key. To pass options to redis-cli, put '--' before them.
     """
     spec = load_spec(file)
     from redkeep.usecases.cli import cli as use_case

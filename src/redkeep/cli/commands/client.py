@@ -6,9 +6,10 @@ from typing import TYPE_CHECKING
 
 import typer
 
+from redkeep.cli.inputs import load_spec
 from redkeep.cli.options import DEFAULT_FILE, FileOption, JsonOption
 from redkeep.cli.output import err, show
-from redkeep.cli.inputs import load_spec, run
+from redkeep.cli.running import run
 
 if TYPE_CHECKING:
     from redkeep.usecases.client import ClientSettings
@@ -16,18 +17,22 @@ if TYPE_CHECKING:
 
 def client(
     name: str | None = typer.Argument(
-        None, help="Client library or framework, such as spring-boot, django or ioredis."
+        None, metavar="[NAME]", help="Client library or framework, such as spring-boot, django or ioredis."
     ),
-    reveal: bool = typer.Option(False, "--reveal", help="Include the password."),
+    reveal: bool = typer.Option(
+        False,
+        "--reveal",
+        help="Write the password into the settings. Default: they read it from the environment variable REDIS_PASSWORD.",
+    ),
     file: FileOption = DEFAULT_FILE,
     json: JsonOption = False,
 ) -> None:
     """Print settings for an application's client library.
 
+    Example: redkeep client spring-boot
+
     With these settings the application finds the new primary after a failover. Without NAME, the
     command lists the libraries.
-
-    Example: redkeep client spring-boot
     """
     from redkeep.clients.libraries import find
     from redkeep.usecases.client import client as use_case
@@ -44,12 +49,15 @@ def client(
 
 
 def _text(settings: ClientSettings) -> str:
-    """Returns a single file unchanged, so that it can be redirected. Several files get their names as headings."""
+    """Returns the text of the files. Several files get their names as headings.
+
+    The name of a single file goes to standard error, so that the user can redirect the output into that file.
+    """
     if len(settings.files) == 1:
         err(f"{settings.files[0].name}:")
         return settings.files[0].text
     texts = []
     for file in settings.files:
-        mark = "#" if file.name.endswith((".yml", ".py")) else "//"
-        texts.append(f"{mark} ---- {file.name} ----\n{file.text.rstrip()}")
+        comment_sign = "#" if file.name.endswith((".yml", ".py")) else "//"
+        texts.append(f"{comment_sign} ---- {file.name} ----\n{file.text.rstrip()}")
     return "\n\n".join(texts)

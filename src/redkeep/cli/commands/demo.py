@@ -6,10 +6,10 @@ from typing import TYPE_CHECKING
 
 import typer
 
-from redkeep.cli.commands.drill import write_chart
+from redkeep.cli.commands.drill import chart_of_writes
 from redkeep.cli.options import JsonOption, Mode
 from redkeep.cli.output import err, show
-from redkeep.cli.inputs import run
+from redkeep.cli.running import run
 
 if TYPE_CHECKING:
     from redkeep.drill.demo import Demo
@@ -17,14 +17,18 @@ if TYPE_CHECKING:
 
 def demo(
     mode: Mode = typer.Option("cluster", help="Deployment mode."),
-    once: bool = typer.Option(False, "--once", help="Clean up and exit after the measurement."),
+    once: bool = typer.Option(
+        False,
+        "--once",
+        help="Remove the servers and exit after the failover. Default: they run until you press Ctrl-C.",
+    ),
     json: JsonOption = False,
 ) -> None:
     """Try Redkeep on this computer: watch a failover.
 
-    Starts servers on this computer, kills a primary, and shows how long writes stopped.
-
     Example: redkeep demo
+
+    Redkeep starts temporary servers on this computer, kills a primary, and shows how long writes stopped.
     """
     import asyncio
 
@@ -32,7 +36,7 @@ def demo(
 
     shown = False
 
-    async def ready(result: Demo) -> None:
+    async def show_and_wait(result: Demo) -> None:
         nonlocal shown
         shown = True
         show(result, json, lambda demo: _text(demo, keep_running=not once))
@@ -43,9 +47,9 @@ def demo(
                 err("cleaning up")
 
     try:
-        run(lambda approve, emit: use_case(mode, emit=emit, ready=ready))
+        run(lambda approve, emit: use_case(mode, emit=emit, ready=show_and_wait))
     except KeyboardInterrupt:
-        if once or not shown:
+        if once or not shown:  # otherwise Ctrl-C is the normal way to end the demo
             raise
 
 
@@ -54,7 +58,7 @@ def _text(result: Demo, *, keep_running: bool) -> str:
     lines = [
         "",
         f"Acknowledged writes over time; ! marks the kill of {run.subject}:",
-        *write_chart(run),
+        *chart_of_writes(run),
         "",
         f"  Writes stopped for {run.window_ms:,.0f} ms. All servers were healthy after "
         f"{run.redundant_again_ms:,.0f} ms.",

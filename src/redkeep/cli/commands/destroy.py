@@ -4,22 +4,25 @@ from __future__ import annotations
 
 import typer
 
+from redkeep.cli.inputs import load_spec
 from redkeep.cli.options import DEFAULT_FILE, FileOption, JsonOption, YesOption
 from redkeep.cli.output import out, out_json
-from redkeep.cli.inputs import load_spec, run
+from redkeep.cli.running import run
 
 
 def destroy(
-    delete_data: bool = typer.Option(False, "--delete-data", help="Delete the data as well."),
+    delete_data: bool = typer.Option(
+        False, "--delete-data", help="Also delete the data. This cannot be undone."
+    ),
     yes: YesOption = False,
     file: FileOption = DEFAULT_FILE,
     json: JsonOption = False,
 ) -> int:
     """Stop the servers and remove them from their hosts.
 
-    Their data is kept in a folder on each host, unless you add --delete-data.
-
     Example: redkeep destroy
+
+    The servers' data is kept in a folder on each host, unless you add --delete-data.
     """
     spec = load_spec(file)
     from redkeep.usecases.destroy import destroy as use_case

@@ -10,32 +10,39 @@ from typing import Any, cast
 
 import typer
 
+from redkeep.cli.inputs import load_spec
 from redkeep.cli.options import DEFAULT_FILE, FileOption, JsonOption, YesOption
 from redkeep.cli.output import bars, clean, out, out_json, show
-from redkeep.cli.inputs import load_spec, run
+from redkeep.cli.running import run
 from redkeep.errors import UsageError
 from redkeep.model.drill import FAULTS, SLICE_MS, ClientImpact, Drill, DrillRun, FaultKind
 
-#: Width of a chart in columns, and maximum number of events below it.
-_WIDTH, _MAX_EVENTS = 60, 12
+_CHART_COLUMNS = 60
+#: Maximum number of events that are printed below a chart.
+_MAX_EVENTS = 12
+_FAULT_LIST = "\n".join(f"- {name}: {description}" for name, description in FAULTS.items())
 
 
 def drill(
     faults: list[str] | None = typer.Argument(
         None,
         metavar="FAULT...",
-        help=f"{', '.join(FAULTS)}. Several faults run one after the other. 'alert' causes no fault: it tests that "
-        "messages from redkeep watch arrive.",
+        help=f"Fault to cause. Several faults run one after the other.\n{_FAULT_LIST}\n"
+        "- alert: causes no fault, and tests that the messages of 'redkeep watch' arrive",
     ),
     target: str | None = typer.Option(
-        None, "--target", help="Node, host or shard to break, such as sz-1:6379, sz-1 or 'shard 2'."
+        None,
+        "--target",
+        help="Node, host or shard to break, such as sz-1:6379, sz-1 or 'shard 2'. Default: the first node that "
+        "suits the fault.",
     ),
-    runs: int = typer.Option(1, "--runs", help="Number of repetitions.", min=1, max=1000),
+    runs: int = typer.Option(1, "--runs", help="Number of times to cause each fault.", min=1, max=1000),
     hold: float | None = typer.Option(
         None,
         "--hold",
         metavar="SECONDS",
-        help="Duration of the fault. Ignored for faults that kill a process.",
+        help="Duration of the fault. The faults named *-kill have no duration. Default: three times the time that the "
+        "deployment needs to detect a failure, plus 5 seconds.",
         min=1,
         max=600,
     ),
@@ -43,7 +50,7 @@ def drill(
         None,
         "--groups",
         metavar="HOSTS[/HOSTS]",
-        help="Hosts to separate in a partition, with / between two groups: sz-1,sz-2/gz-1. A single "
+        help="For the fault 'partition': the two groups of hosts to separate, such as sz-1,sz-2/gz-1. A single "
         "group is cut off from all other hosts.",
     ),
     client: str | None = typer.Option(
@@ -51,15 +58,21 @@ def drill(
         "--client",
         metavar="LIBRARY",
         help="Also measure the outage with this client library: lettuce, spring-boot, spring-boot-2.1, jedis, go-redis, "
-        "ioredis or redis-py. Uses the settings that redkeep client prints. Java, Go or Node.js must be installed.",
+        "ioredis or redis-py. The library gets the settings that 'redkeep client' prints. Its language (Java, Go or "
+        "Node.js) must be installed on this computer.",
     ),
-    rate: int = typer.Option(500, "--rate", help="Writes per second to each shard.", min=1, max=5000),
+    rate: int = typer.Option(
+        500, "--rate", help="Number of test writes per second to each shard.", min=1, max=5000
+    ),
     keep: bool = typer.Option(
         False, "--keep", help="Keep the test keys for an hour, so that you can count them yourself."
     ),
     history: bool = typer.Option(False, "--history", help="List earlier drills."),
     html: Path | None = typer.Option(
-        None, "--html", help="File for the report. Default: a file in the folder .redkeep."
+        None,
+        "--html",
+        metavar="FILE",
+        help="File for the HTML report. Default: a file in the folder .redkeep, beside the deployment file.",
     ),
     yes: YesOption = False,
     file: FileOption = DEFAULT_FILE,
@@ -67,16 +80,16 @@ def drill(
 ) -> None:
     """Cause a fault on purpose, and measure the outage.
 
-    The fault ends after --hold seconds, even if this command is stopped.
-
     Example: redkeep drill primary-kill
+
+    The fault is real, so the deployment file must say 'drills: allowed'. The fault ends by itself (see --hold), even
+    if this command is stopped.
     """
     if faults == ["alert"]:
-        _alert(file, yes=yes, json=json)
+        _alert_drill(file, yes=yes, json=json)
         return
-    faults = [
-        fault for fault in faults or () if fault != "sequence"
-    ]  # "drill sequence A B" means "drill A B"
+    # "drill sequence A B" means the same as "drill A B"
+    faults = [fault for fault in faults or () if fault != "sequence"]
     for unknown in set(faults) - {*FAULTS}:
         hint = f"one of {', '.join(FAULTS)}"
         raise UsageError(f"no such fault: {unknown}", where="redkeep drill", next=hint)
@@ -93,7 +106,7 @@ def drill(
     if history:
         records = use_case.history(spec, file)
         for shard in (s for r in records for entry in r["runs"] for s in entry.get("shards", [])):
-            shard.pop("series", None)  # too long for a list
+            shard.pop("series", None)  # the samples for the charts would make the JSON very long
         show({"drills": records}, json, lambda _: _history_text(records))
         return
     if groups is not None and "partition" not in kinds:
@@ -126,7 +139,7 @@ def drill(
     show(result.as_json() | {"report": str(path)}, json, lambda _: _text(result, str(path)))
 
 
-def _alert(file: Path, *, yes: bool, json: bool) -> None:
+def _alert_drill(file: Path, *, yes: bool, json: bool) -> None:
     from redkeep.drill.targeting import check_allowed
     from redkeep.watch.alertdrill import drill as use_case
     from redkeep.watch.texts import incident_json
@@ -159,7 +172,7 @@ def _text(result: Drill, report: str) -> str:
 def _run_lines(run: DrillRun) -> list[str]:
     lost = f"{run.lost:,} of them LOST" if run.lost else "none of them lost"
     lines = [
-        *write_chart(run),
+        *chart_of_writes(run),
         f"  no writes for {run.window_ms:,.0f} ms; all nodes healthy after {run.redundant_again_ms:,.0f} ms",
         f"  {run.acknowledged:,} writes acknowledged, {lost}; {run.errors:,} errors",
         f"  {run.stale_reads:,} of {run.reads:,} reads stale, {run.reordered:,} older than an earlier read",
@@ -186,20 +199,22 @@ def _client_lines(client: ClientImpact) -> list[str]:
     return lines + [f"    {clean(e)}"[:100] for e in client.errors[:3]]
 
 
-def write_chart(run: DrillRun) -> list[str]:
+def chart_of_writes(run: DrillRun) -> list[str]:
     """Draws each shard's acknowledged writes over time, with a mark at the fault."""
     times = [at for shard in run.impacts for at, *_ in shard.series]
     if not times:
         return []
-    first, slices = min(times), int((max(times) - min(times)) / SLICE_MS) + 1
-    column_ms = math.ceil(slices / _WIDTH) * SLICE_MS
+    first = min(times)  # times are in milliseconds since the fault, so this one is negative
+    slices = int((max(times) - first) / SLICE_MS) + 1
+    column_ms = math.ceil(slices / _CHART_COLUMNS) * SLICE_MS
     lines = []
     for shard in run.impacts:
-        counts = [0] * _WIDTH
+        counts = [0] * _CHART_COLUMNS
         for at, acknowledged, _, _ in shard.series:
             counts[int((at - first) / column_ms)] += acknowledged
         lines.append(f"  {shard.shard:<9} {bars(counts).rstrip()}")
-    return [*lines, f"  {'':<9} {' ' * int(-first / column_ms)}!"]
+    fault_column = int(-first / column_ms)
+    return [*lines, f"  {'':<9} {' ' * fault_column}!"]
 
 
 def _history_text(records: list[dict[str, Any]]) -> str:

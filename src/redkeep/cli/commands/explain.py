@@ -11,9 +11,17 @@ from typing import TYPE_CHECKING
 
 import typer
 
-from redkeep.cli.options import DEFAULT_FILE, FROM_OPTIONS, JsonOption, with_access
+from redkeep.cli.inputs import load_spec, with_adopted_password
+from redkeep.cli.options import (
+    DEFAULT_FILE,
+    FROM_OPTIONS,
+    JsonOption,
+    LanguageOption,
+    OptionalFileOption,
+    with_login_options,
+)
 from redkeep.cli.output import WIDTH, clean, out, out_json, show
-from redkeep.cli.inputs import load_spec, run, with_adopted_password
+from redkeep.cli.running import run
 from redkeep.errors import UsageError
 
 if TYPE_CHECKING:
@@ -31,29 +39,30 @@ _FOOTERS = {
 }
 
 
-@with_access()
+@with_login_options()
 def explain(
     rule: str | None = typer.Argument(
-        None, help="Name of a problem that redkeep check reported, or a topic."
+        None,
+        metavar="[RULE]",
+        help="Page to show: the name of a finding of 'redkeep check', or a topic such as slots.",
     ),
     about: str | None = typer.Argument(
         None,
         metavar="[FILE|ADDRESS]",
-        help="Show the numbers of this deployment (file or URL). Only for the pages slots, gossip, election, "
-        "quorum, consistency and consistent-hashing. Default: redkeep.yaml, if it exists.",
-        show_default=False,
+        help="Deployment whose numbers the page shows: a deployment file, or the URL of a server. Only the pages "
+        "slots, gossip, election, quorum, consistency and consistent-hashing have such numbers. Default: "
+        "redkeep.yaml, if it exists.",
     ),
-    file: Path | None = typer.Option(None, "-f", "--file", help="Deployment file."),
-    lang: str | None = typer.Option(None, help="en or zh. Default: the language of your terminal."),
+    file: OptionalFileOption = None,
+    lang: LanguageOption = None,
     access: Access = FROM_OPTIONS,
     json: JsonOption = False,
 ) -> None:
-    """Explain a finding, or how Redis and Valkey behave.
-
-    Some pages show numbers from your own deployment. Without RULE, the command
-    lists the pages.
+    """Explain a finding of 'redkeep check', or how Redis works.
 
     Example: redkeep explain weak-password
+
+    Without RULE, the command lists all pages. Some pages show numbers from your own deployment.
     """
     from redkeep.doctor.explain import language, page, pages
     from redkeep.doctor.figures import TOPICS
@@ -65,7 +74,9 @@ def explain(
             "lang": page_language,
             "topics": [{"topic": p.topic, "summary": p.summary} for p in all_pages],
         }
-        show(document, json, lambda _: _list(all_pages) + "\n\n" + _FOOTERS[page_language])
+        width = max(len(p.topic) for p in all_pages) + 2
+        rows = [_wrap(p.summary, p.topic.ljust(width)) for p in all_pages]
+        show(document, json, lambda _: "\n".join([*rows, "", _FOOTERS[page_language]]))
         return
     topic_page = page(rule, page_language)
     figures = None
@@ -74,14 +85,17 @@ def explain(
     if json:
         out_json(topic_page.as_json() | ({"computed": figures.as_json()} if figures else {}))
     elif sys.stdout.isatty():
-        _render(topic_page, _figures_text(figures))
+        _print_styled(topic_page, _figures_text(figures))
     else:
         page_text = f"{topic_page.note}\n\n{topic_page.text}" if topic_page.note else topic_page.text
         out(page_text + (f"\n{_figures_text(figures)}" if figures else ""))
 
 
 def _figures(topic: str, target: str | None, file: Path | None, access: Access, lang: str) -> Figures:
-    """Computes a topic's figures for the given address or file. Falls back to redkeep.yaml, then to an example."""
+    """Computes the numbers that a page shows about a deployment.
+
+    If the user gave no address or file, uses redkeep.yaml. If that file does not exist, uses an example deployment.
+    """
     from redkeep.doctor import figures
     from redkeep.doctor.check import parse_targets
 
@@ -118,12 +132,6 @@ def _figures_text(figures: Figures | None) -> str:
     return "\n".join(lines)
 
 
-def _list(pages: list[Page]) -> str:
-    """Formats page names and wrapped summaries in two columns."""
-    width = max(len(p.topic) for p in pages) + 2
-    return "\n".join(_wrap(p.summary, p.topic.ljust(width)) for p in pages)
-
-
 def _wrap(text: str, prefix: str = "") -> str:
     """Wraps text to the right of ``prefix``. A Chinese character takes two columns, and a line may end after it."""
     lines = [""]
@@ -142,8 +150,9 @@ def _words(text: str) -> Iterator[str]:
     """
     word = ""
     for character in text:
-        ends = word and (word[-1] == " " or _is_wide(word[-1]) or _is_wide(character))
-        if ends and not (character in "，。；：、）」”？！" and word[-1] != " "):
+        can_break = word and (word[-1] == " " or _is_wide(word[-1]) or _is_wide(character))
+        is_closing_punctuation = character in "，。；：、）」”？！" and not word.endswith(" ")
+        if can_break and not is_closing_punctuation:
             yield word
             word = ""
         word += character
@@ -154,7 +163,7 @@ def _is_wide(character: str) -> bool:
     return unicodedata.east_asian_width(character) in ("W", "F")
 
 
-def _render(page: Page, figures: str) -> None:
+def _print_styled(page: Page, figures: str) -> None:
     """Prints a page with bold headings and indented code. Pages are already wrapped at 80 columns."""
     from rich.console import Console
     from rich.text import Text

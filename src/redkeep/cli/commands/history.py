@@ -7,10 +7,10 @@ from pathlib import Path
 
 import typer
 
-from redkeep.cli.options import DEFAULT_FILE, FileOption, JsonOption
+from redkeep.cli.inputs import load_target_or_file
+from redkeep.cli.options import DEFAULT_FILE, FileOption, JsonOption, TargetArgument
 from redkeep.cli.output import show, wrapped_lines
-from redkeep.cli.inputs import run
-from redkeep.cli.target import TargetArgument, load_deployment
+from redkeep.cli.running import run
 from redkeep.errors import RedkeepError
 
 
@@ -20,20 +20,19 @@ def history(
     compare: str = typer.Option(
         "",
         metavar="FILE|URL",
-        help="Compare the outages with those of another deployment.",
-        show_default=False,
+        help="Compare the outages with those of another deployment. Give its deployment file or its URL.",
     ),
     file: FileOption = DEFAULT_FILE,
     json: JsonOption = False,
 ) -> None:
     """Show when writes failed, for how long, and why.
 
-    Shows what redkeep watch has recorded on this computer for the same deployment file or URL. For times when redkeep
-    watch was not running, it shows events from the server and host logs.
-
     Example: redkeep history --days 7
+
+    The outages come from what 'redkeep watch' has recorded on this computer for the same deployment file or URL. For
+    times when that command was not running, you see events from the logs of the servers and hosts.
     """
-    spec = load_deployment(target, file)
+    spec = load_target_or_file(target, file)
     from redkeep.watch.history import read
     from redkeep.watch.historyreport import events_during, gaps, history_text
     from redkeep.watch.texts import incident_json
@@ -44,7 +43,7 @@ def history(
 
         is_url = "://" in compare
         path = file if is_url else Path(compare)
-        other = load_deployment(compare if is_url else "", path)
+        other = load_target_or_file(compare if is_url else "", path)
         both = [OutageRecord.of(file, spec.name, since), OutageRecord.of(path, other.name, since)]
         document = {"deployments": [record.as_json() for record in both], "verdict": verdict(*both)}
         show(document, json, lambda _: table(*both))
@@ -54,7 +53,8 @@ def history(
     if unwatched := gaps(watched, since):
         from redkeep.usecases.log import log
 
-        hours = (time.time() - unwatched[0][0]) / 3600
+        first_gap_start, _ = unwatched[0]
+        hours = (time.time() - first_gap_start) / 3600
         try:
             timeline = run(lambda approve, emit: log(spec, file, hours=hours, approve=approve))
             logged, unread_logs = events_during(unwatched, timeline.events), list(timeline.missing)

@@ -8,9 +8,16 @@ from typing import TYPE_CHECKING
 
 import typer
 
-from redkeep.cli.options import DEFAULT_FILE, FROM_OPTIONS, FileOption, JsonOption, with_access
+from redkeep.cli.options import (
+    DEFAULT_FILE,
+    FROM_OPTIONS,
+    TARGET_HELP,
+    FileOption,
+    JsonOption,
+    with_login_options,
+)
 from redkeep.cli.output import err, out, out_json, wrapped
-from redkeep.cli.inputs import run
+from redkeep.cli.running import run
 from redkeep.errors import UsageError
 
 if TYPE_CHECKING:
@@ -23,38 +30,56 @@ _MODES = {
     "cluster": "for data too large for one server; at least 3 hosts, and\n"
     "              client libraries that support Redis Cluster",
 }
-_OPEN_TO_ALL = (
+_OPEN_TO_ALL_WARNING = (
     "Any computer that can reach the servers and has the password may connect. To allow only your "
     "applications, add their addresses to the file, as in allow_from: [203.0.113.7]"
 )
 
 
-@with_access()
+@with_login_options()
 def init(
     from_: list[str] | None = typer.Option(
         None,
         "--from",
         metavar="TARGET",
-        help="Describe the deployment that runs at this address: redis://, rediss://, sentinel:// or HOST:PORT. Repeatable.",
+        help=f"{TARGET_HELP} The file then describes the deployment of that server. Repeatable.",
     ),
     host: list[str] | None = typer.Option(
         None,
-        help="Host to deploy to: user@address, an SSH alias, or 'local' for this computer. You can add a name "
-        "before it, and public=IP, private=IP or zone=CLOUD/ZONE after it: h1=root@10.0.0.5,public=203.0.113.11. "
-        "Repeatable.",
+        help="Host to deploy to: user@address, an SSH alias, or 'local' for this computer. Repeatable.\n"
+        "You can put a name before the host, and public=IP, private=IP or zone=CLOUD/ZONE after it, as in "
+        "h1=root@10.0.0.5,public=203.0.113.11",
     ),
-    mode: str | None = typer.Option(None, help="standalone, sentinel or cluster."),
+    mode: str | None = typer.Option(
+        None,
+        help="Deployment mode: standalone (no automatic failover), sentinel (replicas with automatic failover), or "
+        "cluster (the data is split into shards).",
+    ),
     name: str = typer.Option("main", help="Name of the deployment."),
-    flavor: str | None = typer.Option(None, help="Engine: redis or valkey."),
+    flavor: str | None = typer.Option(
+        None,
+        metavar="<redis|valkey>",
+        help="Server software. Default: valkey if the source is 'bundled', otherwise redis.",
+    ),
     source: str | None = typer.Option(
-        None, help="Where the server program comes from: bundled, package, tarball or binary."
+        None,
+        help="Where the server program comes from:\n"
+        "- package: the hosts' Linux distribution\n"
+        "- bundled: Redkeep downloads it\n"
+        "- tarball: it is built from the archive at --path\n"
+        "- binary: it is already on the hosts, at --path\n"
+        "Default: package. For Valkey on the host 'local', the default is bundled.",
     ),
     path: str | None = typer.Option(
-        None, help="Path of the tarball or program, for --source tarball or binary."
+        None, help="With --source tarball or binary: the path of the archive or program."
     ),
-    clients: str = typer.Option("private", help="Addresses that applications connect to: private or public."),
+    clients: str = typer.Option(
+        "private",
+        metavar="<private|public>",
+        help="Which addresses of the hosts your applications connect to.",
+    ),
     maxmemory: str | None = typer.Option(
-        None, metavar="SIZE", help="Memory limit of each server, such as 2GiB."
+        None, metavar="SIZE", help="Memory limit of each server, such as 2GiB. Default: no limit."
     ),
     access: Access = FROM_OPTIONS,
     force: bool = typer.Option(False, "--force", help="Overwrite an existing file."),
@@ -63,9 +88,10 @@ def init(
 ) -> None:
     """Write a deployment file.
 
-    Prompts for missing options. With --from, the file describes servers that are already running.
-
     Example: redkeep init --mode standalone --host root@10.0.0.5
+
+    The file describes the servers that 'redkeep apply' creates. If you leave out --host or --mode, Redkeep asks for
+    them. With --from, the file describes servers that are already running.
     """
     from redkeep.usecases.init import Answers, parse_host, render, write
 
@@ -94,11 +120,11 @@ def _show_result(spec: Spec, file: Path, *, json: bool, next: str) -> None:
         return
     out(f"wrote {file}; review it, then run: {next}")
     if not (spec.adopted or spec.is_local or spec.allow_from):
-        out(wrapped(_OPEN_TO_ALL))
+        out(wrapped(_OPEN_TO_ALL_WARNING))
 
 
 def _ask_missing(mode: str | None, host: list[str] | None, clients: str) -> tuple[str, list[str], str]:
-    """Prompts for the mode, the hosts and the location of the applications, unless given as options."""
+    """Returns the values of ``--mode``, ``--host`` and ``--clients``. Asks the user for those that are missing."""
     if not sys.stdin.isatty():
         missing = " and ".join(o for o, given in (("--host", host), ("--mode", mode)) if not given)
         raise UsageError(
@@ -109,7 +135,7 @@ def _ask_missing(mode: str | None, host: list[str] | None, clients: str) -> tupl
     if not host:
         err("Which hosts? Enter their SSH logins, separated by spaces:")
         err("root@203.0.113.11 root@203.0.113.12 ...; or local for this computer.")
-        host = _ask("Servers").split()
+        host = _ask("Hosts").split()
     if not mode:
         err("\nWhich mode?")
         for name, meaning in _MODES.items():

@@ -9,9 +9,10 @@ from typing import TYPE_CHECKING, Any
 
 import typer
 
+from redkeep.cli.inputs import load_spec
 from redkeep.cli.options import DEFAULT_FILE, FileOption, JsonOption
 from redkeep.cli.output import bullets, clean, show, table
-from redkeep.cli.inputs import load_spec, run
+from redkeep.cli.running import run
 from redkeep.model.finding import listed
 
 if TYPE_CHECKING:
@@ -21,18 +22,21 @@ if TYPE_CHECKING:
 
 def log(
     hours: float = typer.Option(24, metavar="HOURS", help="Number of past hours to show.", min=0),
-    last: int = typer.Option(40, "--last", help="Number of lines; 0 for all.", min=0),
+    last: int = typer.Option(40, "--last", help="Show only the last N lines. 0 shows all lines.", min=0),
     steps: bool = typer.Option(
-        False, "--steps", help="Show the steps of the commands that ran on this computer. Works offline."
+        False,
+        "--steps",
+        help="Show each step of the Redkeep commands that ran on this computer. This needs no connection to the hosts.",
     ),
     file: FileOption = DEFAULT_FILE,
     json: JsonOption = False,
 ) -> None:
     """Show what happened: failovers, restarts, crashes, and changes.
 
-    Reads the logs of the servers and of systemd on all hosts, and Redkeep's records on this computer.
-
     Example: redkeep log --hours 12
+
+    The events come from the logs of the servers and of systemd on all hosts, and from Redkeep's records on this
+    computer.
     """
     spec = load_spec(file)
     from redkeep.usecases.log import journal
@@ -53,9 +57,10 @@ _MERGE_SECONDS = 5
 
 
 def _text(result: Timeline, hours: float, last: int) -> str:
-    """Formats the ``last`` lines (0: all), in local time."""
+    """Formats the events in local time. Shows only the ``last`` lines, or all lines if ``last`` is 0."""
     rows: list[tuple[LogEvent, list[str]]] = []  # an event, and all nodes that had it
     for event in result.events:
+        # Add the event to a recent row with the same text. If there is none, start a new row.
         for first, subjects in reversed(rows):
             if (event.time - first.time).total_seconds() > _MERGE_SECONDS:
                 rows.append((event, [event.subject]))
@@ -70,7 +75,8 @@ def _text(result: Timeline, hours: float, last: int) -> str:
         parts.append(f"The last {last} of {len(rows)} lines. To see all: redkeep log --last 0")
     for day, group in itertools.groupby(rows[-last:], lambda row: row[0].time.astimezone().date()):
         lines = [
-            [f"{e.time.astimezone():%H:%M:%S}", f"{listed(sorted(s), 3)}: {clean(e.text)}"] for e, s in group
+            [f"{event.time.astimezone():%H:%M:%S}", f"{listed(sorted(nodes), 3)}: {clean(event.text)}"]
+            for event, nodes in group
         ]
         parts.append(f"{day:%A, %Y-%m-%d}\n" + table(lines, indent="  "))
     if not result.events:

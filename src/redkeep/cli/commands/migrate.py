@@ -7,9 +7,17 @@ from typing import TYPE_CHECKING
 
 import typer
 
-from redkeep.cli.options import DEFAULT_FILE, FROM_OPTIONS, JsonOption, ReadyOption, YesOption, with_access
+from redkeep.cli.inputs import load_spec
+from redkeep.cli.options import (
+    DEFAULT_FILE,
+    FROM_OPTIONS,
+    ApplicationsReadyOption,
+    JsonOption,
+    YesOption,
+    with_login_options,
+)
 from redkeep.cli.output import clean, show
-from redkeep.cli.inputs import load_spec, run
+from redkeep.cli.running import run
 from redkeep.errors import UsageError
 
 if TYPE_CHECKING:
@@ -20,18 +28,21 @@ if TYPE_CHECKING:
 _MAX_LINES = 10
 
 
-@with_access("trust_discovered")
+@with_login_options("trust_discovered")
 def migrate(
     source: str = typer.Argument(
         "",
         metavar="[SOURCE]",
-        help="The old server: redis://HOST:PORT, rediss:// with TLS, or sentinel://HOST:PORT/NAME if it has Sentinels.",
+        help="The old server: redis://HOST:PORT, rediss://HOST:PORT (with TLS), or sentinel://HOST:PORT/NAME. "
+        "Give it only in step 1.",
     ),
     into: Path = typer.Option(
-        DEFAULT_FILE, "--into", "-f", "--file", help="Deployment file of the new deployment."
+        DEFAULT_FILE, "--into", "-f", "--file", metavar="FILE", help="Deployment file of the new deployment."
     ),
     cut_over: bool = typer.Option(False, "--cut-over", help="Make the new deployment the primary."),
-    back: bool = typer.Option(False, "--back", help="Make the old server the primary again."),
+    back: bool = typer.Option(
+        False, "--back", help="Undo --cut-over: make the old server the primary again."
+    ),
     finish: bool = typer.Option(
         False, "--finish", help="End the migration when no client uses the old server any more."
     ),
@@ -44,20 +55,25 @@ def migrate(
         min=0,
         metavar="SECONDS",
         help="Watch the old server's commands with MONITOR for this many seconds, and list those that a Cluster "
-        "would refuse.",
+        "would refuse. Default: do not watch them.",
     ),
     access: Access = FROM_OPTIONS,
     yes: YesOption = False,
-    ready: ReadyOption = False,
+    applications_ready: ApplicationsReadyOption = False,
     json: JsonOption = False,
 ) -> int:
     """Move a running Redis or Valkey into a new deployment.
 
-    Copies all keys while applications use the old server, keeps the copy up to date, and compares every key.
-    --cut-over then makes the new deployment the primary, without losing a write. After an interruption, run the same
-    command again.
-
     Example: redkeep migrate redis://10.0.0.5:6379
+
+    Step 1: Run the command with SOURCE. Redkeep copies all keys while applications use the old server, keeps the copy
+    up to date, and compares every key.
+
+    Step 2: Run it with --cut-over. The new deployment becomes the primary, without losing a write.
+
+    Step 3: When all applications use the new address, run it with --finish.
+
+    After an interruption, run the same command again.
     """
     if [bool(source), cut_over, back, finish, cancel].count(True) != 1:
         raise UsageError(
@@ -82,7 +98,9 @@ def migrate(
         else:
             action = cleanup.finish if finish else cleanup.cancel
         result = run(
-            lambda approve, emit: action(spec, into, approve=approve, emit=emit), yes=yes, ready=ready
+            lambda approve, emit: action(spec, into, approve=approve, emit=emit),
+            yes=yes,
+            applications_ready=applications_ready,
         )
     into_option = "" if into == DEFAULT_FILE else f" --into {into}"
     show(result, json, lambda migrated: _text(migrated, into_option, cluster=spec.mode == "cluster"))
@@ -92,7 +110,8 @@ def migrate(
 def _text(result: MigrationResult, into_option: str, *, cluster: bool) -> str:
     pause = "" if result.writes_held_ms is None else f" Writes stopped for {result.writes_held_ms:,} ms."
     file_option = into_option.replace("--into", "--file")
-    needs_apply = cluster and not result.copied  # only one server of the Cluster took part
+    # If the keys came by replication, only one server of the new Cluster took part in the migration.
+    needs_apply = cluster and not result.copied
     match result.phase:
         case "cancelled":
             text = f"The migration was cancelled. Applications keep using {result.source}."
@@ -108,7 +127,7 @@ def _text(result: MigrationResult, into_option: str, *, cluster: bool) -> str:
         case "back":
             return f"{result.source} is the primary.{pause}\nTo cut over again: redkeep migrate --cut-over{into_option}"
         case "following":
-            return _copy_text(result, into_option)
+            return _before_cutover_text(result, into_option)
     lines = [
         f"The new deployment is the primary.{pause}",
         "Restart your applications with the new address: redkeep url --reveal",
@@ -126,8 +145,7 @@ def _text(result: MigrationResult, into_option: str, *, cluster: bool) -> str:
     return "\n".join([*lines, f"End the migration:                  redkeep migrate --finish{into_option}"])
 
 
-def _copy_text(result: MigrationResult, into_option: str) -> str:
-    """Formats the state before the cutover."""
+def _before_cutover_text(result: MigrationResult, into_option: str) -> str:
     if result.copied:
         first = (
             f"{result.keys:,} keys are here. --cut-over copies the latest changes, and stops writes for about "

@@ -4,17 +4,19 @@ from __future__ import annotations
 
 import itertools
 from collections.abc import Iterator, Sequence
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
 import typer
 
+from redkeep.cli.inputs import load_for_apply
 from redkeep.cli.options import DEFAULT_FILE, FileOption, JsonOption
 from redkeep.cli.output import bullets, show, table, wrapped
-from redkeep.cli.inputs import load_to_change, run
+from redkeep.cli.running import run
 from redkeep.model.finding import listed
 
 if TYPE_CHECKING:
     from redkeep.model.plan import Step
+    from redkeep.planning.placing.survival import Survival
     from redkeep.usecases.plan import PlanReport
 
 
@@ -25,30 +27,34 @@ def plan(
     file: FileOption = DEFAULT_FILE,
     json: JsonOption = False,
 ) -> int:
-    """Show what apply would change, and why. Changes nothing.
-
-    Also shows which failures the deployment will survive. Exit status 1: apply
-    would refuse the plan.
+    """Show what 'redkeep apply' would change, and why.
 
     Example: redkeep plan
+
+    This command changes nothing. It also shows which failures the deployment will survive.
+
+    The exit status is 1 if 'redkeep apply' would refuse the plan.
     """
-    spec, adopt = load_to_change(file)
+    spec, takeover_password = load_for_apply(file)
     from redkeep.usecases.plan import plan as use_case
 
-    result = run(lambda approve, emit: use_case(spec, file, approve=approve, adopt=adopt))
+    result = run(lambda approve, emit: use_case(spec, file, approve=approve, adopt=takeover_password))
     show(result, json, lambda planned: plan_text(planned, before_question=False, everything=everything))
     return 1 if result.blocked else 0
 
 
-#: Number of lines that show the order of restarts.
+#: Maximum number of lines that show the order of restarts.
 _MAX_RESTART_LINES = 12
 
 
 def plan_text(planned: PlanReport, *, before_question: bool = True, everything: bool = False) -> str:
-    """Formats a plan. ``before_question``: a confirmation follows. ``everything``: include all details (--all)."""
+    """Formats a plan, with all details if ``everything`` is true.
+
+    The text ends with the commands to run next, unless it is printed before the question whether to run the plan.
+    """
     steps = list(planned.plan)
-    is_new = bool(planned.shards)
-    has_work = bool(steps or planned.old_servers)
+    is_new = planned.is_new
+    has_work = bool(steps or planned.hosts_with_old_servers)
     taken_over = any(s.action == "take-over" for s in steps)
     heading = f"{planned.spec.name}: {planned.spec.mode}"
     if not steps and any(f.rule == "plan-silent" for f in planned.problems):
@@ -81,14 +87,14 @@ def plan_text(planned: PlanReport, *, before_question: bool = True, everything: 
             for f in planned.problems
         ]
         parts.append(f"\n{title}:\n" + bullets(lines))
-    parts += _network(planned, everything=everything)
+    parts += _network_sections(planned, everything=everything)
     fatal_host_losses = [
         s for s in planned.survives if s.loss.startswith("host ") and not (s.writes and s.data)
     ]
     if is_new or everything:
-        parts.append("\nWhat it survives:\n" + _survival(planned.survives, everything=everything))
+        parts.append("\nWhat it survives:\n" + _survival_table(planned.survives, everything=everything))
     elif steps and fatal_host_losses:
-        parts.append("\nWhat it does not survive:\n" + _survival(fatal_host_losses, everything=False))
+        parts.append("\nWhat it does not survive:\n" + _survival_table(fatal_host_losses, everything=False))
     if planned.suggestions:
         parts.append("\nSuggestions:\n" + bullets(planned.suggestions))
     if notes := [*(planned.detected_addresses if everything else ()), *planned.notes]:
@@ -98,9 +104,9 @@ def plan_text(planned: PlanReport, *, before_question: bool = True, everything: 
     return "\n".join(parts)
 
 
-def _network(planned: PlanReport, *, everything: bool) -> Iterator[str]:
+def _network_sections(planned: PlanReport, *, everything: bool) -> Iterator[str]:
     """Yields the sections on addresses, encryption and firewall rules."""
-    in_full = bool(planned.shards) or everything
+    in_full = planned.is_new or everything
     if in_full or planned.applications:
         addresses, tls = planned.address_reason, planned.tls
         if not everything:  # only the first part of each reason
@@ -108,14 +114,14 @@ def _network(planned: PlanReport, *, everything: bool) -> Iterator[str]:
         yield "\n" + table([["Addresses:", addresses], ["Encryption:", tls]])
     if planned.clear_text:
         yield "In clear text:\n" + bullets(planned.clear_text)
-    if planned.rules and (in_full or planned.blocked):
-        yield "\nSecurity group of the cloud, inbound TCP:\n" + _rules(planned)
-        if planned.open_to_all:
-            yield wrapped(planned.open_to_all)
+    if planned.firewall_rules and (in_full or planned.blocked):
+        yield "\nSecurity group of the cloud, inbound TCP:\n" + _firewall_table(planned)
+        if planned.open_ports_warning:
+            yield wrapped(planned.open_ports_warning)
 
 
 def _step_rows(steps: Sequence[Step]) -> list[list[str]]:
-    """One row for each action and reason, with the names of the nodes. Restarts keep their order."""
+    """Returns one row for each action and reason, with the names of the nodes. Restarts keep their order."""
     restarts = [s for s in steps if s.stage == "restart"]
     groups: dict[tuple[str, str], list[str]] = {}
     for s in steps:
@@ -132,12 +138,13 @@ def _step_rows(steps: Sequence[Step]) -> list[list[str]]:
     return rows
 
 
-def _survival(losses: Sequence[Any], *, everything: bool) -> str:
-    """Groups failures of the same kind and outcome. With ``everything``, each host, zone and cloud gets its own row.
+def _survival_table(losses: Sequence[Survival], *, everything: bool) -> str:
+    """Formats what happens to writes and data after each failure. Failures of the same kind and outcome share a row.
 
-    The kind is the first word of a loss: ``host a``, ``zone z``, ``hosts a + b``, ``any two hosts``, ``two hosts, ...``.
+    The kind is the first word of ``Survival.loss``, which is a text such as "host a", "zone z" or "hosts a + b".
+    With ``everything``, each host, zone and cloud gets its own row.
     """
-    kinds: dict[str, list[Any]] = {}
+    kinds: dict[str, list[Survival]] = {}
     for s in losses:
         kind = s.loss.partition(" ")[0]
         grouped = kind == "hosts" or (kind in ("host", "zone", "cloud") and not everything)
@@ -164,18 +171,19 @@ def _survival(losses: Sequence[Any], *, everything: bool) -> str:
     return text
 
 
-def _rules(planned: PlanReport) -> str:
+def _firewall_table(planned: PlanReport) -> str:
     """Merges the firewall rules of all hosts into one table, for entry in a cloud console."""
-    merged: dict[str, tuple[set[int], dict[str, None]]] = {}
-    for rule in planned.rules:
-        ports, sources = merged.setdefault(rule.why.partition(";")[0].partition(", from ")[0], (set(), {}))
+    merged: dict[str, tuple[set[int], dict[str, None]]] = {}  # purpose -> (ports, source addresses in order)
+    for rule in planned.firewall_rules:
+        purpose = rule.why.partition(";")[0].partition(", from ")[0]
+        ports, sources = merged.setdefault(purpose, (set(), {}))
         first, _, last = rule.ports.partition("-")
         ports.update(range(int(first), int(last or first) + 1))
         sources[rule.source.removesuffix("/32")] = None
     rows = [["port", "purpose", "from"]]
-    for why, (ports, sources) in merged.items():
+    for purpose, (ports, sources) in merged.items():
         low, high = min(ports), max(ports)
         is_range = high > low and len(ports) == high - low + 1
         numbers = f"{low}-{high}" if is_range else ",".join(map(str, sorted(ports)))
-        rows.append([numbers, why, ", ".join(sources)])
+        rows.append([numbers, purpose, ", ".join(sources)])
     return table(rows, indent="  ")

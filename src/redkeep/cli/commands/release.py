@@ -2,18 +2,19 @@
 
 from __future__ import annotations
 
+from redkeep.cli.inputs import load_spec
 from redkeep.cli.options import DEFAULT_FILE, FileOption, JsonOption, YesOption
 from redkeep.cli.output import bullets, out, out_json
-from redkeep.cli.inputs import load_spec, run
+from redkeep.cli.running import run
 
 
 def release(yes: YesOption = False, file: FileOption = DEFAULT_FILE, json: JsonOption = False) -> None:
     """Stop managing a deployment, but keep it running.
 
-    Servers are not restarted, and applications are not affected. From then on,
-    you manage the services yourself.
-
     Example: redkeep release
+
+    Servers are not restarted, and applications are not affected. From then on,
+    you manage their systemd services yourself.
     """
     spec = load_spec(file)
     from redkeep.usecases.release import release as use_case

@@ -7,22 +7,26 @@ from typing import TYPE_CHECKING, Literal
 
 import typer
 
+from redkeep.cli.inputs import load_spec
 from redkeep.cli.options import DEFAULT_FILE, FileOption, JsonOption, ProbeOption, YesOption
 from redkeep.cli.output import clean, err, show, table
-from redkeep.cli.inputs import load_spec, run
+from redkeep.cli.running import run
 from redkeep.errors import UsageError
 from redkeep.model.sizes import human
 
 if TYPE_CHECKING:
     from redkeep.usecases.reshard import ReshardPreview, ReshardResult
 
-_UNITS = {"": 0.001, "ms": 0.001, "s": 1.0}
-_METHODS = {"atomic": "whole slots at once", "migrate": "key by key"}
+_SECONDS_PER_UNIT = {"": 0.001, "ms": 0.001, "s": 1.0}
+_METHOD_TEXTS = {"atomic": "whole slots at once", "migrate": "key by key"}
 
 
 def reshard(
     from_: list[str] | None = typer.Option(
-        None, "--from", metavar="NODE,...", help="Take slots from the shards of these nodes."
+        None,
+        "--from",
+        metavar="NODE,...",
+        help="Take slots from the shards of these nodes. Use it with --to and --slots.",
     ),
     to: str = typer.Option("", "--to", metavar="NODE", help="Move the slots to the shard of this node."),
     slots: int | None = typer.Option(None, "--slots", min=1, max=16384, help="Number of hash slots to move."),
@@ -33,7 +37,8 @@ def reshard(
     weight: list[str] | None = typer.Option(
         None,
         metavar="NODE=N",
-        help="With --rebalance: relative size of this node's shard (default: 1). Repeatable.",
+        help="With --rebalance: the relative size of this node's shard. A shard with weight 2 gets twice as much as "
+        "one with weight 1. Default: 1. Repeatable.",
     ),
     empty: str = typer.Option("", metavar="NODE", help="Move all slots of this node's shard to the others."),
     abandon: bool = typer.Option(
@@ -42,13 +47,13 @@ def reshard(
         help="Cancel an unfinished reshard, and repair slots that are in the middle of a move.",
     ),
     max_latency: str = typer.Option(
-        "5ms", metavar="TIME", help="Target p99 latency of clients while keys move."
+        "5ms", metavar="TIME", help="Latency that moving keys may add to clients' commands (99th percentile)."
     ),
     max_pause: str = typer.Option(
         "",
         metavar="TIME",
         help="Longest pause allowed for a shard during a move. If you set less than 200ms, keys move in small "
-        "batches, and the reshard takes longer.",
+        "batches, and the reshard takes longer. Default: no limit.",
     ),
     probe: ProbeOption = False,
     yes: YesOption = False,
@@ -57,18 +62,20 @@ def reshard(
 ) -> int:
     """Move hash slots between shards while applications run.
 
-    Without options, the command finishes an interrupted reshard.
-
     Example: redkeep reshard --rebalance
+
+    This is only for a Cluster. Give a node as HOST:PORT, as 'redkeep status' shows it.
+
+    Without options, the command finishes an interrupted reshard.
     """
-    names = tuple(name for part in from_ or () for name in part.split(",") if name)
+    sources = tuple(name for part in from_ or () for name in part.split(",") if name)
     if (by or weight) and not rebalance:
         raise _usage_error("--by and --weight are for --rebalance", "add --rebalance")
-    explicit_move = bool(names or to or slots)
+    explicit_move = bool(sources or to or slots)
     if sum((explicit_move, rebalance, bool(empty), abandon)) > 1:
         hint = "use one of: --from with --to and --slots, --rebalance, --empty, --abandon"
         raise _usage_error("these options cannot be combined", hint)
-    if explicit_move and not (names and to and slots):
+    if explicit_move and not (sources and to and slots):
         hint = "--from NODE,... --to NODE --slots N"
         raise _usage_error("--from, --to and --slots must be used together", hint)
     weights = {}
@@ -84,7 +91,7 @@ def reshard(
     latency = _seconds(max_latency, "--max-latency")
     pause = _seconds(max_pause, "--max-pause") if max_pause else None
     by = (by or "slots") if rebalance else None
-    request = ReshardRequest(names, to, slots, by, weights, empty, abandon, latency, pause, probe)
+    request = ReshardRequest(sources, to, slots, by, weights, empty, abandon, latency, pause, probe)
     result = run(
         lambda approve, emit: use_case(spec, file, request, approve=approve, emit=emit, show=_show_preview),
         yes=yes,
@@ -98,7 +105,7 @@ def _seconds(text: str, option: str) -> float:
     match = re.fullmatch(r"(\d{1,7}(?:\.\d{1,6})?)\s*(ms|s|)", text.strip())
     if not match or not float(match[1]):
         raise _usage_error(f"invalid duration: {text}", f"{option} 15ms, or 0.2s")
-    return float(match[1]) * _UNITS[match[2]]
+    return float(match[1]) * _SECONDS_PER_UNIT[match[2]]
 
 
 def _usage_error(what: str, hint: str) -> UsageError:
@@ -109,15 +116,23 @@ def _show_preview(preview: ReshardPreview) -> None:
     name, estimates = preview.name, preview.estimates
     if preview.resumed:
         err(f"{name}: resuming redkeep reshard {clean(preview.request)}")
-    if preview.open_slots:
-        err(f"{name}: {preview.open_slots} hash slots are in the middle of a move; they are repaired first")
+    if preview.slots_to_repair:
+        err(
+            f"{name}: {preview.slots_to_repair} hash slots are in the middle of a move; they are repaired first"
+        )
     if estimates:
         slots, keys = sum(e.move.count for e in estimates), sum(e.keys for e in estimates)
         size = human(int(sum(e.size for e in estimates)))
         seconds = max(1.0, sum(e.seconds for e in estimates))
         err(f"{name}: {slots} hash slots with {keys} keys ({size}) move, in about {seconds:.0f} s")
         rows = [
-            [clean(e.move.source), clean(e.move.target), str(e.move.count), str(e.keys), _METHODS[e.method]]
+            [
+                clean(e.move.source),
+                clean(e.move.target),
+                str(e.move.count),
+                str(e.keys),
+                _METHOD_TEXTS[e.method],
+            ]
             for e in estimates
         ]
         err(table([["from", "to", "slots", "keys", "how"], *rows], indent="  "))

@@ -5,26 +5,30 @@ from __future__ import annotations
 import typer
 
 from redkeep.cli.commands.plan import plan_text
-from redkeep.cli.options import DEFAULT_FILE, FileOption, JsonOption, ReadyOption, YesOption
+from redkeep.cli.inputs import load_spec
+from redkeep.cli.options import DEFAULT_FILE, ApplicationsReadyOption, FileOption, JsonOption, YesOption
 from redkeep.cli.output import bullets, err, show
-from redkeep.cli.inputs import load_spec, run
+from redkeep.cli.running import run
 from redkeep.model.finding import listed
 
 
 def restart(
     nodes: list[str] | None = typer.Argument(
-        None, metavar="[NODE|HOST]...", help="Servers to restart. Default: all."
+        None,
+        metavar="[NODE|HOST]...",
+        help="Nodes (HOST:PORT) to restart, or hosts whose nodes restart. Default: all servers and Sentinels.",
     ),
     yes: YesOption = False,
-    ready: ReadyOption = False,
+    applications_ready: ApplicationsReadyOption = False,
     file: FileOption = DEFAULT_FILE,
     json: JsonOption = False,
 ) -> int:
     """Restart servers one by one, without losing a write.
 
-    A primary switches over to a replica before it restarts.
-
     Example: redkeep restart sz-1
+
+    In the example, sz-1 is the name of a host in the deployment file. Before a primary restarts, one of its replicas
+    becomes the primary.
     """
     spec = load_spec(file)
     from redkeep.usecases.restart import restart as use_case
@@ -34,7 +38,7 @@ def restart(
             spec, file, nodes or [], approve=approve, emit=emit, show=lambda planned: err(plan_text(planned))
         ),
         yes=yes,
-        ready=ready,
+        applications_ready=applications_ready,
     )
     failed = [c.failure for c in result.checks if not c.ok]
     text = f"restarted in {result.seconds:.1f} s: {listed(sorted(result.nodes), 12)}"

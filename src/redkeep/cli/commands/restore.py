@@ -9,9 +9,10 @@ from shlex import quote
 
 import typer
 
+from redkeep.cli.inputs import load_spec
 from redkeep.cli.options import DEFAULT_FILE, FileOption, JsonOption, YesOption
 from redkeep.cli.output import out, out_json
-from redkeep.cli.inputs import load_spec, run
+from redkeep.cli.running import run
 from redkeep.errors import UsageError
 
 
@@ -19,9 +20,7 @@ def restore(
     backup_id: str = typer.Argument(
         "",
         metavar="[ID]",
-        help="Backup to restore (see redkeep backup list). Default: the newest verified backup that is not empty. "
-        "Scheduled backups also store the writes between two backups; --at restores them. After you have lost all "
-        "hosts, a restore without an ID includes these writes automatically.",
+        help="Backup to restore (see 'redkeep backup list'). Default: the newest verified backup that is not empty.",
     ),
     at: str = typer.Option(
         "",
@@ -29,20 +28,18 @@ def restore(
         metavar="TIME",
         help="Restore the keys as they were at the end of this second, such as 'yesterday 14:03', 14:03:05 or "
         "2026-12-24T14:03:05. The time is local, unless you add an offset such as +08:00.",
-        show_default=False,
     ),
     keys: str = typer.Option(
         "",
         "--keys",
         metavar="PATTERN",
-        help="Restore only keys that match this pattern, such as 'cart:*'. Other keys stay as they are.",
-        show_default=False,
+        help="Restore only keys that match this pattern, such as 'cart:*'. Other keys stay as they are. Default: all keys.",
     ),
     prefix: str = typer.Option(
         "",
         "--prefix",
-        help="With --keys: add this to the start of each key name, so that no current key is overwritten.",
-        show_default=False,
+        metavar="TEXT",
+        help="With --keys: add this text to the start of each key name, so that no current key is overwritten.",
     ),
     into: Path | None = typer.Option(
         None, "--into", metavar="FILE", help="Restore into another deployment, described by this file."
@@ -51,7 +48,10 @@ def restore(
         None, "--out", metavar="FILE", help="Write the keys to this new RDB file, and change no deployment."
     ),
     server: Path | None = typer.Option(
-        None, "--server", help="Local server program that loads the backup. Default: a bundled one."
+        None,
+        "--server",
+        help="The redis-server or valkey-server program that loads the backup on this computer. Default: one that "
+        "Redkeep downloads.",
     ),
     yes: YesOption = False,
     file: FileOption = DEFAULT_FILE,
@@ -59,11 +59,14 @@ def restore(
 ) -> int:
     """Restore all keys, or selected keys, from a backup.
 
-    First backs up the current keys (with --keys, saves them to a file). Then loads the backup on this computer,
-    copies its keys into the deployment, and compares every key. The backup may come from a deployment with another
+    Example: redkeep restore 20261222-193624
+
+    Redkeep first saves the current keys, so that you can undo the restore. Then it loads the backup on this computer,
+    copies the keys into the deployment, and compares every key. The backup may come from a deployment with another
     mode or number of shards.
 
-    Example: redkeep restore 20261222-193624
+    Scheduled backups also store the writes between two backups. Use --at to restore these writes. After you have lost
+    all hosts, a restore without an ID includes them automatically.
     """
     spec = load_spec(file)
     from redkeep.backup.backups import local_time
@@ -104,7 +107,7 @@ def restore(
         out(
             f"To load them: redkeep rescue redis {quote(str(output))} --into {quote(str(file))}{server_option}"
         )
-    if result.kept:
+    if result.kept:  # the keys from before the restore: the ID of a backup, or the path of an RDB file
         changed = quote(str(into or file))
         undo = f"restore {result.kept} -f {changed}"
         if result.kept.endswith(".rdb"):

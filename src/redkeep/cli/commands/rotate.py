@@ -6,9 +6,10 @@ from typing import TYPE_CHECKING
 
 import typer
 
-from redkeep.cli.options import DEFAULT_FILE, FileOption, JsonOption, ReadyOption, YesOption
+from redkeep.cli.inputs import load_spec
+from redkeep.cli.options import DEFAULT_FILE, ApplicationsReadyOption, FileOption, JsonOption, YesOption
 from redkeep.cli.output import bullets, show
-from redkeep.cli.inputs import load_spec, run
+from redkeep.cli.running import run
 
 if TYPE_CHECKING:
     from redkeep.usecases.rotate import RotateResult
@@ -18,21 +19,30 @@ def rotate(
     roles: list[str] | None = typer.Argument(
         None,
         metavar="SECRET...",
-        help="Replace the password of this user: app (applications), admin, replication, sentinel, watch (monitoring), "
-        "or gate (the user of the script that runs before each server start). 'ca' replaces the certificate "
-        "authority and the TLS certificates. 'all' replaces everything: use it after a break-in.",
+        help="What to replace:\n"
+        "- app: the password of your applications\n"
+        "- admin: the password of the administrator\n"
+        "- replication: the password that replicas use\n"
+        "- sentinel: the password that Sentinels use\n"
+        "- watch: the password for monitoring\n"
+        "- gate: the password of the script that runs before each server start\n"
+        "- ca: the certificate authority (CA) and the TLS certificates\n"
+        "- all: all of these; use it after a break-in",
     ),
-    finish: bool = typer.Option(False, "--finish", help="Stop accepting the old password and CA."),
+    finish: bool = typer.Option(
+        False, "--finish", help="Stop accepting the applications' old password and the old CA."
+    ),
     yes: YesOption = False,
-    ready: ReadyOption = False,
+    applications_ready: ApplicationsReadyOption = False,
     file: FileOption = DEFAULT_FILE,
     json: JsonOption = False,
 ) -> int:
-    """Replace passwords and the CA while applications run.
-
-    The old passwords and the old certificate authority (CA) stay valid until you run redkeep rotate --finish.
+    """Replace passwords and TLS certificates while applications run.
 
     Example: redkeep rotate app
+
+    Applications can use their old password and the old certificate authority (CA) until you run
+    'redkeep rotate --finish'.
     """
     spec = load_spec(file)
     from redkeep.usecases.rotate import rotate as use_case
@@ -40,7 +50,7 @@ def rotate(
     result = run(
         lambda approve, emit: use_case(spec, file, roles or [], revoke=finish, approve=approve, emit=emit),
         yes=yes,
-        ready=ready,
+        applications_ready=applications_ready,
     )
     show(result, json, _text)
     return 0 if result.ok else 1

@@ -9,20 +9,26 @@ from typing import TYPE_CHECKING
 
 import typer
 
-from redkeep.cli.options import FROM_OPTIONS, JsonOption, Mode, with_access
+from redkeep.cli.options import FROM_OPTIONS, JsonOption, Mode, with_login_options
 from redkeep.cli.output import out, show, table, wrapped
-from redkeep.cli.inputs import ERRORS_FOUND, run
+from redkeep.cli.running import ERRORS_FOUND, run
 from redkeep.errors import UsageError
 
 if TYPE_CHECKING:
     from redkeep.model.targets import Access
     from redkeep.sizing.size import SizingResult
 
+#: The result mentions the time of a replica's first sync if that takes longer than this.
+_SLOW_SYNC_SECONDS = 300
 
-@with_access("trust_discovered")
+
+@with_login_options("trust_discovered")
 def size(
     source: str = typer.Argument(
-        "", metavar="[SOURCE]", help="Existing data: an RDB file, redis:// URL or HOST:PORT."
+        "",
+        metavar="[SOURCE]",
+        help="Existing data to measure: an RDB file, a redis:// URL, or HOST:PORT. Without SOURCE, describe the data with "
+        "--keys and --value.",
     ),
     keys: list[str] | None = typer.Option(
         None, metavar="N", help="Number of keys, such as 10M. Repeat --keys and --value for each kind of key."
@@ -30,37 +36,43 @@ def size(
     value: list[str] | None = typer.Option(
         None,
         metavar="SIZE",
-        help="Value size: 200B for a string, or hash:10x50B for 10 elements of 50 bytes (also set, zset, list, stream).",
+        help="Size of each value. Write 200B for a string, or hash:10x50B for a hash with 10 elements of 50 bytes. "
+        "The other types are set, zset, list and stream.",
     ),
-    key_size: int = typer.Option(20, help="Key name size in bytes.", min=1, max=1024),
+    key_size: int = typer.Option(20, metavar="BYTES", help="Length of a key name.", min=1, max=1024),
     expire: bool = typer.Option(False, "--expire", help="Assume that the keys have an expiry time (TTL)."),
     reads: str = typer.Option("8k", metavar="N", help="Reads per second."),
     writes: str = typer.Option("2k", metavar="N", help="Writes per second."),
-    connections: int = typer.Option(0, help="Client connections to each primary.", min=0, show_default=False),
+    connections: int = typer.Option(
+        0, help="Number of client connections to each primary. Default: 0.", min=0
+    ),
     mode: Mode | None = typer.Option(None, help="Deployment mode. Default: show both sentinel and cluster."),
     types: list[Path] | None = typer.Option(
         None,
         "--import",
         "--types",
         metavar="FILE",
-        help="Server types and prices: output of tccli or aliyun, or CSV (docs/size.md). Repeatable.",
+        help="Add a cloud's server types and prices to the built-in list. The file is CSV, or the JSON output of "
+        "tccli or aliyun (see docs/size.md). Repeatable.",
     ),
     server: Path | None = typer.Option(
-        None, help="Server program to measure with. Default: the bundled Valkey."
+        None, help="The redis-server or valkey-server program to measure with. Default: the bundled Valkey."
     ),
     write: Path | None = typer.Option(
         None, metavar="FILE", help="Write a deployment file for the first row of the result."
     ),
-    force: bool = typer.Option(False, "--force", help="Overwrite an existing file."),
+    force: bool = typer.Option(False, "--force", help="With --write: overwrite an existing file."),
     access: Access = FROM_OPTIONS,
     json: JsonOption = False,
 ) -> int:
-    """Find out which servers you need for your data and traffic.
-
-    Loads a sample into a server on this computer to measure how much memory the data needs. If SOURCE is a running
-    deployment, nothing is written to it. Exit status 3: no server type is large enough.
+    """Find out which cloud servers you need for your data and traffic.
 
     Example: redkeep size --keys 10M --value 200B --keys 1M --value hash:10x50B
+
+    Redkeep loads a sample of the data into a temporary server on this computer, and measures its memory. If SOURCE is
+    a running deployment, nothing is written to it.
+
+    The exit status is 3 if no type of cloud server is large enough.
     """
     from redkeep.sizing.shapes import parse, parse_count
     from redkeep.sizing.size import size as use_case
@@ -69,10 +81,11 @@ def size(
     usage = "redkeep size --keys 10M --value 200B, or redkeep size redis://HOST:6379"
     if len(keys) != len(value):
         raise UsageError("each --keys needs its --value", where="redkeep size", next=usage)
-    if bool(keys) == bool(source) or re.fullmatch(r"(?i)[\d.]+[kmgt]i?b?", source):  # a size is not a source
+    source_is_a_size = re.fullmatch(r"(?i)[\d.]+[kmgt]i?b?", source)  # as in "redkeep size 10GB"
+    if bool(keys) == bool(source) or source_is_a_size:
         raise UsageError("give either --keys and --value, or a SOURCE", where="redkeep size", next=usage)
     try:
-        load = [parse_count(text.removesuffix("/s")) for text in (reads, writes)]
+        read_rate, write_rate = (parse_count(text.removesuffix("/s")) for text in (reads, writes))
     except ValueError as error:
         raise UsageError(str(error), where="--reads or --writes", next="write it like 20k or 1500") from None
     shapes = [parse(k, v, name_bytes=key_size, expires=expire) for k, v in zip(keys, value, strict=True)]
@@ -83,8 +96,8 @@ def size(
             Path(source) if is_file else source,
             access=access,
             server=server,
-            reads=load[0],
-            writes=load[1],
+            reads=read_rate,
+            writes=write_rate,
             connections=connections,
             mode=mode,
             types=types or [],
@@ -129,11 +142,15 @@ def _text(result: SizingResult) -> str:
     priced = any(option.price is not None for option in result.options)
     rows = [("servers", "mode", "vCPU/GiB", "a month", "enough for")]
     for option in result.options:
-        type_, (limit, times) = option.type, option.limits[0]
+        type_ = option.type
+        bottleneck, factor = option.limits[
+            0
+        ]  # the resource that runs out first, and how much its usage can grow
         price = "unknown" if option.price is None else f"{option.price:,.0f} {type_.currency}"
-        name, cores = f"{option.hosts} x {type_.name}", f"{type_.vcpu}/{type_.memory / 2**30:g}"
-        rows.append((name, option.mode, cores, price, f"{_factor_text(times)} ({limit})"))
-    lines += ["", table(rows if priced else [row[:3] + row[4:] for row in rows])]
+        hosts, cpu_and_memory = f"{option.hosts} x {type_.name}", f"{type_.vcpu}/{type_.memory / 2**30:g}"
+        rows.append((hosts, option.mode, cpu_and_memory, price, f"{_factor_text(factor)} ({bottleneck})"))
+    without_prices = [row[:3] + row[4:] for row in rows]
+    lines += ["", table(rows if priced else without_prices)]
     used = human(sum(best.memory.values()))
     lines += ["", f"Memory of one {best.type.name}, {used} of {human(best.type.memory)}:"]
     lines += [f"  {human(part):>9}  {name}" for name, part in best.memory.items() if part]
@@ -142,10 +159,12 @@ def _text(result: SizingResult) -> str:
     fill = f"Data may fill 90 % of maxmemory, {human(best.maxmemory)} for each server."
     lines.append(wrapped(f"{fill} Snapshots then need {human(best.disk)} of free disk space."))
     load = f"{demand.reads:,.0f} reads and {demand.writes:,.0f} writes a second"
-    headroom = ", ".join(f"{name} {_factor_text(times)}" for name, times in best.limits if times < math.inf)
+    headroom = ", ".join(
+        f"{name} {_factor_text(factor)}" for name, factor in best.limits if factor < math.inf
+    )
     lines += ["", wrapped(f"With {load} (--reads, --writes), usage can grow by these factors: {headroom}.")]
     lines += [f"This load needs the setting {key}: {value}" for key, value in best.settings.items()]
-    if best.mode != "standalone" and (seconds := best.data / SNAPSHOT_RATE) > 300:
+    if best.mode != "standalone" and (seconds := best.data / SNAPSHOT_RATE) > _SLOW_SYNC_SECONDS:
         slow_copy = (
             f"A new replica needs about {duration(seconds)} to copy its shard. More shards shorten that."
         )

@@ -5,9 +5,10 @@ from __future__ import annotations
 import time
 from typing import TYPE_CHECKING
 
-from redkeep.cli.options import DEFAULT_FILE, FROM_OPTIONS, FileOption, JsonOption, with_access
+from redkeep.cli.inputs import load_spec, with_adopted_password
+from redkeep.cli.options import DEFAULT_FILE, FROM_OPTIONS, FileOption, JsonOption, with_login_options
 from redkeep.cli.output import bullets, clean, show, table
-from redkeep.cli.inputs import ERRORS_FOUND, load_spec, run, with_adopted_password
+from redkeep.cli.running import ERRORS_FOUND, run
 from redkeep.model.sizes import duration, human
 
 if TYPE_CHECKING:
@@ -15,14 +16,13 @@ if TYPE_CHECKING:
     from redkeep.usecases.status import NodeStatus, Status
 
 
-@with_access("trust_discovered")
+@with_login_options("trust_discovered")
 def status(access: Access = FROM_OPTIONS, file: FileOption = DEFAULT_FILE, json: JsonOption = False) -> int:
     """Show servers, roles, memory and replication lag.
 
-    Exit status 3: clients cannot write. You need the password and
-    certificate options only if the deployment file says 'adopted: true'.
-
     Example: redkeep status
+
+    The exit status is 3 if clients cannot write.
     """
     spec = load_spec(file)
     if spec.adopted:
@@ -39,7 +39,7 @@ def status(access: Access = FROM_OPTIONS, file: FileOption = DEFAULT_FILE, json:
 
 
 #: Replication lag, in bytes, that is normal while clients write.
-_NORMAL_LAG = 2**20
+_NORMAL_LAG_BYTES = 2**20
 #: Prefix of ``NodeStatus.link`` when the node's host is unreachable.
 _HOST_PREFIX = "host: "
 
@@ -61,8 +61,8 @@ def _text(result: Status) -> str:
             for n in result.nodes
         ],
         "slots": ["" if n.slots is None or n.role == "replica" else str(n.slots) for n in result.nodes],
-        "memory": [_memory(n) for n in result.nodes],
-        "state": [_state(n, result) for n in result.nodes],
+        "memory": [_memory_cell(n) for n in result.nodes],
+        "state": [_state_cell(n, result) for n in result.nodes],
         "version": [n.version or "" for n in result.nodes],
     }
     if len(versions) < 2:  # the version is in the first line
@@ -84,13 +84,13 @@ def _text(result: Status) -> str:
     return "\n\n".join(parts)
 
 
-def _memory(node: NodeStatus) -> str:
+def _memory_cell(node: NodeStatus) -> str:
     if node.memory_bytes is None or node.role == "sentinel":
         return ""
     return human(node.memory_bytes) + (f" of {human(node.limit_bytes)}" if node.limit_bytes else "")
 
 
-def _state(node: NodeStatus, result: Status) -> str:
+def _state_cell(node: NodeStatus, result: Status) -> str:
     primaries = sum(n.role == "primary" for n in result.nodes)
     if node.role == "primary" and primaries > 1 and result.mode != "cluster":
         return f"PROBLEM: one of {primaries} primaries"
@@ -103,4 +103,4 @@ def _state(node: NodeStatus, result: Status) -> str:
     if any(n.name == node.primary and n.role == "unreachable" for n in result.nodes):
         return "its primary does not answer"
     behind = node.lag_bytes or 0
-    return f"{human(behind)} behind" if behind > _NORMAL_LAG else "in sync"
+    return f"{human(behind)} behind" if behind > _NORMAL_LAG_BYTES else "in sync"

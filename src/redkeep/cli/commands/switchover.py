@@ -6,9 +6,17 @@ from typing import TYPE_CHECKING
 
 import typer
 
-from redkeep.cli.options import DEFAULT_FILE, FileOption, JsonOption, ProbeOption, ReadyOption, YesOption
+from redkeep.cli.inputs import load_spec
+from redkeep.cli.options import (
+    DEFAULT_FILE,
+    ApplicationsReadyOption,
+    FileOption,
+    JsonOption,
+    ProbeOption,
+    YesOption,
+)
 from redkeep.cli.output import show
-from redkeep.cli.inputs import load_spec, run
+from redkeep.cli.running import run
 from redkeep.errors import UsageError
 
 if TYPE_CHECKING:
@@ -16,13 +24,17 @@ if TYPE_CHECKING:
 
 
 def switchover(
-    subject: str = typer.Argument(
+    target: str = typer.Argument(
         "",
         metavar="[SHARD|NODE|HOST]",
-        help="Primary to replace: a shard number, a node, or a host (all primaries on it).",
+        help="Primary to replace: a shard number, a node (HOST:PORT), or a host (all primaries on it). You can leave "
+        "it out if there is only one shard, or if you use --to or --restore.",
     ),
     to: str | None = typer.Option(
-        None, "--to", metavar="NODE|HOST", help="Replica that becomes the primary."
+        None,
+        "--to",
+        metavar="NODE|HOST",
+        help="Replica that becomes the primary. Default: Redkeep chooses one.",
     ),
     restore: bool = typer.Option(
         False,
@@ -31,19 +43,20 @@ def switchover(
     ),
     probe: ProbeOption = False,
     yes: YesOption = False,
-    ready: ReadyOption = False,
+    applications_ready: ApplicationsReadyOption = False,
     file: FileOption = DEFAULT_FILE,
     json: JsonOption = False,
 ) -> int:
     """Make a replica the primary, without losing a write.
 
-    Give the primary to replace, or use --to to choose the replica to promote. After an interruption, run the command
-    again to finish. If you give a node or host, it is safe to repeat the command. If you give a shard number and the
-    switchover has finished, repeating the command starts a new switchover.
-
     Example: redkeep switchover --to sz-2
+
+    In the example, sz-2 is the name of a host in the deployment file.
+
+    After an interruption, run the command again to finish. With a node or host, it is always safe to repeat the
+    command. With a shard number, repeating a finished command starts a new switchover.
     """
-    if restore and (subject or to):
+    if restore and (target or to):
         raise UsageError(
             "--restore cannot be combined with a shard or --to",
             where="redkeep switchover",
@@ -53,20 +66,22 @@ def switchover(
     from redkeep.usecases.switchover import SwitchoverRequest
     from redkeep.usecases.switchover import switchover as use_case
 
-    request = SwitchoverRequest(subject, to, restore=restore, probe=probe)
+    request = SwitchoverRequest(target, to, restore=restore, probe=probe)
     result = run(
-        lambda approve, emit: use_case(spec, file, request, approve=approve, emit=emit), yes=yes, ready=ready
+        lambda approve, emit: use_case(spec, file, request, approve=approve, emit=emit),
+        yes=yes,
+        applications_ready=applications_ready,
     )
     show(result, json, _text)
     return 0 if result.ok else 1
 
 
 def _text(result: SwitchoverResult) -> str:
-    if not result.moves:
+    if not result.shards:
         return f"nothing to do: {result.reason}"
     lines = []
-    for move in result.moves:
-        change, probed = move.change, move.probed
+    for shard in result.shards:
+        change, probed = shard.change, shard.probed
         lines.append(
             f"shard {change.shard + 1}: {change.replica} is the primary now (before: {change.primary})"
         )

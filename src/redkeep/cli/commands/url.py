@@ -7,9 +7,10 @@ from typing import TYPE_CHECKING, Literal
 
 import typer
 
+from redkeep.cli.inputs import load_spec
 from redkeep.cli.options import DEFAULT_FILE, FileOption, JsonOption
 from redkeep.cli.output import show
-from redkeep.cli.inputs import load_spec, run
+from redkeep.cli.running import run
 
 if TYPE_CHECKING:
     from redkeep.usecases.url import Urls
@@ -17,9 +18,12 @@ if TYPE_CHECKING:
 
 def url(
     user: Literal["app", "admin", "watch"] = typer.Option(
-        "app", help="app: for applications; admin: for administration; watch: for monitoring."
+        "app",
+        help="Redis user in the URLs: 'app' for applications, 'admin' for administration, or 'watch' for monitoring.",
     ),
-    reveal: bool = typer.Option(False, "--reveal", help="Include the password."),
+    reveal: bool = typer.Option(
+        False, "--reveal", help="Show the password. Default: the URLs have the word PASSWORD in its place."
+    ),
     file: FileOption = DEFAULT_FILE,
     json: JsonOption = False,
 ) -> None:

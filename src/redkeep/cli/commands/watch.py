@@ -10,10 +10,17 @@ from typing import TYPE_CHECKING
 
 import typer
 
-from redkeep.cli.options import DEFAULT_FILE, FROM_OPTIONS, FileOption, JsonOption, with_access
+from redkeep.cli.inputs import ALERTS_VARIABLE, load_target_or_file
+from redkeep.cli.options import (
+    DEFAULT_FILE,
+    FROM_OPTIONS,
+    FileOption,
+    JsonOption,
+    TargetArgument,
+    with_login_options,
+)
 from redkeep.cli.output import OutputError, out, out_json, show, wrapped_lines
-from redkeep.cli.inputs import ERRORS_FOUND, run
-from redkeep.cli.target import ALERTS, TargetArgument, load_deployment
+from redkeep.cli.running import ERRORS_FOUND, run
 from redkeep.errors import RedkeepError
 
 if TYPE_CHECKING:
@@ -23,32 +30,40 @@ if TYPE_CHECKING:
     from redkeep.watch.page import StatusPage
 
 
-@with_access("cert", "key")
+@with_login_options("cert", "key")
 def watch(
     target: TargetArgument = "",
     once: bool = typer.Option(False, "--once", help="Check once, and exit."),
     test: bool = typer.Option(False, "--test", help="Send a test message, and exit."),
     install: bool = typer.Option(
-        False, "--install", help="Run redkeep watch as a systemd service on this computer."
+        False, "--install", help="Install this command as a systemd service on this computer."
     ),
     page: int = typer.Option(
-        0, metavar="PORT", help="Also serve a status page at http://127.0.0.1:PORT.", min=0, max=65535
+        0,
+        metavar="PORT",
+        help="Also serve a status page at http://127.0.0.1:PORT. Default: no page.",
+        min=0,
+        max=65535,
     ),
     listen: str = typer.Option(
         "127.0.0.1",
         metavar="ADDRESS",
-        help="IPv4 address of the status page. An address other than the default needs --page-cert.",
+        help="IPv4 address of the status page. Any address other than 127.0.0.1 needs --page-cert.",
     ),
     page_cert: Path | None = typer.Option(
-        None, metavar="FILE", help="Serve the page with this TLS certificate, and require a token."
+        None,
+        metavar="FILE",
+        help="Serve the status page with this TLS certificate. Visitors then need a token, which Redkeep prints.",
     ),
-    page_key: Path | None = typer.Option(None, metavar="FILE", help="Private key of --page-cert."),
+    page_key: Path | None = typer.Option(
+        None, metavar="FILE", help="Private key of the certificate in --page-cert."
+    ),
     prometheus: Path | None = typer.Option(
         None,
-        metavar="DIR",
-        help="Write settings, alert rules and a Grafana dashboard for Prometheus, and exit.",
+        metavar="FOLDER",
+        help="Write Prometheus settings, alert rules and a Grafana dashboard into this folder, and exit.",
     ),
-    # Internal: a running watch calls this in a subprocess to read the file. See watch/deployments.py.
+    # A running ``redkeep watch`` uses this option in a subprocess to read the deployment file (watch/deployments.py).
     describe: bool = typer.Option(False, "--describe", hidden=True),
     access: Access = FROM_OPTIONS,
     file: FileOption = DEFAULT_FILE,
@@ -56,11 +71,13 @@ def watch(
 ) -> int:
     """Send a message when writes fail, and when they work again.
 
-    Ten times a second, tests whether each shard accepts writes. The test changes no data. Messages go to the
-    recipients under 'alerts:' in the deployment file. If you watch a URL, put the recipients into REDKEEP_ALERTS.
-    Exit status 3 (with --once): a shard accepts no writes.
-
     Example: redkeep watch --install
+
+    Ten times a second, Redkeep tests whether each shard accepts writes. The test changes no data. Messages go to the
+    recipients under 'alerts:' in the deployment file. If you give a TARGET, put the recipients into the environment
+    variable REDKEEP_ALERTS.
+
+    With --once, the exit status is 3 if a shard accepts no writes.
     """
     from redkeep.watch import deployments
     from redkeep.watch.deployments import Alerts, WatchedDeployment
@@ -72,13 +89,13 @@ def watch(
         return StatusPage(name, file, page or PORT, listen, page_cert, page_key) if wanted else None
 
     if not (describe or test or prometheus or install or once or json):
-        # A subprocess reads the file, so that the running watch does not import pydantic.
+        # A subprocess reads the deployment file, so that this long-running process does not import pydantic.
         managed = None if target else run(lambda approve, emit: deployments.read_managed(file))
-        watched = managed or _external(target, load_deployment(target, file), file, access)
+        watched = managed or _unmanaged_deployment(target, load_target_or_file(target, file), file, access)
         _warn_without_alerts(watched, target)
         _watch_until_stopped(watched, status_page(watched.name))
         return 0
-    spec = load_deployment(target, file)
+    spec = load_target_or_file(target, file)
     if describe:
         out_json(run(lambda approve, emit: deployments.describe(spec, file, approve)))
         return 0
@@ -88,7 +105,7 @@ def watch(
         for name in run(lambda approve, emit: send_test(spec.name, Alerts.of(spec))):
             out(f"Sent to {name}.")
         return 0
-    external = _external(target, spec, file, access) if spec.adopted else None
+    external = _unmanaged_deployment(target, spec, file, access) if spec.adopted else None
     if prometheus:
         from redkeep.watch.prometheus import write
 
@@ -142,12 +159,12 @@ def _watch_until_stopped(deployment: WatchedDeployment, page: StatusPage | None)
         with suppress(OutputError):  # a log file on a full disk must not stop the messages
             out(wrapped_lines(text))
 
-    gc.set_threshold(700, 10, 10)  # Python's default; the setting of ``main`` is for short commands
+    gc.set_threshold(700, 10, 10)  # back to Python's default; cli/main.py changed it for short commands
     with suppress(KeyboardInterrupt, CancelledError):
         run(lambda approve, emit: Watch(deployment, output, page).run())
 
 
-def _external(target: str, spec: Spec, file: Path, access: Access) -> WatchedDeployment:
+def _unmanaged_deployment(target: str, spec: Spec, file: Path, access: Access) -> WatchedDeployment:
     """Returns the connection settings for a deployment that Redkeep did not create."""
     from redkeep.doctor.check import targets_of_file
     from redkeep.model.targets import parse_target
@@ -157,6 +174,7 @@ def _external(target: str, spec: Spec, file: Path, access: Access) -> WatchedDep
     access = replace(
         access, user=targets[0].user or access.user, password=targets[0].password or access.password
     )
+    # the arguments with which a systemd service can watch the same deployment
     arguments = [str(targets[0])] if target else ["-f", str(file.resolve())]
     if access.user:
         arguments += ["--user", access.user]
@@ -170,7 +188,7 @@ def _external(target: str, spec: Spec, file: Path, access: Access) -> WatchedDep
 def _warn_without_alerts(deployment: WatchedDeployment, target: str) -> None:
     if not deployment.alerts.to:
         hint = (
-            f"Set {ALERTS} to an Apprise URL"
+            f"Set {ALERTS_VARIABLE} to an Apprise URL"
             if target
             else "Add alerts: to the deployment file (redkeep schema describes it)"
         )

@@ -1,4 +1,4 @@
-"""``redkeep rescue``: recovers data from the disk of a lost or compromised server."""
+"""``redkeep rescue``: recovers data from the disk of a lost or hacked host."""
 
 from __future__ import annotations
 
@@ -8,9 +8,9 @@ from redkeep.cli.commands.rescue import databases, disk, rebuild, redis
 
 rescue = typer.Typer(
     name="rescue",
-    help="Recover data from the disk of a lost or hacked host.\n\nNothing on the disk is executed. "
-    "Use a copy of the disk, because mounting may write to it.\n\n"
-    "Example: redkeep rescue inspect root@203.0.113.9:/dev/vdb",
+    help="Recover data from the disk of a lost or hacked host.\n\n"
+    "Example: redkeep rescue inspect root@203.0.113.9:/dev/vdb\n\n"
+    "Redkeep runs no program from the disk. Use a copy of the disk, because mounting may write to it.",
     rich_markup_mode=None,
     pretty_exceptions_enable=False,
     add_completion=False,

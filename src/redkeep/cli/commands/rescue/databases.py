@@ -1,4 +1,4 @@
-"""``rescue mysql`` and ``rescue postgres``: dump the databases of a lost server."""
+"""``rescue mysql`` and ``rescue postgres``: dump the databases of a lost host."""
 
 from __future__ import annotations
 
@@ -11,20 +11,24 @@ import typer
 from redkeep.cli.commands.rescue.disk import run_job
 from redkeep.cli.options import JsonOption, MountOption, PartitionOption, SourceArgument
 from redkeep.cli.output import clean, show
-from redkeep.cli.inputs import INCOMPLETE
-from redkeep.model.sizes import human as size
+from redkeep.cli.running import INCOMPLETE
+from redkeep.model.sizes import human
 
-_MAX_LINES = 40  # per list; --json has all
+#: Maximum number of lines per list. ``--json`` has all entries.
+_MAX_LINES = 40
 
 
 def command(kind: str, name: str) -> Callable[..., int]:
-    """Builds the command for one database. ``kind``: see ``rescue/databases/job.py``. ``name``: shown in the help."""
+    """Builds the command ``rescue mysql`` or ``rescue postgres``, as ``kind`` says. The help shows ``name``."""
 
     def dump(
         source: SourceArgument,
         out: Annotated[Path, typer.Option("--out", metavar="FOLDER", help="New folder for the dumps.")],
         datadir: str = typer.Option(
-            "", "--datadir", metavar="PATH", help="Path of the data folder on the disk."
+            "",
+            "--datadir",
+            metavar="PATH",
+            help="Path of the database's data folder on the old host. Default: Redkeep searches for it.",
         ),
         server: str = typer.Option(
             "",
@@ -57,9 +61,9 @@ def command(kind: str, name: str) -> Callable[..., int]:
 
     dump.__doc__ = f"""Dump {name} databases from a copy of their files.
 
-    Reports for each table whether it is complete. Exit status 1: data is missing.
-
     Example: redkeep rescue {kind} /mnt/old --out dumps
+
+    The report says for each table whether it is complete. The exit status is 1 if data is missing.
     """
     return dump
 
@@ -80,9 +84,11 @@ def _text(document: dict[str, Any]) -> str:
     parts = [
         missing_data_text(document),
         _heading(document),
-        *map(_schema, document["schemas"]),
-        _list("LEFT OUT", document["left_out"]),
-        _list("READ BEFORE YOU LOAD: an intruder may have added or changed these", document["look_at"]),
+        *map(_schema_text, document["schemas"]),
+        _titled_list("LEFT OUT", document["left_out"]),
+        _titled_list(
+            "READ BEFORE YOU LOAD: an intruder may have added or changed these", document["look_at"]
+        ),
         binary_logs_text([document["binary_logs"]]),
         "\n".join(advice),
     ]
@@ -90,31 +96,33 @@ def _text(document: dict[str, Any]) -> str:
 
 
 def _heading(document: dict[str, Any]) -> str:
-    original, count = document["was"], document["tables"]
-    total = sum(count.values())
-    # "way": how the server had to be started, such as its recovery level
+    original = document["was"]  # describes the server that wrote the files
+    tables_by_state = document["tables"]
+    total = sum(tables_by_state.values())
+    # "way" says how the server had to be started, such as its recovery level
     server = f"{clean(document['server'])} {document['way']}".rstrip()
     lines = [
         f"{clean(document['datadir'])}: written by {original['flavor']} {clean(original['version'])}, "
         f"{original['state']} ({clean(original['why'])})",
-        f"read by {server}; {size(original['bytes'])}; {document['seconds']:.1f} s",
+        f"read by {server}; {human(original['bytes'])}; {document['seconds']:.1f} s",
     ]
     reasons = dict.fromkeys(attempt["why"] for attempt in document["refused"])
     lines += [f"  the server did not start at a lower recovery level: {clean(why)}" for why in reasons]
     exact = f"all {total} tables are exact" if total else "no table was found"
     if document["complete"]:
         lines.append(f"COMPLETE: {exact}")
-    elif count["exact"] == total:
+    elif tables_by_state["exact"] == total:
         lines.append(f"PARTIAL: {exact}, but other data could not be read (see below)")
     else:
-        states = ", ".join(f"{number} {state}" for state, number in count.items() if number)
+        states = ", ".join(f"{number} {state}" for state, number in tables_by_state.items() if number)
         lines.append(f"PARTIAL: of {total} tables {states}")
     lines += [f"hint: {clean(document['hint'])}"] if document["hint"] else []
     lines += ["this dump exists already; --again repeats it"] if document["again"] else []
     return "\n".join(lines)
 
 
-def _schema(schema: dict[str, Any]) -> str:
+def _schema_text(schema: dict[str, Any]) -> str:
+    """Lists the tables of one database. Tables that were not recovered exactly come first."""
     tables = sorted(schema["tables"], key=lambda table: table["state"] == "exact")
     exact_rows = sum(table["rows"] or 0 for table in tables if table["state"] == "exact")
     lines = [f"{clean(schema['name'])}: {len(tables)} tables, {exact_rows:,} rows in exact tables"]
@@ -123,13 +131,13 @@ def _schema(schema: dict[str, Any]) -> str:
         rows = "" if table["rows"] is None else f"  {table['rows']:,} rows"
         name = clean(table["name"]).ljust(width)
         lines.append(f"  {name}  {table['state']}{rows}  {clean(table['why'])}".rstrip())
-    return "\n".join(lines + _more(len(tables)))
+    return "\n".join(lines + _more_line(len(tables)))
 
 
-def _list(title: str, items: list[dict[str, str]]) -> str:
+def _titled_list(title: str, items: list[dict[str, str]]) -> str:
     lines = [f"  {clean(item['what'])}: {clean(item['why'])}" for item in items[:_MAX_LINES]]
-    return "\n".join([f"{title} ({len(items)})", *lines, *_more(len(items))]) if items else ""
+    return "\n".join([f"{title} ({len(items)})", *lines, *_more_line(len(items))]) if items else ""
 
 
-def _more(count: int) -> list[str]:
+def _more_line(count: int) -> list[str]:
     return [f"  and {count - _MAX_LINES} more, in --json and rescue.json"] if count > _MAX_LINES else []

@@ -1,4 +1,4 @@
-"""``rescue inspect``, ``extract`` and ``tar``: examine the disk of a lost server, and copy its files."""
+"""``rescue inspect``, ``extract`` and ``tar``: examine the disk of a lost host, and copy its files."""
 
 from __future__ import annotations
 
@@ -10,12 +10,12 @@ import typer
 
 from redkeep.cli.options import JsonOption, MountOption, PartitionOption, SourceArgument
 from redkeep.cli.output import clean, err, show
-from redkeep.cli.inputs import ERRORS_FOUND, INCOMPLETE, run
+from redkeep.cli.running import ERRORS_FOUND, INCOMPLETE, run
 from redkeep.errors import UsageError
 
 
 def run_job(job: str, source: Path, partition: str, mount: bool, **arguments: object) -> Any:
-    """Runs ``job`` (``module:function``) on the source. It runs in an isolated process, because the disk is untrusted."""
+    """Calls the function ``job``, given as "module:function", in an isolated process, because the disk is untrusted."""
     from redkeep.rescue.isolation import run_isolated
 
     arguments |= {"source": str(source), "partition": partition, "mount": mount}
@@ -30,9 +30,9 @@ def inspect(
 ) -> int:
     """Report what is on the disk, and signs of a break-in.
 
-    Exit status 3: signs of a break-in, or data that may be missing.
-
     Example: redkeep rescue inspect root@203.0.113.9:/dev/vdb
+
+    The exit status is 3 if there are signs of a break-in, or if data may be missing.
     """
     from redkeep.cli.commands.rescue.report import inspected_text
     from redkeep.rescue.notextracted import missing_data
@@ -52,23 +52,26 @@ def extract(
         typer.Argument(metavar="BUNDLE", help="New folder for the copy. It must not be on the source disk."),
     ],
     only: list[str] | None = typer.Option(
-        None, "--only", metavar="PATH", help="Copy only this path. Repeatable."
+        None, "--only", metavar="PATH", help="Copy only this path of the old host. Repeatable."
     ),
     also: list[str] | None = typer.Option(
-        None, "--also", metavar="PATH", help="Also copy this path. Repeatable."
+        None,
+        "--also",
+        metavar="PATH",
+        help="Also copy this path of the old host, which would otherwise be left out. Repeatable.",
     ),
     partition: PartitionOption = "",
     mount: MountOption = False,
     json: JsonOption = False,
 ) -> int:
-    """Copy data and configuration from the disk into a bundle.
-
-    A bundle is a folder with the copied files and their checksums. Run the
-    command again to resume the copy or to verify the bundle.
-
-    Exit status 3: another disk of the old host was not found, so its data is missing.
+    """Copy data and configuration from the disk into a folder.
 
     Example: redkeep rescue extract /mnt/old bundle
+
+    That folder is called a bundle. It has the copied files and their checksums. Run the
+    command again to resume the copy or to verify the bundle.
+
+    The exit status is 3 if the old host had another disk that was not found, so that its data is missing.
     """
     from redkeep.cli.commands.rescue.report import extracted_text
     from redkeep.rescue.notextracted import missing_data
@@ -82,17 +85,21 @@ def extract(
 
 
 def tar(
-    bundle: Annotated[Path, typer.Argument(metavar="BUNDLE", help="Folder from redkeep rescue extract.")],
+    bundle: Annotated[
+        Path, typer.Argument(metavar="BUNDLE", help="Folder that 'redkeep rescue extract' wrote.")
+    ],
     paths: Annotated[
         list[str], typer.Argument(metavar="PATH...", help="Paths of files and folders on the old host.")
     ],
 ) -> int:
-    """Write files from a bundle to standard output as tar.
-
-    Use it to copy files to a new host. Permissions, owners and links are kept. Links that point outside the given
-    paths are left out. Exit status 1: something was left out.
+    """Write extracted files to standard output as a tar archive.
 
     Example: redkeep rescue tar bundle /var/www | ssh root@10.0.0.5 tar -x -C /
+
+    Use this command to copy files to a new host. Permissions, owners and links are kept. Links that point outside the given
+    paths are left out.
+
+    The exit status is 1 if something was left out.
     """
     from redkeep.rescue.tar import write_tar
 

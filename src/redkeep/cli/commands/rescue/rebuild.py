@@ -1,4 +1,4 @@
-"""``rescue plan`` and ``rescue runbook``: instructions for rebuilding a server. Text from its disk is escaped."""
+"""``rescue plan`` and ``rescue runbook``: instructions for rebuilding a host. Text from its disk is escaped."""
 
 from __future__ import annotations
 
@@ -8,9 +8,9 @@ from typing import TYPE_CHECKING, Annotated, Any
 
 import typer
 
-from redkeep.cli.options import JsonOption, MountOption, PartitionOption
+from redkeep.cli.options import JsonOption, LanguageOption, MountOption, PartitionOption
 from redkeep.cli.output import clean, show
-from redkeep.cli.inputs import ERRORS_FOUND, INCOMPLETE, run
+from redkeep.cli.running import ERRORS_FOUND, INCOMPLETE, run
 
 if TYPE_CHECKING:
     from redkeep.rescue.runbook import Runbook
@@ -22,12 +22,20 @@ def plan(
         typer.Argument(
             metavar="BUNDLE",
             readable=False,
-            help="A folder from redkeep rescue extract, or the old disk: a device, an image, or a mounted folder.",
+            help="A folder that 'redkeep rescue extract' wrote, or the old disk: a device, an image, or the folder where it "
+            "is mounted.",
         ),
     ],
-    out: Path = typer.Option(Path("rebuild"), "--out", help="Folder for the files."),
+    out: Path = typer.Option(
+        Path("rebuild"),
+        "--out",
+        metavar="FOLDER",
+        help="Folder for REBUILD.md and the files that belong to it.",
+    ),
     host: list[str] | None = typer.Option(
-        None, "--host", help="New host, in the format of redkeep init --host. Repeatable."
+        None,
+        "--host",
+        help="New host to deploy to, such as root@10.0.0.5. For the full format, see 'redkeep init --help'. Repeatable.",
     ),
     ssh_from: str = typer.Option(
         "",
@@ -41,11 +49,11 @@ def plan(
     mount: MountOption = False,
     json: JsonOption = False,
 ) -> int:
-    """Write REBUILD.md: what to rebuild, step by step.
-
-    Exit status 3: data may be missing.
+    """Write step-by-step instructions for rebuilding the host.
 
     Example: redkeep rescue plan bundle
+
+    The instructions are in the file REBUILD.md. The exit status is 3 if data may be missing.
     """
     from redkeep.rescue import plan as rescue_plan
     from redkeep.rescue.notextracted import missing_data
@@ -70,21 +78,33 @@ def plan(
 
 
 def runbook(
-    cloud: str = typer.Option("", "--cloud", help="tencent or alibaba. Required."),
-    region: str = typer.Option("", "--region", help="Region of the host, such as ap-guangzhou."),
+    cloud: str = typer.Option(
+        "", "--cloud", metavar="<tencent|alibaba>", help="Cloud of the old host. Required."
+    ),
+    region: str = typer.Option(
+        "",
+        "--region",
+        help="Region of the host, such as ap-guangzhou. Default: an example value that you replace.",
+    ),
     zone: str = typer.Option(
         "", "--zone", help="Zone of the host. Default: the printed commands look it up."
     ),
-    instance: str = typer.Option("", "--instance", help="Instance ID of the host."),
-    disk: str = typer.Option("", "--disk", help="ID of the disk. Default: the system disk."),
-    lang: str | None = typer.Option(None, help="en or zh. Default: the language of your terminal."),
+    instance: str = typer.Option(
+        "",
+        "--instance",
+        metavar="ID",
+        help="Instance ID of the host. Default: an example value that you replace.",
+    ),
+    disk: str = typer.Option("", "--disk", metavar="ID", help="ID of the disk. Default: the system disk."),
+    lang: LanguageOption = None,
     json: JsonOption = False,
 ) -> None:
     """Print the cloud commands to run before and after a rescue.
 
-    Prints tccli or aliyun commands, with the expected output of each.
-
     Example: redkeep rescue runbook --cloud tencent
+
+    The commands are for the cloud's own tool, tccli or aliyun. Each comes with its expected output. Redkeep does not
+    run them.
     """
     from redkeep.doctor.explain import language
     from redkeep.rescue import runbook as rescue_runbook
@@ -117,7 +137,7 @@ def _runbook_text(runbook: Runbook) -> str:
     """Formats the runbook as Markdown, with commands on their own lines for copying."""
     blocks = [f"# {runbook.title}"]
     for number, step in enumerate(runbook.steps):
-        if number:
+        if number:  # step 0 is the introduction
             blocks.append(f"## {number}. {step.title}")
         for part in step.parts:
             if part.text:

@@ -1,4 +1,4 @@
-"""``rescue redis``: recovers a lost server's Redis data into a clean file or a running deployment."""
+"""``rescue redis``: recovers a lost host's Redis data into a clean file or a running deployment."""
 
 from __future__ import annotations
 
@@ -8,11 +8,12 @@ from typing import TYPE_CHECKING, Annotated, Any
 
 import typer
 
-from redkeep.cli.options import FROM_OPTIONS, JsonOption, MountOption, PartitionOption, with_access
+from redkeep.cli.inputs import load_spec
+from redkeep.cli.options import FROM_OPTIONS, JsonOption, MountOption, PartitionOption, with_login_options
 from redkeep.cli.output import clean, show
-from redkeep.cli.inputs import INCOMPLETE, load_spec, run
+from redkeep.cli.running import INCOMPLETE, run
 from redkeep.errors import UsageError
-from redkeep.model.sizes import human as size
+from redkeep.model.sizes import human
 
 if TYPE_CHECKING:
     from redkeep.keys.primaries import Primaries
@@ -30,33 +31,40 @@ _COPY_NOTES = {
 }
 
 
-@with_access("cert", "key")
+@with_login_options("cert", "key")
 def redis(
     source: Annotated[
         Path,
         typer.Argument(
             metavar="SOURCE",
             readable=False,
-            help="The old disk (a device, an image, or a folder where it is mounted), a folder from redkeep rescue "
-            "extract, an RDB file, or an append-only file.",
+            help="The old disk (a device, an image, or a folder where it is mounted), a folder that 'redkeep rescue "
+            "extract' wrote, an RDB file, or an append-only file.",
         ),
     ],
     data: str = typer.Argument(
         "",
         metavar="[PATH]",
-        help="File, manifest or folder with the Redis data. Needed only if the disk has data of several servers.",
+        help="Path of the Redis data on the disk: a file, the manifest of an append-only file, or a folder. You need it "
+        "only if the disk has data of several servers.",
     ),
     work: Path | None = typer.Option(
-        None, "--work", help="Folder for the copy and the result.", show_default="./rescued-redis-SOURCE"
+        None,
+        "--work",
+        metavar="FOLDER",
+        help="Folder for the copy of the data and for the result. Default: rescued-redis-NAME, where NAME is the last "
+        "part of SOURCE.",
     ),
     server: Path | None = typer.Option(
-        None, "--server", help="Server program to read the data with. Default: the bundled Valkey."
+        None,
+        "--server",
+        help="The redis-server or valkey-server program that reads the data. Default: the bundled Valkey.",
     ),
     before_flush: bool = typer.Option(
         False,
         "--before-flush",
-        help="Recover the data as it was before a FLUSHALL or FLUSHDB. If there were several, uses the one that "
-        "deleted the most keys. Needs an append-only file.",
+        help="Recover the data as it was before a FLUSHALL or FLUSHDB. If there were several, Redkeep undoes the "
+        "one that deleted the most keys. This needs an append-only file.",
     ),
     flush: int | None = typer.Option(
         None,
@@ -65,7 +73,6 @@ def redis(
         help="Recover the data as it was before flush number N. Run without this option to see the numbered "
         "FLUSHALL and FLUSHDB commands. With 0, no flush is undone.",
         min=0,
-        show_default=False,
     ),
     without_intruders: bool = typer.Option(
         False,
@@ -79,13 +86,20 @@ def redis(
         "",
         "--into",
         metavar="TARGET",
-        help="Copy all keys to this deployment: redis://HOST:PORT, or a deployment file (redkeep.yaml).",
+        help="Copy all keys to this deployment: redis://HOST:PORT, or a deployment file (redkeep.yaml). Default: only write "
+        "an RDB file.",
     ),
     db: list[int] | None = typer.Option(
-        None, "--db", metavar="N", help="With --into: copy only this database. Repeatable.", min=0
+        None,
+        "--db",
+        metavar="N",
+        help="With --into: copy only this database. Default: all. Repeatable.",
+        min=0,
     ),
     replace: bool = typer.Option(
-        False, "--replace", help="Overwrite keys that exist with a different value. Default: keep them."
+        False,
+        "--replace",
+        help="With --into: overwrite keys that exist with a different value. Default: keep them.",
     ),
     access: Access = FROM_OPTIONS,
     partition: PartitionOption = "",
@@ -94,10 +108,10 @@ def redis(
 ) -> int:
     """Recover Redis data, and copy it into a deployment.
 
+    Example: redkeep rescue redis /mnt/old --into redkeep.yaml
+
     A temporary server without network access reads a copy of the data. After an
     interruption, run the command again to copy the missing keys.
-
-    Example: redkeep rescue redis /mnt/old --into redkeep.yaml
     """
     from redkeep.rescue.redis.rescue import RescueOptions, default_work, rescue_redis
 
@@ -115,12 +129,12 @@ def redis(
         server,
         partition,
         mount,
-        flush or (-1 if before_flush else 0),
-        flush == 0,
-        without_intruders,
-        with_functions,
-        tuple(db or ()),
-        replace,
+        flush=flush or (-1 if before_flush else 0),  # -1 selects the flush that deleted the most keys
+        flush_intended=flush == 0,
+        without_intruders=without_intruders,
+        with_functions=with_functions,
+        databases=tuple(db or ()),
+        replace=replace,
     )
     result = run(lambda approve, emit: rescue_redis(options, _open_target(into, access, approve), emit))
     show(result, json, _text)
@@ -131,7 +145,7 @@ def redis(
 def _open_target(
     into: str, access: Access, approve: Approve
 ) -> contextlib.AbstractAsyncContextManager[Primaries] | None:
-    """Opens ``--into``, which is a URL or a deployment file."""
+    """Connects to the deployment that ``--into`` gives as a URL or a deployment file. Returns ``None`` without one."""
     from redkeep.keys.primaries import primaries_at_url, primaries_of_file
 
     if not into:
@@ -145,14 +159,14 @@ def _text(document: dict[str, Any]) -> str:
     from redkeep.cli.commands.rescue.report import missing_data_text, paragraphs
 
     file = document["result"]
-    result = f"{clean(file['rdb'])}: {size(file['bytes'])}, sha256 {file['sha256']}"
+    result = f"{clean(file['rdb'])}: {human(file['bytes'])}, sha256 {file['sha256']}"
     result += f"\n  loads on {file['loads_on']} (with appendonly no)"
     parts = [_heading(document), _contents(document), _losses(document), _intruders(document)]
     return paragraphs([missing_data_text(document), *parts, result, _copy_result(document)])
 
 
 def _heading(document: dict[str, Any]) -> str:
-    files = ", ".join(f"{f['path']} ({size(f['bytes'])})" for f in document["files"][:4])
+    files = ", ".join(f"{f['path']} ({human(f['bytes'])})" for f in document["files"][:4])
     more = f" and {len(document['files']) - 4} more" if len(document["files"]) > 4 else ""
     kind = {"rdb": "RDB file", "aof": "append-only file"}[document["kind"]]
     origin = ""
@@ -179,7 +193,7 @@ def _losses(document: dict[str, Any]) -> str:
     lines = [] if document["complete"] else ["INCOMPLETE: data is missing or damaged"]
     lines += [f"note: {clean(note)}" for note in document["notes"]]
     for entry in document["refused_values"][:_MAX_LINES]:
-        lines.append(f"left out: {_key(entry)}: {clean(entry['why'])}")
+        lines.append(f"left out: {_key_text(entry)}: {clean(entry['why'])}")
     return "\n".join(lines)
 
 
@@ -190,21 +204,21 @@ def _intruders(document: dict[str, Any]) -> str:
         if document["intruders_left_out"]:
             state = "left out"
         lines = [f"Keys of an intruder: {document['intruder_count']:,} ({state}; values in intruders.jsonl):"]
-        lines += map(_suspect, document["intruders"][:_MAX_LINES])
-    if document["look_at_count"]:
+        lines += map(_suspect_key_line, document["intruders"][:_MAX_LINES])
+    if document["look_at_count"]:  # keys that are only suspicious
         lines.append(
             f"Check whether an intruder wrote these keys ({document['look_at_count']:,}). They are in the result; "
             "intruders.jsonl has their values:"
         )
-        lines += map(_suspect, document["look_at"][:_MAX_LINES])
+        lines += map(_suspect_key_line, document["look_at"][:_MAX_LINES])
     return "\n".join(lines)
 
 
-def _suspect(entry: dict[str, Any]) -> str:
-    return f"  {_key(entry, 60)}: {clean(entry['line'][:100])}"
+def _suspect_key_line(entry: dict[str, Any]) -> str:
+    return f"  {_key_text(entry, 60)}: {clean(entry['line'][:100])}"
 
 
-def _key(entry: dict[str, Any], max_length: int | None = None) -> str:
+def _key_text(entry: dict[str, Any], max_length: int | None = None) -> str:
     return f"{clean(entry['key'][:max_length])} in database {entry['database']}"
 
 
@@ -224,8 +238,10 @@ def _copy_result(document: dict[str, Any]) -> str:
         lines.append(
             f"NOT COPIED: {count:,} keys already exist with a different value (conflicts.jsonl; --replace replaces them):"
         )
-        lines += [f"  {_key(entry, 80)}" for entry in into["conflicts"][:_MAX_LINES]]
+        lines += [f"  {_key_text(entry, 80)}" for entry in into["conflicts"][:_MAX_LINES]]
     if count := into["differing_count"]:
         lines.append(f"DIFFERENT: {count:,} keys; is an application already writing to the target?")
-        lines += [f"  {_key(entry, 80)}: {entry['difference']}" for entry in into["differing"][:_MAX_LINES]]
+        lines += [
+            f"  {_key_text(entry, 80)}: {entry['difference']}" for entry in into["differing"][:_MAX_LINES]
+        ]
     return "\n".join(lines)

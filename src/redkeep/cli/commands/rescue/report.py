@@ -1,6 +1,6 @@
-"""Formats the results of ``inspect`` and ``extract``, and the messages that all rescue commands share.
+"""Formats the results of ``rescue inspect`` and ``rescue extract``, and the messages that all rescue commands share.
 
-All text from the untrusted disk is escaped.
+Each ``document`` is what the command prints with ``--json``. All text from the untrusted disk is escaped.
 """
 
 from __future__ import annotations
@@ -10,7 +10,7 @@ from collections.abc import Iterable, Iterator
 from typing import Any
 
 from redkeep.cli.output import WIDTH, clean, wrapped
-from redkeep.model.sizes import human as size
+from redkeep.model.sizes import human
 from redkeep.rescue.disk.tree import shorten
 from redkeep.rescue.inspection.databases import binlog_command
 from redkeep.rescue.notextracted import (
@@ -21,8 +21,10 @@ from redkeep.rescue.notextracted import (
     missing_data,
 )
 
-#: Limits for the length of a list, and of a section of ``inspect``. ``--json`` has everything.
-_MAX_LINES, _MAX_ROWS = 20, 40
+#: Maximum number of lines per list. ``--json`` has all entries.
+_MAX_LINES = 20
+#: Maximum number of rows in a section of the output of ``rescue inspect``.
+_MAX_ROWS = 40
 
 
 def paragraphs(parts: Iterable[str]) -> str:
@@ -31,12 +33,12 @@ def paragraphs(parts: Iterable[str]) -> str:
     for line in "\n\n".join(filter(None, parts)).splitlines():
         text = line.lstrip()
         indent = " " * (len(line) - len(text))
-        command = text.startswith(("redkeep ", "--also ", "mariadb", "psql "))
+        is_command = text.startswith(("redkeep ", "--also ", "mariadb", "psql "))
         # Shorten container IDs to shell globs, and other long words to their start and end.
         text = re.sub(r"(?<=/)([0-9a-f]{12})[0-9a-f]{52}\b", r"\1*", text)
         half = (WIDTH - len(indent) - 3) // 2
         text = re.sub(rf"(\S{{{half}}})\S{{4,}}(\S{{{half}}})", r"\1...\2", text)
-        lines.append(line if command else wrapped(text, indent, indent))
+        lines.append(line if is_command else wrapped(text, indent, indent))
     return "\n".join(lines)
 
 
@@ -54,7 +56,7 @@ def extracted_text(document: dict[str, Any]) -> str:
     copied, problems = document["copied_files"], document["problems"]
     done = f"{copied} copied now" if copied else "all of them were there already"
     lines = [
-        f"{clean(document['bundle'])}: {document['files']:,} files, {size(document['bytes'])} ({done})",
+        f"{clean(document['bundle'])}: {document['files']:,} files, {human(document['bytes'])} ({done})",
         f"all files were read back and verified; {document['seconds']:.1f} s",
         f"manifest.jsonl has sha256 {document['manifest_sha256']}",
     ]
@@ -79,10 +81,10 @@ def _not_taken_lines(skipped: dict[str, Any]) -> list[str]:
     title = "\nNOT TAKEN. These files are lost with the disk, unless you extract them or have a copy:"
     lines = [title if shown else ""]
     for entry in shown:
-        amount = "?" if "missing" in entry else size(entry["bytes"])
+        amount = "?" if "missing" in entry else human(entry["bytes"])
         lines.append(f"  {amount:>10}  {clean(entry['path'])}  {clean(entry['what'])}".rstrip())
     if count:
-        lines.append(f"  {size(other_bytes):>10}  in {count:,} more, listed by --json")
+        lines.append(f"  {human(other_bytes):>10}  in {count:,} more, listed by --json")
     if command := extract_command(skipped):
         lines += ["To extract the largest of these as well:", *(f"  {clean(line)}" for line in command)]
     if skipped["installed"]:
@@ -116,13 +118,13 @@ def _heading(document: dict[str, Any]) -> str:
     lines = [f"{clean(document['source'])} ({document['form']}): {name}"]
     if "files" in system:
         seconds = document["seconds"]
-        lines.append(f"{system['files']:,} files, {size(system['bytes'])}; scanned in {seconds:.1f} s")
+        lines.append(f"{system['files']:,} files, {human(system['bytes'])}; scanned in {seconds:.1f} s")
     lines += [f"note: {clean(note)}" for note in document["notes"]]
     return "\n".join(lines)
 
 
 def _section(title: str, rows: list[list[str]]) -> str:
-    """Formats two columns. A first cell that is too wide gets its own line."""
+    """Formats the rows in two columns: the first cell, and all other cells. A very wide first cell gets its own line."""
     count = sum(bool(row[0]) for row in rows)  # rows with an empty first cell continue the row above
     width = min(max(len(clean(row[0])) for row in rows[:_MAX_ROWS]), 30)
     lines = [f"{title} ({count})"]
@@ -167,7 +169,7 @@ def _sections(report: dict[str, Any]) -> dict[str, list[list[str]]]:
         "APPLICATIONS": [row for app in report["applications"] for row in _application_rows(app)],
         "DATABASES": [row for database in report["databases"] for row in _database_rows(database)],
         "CONTAINERS": [row for container in report["containers"] for row in _container_rows(container)],
-        "DATABASE DUMPS": [[dump["path"], size(dump["bytes"]), dump["date"]] for dump in report["dumps"]],
+        "DATABASE DUMPS": [[dump["path"], human(dump["bytes"]), dump["date"]] for dump in report["dumps"]],
         "REDIS": [*map(_redis_config_row, redis["configurations"]), *map(_redis_file_row, redis["files"])],
         "REDIS DATA, MOST KEYS FIRST": [_redis_data_row(data) for data in redis["data"]],
         "NOT TAKEN BY EXTRACT, unless you add --also PATH": _skipped_rows(report["not_taken"]),
@@ -179,12 +181,14 @@ def _skipped_rows(skipped: dict[str, Any] | None) -> list[list[str]]:
     if skipped is None:
         return [["unknown: the bundle has no not-taken.json", "run redkeep rescue extract on the disk again"]]
     shown, count, other_bytes = largest_entries(skipped, _MAX_LINES)
-    rows = [[entry["path"], size(entry["bytes"]) if entry["bytes"] else "", entry["what"]] for entry in shown]
-    return [*rows, [f"{count:,} more, listed by --json", size(other_bytes)]] if count else rows
+    rows = [
+        [entry["path"], human(entry["bytes"]) if entry["bytes"] else "", entry["what"]] for entry in shown
+    ]
+    return [*rows, [f"{count:,} more, listed by --json", human(other_bytes)]] if count else rows
 
 
 def _partition_row(partition: dict[str, Any]) -> list[str]:
-    kind_and_size = f"{partition['kind'] or 'unknown'}, {size(partition['size_bytes'])}"
+    kind_and_size = f"{partition['kind'] or 'unknown'}, {human(partition['size_bytes'])}"
     mount_point = f"at {partition['mounted_at']}" if partition["mounted_at"] else ""
     return [partition["name"], kind_and_size, partition["label"], mount_point, partition["note"]]
 
@@ -214,9 +218,9 @@ def _application_rows(app: dict[str, Any]) -> Iterator[list[str]]:
 
 
 def _database_rows(db: dict[str, Any]) -> Iterator[list[str]]:
-    yield [db["path"], f"{db['flavor']} {db['version']}, {size(db['bytes'])}, {db['state']}: {db['why']}"]
+    yield [db["path"], f"{db['flavor']} {db['version']}, {human(db['bytes'])}, {db['state']}: {db['why']}"]
     for schema in db["schemas"]:
-        yield ["", f"{schema['name']}: {len(schema['tables'])} tables, {size(schema['bytes'])}"]
+        yield ["", f"{schema['name']}: {len(schema['tables'])} tables, {human(schema['bytes'])}"]
 
 
 def _container_rows(container: dict[str, Any]) -> Iterator[list[str]]:
@@ -234,15 +238,15 @@ def _redis_config_row(config: dict[str, Any]) -> list[str]:
 
 
 def _redis_file_row(file: dict[str, Any]) -> list[str]:
-    keys = (
-        "" if file["keys"] is None else f"{'' if file.get('keys_exact') else 'about '}{file['keys']:,} keys"
-    )
+    keys = ""
+    if file["keys"] is not None:
+        keys = f"{file['keys']:,} keys" if file.get("keys_exact") else f"about {file['keys']:,} keys"
     version = f"RDB version {file['rdb_version']}" if "rdb_version" in file else ""
-    return [file["path"], f"{file['kind']}, {size(file['bytes'])}", keys, version, file.get("problem", "")]
+    return [file["path"], f"{file['kind']}, {human(file['bytes'])}", keys, version, file.get("problem", "")]
 
 
 def _redis_data_row(data: dict[str, Any]) -> list[str]:
-    keys = f"{'' if data['whole'] else 'at least '}{data['keys']:,} keys"
+    keys = f"{data['keys']:,} keys" if data["whole"] else f"at least {data['keys']:,} keys"
     flushed = f"{data['before_flush']:,} before a flush" if data["before_flush"] > data["keys"] else ""
     suspects = f"{data['suspects']} more are an intruder's" if data["suspects"] else ""
     return [data["path"], ", ".join(filter(None, [keys, flushed, suspects])), data["configuration"]]

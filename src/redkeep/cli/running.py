@@ -1,0 +1,48 @@
+"""Runs the asynchronous part of a command, and defines the exit statuses that commands return."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Coroutine
+from typing import TYPE_CHECKING, Any, TypeVar
+
+from redkeep.errors import RedkeepError
+
+if TYPE_CHECKING:
+    from redkeep.model.events import Approve, Emit
+
+T = TypeVar("T")
+
+#: Exit status of a command that did only a part of its work.
+INCOMPLETE = 1
+#: Exit status of a command that worked, and found errors in what it examined.
+ERRORS_FOUND = 3
+
+
+def run(
+    use_case: Callable[[Approve, Emit], Coroutine[Any, Any, T]],
+    *,
+    yes: bool = False,
+    applications_ready: bool = False,
+) -> T:
+    """Runs ``use_case(approve, emit)`` in a new event loop, and returns its result.
+
+    The use case calls ``approve`` to ask the user for a confirmation, and ``emit`` to report progress. Both write to
+    standard error, also with ``--json``. ``yes`` and ``applications_ready`` are the command-line options.
+    """
+    import asyncio
+
+    from redkeep.cli.terminal import Confirmations, progress_view
+
+    async def main() -> T:
+        view = progress_view()
+        confirmations = Confirmations(view, yes=yes, applications_ready=applications_ready)
+        try:
+            return await use_case(confirmations.approve, view.emit)
+        finally:
+            view.stop()
+
+    try:
+        return asyncio.run(main())
+    except BrokenPipeError as error:
+        hint = "run the same command again to finish"
+        raise RedkeepError(f"a connection broke: {error}", next=hint) from error
