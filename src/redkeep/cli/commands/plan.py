@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import itertools
 from collections.abc import Iterator, Sequence
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
 import typer
 
@@ -16,7 +16,6 @@ from redkeep.model.finding import listed
 
 if TYPE_CHECKING:
     from redkeep.model.plan import Step
-    from redkeep.planning.placing.survival import Survival
     from redkeep.usecases.plan import PlanReport
 
 
@@ -138,13 +137,14 @@ def _step_rows(steps: Sequence[Step]) -> list[list[str]]:
     return rows
 
 
-def _survival_table(losses: Sequence[Survival], *, everything: bool) -> str:
+def _survival_table(losses: Sequence[Any], *, everything: bool) -> str:
     """Formats what happens to writes and data after each failure. Failures of the same kind and outcome share a row.
 
-    The kind is the first word of ``Survival.loss``, which is a text such as "host a", "zone z" or "hosts a + b".
+    ``losses`` are items of ``PlanReport.survives``. The kind of a failure is the first word of its ``loss``, which is a
+    text such as "host a", "zone z" or "hosts a + b".
     With ``everything``, each host, zone and cloud gets its own row.
     """
-    kinds: dict[str, list[Survival]] = {}
+    kinds: dict[str, list[Any]] = {}
     for s in losses:
         kind = s.loss.partition(" ")[0]
         grouped = kind == "hosts" or (kind in ("host", "zone", "cloud") and not everything)
