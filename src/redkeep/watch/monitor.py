@@ -12,12 +12,12 @@ from typing import TYPE_CHECKING, Any
 
 from redkeep.errors import RedkeepError
 from redkeep.watch import clock, notify, service
+from redkeep.watch.connections import Changes, WatchSource, run_probes
 from redkeep.watch.deployments import WatchedDeployment, read_managed, run_redkeep
 from redkeep.watch.forecast import until_full
 from redkeep.watch.history import GAP, RETENTION, History, minutes, path, read_raw, watch_lock
 from redkeep.watch.incidents import Incident, IncidentEvent, Incidents, Outage
 from redkeep.watch.probe import Probe
-from redkeep.watch.source import Changes, WatchSource, run_probes
 from redkeep.watch.texts import ENGLISH, Texts
 
 if TYPE_CHECKING:

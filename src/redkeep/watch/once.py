@@ -6,10 +6,10 @@ from typing import Any
 
 from redkeep.model.values import Value
 from redkeep.watch import clock, history
+from redkeep.watch.connections import run_probes
 from redkeep.watch.deployments import WatchedDeployment
 from redkeep.watch.monitor import failover_possible, wait_for_probes
 from redkeep.watch.probe import Probe
-from redkeep.watch.source import run_probes
 from redkeep.watch.texts import Texts, incident_json
 
 

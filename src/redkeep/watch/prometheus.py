@@ -15,10 +15,10 @@ from redkeep.errors import UsageError
 from redkeep.model.deploymentfile.spec import Spec
 from redkeep.model.events import Approve
 from redkeep.usecases.url import url
+from redkeep.watch.connections import run_probes
 from redkeep.watch.deployments import WatchedDeployment
 from redkeep.watch.page import PORT
 from redkeep.watch.probe import Probe
-from redkeep.watch.source import run_probes
 
 #: Where redis_exporter listens.
 _EXPORTER = "127.0.0.1:9121"

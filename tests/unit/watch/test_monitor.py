@@ -13,13 +13,13 @@ from typing import Any, cast
 import pytest
 
 from redkeep.watch import clock, history, service
+from redkeep.watch.connections import Changes, WatchSource
 from redkeep.watch.deployments import WatchedDeployment
 from redkeep.watch.history import path
 from redkeep.watch.incidents import Incident, Outage
 from redkeep.watch.monitor import Watch, failover_possible
 from redkeep.watch.page import StatusPage
 from redkeep.watch.probe import Probe
-from redkeep.watch.source import Changes, WatchSource
 from redkeep.watch.texts import Texts
 
 

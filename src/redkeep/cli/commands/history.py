@@ -39,7 +39,7 @@ def history(
 
     since = time.time() - days * 86400
     if compare:
-        from redkeep.watch.comparing import OutageRecord, table, verdict
+        from redkeep.watch.historycompare import OutageRecord, table, verdict
 
         is_url = "://" in compare
         path = file if is_url else Path(compare)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from redkeep.watch.comparing import OutageRecord, p_value, table, verdict
+from redkeep.watch.historycompare import OutageRecord, p_value, table, verdict
 from redkeep.watch.incidents import Outage
 
 DAY = 86400.0
