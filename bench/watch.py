@@ -46,8 +46,8 @@ from tests.live.servers import until as wait_until
 from tests.writing import tags
 
 from redkeep.watch import history
-from redkeep.watch.incidents import NO_WRITES, Incident, Outage
-from redkeep.watch.probe import WRITE_TIMEOUT
+from redkeep.watch.incidents import NO_WRITES_ALERT_S, Incident, Outage
+from redkeep.watch.probe import WRITE_TIMEOUT_S
 from redkeep.watch.texts import ENGLISH
 
 HOSTS = ("a11", "a12", "a13")
@@ -62,7 +62,7 @@ accept_risk: true
 alerts: {{to: [{{env: SHOP_ALERTS}}]}}"""
 DATA = "/var/lib/redkeep"
 #: Seconds: the client's write interval, the shortest outage that is compared, and the tolerance for durations.
-INTERVAL, MIN_OUTAGE, PRECISION = 0.02, WRITE_TIMEOUT, 0.2
+INTERVAL, MIN_OUTAGE, PRECISION = 0.02, WRITE_TIMEOUT_S, 0.2
 #: Seconds within which the page must show an outage, and after which the watch has saved it.
 PAGE_DELAY, SAVED = 2.0, 15.0
 UNPLANNED, PLANNED = ("kill", "hang", "cut", "memory", "disk"), ("switchover", "reshard", "upgrade")
@@ -272,7 +272,7 @@ class Report:
         ]
         if count > (0 if planned and not faults else 2):
             self.note("TOO MANY MESSAGES", incident.began, f"{count} for: {text}")
-        due = any(o.failover or o.seconds(until) > NO_WRITES for o in faults)
+        due = any(o.failover or o.seconds(until) > NO_WRITES_ALERT_S for o in faults)
         if (
             due
             and not count
@@ -410,7 +410,7 @@ def _seconds(path: str) -> float:
 def _fill(file: Path, shards: int) -> None:
     """Writes 30 days of history, with a record per minute and an incident per day."""
     written, end = history.History(file, NAME), int(time.time()) // 60 * 60
-    written.alive(end - history.RETENTION)
+    written.save_alive(end - history.RETENTION_S)
     for day in range(30):
         at = end - day * 86400 - 3600.0
         written.save(Incident(at, at + 20, [Outage(1, at, "a11:6379", at + 4, "a12:6379")]))
@@ -418,9 +418,9 @@ def _fill(file: Path, shards: int) -> None:
     rows = (
         (shard, at, shard * 100, at % 17, 2**28 + at % 2**20)
         for shard in range(1, shards + 1)
-        for at in range(end - history.RETENTION, end, 60)
+        for at in range(end - history.RETENTION_S, end, 60)
     )
-    with closing(sqlite3.connect(history.path(file, NAME))) as database:
+    with closing(sqlite3.connect(history.database_path(file, NAME))) as database:
         database.executemany("insert into minute values (?, ?, ?, ?, ?)", rows)
         database.commit()
 

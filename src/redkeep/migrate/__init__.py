@@ -1,6 +1,7 @@
 """``redkeep migrate``: moves an existing Redis or Valkey server into a deployment while applications use it.
 
-The deployment's primary replicates from the old server (``replicate.py``), every key is compared (``verify.py``), and
-then they swap roles (``cutover.py``, ``cutover.sh``). If replication is impossible, keys are copied (``bycopy.py``).
-``cleanup.py`` finishes or cancels the migration, and ``migration.py`` stores its state.
+In this package, the existing server is the *old server*, and the deployment's primary is the *new server*. The new
+server replicates from the old server (``replicate.py``), and every key is compared (``verify.py``). In the *cutover*,
+the two servers swap roles (``cutover.py``, ``cutover.sh``). If replication is impossible, keys are copied instead
+(``bycopy.py``). ``cleanup.py`` finishes or cancels the migration, and ``migration.py`` stores its state.
 """

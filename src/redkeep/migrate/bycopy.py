@@ -1,8 +1,9 @@
 """Migration by copying keys, where replication is impossible.
 
-This is needed if the source is a Cluster, an incompatible version or a managed service, or too big for one server.
-Keys are copied while applications write. ``--cut-over`` stops writes until the last changes are copied too. If it is
-interrupted, ``unfence.sh`` on a host allows writes again.
+This is needed if the old server is a Cluster, an incompatible version or a managed service, or if its data does not
+fit on one new server. Keys are copied while applications write. ``redkeep migrate --cut-over`` then makes the old
+server refuse writes, and copies the last changes. If that is interrupted, ``unfence.sh`` on a host lets the old server
+accept writes again.
 """
 
 from __future__ import annotations
@@ -18,13 +19,13 @@ from redkeep.keys.comparing import CompareResult
 from redkeep.keys.copying import copy, copy_functions, copy_keys
 from redkeep.keys.primaries import Primaries, primaries_of_file
 from redkeep.migrate.migration import (
-    FENCE,
+    REFUSE_WRITES,
     Sides,
     config_get,
     config_set,
     delete_all,
-    host_program,
-    replication,
+    replication_info,
+    script_text,
 )
 from redkeep.migrate.verify import compare_all, diff_keys
 from redkeep.model.events import Note
@@ -39,34 +40,34 @@ from redkeep.wire.client import Client
 _TRIES = 3
 
 
-def _open_target(sides: Sides) -> contextlib.AbstractAsyncContextManager[Primaries]:
+def _open_new_primaries(sides: Sides) -> contextlib.AbstractAsyncContextManager[Primaries]:
     """Connects to all primaries of the deployment."""
     return primaries_of_file(sides.deployment.spec, sides.deployment.file, sides.approve)
 
 
 async def copy_all(sides: Sides) -> tuple[CompareResult, float]:
     """Copies all missing or changed keys. Returns the comparison and its duration in seconds."""
-    async with _open_target(sides) as target:
-        source_keys, target_keys = (sum(side.databases.values()) for side in (sides.source, target))
-        if target_keys < source_keys / 2:  # else an earlier run has copied most of them
-            await copy(sides.source, target, emit=sides.emit)
+    async with _open_new_primaries(sides) as target:
+        source_keys, target_keys = (sum(side.databases.values()) for side in (sides.old_primaries, target))
+        if target_keys < source_keys / 2:  # otherwise an earlier run has copied most keys
+            await copy(sides.old_primaries, target, emit=sides.emit)
         started = time.monotonic()
         result = await _sync_differences(sides, target)
         return result, time.monotonic() - started
 
 
-async def copy_last(sides: Sides) -> tuple[CompareResult, int]:
+async def stop_writes_and_copy(sides: Sides) -> tuple[CompareResult, int]:
     """Stops writes to the old server and copies the changes. Returns the comparison and the pause in milliseconds.
 
     Raises ``RefusedError``, and allows writes again, if keys still differ or writes could not be stopped.
     """
     started = time.monotonic()
     await _stop_writes(sides)
-    async with _open_target(sides) as target:
+    async with _open_new_primaries(sides) as target:
         for _ in range(_TRIES):
-            before = await _write_counters(sides.source)
+            before = await _write_counters(sides.old_primaries)
             result = await _sync_differences(sides, target)
-            if before == await _write_counters(sides.source):
+            if before == await _write_counters(sides.old_primaries):
                 break
         else:
             await allow_writes(sides)
@@ -84,32 +85,35 @@ async def copy_last(sides: Sides) -> tuple[CompareResult, int]:
             next="rewrite them on the old server, or delete them, then try again",
         )
     if sides.migration.settings:
+        # Cancel unfence.sh. This fails if that script has already begun to allow writes again.
         folder = _unfence_folder(sides)
-        if not (await sides.host.run(f"rm {folder}/settings && rm -r {folder}", check=False)).ok:
+        cancelled = await sides.new_host.run(f"rm {folder}/settings && rm -r {folder}", check=False)
+        if not cancelled.ok:
             raise RefusedError(
                 "the connection to a host was lost, so the old server accepts writes again",
-                where=sides.node.host,
+                where=sides.new_node.host,
                 next="redkeep migrate --cut-over",
             )
-        await _configure_old_servers(sides, FENCE)
+        await _configure_old_servers(sides, REFUSE_WRITES)
     return result, int((time.monotonic() - started) * 1000)
 
 
 async def delete_copy(sides: Sides) -> None:
-    async with _open_target(sides) as target:
+    async with _open_new_primaries(sides) as target:
         for node in target.nodes:
             await delete_all(node.client)
 
 
 async def _sync_differences(sides: Sides, target: Primaries) -> CompareResult:
     """Compares all keys, and copies those that differ. Returns the remaining differences."""
-    for name, refused in (await copy_functions(sides.source, target, replace=True)).items():
+    for name, refused in (await copy_functions(sides.old_primaries, target, replace=True)).items():
         if refused:
             sides.emit(Note(f"the new servers refuse the function library {name}: {refused}"))
-    return await compare_all(sides.source, target, sides.emit, _copy_again)
+    return await compare_all(sides.old_primaries, target, sides.emit, _copy_again)
 
 
 async def _copy_again(source: Primaries, target: Primaries, keys: list[bytes]) -> dict[bytes, str]:
+    """Deletes these keys from the target and copies them again. Returns key -> difference for those that still differ."""
     for node, indexes in target.by_node(keys):
         await node.client.all([("UNLINK", keys[i]) for i in indexes])
     for node, indexes in source.by_node(keys):
@@ -124,38 +128,42 @@ async def _write_counters(source: Primaries) -> list[tuple[str | None, ...]]:
 
 
 async def _stop_writes(sides: Sides) -> None:
-    """Makes the old server refuse writes, if it has the settings in ``FENCE``. Managed services and Redis 4 do not."""
+    """Makes the old server refuse writes, and starts ``unfence.sh``, which undoes that if Redkeep is interrupted.
+
+    Does nothing if the server lacks the settings in ``REFUSE_WRITES``, as managed services and Redis 4 do.
+    """
     if not sides.migration.settings:
         before: dict[str, str] = {}
         with contextlib.suppress(ReplyError):
-            before = await config_get(sides.old.client, FENCE)
+            before = await config_get(sides.old.client, REFUSE_WRITES)
         if not before:
             return
         await sides.store(settings=before)
     migration, folder = sides.migration, _unfence_folder(sides)
-    servers = [address async for address, _ in _each_server(sides, warn=True)]
+    servers = [address async for address, _ in _each_old_server(sides, warn=True)]
     settings = {
         "SERVERS": " ".join(f"{host},{port}" for host, port in servers),
         "GATE_USER": migration.user if migration.user != "default" else "",
         "GATE_PASSWORD": migration.password,
-        "TLS": "yes" if sides.tls else "",
+        "TLS": "yes" if sides.old_uses_tls else "",
         # unfence.sh needs the command-line client only for TLS.
-        "CLI": (sides.state.installed[sides.node.host].cli or "") if sides.tls else "",
+        "CLI": (sides.state.installed[sides.new_node.host].cli or "") if sides.old_uses_tls else "",
         "MIN_REPLICAS": migration.settings["min-replicas-to-write"],
         "MAX_LAG": migration.settings["min-replicas-max-lag"],
     }
     texts = {
         **migration.certificates,
         "settings": shell_variables(settings),
-        "unfence": host_program("unfence.sh"),
+        "unfence": script_text("unfence.sh"),
     }
-    await sides.host.run(f"rm -rf {folder}")  # ends the script of an earlier run
-    await sides.host.write([RemoteFile(f"{folder}/{n}", text.encode(), 0o600) for n, text in texts.items()])
+    await sides.new_host.run(f"rm -rf {folder}")  # ends the script of an earlier run
+    await sides.new_host.write(
+        [RemoteFile(f"{folder}/{n}", text.encode(), 0o600) for n, text in texts.items()]
+    )
     lock = shlex.quote(f"{sides.deployment.layout.base}/{OPERATOR_LOCK}")
-    await sides.host.run(f"cd {folder} && setsid -f bash ./unfence {lock} </dev/null >/dev/null 2>&1")
-    await _configure_old_servers(
-        sides, FENCE, save=False
-    )  # until the copy is complete, a restart allows writes again
+    await sides.new_host.run(f"cd {folder} && setsid -f bash ./unfence {lock} </dev/null >/dev/null 2>&1")
+    # Do not save these settings yet: until the copy is complete, a restart should allow writes again.
+    await _configure_old_servers(sides, REFUSE_WRITES, save=False)
 
 
 def _unfence_folder(sides: Sides) -> str:
@@ -165,29 +173,29 @@ def _unfence_folder(sides: Sides) -> str:
 async def allow_writes(sides: Sides) -> None:
     """Restores the old server's settings, so that it accepts writes again."""
     await _configure_old_servers(sides, sides.migration.settings)
-    await sides.host.run(f"rm -rf {_unfence_folder(sides)}")
+    await sides.new_host.run(f"rm -rf {_unfence_folder(sides)}")
     await sides.store(phase="following", settings={})
 
 
 async def _configure_old_servers(sides: Sides, settings: Mapping[str, str], *, save: bool = True) -> None:
-    """Applies settings to all source nodes, and saves them if there is a configuration file."""
+    """Applies settings to all old servers. If ``save`` is true, also writes them to their configuration files."""
     if not settings:
         return
-    async for _, client in _each_server(sides):
+    async for _, client in _each_old_server(sides):
         await config_set(client, settings)
         if save:
             await client.pipeline([("CONFIG", "REWRITE")])
 
 
-async def _each_server(sides: Sides, *, warn: bool = False) -> AsyncIterator[tuple[Address, Client]]:
+async def _each_old_server(sides: Sides, *, warn: bool = False) -> AsyncIterator[tuple[Address, Client]]:
     """Yields connections to the old primaries, and then to their replicas, which a failover can promote."""
     replicas = []
-    for node in sides.source.nodes:
+    for node in sides.old_primaries.nodes:
         yield parse_target(node.name).address, node.client
-        replicas += [line.address for line in replies.replica_lines(await replication(node))]
+        replicas += [line.address for line in replies.replica_lines(await replication_info(node))]
     visitor = sides.visitor(sides.migration.source)
     for address in replicas:
-        visitor.named |= {address}
+        visitor.named |= {address}  # allows sending the password to this address
         with contextlib.suppress(RefusedError):  # the replica has a loopback address on another host
             async with visitor.connect(address, from_trusted=True) as contact:
                 if contact.client and contact.visit.login not in ("refused", "withheld"):

@@ -9,13 +9,13 @@ from redkeep.model.engine import Capability
 from redkeep.wire import replies
 from redkeep.wire.client import Client
 
-#: Prefix of Redkeep's own test keys; they expire within a minute.
+#: Prefix of Redkeep's own test keys. They expire within a minute.
 _PROBE_PREFIX = b"redkeep:"
 #: Maximum length of an address in ``nodes.conf``. Valkey 9.1 crashes at startup with a longer one.
-_MAX_ADDRESS = 45
+_MAX_ADDRESS_LENGTH = 45
 
 
-async def check(sides: Sides) -> str:
+async def check_before_start(sides: Sides) -> str:
     """Returns why keys must be copied instead of replicated, or an empty string.
 
     Raises ``RefusedError`` if the migration cannot work. Changes nothing.
@@ -35,24 +35,25 @@ async def check(sides: Sides) -> str:
         )
     if old.info.get("role") != "master":
         raise RefusedError("that is a replica", where=old.name, next="give the address of its primary")
-    reason = await _why_no_replication(sides) or _check_memory(sides)
-    if not reason and sides.cluster and len(sides.old_address.host) > _MAX_ADDRESS:
+    copy_reason = await _why_no_replication(sides) or _check_memory(sides)
+    if not copy_reason and sides.into_cluster and len(sides.old_address.host) > _MAX_ADDRESS_LENGTH:
         raise RefusedError(
-            f"for a Cluster, the old server's name can have at most {_MAX_ADDRESS} characters",
+            f"for a Cluster, the old server's name can have at most {_MAX_ADDRESS_LENGTH} characters",
             where=old.name,
             next="give its IP address instead",
         )
     await _check_databases(sides)
     await check_empty(sides)
-    await _check_modules(sides, copied=bool(reason))
-    if not reason:
+    await _check_modules(sides, copied=bool(copy_reason))
+    if not copy_reason:
         await _check_sentinels(sides)
-    return reason
+    return copy_reason
 
 
 async def _why_no_replication(sides: Sides) -> str:
+    """Returns why the new server cannot replicate from the old server, or an empty string."""
     old, new = sides.old.engine, sides.new.engine
-    if sides.source.cluster:
+    if sides.old_primaries.cluster:
         return "it is a Cluster"
     if not old.supports(Capability.REPLICA_NAMES):
         return f"{old.name} is too old"
@@ -86,9 +87,9 @@ async def _check_modules(sides: Sides, *, copied: bool) -> None:
 
 
 async def _check_no_vector_sets(sides: Sides) -> None:
-    for database in sides.source.databases:
-        await sides.source.select(database)
-        for node in sides.source.nodes:
+    for database in sides.old_primaries.databases:
+        await sides.old_primaries.select(database)
+        for node in sides.old_primaries.nodes:
             cursor = None
             while cursor != b"0":
                 cursor, keys = await node.client.call("SCAN", cursor or 0, "COUNT", 5000, "TYPE", "vectorset")
@@ -101,8 +102,8 @@ async def _check_no_vector_sets(sides: Sides) -> None:
 
 
 async def _check_databases(sides: Sides) -> None:
-    needed = max(sides.source.databases, default=0) + 1
-    name = "cluster-databases" if sides.cluster else "databases"  # cluster-databases: since Valkey 9
+    needed = max(sides.old_primaries.databases, default=0) + 1
+    name = "cluster-databases" if sides.into_cluster else "databases"  # cluster-databases: since Valkey 9
     config = await config_get(sides.new.client, [name])
     count = int(config.get(name, 1))
     if needed > count:
@@ -116,8 +117,11 @@ async def _check_databases(sides: Sides) -> None:
 
 
 def _check_memory(sides: Sides) -> str:
-    """Returns a reason to copy keys if the data is too big for one shard. Raises ``RefusedError`` if too big for all."""
-    new, used = sides.new, sides.source.memory
+    """Returns a reason to copy keys if the data is too big for one shard, or else an empty string.
+
+    Raises ``RefusedError`` if the data is too big for the whole deployment.
+    """
+    new, used = sides.new, sides.old_primaries.memory
     limit = int(new.info.get("maxmemory") or 0) or int(new.info.get("total_system_memory") or 0) // 2
     if not limit or used <= limit:
         return ""
@@ -132,10 +136,10 @@ def _check_memory(sides: Sides) -> str:
 
 async def check_empty(sides: Sides) -> None:
     """Raises ``RefusedError`` if the deployment has keys: a full synchronization would delete them."""
-    for database in sides.target.databases:
-        await sides.target.select(database)
+    for database in sides.new_primaries.databases:
+        await sides.new_primaries.select(database)
         await _check_no_keys(sides, sides.new.client)
-    if sides.cluster:
+    if sides.into_cluster:
         for node in sides.state.desired.servers:
             await _check_no_keys(sides, await sides.deployment.fleet.client(node))
 

@@ -1,4 +1,4 @@
-"""``redkeep migrate --finish`` keeps the new deployment; ``--cancel`` keeps the old server."""
+"""Ends a migration. The option --finish keeps the new deployment, and the option --cancel keeps the old server."""
 
 from __future__ import annotations
 
@@ -7,8 +7,8 @@ from pathlib import Path
 from redkeep.errors import RefusedError
 from redkeep.migrate.bycopy import allow_writes, delete_copy
 from redkeep.migrate.crashes import remove_append_only_file, write_to_disk
-from redkeep.migrate.cutover import restore_new, restore_old
-from redkeep.migrate.migration import Sides, delete_all, is_primary, open_sides, replication
+from redkeep.migrate.cutover import reset_new_settings, reset_old_settings
+from redkeep.migrate.migration import Sides, delete_all, is_primary, open_sides, replication_info
 from redkeep.migrate.oldsentinels import enable_failover, remove_monitor
 from redkeep.migrate.replicate import MigrationResult, become_replica, promote
 from redkeep.migrate.tls import close_tunnels
@@ -22,35 +22,38 @@ from redkeep.run.unfinished import MIGRATE
 async def finish(spec: Spec, file: Path, *, approve: Approve, emit: Emit) -> MigrationResult:
     """Ends the migration. After this, applications cannot return to the old server."""
     async with open_sides(spec, file, approve, emit, ending=True) as sides:
-        source, copied, alive = sides.migration.source, sides.migration.copied, bool(sides.source.nodes)
+        source, copied = sides.migration.source, sides.migration.copied
+        old_answers = bool(sides.old_primaries.nodes)
         if sides.migration.phase == "moved":
-            if alive and not copied and sides.old.info["role"] == "master":
+            if old_answers and not copied and sides.old.info["role"] == "master":
                 text = "warning: the old server is a primary again, and may have writes that are not here"
                 emit(Note(text))
             detail = (
                 "The old server keeps its data and refuses writes. There is no way back to it after this."
             )
             await sides.confirm(f"end the migration from {source}?", detail)
-            if alive and not copied:
+            if old_answers and not copied:
+                # As a replica of an unused address, the old server refuses writes.
                 await become_replica(sides.old, NOWHERE.host, NOWHERE.port)
-                await restore_old(sides)
+                await reset_old_settings(sides)
                 await remove_monitor(sides)
             # Reset the new Sentinels. Otherwise they would make the old server a replica again.
-            for node in () if copied else sides.state.desired.sentinels:
-                await sides.act(Step("reset", "reset-sentinel", node.host, node.name))
-        elif alive and sides.migration.phase == "following":
+            if not copied:
+                for node in sides.state.desired.sentinels:
+                    await sides.run_step(Step("reset", "reset-sentinel", node.host, node.name))
+        elif old_answers and sides.migration.phase == "following":
             raise RefusedError(
                 "applications still use the old server",
                 where=source,
                 next="first run redkeep migrate --cut-over; or cancel the migration: redkeep migrate --cancel",
             )
-        elif alive:
+        elif old_answers:
             raise RefusedError(
                 "a change of roles was interrupted",
                 where=source,
                 next="redkeep migrate --cut-over completes it; redkeep migrate --back undoes it",
             )
-        elif (await replication(sides.new)).get("master_link_status") == "up":
+        elif (await replication_info(sides.new)).get("master_link_status") == "up":
             raise RefusedError(
                 "this address does not answer, but the old server still runs: the deployment replicates from it",
                 where=source,
@@ -64,7 +67,7 @@ async def finish(spec: Spec, file: Path, *, approve: Approve, emit: Emit) -> Mig
             if not copied:
                 if not await is_primary(sides.new):
                     await promote(sides, sides.new)
-                await restore_new(sides)
+                await reset_new_settings(sides)
         await _clean_up(sides)
         return MigrationResult("finished", source, copied=copied)
 
@@ -73,7 +76,7 @@ async def cancel(spec: Spec, file: Path, *, approve: Approve, emit: Emit) -> Mig
     """Cancels the migration. The old server stays the primary, and the deployment is emptied."""
     async with open_sides(spec, file, approve, emit, ending=True) as sides:
         source = sides.migration.source
-        if not sides.source.nodes:
+        if not sides.old_primaries.nodes:
             raise RefusedError(
                 "the old server does not answer, and the deployment may have the only copy of its keys",
                 where=source,
@@ -93,14 +96,14 @@ async def cancel(spec: Spec, file: Path, *, approve: Approve, emit: Emit) -> Mig
         if sides.migration.copied:
             await delete_copy(sides)
         else:
-            await restore_old(sides)
+            await reset_old_settings(sides)
             await enable_failover(sides)
             if not await is_primary(sides.new):  # if it is a primary, keep its keys: applications may use it
                 await promote(sides, sides.new)
                 await delete_all(sides.new.client)
-                if sides.cluster:  # apply reassigns the hash slots
+                if sides.into_cluster:  # the next redkeep apply assigns the hash slots
                     await sides.new.client.call("CLUSTER", "RESET", "HARD")
-            await restore_new(sides)
+            await reset_new_settings(sides)
         await _clean_up(sides)
         return MigrationResult("cancelled", source, copied=sides.migration.copied)
 

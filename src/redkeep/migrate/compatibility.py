@@ -1,4 +1,7 @@
-"""Finds what applications do on the old server that will fail in the new deployment. Shows key names, never values."""
+"""Finds what applications do on the old server that will fail in the new deployment.
+
+The warnings show key names, but never values.
+"""
 
 from __future__ import annotations
 
@@ -19,15 +22,16 @@ from redkeep.wire.nodedetails import QUEUES, job_queues
 #: The client's address (``lua`` inside a script), and the words of its command.
 _Call = tuple[bytes, list[bytes]]
 
-_SCRIPTS = "eval evalsha eval_ro evalsha_ro fcall fcall_ro"
+_SCRIPT_COMMANDS = "eval evalsha eval_ro evalsha_ro fcall fcall_ro"
 #: Commands that usually have several keys.
-_MULTI_KEY = (
+_MULTI_KEY_COMMANDS = (
     "mget mset msetnx rename renamenx copy sort rpoplpush brpoplpush lmove blmove smove bitop pfmerge "
     "sdiff sinter sunion sdiffstore sinterstore sunionstore sintercard zdiff zinter zunion zdiffstore zinterstore "
     "zunionstore zintercard zrangestore geosearchstore lmpop blmpop zmpop bzmpop blpop brpop bzpopmin bzpopmax "
-    f"xread xreadgroup multi {_SCRIPTS}"
+    f"xread xreadgroup multi {_SCRIPT_COMMANDS}"
 )
 _NO_CLUSTER = "cannot use a Cluster: give it a deployment with `mode: sentinel`"
+#: Job queue framework -> why it fails in a Cluster.
 _FRAMEWORKS = {
     "Celery": _NO_CLUSTER,
     "Sidekiq": _NO_CLUSTER,
@@ -40,7 +44,10 @@ _SHORTENED = (b" more bytes)", b" more arguments)")
 
 
 async def application_warnings(sides: Sides, sample_seconds: float) -> list[str]:
-    """Returns one line for each problem, with its remedy. ``sample_seconds``: how long to also run MONITOR."""
+    """Returns one line for each problem, with its fix.
+
+    If ``sample_seconds`` is not 0, it also records the applications' commands with MONITOR for that time.
+    """
     old, warnings = sides.old, []
     users = {replies.text(name) for name in await _call_if_available(old, "ACL", "USERS")} - {APP}
     if users:
@@ -49,11 +56,11 @@ async def application_warnings(sides: Sides, sample_seconds: float) -> list[str]
         warnings.append(
             "the old server has no configuration file: if it restarts after --cut-over, it accepts writes again"
         )
-    if not sides.cluster or sides.source.cluster:
+    if not sides.into_cluster or sides.old_primaries.cluster:
         return warnings
     stats = replies.info(await old.client.call("INFO", "commandstats"))
-    for database in sides.source.databases:
-        await sides.source.select(database)
+    for database in sides.old_primaries.databases:
+        await sides.old_primaries.select(database)
         names = [name for name in await job_queues(old.client) if name in _FRAMEWORKS]
         warnings += [f"keys {QUEUES[name]} suggest {name}, which {_FRAMEWORKS[name]}" for name in names]
     calls = [(b"", entry[3]) for entry in await _call_if_available(old, "SLOWLOG", "GET", "1024")]
@@ -61,7 +68,7 @@ async def application_warnings(sides: Sides, sample_seconds: float) -> list[str]
         calls += await _sample(sides, sample_seconds)
     examples = await _refused_calls(sides.new, calls)
     warnings += examples.values()
-    if used := _used_commands(stats, [name for name in _MULTI_KEY.split() if name not in examples]):
+    if used := _used_commands(stats, [name for name in _MULTI_KEY_COMMANDS.split() if name not in examples]):
         hint = "" if sample_seconds else "; --sample 10 looks for examples"
         warnings.append(f"these commands fail unless all their keys have the same {{hash tag}}: {used}{hint}")
     if used := _used_commands(stats, ["select", "move", "swapdb"]):
@@ -82,6 +89,7 @@ def _used_commands(stats: dict[str, str], names: Sequence[str]) -> str:
 
 
 async def _sample(sides: Sides, seconds: float) -> list[_Call]:
+    """Records the commands that the old server receives, with MONITOR."""
     calls: list[_Call] = []
     async with primaries_at_url(sides.migration.url, sides.access, route=sides.route) as source:
         client = source.nodes[0].client
@@ -99,18 +107,21 @@ async def _sample(sides: Sides, seconds: float) -> list[_Call]:
 
 
 async def _refused_calls(node: Primary, calls: Sequence[_Call]) -> dict[str, str]:
-    """Returns command -> an example that a Cluster refuses. ``node`` reports which arguments are keys."""
+    """Returns command name -> a warning with an example that a Cluster refuses.
+
+    ``node`` is only used to ask which arguments of a command are keys.
+    """
     examples: dict[str, str] = {}
     transactions: dict[bytes, list[bytes]] = {}
-    declared: set[int] = set()
+    declared_slots: set[int] = set()
     answers = await node.client.pipeline([("COMMAND", "GETKEYS", *w) for _, w in calls]) if calls else []
     for (client, words), answer in zip(calls, answers, strict=True):
         name = replies.text(words[0]).lower()
         keys = [k for k in answer if not k.endswith(_SHORTENED)] if isinstance(answer, list) else []
-        if name in _SCRIPTS.split():
-            declared = set(map(key_slot, keys))
+        if name in _SCRIPT_COMMANDS.split():
+            declared_slots = set(map(key_slot, keys))
         if client == b"lua":
-            if undeclared := [key for key in keys if key_slot(key) not in declared]:
+            if undeclared := [key for key in keys if key_slot(key) not in declared_slots]:
                 key = replies.text(undeclared[0])
                 examples["lua"] = f"a script uses the key {key} without declaring it: pass it in KEYS"
             continue

@@ -1,8 +1,8 @@
-"""Keeps a crash of the new primary from losing the migrated keys.
+"""Keeps a crash of the new server from losing the migrated keys.
 
-A full synchronization leaves no snapshot. After a crash, the new server would start empty, and the old server would
-replicate the empty dataset. So the keys are written to disk before the cutover, and a server without replicas keeps
-an append-only file until the migration ends (``Sides.disk_settings``).
+A full synchronization leaves no snapshot on disk. After a crash, the new server would start empty, and the old server
+would replicate the empty dataset. So the keys are written to disk before the cutover. Also, a new server without
+replicas keeps an append-only file until the migration ends (``Sides.disk_settings``).
 """
 
 from __future__ import annotations
@@ -11,7 +11,7 @@ import asyncio
 import shlex
 
 from redkeep.errors import EngineError, RefusedError
-from redkeep.migrate.migration import Sides, replication
+from redkeep.migrate.migration import Sides, replication_info
 from redkeep.migrate.replicate import become_replica, stop_monitoring
 from redkeep.migrate.tls import local_addresses
 from redkeep.model.events import Note
@@ -47,60 +47,63 @@ async def write_to_disk(sides: Sides) -> None:
             hint = "make room on its disk (redkeep log shows the error), then repeat the command"
             raise EngineError("the server cannot write its keys to disk", where=node.name, next=hint)
 
-    running = sides.state.observed.views
-    await asyncio.gather(*(write(node) for node in sides.state.desired.servers if node.name in running))
+    running_nodes = sides.state.observed.views
+    await asyncio.gather(*(write(node) for node in sides.state.desired.servers if node.name in running_nodes))
 
 
 async def remove_append_only_file(sides: Sides) -> None:
-    """Undoes ``Sides.disk_settings``."""
+    """Turns off and deletes the append-only file, if the new server had it only for the migration."""
     if sides.disk_settings:
         await sides.save_settings({})
         await sides.new.client.all([("CONFIG", "SET", "appendonly", "no"), ("CONFIG", "REWRITE")])
         await _in_data_folder(sides, "rm -rf appendonlydir appendonly.aof")
 
 
-async def recover(sides: Sides) -> None:
-    """Starts the new server if it is down, and finds a primary if it crashed during a change of roles.
+async def recover_new_server(sides: Sides) -> None:
+    """Starts the new server if it is down. If it crashed while the servers swapped roles, also chooses a primary.
 
-    After such a crash, ``gate.sh`` delays the server's start until a failover. That failover never comes, because the
-    Sentinels are not monitoring. So the server with the newest writes is made the primary: the old server, unless a
-    new server has a higher replication offset.
+    After such a crash, the start script ``gate.sh`` delays the server's start until a failover. That failover never
+    comes, because the Sentinels are not monitoring. So this function makes the server with the newest writes the
+    primary. That is the old server, unless another server of the deployment has a higher replication offset.
     """
-    node, desired, fleet = sides.node, sides.state.desired, sides.deployment.fleet
+    node, desired, fleet = sides.new_node, sides.state.desired, sides.deployment.fleet
     others = [n for n in desired.servers if n != node and n.name in sides.state.observed.views]
     view = sides.state.observed.views.get(node.name)
     crashed = view is None or desired.at(view.primary) in others
-    if crashed and others and not sides.cluster and sides.migration.phase in ("cut-over", "back"):
+    if crashed and others and not sides.into_cluster and sides.migration.phase in ("cut-over", "back"):
         await stop_monitoring(sides)
         await stop(sides.context(), node)
         views = {name: v for name, v in (await fleet.views(others)).items() if isinstance(v, NodeView)}
         best = max(views, key=lambda name: (views[name].role == "primary", views[name].offset))
-        old = await replication(sides.old)
-        ahead = views[best].offset > int(old["master_repl_offset"])
-        if old["role"] == views[best].info["role"] == "master" and ahead:
-            raise two_primaries(sides, best)
-        back = old["role"] == "master" or not ahead
-        primary = node if back else desired.node(best)
-        host, port = local_addresses(sides)[0] if back else primary.announced
-        newest = sides.old.name if back else best
+        old_info = await replication_info(sides.old)
+        best_is_ahead = views[best].offset > int(old_info["master_repl_offset"])
+        if old_info["role"] == views[best].info["role"] == "master" and best_is_ahead:
+            raise two_primaries_error(sides, best)
+        old_stays_primary = old_info["role"] == "master" or not best_is_ahead
+        primary = node if old_stays_primary else desired.node(best)
+        host, port = local_addresses(sides)[0] if old_stays_primary else primary.announced
+        newest = sides.old.name if old_stays_primary else best
         sides.emit(Note(f"{node.name} was restarted. The newest writes are on {newest}."))
-        await sides.save_settings(sides.replica_settings if back else {})
-        role = f"sed -i '/^replicaof /d' node.conf && echo replicaof {shlex.quote(host)} {port} >>node.conf"
-        await _in_data_folder(sides, f"{role} && rm -f gate.returns")
+        await sides.save_settings(sides.replica_settings if old_stays_primary else {})
+        set_role = (
+            f"sed -i '/^replicaof /d' node.conf && echo replicaof {shlex.quote(host)} {port} >>node.conf"
+        )
+        # With the file gate.returns, gate.sh would make this server the primary again.
+        await _in_data_folder(sides, f"{set_role} && rm -f gate.returns")
         for other in others:
             upstream = ("NO", "ONE") if other == primary else primary.announced
             await (await fleet.client(other)).all([("REPLICAOF", *upstream), ("CONFIG", "REWRITE")])
-        if back:
+        if old_stays_primary:
             await become_replica(sides.old, "NO", "ONE")
-        await sides.store(phase="following" if back else "moved", node=primary.name)
-        sides.node = primary
+        await sides.store(phase="following" if old_stays_primary else "moved", node=primary.name)
+        sides.new_node = primary
     elif view:
         return
-    await sides.act(Step("start", "start", node.host, node.name))
+    await sides.run_step(Step("start", "start", node.host, node.name))
     await sides.connect_new()
 
 
-def two_primaries(sides: Sides, name: str) -> RefusedError:
+def two_primaries_error(sides: Sides, name: str) -> RefusedError:
     return RefusedError(
         "both servers accept writes, and a change of roles would delete the writes of one of them",
         where=f"{sides.old.name}, {name}",
@@ -110,5 +113,5 @@ def two_primaries(sides: Sides, name: str) -> RefusedError:
 
 async def _in_data_folder(sides: Sides, command: str) -> None:
     """Runs a shell command as the servers' user, in the new server's data folder."""
-    script = f"cd {shlex.quote(sides.node.paths.data)} && {command}"
-    await sides.context().run_as_server_user(sides.node, f"sh -c {shlex.quote(script)}")
+    script = f"cd {shlex.quote(sides.new_node.paths.data)} && {command}"
+    await sides.context().run_as_server_user(sides.new_node, f"sh -c {shlex.quote(script)}")

@@ -1,6 +1,7 @@
-"""``redkeep migrate --cut-over`` and ``--back``: change the roles of the old and the new server.
+"""Swaps the roles of the old server and the new server, for ``redkeep migrate --cut-over`` and ``--back``.
 
-``cutover.sh`` changes the roles on a host. The phase is stored before and after, so that an interrupted run can resume.
+The swap itself is done by ``cutover.sh`` on a host. ``Migration.phase`` is stored before and after it, so that an
+interrupted run can resume.
 """
 
 from __future__ import annotations
@@ -11,18 +12,18 @@ from dataclasses import replace
 from pathlib import Path
 
 from redkeep.errors import EngineError, RefusedError
-from redkeep.migrate.bycopy import allow_writes, copy_all, copy_last
-from redkeep.migrate.crashes import recover, two_primaries, write_to_disk
+from redkeep.migrate.bycopy import allow_writes, copy_all, stop_writes_and_copy
+from redkeep.migrate.crashes import recover_new_server, two_primaries_error, write_to_disk
 from redkeep.migrate.intocluster import forget_old_server
 from redkeep.migrate.migration import (
-    NO_WRITES,
+    IMPOSSIBLE_REPLICA_COUNT,
     Sides,
     config_get,
     config_set,
-    host_program,
     is_primary,
     open_sides,
-    replication,
+    replication_info,
+    script_text,
 )
 from redkeep.migrate.oldsentinels import disable_failover, enable_failover
 from redkeep.migrate.replicate import (
@@ -36,11 +37,11 @@ from redkeep.migrate.replicate import (
 )
 from redkeep.migrate.rollback import (
     can_full_sync,
-    incompatibility,
     replicate_from_new,
     replication_login,
-    rollback_obstacle,
     save_old_config,
+    why_incompatible,
+    why_no_rollback,
 )
 from redkeep.migrate.tls import local_addresses, new_address, open_tunnels
 from redkeep.model.deploymentfile.spec import Spec
@@ -58,39 +59,41 @@ _CHANGED_SETTINGS = (
     *("masteruser", "masterauth", "replica-priority", "repl-diskless-load", "tls-replication"),
     *("min-replicas-max-lag", "min-replicas-to-write"),
 )
-#: Timeout for cutover.sh in seconds. The timeouts inside the script are shorter.
-_TIMEOUT = 60.0
+#: Timeout for cutover.sh. The timeouts inside the script are shorter.
+_TIMEOUT_S = 60.0
 
 
 async def cut_over(spec: Spec, file: Path, *, approve: Approve, emit: Emit) -> MigrationResult:
-    """Makes the deployment the primary. A repeated call resumes, and lists the old server's clients."""
+    """Makes the new server the primary. A repeated call resumes an interrupted run, and lists the old server's
+    clients.
+    """
     async with open_sides(spec, file, approve, emit, start=False) as sides:
-        await recover(sides)
+        await recover_new_server(sides)
         result, pause_ms = MigrationResult("following", sides.migration.source), None
         if sides.migration.copied:
             return await _cut_over_copied(sides)
         await open_tunnels(sides, restart=False)
         await _check_one_primary(sides)
         if sides.migration.phase == "back":
-            await _abort_role_change(sides)
+            await _abort_swap(sides)
         if sides.migration.phase == "following":
             await replicate_from_old(sides)
             result = await compare_sides(sides)
             if result.different:
                 return result
             await write_to_disk(sides)
-            await _confirm_role_change(sides, f"make {spec.name} the primary instead of {result.source}?")
+            await _confirm_swap(sides, f"make {spec.name} the primary instead of {result.source}?")
             await _prepare_old(sides)
             await sides.store(phase="cut-over")
         if sides.migration.phase == "cut-over":
-            pause_ms = await _change_roles(sides, back=False)
+            pause_ms = await _swap_roles(sides, back=False)
         elif await is_primary(sides.old):
             raise RefusedError(
                 "the old server accepts writes again: it was restarted without a configuration file",
                 where=sides.old.name,
                 next="stop the old server, then run redkeep migrate --finish",
             )
-        await restore_new(sides)
+        await reset_new_settings(sides)
         await sides.store(phase="moved")
         way_back = await replicate_from_new(sides)
         clients = await _disconnect_clients(sides)
@@ -98,16 +101,16 @@ async def cut_over(spec: Spec, file: Path, *, approve: Approve, emit: Emit) -> M
 
 
 async def _cut_over_copied(sides: Sides) -> MigrationResult:
+    """The cutover of a migration that copies keys instead of replicating them."""
     result = MigrationResult("cut-over", sides.migration.source, way_back=False, copied=True)
-    if (
-        sides.migration.phase != "moved"
-    ):  # copy again after an interruption: applications may have written since
+    if sides.migration.phase != "moved":
+        # Copy again also after an interrupted cutover: applications may have written since then.
         _, seconds = await copy_all(sides)
         await write_to_disk(sides)
         text = f"make {sides.deployment.spec.name} the primary instead of {result.source}?"
-        await _confirm_role_change(sides, text, copy_seconds=seconds)
+        await _confirm_swap(sides, text, copy_seconds=seconds)
         await sides.store(phase="cut-over")
-        last, pause_ms = await copy_last(sides)
+        last, pause_ms = await stop_writes_and_copy(sides)
         await sides.store(phase="moved")
         result = replace(result, keys=last.equal, writes_held_ms=pause_ms)
     return replace(result, clients=await _disconnect_clients(sides))
@@ -116,7 +119,7 @@ async def _cut_over_copied(sides: Sides) -> MigrationResult:
 async def back(spec: Spec, file: Path, *, approve: Approve, emit: Emit) -> MigrationResult:
     """Makes the old server the primary again without losing writes. The deployment then replicates from it."""
     async with open_sides(spec, file, approve, emit, start=False) as sides:
-        await recover(sides)
+        await recover_new_server(sides)
         source, pause_ms = sides.migration.source, None
         if sides.migration.copied:
             if sides.migration.phase == "moved":
@@ -130,32 +133,32 @@ async def back(spec: Spec, file: Path, *, approve: Approve, emit: Emit) -> Migra
         await open_tunnels(sides, restart=False)
         await _check_one_primary(sides)
         if sides.migration.phase == "cut-over":
-            await _abort_role_change(sides)
+            await _abort_swap(sides)
         if sides.migration.phase == "moved":
-            if not await replicate_from_new(sides) and (incompatibility(sides) or not can_full_sync(sides)):
+            if not await replicate_from_new(sides) and (why_incompatible(sides) or not can_full_sync(sides)):
                 raise RefusedError(
-                    incompatibility(sides)
+                    why_incompatible(sides)
                     or "the old server has missed too much, and cannot read a full copy from a newer version",
                     where=sides.old.name,
                     next="there is no way back: redkeep migrate --finish",
                 )
             await wait_for_sync(sides.old, emit)
-            await _confirm_role_change(sides, f"make {source} the primary again?")
-            await sides.store(phase="back", node=sides.node.name)
+            await _confirm_swap(sides, f"make {source} the primary again?")
+            await sides.store(phase="back", node=sides.new_node.name)
         if sides.migration.phase == "back":
             await _check_no_failover(sides)
             await stop_monitoring(sides)
             await prepare_as_replica(sides)
-            pause_ms = await _change_roles(sides, back=True)
+            pause_ms = await _swap_roles(sides, back=True)
             await sides.store(phase="following")
-        await restore_old(sides)
+        await reset_old_settings(sides)
         await enable_failover(sides)
         await replicate_from_old(sides)
         return MigrationResult("back", source, writes_held_ms=pause_ms)
 
 
-async def _confirm_role_change(sides: Sides, text: str, *, copy_seconds: float = 0) -> None:
-    """Lists what applications must change, and asks the user. ``copy_seconds``: expected time of the final copy."""
+async def _confirm_swap(sides: Sides, text: str, *, copy_seconds: float = 0) -> None:
+    """Lists what applications must change, and asks the user. ``copy_seconds`` is the expected time of the final copy."""
     detail = "Writes fail for a moment, and none is lost. The other server becomes a read-only replica."
     changes = [
         "they must use the new primary: have their new settings ready, and restart them right after this"
@@ -164,14 +167,14 @@ async def _confirm_role_change(sides: Sides, text: str, *, copy_seconds: float =
         detail = f"Writes fail for about {max(1, round(copy_seconds))} s, until the last changes are copied."
         changes.append("they cannot return to the old server, which does not get their new writes")
     elif sides.migration.phase == "following":
-        if reason := await rollback_obstacle(sides):
+        if reason := await why_no_rollback(sides):
             changes.append(f"they cannot return to the old server: {reason}")
         elif not can_full_sync(sides):
             detail += (
                 f" {sides.old.engine.name} cannot read a full copy from {sides.new.engine.name}:"
                 " after a long disconnection, there is no way back."
             )
-    if sides.cluster and not sides.source.cluster:
+    if sides.into_cluster and not sides.old_primaries.cluster:
         changes.append("they must use a Cluster client")
     await sides.confirm(text, detail, [*changes, *sides.migration.warnings])
 
@@ -179,15 +182,15 @@ async def _confirm_role_change(sides: Sides, text: str, *, copy_seconds: float =
 async def _check_one_primary(sides: Sides) -> None:
     """Refuses if both servers are primaries: a restart or an operator may have promoted the old one again."""
     if sides.migration.phase != "following" and await is_primary(sides.old) and await is_primary(sides.new):
-        raise two_primaries(sides, sides.node.name)
+        raise two_primaries_error(sides, sides.new_node.name)
 
 
 async def _check_no_failover(sides: Sides) -> None:
     """Refuses if the Sentinels have promoted another server meanwhile: that server would remain a primary."""
-    if sides.cluster:
+    if sides.into_cluster:
         return
     views = (await sides.deployment.observe()).observed.views
-    others = [name for name, view in views.items() if view.role == "primary" and name != sides.node.name]
+    others = [name for name, view in views.items() if view.role == "primary" and name != sides.new_node.name]
     if others:
         await sides.store(phase="moved")
         raise RefusedError(
@@ -195,60 +198,74 @@ async def _check_no_failover(sides: Sides) -> None:
         )
 
 
-async def _abort_role_change(sides: Sides) -> None:
-    """Aborts an interrupted change of roles: restores the former primary, unless the replica is already promoted."""
+async def _abort_swap(sides: Sides) -> None:
+    """Aborts an interrupted swap of roles. The former primary gets its role back, unless its replica is already
+    promoted.
+    """
     forward = sides.migration.phase == "cut-over"
     primary, replica = (sides.old, sides.new) if forward else (sides.new, sides.old)
     lock = shlex.quote(_lock_path(sides))
     # wait if cutover.sh still runs
-    await sides.host.run(f"[ ! -e {lock} ] || flock {lock} true", timeout=_TIMEOUT)
+    await sides.new_host.run(f"[ ! -e {lock} ] || flock {lock} true", timeout=_TIMEOUT_S)
     promoted = await is_primary(replica)
     if not promoted:
         await promote(sides, primary)
-    await sides.store(phase="moved" if promoted == forward else "following")
+    new_is_primary = promoted if forward else not promoted
+    await sides.store(phase="moved" if new_is_primary else "following")
 
 
-async def _change_roles(sides: Sides, *, back: bool) -> int:
-    """Runs ``cutover.sh`` and returns the milliseconds without writes. Raises ``RefusedError`` if it rolled back."""
+async def _swap_roles(sides: Sides, *, back: bool) -> int:
+    """Runs ``cutover.sh`` and returns the milliseconds without writes. If ``back`` is true, promotes the old server.
+
+    Raises ``RefusedError`` if the script gave up and left the roles as they were.
+    """
     migration, deployment = sides.migration, sides.deployment
     old_address, local_new_address = local_addresses(sides)
     old = (*old_address, migration.user, migration.password)
     new = (*local_new_address, ADMIN, deployment.secrets.admin)
     primary, replica = (new, old) if back else (old, new)
-    upstream = old_address if back else NOWHERE if incompatibility(sides) else new_address(sides)
+    # The address from which the former primary replicates afterwards.
+    if back:
+        upstream = old_address
+    elif why_incompatible(sides):
+        upstream = NOWHERE
+    else:
+        upstream = new_address(sides)
     can_pause = sides.old.engine.supports(Capability.PAUSE_WRITES)
     values = {
         **dict(zip(("FROM_HOST", "FROM_PORT", "FROM_USER", "FROM_PASSWORD"), primary, strict=True)),
         **dict(zip(("TO_HOST", "TO_PORT", "TO_USER", "TO_PASSWORD"), replica, strict=True)),
         "FOLLOW_HOST": upstream.host,
         "FOLLOW_PORT": upstream.port,
-        "CLUSTER": ("FROM" if back else "TO") if sides.cluster else "",
-        "NO_WRITES": NO_WRITES,
+        "CLUSTER": ("FROM" if back else "TO") if sides.into_cluster else "",
+        "NO_WRITES": IMPOSSIBLE_REPLICA_COUNT,
         "MIN_REPLICAS": "" if back or can_pause else migration.settings["min-replicas-to-write"],
         "LOCK": _lock_path(sides),
         "COMPLETE": "yes",
     }
     path, stdin = f"{deployment.layout.base}/bin/cutover", shell_variables(values).encode()
-    await sides.host.write([RemoteFile(path, host_program("cutover.sh").encode(), 0o755)])
-    result = await sides.host.run(f"exec setsid --wait {shlex.quote(path)}", stdin=stdin, timeout=_TIMEOUT)
+    await sides.new_host.write([RemoteFile(path, script_text("cutover.sh").encode(), 0o755)])
+    result = await sides.new_host.run(
+        f"exec setsid --wait {shlex.quote(path)}", stdin=stdin, timeout=_TIMEOUT_S
+    )
     outcome, _, rest = result.stdout.strip().partition(" ")
     if outcome == "moved":
         return int(rest)
     if outcome == "back":
         await sides.store(phase="moved" if back else "following")
         if back:
-            await restore_new(sides)
+            await reset_new_settings(sides)
         else:
-            await restore_old(sides)
+            await reset_old_settings(sides)
             await enable_failover(sides)
         raise RefusedError(
             f"the roles are as before: {rest}",
-            where=sides.node.name,
+            where=sides.new_node.name,
             next="wait until there are fewer writes, then try again",
         )
     raise EngineError(
         f"it is not certain which server is the primary: {rest or result.stderr.strip()}",
-        where=f"{sides.old.name}, {sides.node.name}",
+        where=f"{sides.old.name}, {sides.new_node.name}",
         next="make sure that both servers run, then repeat the command to finish the change",
     )
 
@@ -263,14 +280,15 @@ async def _prepare_old(sides: Sides) -> None:
     await disable_failover(sides)
     if not sides.migration.settings:
         await sides.store(settings=await config_get(sides.old.client, _CHANGED_SETTINGS))
-    # A replica deletes its keys before loading a snapshot, even an unreadable one. With swapdb, only after loading.
+    # A replica deletes its keys before it loads a snapshot, even one that it cannot read. With the value "swapdb", it
+    # deletes them only after it has loaded the snapshot.
     safe_load = {} if can_full_sync(sides) else {"repl-diskless-load": "swapdb"}
-    settings = {} if incompatibility(sides) else replication_login(sides) | safe_load
+    settings = {} if why_incompatible(sides) else replication_login(sides) | safe_load
     await config_set(sides.old.client, {**settings, "replica-priority": "0"})
 
 
-async def restore_old(sides: Sides) -> None:
-    """Undoes ``_prepare_old`` on the old server."""
+async def reset_old_settings(sides: Sides) -> None:
+    """Gives the old server the settings back that it had before the cutover."""
     if not sides.migration.settings:
         return
     await config_set(sides.old.client, sides.migration.settings)
@@ -278,28 +296,33 @@ async def restore_old(sides: Sides) -> None:
     await sides.store(settings={})
 
 
-async def restore_new(sides: Sides) -> None:
-    """Restores the new primary's replication credentials, and its Cluster settings or Sentinel monitoring."""
+async def reset_new_settings(sides: Sides) -> None:
+    """Gives the new server its normal settings back. Its Cluster forgets the old server, or its Sentinels monitor it
+    again.
+    """
     await sides.save_settings(sides.disk_settings)
-    normal = {**sides.node.settings, **sides.disk_settings}
+    normal = {**sides.new_node.settings, **sides.disk_settings}
     await config_set(sides.new.client, {name: normal[name] for name in sides.replica_settings})
-    if sides.cluster:
+    if sides.into_cluster:
         await forget_old_server(sides)
-    await sides.deployment.fleet.call(sides.node, "CONFIG", "REWRITE")
+    await sides.deployment.fleet.call(sides.new_node, "CONFIG", "REWRITE")
     if sides.state.desired.sentinels:
-        # A Sentinel reads the list of replicas at once, and then only every ten seconds. So wait for them first.
+        # A Sentinel reads the list of replicas when it starts monitoring, and then only every ten seconds. So first
+        # wait up to two seconds for the replicas to connect.
         replicas = len(sides.state.desired.servers)  # the other new servers, and the old one
         for _ in range(100):
-            if int((await replication(sides.new))["connected_slaves"]) >= replicas:
+            if int((await replication_info(sides.new))["connected_slaves"]) >= replicas:
                 break
             await asyncio.sleep(0.02)
-        await sides.act(Step("monitor", "watch-again", "", args={"primary": sides.node.name, "keep": True}))
+        await sides.run_step(
+            Step("monitor", "watch-again", "", args={"primary": sides.new_node.name, "keep": True})
+        )
 
 
 async def _disconnect_clients(sides: Sides) -> list[str]:
     """Lists and disconnects the old server's clients: many libraries look up the primary only when they reconnect."""
     clients = []
-    for node in sides.source.nodes:
+    for node in sides.old_primaries.nodes:
         text = replies.text(await node.client.call("CLIENT", "LIST", "TYPE", "normal"))
         own_id = str(await node.client.call("CLIENT", "ID"))
         for line in text.splitlines():

@@ -1,21 +1,24 @@
 #!/usr/bin/env bash
 # cutover: moves the primary role from a server (FROM) to its replica (TO). Whichever process dies, no acknowledged
-# write is lost, and at most one server accepts writes. Runs on a host of the deployment, and finishes even if Redkeep
-# disconnects.
+# write is lost, and at most one server accepts writes. cutover.py runs this script on a host of the deployment. The
+# script finishes even if Redkeep disconnects.
 #
 # 1. FROM becomes a replica of an unused address. It refuses writes, even after a restart, but its own replicas
 #    still get its last writes.
 # 2. When TO has caught up, TO becomes the primary. If that takes over a second, FROM becomes the primary again.
 # 3. FROM replicates from TO.
 #
-# CLUSTER is FROM or TO if that server is in cluster mode. Such a server refuses REPLICAOF. So step 1 sets an
-# impossible min-replicas-to-write, step 2 takes over all hash slots, and step 3 needs a restart, which cutover.py
-# does.
+# The variable CLUSTER is FROM or TO if that server is in cluster mode. Such a server refuses REPLICAOF. So step 1
+# instead sets min-replicas-to-write to a value that cannot be met (NO_WRITES), step 2 takes over all hash slots, and
+# step 3 needs a restart, which cutover.py does.
 #
-# MIN_REPLICAS is set if FROM is older than Redis 6.2 and cannot pause writes. FROM then refuses them instead, and
-# min-replicas-to-write is reset to this value afterwards.
+# The variable MIN_REPLICAS is set if FROM is older than Redis 6.2 and cannot pause writes. FROM then refuses writes
+# instead, and afterwards its min-replicas-to-write is set back to MIN_REPLICAS.
 #
-# Input: KEY='value' lines from cutover.py. Last line of output: `moved MILLISECONDS`, `back WHY`, or `unsure WHY`.
+# The input is KEY='value' lines from cutover.py. The last line of the output is one of these:
+#   moved MILLISECONDS    TO is the primary; writes were stopped for this time
+#   back WHY              FROM is still the primary
+#   unsure WHY            it is not known which server is the primary
 set -u
 export LC_ALL=C
 
@@ -57,7 +60,8 @@ disconnect() {
 
 reply_ok() { [[ $REPLY == +OK* ]]; }
 
-# read_role FROM|TO: sets ROLE (empty without an answer) and OFFSET.
+# read_role FROM|TO: sets ROLE (empty without an answer) and OFFSET, the replication offset. A Cluster primary that
+# refuses writes counts as a replica.
 read_role() {
     ROLE='' OFFSET=''
     send "$1" INFO replication
@@ -74,7 +78,6 @@ refuse_writes() {
     send FROM CONFIG SET min-replicas-to-write "$NO_WRITES"
 }
 
-# pause_writes, resume_writes: pause and resume writes to FROM.
 pause_writes() {
     if [ "$MIN_REPLICAS" ]; then refuse_writes; else send FROM CLIENT PAUSE 1000 WRITE; fi
 }
@@ -86,7 +89,7 @@ resume_writes() {
     fi
 }
 
-# fence: FROM refuses writes, also after a restart.
+# fence: makes FROM refuse writes (step 1).
 fence() {
     if [ "$CLUSTER" = FROM ]; then
         refuse_writes

@@ -1,7 +1,7 @@
 """Migration into a Cluster: one new server replicates from the old server, and has all slots until the others join.
 
-Cluster mode refuses REPLICAOF. But a server replicates from the primary named in its ``nodes.conf``, even if that primary
-is in no Cluster. This is undocumented, so ``tests/live/migrate/test_migrate.py`` tests it with every engine.
+Cluster mode refuses REPLICAOF. But a server replicates from the primary that its ``nodes.conf`` lists, even if that
+primary is in no Cluster. This is undocumented, so ``tests/live/migrate/test_migrate.py`` tests it with every engine.
 """
 
 from __future__ import annotations
@@ -14,32 +14,35 @@ from redkeep.migrate.migration import Sides
 from redkeep.migrate.tls import local_addresses
 from redkeep.model.files import RemoteFile
 from redkeep.model.plan import Step
+from redkeep.model.topology import BUS_OFFSET
 from redkeep.run.steps.processes import start, stop
 from redkeep.wire import replies
 
 
 async def replicate_in_cluster(sides: Sides) -> None:
     """Restarts the new server as a replica of the old one. If the new server has no keys, resets the Cluster first."""
-    context, node, new = sides.context(), sides.node, sides.new
+    context, node, new = sides.context(), sides.new_node, sides.new
     if not await new.client.call("DBSIZE"):
         for other in sides.state.desired.servers:
             if other != node:
                 await context.fleet.call(other, "CLUSTER", "RESET", "HARD")
         await new.client.call("CLUSTER", "RESET", "HARD")  # refused if there are keys by now
     new_id = replies.text(await new.client.call("CLUSTER", "MYID"))
-    old_id, (address, _) = secrets.token_hex(20), local_addresses(sides)
+    old_id = secrets.token_hex(20)  # the old server has no Cluster node ID, so invent one
+    address, _ = local_addresses(sides)
     host, port = node.announced
     # With TLS on, newer versions assume a TLS port unless these fields are given.
-    plain = f",,tls-port=0,tcp-port={address.port}" if sides.state.tls.on else ""
-    lines = (
-        f"{old_id} {address.host}:{address.port}@{address.port + 10000}{plain} master - 0 0 1 connected 0-16383",
-        f"{new_id} {host}:{port}@{port + 10000} myself,slave {old_id} 0 0 1 connected",
+    no_tls_fields = f",,tls-port=0,tcp-port={address.port}" if sides.new_uses_tls else ""
+    nodes_conf = (
+        f"{old_id} {address.host}:{address.port}@{address.port + BUS_OFFSET}{no_tls_fields} "
+        "master - 0 0 1 connected 0-16383",
+        f"{new_id} {host}:{port}@{port + BUS_OFFSET} myself,slave {old_id} 0 0 1 connected",
         "vars currentEpoch 1 lastVoteEpoch 0\n",
     )
     await stop(context, node)
     servers_user = sides.state.desired.hosts[node.host].layout.user
-    await sides.host.write(
-        [RemoteFile(node.paths.nodes_conf, "\n".join(lines).encode(), 0o644)], user=servers_user
+    await sides.new_host.write(
+        [RemoteFile(node.paths.nodes_conf, "\n".join(nodes_conf).encode(), 0o644)], user=servers_user
     )
     await sides.save_settings(sides.replica_settings)
     await start(context, Step("start", "start", node.host, node.name))

@@ -1,4 +1,7 @@
-"""The stored state of a migration, and the connections to the old and the new server."""
+"""The stored state of a migration, and the connections to the old server and the new server.
+
+The old server is the one that applications leave. The new server is the deployment's server that receives its keys.
+"""
 
 from __future__ import annotations
 
@@ -36,18 +39,18 @@ from redkeep.wire.client import Client, Opener, direct
 _CONNECT_SECONDS = 5.0
 #: The fields of ``Access`` that hold paths of TLS files.
 CERTIFICATES = ("ca", "cert", "key")
-#: A value of ``min-replicas-to-write`` that can never be met, so that a primary refuses writes.
-NO_WRITES = 1_000_000_000
+#: A value of the setting ``min-replicas-to-write`` that can never be met, so that a primary refuses writes.
+IMPOSSIBLE_REPLICA_COUNT = 1_000_000_000
 #: The settings with which a primary refuses writes. Without a maximum lag, ``min-replicas-to-write`` has no effect.
-FENCE = {"min-replicas-max-lag": "10", "min-replicas-to-write": str(NO_WRITES)}
-#: Milliseconds for ``cluster-node-timeout``: ten years. The old server has no Cluster bus, so it counts as failed after
-#: this timeout. The new server would then refuse reads, and refuse writes for five seconds after its promotion
-#: (measured).
+REFUSE_WRITES = {"min-replicas-max-lag": "10", "min-replicas-to-write": str(IMPOSSIBLE_REPLICA_COUNT)}
+#: The new server's ``cluster-node-timeout`` during a migration: ten years. The old server has no Cluster bus, so the
+#: new server treats it as failed after this timeout. In our tests, the new server then refused reads, and refused
+#: writes for five seconds after its promotion.
 _NODE_TIMEOUT_MS = 10 * 365 * 86_400_000
 
 
 class Migration(Value):
-    """The state that is stored on the hosts, so that another computer can resume."""
+    """The state of a migration. It is stored on the hosts, so that another computer can resume the migration."""
 
     #: the old server's URL, without a password
     source: str
@@ -55,9 +58,11 @@ class Migration(Value):
     node: str
     user: str = ""
     password: str = field(default="", repr=False)
+    #: whether the user allowed sending the password without encryption
     clear_text: bool = False
     sentinel_password: str = field(default="", repr=False)
-    #: ``following`` (the old server is the primary), ``cut-over`` or ``back`` (the roles are changing), or ``moved``
+    #: "following": the old server is the primary. "moved": the new server is the primary.
+    #: "cut-over" and "back": the two servers are swapping roles, for --cut-over or for --back.
     phase: str = "following"
     #: the old server's original settings
     settings: Mapping[str, str] = field(default_factory=dict, repr=False)
@@ -65,9 +70,10 @@ class Migration(Value):
     sentinels: Mapping[str, str] = field(default_factory=dict)
     #: the contents of the TLS files for the old server
     certificates: Mapping[str, str] = field(default_factory=dict, repr=False)
-    #: the old server's direct URL, while its Sentinels may point to the new one (``oldsentinels.py``)
+    #: The old server's direct URL. It is set while the old Sentinels may point to the new server
+    #: (``oldsentinels.py``).
     primary: str = ""
-    #: keys are copied instead of replicated (``bycopy.py``)
+    #: whether keys are copied instead of replicated (``bycopy.py``)
     copied: bool = False
     #: what applications must change (``compatibility.py``)
     warnings: Sequence[str] = ()
@@ -81,41 +87,49 @@ class Migration(Value):
 
 @dataclass
 class Sides:
-    """Both sides of a migration: ``source`` is connected to the old server, and ``target`` to the new server (``node``).
-
-    ``begun``: an earlier command stored the migration. ``access``: the credentials for the old server.
-    """
+    """The two sides of a migration, with open connections: the old server and the new server."""
 
     deployment: Deployment
     state: State
-    node: DesiredNode
+    #: the new server as the deployment file describes it
+    new_node: DesiredNode
     migration: Migration
+    #: the credentials for the old server
     access: Access
-    begun: bool
-    source: Primaries
-    target: Primaries
+    #: whether an earlier command began this migration
+    resumed: bool
+    #: the old server, or all old primaries if the old deployment is a Cluster
+    old_primaries: Primaries
+    #: only the new server, also while it is a replica
+    new_primaries: Primaries
     approve: Approve
     emit: Emit
     stack: contextlib.AsyncExitStack
 
     @property
-    def cluster(self) -> bool:
-        """Whether the deployment is a Cluster. Then ``node`` is its only member until the migration ends."""
+    def into_cluster(self) -> bool:
+        """Whether the deployment is a Cluster. While the new server replicates, it is that Cluster's only member."""
         return self.deployment.spec.mode == "cluster"
 
     @property
-    def tls(self) -> bool:
-        """Whether the old server uses TLS."""
+    def old_uses_tls(self) -> bool:
         return parse_target(self.migration.source).tls
 
     @property
-    def host(self) -> Host:
-        return self.deployment.fleet.hosts[self.node.host]
+    def new_uses_tls(self) -> bool:
+        return self.state.tls.on
+
+    @property
+    def new_host(self) -> Host:
+        return self.deployment.fleet.hosts[self.new_node.host]
 
     @property
     def disk_settings(self) -> dict[str, str]:
-        """Settings that turn the append-only file on if the old server is the new one's only replica (``crashes.py``)."""
-        alone = self.cluster or len(self.state.desired.servers) == 1
+        """Settings that turn on the new server's append-only file, if the deployment has no other copy of its keys.
+
+        ``crashes.py`` explains why.
+        """
+        alone = self.into_cluster or len(self.state.desired.servers) == 1
         needed = alone and not self.deployment.spec.aof and not self.migration.copied
         return {"appendonly": "yes"} if needed else {}
 
@@ -125,61 +139,68 @@ class Sides:
         user, password = self.migration.user, self.migration.password
         settings = {"masteruser": "" if user == "default" else user, "masterauth": password}
         settings |= self.disk_settings
-        if self.state.tls.on:
+        if self.new_uses_tls:
             settings["tls-replication"] = "no"
-        if self.cluster:
+        if self.into_cluster:
             return settings | {"cluster-node-timeout": str(_NODE_TIMEOUT_MS), "min-replicas-to-write": "0"}
         # The old Sentinels have no permission to promote the new server, so a failover to it would time out.
         return settings | {"replica-priority": "0"}
 
     @property
     def old(self) -> Primary:
-        return self.source.nodes[0]
+        return self.old_primaries.nodes[0]
 
     @property
     def new(self) -> Primary:
-        return self.target.nodes[0]
+        return self.new_primaries.nodes[0]
 
     @property
     def old_address(self) -> Address:
         return parse_target(self.old.name).address
 
     async def store(self, **changes: Any) -> None:
-        """Updates the state on the hosts."""
+        """Changes these fields of ``migration``, and stores it on the hosts."""
         self.migration = replace(self.migration, **changes)
         await self.deployment.unfinished.put(MIGRATE, asdict(self.migration))
 
     def context(self) -> Context:
+        """Returns the context in which the steps of a plan run (``run/steps``)."""
         passwords = {"sentinel": self.deployment.secrets.sentinel}
         fleet, state = self.deployment.fleet, self.state
         return Context(fleet, state.desired, state.observed, self.approve, self.emit, passwords)
 
     async def confirm(self, text: str, detail: str, applications: Sequence[str] = ()) -> None:
-        """Raises ``RefusedError`` if the answer is no."""
+        """Asks the user, and raises ``RefusedError`` if the answer is no.
+
+        ``applications`` lists what the user's applications must change.
+        """
         approval = question(text, detail, applications=applications)
         await confirm(self.approve, approval, next="run the command again")
 
-    async def act(self, step: Step) -> None:
+    async def run_step(self, step: Step) -> None:
         """Runs one plan step, as ``apply`` would."""
         await ACTIONS[step.action](self.context(), step)
 
     async def save_settings(self, changes: Mapping[str, str]) -> None:
         """Writes the new server's ``managed.conf`` with these changes, so that they survive a restart."""
-        managed = next(file for file in self.node.files if file.path == self.node.paths.managed)
+        managed = next(file for file in self.new_node.files if file.path == self.new_node.paths.managed)
         if changes:
-            managed = replace(managed, content=server_file({**self.node.settings, **changes}).encode())
-        await self.host.write([managed])
+            managed = replace(managed, content=server_file({**self.new_node.settings, **changes}).encode())
+        await self.new_host.write([managed])
 
     async def connect_new(self) -> None:
-        client = await self.deployment.fleet.new_client(self.node, timeout=60.0)
+        client = await self.deployment.fleet.new_client(self.new_node, timeout=60.0)
         self.stack.callback(client.close)
-        if self.cluster:
+        if self.into_cluster:
             await client.call("READONLY")  # allows reads from a replica
-        self.target = await primaries_of_client(self.node.name, client)
+        self.new_primaries = await primaries_of_client(self.new_node.name, client)
 
     def route(self, ip: str, port: int) -> Opener:
-        """Connects to an old server through the new server's host: a private address may be unreachable from here."""
-        host = self.host
+        """Connects to an old server through the new server's host.
+
+        The old server may have a private address, which the operator's computer cannot reach.
+        """
+        host = self.new_host
         if host.is_local:
             return direct(ip, port)
         if is_loopback(ip):
@@ -212,8 +233,9 @@ async def open_sides(
     """Locks the deployment, and connects to both sides. Raises ``UsageError`` if no migration is stored or given.
 
     ``url`` and ``access`` begin a migration, or renew the credentials of the current one.
-    ``ending``: the old server may be unreachable; then ``source`` has no nodes.
-    ``start``: start the new server if it is down; otherwise ``target`` has no nodes.
+
+    If ``ending`` is true, the old server may be unreachable. Then ``old_primaries`` is empty.
+    If ``start`` is false, a new server that is down is not started. Then ``new_primaries`` is empty.
     """
     async with open_deployment(spec, file, save_state=True, approve=approve) as deployment:
         state = await deployment.observe()
@@ -230,13 +252,23 @@ async def open_sides(
                 migration = _with_credentials(stored, requested, file) if stored else requested
             assert migration is not None
             access = _stored_access(migration, Path(stack.enter_context(TemporaryDirectory())))
-            source, target = Primaries(migration.source, []), Primaries(node.name, [])
-            begun = stored is not None
+            old_primaries, new_primaries = Primaries(migration.source, []), Primaries(node.name, [])
+            resumed = stored is not None
             sides = Sides(
-                deployment, state, node, migration, access, begun, source, target, approve, emit, stack
+                deployment,
+                state,
+                node,
+                migration,
+                access,
+                resumed,
+                old_primaries,
+                new_primaries,
+                approve,
+                emit,
+                stack,
             )
             try:
-                sides.source = await stack.enter_async_context(
+                sides.old_primaries = await stack.enter_async_context(
                     primaries_at_url(migration.primary or migration.url, access, route=sides.route)
                 )
             except WireError as error:
@@ -245,7 +277,7 @@ async def open_sides(
                     raise
             running = node.name in state.observed.views
             if start and not running:  # an interrupted run left it stopped
-                await sides.act(Step("start", "start", node.host, node.name))
+                await sides.run_step(Step("start", "start", node.host, node.name))
             if start or running:
                 await sides.connect_new()
             yield sides
@@ -257,7 +289,7 @@ def _stored_migration(deployment: Deployment) -> Migration | None:
 
 
 def _require_all_hosts(deployment: Deployment, state: State) -> None:
-    """Raises ``HostUnreachable`` if a host is down. During a change of roles, the error says how to allow writes."""
+    """Raises ``HostUnreachable`` if a host is down. If the servers were swapping roles, it says how to allow writes."""
     try:
         deployment.require_all_hosts(state)
     except HostUnreachable as error:
@@ -277,7 +309,7 @@ def _require_all_hosts(deployment: Deployment, state: State) -> None:
 async def _new_server(
     deployment: Deployment, state: State, stored: Migration | None, *, ending: bool
 ) -> DesiredNode:
-    """Returns the server that has the copy. Before the migration and after the cutover, this is the current primary."""
+    """Returns the new server. Before the migration and after the cutover, that is the deployment's current primary."""
     where = str(deployment.file)
     if stored is None or (stored.phase == "moved" and deployment.spec.mode != "cluster"):
         for node in state.desired.servers:
@@ -299,7 +331,8 @@ async def _new_server(
 def _requested_migration(url: str, access: Access, node: str) -> Migration:
     """Creates the initial state from the command line. Raises ``UsageError``.
 
-    Credentials in the URL override ``access``. If both have a password, the one in a sentinel:// URL is the Sentinels'.
+    Credentials in the URL override those in ``access``. There is one exception: if both have a password and the URL is
+    a sentinel:// URL, its password is for the Sentinels, and the password in ``access`` is for the old server.
     """
     target = parse_target(url)
     sentinel_password = target.password if target.sentinel and access.password else ""
@@ -350,18 +383,18 @@ def _stored_access(migration: Migration, folder: Path) -> Access:
     return Access(migration.user, migration.password, ca, cert=cert, key=key, allow_clear_text=clear_text)
 
 
-async def replication(node: Primary) -> dict[str, str]:
+async def replication_info(node: Primary) -> dict[str, str]:
     """Returns INFO replication. A Cluster primary whose writes ``cutover.sh`` has blocked counts as a replica."""
     info = replies.info(await node.client.call("INFO", "replication"))
     if node.info.get("cluster_enabled") == "1" and info["role"] == "master":
         config = await config_get(node.client, ["min-replicas-to-write"])
-        if int(config["min-replicas-to-write"]) >= NO_WRITES:
+        if int(config["min-replicas-to-write"]) >= IMPOSSIBLE_REPLICA_COUNT:
             info["role"] = "slave"
     return info
 
 
 async def is_primary(node: Primary) -> bool:
-    return (await replication(node))["role"] == "master"
+    return (await replication_info(node))["role"] == "master"
 
 
 async def config_get(client: Client, names: Iterable[str]) -> dict[str, str]:
@@ -381,6 +414,6 @@ async def delete_all(client: Client) -> None:
         await client.call("FUNCTION", "FLUSH")
 
 
-def host_program(name: str) -> str:
-    """Returns a script of this folder as it is installed on a host."""
+def script_text(name: str) -> str:
+    """Returns the text of a script in this folder, with each ``#include`` line replaced by that file."""
     return expand_includes(files("redkeep.migrate").joinpath(name).read_text(encoding="utf-8"))

@@ -1,10 +1,11 @@
 """Keeps the old server's Sentinels from failing over during a migration.
 
-After ``down-after-milliseconds``, Sentinels treat a primary that has become a replica as down, and would promote a
-second primary. So this timeout and the quorum are raised while the old server replicates from the new one.
+If a primary has become a replica, its Sentinels treat it as down after ``down-after-milliseconds``, and would promote
+a second primary. So this timeout and the quorum are raised while the old server replicates from the new server.
 
-If the old Sentinels monitor the primary under the deployment's name, they receive the new Sentinels' hello messages
-through replication. Then they send their clients to the new primary, and list the new Sentinels as peers.
+The old Sentinels may use the same name for their primary as the new Sentinels. Then they receive the new Sentinels'
+hello messages through replication. As a result, they send their clients to the new server, and list the new Sentinels
+as their peers.
 """
 
 from __future__ import annotations
@@ -25,26 +26,28 @@ from redkeep.wire.client import Client
 
 #: 23 days. It cannot be much higher: Sentinels read the value from their configuration file as a 32-bit ``int``.
 _DOWN_AFTER_MS = 2_000_000_000
-#: A quorum that can never be reached.
-_QUORUM = 1_000_000
+_IMPOSSIBLE_QUORUM = 1_000_000
 
 
 async def disable_failover(sides: Sides) -> None:
-    """Disables failover. Raises ``WireError`` if a Sentinel is unreachable, because it could still start a failover."""
+    """Keeps the old Sentinels from starting a failover, and stores their original settings.
+
+    Raises ``WireError`` if a Sentinel is unreachable, because that Sentinel could still start a failover.
+    """
     target = parse_target(sides.migration.url)
     if not target.sentinel:
         return
-    name, before = target.name, {}
+    name, original_settings = target.name, {}
     async for address, client in _each_sentinel(sides):
         config = await _sentinel_master(client, name)
-        before[str(address)] = f"{config['down-after-milliseconds']} {config['quorum']}"
-    await sides.store(sentinels={**before, **sides.migration.sentinels})
+        original_settings[str(address)] = f"{config['down-after-milliseconds']} {config['quorum']}"
+    await sides.store(sentinels={**original_settings, **sides.migration.sentinels})
     async for _, client in _each_sentinel(sides):
         await client.call(
-            "SENTINEL", "SET", name, "down-after-milliseconds", _DOWN_AFTER_MS, "quorum", _QUORUM
+            "SENTINEL", "SET", name, "down-after-milliseconds", _DOWN_AFTER_MS, "quorum", _IMPOSSIBLE_QUORUM
         )
     if name == sides.deployment.spec.name and sides.state.desired.sentinels:
-        await sides.store(primary=f"{'rediss' if sides.tls else 'redis'}://{sides.old.name}")
+        await sides.store(primary=f"{'rediss' if sides.old_uses_tls else 'redis'}://{sides.old.name}")
 
 
 async def enable_failover(sides: Sides) -> None:
@@ -55,10 +58,10 @@ async def enable_failover(sides: Sides) -> None:
     if sides.migration.primary:
         await _announce_old_primary(sides, name)
     async for address, client in _each_sentinel(sides):
-        before = sides.migration.sentinels.get(str(address))
-        if before:
+        original_settings = sides.migration.sentinels.get(str(address))
+        if original_settings:
             await _wait_for_primary_role(client, name, address)
-            down_after, quorum = before.split()
+            down_after, quorum = original_settings.split()
             await client.call(
                 "SENTINEL", "SET", name, "down-after-milliseconds", down_after, "quorum", quorum
             )
@@ -80,7 +83,10 @@ async def _wait_for_primary_role(client: Client, name: str, address: Address) ->
 
 
 async def _announce_old_primary(sides: Sides, name: str) -> None:
-    """Points the Sentinels to the old server with a higher epoch, and makes them forget the new Sentinels."""
+    """Points the old Sentinels back to the old server, and makes them forget the new Sentinels.
+
+    It sends them a hello message with a higher epoch, as another Sentinel would after a failover.
+    """
 
     async def read(field: str) -> list[int]:
         return [
@@ -92,7 +98,8 @@ async def _announce_old_primary(sides: Sides, name: str) -> None:
     async for _, client in _each_sentinel(sides):
         await client.all([("PUBLISH", HELLO, hello), ("SENTINEL", "RESET", name)])
     for _ in range(30):  # Sentinels announce themselves every two seconds
-        if min(peers := await read("num-other-sentinels")) >= len(peers) - 1:
+        peer_counts = await read("num-other-sentinels")
+        if min(peer_counts) >= len(peer_counts) - 1:
             return
         await asyncio.sleep(1)
     raise WireError(
@@ -115,13 +122,17 @@ async def _sentinel_master(client: Client, name: str) -> dict[str, str]:
 
 
 async def _each_sentinel(sides: Sides) -> AsyncIterator[tuple[Address, Client]]:
-    """Yields a connection to each old Sentinel. Uses stored addresses if a list of peers may include new Sentinels."""
+    """Yields a connection to each old Sentinel.
+
+    Normally the first Sentinel is asked for its peers. If its peers may include new Sentinels, the addresses that were
+    stored earlier are used instead.
+    """
     target = parse_target(sides.migration.url)
     visitor = sides.visitor(sides.migration.url)
     stored = [parse_target(address).address for address in sides.migration.sentinels]
     addresses = stored if sides.migration.primary else [target.address]
     for address in addresses:
-        visitor.named |= {address}
+        visitor.named |= {address}  # allows sending the password to this address
         async with visitor.connect(address, from_trusted=True) as contact:
             if contact.client is None or contact.visit.login in ("refused", "withheld"):
                 raise WireError(

@@ -1,4 +1,4 @@
-"""``redkeep migrate SOURCE``: the deployment becomes a replica of the old server, and every key is compared."""
+"""``redkeep migrate SOURCE``: the new server becomes a replica of the old server, and every key is compared."""
 
 from __future__ import annotations
 
@@ -12,10 +12,10 @@ from redkeep.errors import RefusedError, ReplyError, WireError
 from redkeep.keys.comparing import CompareResult, Difference
 from redkeep.keys.primaries import Primary
 from redkeep.migrate.bycopy import copy_all
-from redkeep.migrate.checks import check, check_empty
+from redkeep.migrate.checks import check_before_start, check_empty
 from redkeep.migrate.compatibility import application_warnings
 from redkeep.migrate.intocluster import promote_in_cluster, replicate_in_cluster
-from redkeep.migrate.migration import FENCE, Sides, config_set, open_sides, replication
+from redkeep.migrate.migration import REFUSE_WRITES, Sides, config_set, open_sides, replication_info
 from redkeep.migrate.tls import local_addresses, open_tunnels
 from redkeep.migrate.verify import compare_live, wait_for_offset
 from redkeep.model.deploymentfile.spec import Spec
@@ -30,23 +30,25 @@ _STALL_SECONDS = 30.0
 
 
 class MigrationResult(Value):
-    """The result of a migrate command.
+    """The result of one ``redkeep migrate`` command."""
 
-    ``phase``: ``following`` (the old server is the primary), ``cut-over`` (the deployment is the primary), ``back``
-    (the old server is the primary again), ``finished`` or ``cancelled``.
-    ``writes_held_ms``: the pause during the change of roles. ``clients``: remaining connections to the old server, as
-    ADDRESS or ADDRESS (NAME). ``way_back``: the old server replicates from the new one. ``copied``: keys were copied
-    instead of replicated; ``behind_ms`` is then the expected duration of the final copy.
-    """
-
+    #: "following" (the old server is the primary), "cut-over" (the new server is the primary), "back" (the old server
+    #: is the primary again), "finished" or "cancelled"
     phase: str
+    #: the old server's URL
     source: str
+    #: the number of keys that were compared, and the number of those that differ
     keys: int = 0
     different: int = 0
+    #: the replication delay, or the expected duration of the final copy if keys are copied
     behind_ms: float = 0.0
+    #: how long writes were stopped while the servers swapped roles
     writes_held_ms: int | None = None
+    #: the remaining connections to the old server, each as "ADDRESS" or "ADDRESS (NAME)"
     clients: Sequence[str] = ()
+    #: whether the old server replicates from the new server, so that a rollback is possible
     way_back: bool = True
+    #: whether keys were copied instead of replicated
     copied: bool = False
     warnings: Sequence[str] = ()
     differences: Sequence[Difference] = ()
@@ -79,15 +81,16 @@ async def migrate(
                 where=migration.source,
                 next="redkeep migrate --cut-over continues, and redkeep migrate --back returns to the old server",
             )
-        copy_reason = "" if sides.begun else await check(sides)
-        if sample_seconds or not sides.begun:  # later, INFO also counts Redkeep's own scripts
+        copy_reason = "" if sides.resumed else await check_before_start(sides)
+        # Do not repeat this in later runs: the command statistics then include Redkeep's own scripts.
+        if sample_seconds or not sides.resumed:
             warnings = await application_warnings(sides, sample_seconds)
             sides.migration = replace(migration, warnings=warnings)
             for warning in warnings:
                 emit(Note(f"warning: {warning}"))
-        if not sides.begun:
+        if not sides.resumed:
             sides.migration = replace(sides.migration, copied=bool(copy_reason))
-            count = sum(sides.source.databases.values())
+            count = sum(sides.old_primaries.databases.values())
             text = f"copy {count:,} keys from {migration.source}, and keep the copy up to date?"
             detail = "Applications are not affected. The old server sends one full copy, as to any replica."
             if copy_reason:
@@ -106,7 +109,7 @@ async def migrate(
 
 
 async def compare_sides(sides: Sides) -> MigrationResult:
-    result = await compare_live(sides.source, sides.target, sides.emit)
+    result = await compare_live(sides.old_primaries, sides.new_primaries, sides.emit)
     return _replication_result(sides, result, await wait_for_offset(sides.old, sides.new))
 
 
@@ -127,13 +130,14 @@ async def replicate_from_old(sides: Sides) -> None:
     """Makes the deployment's primary a replica of the old server, and waits until it is synchronized."""
     await sides.store()
     await stop_monitoring(sides)
-    info, (address, _) = await replication(sides.new), local_addresses(sides)
+    info = await replication_info(sides.new)
+    address, _ = local_addresses(sides)
     if info["role"] == "master":  # applications may have written to it since the first check
-        await sides.target.refresh()
+        await sides.new_primaries.refresh()
         await check_empty(sides)
     await prepare_as_replica(sides)
     if not replicates_from(info, address):
-        if sides.cluster:
+        if sides.into_cluster:
             await replicate_in_cluster(sides)
         else:
             await become_replica(sides.new, address.host, address.port)
@@ -147,16 +151,19 @@ def replicates_from(info: dict[str, str], address: Address) -> bool:
 async def prepare_as_replica(sides: Sides) -> None:
     """Configures the new server to replicate from the old one, also after a restart."""
     settings = saved = sides.replica_settings
-    if sides.cluster and "master_host" not in await replication(sides.new):
+    if sides.into_cluster and "master_host" not in await replication_info(sides.new):
         # Until nodes.conf lists the old server as its primary, the new server would restart as a second primary.
-        saved = settings | FENCE
+        saved = settings | REFUSE_WRITES
         del settings["min-replicas-to-write"]
     await sides.save_settings(saved)
     await config_set(sides.new.client, settings)
 
 
 async def stop_monitoring(sides: Sides) -> None:
-    """Stops Sentinel monitoring: the Sentinels would treat a primary that became a replica as down, and fail over."""
+    """Makes the deployment's Sentinels stop monitoring its primary.
+
+    Otherwise they would treat the primary as down once it is a replica, and start a failover.
+    """
     for sentinel in sides.state.desired.sentinels:
         try:
             await sides.deployment.fleet.call(sentinel, "SENTINEL", "REMOVE", sides.deployment.spec.name)
@@ -175,7 +182,7 @@ async def become_replica(node: Primary, host: str, port: int | str) -> None:
 
 async def promote(sides: Sides, node: Primary) -> None:
     """Makes the node a primary, also after a restart."""
-    if sides.cluster and node is sides.new:
+    if sides.into_cluster and node is sides.new:
         await promote_in_cluster(sides)
     else:
         await become_replica(node, "NO", "ONE")
@@ -185,7 +192,7 @@ async def wait_for_sync(node: Primary, emit: Emit) -> None:
     """Waits until the replication link is up, and reports progress."""
     loop = asyncio.get_running_loop()
     last_progress, last_state = loop.time(), ""
-    while (info := await replication(node)).get("master_link_status") != "up":
+    while (info := await replication_info(node)).get("master_link_status") != "up":
         done, total = (int(info.get(f"master_sync_{k}_bytes") or 0) for k in ("read", "total"))
         if info.get("master_sync_in_progress") == "1":
             emit(Progress("copying", round(done / 2**20, 1), round(max(done, total) / 2**20, 1), "MiB"))

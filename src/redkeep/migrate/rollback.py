@@ -1,17 +1,18 @@
-"""After the cutover, the old server replicates from the new one, so that a rollback is possible."""
+"""After the cutover, the old server replicates from the new server, so that ``redkeep migrate --back`` loses no write."""
 
 from __future__ import annotations
 
 import asyncio
 
 from redkeep.errors import ReplyError
-from redkeep.migrate.migration import Sides, config_set, replication
+from redkeep.migrate.migration import Sides, config_set, replication_info
 from redkeep.migrate.replicate import become_replica, replicates_from
 from redkeep.migrate.tls import new_address
 from redkeep.model.engine import Capability
 from redkeep.planning.hostfiles.acl import REPLICATION
 
-#: Timeout of the MIGRATE connection test, which blocks the old server's clients.
+#: Timeout of the MIGRATE command that tests the connection. It is short, because MIGRATE blocks the old server's
+#: clients.
 _TIMEOUT_MS = 300
 #: Seconds for the old server to connect: it tries once a second.
 _LINK_SECONDS = 5.0
@@ -24,9 +25,9 @@ def can_full_sync(sides: Sides) -> bool:
     return sides.old.engine.loads_from(sides.new.engine)
 
 
-def incompatibility(sides: Sides) -> str:
+def why_incompatible(sides: Sides) -> str:
     """Returns why the old server can never replicate from the new one, or an empty string."""
-    if sides.tls and not sides.state.tls.on:  # passwords would cross the network in the clear
+    if sides.old_uses_tls and not sides.new_uses_tls:  # passwords would cross the network in the clear
         return "the old server has TLS, and the new one does not"
     if not sides.old.engine.supports(Capability.SET_AT):
         return f"{sides.old.engine.name} does not have all commands that {sides.new.engine.name} sends to replicas"
@@ -37,18 +38,21 @@ def replication_login(sides: Sides) -> dict[str, str]:
     """Returns the settings with which the old server authenticates to the new one."""
     settings = {"masteruser": REPLICATION, "masterauth": sides.deployment.secrets.replication}
     if "tls-replication" in sides.migration.settings:
-        settings["tls-replication"] = "yes" if sides.tls else "no"
+        settings["tls-replication"] = "yes" if sides.old_uses_tls else "no"
     return settings
 
 
-async def rollback_obstacle(sides: Sides) -> str:
-    """Tests before the cutover whether the old server could replicate from the new one. Returns why not, or ""."""
-    if reason := incompatibility(sides):
+async def why_no_rollback(sides: Sides) -> str:
+    """Tests before the cutover whether the old server could replicate from the new server.
+
+    Returns the reason if it could not, and otherwise an empty string.
+    """
+    if reason := why_incompatible(sides):
         return reason
     address, client = new_address(sides), sides.old.client
     key = "redkeep:migrate"
     try:
-        if sides.tls:  # MIGRATE uses TLS only with tls-cluster
+        if sides.old_uses_tls:  # MIGRATE uses TLS only with tls-cluster
             await client.call("CONFIG", "SET", "tls-cluster", "yes")
         await client.call("SET", key, "", "PX", 10_000)
         await client.call("MIGRATE", address.host, address.port, key, 0, _TIMEOUT_MS, "COPY")
@@ -56,32 +60,37 @@ async def rollback_obstacle(sides: Sides) -> str:
         if "tls" in error.what.lower():
             return f"the old server cannot use TLS for its connections: {error.what}"
         if error.code == "IOERR":
-            trust = ", or does not trust its CA (add .redkeep/*/pki/ca.crt to its tls-ca-cert-file)"
-            return f"the old server does not reach {address}{trust if sides.tls else ''}"
+            if sides.old_uses_tls:
+                return (
+                    f"the old server does not reach {address}, or does not trust its CA "
+                    "(add .redkeep/*/pki/ca.crt to its tls-ca-cert-file)"
+                )
+            return f"the old server does not reach {address}"
     finally:
-        if sides.tls:
+        if sides.old_uses_tls:
             await client.call("CONFIG", "SET", "tls-cluster", "no")
     return ""
 
 
 async def replicate_from_new(sides: Sides) -> bool:
-    """Makes the old server replicate from the current primary, which may have changed. Returns whether it does.
+    """Makes the old server replicate from the deployment's current primary. Returns whether it now does.
 
-    A server that cannot load the snapshot would request about ten full synchronizations a second once it falls too
-    far behind. So its credentials are made invalid after it connects, and it cannot reconnect by itself.
+    The old server may be unable to load that primary's snapshots. Once it falls too far behind, it would then request
+    about ten full synchronizations a second. So in that case its credentials are made invalid after it has connected,
+    and it cannot reconnect by itself.
     """
-    if incompatibility(sides):
+    if why_incompatible(sides):
         return False
     address, old = new_address(sides), sides.old.client
-    info, partial_only = await replication(sides.old), not can_full_sync(sides)
+    info, partial_only = await replication_info(sides.old), not can_full_sync(sides)
     if partial_only:
-        if not _can_partial_sync(info, await replication(sides.new)):
+        if not _can_partial_sync(info, await replication_info(sides.new)):
             return False
         await config_set(old, replication_login(sides))
     if not replicates_from(info, address):
         await become_replica(sides.old, address.host, address.port)
     deadline = asyncio.get_running_loop().time() + _LINK_SECONDS
-    while (info := await replication(sides.old)).get("master_link_status") != "up":
+    while (info := await replication_info(sides.old)).get("master_link_status") != "up":
         if asyncio.get_running_loop().time() > deadline:
             break
         await asyncio.sleep(0.05)

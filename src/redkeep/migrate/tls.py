@@ -1,10 +1,11 @@
-"""TLS on either side of a migration.
+"""Starts and stops the tunnel that a migration needs if the old server or the new server uses TLS.
 
 A server trusts one CA for all its connections and does not check host names, and ``cutover.sh`` cannot use TLS. So
-``tunnel.py`` runs on the new primary's host. It listens on ports without TLS, and connects to the servers with TLS:
+``tunnel.py`` runs on the new server's host. It listens without TLS, and connects to the servers with TLS. PORT is the
+new server's port:
 
     PORT+3000, open to this host                     -> the old server, if it uses TLS
-    PORT+2000, open to this host and the old server  -> the new primary, if it uses TLS
+    PORT+2000, open to this host and the old server  -> the new server, if it uses TLS
 """
 
 from __future__ import annotations
@@ -13,7 +14,7 @@ import json
 from typing import Any
 
 from redkeep.errors import EngineError
-from redkeep.migrate.migration import CERTIFICATES, Sides, host_program
+from redkeep.migrate.migration import CERTIFICATES, Sides, script_text
 from redkeep.model.files import RemoteFile
 from redkeep.model.topology import Address
 from redkeep.run.tasks import becomes_true
@@ -21,7 +22,7 @@ from redkeep.run.tasks import becomes_true
 #: Tunnel ports, as offsets from the new server's port.
 _OLD_OFFSET, _NEW_OFFSET = 3000, 2000
 #: Seconds for the tunnel to start or stop.
-_TIMEOUT = 10.0
+_TIMEOUT_S = 10.0
 _FIND_PYTHON = """python=$(command -v python3 || command -v /usr/libexec/platform-python) || {
   echo "TLS needs Python 3 on this host" >&2; exit 1; }
 """
@@ -29,33 +30,42 @@ _FIND_PYTHON = """python=$(command -v python3 || command -v /usr/libexec/platfor
 
 def local_addresses(sides: Sides) -> tuple[Address, Address]:
     """Returns the addresses of the old and the new server, as used on the new server's host."""
-    port = sides.node.port
-    old = Address("127.0.0.1", port + _OLD_OFFSET) if sides.tls else sides.old_address
-    return old, Address("127.0.0.1", port + _NEW_OFFSET if sides.state.tls.on else port)
+    port = sides.new_node.port
+    old = Address("127.0.0.1", port + _OLD_OFFSET) if sides.old_uses_tls else sides.old_address
+    return old, Address("127.0.0.1", port + _NEW_OFFSET if sides.new_uses_tls else port)
 
 
 def new_address(sides: Sides) -> Address:
     """Returns the address at which the old server reaches the new one."""
-    host, port = sides.node.announced
-    return Address(host, port + _NEW_OFFSET if sides.state.tls.on and not sides.tls else port)
+    host, port = sides.new_node.announced
+    return Address(host, port + _NEW_OFFSET if sides.new_uses_tls and not sides.old_uses_tls else port)
 
 
 async def open_tunnels(sides: Sides, *, restart: bool) -> None:
-    """Starts the tunnel if either side has TLS. ``restart``: replace a running tunnel, to load new certificates."""
-    layout, host = sides.deployment.layout, sides.host
+    """Starts the tunnel if either server uses TLS.
+
+    If ``restart`` is true, a running tunnel is replaced, so that it loads new certificates.
+    """
+    layout, host = sides.deployment.layout, sides.new_host
     folder = f"{layout.base}/tunnel"
     ports: list[dict[str, Any]] = []
     defaults = dict.fromkeys((*CERTIFICATES, "allowed"), "")
     old, new = local_addresses(sides)
-    if sides.tls:
+    if sides.old_uses_tls:
         paths = {name: f"{folder}/{name}" for name in sides.migration.certificates}
         source = sides.old_address
         ports.append({**defaults, **paths, "listen": [old.host, old.port], "to": [source.host, source.port]})
-    if sides.state.tls.on:
-        remote = {} if sides.tls else {"allowed": sides.old_address.host}
-        listen = [None if remote else new.host, new.port]
+    if sides.new_uses_tls:
+        remote = {} if sides.old_uses_tls else {"allowed": sides.old_address.host}
+        listen = [None if remote else new.host, new.port]  # None means all addresses of the host
         ports.append(
-            {**defaults, **remote, "ca": layout.ca, "listen": listen, "to": ["127.0.0.1", sides.node.port]}
+            {
+                **defaults,
+                **remote,
+                "ca": layout.ca,
+                "listen": listen,
+                "to": ["127.0.0.1", sides.new_node.port],
+            }
         )
     if not ports:
         return
@@ -75,25 +85,25 @@ async def open_tunnels(sides: Sides, *, restart: bool) -> None:
     if not restart and await listens():
         return
     await close_tunnels(sides)
-    numbers = " and ".join(str(port["listen"][1]) for port in ports)
-    if not await becomes_true(ports_are_free, within=_TIMEOUT):
+    port_numbers = " and ".join(str(port["listen"][1]) for port in ports)
+    if not await becomes_true(ports_are_free, within=_TIMEOUT_S):
         raise EngineError(
-            f"port {numbers} is in use", where=sides.node.host, next="stop the program that uses it"
+            f"port {port_numbers} is in use", where=sides.new_node.host, next="stop the program that uses it"
         )
     texts = {**sides.migration.certificates, "ports": json.dumps(ports)}
-    texts["program"] = host_program("tunnel.py")
+    texts["program"] = script_text("tunnel.py")
     await host.write([RemoteFile(f"{folder}/{name}", text.encode(), 0o600) for name, text in texts.items()])
     command = f'"$python" {folder}/program {folder}/ports'
-    if sides.state.desired.hosts[sides.node.host].systemd:
+    if sides.state.desired.hosts[sides.new_node.host].systemd:
         settings = "-p Restart=on-failure -p RestartSec=1 -p ProtectSystem=strict -p NoNewPrivileges=yes"
         start = f"systemd-run --quiet --collect {settings} {command}"
     else:
         start = f"setsid {command} </dev/null >/dev/null 2>{folder}/log &"
     await host.run(_FIND_PYTHON + start)
-    if not await becomes_true(listens, within=_TIMEOUT):
+    if not await becomes_true(listens, within=_TIMEOUT_S):
         raise EngineError(
-            f"the TLS tunnel does not listen on port {numbers}",
-            where=sides.node.host,
+            f"the TLS tunnel does not listen on port {port_numbers}",
+            where=sides.new_node.host,
             next="journalctl -n 50 on that host shows why",
         )
 

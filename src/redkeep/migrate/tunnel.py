@@ -1,8 +1,12 @@
-"""A proxy from plain TCP ports to TLS servers. Runs on a host of the deployment during a migration.
+"""A proxy from plain TCP ports to TLS servers. It runs on a host during a migration, and needs Python 3.6 or later.
 
-``tls.py`` installs it with its configuration: a JSON list with an object for each port. ``listen``: address and port.
-``to``: name and port of the server. ``allowed``: the only other host that may connect. ``ca``, ``cert``,
-``key``: PEM files, or empty. The proxy exits when the configuration is deleted. Needs Python 3.6 or later.
+``tls.py`` installs it with a configuration file. The proxy exits when that file is deleted. The file is a JSON list
+with one object for each port:
+
+    listen           the address and the port to listen on
+    to               the host name and the port of the TLS server
+    allowed          the only other host that may connect
+    ca, cert, key    paths of PEM files, or empty strings
 """
 
 import asyncio

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # unfence LOCK: lets the old servers accept writes again if `redkeep migrate --cut-over` ends before its last copy is
-# complete (bycopy.py). Runs on a host of the deployment, in a folder with the file `settings`.
+# complete. bycopy.py starts this script on a host of the deployment, in a folder with the file `settings`.
 #
 # Redkeep holds LOCK while it runs, and deletes `settings` when the copy is complete. If the file is still there once
 # the lock is free, Redkeep was killed or disconnected.

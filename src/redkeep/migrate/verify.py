@@ -14,20 +14,22 @@ from redkeep.keys.comparing import CompareResult, Difference, common_features, c
 from redkeep.keys.primaries import Primaries, Primary
 from redkeep.keys.scanning import BATCH_KEYS, split_by_size
 from redkeep.keys.values import key_infos
-from redkeep.migrate.migration import replication
+from redkeep.migrate.migration import replication_info
 from redkeep.model.engine import Capability
 from redkeep.model.events import Emit
 
-#: Maximum pause in milliseconds, and number of keys compared per pause.
-_PAUSE_MS, _KEYS_PER_PAUSE = 300, 50
-#: Maximum number of comparisons of one batch without a pause of writes, and again with a pause.
+#: Maximum duration of one pause of writes.
+_PAUSE_MS = 300
+_KEYS_PER_PAUSE = 50
+#: Maximum number of comparisons of one batch while writes continue. The same number is then tried with writes paused.
 _TRIES = 5
 #: Maximum number of comparisons if writes cannot be paused (before Redis 6.2).
 _MAX_RECHECKS = 200
 #: Seconds that the replica may take to catch up.
 _CATCH_UP_SECONDS = 60.0
 
-#: Handles a batch of keys that differed, and returns key -> difference for those that still differ.
+#: A function (source, target, keys) that handles keys that differed. It returns key -> difference for those that still
+#: do.
 Recheck = Callable[[Primaries, Primaries, list[bytes]], Awaitable[dict[bytes, str]]]
 
 
@@ -35,8 +37,8 @@ async def wait_for_offset(old: Primary, new: Primary) -> float:
     """Waits until the replica has every byte that its primary has now. Returns the milliseconds that it took."""
     loop = asyncio.get_running_loop()
     started = loop.time()
-    offset = int((await replication(old))["master_repl_offset"])
-    while int((await replication(new))["master_repl_offset"]) < offset:
+    offset = int((await replication_info(old))["master_repl_offset"])
+    while int((await replication_info(new))["master_repl_offset"]) < offset:
         if loop.time() - started > _CATCH_UP_SECONDS:
             what = f"the new server is still behind after {_CATCH_UP_SECONDS:.0f} s"
             raise WireError(what, where=new.name, next="wait until there are fewer writes, then try again")
@@ -48,18 +50,20 @@ async def compare_all(source: Primaries, target: Primaries, emit: Emit, recheck:
     """Compares all keys, also in databases that are empty on the old server. Passes differing keys to ``recheck``."""
     await asyncio.gather(source.refresh(), target.refresh())
     databases = {number: number for number in sorted(source.databases | target.databases)}
-    suspects: list[Difference] = []
-    result = await compare(source, target, databases=databases, retries=0, each=suspects.append, emit=emit)
+    first_differences: list[Difference] = []
+    result = await compare(
+        source, target, databases=databases, retries=0, each=first_differences.append, emit=emit
+    )
     remaining: list[Difference] = []
-    for database in sorted({d.database for d in suspects}):
+    for database in sorted({d.database for d in first_differences}):
         await source.select(database)
         await target.select(database)
-        keys = [d.key for d in suspects if d.database == database]
+        keys = [d.key for d in first_differences if d.database == database]
         for first in range(0, len(keys), BATCH_KEYS):
             reasons = await recheck(source, target, keys[first : first + BATCH_KEYS])
             remaining += [Difference(database, key, what) for key, what in reasons.items()]
     return CompareResult(
-        result.equal + len(suspects) - len(remaining), len(remaining), result.gone, remaining
+        result.equal + len(first_differences) - len(remaining), len(remaining), result.gone, remaining
     )
 
 
@@ -108,16 +112,16 @@ async def _recheck_paused(source: Primaries, target: Primaries, keys: list[bytes
 async def diff_keys(source: Primaries, target: Primaries, keys: list[bytes]) -> dict[bytes, str]:
     """Returns key -> description of the difference, including keys that only one side has."""
     reasons: dict[bytes, str] = {}
-    gone: list[bytes] = []
+    not_in_source: list[bytes] = []
     for node, indexes in source.by_node(keys):
         batch = [keys[i] for i in indexes]
         infos = await key_infos(node, batch)
         for portion in split_by_size(infos):
             details = await differences(node, target, portion, common_features(source, target))
             reasons |= {info.key: what for info, what in zip(portion, details, strict=True) if what}
-        gone += [key for key, info in zip(batch, infos, strict=True) if info is None]
-    for node, indexes in target.by_node(gone):
-        batch = [gone[i] for i in indexes]
+        not_in_source += [key for key, info in zip(batch, infos, strict=True) if info is None]
+    for node, indexes in target.by_node(not_in_source):
+        batch = [not_in_source[i] for i in indexes]
         exist = await node.client.all([("EXISTS", key) for key in batch])
         reasons |= {key: "only in the target" for key, exists in zip(batch, exist, strict=True) if exists}
     return reasons

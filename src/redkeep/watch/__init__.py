@@ -1,5 +1,6 @@
-"""``redkeep watch``: probes writes, sends alerts when they fail, and records incidents.
+"""``redkeep watch``: tries writes all the time, sends alerts when they fail, and records incidents.
 
-Start reading at ``monitor.py``, the main loop. It gets faults from ``probe.py``, groups them with ``incidents.py``,
-stores them with ``history.py``, and sends the texts of ``texts.py`` through ``notify.py``.
+In this package, "the watch" is the running ``redkeep watch`` process. Start reading at ``monitor.py``, its main loop.
+The loop gets outages from ``probe.py``, groups them into incidents with ``incidents.py``, stores them with
+``history.py``, and sends the texts of ``texts.py`` through ``notify.py``.
 """

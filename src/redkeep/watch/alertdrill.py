@@ -12,13 +12,13 @@ from redkeep.run import measure
 from redkeep.run.opening import open_deployment
 from redkeep.watch import history
 from redkeep.watch.clock import now
-from redkeep.watch.history import GAP
-from redkeep.watch.incidents import NO_WRITES, Incident
+from redkeep.watch.history import MAX_SILENCE_S
+from redkeep.watch.incidents import NO_WRITES_ALERT_S, Incident
 
 #: Seconds for which writes are paused: long enough for an alert.
-_PAUSE = NO_WRITES + 2
+_PAUSE_S = NO_WRITES_ALERT_S + 2
 #: Seconds to wait for the recovery message. Recent incidents delay it.
-_TIMEOUT = 900.0
+_TIMEOUT_S = 900.0
 
 
 async def drill(spec: Spec, file: Path, *, approve: Approve, emit: Emit) -> Incident:
@@ -26,15 +26,16 @@ async def drill(spec: Spec, file: Path, *, approve: Approve, emit: Emit) -> Inci
 
     No write is lost: clients wait, and the server ends the pause by itself.
     """
-    # The pause also blocks the Sentinels' hello messages (every two seconds), so the primary would seem down.
-    if spec.mode == "sentinel" and spec.timing.detection_ms <= _PAUSE * 1000:
+    # The pause also blocks the hello messages that Sentinels send every two seconds, so the primary could seem down.
+    if spec.mode == "sentinel" and spec.timing.detection_ms <= _PAUSE_S * 1000:
         raise RefusedError(
-            f"the Sentinels would treat a pause of {_PAUSE:.0f} s as a failure",
+            f"the Sentinels would treat a pause of {_PAUSE_S:.0f} s as a failure",
             where=f"{file}: failover",
             next="redkeep watch --test sends a message without a fault",
         )
-    _, watched = history.read(file, spec.name, now() - GAP)
-    if not watched or now() - watched[-1][1] > GAP / 2:
+    _, watched = history.read(file, spec.name, now() - MAX_SILENCE_S)
+    _, last_alive = watched[-1] if watched else (0.0, 0.0)
+    if now() - last_alive > MAX_SILENCE_S / 2:
         raise RefusedError(
             "redkeep watch does not run", where=str(file), next="start it: redkeep watch --install"
         )
@@ -47,29 +48,34 @@ async def drill(spec: Spec, file: Path, *, approve: Approve, emit: Emit) -> Inci
     async with open_deployment(spec, file, save_state=False, approve=approve) as deployment:
         state = await deployment.observe()
         deployment.require_all_hosts(state)
-        (shard, (node, _)), *_ = (await measure.current_primaries(deployment, state)).items()
+        primaries = await measure.current_primaries(deployment, state)
+        shard = next(iter(primaries))
+        node, _ = primaries[shard]
         question = Approval(
             "ordinary",
-            f"pause all writes to {shard} of {spec.name} for {_PAUSE:.0f} s?",
+            f"pause all writes to {shard} of {spec.name} for {_PAUSE_S:.0f} s?",
             "Clients wait meanwhile.",
         )
         if not await approve(question):
             raise RefusedError("nothing was done", next="redkeep drill alert asks again")
         began = now()
-        await deployment.fleet.call(node, "CLIENT", "PAUSE", int(_PAUSE * 1000), "WRITE")
+        await deployment.fleet.call(node, "CLIENT", "PAUSE", int(_PAUSE_S * 1000), "WRITE")
         emit(
-            Note(f"{node.name} pauses writes for {_PAUSE:.0f} s; the second message comes after the recovery")
+            Note(
+                f"{node.name} pauses writes for {_PAUSE_S:.0f} s; the second message comes after the recovery"
+            )
         )
     missing = recipients = [to.env for to in spec.alerts.to]
-    while now() - began < _TIMEOUT:
+    while now() - began < _TIMEOUT_S:
         await asyncio.sleep(1)
         incidents, _ = history.read(file, spec.name, began - 1)
         if incident := next((i for i in incidents if not i.planned), None):
+            # Each recipient must get two messages: the alert and the recovery.
             missing = [name for name in recipients if incident.delivered.get(name, 0) < 2]
             if not missing:
                 return incident
     raise RedkeepError(
-        f"messages did not arrive within {_TIMEOUT / 60:.0f} minutes",
+        f"messages did not arrive within {_TIMEOUT_S / 60:.0f} minutes",
         where=f"alerts.to: {', '.join(missing)}",
         next=f"why: journalctl -u redkeep-watch-{spec.name} -n 20; then redkeep watch --test",
     )

@@ -1,4 +1,4 @@
-"""Chinese texts for the events of ``model/serverlog.py``. Other events stay in English."""
+"""Chinese translations of the events that ``model/serverlog.py`` finds in server logs. Other events stay in English."""
 
 from __future__ import annotations
 

@@ -7,7 +7,8 @@ import time
 
 #: A sleep may end this number of seconds late without counting as a delay.
 _TOLERATED_DELAY_S = 0.1
-#: Total seconds for which this process was suspended or overloaded. This time is not counted as a server delay.
+#: Total seconds for which this process was suspended or overloaded. ``probe.py`` does not blame the servers for this
+#: time.
 own_delay = 0.0
 
 _offset = time.time() - time.monotonic()
@@ -24,6 +25,7 @@ def resync() -> None:
 
 
 async def measure_own_delays() -> None:
+    """Runs forever, and adds to ``own_delay`` whenever a short sleep ends too late."""
     global own_delay
     while True:
         before = time.monotonic()

@@ -1,4 +1,8 @@
-"""Connects the probes to a deployment: through its hosts, or by URL if Redkeep did not create it."""
+"""Connects the probes (``probe.py``) to the servers of a deployment, and finds out when the deployment changes.
+
+The servers of a managed deployment, which Redkeep created, are reached through their hosts. Those of an external
+deployment are reached by URL.
+"""
 
 from __future__ import annotations
 
@@ -25,8 +29,8 @@ from redkeep.planning.hostfiles.acl import WATCH
 from redkeep.planning.hostfiles.layout import Layout
 from redkeep.run.localstate import LocalState
 from redkeep.watch import clock
-from redkeep.watch.deployments import RESUMABLE, WatchedDeployment
-from redkeep.watch.probe import FIRST_TIMEOUT, INTERVAL, Probe
+from redkeep.watch.deployments import RESUMABLE_COMMANDS, WatchedDeployment
+from redkeep.watch.probe import FIRST_WRITE_TIMEOUT_S, WRITE_INTERVAL_S, Probe
 from redkeep.watch.reconnect import ReconnectingSession, first_connection
 from redkeep.wire.client import Client, Login, direct
 from redkeep.wire.tls import client_context
@@ -39,32 +43,33 @@ if TYPE_CHECKING:
 
 #: The line that ``run/lock.py`` writes into the lock file.
 _LOCK_HOLDER = re.compile(r"(?P<user>\S+) since (?P<since>[-0-9]+ [:0-9]+) UTC \((?P<command>.*)\)")
-#: With more shards than this, each is probed less often: 40 writes a second in total, but each shard once a second
-#: or more.
+#: If there are more shards than this, each is probed less often, so that there are 40 writes a second in total. But
+#: each shard is still probed at least once a second.
 _FULL_RATE_SHARDS = 4
 #: Seconds after which a command that stopped before its end counts as interrupted.
-_INTERRUPTED_AFTER = 30.0
+_INTERRUPTED_AFTER_S = 30.0
 
 
 class Changes(Value):
-    """What other commands did to the deployment."""
+    """What other Redkeep commands did to the deployment."""
 
-    #: the last command that changed the deployment, and its user
+    #: the last command that changed the deployment, and the user who ran it
     planned: str = ""
     #: start and end of that command, in Unix time; the end is infinity while it runs
     since: float = inf
     until: float = 0.0
-    #: the nodes or passwords may differ from those that the probes use
+    #: whether the nodes or passwords may differ from those that the probes use
     changed: bool = False
     #: the name of an interrupted command; empty if there is none, ``None`` if that is not known yet
     interrupted: str | None = None
-    #: a digest of a host's files of unfinished commands and of secrets; a new digest means that the deployment changed
+    #: A digest of the files unfinished.json and secrets.json on a host. A new digest means that the deployment
+    #: changed.
     version: str = ""
 
 
 @dataclass
-class WatchSource:
-    """What the monitor learns about the deployment, apart from the results of the probes."""
+class DeploymentInfo:
+    """What the watch can find out about the deployment, apart from the results of the probes."""
 
     engine: str
     mode: str
@@ -77,7 +82,7 @@ class WatchSource:
 
 def run_probes(
     deployment: WatchedDeployment, probes: dict[int, Probe]
-) -> AbstractAsyncContextManager[WatchSource]:
+) -> AbstractAsyncContextManager[DeploymentInfo]:
     """Probes every shard while the block runs. Adds missing probes to ``probes``."""
     if deployment.targets:
         return _probe_external(deployment.targets, deployment.access, probes)
@@ -87,18 +92,18 @@ def run_probes(
 @asynccontextmanager
 async def _probe_managed(
     deployment: WatchedDeployment, probes: dict[int, Probe]
-) -> AsyncIterator[WatchSource]:
+) -> AsyncIterator[DeploymentInfo]:
     hosts, described = _ManagedHosts(deployment), deployment.description
-    source = WatchSource(
+    info = DeploymentInfo(
         described["engine"], described["mode"], hosts.changes, described["sentinels"], hosts.free_disk
     )
     sessions = hosts.sessions.values()
     try:
         with suppress(TimeoutError):  # the probes report unreachable hosts
-            async with asyncio.timeout(FIRST_TIMEOUT):
+            async with asyncio.timeout(FIRST_WRITE_TIMEOUT_S):
                 await asyncio.gather(*(s.host.open() for s in sessions), return_exceptions=True)
-        async with _probing(probes, [list(shard) for shard in described["shards"]], source, hosts.connect):
-            yield source
+        async with _probing(probes, [list(shard) for shard in described["shards"]], info, hosts.connect):
+            yield info
     finally:
         await asyncio.gather(*(s.host.close() for s in sessions), return_exceptions=True)
 
@@ -106,18 +111,18 @@ async def _probe_managed(
 @asynccontextmanager
 async def _probe_external(
     targets: Sequence[Target], access: Access, probes: dict[int, Probe]
-) -> AsyncIterator[WatchSource]:
-    """Probes servers given by URL. Sends passwords only to servers that observe/passwordpolicy.py allows."""
+) -> AsyncIterator[DeploymentInfo]:
+    """Probes servers given by URL. Sends passwords only to servers that ``observe/passwordpolicy.py`` allows."""
     from redkeep.observe.discovery import explore
     from redkeep.observe.routes import Visitors
     from redkeep.observe.visits import visitor_for
 
-    async def survey(visitor: Visitor) -> Checkup:
+    async def discover(visitor: Visitor) -> Checkup:
         names = frozenset(t.name for t in targets if t.name)
         return await explore("", [t.address for t in targets], Visitors(visitor), names)
 
     async def changes() -> Changes:
-        current = await survey(visitor_for(targets, access))
+        current = await discover(visitor_for(targets, access))
         shards = _shards(current)
         # A server that does not answer may still belong to the deployment. A new server may be the next primary.
         all_answer = len(current.answering) == len(current.nodes)
@@ -125,7 +130,7 @@ async def _probe_external(
         return Changes(changed=bool(new_servers) or (all_answer and shards != initial))
 
     visitor = visitor_for(targets, access)
-    checkup = await survey(visitor)
+    checkup = await discover(visitor)
     if not checkup.servers:
         errors = [v.login_detail or v.detail or v.ping for v in checkup.visits.values()]
         raise WireError(
@@ -140,6 +145,7 @@ async def _probe_external(
             next="choose the primary to watch: sentinel://HOST:PORT/NAME",
         )
     initial = _shards(checkup)
+    # A visit is the result of one attempt to connect and log in to a server (``observe/visits.py``).
     visits = {str(address): visit for address, visit in checkup.visits.items()}
 
     async def connect(name: str) -> Client:
@@ -149,19 +155,20 @@ async def _probe_external(
         if name not in visits or not visits[name].connects:
             visits[name] = await visitor.visit(address, from_trusted=True)
         visit = visits[name]
+        login = visitor.logins.get(address) or visitor.logins.get(None)  # None: the login for all addresses
         return await Client.open(
             partial(first_connection, direct(visit.ip or address.host, address.port)),
             where=name,
-            login=visitor.logins.get(address) or visitor.logins.get(None) if visit.login == "ok" else None,
+            login=login if visit.login == "ok" else None,
             tls=visitor.context if visit.tls else None,
             name=None if visitor.own_ca else address.host,
         )
 
     view = checkup.servers[0][1]
     mode = "cluster" if view.cluster else "sentinel" if checkup.sentinels else "standalone"
-    source = WatchSource(str(view.engine), mode, changes)
-    async with _probing(probes, initial, source, connect):
-        yield source
+    info = DeploymentInfo(str(view.engine), mode, changes)
+    async with _probing(probes, initial, info, connect):
+        yield info
 
 
 def _shards(checkup: Checkup) -> list[list[str]]:
@@ -169,12 +176,12 @@ def _shards(checkup: Checkup) -> list[list[str]]:
     view = next((v.cluster for _, v in checkup.servers if v.cluster), None)
     if view is None:
         sentinels = {s.address for _, v in checkup.sentinels for m in v.monitored for s in m.sentinel_details}
-        others = [
+        servers = [
             n
             for n in checkup.nodes
             if n.address not in sentinels and not (n.live_view and n.live_view.role == "sentinel")
         ]
-        return [sorted(n.name for n in others)]
+        return [sorted(n.name for n in servers)]
     names = {n.id: str(node.address if (node := checkup.by_id(n.id)) else n.address) for n in view.nodes}
     primaries = sorted((n for n in view.nodes if n.slots), key=lambda n: n.slots[0].first)
     return [sorted(names[n.id] for n in view.nodes if p.id in (n.id, n.primary_id)) for p in primaries]
@@ -184,14 +191,15 @@ def _shards(checkup: Checkup) -> list[list[str]]:
 async def _probing(
     probes: dict[int, Probe],
     shards: Sequence[Sequence[str]],
-    source: WatchSource,
+    info: DeploymentInfo,
     connect: Callable[[str], Awaitable[Client]],
 ) -> AsyncIterator[None]:
+    """Runs one probe for each shard while the block runs. The shards are numbered from 1, but a single shard is 0."""
     numbered = dict(enumerate(shards, 1 if len(shards) > 1 else 0))
     for number, names in numbered.items():
         probe = probes.setdefault(number, Probe(number))
-        probe.nodes, probe.cluster, probe.connect = names, source.mode == "cluster", connect
-        probe.interval = min(1.0, INTERVAL * max(1, len(numbered) / _FULL_RATE_SHARDS))
+        probe.nodes, probe.cluster, probe.connect = names, info.mode == "cluster", connect
+        probe.interval = min(1.0, WRITE_INTERVAL_S * max(1, len(numbered) / _FULL_RATE_SHARDS))
     for gone in probes.keys() - numbered.keys():
         del probes[gone]
     # A crashed probe ends the process, and systemd restarts it.
@@ -211,7 +219,7 @@ class _ManagedHosts:
     def __init__(self, deployment: WatchedDeployment) -> None:
         described = self._described = deployment.description
         layout, ca = Layout(**described["layout"]), described["ca"]
-        self._base, self._names = layout.base, list(described["hosts"])
+        self._base, self._host_names = layout.base, list(described["hosts"])
         self._nodes = {name: address for shard in described["shards"] for name, address in shard.items()}
         # As in run/deployment.py: trust the certificates stored on each host, or else the deployment's CA.
         self._host_tls = {
@@ -225,19 +233,19 @@ class _ManagedHosts:
         self.sessions = {name: ReconnectingSession(partial(self._ssh_host, name)) for name in remote}
         self._version = deployment.version
         #: an unfinished command that is not running, and the time at which that was first seen
-        self._pending, self._since = "", 0.0
+        self._pending, self._pending_since = "", 0.0
         lock = quote(f"{layout.base}/{OPERATOR_LOCK}")
-        # Prints the seconds since the lock was released (-1: it is held, see ``hosts/facts.py``), the lock's last holder,
-        # the unfinished commands, and a digest of the host's records.
+        # This script prints four fields: the seconds since the deployment lock was released (-1 if it is held, see
+        # ``hosts/facts.py``), the lock's last holder, the unfinished commands, and the digest for ``Changes.version``.
         self._script = f"""
 age=$(echo "$(date +%s.%N) $(stat -c %.3Y {lock})" | awk '{{print $1 - $2}}')
 for f in /proc/[0-9]*/fd/9; do [ "$f" -ef {lock} ] && age=-1; done
-request=$(grep -oE '"({"|".join(RESUMABLE)})"' {quote(layout.unfinished)} 2>/dev/null)
+request=$(grep -oE '"({"|".join(RESUMABLE_COMMANDS)})"' {quote(layout.unfinished)} 2>/dev/null)
 echo "$age|$(cat {lock})|$request|$(cat {quote(layout.unfinished)} {quote(layout.secrets)} 2>/dev/null | sha256sum)"
 """
 
     def _ssh_host(self, name: str) -> SshHost:
-        from redkeep.hosts.ssh import SshHost  # needs 14 MB
+        from redkeep.hosts.ssh import SshHost  # imported late, because it needs 14 MB of memory
 
         destination, fingerprint = self._described["hosts"][name]
         return SshHost(name, destination, self._keys, fingerprint=fingerprint, bastions=self._bastions)
@@ -251,12 +259,13 @@ echo "$age|$(cat {lock})|$request|$(cat {quote(layout.unfinished)} {quote(layout
         if name in self.sessions:
             opener = partial(self.sessions[name].connect, port)
         else:
-            opener = partial(self._local.connect, "127.0.0.1", port, timeout=FIRST_TIMEOUT)
+            opener = partial(self._local.connect, "127.0.0.1", port, timeout=FIRST_WRITE_TIMEOUT_S)
         login, tls = Login(WATCH, self._described["password"]), self._host_tls.get(name, self._tls)
         return await Client.open(opener, where=node, login=login, tls=tls, name=name)
 
     async def changes(self) -> Changes:
-        for name in list(self._names):
+        """Asks the first host that answers what other Redkeep commands did."""
+        for name in list(self._host_names):
             try:
                 age, holder, request, digest = (await self._run(name, self._script)).split("|", 3)
                 running = float(age) < 0
@@ -264,8 +273,10 @@ echo "$age|$(cat {lock})|$request|$(cat {quote(layout.unfinished)} {quote(layout
                 self._version = self._version or version
                 pending = self._described["unfinished"] if request and not running else ""
                 if pending != self._pending:
-                    self._pending, self._since = pending, clock.now()
-                known = not running and (not pending or clock.now() - self._since > _INTERRUPTED_AFTER)
+                    self._pending, self._pending_since = pending, clock.now()
+                known = not running and (
+                    not pending or clock.now() - self._pending_since > _INTERRUPTED_AFTER_S
+                )
                 match = _LOCK_HOLDER.fullmatch(holder)
                 return Changes(
                     planned=f"redkeep {match['command']} by {match['user']}" if match else "",
@@ -276,13 +287,13 @@ echo "$age|$(cat {lock})|$request|$(cat {quote(layout.unfinished)} {quote(layout
                     version=version,
                 )
             except (RedkeepError, ValueError):  # ask this host last from now on
-                self._names.append(self._names.pop(0))
+                self._host_names.append(self._host_names.pop(0))
         return Changes()
 
     async def free_disk(self) -> dict[str, int]:
         """Returns host -> free bytes. Leaves out the hosts that do not answer."""
         free = {}
-        for name in list(self._names):
+        for name in list(self._host_names):
             with suppress(RedkeepError, ValueError):
                 script = f"df -Pk {quote(self._base)} | awk 'NR == 2 {{print $4}}'"
                 free[name] = int(await self._run(name, script)) * 1024

@@ -1,7 +1,8 @@
 """Describes the watched deployment: its name, its alert settings, and how to reach its servers.
 
-The watch runs for months, so it leaves rare work that needs much memory to subprocesses: reading the deployment file,
-observing all nodes, ``redkeep check`` and ``redkeep log``. Above all, it must not import pydantic (13 MB).
+``redkeep watch`` runs for months and should need little memory. So it leaves rare work that needs much memory to
+subprocesses: reading the deployment file, observing all nodes, ``redkeep check`` and ``redkeep log``. Above all, it
+must not import pydantic (13 MB).
 """
 
 from __future__ import annotations
@@ -26,11 +27,11 @@ if TYPE_CHECKING:
     from redkeep.model.events import Approve
 
 #: Commands that are recorded in unfinished.json while they run.
-RESUMABLE = ("apply", "restart", "reshard", "restore", "switchover")
+RESUMABLE_COMMANDS = ("apply", "restart", "reshard", "restore", "switchover")
 
 
 class Alerts(Value):
-    """The alert settings. ``to`` and ``heartbeat`` are names of environment variables that hold URLs."""
+    """The alert settings. The fields ``to`` and ``heartbeat`` have the names of environment variables that hold URLs."""
 
     to: Sequence[str] = ()
     heartbeat: str = ""
@@ -45,7 +46,11 @@ class Alerts(Value):
 
 
 class WatchedDeployment(Value):
-    """Either managed (created by Redkeep; has a ``description``) or external (given by URL; has ``targets``)."""
+    """A deployment is either managed or external.
+
+    Redkeep created a managed deployment, which has a ``description``. An external deployment is given by URLs, which
+    are in ``targets``.
+    """
 
     name: str
     file: Path
@@ -56,7 +61,8 @@ class WatchedDeployment(Value):
     access: Access = field(default_factory=Access)
     #: the result of ``describe``
     description: Mapping[str, Any] = field(default_factory=dict, repr=False)
-    #: ``Changes.version`` just before the description was made, if known
+    #: The digest of a host's records just before the description was made, if known (``Changes`` in
+    #: ``connections.py``).
     version: str = ""
 
     @property
@@ -71,12 +77,15 @@ class WatchedDeployment(Value):
 
 
 def managed(file: Path, description: Mapping[str, Any], version: str = "") -> WatchedDeployment:
-    name, alerts, arguments = (
+    """Returns the managed deployment for a result of ``describe``."""
+    return WatchedDeployment(
         description["name"],
+        file,
         Alerts(**description["alerts"]),
-        ("-f", str(file.resolve())),
+        arguments=("-f", str(file.resolve())),
+        description=description,
+        version=version,
     )
-    return WatchedDeployment(name, file, alerts, arguments, description=description, version=version)
 
 
 async def read_managed(file: Path, version: str = "") -> WatchedDeployment | None:
@@ -114,16 +123,18 @@ async def describe(spec: Spec, file: Path, approve: Approve) -> dict[str, Any]:
         "ca": (deployment.local_state.read("pki/ca.crt") or b"").decode() if state.tls.on else "",
         "certificates": {name: facts[name].certificates for name in deployment.fleet.host_tls},
         # The unfinished command that most hosts have recorded. A host that was down may have a stale record.
-        "unfinished": next((name for name in RESUMABLE if name in deployment.unfinished.requests), ""),
+        "unfinished": next(
+            (name for name in RESUMABLE_COMMANDS if name in deployment.unfinished.requests), ""
+        ),
     }
 
 
 async def run_redkeep(
     *arguments: str, environment: Mapping[str, str] | None = None, interactive: bool = False
 ) -> dict[str, Any]:
-    """Runs a command in a subprocess, and returns its JSON. Raises its error as ``RedkeepError``.
+    """Runs a Redkeep command in a subprocess, and returns its JSON. Raises its error as ``RedkeepError``.
 
-    ``interactive``: the command may ask the user about SSH host keys.
+    If ``interactive`` is true, the command may ask the user about SSH host keys.
     """
     terminal = None if interactive else asyncio.subprocess.DEVNULL
     process = None

@@ -4,25 +4,26 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-#: Periods over which the growth rate is measured, in seconds. The forecast looks ahead by the long period.
-_SHORT_PERIOD, _LONG_PERIOD = 6 * 3600, 24 * 3600
+#: The growth rate is measured over both of these periods. The forecast looks ahead by the long period.
+_SHORT_PERIOD_S, _LONG_PERIOD_S = 6 * 3600, 24 * 3600
 
 
-def until_full(free: Sequence[tuple[int, int]]) -> float | None:
-    """Returns the seconds until nothing is free, at the lower growth rate of the last six hours and the last day.
+def seconds_until_full(free: Sequence[tuple[int, int]]) -> float | None:
+    """Returns the seconds until no space is free. ``free`` has pairs of (Unix time, free bytes), oldest first.
 
-    ``None`` if that is over a day, or the history is under six hours. ``free``: (time, free bytes), oldest first.
+    It uses the growth rate of the last six hours or of the last day, whichever is lower. It returns ``None`` if the
+    space lasts for more than a day, or if ``free`` covers less than six hours.
     """
-    if not free or free[-1][0] - free[0][0] < _SHORT_PERIOD:
+    if not free or free[-1][0] - free[0][0] < _SHORT_PERIOD_S:
         return None
-    end, left = free[-1]
+    end, free_now = free[-1]
     rates = []
-    for span in (_SHORT_PERIOD, _LONG_PERIOD):
-        start, before = next(row for row in free if row[0] >= end - span)
+    for span in (_SHORT_PERIOD_S, _LONG_PERIOD_S):
+        start, free_before = next(row for row in free if row[0] >= end - span)
         if start == end:
             return None
-        rates.append((before - left) / (end - start))
+        rates.append((free_before - free_now) / (end - start))
     if min(rates) <= 0:
         return None
-    seconds = max(0, left) / min(rates)
-    return seconds if seconds < _LONG_PERIOD else None
+    seconds = max(0, free_now) / min(rates)
+    return seconds if seconds < _LONG_PERIOD_S else None

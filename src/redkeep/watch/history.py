@@ -16,11 +16,14 @@ from redkeep.run.localstate import LocalState
 from redkeep.watch.clock import now
 from redkeep.watch.incidents import Incident
 
-#: The watch counts as stopped if it did not call ``History.alive`` for this number of seconds.
-GAP = 60.0
-#: Seconds for which per-minute metrics are kept, and seconds that one row of the table ``period`` covers.
-RETENTION, PERIOD = 30 * 86400, 4 * 3600
-#: ``period`` is a summary of ``minute``, so that the page does not read every minute of 30 days.
+#: The watch counts as stopped if it did not call ``History.save_alive`` for this time.
+MAX_SILENCE_S = 60.0
+#: How long metrics are kept.
+RETENTION_S = 30 * 86400
+#: The time that one row of the table ``period`` covers.
+SUMMARY_STEP_S = 4 * 3600
+#: The table ``period`` is a summary of the table ``minute``, so that the status page need not read every minute of 30
+#: days. The table ``watched`` has the times in which a watch ran.
 _TABLES = f"""
 pragma journal_mode = wal;
 create table if not exists incident (began real primary key, facts text not null);
@@ -31,7 +34,8 @@ create table if not exists period (shard integer, time integer, commands real, s
                                    minutes integer, primary key (time, shard)) without rowid;
 create table if not exists disk (host text, time integer, free integer, primary key (time, host)) without rowid;
 create trigger if not exists summarize after insert on minute begin
-    insert into period values (new.shard, new.time / {PERIOD} * {PERIOD}, new.commands, new.slowest, new.memory, 1)
+    insert into period
+    values (new.shard, new.time / {SUMMARY_STEP_S} * {SUMMARY_STEP_S}, new.commands, new.slowest, new.memory, 1)
     on conflict (time, shard) do update set commands = (commands * minutes + new.commands) / (minutes + 1),
         slowest = max(slowest, new.slowest), memory = max(memory, new.memory), minutes = minutes + 1;
 end;
@@ -46,27 +50,32 @@ class History:
     def __init__(self, file: Path, name: str) -> None:
         self._file, self._name = file, name
         self._database: sqlite3.Connection | None = None
+        #: the start and the end of the current period in the table ``watched``
         self._began = self._last = 0.0
         #: start time -> an incident that could not be written
         self._unsaved: dict[float, Incident] = {}
 
     def save(self, incident: Incident) -> None:
-        """Stores an incident. If this fails, the next call of ``alive`` tries again."""
+        """Stores an incident. If this fails, the next call of ``save_alive`` tries again."""
         facts = json.dumps(asdict(incident))
         self._unsaved[incident.began] = incident
-        if not self._write("insert or replace into incident values (?, ?)", incident.began, facts):
+        error = self._write("insert or replace into incident values (?, ?)", incident.began, facts)
+        if not error:
             del self._unsaved[incident.began]
 
-    def minute(self, shard: int, commands: int, slowest: int, memory: int) -> None:
-        """Stores one minute: ``commands`` per second, the ``slowest`` write in milliseconds, ``memory`` in bytes."""
+    def save_minute(self, shard: int, commands: int, slowest: int, memory: int) -> None:
+        """Stores a shard's metrics of this minute, and deletes old metrics.
+
+        ``commands`` is per second, ``slowest`` is the slowest write in milliseconds, and ``memory`` is in bytes.
+        """
         time = int(now()) // 60 * 60
-        self._write("delete from minute where time < ?", time - RETENTION)
-        self._write("delete from period where time < ?", time - RETENTION)
+        self._write("delete from minute where time < ?", time - RETENTION_S)
+        self._write("delete from period where time < ?", time - RETENTION_S)
         self._write(
             "insert or ignore into minute values (?, ?, ?, ?, ?)", shard, time, commands, slowest, memory
         )
 
-    def disk(self, host: str, free: int) -> list[tuple[int, int]]:
+    def save_free_disk(self, host: str, free: int) -> list[tuple[int, int]]:
         """Stores a host's free bytes. Returns (time, free bytes) of the last day, or nothing after a disk error."""
         time = int(now())
         self._write("delete from disk where time < ?", time - 86400)
@@ -77,9 +86,9 @@ class History:
                 return self._database.execute(query, (host,)).fetchall()
         return []
 
-    def alive(self, now: float) -> str:
+    def save_alive(self, now: float) -> str:
         """Records that the watch runs. Returns the text of a disk error, or an empty string."""
-        if abs(now - self._last) > GAP:
+        if abs(now - self._last) > MAX_SILENCE_S:
             self._began = now
         self._last = now
         for incident in list(self._unsaved.values()):
@@ -92,7 +101,7 @@ class History:
 
     def _open(self) -> sqlite3.Connection:
         with LocalState(self._file, self._name).locked():  # creates the folder
-            database = sqlite3.connect(path(self._file, self._name), isolation_level=None)
+            database = sqlite3.connect(database_path(self._file, self._name), isolation_level=None)
         try:
             database.executescript(_TABLES)
         except sqlite3.Error:
@@ -101,6 +110,7 @@ class History:
         return database
 
     def _write(self, statement: str, *values: float | str) -> str:
+        """Runs an SQL statement. Returns the text of its error, or an empty string."""
         try:
             self._database = self._database or self._open()
             self._database.execute(statement, values)
@@ -111,10 +121,13 @@ class History:
 
 @contextmanager
 def watch_lock(file: Path, name: str) -> Iterator[None]:
-    """Raises ``RefusedError`` if another watch runs: two would send every message twice, and mix their histories."""
+    """Holds the lock that allows only one watch. Raises ``RefusedError`` if another watch has it.
+
+    Two watches would send every message twice, and mix their histories.
+    """
     try:
         with LocalState(file, name).locked():  # creates the folder
-            lock = os.open(path(file, name).with_name("watch.lock"), os.O_RDWR | os.O_CREAT, 0o600)
+            lock = os.open(database_path(file, name).with_name("watch.lock"), os.O_RDWR | os.O_CREAT, 0o600)
     except OSError:  # continue without a history; the error is reported on the first write
         yield
         return
@@ -124,27 +137,32 @@ def watch_lock(file: Path, name: str) -> Iterator[None]:
         except BlockingIOError:
             raise RefusedError(
                 f"another redkeep watch already watches {name}",
-                where=str(path(file, name)),
+                where=str(database_path(file, name)),
                 next=f"stop it first: {os.read(lock, 200).decode()}",
             ) from None
-        unit = f"systemctl stop redkeep-watch-{name}"  # after a kill, systemd would restart it
+        # The lock file says how to stop this watch. If it is a service, systemd would restart it after a kill.
+        is_service = "NOTIFY_SOCKET" in os.environ
+        stop_command = f"systemctl stop redkeep-watch-{name}" if is_service else f"kill {os.getpid()}"
         with suppress(OSError):  # the disk may be full
             os.truncate(lock, 0)
-            os.write(lock, (unit if "NOTIFY_SOCKET" in os.environ else f"kill {os.getpid()}").encode())
+            os.write(lock, stop_command.encode())
         yield
     finally:
         os.close(lock)
 
 
-def path(file: Path, name: str) -> Path:
+def database_path(file: Path, name: str) -> Path:
     return LocalState(file, name).folder / "history.sqlite"
 
 
 def read(file: Path, name: str, since: float) -> tuple[list[Incident], list[Period]]:
-    """Returns incidents and the periods in which a watch ran, oldest first. Raises ``RedkeepError`` without a history."""
+    """Returns the incidents and the periods in which a watch ran, oldest first.
+
+    Raises ``RedkeepError`` if there is no history.
+    """
     incidents, watched = read_raw(file, name, since)
     last_alive = max((ended for _, ended in watched), default=0.0)
-    if now() - last_alive > GAP:  # the watch has stopped: close its open incidents at that time
+    if now() - last_alive > MAX_SILENCE_S:  # the watch has stopped: close its open incidents at that time
         for incident in incidents:
             if not incident.ended:
                 incident.ended = max(last_alive, incident.began)
@@ -155,7 +173,7 @@ def read(file: Path, name: str, since: float) -> tuple[list[Incident], list[Peri
 
 def read_raw(file: Path, name: str, since: float) -> tuple[list[Incident], list[Period]]:
     """Like ``read``, but leaves unfinished incidents open."""
-    where = path(file, name)
+    where = database_path(file, name)
     if not where.exists():
         raise RedkeepError(
             "redkeep watch has not run here yet", where=str(where), next="start it: redkeep watch --install"
@@ -171,32 +189,34 @@ def read_raw(file: Path, name: str, since: float) -> tuple[list[Incident], list[
     return incidents, watched
 
 
-def minutes(file: Path, name: str, since: float, step: int) -> dict[int, list[tuple[int, int, int, int]]]:
-    """Returns for each shard a row per ``step`` seconds: time, commands per second, slowest write (ms) and memory.
+def read_metrics(
+    file: Path, name: str, since: float, step: int
+) -> dict[int, list[tuple[int, int, int, int]]]:
+    """Returns shard -> one row for each ``step`` seconds. Raises ``RedkeepError`` if the history cannot be read.
 
-    Raises ``RedkeepError``.
+    A row has the Unix time, the commands per second, the slowest write in milliseconds, and the memory in bytes.
     """
-    columns: dict[int, list[tuple[int, int, int, int]]] = {}
+    rows_by_shard: dict[int, list[tuple[int, int, int, int]]] = {}
     with _reading(file, name) as database:
         database.execute("pragma cache_size = -128")  # 128 KiB is enough: each page is read only once
         rows = database.execute(
             "select shard, time / ?1 * ?1, avg(commands), max(slowest), max(memory) "  # noqa: S608
-            f"from {'period' if step == PERIOD else 'minute'} where time >= ?2 group by 1, 2",
+            f"from {'period' if step == SUMMARY_STEP_S else 'minute'} where time >= ?2 group by 1, 2",
             (step, since),
         )
         for shard, time, commands, slowest, memory in rows:
-            columns.setdefault(shard, []).append((time, round(commands), slowest, memory))
-    return columns
+            rows_by_shard.setdefault(shard, []).append((time, round(commands), slowest, memory))
+    return rows_by_shard
 
 
 @contextmanager
 def _reading(file: Path, name: str) -> Iterator[sqlite3.Connection]:
     try:
-        with closing(sqlite3.connect(path(file, name))) as database:
+        with closing(sqlite3.connect(database_path(file, name))) as database:
             yield database
     except (sqlite3.Error, ValueError, TypeError) as error:
         raise RedkeepError(
             f"the history cannot be used: {error}",
-            where=str(path(file, name)),
+            where=str(database_path(file, name)),
             next="is there space on the disk? If the file is damaged, move it away",
         ) from error

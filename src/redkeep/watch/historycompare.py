@@ -1,4 +1,4 @@
-"""``redkeep history --compare``: which of two deployments is interrupted more often."""
+"""``redkeep history --compare``: shows which of two deployments is interrupted more often."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from typing import Any
 
 from redkeep.model.values import Value
 from redkeep.watch.clock import now
-from redkeep.watch.history import minutes, read
+from redkeep.watch.history import read, read_metrics
 from redkeep.watch.incidents import Outage
 from redkeep.watch.texts import ENGLISH
 
@@ -35,15 +35,17 @@ class OutageRecord(Value):
     @classmethod
     def of(cls, file: Path, name: str, since: float) -> OutageRecord:
         """Reads the history. Raises ``RedkeepError`` if there is none."""
-        incidents, times = read(file, name, since)
+        incidents, periods = read(file, name, since)
         outages = [o for i in incidents if not i.planned for o in i.outages]
-        worst: dict[int, int] = {}
-        for rows in minutes(file, name, since, 60).values():
+        slowest_by_minute: dict[int, int] = {}
+        for rows in read_metrics(file, name, since, 60).values():
             for time, _, slowest, _ in rows:
-                worst[time] = max(worst.get(time, 0), slowest)
-        return cls(name, sum(max(0, b - max(a, since)) for a, b in times), outages, worst)
+                slowest_by_minute[time] = max(slowest_by_minute.get(time, 0), slowest)
+        watched = sum(max(0, end - max(start, since)) for start, end in periods)
+        return cls(name, watched, outages, slowest_by_minute)
 
     def percentile(self, share: float) -> str:
+        """Formats a percentile of the minutes' slowest writes. ``share`` is between 0 and 1."""
         slowest = sorted(self.slowest.values())
         return f"{slowest[int(share * (len(slowest) - 1))]} ms" if slowest else "-"
 
@@ -58,6 +60,7 @@ class OutageRecord(Value):
         return sum(o.seconds(now()) for o in self.outages)
 
     def by_day(self) -> dict[str, Counter[str]]:
+        """Returns kind of problem -> date -> the number of such problems on that day."""
         times: dict[str, list[float]] = {
             "interruptions": [o.began for o in self.outages],
             "disconnects": [o.began for o in self.disconnects],
@@ -88,6 +91,7 @@ def p_value(first: OutageRecord, second: OutageRecord) -> float:
     probabilities = [
         exp(w + n * log(share) + (total - n) * log(1 - share)) for n, w in enumerate(log_binomials)
     ]
+    # Add up all outcomes that are at most as likely as the observed one. The factor allows for rounding errors.
     return min(1.0, sum(p for p in probabilities if p <= probabilities[len(first.outages)] * (1 + 1e-7)))
 
 
@@ -115,11 +119,14 @@ def table(first: OutageRecord, second: OutageRecord) -> str:
         ("slowest write, half of all minutes", *(r.percentile(0.5) for r in records)),
         ("slowest write, 1 of 100 minutes", *(r.percentile(0.99) for r in records)),
     ]
-    totals, counts = len(rows), [record.by_day().values() for record in records]
+    first_day_row = len(rows)
+    counts = [record.by_day().values() for record in records]
     for day in sorted({day for kinds in counts for kind in kinds for day in kind})[-_MAX_DAYS:]:
         rows.append((f"  {day}", *(" / ".join(str(kind[day]) for kind in kinds) for kinds in counts)))
     widths = [max(len(row[i]) for row in rows) for i in range(3)]
     lines = [f"{a:{widths[0]}}  {b:>{widths[1]}}  {c:>{widths[2]}}" for a, b, c in rows]
-    if len(rows) > totals:
-        lines.insert(totals, f"\ninterruptions / disconnects / minutes with a write of {_SLOW_MS} ms or more")
+    if len(rows) > first_day_row:
+        lines.insert(
+            first_day_row, f"\ninterruptions / disconnects / minutes with a write of {_SLOW_MS} ms or more"
+        )
     return "\n".join([*lines, "", verdict(first, second)])

@@ -9,7 +9,7 @@ from itertools import groupby, pairwise
 
 from redkeep.model.serverlog import LogEvent
 from redkeep.watch.clock import now
-from redkeep.watch.history import GAP, Period
+from redkeep.watch.history import MAX_SILENCE_S, Period
 from redkeep.watch.incidents import Incident
 from redkeep.watch.texts import ENGLISH, clock_time
 
@@ -19,12 +19,14 @@ def gaps(watched: Sequence[Period], since: float) -> list[Period]:
     return [
         (max(stopped, since), started)
         for (_, stopped), (started, _) in pairwise([*watched, (now(), now())])
-        if started - stopped > GAP and started > since
+        if started - stopped > MAX_SILENCE_S and started > since
     ]
 
 
 def events_during(periods: Sequence[Period], events: Sequence[LogEvent]) -> list[LogEvent]:
-    return [event for event in events if any(a <= event.time.timestamp() <= b for a, b in periods)]
+    return [
+        event for event in events if any(start <= event.time.timestamp() <= end for start, end in periods)
+    ]
 
 
 def history_text(
@@ -34,9 +36,13 @@ def history_text(
     days: float,
     logged: Sequence[LogEvent] = (),
 ) -> str:
-    """Formats the history in local time, oldest first. ``logged``: server log events from times in which no watch ran."""
+    """Formats the history in local time, oldest first.
+
+    ``watched`` has the periods in which a watch ran. ``logged`` has server log events from the times in between.
+    """
     faults = [i for i in incidents if not i.planned]
-    lines = [f"{name}: {len(faults) or 'no'} incident{'s' * (len(faults) != 1)} in the last {days:g} days."]
+    count = {0: "no incidents", 1: "1 incident"}.get(len(faults), f"{len(faults)} incidents")
+    lines = [f"{name}: {count} in the last {days:g} days."]
     totals: defaultdict[int, float] = defaultdict(float)
     for incident in (i for i in faults if not i.unreachable):
         for shard, seconds in incident.without_writes(now()).items():
@@ -45,12 +51,16 @@ def history_text(
         lines.append(f"{ENGLISH.outage_durations(totals)} in total.")
     for day, group in groupby(incidents, lambda i: datetime.fromtimestamp(i.began).date()):
         lines.append(f"\n{day:%A, %Y-%m-%d}")
-        for i in group:
-            change, still_open = f"{i.planned}: " if i.planned else "", "" if i.ended else " (not over)"
-            lines.append(f"  {clock_time(i.began)}  {change}{ENGLISH.summary(i)}{still_open}")
-            if not i.planned and any(o.errors for o in i.outages):
-                lines.append(f"            Cause: {ENGLISH.reason(i.outages, i.unreachable)[0]}")
-            lines += [f"            {clock_time(at)}  {subject}: {text}" for at, subject, text in i.log]
+        for incident in group:
+            command = f"{incident.planned}: " if incident.planned else ""
+            still_open = "" if incident.ended else " (not over)"
+            lines.append(f"  {clock_time(incident.began)}  {command}{ENGLISH.summary(incident)}{still_open}")
+            if not incident.planned and any(o.errors for o in incident.outages):
+                cause, _ = ENGLISH.cause_and_advice(incident.outages, incident.unreachable)
+                lines.append(f"            Cause: {cause}")
+            lines += [
+                f"            {clock_time(at)}  {subject}: {text}" for at, subject, text in incident.log
+            ]
     missed = gaps(watched, now() - days * 86400)
     if watched:
         lines.append(f"\nWatched since {_date(watched[0][0])}" + (", but not:" if missed else "."))

@@ -1,6 +1,7 @@
 """Groups faults into incidents, and decides when to send a message: at most two per incident.
 
-An incident begins with the first fault, and ends when every shard accepts writes and has a replica in sync.
+A fault is an outage (a shard accepts no writes), or a shard without a replica in sync. An incident begins with the
+first fault, and ends when every shard accepts writes and has a replica in sync.
 """
 
 from __future__ import annotations
@@ -9,35 +10,41 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any, Literal
 
-#: Seconds without writes before a message. Most failovers are faster, and are reported afterwards.
-NO_WRITES = 3.0
-#: Seconds without a replica in sync until an incident begins, and until a message is sent.
-NO_REPLICA, NO_REPLICA_MESSAGE = 10.0, 300.0
-#: Seconds with writes, but without a replica in sync, before the message that writes work again.
-PARTIAL_RECOVERY = 60.0
-#: During a planned change, the delays before a message are multiplied by this factor.
+#: Seconds without writes before a message is sent. Most failovers are faster, and are reported afterwards.
+NO_WRITES_ALERT_S = 3.0
+#: Seconds without a replica in sync before an incident begins.
+NO_REPLICA_INCIDENT_S = 10.0
+#: Seconds without a replica in sync before a message is sent.
+NO_REPLICA_ALERT_S = 300.0
+#: If writes work again but no replica is in sync, a message says so after this time.
+PARTIAL_RECOVERY_S = 60.0
+#: While a Redkeep command changes the deployment, the delays before a message are multiplied by this factor.
 PLANNED_FACTOR = 10
-#: Seconds without faults before an incident ends. Doubled for each incident that ended in the last ``RECENT`` seconds, so
-#: that a flapping server does not cause a message each time.
-SETTLED, RECENT = 10.0, 600.0
+#: Seconds without faults before an incident ends. The time is doubled for each incident that ended in the last
+#: ``RECENT_S`` seconds, so that a server that fails again and again does not cause a message each time.
+QUIET_S, RECENT_S = 10.0, 600.0
 
-#: ``writes again``: writes work, but a replica is still missing. No messages are sent for ``began`` and ``ended``.
+#: The event "writes again" means that writes work, but a replica is still missing. The events "began" and "ended"
+#: cause no message.
 IncidentEvent = Literal["began", "no writes", "no replica", "writes again", "recovered", "ended"]
 
 
 @dataclass
 class Outage:
-    """A period in which a shard accepted no writes. ``errors``: node -> its error."""
+    """A period in which a shard accepted no writes. Times are Unix times."""
 
     shard: int
     began: float
+    #: the primary before the outage; empty if it is unknown
     primary: str
     ended: float | None = None
     primary_after: str = ""
+    #: server -> its error during the outage
     errors: dict[str, str] = field(default_factory=dict)
 
     @property
     def failover(self) -> bool:
+        """Whether another server was the primary after the outage."""
         return "" not in (self.primary, self.primary_after) and self.primary != self.primary_after
 
     def seconds(self, now: float) -> float:
@@ -46,17 +53,20 @@ class Outage:
 
 @dataclass
 class Incident:
+    """One or more faults that belong together. ``history.py`` stores the fields under their names."""
+
     began: float
     ended: float | None = None
     outages: list[Outage] = field(default_factory=list)
     #: shards that had no replica in sync for a while
     without_replica: list[int] = field(default_factory=list)
-    #: none of the hosts answered: most likely, the network of this machine failed
+    #: whether none of the hosts answered; then most likely the network of the watching machine failed
     unreachable: bool = False
+    #: whether a replica can be promoted automatically
     failover_possible: bool = False
     #: number of replicas still missing when the incident ended; each shard had at least one replica in sync by then
     missing: int = 0
-    #: the command that was changing the deployment during the incident, and its user
+    #: the Redkeep command that was changing the deployment during the incident, and the user who ran it
     planned: str = ""
     #: a command that stopped before it finished; such an incident has no outages
     interrupted: str = ""
@@ -77,6 +87,7 @@ class Incident:
 
     @property
     def down(self) -> list[Outage]:
+        """The outages that have not ended."""
         return [o for o in self.outages if o.ended is None]
 
     def without_writes(self, now: float) -> dict[int, float]:
@@ -87,12 +98,13 @@ class Incident:
         return dict(sorted(totals.items()))
 
 
-class Incidents:
+class IncidentTracker:
     """Tracks the current incident. Call ``update`` several times a second."""
 
     def __init__(self) -> None:
         self.current: Incident | None = None
         self._last_fault = 0.0
+        #: the end times of recent unplanned incidents
         self._ends: list[float] = []
 
     def resume(self, incident: Incident, stopped: float) -> None:
@@ -102,31 +114,36 @@ class Incidents:
     def update(
         self,
         now: float,
-        new: Sequence[Outage],
+        new_outages: Sequence[Outage],
         no_replica_since: Mapping[int, float],
         planned: str = "",
         *,
         maybe_planned: bool = False,
     ) -> list[tuple[Incident, IncidentEvent]]:
-        """Returns the events that are due.
+        """Adds the faults to the current incident, and returns the events that are due.
 
-        ``new``: outages since the last call. ``no_replica_since``: a time for each shard without a replica in sync.
-        ``planned``: the command that explains the faults. ``maybe_planned``: it is not known yet if a command ran.
+        ``new_outages`` began since the last call. ``no_replica_since`` has a time for each shard without a replica in
+        sync. ``planned`` is the Redkeep command that explains the faults. ``maybe_planned`` is true if it is not known
+        yet whether such a command ran.
         """
-        lasting = {shard: since for shard, since in no_replica_since.items() if now - since >= NO_REPLICA}
+        long_without_replica = {
+            shard: since for shard, since in no_replica_since.items() if now - since >= NO_REPLICA_INCIDENT_S
+        }
         events: list[tuple[Incident, IncidentEvent]] = []
         incident = self.current
-        if incident and incident.planned and new and not planned and not incident.down:
+        if incident and incident.planned and new_outages and not planned and not incident.down:
             # a fault soon after a planned change gets its own incident
             events.append(self._end(incident, self._last_fault, "ended"))
             incident = None
         if incident is None:
-            if not new and not lasting:
+            if not new_outages and not long_without_replica:
                 return []
-            incident = self.current = Incident(min([o.began for o in new] + list(lasting.values())))
+            incident = self.current = Incident(
+                min([o.began for o in new_outages] + list(long_without_replica.values()))
+            )
             events.append((incident, "began"))
-        incident.outages += new
-        incident.without_replica = sorted({*incident.without_replica, *lasting})
+        incident.outages += new_outages
+        incident.without_replica = sorted({*incident.without_replica, *long_without_replica})
         if planned and not incident.announced:
             incident.planned = planned
         down = incident.down
@@ -136,7 +153,7 @@ class Incidents:
         sent = incident.announced
         event: IncidentEvent | None = None
         if down:
-            if max(o.seconds(now) for o in down) >= NO_WRITES * factor and sent != ["no writes"]:
+            if max(o.seconds(now) for o in down) >= NO_WRITES_ALERT_S * factor and sent != ["no writes"]:
                 if sent:  # the last message reported a better state, so alert with a new incident
                     incident.outages = [o for o in incident.outages if o not in down]
                     events += [self._end(incident, min(o.began for o in down), "ended")]
@@ -144,15 +161,16 @@ class Incidents:
                 event = "no writes"
         elif no_replica_since:
             writes_since = max((o.ended or now for o in incident.outages), default=now)
-            if not sent and now - min(no_replica_since.values()) >= NO_REPLICA_MESSAGE * factor:
+            if not sent and now - min(no_replica_since.values()) >= NO_REPLICA_ALERT_S * factor:
                 event = "no replica"
-            elif sent == ["no writes"] and now - writes_since >= PARTIAL_RECOVERY:
+            elif sent == ["no writes"] and now - writes_since >= PARTIAL_RECOVERY_S:
                 event = "writes again"
         else:
             ended = max([self._last_fault, *(o.ended or now for o in incident.outages)])
-            self._ends = [end for end in self._ends if now - end < RECENT]
-            if now - ended >= SETTLED * 2 ** len(self._ends):
-                noticed = any(o.seconds(0) >= NO_WRITES or o.failover for o in incident.outages)
+            self._ends = [end for end in self._ends if now - end < RECENT_S]
+            if now - ended >= QUIET_S * 2 ** len(self._ends):
+                noticed = any(o.seconds(now) >= NO_WRITES_ALERT_S or o.failover for o in incident.outages)
+                # After one alert, report the recovery. If there was no alert, report only what clients noticed.
                 notify = len(sent) < 2 if sent else noticed and not incident.planned
                 events.append(self._end(incident, ended, "recovered" if notify else "ended"))
         if event:

@@ -1,4 +1,8 @@
-"""The loop of ``redkeep watch``."""
+"""The main loop of ``redkeep watch``.
+
+One ``Probe`` per shard reports outages (``probe.py``). The loop groups them into incidents (``incidents.py``), stores
+the incidents, sends messages, and updates the status page.
+"""
 
 from __future__ import annotations
 
@@ -12,31 +16,45 @@ from typing import TYPE_CHECKING, Any
 
 from redkeep.errors import RedkeepError
 from redkeep.watch import clock, notify, service
-from redkeep.watch.connections import Changes, WatchSource, run_probes
+from redkeep.watch.connections import Changes, DeploymentInfo, run_probes
 from redkeep.watch.deployments import WatchedDeployment, read_managed, run_redkeep
-from redkeep.watch.forecast import until_full
-from redkeep.watch.history import GAP, RETENTION, History, minutes, path, read_raw, watch_lock
-from redkeep.watch.incidents import Incident, IncidentEvent, Incidents, Outage
+from redkeep.watch.forecast import seconds_until_full
+from redkeep.watch.history import (
+    MAX_SILENCE_S,
+    RETENTION_S,
+    History,
+    database_path,
+    read_metrics,
+    read_raw,
+    watch_lock,
+)
+from redkeep.watch.incidents import Incident, IncidentEvent, IncidentTracker, Outage
 from redkeep.watch.probe import Probe
 from redkeep.watch.texts import ENGLISH, Texts
 
 if TYPE_CHECKING:
     from redkeep.watch.page import StatusPage
 
-#: Seconds between polls of the probes, between records that the watch still runs, and between reconnection attempts.
-_POLL_INTERVAL, _ALIVE_INTERVAL, _RECONNECT_PAUSE = 0.2, 10.0, 10.0
+#: How often the loop reads the probes.
+_POLL_INTERVAL_S = 0.2
+#: How often the watch records that it still runs.
+_ALIVE_INTERVAL_S = 10.0
+_RECONNECT_PAUSE_S = 10.0
 #: Seconds allowed for writes to recover after this machine's network returns: hosts do not all answer at once.
-_NETWORK_RECOVERY = 5.0
+_NETWORK_RECOVERY_S = 5.0
 #: Seconds for which a stopping watch waits for messages that it is sending.
-_STOP_TIMEOUT = 10.0
+_STOP_TIMEOUT_S = 10.0
 #: Seconds that a message may be delayed to find out whether the fault is a planned change.
-_MAX_MESSAGE_DELAY = 10.0
-#: Seconds between searches for the servers of a deployment that Redkeep did not create; timeout for reading logs.
-_SURVEY_INTERVAL, _LOG_TIMEOUT = 60.0, 60.0
-#: Seconds between repeated warnings, and between forecasts.
-_DAY, _FORECAST_INTERVAL = 86400, 600
+_MAX_MESSAGE_DELAY_S = 10.0
+#: How often the watch searches for the servers of a deployment that Redkeep did not create.
+_DISCOVERY_INTERVAL_S = 60.0
+#: Timeout for reading the server logs of an incident.
+_LOG_TIMEOUT_S = 60.0
+#: How often the watch predicts when memory and disks will be full.
+_FORECAST_INTERVAL_S = 600
+_DAY_S = 86400
 #: Seconds between runs of redkeep check: normally, while the page shows an error, and during an incident.
-_CHECK_INTERVAL, _CHECK_AFTER_ERROR, _CHECK_IN_INCIDENT = 3600.0, 300.0, 50.0
+_CHECK_INTERVAL_S, _CHECK_AFTER_ERROR_S, _CHECK_IN_INCIDENT_S = 3600.0, 300.0, 50.0
 #: Rules of redkeep check whose findings cause a message: within days, these problems can stop writes or lose data.
 _ALERT_RULES = ("disk-low", "certificate-expiring", "backup-overdue", "backup-unproven")
 #: Event -> Apprise's notification type, if it is not "warning".
@@ -54,11 +72,12 @@ class Watch:
         self._managed = bool(deployment.description)
         self._urls = notify.urls(deployment.alerts)
         self._history = History(self.file, self.name)
-        self._incidents = Incidents()
+        self._incidents = IncidentTracker()
         #: the open incident of an interrupted command; faults during that time get separate incidents
         self._interrupted: Incident | None = None
         self._probes: dict[int, Probe] = {}
         self._tasks: set[asyncio.Task[Any]] = set()
+        #: topic -> the error that was printed last
         self._errors: dict[str, str] = {}
         self._texts = Texts()
         self._minute = 0
@@ -66,7 +85,7 @@ class Watch:
         self._last_unreachable = 0.0
         #: topic -> time of the last warning
         self._warned: dict[str, float] = {}
-        self._last_check = clock.now() - _CHECK_INTERVAL + 60
+        self._last_check = clock.now() - _CHECK_INTERVAL_S + 60  # the first check is due in a minute
         self._checking: asyncio.Task[None] | None = None
 
     async def run(self) -> None:
@@ -79,7 +98,7 @@ class Watch:
             finally:
                 # Wait for messages that are being sent. Otherwise the next watch would send them a second time.
                 if notify.sending:
-                    await asyncio.wait(notify.sending, timeout=_STOP_TIMEOUT)
+                    await asyncio.wait(notify.sending, timeout=_STOP_TIMEOUT_S)
                 # Cancel the tasks here: asyncio.run can hang if it cancels a task that is starting a subprocess.
                 for task in self._tasks:
                     task.cancel()
@@ -89,9 +108,9 @@ class Watch:
         resumed = False
         while True:
             try:
-                async with run_probes(self.deployment, self._probes) as source:
+                async with run_probes(self.deployment, self._probes) as info:
                     texts = {
-                        code: Texts(code, source.mode, self.deployment.check_command) for code in ("en", "zh")
+                        code: Texts(code, info.mode, self.deployment.check_command) for code in ("en", "zh")
                     }
                     self._texts = texts[self.deployment.alerts.language]
                     if self.page:
@@ -103,7 +122,7 @@ class Watch:
                     self._print(f"{datetime.now():%H:%M:%S} {ENGLISH.status(self._probes.values())}")
                     service.notify("READY=1")
                     try:
-                        await self._until_changed(source)
+                        await self._until_changed(info)
                     finally:  # the next watch resumes from here
                         self._record_alive()
             except (RedkeepError, OSError) as error:
@@ -111,78 +130,91 @@ class Watch:
                     raise
                 self._print(f"not watching: {error}")
                 service.notify("WATCHDOG=1")
-                await asyncio.sleep(_RECONNECT_PAUSE)
+                await asyncio.sleep(_RECONNECT_PAUSE_S)
 
-    async def _until_changed(self, source: WatchSource) -> None:
+    async def _until_changed(self, info: DeploymentInfo) -> None:
         """Monitors until another command changes the deployment, whose nodes or passwords may then differ."""
         poll: asyncio.Task[Changes] | None = None
         reread: asyncio.Task[None] | None = None
         changes, changes_as_of = Changes(), 0.0
         poll_started = poll_ended = last_alive = 0.0
-        down = missing = 0
-        pause, incident_pause = (
-            (_ALIVE_INTERVAL, 1.0) if self._managed else (_SURVEY_INTERVAL, _ALIVE_INTERVAL)
-        )
+        open_outages = missing = 0
+        # Seconds between two polls for changes: normally, and during an incident.
+        if self._managed:
+            pause, incident_pause = _ALIVE_INTERVAL_S, 1.0
+        else:
+            pause, incident_pause = _DISCOVERY_INTERVAL_S, _ALIVE_INTERVAL_S
         while True:
             now = clock.now()
-            outages = [probe.outages.pop(0) for probe in self._probes.values() for _ in list(probe.outages)]
+            outages: list[Outage] = []
+            for probe in self._probes.values():
+                outages += probe.outages
+                probe.outages.clear()
             if current := self._incidents.current:
                 self._mark_unreachable(current, now)
-                current.failover_possible = failover_possible(self._probes, source)
+                current.failover_possible = failover_possible(self._probes, info)
             self._update_incidents(now, outages, changes, changes_as_of)
-            if (current := self._incidents.current) and (outages or len(current.down) != down):
-                down = len(current.down)
+            current = self._incidents.current
+            if current and (outages or len(current.down) != open_outages):
+                open_outages = len(current.down)
                 self._history.save(current)  # the page reads outages from the history
-            missing, missing_before = sum(probe.missing for probe in self._probes.values()), missing
-            if missing < missing_before:
+            missing_before = missing
+            missing = sum(probe.missing_replicas for probe in self._probes.values())
+            if missing < missing_before:  # a replica has come back
                 self._forget_findings()
             if poll is None and abs(now - poll_ended) > (incident_pause if current else pause):
-                poll, poll_started = self._start(source.changes()), now
+                poll, poll_started = self._start_task(info.changes()), now
             if poll is not None and poll.done():
                 changes, changes_as_of = poll.result(), poll_started
                 poll, poll_ended = None, now
                 self._track_interrupted(changes.interrupted)
                 if changes.changed and not reread:
-                    reread = self._start(self._reread(changes.version))
+                    reread = self._start_task(self._reread(changes.version))
             if reread and reread.done():
                 reread.result()
                 return
             if self.page:
                 running = changes.planned if changes.until > now else ""
-                self.page.show(self._probes.values(), current, source.engine, self._interrupted, running)
+                self.page.show(self._probes.values(), current, info.engine, self._interrupted, running)
             if now // 60 != self._minute:  # also after the machine's clock was set back
                 self._minute = int(now // 60)
-                self._each_minute(now, source)
-            if abs(now - last_alive) > _ALIVE_INTERVAL:
+                self._each_minute(now, info)
+            if abs(now - last_alive) > _ALIVE_INTERVAL_S:
                 last_alive = now
                 if not current:
                     clock.resync()
                 self._record_alive()
                 service.notify("WATCHDOG=1")
-            await asyncio.sleep(_POLL_INTERVAL)
+            await asyncio.sleep(_POLL_INTERVAL_S)
 
     def _update_incidents(
-        self, now: float, new: Sequence[Outage], changes: Changes, changes_as_of: float
+        self, now: float, new_outages: Sequence[Outage], changes: Changes, changes_as_of: float
     ) -> None:
-        """Adds the faults to the current incident, and stores or announces the events that are due."""
+        """Adds the faults to the current incident, and stores or announces the events that are due.
+
+        ``changes`` says what other Redkeep commands had done up to the time ``changes_as_of``.
+        """
         current = self._incidents.current
-        starts = [o.began for o in (*new, *(current.outages if current else ()))]
+        starts = [o.began for o in (*new_outages, *(current.outages if current else ()))]
         starts = starts or [current.began if current else now]
-        first, last = min(starts), max(starts)
-        # Allow 2 s: the command's start time is in whole seconds, and from another machine's clock.
-        explained = changes.since - 2 <= first and last <= min(changes_as_of, changes.until)
+        first_fault, last_fault = min(starts), max(starts)
+        # A command explains the faults if all of them began while it ran. Allow 2 s of error, because the command's
+        # start time is in whole seconds and comes from another machine's clock.
+        explained = changes.since - 2 <= first_fault and last_fault <= min(changes_as_of, changes.until)
         planned = changes.planned if explained else ""
-        maybe_planned = self._managed and changes_as_of < last and now - last < _MAX_MESSAGE_DELAY
+        maybe_planned = (
+            self._managed and changes_as_of < last_fault and now - last_fault < _MAX_MESSAGE_DELAY_S
+        )
         no_replica = {
             p.shard: p.no_replica_since for p in self._probes.values() if p.no_replica_since is not None
         }
         for incident, event in self._incidents.update(
-            now, new, no_replica, planned, maybe_planned=maybe_planned
+            now, new_outages, no_replica, planned, maybe_planned=maybe_planned
         ):
             adding_log = None
             if incident.ended:
-                incident.missing = sum(probe.missing for probe in self._probes.values())
-                adding_log = self._start(self._add_log(incident))
+                incident.missing = sum(probe.missing_replicas for probe in self._probes.values())
+                adding_log = self._start_task(self._add_log(incident))
                 self._forget_findings()
             if event in ("began", "ended"):
                 self._history.save(incident)
@@ -198,10 +230,14 @@ class Watch:
                 return
             except RedkeepError as error:
                 self._report_error(f"still watching the nodes from before the change: {error}", topic="file")
-                await asyncio.sleep(_SURVEY_INTERVAL)
+                await asyncio.sleep(_DISCOVERY_INTERVAL_S)
 
     def _track_interrupted(self, command: str | None) -> None:
-        """Begins or ends the incident of an interrupted command. ``command``: see ``Changes.interrupted``."""
+        """Begins or ends the incident of an interrupted command.
+
+        ``command`` is the command's name. It is empty if no command is interrupted, and ``None`` if that is not known
+        yet.
+        """
         if command and not self._interrupted:
             self._interrupted = Incident(clock.now(), interrupted=command)
             self._announce(self._interrupted, "began")
@@ -219,15 +255,15 @@ class Watch:
     def _record_alive(self) -> None:
         if self._incidents.current:
             self._history.save(self._incidents.current)
-        error = self._history.alive(clock.now())
-        file = path(self.file, self.name)
+        error = self._history.save_alive(clock.now())
+        file = database_path(self.file, self.name)
         self._update_warning("history", partial(Texts.no_history, file=file, error=error) if error else None)
 
     def _resume(self) -> None:
         """Resumes or closes the incidents that the previous watch left open, and sends its undelivered messages."""
         now = clock.now()
         try:
-            incidents, watched = read_raw(self.file, self.name, now - RETENTION)
+            incidents, watched = read_raw(self.file, self.name, now - RETENTION_S)
         except RedkeepError:  # no history yet, or _record_alive will report it
             return
         stopped = max((ended for _, ended in watched), default=0.0)
@@ -239,16 +275,17 @@ class Watch:
                 probe = self._probes.get(outage.shard)
                 if outage.ended:
                     continue
+                # If the shard is still down and the watch was stopped only briefly, it is the same outage.
                 ongoing = next((o for o in probe.outages if not o.ended), None) if probe else None
-                if probe and ongoing and now - last_alive < GAP:
+                if probe and ongoing and now - last_alive < MAX_SILENCE_S:
                     ongoing.began, ongoing.primary = outage.began, outage.primary
                     probe.outages.remove(ongoing)
                     incident.outages[index] = ongoing
                 else:
                     outage.ended, outage.primary_after = last_alive, probe.primary if probe else ""
-            if incident is faults[-1] and (
-                now - last_alive < GAP or not any(p.outages for p in self._probes.values())
-            ):
+            stopped_briefly = now - last_alive < MAX_SILENCE_S
+            has_new_outages = any(probe.outages for probe in self._probes.values())
+            if incident is faults[-1] and (stopped_briefly or not has_new_outages):
                 self._incidents.resume(incident, last_alive)
             else:
                 incident.ended = last_alive
@@ -256,7 +293,7 @@ class Watch:
         for incident in incidents:
             for recipient, event in incident.unsent.items():
                 if recipient in self._urls and _message_still_true(incident, event):
-                    self._start(self._deliver(incident, event, recipient))
+                    self._start_task(self._deliver(incident, event, recipient))
 
     def _mark_unreachable(self, incident: Incident, now: float) -> None:
         """Marks the incident as a failure of this machine's network if there are several hosts and none answers."""
@@ -265,47 +302,52 @@ class Watch:
         hosts = {host for probe in self._probes.values() for host in probe.hosts}
         if len(hosts) > 1 and all(probe.unreachable for probe in self._probes.values()):
             incident.unreachable, self._last_unreachable = True, now
-        elif now - self._last_unreachable > _NETWORK_RECOVERY:
+        elif now - self._last_unreachable > _NETWORK_RECOVERY_S:
             incident.unreachable = False
 
-    def _each_minute(self, now: float, source: WatchSource) -> None:
+    def _each_minute(self, now: float, info: DeploymentInfo) -> None:
+        """Stores the metrics, sends the heartbeat, and starts the forecasts and ``redkeep check`` when they are due."""
         for probe in self._probes.values():
-            slowest, probe.slowest = round(probe.slowest * 1000), 0.0
-            self._history.minute(probe.shard, probe.commands, slowest, probe.memory)
-        if abs(now - self._last_forecast) > _FORECAST_INTERVAL:
+            slowest, probe.slowest_write_s = round(probe.slowest_write_s * 1000), 0.0
+            self._history.save_minute(probe.shard, probe.commands_per_second, slowest, probe.memory)
+        if abs(now - self._last_forecast) > _FORECAST_INTERVAL_S:
             self._last_forecast = now
             self._forecast_memory(now)
-            self._start(self._forecast_disks(source))
+            self._start_task(self._forecast_disks(info))
         errors = self.page and any(finding["severity"] == "error" for finding in self.page.findings or ())
-        pause = _CHECK_AFTER_ERROR if errors else _CHECK_INTERVAL
+        pause = _CHECK_AFTER_ERROR_S if errors else _CHECK_INTERVAL_S
         if self._incidents.current:
-            pause = _CHECK_IN_INCIDENT
+            pause = _CHECK_IN_INCIDENT_S
         if now - self._last_check > pause and (self._checking is None or self._checking.done()):
-            self._last_check, self._checking = now, self._start(self._check())
+            self._last_check, self._checking = now, self._start_task(self._check())
         if self.deployment.alerts.heartbeat:
-            self._start(self._send_heartbeat(self.deployment.alerts.heartbeat))
+            self._start_task(self._send_heartbeat(self.deployment.alerts.heartbeat))
 
     def _forecast_memory(self, now: float) -> None:
         try:
-            past = minutes(self.file, self.name, now - _DAY, _FORECAST_INTERVAL)
+            past = read_metrics(self.file, self.name, now - _DAY_S, _FORECAST_INTERVAL_S)
         except RedkeepError:  # _record_alive reports it
             past = {}
         for probe in self._probes.values():
-            free = [(time, probe.limit - memory) for time, _, _, memory in past.get(probe.shard, ())]
-            full = until_full(free) if probe.limit and not probe.evicts else None
+            free = [(time, probe.maxmemory - memory) for time, _, _, memory in past.get(probe.shard, ())]
+            full_in = seconds_until_full(free) if probe.maxmemory and not probe.evicts else None
             if self.page:
-                self.page.memory_full_in[probe.shard] = full
-            if full is not None:
-                self._warn(*self._texts.memory_full(probe.shard, full), topic=f"memory {probe.shard}")
+                self.page.memory_full_in[probe.shard] = full_in
+            if full_in is not None:
+                self._warn(*self._texts.memory_full(probe.shard, full_in), topic=f"memory {probe.shard}")
 
-    async def _forecast_disks(self, source: WatchSource) -> None:
-        for host, free in (await source.free_disk()).items() if source.free_disk else ():
-            full = until_full(self._history.disk(host, free))
-            warning = None if full is None else partial(Texts.disk_full, host=host, seconds=full)
+    async def _forecast_disks(self, info: DeploymentInfo) -> None:
+        if info.free_disk is None:
+            return
+        for host, free in (await info.free_disk()).items():
+            full_in = seconds_until_full(self._history.save_free_disk(host, free))
+            warning = None if full_in is None else partial(Texts.disk_full, host=host, seconds=full_in)
             self._update_warning(f"disk {host}", warning)
 
     def _update_warning(self, topic: str, warning: Callable[[Texts], tuple[str, str]] | None) -> None:
-        """Shows a warning on the page and sends it. ``None``: the problem is over."""
+        """Shows a warning on the page and sends it. If ``warning`` is ``None``, removes the topic's warning from the
+        page.
+        """
         if self.page:
             self.page.notice(topic, warning)
         if warning:
@@ -313,11 +355,12 @@ class Watch:
 
     def _warn(self, title: str, text: str, topic: str) -> None:
         """Sends a warning, at most once a day for each topic."""
-        if clock.now() - self._warned.get(topic, 0.0) > _DAY:
-            self._warned[topic], title = clock.now(), self._texts.say("title", self.name, title)
+        if clock.now() - self._warned.get(topic, 0.0) > _DAY_S:
+            self._warned[topic] = clock.now()
+            title = self._texts.say("title", self.name, title)
             self._print(f"{title}\n{text}")
             for name, url in self._urls.items():
-                self._start(notify.deliver(name, url, title, text, "warning", report=self._print))
+                self._start_task(notify.deliver(name, url, title, text, "warning", report=self._print))
 
     async def _check(self) -> None:
         """Runs ``redkeep check`` for problems that are not urgent yet."""
@@ -327,7 +370,8 @@ class Watch:
             findings = (await run_redkeep("check", *arguments, environment=environment))["findings"]
         except RedkeepError:  # unreachable hosts; the probes report that
             return
-        if incident is not self._incidents.current or not self._last_check:  # the findings may be stale
+        # If an incident began or ended meanwhile, or _forget_findings ran, the findings may be stale. Check again soon.
+        if incident is not self._incidents.current or not self._last_check:
             self._last_check = 0.0
             return
         if self.page:
@@ -339,7 +383,7 @@ class Watch:
     async def _send_heartbeat(self, variable: str) -> None:
         self._report_error(await notify.heartbeat(variable), topic="heartbeat")
 
-    def _start(self, work: Coroutine[Any, Any, Any]) -> asyncio.Task[Any]:
+    def _start_task(self, work: Coroutine[Any, Any, Any]) -> asyncio.Task[Any]:
         task = asyncio.create_task(work)
         self._tasks.add(task)
         task.add_done_callback(self._tasks.discard)
@@ -348,7 +392,10 @@ class Watch:
     def _announce(
         self, incident: Incident, event: IncidentEvent, after: asyncio.Task[None] | None = None
     ) -> None:
-        """Records that a message is due, so that the next watch sends it if this one stops. Then sends it."""
+        """Records that a message is due, so that the next watch sends it if this one stops. Then sends it.
+
+        If the task ``after`` is given, the message waits for it.
+        """
         incident.unsent = dict.fromkeys(self._urls, event)
         self._history.save(incident)
 
@@ -358,7 +405,7 @@ class Watch:
             self._print("\n".join(self._texts.message(self.name, incident, event)))
             await asyncio.gather(*(self._deliver(incident, event, recipient) for recipient in self._urls))
 
-        self._start(send())
+        self._start_task(send())
 
     async def _deliver(self, incident: Incident, event: IncidentEvent, recipient: str) -> None:
         title, text = self._texts.message(self.name, incident, event)
@@ -381,9 +428,9 @@ class Watch:
         if not self._managed:
             return
         began, ended = incident.began - 1, (incident.ended or clock.now()) + 1
-        hours = (clock.now() + _LOG_TIMEOUT - began) / 3600
+        hours = (clock.now() + _LOG_TIMEOUT_S - began) / 3600
         try:
-            async with asyncio.timeout(_LOG_TIMEOUT):
+            async with asyncio.timeout(_LOG_TIMEOUT_S):
                 log = await run_redkeep("log", *self.deployment.arguments, f"--hours={hours}", "--last=0")
         except (RedkeepError, TimeoutError):
             return
@@ -395,7 +442,10 @@ class Watch:
 
 
 def _message_still_true(incident: Incident, event: IncidentEvent) -> bool:
-    return event == "recovered" or bool(incident.down if event == "no writes" else not incident.ended)
+    """Whether the message about this event still describes the present, so that it is worth sending."""
+    if event == "no writes":
+        return bool(incident.down)
+    return event == "recovered" or not incident.ended
 
 
 async def wait_for_probes(probes: dict[int, Probe]) -> None:
@@ -404,12 +454,14 @@ async def wait_for_probes(probes: dict[int, Probe]) -> None:
         await asyncio.sleep(0.05)
 
 
-def failover_possible(probes: dict[int, Probe], source: WatchSource) -> bool:
+def failover_possible(probes: dict[int, Probe], info: DeploymentInfo) -> bool:
     """Whether every failed shard has a replica to promote, and most Sentinels (or Cluster primaries) are reachable."""
     down = [probe for probe in probes.values() if probe.down]
-    if source.mode == "cluster":
-        majority = 2 * sum(not p.primary or p.primary in p.silent_servers for p in down) < len(probes)
+    if info.mode == "cluster":
+        voters = len(probes)
+        lost_voters = sum(not probe.primary or probe.primary in probe.silent_servers for probe in down)
     else:
         unreachable = {host for probe in down for host in probe.silent_hosts}
-        majority = 2 * sum(host in unreachable for host in source.sentinels) < len(source.sentinels)
-    return majority and all(probe.has_candidate for probe in down)
+        voters = len(info.sentinels)
+        lost_voters = sum(host in unreachable for host in info.sentinels)
+    return 2 * lost_voters < voters and all(probe.has_candidate for probe in down)

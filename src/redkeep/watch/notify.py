@@ -1,4 +1,7 @@
-"""Sends messages through Apprise. Each message is sent by a subprocess, because Apprise needs much memory."""
+"""Sends messages through Apprise, a library for chat and mail services.
+
+Each message is sent by a subprocess, because Apprise needs much memory.
+"""
 
 from __future__ import annotations
 
@@ -12,8 +15,9 @@ from redkeep.errors import RedkeepError, UsageError
 from redkeep.watch.deployments import Alerts
 
 _PROGRAM = "from apprise.cli import main; main()"
-#: Seconds: the timeout of one attempt, and the delays between attempts.
-_TIMEOUT, _RETRY_DELAYS = 60, (10, 30, 60, 300, 300, 900, 900, 900)
+#: The timeout of one attempt to send a message.
+_TIMEOUT_S = 60
+_RETRY_DELAYS_S = (10, 30, 60, 300, 300, 900, 900, 900)
 #: The attempts of ``deliver`` that are in progress.
 sending: set[asyncio.Task[str]] = set()
 
@@ -56,7 +60,10 @@ async def send_test(deployment: str, alerts: Alerts) -> list[str]:
 
 
 async def send(url: str, title: str, text: str, kind: str) -> str:
-    """Sends one message, and returns the error text or "". ``kind``: info, success, warning or failure."""
+    """Sends one message. Returns the text of the error, or an empty string.
+
+    ``kind`` is Apprise's notification type: info, success, warning or failure.
+    """
     process = await asyncio.create_subprocess_exec(
         *(sys.executable, "-P", "-c", _PROGRAM, "-v", "--title", title, "--notification-type", kind),
         # The URL is secret, and every user of this machine could read it as a command-line argument.
@@ -66,7 +73,7 @@ async def send(url: str, title: str, text: str, kind: str) -> str:
         stderr=asyncio.subprocess.STDOUT,
     )
     try:
-        async with asyncio.timeout(_TIMEOUT):
+        async with asyncio.timeout(_TIMEOUT_S):
             output, _ = await process.communicate(text.encode())
     except TimeoutError:
         process.kill()
@@ -83,7 +90,7 @@ async def send(url: str, title: str, text: str, kind: str) -> str:
 
 
 async def heartbeat(variable: str) -> str:
-    """Requests the URL in an environment variable, and returns the error text or "".
+    """Requests the URL in an environment variable. Returns the text of the error, or an empty string.
 
     The service behind the URL raises an alert when these requests stop.
     """
@@ -99,7 +106,7 @@ async def heartbeat(variable: str) -> str:
 
 
 async def deliver(
-    name: str,
+    recipient: str,
     url: str,
     title: str,
     text: str,
@@ -109,8 +116,9 @@ async def deliver(
     wanted: Callable[[], bool] = lambda: True,
 ) -> bool:
     """Sends a message, and retries for an hour while ``wanted()`` is true. Returns whether it was delivered."""
-    for pause in (*_RETRY_DELAYS, 0):
-        sending.add(attempt := asyncio.create_task(send(url, title, text, kind)))
+    for pause in (*_RETRY_DELAYS_S, 0):
+        attempt = asyncio.create_task(send(url, title, text, kind))
+        sending.add(attempt)
         attempt.add_done_callback(sending.discard)
         try:
             error = await attempt
@@ -118,7 +126,7 @@ async def deliver(
             error = str(failure)
         if not error:
             return True
-        report(f"message not delivered to {name}: {error}")
+        report(f"message not delivered to {recipient}: {error}")
         await asyncio.sleep(pause)
         if not wanted():
             break

@@ -14,8 +14,7 @@ from redkeep.watch.texts import Texts, incident_json
 
 
 class WatchStatus(Value):
-    """``state``: error if a shard accepts no writes, warning if a shard has no replica in sync, otherwise ok."""
-
+    #: "error" if a shard accepts no writes, "warning" if a shard has no replica in sync, and otherwise "ok"
     state: str
     sentence: str
     findings: list[dict[str, str]]
@@ -26,17 +25,15 @@ class WatchStatus(Value):
 async def check_once(deployment: WatchedDeployment) -> WatchStatus:
     file, name = deployment.file, deployment.name
     probes: dict[int, Probe] = {}
-    async with run_probes(deployment, probes) as source:
+    async with run_probes(deployment, probes) as info:
         await wait_for_probes(probes)
-        texts = Texts("en", source.mode, deployment.check_command)
-        can_fail_over = failover_possible(probes, source)
+        texts = Texts("en", info.mode, deployment.check_command)
+        can_fail_over = failover_possible(probes, info)
         findings = []
         for probe in probes.values():
             if probe.outages:
-                severity, (cause, advice) = (
-                    "error",
-                    texts.reason(probe.outages, failover_possible=can_fail_over),
-                )
+                severity = "error"
+                cause, advice = texts.cause_and_advice(probe.outages, failover_possible=can_fail_over)
             elif probe.no_replica_since:
                 severity, cause, advice = "warning", "it has no replica in sync", texts.say("start replicas")
             else:
@@ -45,5 +42,6 @@ async def check_once(deployment: WatchedDeployment) -> WatchStatus:
             findings.append({"severity": severity, "subject": subject, "text": cause, "next": advice})
         sentence = texts.status(probes.values())
     state = "error" if any(p.outages for p in probes.values()) else "warning" if findings else "ok"
-    incidents = history.read(file, name, clock.now() - 86400)[0] if history.path(file, name).exists() else []
+    has_history = history.database_path(file, name).exists()
+    incidents, _ = history.read(file, name, clock.now() - 86400) if has_history else ([], [])
     return WatchStatus(state, sentence, findings, [incident_json(incident) for incident in incidents])

@@ -1,4 +1,7 @@
-"""The settings and the content of the read-only status page. ``webserver.py`` serves it, and ``web/`` displays it."""
+"""The settings and the content of the read-only status page.
+
+``webserver.py`` serves the content, and the files in ``web/`` display it in the browser.
+"""
 
 from __future__ import annotations
 
@@ -21,10 +24,11 @@ from redkeep.watch.texts import Texts, capitalized
 PORT, LOOPBACK = 7777, "127.0.0.1"
 TOKEN_FILE = "page-token"
 #: Time range of the chart in hours -> seconds that one column of the chart covers.
-_COLUMN_SECONDS = {1: 60, 24: 600, 720: history.PERIOD}
-#: Seconds after which the state is stale, as in ``page.js``.
+_COLUMN_SECONDS = {1: 60, 24: 600, 720: history.SUMMARY_STEP_S}
+#: Seconds after which the state is stale. ``page.js`` uses the same number.
 _STALE_SECONDS = 30
-#: Maximum number of incidents on the page, and of lines for one incident. A flapping server can cause thousands.
+#: Maximum number of incidents on the page, and of lines for one incident. A server that keeps failing can cause
+#: thousands.
 _MAX_INCIDENTS, _MAX_STEPS = 30, 30
 
 
@@ -34,9 +38,10 @@ class StatusPage:
     file: Path
     port: int = PORT
     address: str = LOOPBACK
-    #: PEM files. With a certificate, the page uses TLS and requires the token.
+    #: PEM files. If there is a certificate, the page uses TLS and requires the access token in ``TOKEN_FILE``.
     certificate: Path | None = None
     key: Path | None = None
+    #: the current state as ``page.js`` reads it; ``show`` sets it
     state: dict[str, Any] = field(default_factory=dict)
     #: shard -> seconds until its memory is full
     memory_full_in: dict[int, float | None] = field(default_factory=dict)
@@ -70,7 +75,9 @@ class StatusPage:
 
     @property
     def instructions(self) -> str:
-        """How to open the page. Gives the path of the token's file instead of the token, because the output is logged."""
+        """Says how to open the page. It gives the path of the token's file and not the token, because the output is
+        logged.
+        """
         if self.certificate:
             token = LocalState(self.file, self.name).folder / TOKEN_FILE
             return f"The page: https://{self.host_names[0]}:{self.port}/?token=TOKEN\nTOKEN is in {token}"
@@ -85,7 +92,7 @@ class StatusPage:
         interrupted: Incident | None,
         running: str,
     ) -> None:
-        """Updates the displayed state. ``running``: the command that is changing the deployment now."""
+        """Updates the displayed state. ``running`` is the Redkeep command that is changing the deployment now, if any."""
         down = any(probe.down for probe in probes)
         degraded = interrupted or any(probe.no_replica_since is not None for probe in probes)
         unreachable = bool(incident and incident.down and incident.unreachable)
@@ -105,7 +112,7 @@ class StatusPage:
             "sentence": self._translated(lambda texts: texts.status(probes, unreachable=unreachable)),
             "reason": self._translated(reason),
             "notices": list(self.notices.values()),
-            "shards": [self._shard(probe) for probe in probes],
+            "shards": [self._shard_json(probe) for probe in probes],
         }
 
     def notice(self, topic: str, warning: Callable[[Texts], tuple[str, str]] | None) -> None:
@@ -123,32 +130,33 @@ class StatusPage:
             if finding["severity"] != "info"
         ]
 
-    def _shard(self, probe: Probe) -> dict[str, Any]:
+    def _shard_json(self, probe: Probe) -> dict[str, Any]:
         def role(name: str) -> str:
             if name in probe.silent_servers or (probe.no_replica_since is not None and name != probe.primary):
                 return "failed"
             return "primary" if name == probe.primary else "replica"
 
-        full = self.memory_full_in.get(probe.shard)
+        full_in = self.memory_full_in.get(probe.shard)
         return {
             "number": probe.shard,
             "nodes": [{"name": name, "role": role(name)} for name in probe.nodes],
             "writable": not probe.down,
-            "missing": probe.missing,
-            "commands": probe.commands,
-            "slowest": round(probe.slowest * 1000),
+            "missing": probe.missing_replicas,
+            "commands": probe.commands_per_second,
+            "slowest": round(probe.slowest_write_s * 1000),
             "memory": probe.memory,
-            "limit": probe.limit,
-            "full_in": self._duration(full) if full is not None else None,
+            "limit": probe.maxmemory,
+            "full_in": self._duration(full_in) if full_in is not None else None,
         }
 
     def _duration(self, seconds: float) -> dict[str, object]:
         return self._translated(lambda texts: texts.duration(seconds))
 
     def _translated(self, text: Callable[[Texts], object]) -> dict[str, object]:
+        """Returns language -> the result of ``text`` in that language."""
         return {code: text(texts) for code, texts in self.texts.items()}
 
-    def _incident(self, incident: Incident) -> dict[str, Any]:
+    def _incident_json(self, incident: Incident) -> dict[str, Any]:
         planned = f"{incident.planned}: " if incident.planned else ""
         durations = incident.without_writes(now())
 
@@ -166,30 +174,30 @@ class StatusPage:
         }
 
     def current_state(self) -> dict[str, Any]:
-        newest_first = self._incidents(now() - history.RETENTION)[::-1]
+        newest_first = self._read_incidents(now() - history.RETENTION_S)[::-1]
         return (
             self.state
             | {
                 "age": now() - self.state.get("looked", 0),  # the browser's clock may be wrong
-                "incidents": [self._incident(incident) for incident in newest_first[:_MAX_INCIDENTS]],
+                "incidents": [self._incident_json(incident) for incident in newest_first[:_MAX_INCIDENTS]],
                 "findings": self.findings,
             }
         )
 
-    def _incidents(self, since: float) -> list[Incident]:
+    def _read_incidents(self, since: float) -> list[Incident]:
         """Returns an empty list if the history is unreadable, so that the page still shows the current state."""
         try:
             return history.read(self.file, self.name, since)[0]
         except RedkeepError:
             return []
 
-    def _minutes(self, since: float, step: int) -> str:
+    def _metrics_json(self, since: float, step: int) -> str:
         """Returns the metrics as JSON, which needs less memory than tuples. Cached until the next minute is stored."""
         minute = now() // 60
         cached_at, columns = self._cache.get(step, (0, "{}"))
         if cached_at != minute:
             with suppress(RedkeepError):
-                columns = json.dumps(history.minutes(self.file, self.name, since, step))
+                columns = json.dumps(history.read_metrics(self.file, self.name, since, step))
             self._cache[step] = minute, columns
         return columns
 
@@ -198,7 +206,7 @@ class StatusPage:
         step = _COLUMN_SECONDS[hours]
         end = now()
         since = (end - hours * 3600) // step * step
-        incidents = self._incidents(since)
+        incidents = self._read_incidents(since)
         outages = [o for i in incidents for o in i.outages]
         chart = {
             "from": since,
@@ -207,14 +215,16 @@ class StatusPage:
             "outages": [(o.shard, o.began, o.ended or end, self._duration(o.seconds(end))) for o in outages],
             "alone": [(shard, i.began, i.ended or end) for i in incidents for shard in i.without_replica],
         }
-        return f'{json.dumps(chart)[:-1]}, "shards": {self._minutes(since, step)}}}'
+        # The metrics are already JSON text, so they are inserted before the closing brace.
+        return f'{json.dumps(chart)[:-1]}, "shards": {self._metrics_json(since, step)}}}'
 
     def metrics(self) -> str:
         """Returns Redkeep's own metrics for Prometheus. redis_exporter provides the others."""
         updated, name = self.state.get("looked", 0), f'deployment="{self.name}"'
         lines = [f"redkeep_watch_last_look_seconds{{{name}}} {updated:.0f}"]
         # Omit stale values: they could make a failed deployment look healthy.
-        for shard in self.state["shards"] if now() - updated < _STALE_SECONDS else ():
+        shards = self.state["shards"] if now() - updated < _STALE_SECONDS else ()
+        for shard in shards:
             labels = f'{{{name},shard="{shard["number"]}"}}'
             lines += [
                 f"redkeep_shard_writable{labels} {int(shard['writable'])}",

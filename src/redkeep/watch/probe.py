@@ -20,15 +20,17 @@ from redkeep.wire import replies
 from redkeep.wire.client import Client
 
 #: Seconds between writes.
-INTERVAL = 0.1
-#: Seconds after which a write has failed. Then all servers of the shard are tried. Clients also wait that long.
-WRITE_TIMEOUT = 1.0
-#: Seconds that a first write may take, with new sessions and connections.
-FIRST_TIMEOUT = 3.0
-#: Seconds between replica checks, and seconds of lag above which a replica is no longer in sync.
-INFO_INTERVAL, MAX_LAG = 1.0, 10
+WRITE_INTERVAL_S = 0.1
+#: A write without an answer has failed after this time. Then all servers of the shard are tried.
+WRITE_TIMEOUT_S = 1.0
+#: The timeout of a first write, which must also open SSH sessions and connections.
+FIRST_WRITE_TIMEOUT_S = 3.0
+#: Seconds between two INFO commands, which read the metrics and the state of the replicas.
+_INFO_INTERVAL_S = 1.0
+#: A replica that lags more than this is no longer in sync.
+_MAX_LAG_S = 10
 #: Seconds within which healthy servers answer.
-_ANSWER_TIME = 2.0
+_ANSWER_TIME_S = 2.0
 #: Prefixes of the errors that mean "the host did not answer" and "the server did not answer".
 _HOST_SILENT = ("host: ", "no answer in time", "connection failed")
 _SERVER_SILENT = (*_HOST_SILENT, "no server listens")
@@ -49,21 +51,24 @@ class Probe:
         self.nodes: Sequence[str] = ()
         self.connect: Callable[[str], Awaitable[Client]]
         self.cluster = False
-        self.interval = INTERVAL
+        self.interval = WRITE_INTERVAL_S
         #: new outages; ``monitor.py`` removes them from the list
         self.outages: list[Outage] = []
+        #: the server that accepted writes last
         self.primary = ""
         #: the time since which no replica is in sync; ``None`` if a replica is in sync, or if the shard has no replicas
         self.no_replica_since: float | None = None
-        #: replicas that the deployment should have, and that are not in sync
-        self.missing = 0
-        #: the primary's commands per second, its memory and its memory limit in bytes (0: no limit)
-        self.commands, self.memory, self.limit = 0, 0, 0
+        #: the number of replicas that the shard should have, and that are not in sync
+        self.missing_replicas = 0
+        self.commands_per_second = 0
+        #: the primary's used memory and its limit, in bytes; a limit of 0 means that there is none
+        self.memory = self.maxmemory = 0
         #: whether the server is a cache, for which full memory is normal
         self.evicts = False
-        #: slowest write in seconds; ``monitor.py`` resets it to 0 each minute
-        self.slowest = 0.0
+        #: ``monitor.py`` resets this to 0 each minute
+        self.slowest_write_s = 0.0
         self._outage: Outage | None = None
+        #: server -> its last error
         self._errors: dict[str, str] = {}
         self._has_written = False
         self._info_time = 0.0
@@ -93,24 +98,29 @@ class Probe:
     @property
     def unreachable(self) -> bool:
         """Whether all hosts of the shard have been silent for a while."""
-        lasts = self._outage is not None and now() - self._outage.began >= _ANSWER_TIME
+        lasts = self._outage is not None and now() - self._outage.began >= _ANSWER_TIME_S
         return lasts and self.silent_hosts == self.hosts
 
     @property
     def has_candidate(self) -> bool:
-        """Whether a replica was in sync before the outage, and answers. False if the probe started during the outage."""
+        """Whether a replica can be promoted: one was in sync before the outage, and one answers now.
+
+        This is false if the probe started during the outage.
+        """
         answering = {node for node, error in self._errors.items() if not error.startswith(_SERVER_SILENT)}
         return bool(self.primary and self.no_replica_since is None and answering - {self.primary})
 
     @property
     def state_known(self) -> bool:
+        """Whether the probe has found out if writes work, and if the replicas are in sync."""
         return self.down or (self._has_written and (len(self.nodes) == 1 or self._info_time > 0))
 
     async def run(self) -> None:
         primary: _Primary | None = None
         try:
             while True:
-                began, own_delay = now(), clock.own_delay
+                began = now()
+                own_delay = clock.own_delay
                 failed_primary, surely_down = "", self.down
                 if primary is not None:
                     try:
@@ -133,19 +143,26 @@ class Probe:
             if primary is not None:
                 primary.client.close()
 
-    async def _find_primary(self, began: float, before: str) -> _Primary | None:
-        """Searches for the primary briefly. Records an outage if the primary is no longer ``before``, or is slow."""
+    async def _find_primary(self, began: float, former_primary: str) -> _Primary | None:
+        """Searches for the primary for a short time. Returns ``None`` if no server accepts a write.
+
+        ``former_primary`` is the server on which a write has just failed, if any. Records an outage if another server
+        is the primary now, or if the search was slow.
+        """
         for _ in range(3):
             start, own_delay, primary = now(), clock.own_delay, None
             with suppress(TimeoutError):
-                async with asyncio.timeout(FIRST_TIMEOUT):
+                async with asyncio.timeout(FIRST_WRITE_TIMEOUT_S):
                     primary = await self._search()
             waited = now() - start - (clock.own_delay - own_delay)
             if primary is not None:
-                if before and (primary.name != before or waited >= WRITE_TIMEOUT):
-                    self.outages.append(Outage(self.shard, began, before, now(), primary.name, self._errors))
+                if former_primary and (primary.name != former_primary or waited >= WRITE_TIMEOUT_S):
+                    self.outages.append(
+                        Outage(self.shard, began, former_primary, now(), primary.name, self._errors)
+                    )
                 return primary
-            if waited >= FIRST_TIMEOUT / 4:
+            # Try again only if this process itself was delayed for most of the time.
+            if waited >= FIRST_WRITE_TIMEOUT_S / 4:
                 break
         return None
 
@@ -161,21 +178,22 @@ class Probe:
         return primary
 
     async def _write(self, primary: _Primary) -> None:
+        """Sends one write. From time to time, it also reads the primary's metrics and the state of its replicas."""
         began = now()
         await _empty_write(primary.client, primary.key)
-        self.slowest = max(self.slowest, now() - began)
-        if now() - self._info_time <= INFO_INTERVAL * self.interval / INTERVAL:
+        self.slowest_write_s = max(self.slowest_write_s, now() - began)
+        if now() - self._info_time <= _INFO_INTERVAL_S * self.interval / WRITE_INTERVAL_S:
             return
         info = replies.info(await primary.client.call("INFO"))
         self._info_time = now()
         # Some cloud services hide these fields.
-        self.commands = int(info.get("instantaneous_ops_per_sec") or 0)
+        self.commands_per_second = int(info.get("instantaneous_ops_per_sec") or 0)
         self.memory = int(info.get("used_memory") or 0)
-        self.limit = int(info.get("maxmemory") or 0)
+        self.maxmemory = int(info.get("maxmemory") or 0)
         self.evicts = info.get("maxmemory_policy", "").startswith("allkeys-")
         if len(self.nodes) > 1:
-            synced = [r for r in replies.replica_lines(info) if r.state == "online" and r.lag <= MAX_LAG]
-            self.missing = max(0, len(self.nodes) - 1 - len(synced))
+            synced = [r for r in replies.replica_lines(info) if r.state == "online" and r.lag <= _MAX_LAG_S]
+            self.missing_replicas = max(0, len(self.nodes) - 1 - len(synced))
             if synced:
                 self.no_replica_since = None
             elif self.no_replica_since is None:
@@ -205,18 +223,22 @@ class Probe:
                         client = await self.connect(node)
                     key = await self._key(client, node)
                     await _empty_write(client, key)
-                    client.timeout = WRITE_TIMEOUT
+                    client.timeout = WRITE_TIMEOUT_S
                     primary = _Primary(node, client, key)
                     return primary
                 except (RedkeepError, OSError) as error:
                     self._errors[node] = _error_text(error)
-                await asyncio.sleep(INTERVAL)
+                await asyncio.sleep(WRITE_INTERVAL_S)
         finally:
             if client is not None and primary is None:
                 client.close()
 
     async def _key(self, client: Client, node: str) -> str:
-        """Returns a key that the node owns. Its slot is random, because writes to a migrating slot are redirected."""
+        """Returns a key that the server owns.
+
+        In a Cluster, its slot is chosen at random: writes to a migrating slot are redirected, so the next try needs
+        another.
+        """
         if not self.cluster:
             return "redkeep:probe"
         view = replies.cluster_view(*await client.all([("CLUSTER", "NODES"), ("CLUSTER", "INFO")]))

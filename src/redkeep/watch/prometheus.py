@@ -50,7 +50,7 @@ _RULES = {
     ),
 }
 _SHARD, _SERVER = "shard {{shard}}", "{{instance}}"
-#: Title, unit, legend and query of each panel.
+#: Title, unit, legend and query of each Grafana panel. In a query, %s stands for the selector of the deployment.
 _PANELS = (
     ("Shard takes writes", "none", _SHARD, "redkeep_shard_writable{%s}"),
     ("Slowest write", "s", _SHARD, "redkeep_shard_slowest_write_seconds{%s}"),
@@ -69,9 +69,19 @@ _PANELS = (
 
 
 async def write(
-    spec: Spec, file: Path, folder: Path, page: int, *, approve: Approve, external: WatchedDeployment | None
+    spec: Spec,
+    file: Path,
+    folder: Path,
+    page_port: int,
+    *,
+    approve: Approve,
+    external: WatchedDeployment | None,
 ) -> dict[Path, str]:
-    """Writes the files, and returns path -> purpose. Raises ``UsageError`` if the folder is not writable."""
+    """Writes the files, and returns path -> purpose. Raises ``UsageError`` if the folder is not writable.
+
+    ``page_port`` is the port of the status page, or 0 for the default. ``external`` is set if Redkeep did not create
+    the deployment.
+    """
     if external:
         probes: dict[int, Probe] = {}
         async with run_probes(external, probes):
@@ -82,9 +92,10 @@ async def write(
         urls = await url(spec, file, approve=approve, user="watch")
         servers, tls = [str(address) for address in urls.servers], urls.tls
         user, password, ca = urls.user, urls.password or "", urls.ca
-    targets = [f"redis{'s' if tls else ''}://{server}" for server in servers]
+    scheme = "rediss" if tls else "redis"
+    targets = [f"{scheme}://{server}" for server in servers]
     login = {"REDIS_USER": user, "REDIS_PASSWORD": password, "REDIS_EXPORTER_TLS_CA_CERT_FILE": ca}
-    scrape_config = _yaml(_scrape_config(spec.name, targets, page or PORT))
+    scrape_config = _yaml(_scrape_config(spec.name, targets, page_port or PORT))
     environment = "".join(f"{name}={value}\n" for name, value in login.items() if value)
     files = {
         "prometheus.yml": (scrape_config, "start Prometheus with it, or copy its jobs"),
@@ -105,12 +116,12 @@ async def write(
     return {folder / name: purpose for name, (_, purpose) in files.items()}
 
 
-def _scrape_config(name: str, targets: list[str], page: int) -> dict[str, Any]:
+def _scrape_config(name: str, targets: list[str], page_port: int) -> dict[str, Any]:
     return {
         "global": {"scrape_interval": "5s", "evaluation_interval": "5s"},
         "rule_files": ["redkeep-rules.yml"],
         "scrape_configs": [
-            {"job_name": "redkeep", "static_configs": [{"targets": [f"127.0.0.1:{page}"]}]},
+            {"job_name": "redkeep", "static_configs": [{"targets": [f"127.0.0.1:{page_port}"]}]},
             {
                 "job_name": "redis_exporter",
                 "metrics_path": "/scrape",

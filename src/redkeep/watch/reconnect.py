@@ -13,30 +13,34 @@ from contextlib import suppress
 from typing import TYPE_CHECKING, Any
 
 from redkeep.errors import RedkeepError
-from redkeep.watch.probe import INTERVAL
+from redkeep.watch.probe import WRITE_INTERVAL_S
 
 if TYPE_CHECKING:
     from redkeep.hosts.ssh import SshHost
     from redkeep.wire.client import Opener
 
+#: The reader and the writer of a connection.
 Streams = tuple[Any, Any]
 #: Seconds without an answer after which a session counts as silent.
-_SILENT_AFTER = 0.5
-#: Seconds between two logins to one host, and the timeout of one connection attempt.
-_LOGIN_PAUSE, _TIMEOUT = 5.0, 5.0
+_SILENT_AFTER_S = 0.5
+#: Seconds between two SSH logins to one host.
+_LOGIN_PAUSE_S = 5.0
+_CONNECT_TIMEOUT_S = 5.0
 #: Maximum number of concurrent attempts to connect to one address.
 _MAX_ATTEMPTS = 4
 
 
 async def first_connection(opener: Opener) -> Streams:
-    """Starts another attempt to connect in each probe interval, until one succeeds or fails."""
+    """Starts a new attempt to connect every ``WRITE_INTERVAL_S``, and returns the result of the first one that ends."""
     attempts: list[asyncio.Future[Streams]] = []
     try:
         while True:
             if len(attempts) == _MAX_ATTEMPTS:
                 _discard(attempts.pop(1))  # keep the first attempt: the network may only be slow
             attempts.append(asyncio.ensure_future(opener()))
-            done, _ = await asyncio.wait(attempts, timeout=INTERVAL, return_when=asyncio.FIRST_COMPLETED)
+            done, _ = await asyncio.wait(
+                attempts, timeout=WRITE_INTERVAL_S, return_when=asyncio.FIRST_COMPLETED
+            )
             if done:
                 attempts.remove(first := done.pop())
                 return first.result()
@@ -59,9 +63,9 @@ class ReconnectingSession:
         """Connects to a port of the host's loopback address. Raises as ``Host.connect`` does."""
         while True:
             host, replacement = self.host, None
-            attempt = asyncio.create_task(host.connect("127.0.0.1", port, timeout=_TIMEOUT))
+            attempt = asyncio.create_task(host.connect("127.0.0.1", port, timeout=_CONNECT_TIMEOUT_S))
             try:
-                await asyncio.wait([attempt], timeout=0 if self._silent else _SILENT_AFTER)
+                await asyncio.wait([attempt], timeout=0 if self._silent else _SILENT_AFTER_S)
                 if not attempt.done():
                     self._silent, replacement = True, asyncio.create_task(self._replace(host))
                     await asyncio.wait([attempt, replacement], return_when=asyncio.FIRST_COMPLETED)
@@ -77,21 +81,25 @@ class ReconnectingSession:
             _discard(attempt)
 
     async def _replace(self, old: SshHost) -> None:
+        """Waits until the host accepts TCP connections, then replaces the session ``old`` with a new login."""
         async with self._replacing:
             while self.host is old:
                 await asyncio.sleep(self._next_login - time.monotonic())
                 try:
-                    (await first_connection(old.connect_to_sshd))[1].close()
-                    self._next_login = time.monotonic() + _LOGIN_PAUSE
-                    await (new := self._new_host()).open()
+                    _, writer = await first_connection(old.connect_to_sshd)
+                    writer.close()
+                    self._next_login = time.monotonic() + _LOGIN_PAUSE_S
+                    new = self._new_host()
+                    await new.open()
                 except (RedkeepError, OSError):
-                    await asyncio.sleep(INTERVAL)
+                    await asyncio.sleep(WRITE_INTERVAL_S)
                 else:
                     self.host, self._silent = new, False
                     self._closing = asyncio.create_task(old.close())  # takes seconds if the session is silent
 
 
 def _discard(attempt: asyncio.Future[Streams]) -> None:
+    """Cancels an attempt to connect, or closes its connection if it has already succeeded."""
     if not attempt.cancel():
         with suppress(RedkeepError, OSError):
             attempt.result()[1].close()

@@ -30,10 +30,10 @@ def notify(state: str) -> None:
             sock.sendto(state.encode(), re.sub("^@", "\0", address))
 
 
-async def install(spec: Spec, deployment: WatchedDeployment, page: Sequence[str]) -> str:
-    """Installs, enables and starts the unit, and returns its name. ``page``: the options for the status page."""
+async def install(spec: Spec, deployment: WatchedDeployment, page_options: Sequence[str]) -> str:
+    """Installs, enables and starts the unit, and returns its name."""
     name, host = f"redkeep-watch-{spec.name}", LocalHost(sudo=False)
-    await host.write(_files(name, spec, deployment, page))
+    await host.write(_files(name, spec, deployment, page_options))
     started = await host.run(
         f"systemctl daemon-reload && systemctl enable -q {name} && systemctl restart {name}",
         timeout=120,
@@ -46,16 +46,22 @@ async def install(spec: Spec, deployment: WatchedDeployment, page: Sequence[str]
     return name
 
 
-def _files(name: str, spec: Spec, deployment: WatchedDeployment, page: Sequence[str]) -> list[RemoteFile]:
-    """Returns the unit and its environment file. The service runs as the owner of ``.redkeep``, who has the SSH keys."""
+def _files(
+    name: str, spec: Spec, deployment: WatchedDeployment, page_options: Sequence[str]
+) -> list[RemoteFile]:
+    """Returns the unit and its environment file.
+
+    The service runs as the user who owns the local state (``.redkeep/``), because that user has the SSH keys.
+    """
     from redkeep.run.passwords import password_from_environment
 
     file, arguments = deployment.file, deployment.arguments
     if os.geteuid() or not Path("/run/systemd/system").is_dir():
+        options = shlex.join([*arguments, *page_options])
         raise RefusedError(
             "only root can install a systemd service, and only where systemd runs",
             where=f"user ID {os.geteuid()}",
-            next=f"sudo --preserve-env {Path(sys.argv[0]).resolve()} watch --install {shlex.join([*arguments, *page])}",
+            next=f"sudo --preserve-env {Path(sys.argv[0]).resolve()} watch --install {options}",
         )
     folder = LocalState(file, spec.name).folder
     directory = file.absolute().parent  # the file does not exist if the deployment is given by URL
@@ -67,7 +73,7 @@ def _files(name: str, spec: Spec, deployment: WatchedDeployment, page: Sequence[
         if source and source.env:
             variables[source.env] = password_from_environment(source.env, f"{file}: passwords.{role}")
     variables |= deployment.environment
-    command = [sys.executable, "-P", "-m", "redkeep", "watch", *arguments, *page]
+    command = [sys.executable, "-P", "-m", "redkeep", "watch", *arguments, *page_options]
     unit = f"""\
 # Written by redkeep watch --install.
 [Unit]

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Sequence
 from datetime import UTC, datetime
-from functools import partial, reduce
 from importlib.resources import files
 from pathlib import Path
 from typing import Any
@@ -12,7 +11,7 @@ from typing import Any
 from redkeep.model.finding import listed
 from redkeep.watch.chineselog import translate
 from redkeep.watch.clock import now
-from redkeep.watch.incidents import NO_WRITES, Incident, IncidentEvent, Outage
+from redkeep.watch.incidents import NO_WRITES_ALERT_S, Incident, IncidentEvent, Outage
 from redkeep.watch.probe import Probe
 
 #: Maximum number of server log events in a message, and in an incident on the page.
@@ -35,13 +34,15 @@ _CAUSES = {
 _TEXTS = {
     "sentence": ("{}.", "{}。"),
     "title": ("{}: {}", "{}：{}"),
-    "joined": ("{}; {}", "{}；{}"),
+    "separator": ("; ", "；"),
     "primary": ("the primary", "主节点"),
-    "shards": ("shard{s} {}", "分片 {}"),
+    "shard": ("shard {}", "分片 {}"),
+    "shards": ("shards {}", "分片 {}"),
     "writes work": ("writes work", "可以写入"),
     "all shards work": ("all {} shards take writes", "全部 {} 个分片可以写入"),
     "but": ("{}, but there is {}", "{}，但{}"),
-    "no writes": ("{} take{es} no writes", "{}无法写入"),
+    "takes no writes": ("{} takes no writes", "{}无法写入"),
+    "take no writes": ("{} take no writes", "{}无法写入"),
     "no replica": ("no replica in sync for {}", "{}没有已同步的副本"),
     "unreachable": ("none of its hosts can be reached", "无法连接任何一台主机"),
     "unreachable for": ("none of its hosts could be reached for {}", "{}内无法连接任何一台主机"),
@@ -150,22 +151,26 @@ _TEXTS = {
 
 
 class Texts:
-    """Formats incidents in one language. If Redkeep did not create the deployment, ``check_command`` is the only advice."""
+    """Formats incidents in one language.
+
+    ``check_command`` is set if Redkeep did not create the deployment. Then that command is the only advice.
+    """
 
     def __init__(self, language: str = "en", mode: str = "sentinel", check_command: str = "") -> None:
         self._language, self._mode, self._check_command = language, mode, check_command
         self._chinese = language == "zh"
         self._space = "" if self._chinese else " "
 
-    def say(self, key: str, *values: object, count: int = 1) -> str:
-        plural = {"s": "s" if count > 1 else "", "es": "" if count > 1 else "s"}
-        return _TEXTS[key][self._chinese].format(*values, **plural)
+    def say(self, key: str, *values: object) -> str:
+        """Returns a text of ``_TEXTS`` in this language, with the values filled in."""
+        english, chinese = _TEXTS[key]
+        return (chinese if self._chinese else english).format(*values)
 
     def sentence(self, text: str) -> str:
         return self.say("sentence", capitalized(text))
 
     def status(self, probes: Collection[Probe], *, unreachable: bool = False) -> str:
-        """Describes the current state in one sentence. ``unreachable``: none of the hosts answers."""
+        """Describes the current state in one sentence. ``unreachable`` is true if none of the hosts answers."""
         down = [probe.shard for probe in probes if probe.down]
         if down or unreachable:
             return self.sentence(self.no_writes(down, unreachable=unreachable))
@@ -177,10 +182,14 @@ class Texts:
     def no_writes(self, shards: Collection[int], *, unreachable: bool = False) -> str:
         if unreachable:
             return self.say("unreachable")
-        return self.say("no writes", self.shards(shards), count=len(shards))
+        return self.say("take no writes" if len(shards) > 1 else "takes no writes", self.shards(shards))
 
     def message(self, name: str, incident: Incident, event: IncidentEvent) -> tuple[str, str]:
-        """Returns (title, text). The title starts with ``name``, which DingTalk bots can require as a keyword."""
+        """Returns the title and the text of a message.
+
+        The title starts with the deployment's ``name``, so users can set that as the keyword that a DingTalk bot
+        requires.
+        """
         began = clock_time(incident.began)
         no_replica = self.say("no replica", self.shards(incident.without_replica))
         if incident.interrupted and incident.ended:
@@ -190,7 +199,7 @@ class Texts:
         elif event == "no writes":
             down = incident.down
             title = self.no_writes({o.shard for o in down}, unreachable=incident.unreachable)
-            cause, advice = self.reason(down, incident.unreachable, incident.failover_possible)
+            cause, advice = self.cause_and_advice(down, incident.unreachable, incident.failover_possible)
             text = self.say("down since", clock_time(min(o.began for o in down)), cause, advice)
         elif event == "no replica":
             title, text = no_replica, self.say("no replica since", began, self._advice("start replicas"))
@@ -211,9 +220,8 @@ class Texts:
 
     def disk_full(self, host: str, seconds: float) -> tuple[str, str]:
         """Returns (title, text) of the warning that a disk will be full."""
-        return self.say("disk full", host, self.duration(seconds)), self.say(
-            "forecast", self.say("free disk")
-        )
+        title = self.say("disk full", host, self.duration(seconds))
+        return title, self.say("forecast", self.say("free disk"))
 
     def no_history(self, file: Path, error: str) -> tuple[str, str]:
         """Returns (title, text) of the warning that the watch cannot write its history."""
@@ -234,10 +242,13 @@ class Texts:
         page = files("redkeep").joinpath("pages", self._language, f"{rule}.md")
         return page.read_text(encoding="utf-8").split("\n\n")[1]
 
-    def reason(
+    def cause_and_advice(
         self, down: Sequence[Outage], unreachable: bool = False, failover_possible: bool = False
     ) -> tuple[str, str]:
-        """Returns (cause, advice). Looks at the former primary's error first, then at the other servers' errors."""
+        """Returns the cause of these outages, and what to do about it.
+
+        It looks at the former primary's error first, then at the errors of the other servers.
+        """
         if unreachable:
             return self.say("no host reachable"), self._advice("check network")
         usual_advice = "failover expected" if failover_possible else "failover uncertain"
@@ -258,14 +269,14 @@ class Texts:
         if not (down := incident.down):
             return ""
         seconds = max(o.seconds(now()) for o in down)
-        cause, advice = self.reason(down, incident.unreachable, incident.failover_possible)
-        if seconds < NO_WRITES and advice == self.say("failover uncertain"):
+        cause, advice = self.cause_and_advice(down, incident.unreachable, incident.failover_possible)
+        if seconds < NO_WRITES_ALERT_S and advice == self.say("failover uncertain"):
             advice = ""  # the replicas may not have answered yet
         return self.say("down for", self.duration(seconds), cause, advice)
 
     def summary(self, incident: Incident) -> str:
         """Describes an incident in one line."""
-        return reduce(partial(self.say, "joined"), [self.headline(incident), *self._failovers(incident)])
+        return self.say("separator").join([self.headline(incident), *self._failovers(incident)])
 
     def headline(self, incident: Incident) -> str:
         """Says what clients noticed."""
@@ -295,7 +306,9 @@ class Texts:
         timeline = self._log(incident)
         for outage in incident.outages:
             shard = self.shards([outage.shard])
-            timeline.append((outage.began, self.say("outage began", shard, self.reason([outage])[0])))
+            timeline.append(
+                (outage.began, self.say("outage began", shard, self.cause_and_advice([outage])[0]))
+            )
             if outage.ended:
                 timeline.append((outage.ended, self.say("outage ended", shard, outage.primary_after)))
         if incident.ended:
@@ -319,15 +332,15 @@ class Texts:
         names = listed(numbers, 8)
         if self._chinese:  # a space between a digit and the Chinese character that follows
             names = "、".join(numbers[:8]) + (f" 等 {len(numbers)} 个" if len(numbers) > 8 else " ")
-        return self.say("shards", names, count=len(numbers))
+        return self.say("shards" if len(numbers) > 1 else "shard", names)
 
-    def outage_durations(self, shards: dict[int, float]) -> str:
+    def outage_durations(self, seconds_by_shard: dict[int, float]) -> str:
         """Describes the outage duration of each shard. Shards with equal durations are grouped."""
         groups: dict[str, list[int]] = {}
-        for shard, seconds in shards.items():
+        for shard, seconds in seconds_by_shard.items():
             groups.setdefault(self.duration(seconds), []).append(shard)
         parts = [self.say("no writes for", self.shards(group), text) for text, group in groups.items()]
-        return capitalized(reduce(partial(self.say, "joined"), parts))
+        return capitalized(self.say("separator").join(parts))
 
     def duration(self, seconds: float) -> str:
         if seconds < 100:

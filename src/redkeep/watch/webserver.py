@@ -40,8 +40,10 @@ _HEADERS = {
 
 
 class _Listener(socket.socket):
-    """Closes the oldest connection if there are too many. Otherwise idle clients, which need no token, could use up
-    the file descriptors that probes and messages need. Uvicorn limits only requests.
+    """A listening socket that closes its oldest connection if there are too many.
+
+    Otherwise idle clients, which need no access token, could use up the file descriptors that the watch needs for its
+    probes and messages. Uvicorn limits only the number of requests.
     """
 
     _accepted: tuple[socket.socket, ...] = ()
@@ -91,7 +93,7 @@ async def _respond(page: StatusPage, request: Request) -> Response:
     name = request.path_params.get("name", "index.html")
     if name == "state":
         return JSONResponse(page.current_state(), headers=_HEADERS)
-    if name == "band":
+    if name == "band":  # the data of the chart
         hours = {"24": 24, "720": 720}.get(request.query_params.get("hours", ""), 1)
         return Response(page.chart(hours), media_type="application/json", headers=_HEADERS)
     if name == "metrics":
@@ -103,16 +105,16 @@ async def _respond(page: StatusPage, request: Request) -> Response:
 
 
 async def _authorize(
-    token: bytes, cookie: str, request: Request, call_next: RequestResponseEndpoint
+    token: bytes, cookie_name: str, request: Request, call_next: RequestResponseEndpoint
 ) -> Response:
     """Accepts the token as a bearer token or a cookie. A token in the URL is moved into the cookie."""
     in_url = request.query_params.get("token")
     bearer = request.headers.get("authorization", "").removeprefix("Bearer ")
-    if not secrets.compare_digest((in_url or bearer or request.cookies.get(cookie, "")).encode(), token):
+    if not secrets.compare_digest((in_url or bearer or request.cookies.get(cookie_name, "")).encode(), token):
         return PlainTextResponse("Open this page with /?token=TOKEN\n", 403, _HEADERS)
     if not in_url:
         return await call_next(request)
     response = RedirectResponse("/", headers=_HEADERS)
     # samesite="strict" would break links from a chat. "lax" is safe, because the page is read-only.
-    response.set_cookie(cookie, in_url, 365 * 86400, secure=True, httponly=True, samesite="lax")
+    response.set_cookie(cookie_name, in_url, 365 * 86400, secure=True, httponly=True, samesite="lax")
     return response

@@ -168,7 +168,7 @@ def test_watch_does_not_load_pydantic(site: WatchedSite) -> None:
 def test_warning_about_a_disk_that_fills(site: WatchedSite) -> None:
     site.stop()
     free, now = shutil.disk_usage("/var/lib").free, int(time.time())
-    with closing(sqlite3.connect(history.path(site.run.file, site.name))) as database:
+    with closing(sqlite3.connect(history.database_path(site.run.file, site.name))) as database:
         with database:  # in each of the last ten hours, the disk lost half of the space that is free now
             database.execute("delete from disk")
             rows = [(now - hours * 3600, free + hours * free // 2) for hours in range(1, 11)]

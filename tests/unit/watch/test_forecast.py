@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from redkeep.watch.forecast import until_full
+from redkeep.watch.forecast import seconds_until_full
 
 HOUR, MB = 3600, 2**20
 
@@ -14,7 +14,7 @@ def filling(hours: int, per_hour: int, free: int = 300 * MB) -> list[tuple[int, 
 
 
 def test_steady_growth_gives_a_forecast() -> None:
-    assert until_full(filling(24, 10 * MB)) == pytest.approx(6 * HOUR)
+    assert seconds_until_full(filling(24, 10 * MB)) == pytest.approx(6 * HOUR)
 
 
 @pytest.mark.parametrize(
@@ -30,4 +30,4 @@ def test_steady_growth_gives_a_forecast() -> None:
     ids=["far away", "shrinks", "new", "empty", "a job that has ended"],
 )
 def test_no_forecast_without_recent_growth_that_fills_soon(free: list[tuple[int, int]]) -> None:
-    assert until_full(free) is None
+    assert seconds_until_full(free) is None

@@ -9,7 +9,7 @@ import pytest
 
 from redkeep.errors import RefusedError
 from redkeep.watch.clock import now
-from redkeep.watch.history import PERIOD, History, minutes, path, read, watch_lock
+from redkeep.watch.history import SUMMARY_STEP_S, History, database_path, read, read_metrics, watch_lock
 from redkeep.watch.historyreport import gaps, history_text
 from redkeep.watch.incidents import Incident, Outage
 from redkeep.watch.texts import Texts, incident_json
@@ -17,17 +17,17 @@ from redkeep.watch.texts import Texts, incident_json
 
 def test_long_periods_keep_the_mean_and_the_worst(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     history = History(file := tmp_path / "redkeep.yaml", "shop")
-    monkeypatch.setattr("redkeep.watch.history.now", iter([0, 60, 120, PERIOD]).__next__)
+    monkeypatch.setattr("redkeep.watch.history.now", iter([0, 60, 120, SUMMARY_STEP_S]).__next__)
     for values in ((10, 1, 5), (20, 900, 7), (60, 2, 6), (1, 1, 1)):
-        history.minute(1, *values)
+        history.save_minute(1, *values)
     history.close()
-    assert minutes(file, "shop", 0, PERIOD) == {1: [(0, 30, 900, 7), (PERIOD, 1, 1, 1)]}
+    assert read_metrics(file, "shop", 0, SUMMARY_STEP_S) == {1: [(0, 30, 900, 7), (SUMMARY_STEP_S, 1, 1, 1)]}
 
 
 def test_gap_is_cut_at_the_start_of_the_requested_period(tmp_path: Path) -> None:
     history, at = History(file := tmp_path / "redkeep.yaml", "shop"), now()
-    history.alive(at - 9000)
-    history.alive(at)
+    history.save_alive(at - 9000)
+    history.save_alive(at)
     history.close()
     assert gaps(read(file, "shop", at - 1000)[1], at - 1000) == [(at - 1000, at)]
 
@@ -47,7 +47,7 @@ def test_report_lists_incidents_changes_and_gaps(tmp_path: Path) -> None:
     history.save(Incident(began, began + 12, [fault], log=[(began, "a:1", "was killed (SIGKILL)")]))
     history.save(Incident(began + 100, began + 101, [change], planned="redkeep switchover by anna@laptop"))
     for at in (began - 10, began + 10, began + 110, began + 2990):
-        assert history.alive(at) == ""
+        assert history.save_alive(at) == ""
     history.close()
 
     incidents, watched = read(file, "shop", began - 1000)
@@ -66,23 +66,23 @@ def test_report_lists_incidents_changes_and_gaps(tmp_path: Path) -> None:
 def test_unfinished_incident_lasts_as_long_as_it_was_observed(tmp_path: Path) -> None:
     file, began = tmp_path / "redkeep.yaml", now() - 3000
     history = History(file, "shop")
-    history.alive(began)
+    history.save_alive(began)
     history.save(Incident(began, outages=[Outage(0, began, "a:1")]))
-    history.alive(began + 20)
+    history.save_alive(began + 20)
     history.close()
     (incident,), _ = read(file, "shop", 0)
     assert incident.without_writes(now()) == {0: 20.0}
 
 
 def test_incident_is_saved_when_the_history_works_again(tmp_path: Path) -> None:
-    damaged = path(file := tmp_path / "redkeep.yaml", "shop")
+    damaged = database_path(file := tmp_path / "redkeep.yaml", "shop")
     damaged.parent.mkdir(parents=True)
     damaged.write_bytes(b"not a database" * 1000)
     history, incident = History(file, "shop"), Incident(now() - 20, now() - 10)
     history.save(incident)
-    assert history.alive(now())
+    assert history.save_alive(now())
     damaged.unlink()
-    assert history.alive(now()) == ""
+    assert history.save_alive(now()) == ""
     history.close()
     assert read(file, "shop", 0)[0] == [incident]
 

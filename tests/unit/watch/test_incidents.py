@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from redkeep.watch.incidents import Incident, Incidents, Outage
+from redkeep.watch.incidents import Incident, IncidentTracker, Outage
 from redkeep.watch.texts import ENGLISH, Texts
 
 
@@ -10,7 +10,7 @@ class Timeline:
     """Simulates faults in one-second steps, and collects the messages."""
 
     def __init__(self) -> None:
-        self.incidents = Incidents()
+        self.incidents = IncidentTracker()
         self.now = 1000.0
         self.no_replica_since: dict[int, float] = {}
         self.planned = ""

@@ -13,9 +13,9 @@ from typing import Any, cast
 import pytest
 
 from redkeep.watch import clock, history, service
-from redkeep.watch.connections import Changes, WatchSource
+from redkeep.watch.connections import Changes, DeploymentInfo
 from redkeep.watch.deployments import WatchedDeployment
-from redkeep.watch.history import path
+from redkeep.watch.history import database_path
 from redkeep.watch.incidents import Incident, Outage
 from redkeep.watch.monitor import Watch, failover_possible
 from redkeep.watch.page import StatusPage
@@ -31,11 +31,11 @@ def test_memory_forecast_warns_only_without_eviction(tmp_path: Path, evicts: boo
     async def run() -> None:
         watch = Watch(WatchedDeployment("shop", file), printed.append)
         probe = watch._probes[0] = Probe(0)
-        probe.limit, probe.evicts = 1000, evicts
+        probe.maxmemory, probe.evicts = 1000, evicts
         for hour in range(8):
             with pytest.MonkeyPatch.context() as patch:
                 patch.setattr(history, "now", partial(float, clock.now() - 3600 * (7 - hour)))
-                watch._history.minute(0, 0, 0, 100 * hour)
+                watch._history.save_minute(0, 0, 0, 100 * hour)
         watch._forecast_memory(clock.now())
         await asyncio.gather(*watch._tasks)
         watch._history.close()
@@ -48,7 +48,7 @@ def test_watch_survives_a_damaged_history_and_a_clock_set_back(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     file, heartbeats, printed = tmp_path / "redkeep.yaml", asyncio.Queue[str](), list[str]()
-    damaged = path(file, "shop")
+    damaged = database_path(file, "shop")
     damaged.parent.mkdir(parents=True)
     damaged.write_bytes(b"not a database" * 1000)
     page = StatusPage("shop", file)
@@ -62,7 +62,9 @@ def test_watch_survives_a_damaged_history_and_a_clock_set_back(
         watch = Watch(WatchedDeployment("shop", file), printed.append, page=page)
         watch._probes[0] = Probe(0)
         async with asyncio.timeout(30):
-            loop = asyncio.create_task(watch._until_changed(WatchSource("Valkey 9", "standalone", unchanged)))
+            loop = asyncio.create_task(
+                watch._until_changed(DeploymentInfo("Valkey 9", "standalone", unchanged))
+            )
             for _ in range(2):
                 await heartbeats.get()
             loop.cancel()
@@ -83,7 +85,7 @@ def test_restarted_watch_continues_an_open_outage(tmp_path: Path, works: bool) -
     file, now = tmp_path / "redkeep.yaml", clock.now()
     previous = history.History(file, "shop")
     previous.save(Incident(now - 30, outages=[Outage(0, now - 30, "a:1")], announced=["no writes"]))
-    previous.alive(now - 10)
+    previous.save_alive(now - 10)
     previous.close()
 
     watch = Watch(WatchedDeployment("shop", file), print)
@@ -128,7 +130,7 @@ def test_failover_is_announced_only_where_it_can_happen(
     probe.no_replica_since = 1.0 if no_replica else None
     outage = probe._outage = Outage(0, 1.0, "a:1", errors=dict(zip(probe.nodes, errors, strict=True)))
     probe._errors = outage.errors
-    possible = failover_possible({0: probe}, WatchSource("Valkey 9", "sentinel", unused, ("a", "b", "c")))
+    possible = failover_possible({0: probe}, DeploymentInfo("Valkey 9", "sentinel", unused, ("a", "b", "c")))
     assert possible == expected
     _, text = Texts().message(
         "shop", Incident(1.0, outages=[outage], failover_possible=possible), "no writes"
@@ -138,7 +140,10 @@ def test_failover_is_announced_only_where_it_can_happen(
 
 
 def test_failover_of_a_cluster_needs_most_of_its_primaries() -> None:
-    probes, source = {n: Probe(n) for n in (1, 2, 3)}, WatchSource("Valkey 9", "cluster", cast("Any", None))
+    probes, source = (
+        {n: Probe(n) for n in (1, 2, 3)},
+        DeploymentInfo("Valkey 9", "cluster", cast("Any", None)),
+    )
     for number, probe in probes.items():
         probe.nodes, probe.primary = (f"p{number}:1", f"r{number}:1"), f"p{number}:1"
     for number, expected in ((1, True), (2, False)):
@@ -206,11 +211,13 @@ def test_page_drops_findings_when_a_replica_is_back(tmp_path: Path, monkeypatch:
     async def run() -> None:
         watch = Watch(WatchedDeployment("shop", file), print, page=(page := StatusPage("shop", file)))
         probe = watch._probes[0] = Probe(0)
-        probe.missing, page.findings = 1, [{"severity": "warning"}]
+        probe.missing_replicas, page.findings = 1, [{"severity": "warning"}]
         async with asyncio.timeout(30):
-            loop = asyncio.create_task(watch._until_changed(WatchSource("Valkey 9", "standalone", unchanged)))
+            loop = asyncio.create_task(
+                watch._until_changed(DeploymentInfo("Valkey 9", "standalone", unchanged))
+            )
             await heartbeats.get()
-            before, probe.missing = page.findings, 0
+            before, probe.missing_replicas = page.findings, 0
             assert before
             while page.findings:  # noqa: ASYNC110
                 await asyncio.sleep(0.05)

@@ -13,11 +13,15 @@ const WORDS = {
         fine: "无。", unknown: "尚未检查，两分钟内开始下一次检查。", last: (time, length) => `上次中断：${time}，持续 ${length}。`,
         unwatched: "监控没有运行。", since: "上次检查：", stopped: "redkeep watch 没有响应。", copy: "复制", copied: "已复制" },
 };
-const HOURS = [1, 24, 720], MANY_SHARDS = 8;
+const HOURS = [1, 24, 720]; // the time ranges of the chart
+const MANY_SHARDS = 8; // more shards get a compact layout
+const STALE_SECONDS = 30; // as in page.py
 const $ = (id) => document.getElementById(id);
 let language = localStorage.language || (navigator.language.startsWith("zh") ? "zh" : "en");
-let hours = HOURS[0], measure = 0, state = null, band = null;
-const shown = {}, opened = {};
+let hours = HOURS[0], state = null, chart = null;
+let measure = 0; // what the chart shows: an index into WORDS.en.measures
+const shown = {}; // element ID -> the data from which it was last drawn
+const opened = {}; // start time of an incident -> whether the reader has opened it
 
 // Never insert text as HTML: node names and server messages are untrusted.
 function element(parent, tag, className, text) {
@@ -41,6 +45,7 @@ const DAY = { month: "short", day: "numeric" }, MINUTE = { hour: "2-digit", minu
 const formatters = {}; // slow to create
 const clock = (seconds, format = MINUTE) =>
   (formatters[language + Object.keys(format)] ??= new Intl.DateTimeFormat(language === "zh" ? "zh-CN" : "en-GB", format)).format(seconds * 1000);
+// Formats a time, and adds the date if it is more than 20 hours ago.
 const moment = (seconds, format) => (Date.now() / 1000 - seconds > 72000 ? `${clock(seconds, DAY)} ` : "") + clock(seconds, format);
 
 function buttons(id, names, chosen, choose) {
@@ -52,7 +57,7 @@ function buttons(id, names, chosen, choose) {
 }
 
 function show() {
-  const words = WORDS[language], silent = !state || state.age > 30, level = silent ? "error" : state.state;
+  const words = WORDS[language], silent = !state || state.age > STALE_SECONDS, level = silent ? "error" : state.state;
   document.documentElement.lang = language;
   document.body.className = level + (state && state.shards.length > MANY_SHARDS ? " many" : "");
   $("language").textContent = words.other;
@@ -77,17 +82,17 @@ function show() {
   // with many shards, those with a fault come first
   const rank = (shard) => (state.shards.length <= MANY_SHARDS ? 0 : !shard.writable ? -2 : shard.missing ? -1 : 0);
   state.shards.sort((a, b) => rank(a) - rank(b));
-  redraw("shards", [state.shards, band, measure, innerWidth, document.fonts.status, matchMedia("(prefers-color-scheme: dark)").matches], (parent) => {
+  redraw("shards", [state.shards, chart, measure, innerWidth, document.fonts.status, matchMedia("(prefers-color-scheme: dark)").matches], (parent) => {
     const canvases = state.shards.map((shard) => row(parent, shard));
-    if (!band) return;
+    if (!chart) return;
     // Read the size once: each read after a change makes the browser lay out the page again.
     const { clientWidth: width, clientHeight: height } = canvases[0];
-    const highest = Math.max(1, ...Object.values(band.shards).flat().map((point) => point[1 + measure]));
+    const highest = Math.max(1, ...Object.values(chart.shards).flat().map((point) => point[1 + measure]));
     state.shards.forEach((shard, i) => draw(canvases[i], shard.number, width, height, highest));
   });
-  redraw("axis", band && [band.from, hours], (parent) => {
+  redraw("axis", chart && [chart.from, hours], (parent) => {
     const axis = element(parent, "div");
-    for (let i = 0; band && i <= 4; i++) element(axis, "span", "", clock(band.from + (band.to - band.from) * i / 4, hours > 24 ? DAY : MINUTE));
+    for (let i = 0; chart && i <= 4; i++) element(axis, "span", "", clock(chart.from + (chart.to - chart.from) * i / 4, hours > 24 ? DAY : MINUTE));
   });
   redraw("incidents", state.incidents, (parent) => {
     state.incidents.forEach((entry, i) => incident(parent, entry, i));
@@ -120,18 +125,18 @@ function draw(canvas, number, width, height, highest) {
   const ratio = devicePixelRatio, foot = height - 6;
   canvas.width = width * ratio;
   canvas.height = height * ratio;
-  const pen = canvas.getContext("2d"), x = (time) => (time - band.from) / (band.to - band.from) * width;
+  const pen = canvas.getContext("2d"), x = (time) => (time - chart.from) / (chart.to - chart.from) * width;
   pen.scale(ratio, ratio);
   pen.fillStyle = color("--line");
   pen.fillRect(0, foot, width, 1);
   pen.fillStyle = color("--blue");
-  for (const point of band.shards[number] || []) {
+  for (const point of chart.shards[number] || []) {
     const tall = point[1 + measure] / highest * (foot - 20);
-    pen.fillRect(x(point[0]), foot - tall, Math.max(1, x(band.from + band.step) - 1.5), tall);
+    pen.fillRect(x(point[0]), foot - tall, Math.max(1, x(chart.from + chart.step) - 1.5), tall);
   }
   pen.font = `700 13px ${style.getPropertyValue("--digits")}`;
   const labels = []; // where labels would overlap, the longest outage keeps its label
-  for (const [shard, began, ended, length] of [...band.outages].sort((a, b) => (b[2] - b[1]) - (a[2] - a[1]))) {
+  for (const [shard, began, ended, length] of [...chart.outages].sort((a, b) => (b[2] - b[1]) - (a[2] - a[1]))) {
     if (shard !== number) continue;
     pen.fillStyle = color("--red");
     const left = Math.min(Math.max(0, x(began)), width - 4);
@@ -142,7 +147,7 @@ function draw(canvas, number, width, height, highest) {
     labels.push([at, at + wide]);
   }
   pen.fillStyle = color("--amber");
-  for (const [shard, began, ended] of band.alone) if (shard === number) pen.fillRect(x(began), foot + 2, Math.max(4, x(ended) - x(began)), 3);
+  for (const [shard, began, ended] of chart.alone) if (shard === number) pen.fillRect(x(began), foot + 2, Math.max(4, x(ended) - x(began)), 3);
 }
 
 // Only the newest incident shows its steps until the reader opens another one.
@@ -181,7 +186,7 @@ async function get(path) {
 
 async function refresh() {
   try {
-    [state, band] = await Promise.all([get("state"), get(`band?hours=${hours}`)]);
+    [state, chart] = await Promise.all([get("state"), get(`band?hours=${hours}`)]);
     if (!state.shards) state = null; // the watch is still connecting
   } catch { if (state) state.age = Infinity; }
   show();
