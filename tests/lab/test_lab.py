@@ -14,6 +14,8 @@ from typing import Any
 
 import pytest
 
+from tests.live.servers import until
+
 from . import CLIENT_ADDRESS, Lab
 from .conftest import LabFactory
 
@@ -226,11 +228,11 @@ class TestHosts:
     def test_reboot_from_inside(self, lab: Lab) -> None:
         before = lab.exec("a16", "cat /proc/sys/kernel/random/boot_id").stdout
         ssh(lab, "a16", "systemctl reboot")
-        deadline = time.monotonic() + 20
-        while (boot_id := ssh(lab, "a16", "cat /proc/sys/kernel/random/boot_id").stdout) in ("", before):
-            assert time.monotonic() < deadline
-            time.sleep(0.1)
-        assert boot_id
+        until(
+            lambda: ssh(lab, "a16", "cat /proc/sys/kernel/random/boot_id").stdout not in ("", before),
+            what="a new boot ID",
+        )
+        assert ssh(lab, "a16", "systemctl is-system-running --wait").stdout == "running\n"
 
     def test_changed_host_key_is_refused(self, lab: Lab) -> None:
         old = lab.ssh.fingerprint("a16")

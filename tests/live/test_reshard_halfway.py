@@ -20,6 +20,7 @@ from typing import Any
 
 import pytest
 
+from redkeep.model.plan import STAGES
 from tests.live.resharding import ENGINES, Cluster, deployed_cluster, key_in
 from tests.live.servers import until
 
@@ -227,7 +228,7 @@ def test_reshard_killed_at_random_times_resumes(cluster: Cluster, options: list[
         arguments = ["--from", cluster.name(0), "--to", cluster.name(2), "--slots", "2000", "--yes", *options]
         while killed < TOOL_KILLS:
             process = cluster.start_reshard(*arguments)
-            exited = _exited_after(process, "stage", random.uniform(0.0, 0.5))
+            exited = _exited_during_move(process, random.uniform(0.0, 0.5))
             process.kill()
             process.communicate()
             if exited:
@@ -259,7 +260,7 @@ def test_reshard_finishes_after_a_server_is_killed_at_random_times(tmp_path: Pat
                 *options,
             ]
             process = cluster.start_reshard(*arguments, "--yes")
-            _exited_after(process, "stage", random.uniform(0.0, 0.5))
+            _exited_during_move(process, random.uniform(0.0, 0.5))
             os.kill(int(victim), signal.SIGKILL)
             process.communicate(timeout=300)
             if process.returncode:
@@ -273,11 +274,12 @@ def _finishes(cluster: Cluster, options: list[str]) -> bool:
     return cluster.run("reshard", *options, "--yes").status == 0
 
 
-def _exited_after(process: subprocess.Popen[str], word: str, seconds: float) -> bool:
-    """Waits until ``seconds`` after the process prints ``word``. Returns whether the process has exited."""
+def _exited_during_move(process: subprocess.Popen[str], seconds: float) -> bool:
+    """Waits until ``seconds`` after the slots start to move. Returns whether the process has exited."""
     assert process.stderr is not None
     for line in process.stderr:
-        if line.startswith(word):
+        if line.startswith(STAGES["move"]):
             time.sleep(seconds)
-            break
-    return process.poll() is not None
+            return process.poll() is not None
+    process.wait()  # no slots were left to move
+    return True

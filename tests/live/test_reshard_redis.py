@@ -6,6 +6,7 @@ import signal
 import subprocess
 import time
 from collections.abc import Iterator
+from functools import partial
 
 import pytest
 
@@ -41,13 +42,16 @@ def test_short_max_pause_moves_key_by_key(cluster: Cluster) -> None:
 
 def test_engine_continues_after_redkeep_is_killed(cluster: Cluster) -> None:
     arguments = ("reshard", "--from", cluster.name(2), "--to", cluster.name(1), "--slots", "600")
+    tasks = partial(cluster.admin(1).execute_command, "CLUSTER", "MIGRATION", "STATUS", "ALL")
+    earlier_tasks = len(tasks())  # the list includes the finished tasks of other tests
     tool = subprocess.Popen(
         list(cluster.run.argv(*arguments, "--yes")), cwd=cluster.run.folder, env=cluster.run.variables(),
         stdin=subprocess.DEVNULL, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL,
     )  # fmt: skip
     deadline = time.monotonic() + 60
-    while not cluster.admin(1).execute_command("CLUSTER", "MIGRATION", "STATUS", "ALL"):
+    while len(tasks()) == earlier_tasks:
         assert time.monotonic() < deadline
+        time.sleep(0.005)
     tool.send_signal(signal.SIGKILL)
     tool.wait()
     cluster.reshard("--from", cluster.name(2), "--to", cluster.name(1), "--slots", "600")
@@ -59,11 +63,8 @@ def test_reshard_finishes_after_the_source_hangs(cluster: Cluster) -> None:
     """The engine retries by itself, without losing keys."""
     pid = int(cluster.admin(0).info("server")["process_id"])
     arguments = ("--from", cluster.name(0), "--to", cluster.name(2), "--slots", "300")
-    with ModelWriter(cluster):
-        subprocess.run(
-            ["sh", "-c", f"(sleep 1.4; kill -STOP {pid}; sleep 3; kill -CONT {pid}) &"], check=True
-        )
+    hang = f"sleep 1.4; kill -STOP {pid}; sleep 3; kill -CONT {pid}"
+    with ModelWriter(cluster), subprocess.Popen(["sh", "-c", hang]):
         cluster.run("reshard", *arguments, "--yes")
-        time.sleep(4)
     cluster.reshard(*arguments)
     cluster.check()

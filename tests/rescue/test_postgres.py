@@ -259,12 +259,21 @@ local_preload_libraries = 'evil'
 """
 
 
-def test_harmful_settings_triggers_and_links_are_ignored(tmp_path: Path) -> None:
-    """The disk has harmful settings in files and in the database, a link to this host, a FIFO, and a huge file."""
+@pytest.mark.parametrize("version", ["system", pytest.param("17", marks=pytest.mark.long)])
+def test_harmful_settings_triggers_and_links_are_ignored(tmp_path: Path, version: str) -> None:
+    """The disk has harmful settings in files and in the database, triggers that would add rows, a link to this host,
+    a FIFO, and a huge file. Login triggers exist since PostgreSQL 17.
+    """
+    programs = PROGRAMS if version == "system" else conda("postgresql", version) / "bin"
+    events = ["ddl_command_start"] if version == "system" else ["ddl_command_start", "login"]
     mark = Path(f"/tmp/redkeep-{os.getpid()}-mark")
-    with postgres(tmp_path / "old", "shop") as server:
+    with postgres(tmp_path / "old", "shop", programs) as server:
         server.psql(
-            "CREATE TABLE t AS SELECT 1 AS x; ALTER DATABASE postgres SET session_preload_libraries = 'evil';"
+            "CREATE TABLE t AS SELECT 1 AS x;"
+            "CREATE FUNCTION add_row() RETURNS event_trigger LANGUAGE plpgsql AS"
+            " $$ BEGIN INSERT INTO public.t VALUES (2); END $$;"
+            + "".join(f"CREATE EVENT TRIGGER on_{e} ON {e} EXECUTE FUNCTION add_row();" for e in events)
+            + "DELETE FROM t WHERE x = 2; ALTER DATABASE postgres SET session_preload_libraries = 'evil';"
             "ALTER ROLE shop SET default_transaction_read_only = on; ALTER DATABASE postgres SET statement_timeout = 1;"
             "UPDATE pg_database SET datallowconn = false WHERE datname = 'postgres';"
         )
@@ -281,8 +290,14 @@ def test_harmful_settings_triggers_and_links_are_ignored(tmp_path: Path) -> None
     os.mkfifo(data / "base/1/99998")
     with (data / "base/1/99997").open("wb") as file:
         file.truncate(1 << 43)
-    report = Redkeep(tmp_path, timeout=300)("rescue", "postgres", "disk", "--out", "dumps", "--json").json
-    assert {t["name"]: t["state"] for t in report["schemas"][0]["tables"]} == {"public.t": "exact"}
+    options = () if version == "system" else ("--server", str(programs.parent))
+    run = Redkeep(tmp_path, timeout=300)
+    report = run("rescue", "postgres", "disk", "--out", "dumps", *options, "--json").json
+    tables = {t["name"]: (t["state"], t["rows"]) for t in report["schemas"][0]["tables"]}
+    assert tables == {"public.t": ("exact", 1)}
+    assert {f"postgres: event trigger on_{e}" for e in events} <= {
+        entry["what"] for entry in report["look_at"]
+    }
     left_out = {entry["what"].rpartition("/")[2]: entry["why"] for entry in report["left_out"]}
     assert set(left_out) == {"99997", "99998", "99999"}
     assert not mark.exists()

@@ -12,7 +12,7 @@ import pytest
 
 from tests.live.deployments import replicated
 from tests.live.doctor.diagnosis import doctor
-from tests.live.servers import Binary, Server, available, free_port, running, until
+from tests.live.servers import Binary, Server, available, downloaded, free_port, running, until
 from tests.live.supervised import supervised, with_file_limit
 
 pytestmark = pytest.mark.live
@@ -78,9 +78,11 @@ def test_version_end_of_life(tmp_path: Path) -> None:
 
 
 def test_maintained_version_is_not_end_of_life(tmp_path: Path) -> None:
-    for binary in (b for b in available() if b.engine.flavor == "valkey"):
-        with running(binary, tmp_path / str(binary)) as server:
-            assert not doctor(server).of("version-end-of-life")
+    bundled = next(b for b in available() if b.path == downloaded("valkey"))
+    with running(bundled, tmp_path) as server:
+        diagnosis = doctor(server)
+    assert diagnosis.checked.servers == 1
+    assert not diagnosis.of("version-end-of-life")
 
 
 def test_versions_mixed(tmp_path: Path) -> None:
