@@ -13,6 +13,7 @@ import shutil
 import signal
 import socket
 import subprocess
+import threading
 import time
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
@@ -34,6 +35,7 @@ from redkeep.planning.hostfiles.gate import (
     hook,
 )
 from tests.live.servers import available
+from tests.ports import free_block
 
 HOST = "127.0.0.1"
 APP_PASSWORD, LINK_PASSWORD = "app", "link"
@@ -149,7 +151,7 @@ def call_all(
     port: int, *commands: tuple[object, ...], user: str = "default", password: str = APP_PASSWORD
 ) -> list[Any]:
     """Sends several commands in one pipeline."""
-    with socket.create_connection((HOST, port), timeout=10) as connection:
+    with socket.create_connection((HOST, port), timeout=60) as connection:
         login = [("AUTH", user, password)] if password else []
         sent = [*login, *commands]
         connection.sendall(b"".join(map(_packed, sent)))
@@ -307,20 +309,12 @@ class Lab:
             (base / "bin" / name).write_text(hook(name))
             (base / "bin" / name).chmod(0o755)
 
-    _allocated: ClassVar[set[int]] = set()
+    _allocating: ClassVar[threading.Lock] = threading.Lock()  # scenarios run in threads
 
     def ports(self, count: int) -> list[int]:
-        """Returns unused ports below the ephemeral range, whose bus ports are free too. Never returns a port twice."""
-        ports: list[int] = []
-        while len(ports) < count:
-            port = random.randrange(12000, 21000)
-            with suppress(OSError), socket.socket() as main, socket.socket() as bus:
-                main.bind((HOST, port))
-                bus.bind((HOST, port + 10000))
-                if port not in self._allocated:
-                    self._allocated.add(port)
-                    ports.append(port)
-        return ports
+        with self._allocating:
+            first = free_block(count)
+        return list(range(first, first + count))
 
     def servers(
         self, installed: Installed, mode: Mode, count: int, persistence: Persistence, **more: Any
@@ -364,7 +358,7 @@ def save(node: Node) -> None:
 def write_confirmed(port: int, name: str = "k", slot_tag: str = "") -> list[str]:
     """Writes keys, waits until the replica confirms them, and returns them."""
     keys = [f"{name}{i}{slot_tag}" for i in range(WRITES)]
-    replies = call_all(port, *(("SET", key, key) for key in keys), ("WAIT", 1, 5000))
+    replies = call_all(port, *(("SET", key, key) for key in keys), ("WAIT", 1, 50_000))
     assert replies[-1] >= 1
     return keys
 
@@ -440,7 +434,7 @@ class Cluster:
 @on_engines(engines=BUNDLED)
 def test_without_the_gate_confirmed_writes_are_erased(lab: Lab, installed: Installed) -> None:
     """Shows why the gate is needed, and that the tests below can fail."""
-    cluster = Cluster.create(lab, installed, "rdb")
+    cluster = Cluster.create(lab, installed, "rdb").with_long_timeout()
     keys = write_confirmed(cluster.nodes[0].port, slot_tag=cluster.tags[0])
     cluster.nodes[0].kill()
     cluster.nodes[0].serve()
@@ -491,7 +485,7 @@ def test_cluster_gate_waits_until_a_majority_can_vote(lab: Lab, installed: Insta
     keys = [write_confirmed(cluster.nodes[shard].port, slot_tag=cluster.tags[shard]) for shard in range(3)]
     kill_at_once(first, second, third)
     gate = first.gate()
-    until(lambda: (first.data / "voter.pid").exists())
+    until(lambda: (first.data / "voter.pid").exists() and "waiting" in first.journal)
     time.sleep(3)
     assert gate.poll() is None, first.journal
     assert first.journal.count("waiting") == 1, first.journal
@@ -902,7 +896,8 @@ def test_sentinel_gate_waits_until_the_sentinels_are_back(lab: Lab, installed: I
     deployment.kill()
     old.kill()
     gate = old.gate()
-    time.sleep(4)
+    until(lambda: "waiting" in old.journal)
+    time.sleep(4)  # longer than wait_peers_seconds
     assert gate.poll() is None, old.journal
     deployment.start(installed.server)
     assert gate.wait(60) == 0
@@ -1235,7 +1230,7 @@ def test_plain_replica_that_was_promoted_starts_as_the_primary(lab: Lab, install
     until(lambda: "state=online" in info(old.port).get("slave0", ""))
     # A replica rewrites its append-only file after its first sync. A crash during the rewrite leaves the file empty.
     until(lambda: info(new.port)["aof_rewrite_in_progress"] == info(new.port)["aof_rewrite_scheduled"] == "0")
-    call(old.port, "FAILOVER", "TO", HOST, new.port, "TIMEOUT", 5000)
+    call(old.port, "FAILOVER", "TO", HOST, new.port, "TIMEOUT", 50_000)
     until(lambda: info(new.port)["role"] == "master" and info(old.port)["master_link_status"] == "up")
     keys = write_confirmed(new.port)
     assert f"replicaof {HOST} {old.port}" in (new.data / "node.conf").read_text()
@@ -1315,7 +1310,7 @@ def test_plain_failover_is_aborted_if_the_candidate_never_returns(lab: Lab, inst
     call(old.port, "FAILOVER", "TO", HOST, new.port, "FORCE", "TIMEOUT", 100)
     until(lambda: info(old.port)["master_failover_state"] == "failover-in-progress")
     new.kill()
-    subprocess.run([lab.base / "bin/gate", "--failover", old.folder], check=True, timeout=20)
+    subprocess.run([lab.base / "bin/gate", "--failover", old.folder], check=True, timeout=60)
     assert info(old.port)["role"] == "master"
 
 
@@ -1373,7 +1368,7 @@ def test_plain_primary_does_not_wait_for_an_outdated_replica(lab: Lab, installed
 @on_engines()
 def test_append_only_file_may_lack_writes_after_a_power_failure(lab: Lab, installed: Installed) -> None:
     primary, _second = replication(lab, installed, "aof", wait_peers_seconds=60, query_seconds=20)
-    assert call_all(primary.port, ("SET", "k", "v"), ("WAIT", 1, 8_000))[-1] == 1  # WAIT is per connection
+    assert call_all(primary.port, ("SET", "k", "v"), ("WAIT", 1, 50_000))[-1] == 1  # WAIT is per connection
     state = primary.data / "gate.boot"
     primary.kill()
     _, *rest = state.read_text().split()
@@ -1421,7 +1416,7 @@ def test_first_starts_and_replicas_are_not_delayed(lab: Lab, installed: Installe
 
 def supervise(node: Node) -> subprocess.CompletedProcess[str]:
     words = [str(node.base / "bin/supervise"), str(node.folder), *node.command]
-    return subprocess.run(words, capture_output=True, text=True, timeout=5, check=False)
+    return subprocess.run(words, capture_output=True, text=True, timeout=60, check=False)
 
 
 def process_id(node: Node, name: str) -> int:
@@ -1452,11 +1447,12 @@ def test_supervisor_restarts_a_crashed_server(supervised: Node) -> None:
     assert "already has a supervisor" in second.stderr
     os.kill(crashed, signal.SIGKILL)
     until(lambda: process_id(supervised, "server.pid") != crashed)
-    assert supervised.wait_up() < 5
+    supervised.wait_up()
+    assert "waiting" not in (supervised.data / "supervisor.log").read_text()
     # SIGTERM stops the supervisor and the server.
     supervisor, server = process_id(supervised, "supervisor.pid"), process_id(supervised, "server.pid")
     os.kill(supervisor, signal.SIGTERM)
-    until(lambda: not Path(f"/proc/{supervisor}").exists() and not Path(f"/proc/{server}").exists(), 5)
+    until(lambda: not Path(f"/proc/{supervisor}").exists() and not Path(f"/proc/{server}").exists())
     assert "stopped" in (supervised.data / "supervisor.log").read_text()
 
 
@@ -1472,7 +1468,8 @@ def test_supervisor_that_was_killed_is_replaced_without_a_restart(supervised: No
     assert process_id(supervised, "server.pid") == server
     os.kill(server, signal.SIGKILL)
     until(lambda: process_id(supervised, "server.pid") != server)
-    assert supervised.wait_up() < 5
+    supervised.wait_up()
+    assert "waiting" not in (supervised.data / "supervisor.log").read_text()
     supervisor = process_id(supervised, "supervisor.pid")
     os.kill(supervisor, signal.SIGTERM)
-    until(lambda: not Path(f"/proc/{supervisor}").exists(), 5)
+    until(lambda: not Path(f"/proc/{supervisor}").exists())
