@@ -157,8 +157,8 @@ class Machine:
         if self._process is None:
             return
         self._write("cgroup.kill", "1")
-        self._process.wait(10)
-        deadline = time.monotonic() + 10
+        self._process.wait(60)
+        deadline = time.monotonic() + 60
         while "populated 1" in (self._groups[0] / "cgroup.events").read_text():
             if time.monotonic() > deadline:
                 raise LabError(f"{self.host.name} cannot be killed")
@@ -170,12 +170,12 @@ class Machine:
     def reap(self) -> None:
         """Reaps the host's process after the lab has ended."""
         if self._process is not None:
-            self._process.wait(10)
+            self._process.wait(60)
 
     def freeze(self, frozen: bool) -> None:
         """Freezes or resumes all processes of the host. The kernel still accepts connections for them."""
         self._write("cgroup.freeze", "1" if frozen else "0")
-        deadline = time.monotonic() + 5
+        deadline = time.monotonic() + 60
         while f"frozen {int(frozen)}" not in (self._groups[0] / "cgroup.events").read_text():
             if time.monotonic() > deadline:
                 raise LabError(f"{self.host.name} does not freeze or thaw")

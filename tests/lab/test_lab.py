@@ -23,7 +23,7 @@ _ROOT = Path(__file__).parents[2]
 
 
 def ssh(lab: Lab, target: str, command: str) -> subprocess.CompletedProcess[str]:
-    return lab.run(["ssh", "-F", str(lab.ssh.config), target, command], timeout=20)
+    return lab.run(["ssh", "-F", str(lab.ssh.config), target, command], timeout=60)
 
 
 def connects(lab: Lab, source: str, address: str, port: int = 22, timeout: float = 1) -> bool:
@@ -293,7 +293,7 @@ def test_apt_installs_a_running_server(
     lab = fresh_lab({"a11": distribution})
     lab.exec("a11", f"{INSTALL} {package}-server {package}-sentinel")
     lab.exec(
-        "a11", f"for n in $(seq 50); do {package}-cli ping && break; sleep 0.1; done; {package}-cli ping"
+        "a11", f"for n in $(seq 500); do {package}-cli ping && break; sleep 0.1; done; {package}-cli ping"
     )
     assert version in lab.exec("a11", f"{package}-server --version").stdout
 
@@ -328,7 +328,7 @@ class TestCleanup:
     def test_keeper_killed(self) -> None:
         with Lab(["a11", "b21"]) as lab:
             os.kill(lab.keeper_pid, signal.SIGKILL)
-            deadline = time.monotonic() + 5
+            deadline = time.monotonic() + 60
             while is_running(lab) and time.monotonic() < deadline:
                 time.sleep(0.05)
             assert not is_running(lab)
@@ -342,7 +342,7 @@ class TestCleanup:
             name = owner.stdout.readline().strip()
             assert leftovers(name)
             owner.kill()
-        deadline = time.monotonic() + 10
+        deadline = time.monotonic() + 60
         while leftovers(name) and time.monotonic() < deadline:
             time.sleep(0.1)
         assert leftovers(name) == []

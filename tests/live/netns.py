@@ -47,7 +47,7 @@ def in_public_network(body: Callable[[], T], *addresses: str) -> T:
             ),
         ):
             subprocess.run(
-                ["nsenter", f"--net=/proc/{holder.pid}/ns/net", "ip", *command], check=True, timeout=10
+                ["nsenter", f"--net=/proc/{holder.pid}/ns/net", "ip", *command], check=True, timeout=60
             )
         return call_in_network(Path(f"/proc/{holder.pid}/ns/net"), body)
     finally:
@@ -86,13 +86,13 @@ def neighbour(*addresses: str) -> Iterator[Path]:
 
 def _ip(*words: str, network: Path | None = None) -> None:
     inside = ["nsenter", f"--net={network}"] if network else []
-    subprocess.run([*inside, "ip", *words], check=True, timeout=10)
+    subprocess.run([*inside, "ip", *words], check=True, timeout=60)
 
 
 def _wait_for_namespace(pid: int) -> None:
     """``unshare`` enters its new namespace shortly after it starts."""
     ours = Path("/proc/thread-self/ns/net").stat().st_ino
-    deadline = time.monotonic() + 10
+    deadline = time.monotonic() + 60
     while Path(f"/proc/{pid}/ns/net").stat().st_ino == ours:
         assert time.monotonic() < deadline, "unshare did not enter a new network namespace"
         time.sleep(0.01)

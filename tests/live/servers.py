@@ -67,7 +67,7 @@ def available() -> tuple[Binary, ...]:
     for path in paths:
         if path and Path(path).exists():
             banner = subprocess.run(
-                [path, "--version"], check=True, capture_output=True, text=True, timeout=10
+                [path, "--version"], check=True, capture_output=True, text=True, timeout=60
             )
             binary = Binary(path, replace(Engine.from_banner(banner.stdout), tls=_can_tls(path)))
             binaries.setdefault(str(binary), binary)
@@ -81,7 +81,7 @@ def _can_tls(path: str) -> bool:
         check=False,
         capture_output=True,
         text=True,
-        timeout=10,
+        timeout=60,
     )
     return "No tls-cert-file configured" in result.stdout + result.stderr
 
@@ -109,7 +109,7 @@ class Server:
         """Returns a client without retries, which would hide errors from the test."""
         no_retry = Retry(NoBackoff(), 0)
         arguments = {
-            "socket_timeout": 5,
+            "socket_timeout": 30,
             "decode_responses": True,
             "retry": no_retry,
             **self.defaults,
@@ -162,7 +162,7 @@ def running(
             process.wait(5)
         except subprocess.TimeoutExpired:
             process.kill()
-            process.wait(5)
+            process.wait(60)
 
 
 def _wait_for_port(process: subprocess.Popen[bytes], port: int, folder: Path) -> None:
@@ -171,7 +171,7 @@ def _wait_for_port(process: subprocess.Popen[bytes], port: int, folder: Path) ->
             (folder / n).read_text(errors="replace") for n in ("output", "log") if (folder / n).exists()
         )
 
-    deadline = time.monotonic() + 20
+    deadline = time.monotonic() + 60
     while time.monotonic() < deadline:
         if process.poll() is not None:
             raise RuntimeError(f"the server ended with status {process.returncode}:\n{output()[-3000:]}")

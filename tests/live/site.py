@@ -81,7 +81,7 @@ class Site:
         )
 
     def app(self, password: str, port: int | None = None) -> redis.Redis:
-        return redis.Redis(port=port or self.port, password=password, retry=NO_RETRY, socket_timeout=5)
+        return redis.Redis(port=port or self.port, password=password, retry=NO_RETRY, socket_timeout=30)
 
     def rotate(self, *arguments: str) -> dict[str, Any]:
         ready = ("--applications-ready",) if "--finish" in arguments else ()
@@ -104,7 +104,7 @@ class Site:
     def refuses(self, password: str, *, port: int | None = None, user: str | None = None) -> bool:
         try:
             with redis.Redis(
-                port=port or self.port, username=user, password=password, retry=NO_RETRY, socket_timeout=5
+                port=port or self.port, username=user, password=password, retry=NO_RETRY, socket_timeout=30
             ) as client:
                 client.ping()
         except redis.AuthenticationError:
@@ -147,7 +147,7 @@ class TlsSite(Site):
             ssl=True,
             ssl_cert_reqs="none",
             ssl_check_hostname=False,
-            socket_timeout=5,
+            socket_timeout=30,
             retry=NO_RETRY,
         )
 

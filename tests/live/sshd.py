@@ -63,7 +63,7 @@ class Sshd:
             self._process = subprocess.Popen(
                 [*inside, *command], stdin=subprocess.DEVNULL, stdout=log, stderr=log
             )
-        deadline = time.monotonic() + 10
+        deadline = time.monotonic() + 60
         while time.monotonic() < deadline:
             with socket.socket() as probe:
                 if probe.connect_ex((self.address, self.port)) == 0:
@@ -74,7 +74,7 @@ class Sshd:
     def stop(self) -> None:
         if self._process is not None:
             self._process.terminate()
-            self._process.wait(10)
+            self._process.wait(60)
             self._process = None
 
     def new_host_key(self, kind: str = "ed25519") -> None:

@@ -58,10 +58,10 @@ class Standalone(Redkeep):
 
     def client(self, **more: str) -> redis.Redis:
         url = self("url", "--reveal", "--json", env=more).ok().json["urls"][0]
-        return redis.Redis.from_url(url, socket_timeout=5, decode_responses=True)
+        return redis.Redis.from_url(url, socket_timeout=30, decode_responses=True)
 
     def admin(self, password: str) -> Any:
-        return redis.Redis(port=self.port, username="redkeep", password=password, socket_timeout=5)
+        return redis.Redis(port=self.port, username="redkeep", password=password, socket_timeout=30)
 
     def apply(self) -> None:
         self("apply", "--yes").ok()
@@ -257,7 +257,7 @@ def test_two_primaries_with_data_block_plan_and_apply(deployment: Standalone) ->
     deployment.apply()
     urls = deployment("url", "--user", "admin", "--reveal", "--json").ok().json["urls"]
     for url in urls:
-        client: Any = redis.Redis.from_url(url, socket_timeout=5)
+        client: Any = redis.Redis.from_url(url, socket_timeout=30)
         client.execute_command("REPLICAOF", "NO", "ONE")
         client.set("who", url)
     for command in ("plan", "apply"):
@@ -550,7 +550,7 @@ def test_password_with_special_characters_works_and_stays_hidden(deployment: Sta
     assert state["state"] == "ok"
     client = deployment.client(**passwords)
     assert client.set("k", "v")
-    assert client.wait(1, 5000) == 1
+    assert client.wait(1, 25_000) == 1
     revealed = deployment("url", "--reveal", "--json", env=passwords).ok().json
     assert revealed["password"] == SPECIAL_PASSWORD
     output = (

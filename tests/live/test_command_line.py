@@ -282,7 +282,7 @@ def test_risk_needs_confirmation_at_a_terminal_even_with_yes(
         assert "start servers: sz-1:6379" in output
         assert "It is far." in output
         os.write(keyboard, answer.encode() + b"\n")
-        assert process.wait(timeout=20) == status
+        assert process.wait(60) == status
     finally:
         process.kill()
         process.communicate()

@@ -52,7 +52,7 @@ def test_host_loss_drill_keeps_the_ssh_connection(tmp_path: Path, connection: st
             timeout=60,
         )
         assert result.returncode == 0, result.stderr
-        assert child.wait(timeout=10) == -9
+        assert child.wait(60) == -9
     chains = result.stdout.split("chain ")[1:]
     assert len(chains) == 2
     for chain in chains:

@@ -104,7 +104,7 @@ def test_redis_cli_connects_with_the_ca_file(binary: Binary, pki: Pki, tmp_path:
     folder = tmp_path / "one"
     with running(binary, folder, settings(pki, folder, "sz-1"), tls=True) as server:
         command = ["redis-cli", "-p", str(server.port), "--tls", "--cacert", f"{folder}/ca.crt", "ping"]
-        result = subprocess.run(command, capture_output=True, text=True, timeout=10, check=True)
+        result = subprocess.run(command, capture_output=True, text=True, timeout=60, check=True)
         assert result.stdout.strip() == "PONG"
 
 

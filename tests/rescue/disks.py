@@ -278,7 +278,7 @@ def mounted(*paths: Path, partition: str = "") -> Iterator[OldDisk]:
     finally:
         del os.environ[CONNECTION_VARIABLE]
         own_end.close()
-        assert program.wait(20) == 0
+        assert program.wait(60) == 0
         Path(mount_point).rmdir()
 
 

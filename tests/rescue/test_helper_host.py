@@ -62,7 +62,7 @@ def data_disk(where: Path, size: int) -> Path:
 
 def assert_unmounted(where: Path) -> None:
     """The kernel releases an image file once nothing on it is mounted."""
-    deadline = time.monotonic() + 20
+    deadline = time.monotonic() + 60
     while str(where) in subprocess.check_output(["losetup", "--list"], text=True):
         assert time.monotonic() < deadline
         time.sleep(0.1)

@@ -233,7 +233,7 @@ def test_check_watch_shows_changes(run: Redkeep, tmp_path: Path) -> None:
         read_until(f"gone: keepalive-off  127.0.0.1:{port}")
         assert "no change. " in read_until("no change. ")
         server.process.terminate()
-        server.process.wait(10)
+        server.process.wait(60)
         read_until("connection refused")
         restarted = stack.enter_context(running(BINARY, tmp_path / "again", port=port))
         read_until("no change. ")

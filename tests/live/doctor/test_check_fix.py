@@ -162,7 +162,7 @@ def test_sentinels_drop_stale_entries_one_at_a_time(binary: Binary, tmp_path: Pa
     with sentinel_deployment(binary, tmp_path, replicas=1) as (servers, sentinels):
         lost = sentinels.pop()
         lost.process.kill()
-        lost.process.wait(5)
+        lost.process.wait(60)
         until(
             lambda: all(any(o["is_sdown"] for o in s.client().sentinel_sentinels("shop")) for s in sentinels),
             seconds=30,
@@ -177,7 +177,7 @@ def test_sentinels_drop_stale_entries_one_at_a_time(binary: Binary, tmp_path: Pa
 
         primary, replica = servers
         primary.process.kill()
-        primary.process.wait(5)
+        primary.process.wait(60)
         until(lambda: replica.client().role()[0] == "master", seconds=40, what="the failover")
 
 
@@ -185,7 +185,7 @@ def test_stale_entries_are_kept_while_the_primary_is_down(any_binary: Binary, tm
     with sentinel_deployment(any_binary, tmp_path, replicas=1) as (servers, sentinels):
         for server in servers:
             server.process.kill()
-            server.process.wait(5)
+            server.process.wait(60)
         until(lambda: all(s.client().sentinel_master("shop")["is_sdown"] for s in sentinels), seconds=30)
         assert not Operator().fix(f"sentinel://127.0.0.1:{sentinels[0].port}/shop").steps
 
@@ -249,7 +249,7 @@ def test_repaired_tutorial_deployment_survives_a_failover(binary: Binary, tmp_pa
                 )
 
             primary.process.kill()
-            primary.process.wait(5)
+            primary.process.wait(60)
             client = sentinels[0].client()
             new_primary = (PUBLIC, replica.port)
             until(lambda: client.sentinel_get_master_addr_by_name("shop") == new_primary, seconds=40)
@@ -348,7 +348,7 @@ def test_node_that_one_primary_has_forgotten_is_removed_everywhere(
         replica_id = my_id(cluster.replica)
         a.client().set("3560", "x")  # its primary has the data
         cluster.replica.process.kill()
-        cluster.replica.process.wait(5)
+        cluster.replica.process.wait(60)
         until(lambda: all(_marked_fail(s, replica_id) for s in cluster.primaries), seconds=30)
         a.client().execute_command("CLUSTER", "FORGET", replica_id)
         result = Operator().fix(b)

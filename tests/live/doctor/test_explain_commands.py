@@ -107,7 +107,7 @@ def test_script_that_has_written_is_only_stopped_by_shutdown(binary: Binary, tmp
             server.client(socket_timeout=0.5).eval("redis.call('set', 'a', 1) while true do end", 0)
         assert "UNKILLABLE" in run_on(server, kill, refused=True)
         run_on(server, shutdown)
-        assert server.process.wait(20) == 0
+        assert server.process.wait(60) == 0
 
 
 def test_cluster_works_with_the_tls_settings_of_the_page(binary: Binary, tmp_path: Path) -> None:

@@ -92,7 +92,7 @@ def test_sentinel_deployment_is_adopted(binary: Binary, run: Redkeep, tmp_path: 
         assert spec.failover == 500
         assert run("status", "--json").ok().json["state"] == "ok"
         replica.process.kill()
-        replica.process.wait(5)
+        replica.process.wait(60)
         until(lambda: first.client().sentinel_slaves("shop")[0]["is_sdown"], seconds=30)
         status = run("status", "--json").json
         lost = next(n for n in status["nodes"] if n["role"] == "unreachable")

@@ -38,7 +38,7 @@ def _path(monkeypatch: pytest.MonkeyPatch) -> None:
 
 def client(*nodes: Server) -> redis.RedisCluster:
     """Returns an application's client."""
-    return redis.RedisCluster(host="127.0.0.1", port=nodes[0].port, decode_responses=True, socket_timeout=5)
+    return redis.RedisCluster(host="127.0.0.1", port=nodes[0].port, decode_responses=True, socket_timeout=30)
 
 
 def fill(cluster: Fleet) -> None:

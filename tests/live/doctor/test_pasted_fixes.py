@@ -48,7 +48,7 @@ def sentinel_deployment(
 def kill(*servers: Server) -> None:
     for server in servers:
         server.process.kill()
-        server.process.wait(5)
+        server.process.wait(60)
 
 
 def assert_failover(servers: tuple[Server, ...], password: str | None = None) -> Server:

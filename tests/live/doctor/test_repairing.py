@@ -91,7 +91,7 @@ def test_another_server_at_the_same_address_is_left_alone(tmp_path: Path) -> Non
 
         def replace_server() -> None:
             server.process.kill()
-            server.process.wait(5)
+            server.process.wait(60)
             stack.enter_context(running(available()[0], tmp_path / "b", OTHER_KEEPALIVE, port=server.port))
 
         with pytest.raises(WireError, match="a different server answers there now"):

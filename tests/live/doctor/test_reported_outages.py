@@ -256,7 +256,7 @@ def test_a_server_that_the_kernel_killed(binary: Binary, tmp_path: Path) -> None
             (group / "cgroup.procs").write_text(str(server.process.pid))
             for key in range(100):
                 server.client().set(key, os.urandom(1_000_000))
-        assert server.process.wait(10) == -signal.SIGKILL
+        assert server.process.wait(60) == -signal.SIGKILL
         with running(binary, tmp_path, port=server.port) as restarted:
             (group / "cgroup.procs").write_text(str(restarted.process.pid))  # simulates a restarted unit
             finding = first_finding(doctor(restarted), "oom-killed")

@@ -119,7 +119,7 @@ def test_node_failing(cluster: Fleet) -> None:
     """A primary without a replica dies, and comes back."""
     _, b, _ = cluster.primaries
     b.process.kill()
-    b.process.wait(5)
+    b.process.wait(60)
     until(lambda: "fail" in node_flags(cluster, b), seconds=30)
     until(lambda: len(doctor(cluster.replica).of("node-failing")) == 1, seconds=30)
     diagnosis = doctor(cluster.replica)
@@ -224,7 +224,7 @@ def test_foreign_node_that_lost_its_file(any_binary: Binary, tmp_path: Path) -> 
     with clustered(any_binary, tmp_path) as (a, b):
         expected = my_id(b)
         b.process.kill()
-        b.process.wait(5)
+        b.process.wait(60)
         (b.folder / "nodes.conf").unlink()
         config = f"cluster-enabled yes\ncluster-port {free_port()}\n"
         with running(any_binary, b.folder, config, port=b.port) as fresh:

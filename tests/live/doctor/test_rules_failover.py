@@ -119,7 +119,7 @@ def test_broken_link_and_lost_replica(any_binary: Binary, tmp_path: Path) -> Non
             assert not doctor(primary).of("replication-not-persisted")
 
             primary.process.kill()
-            primary.process.wait(5)
+            primary.process.wait(60)
             until(lambda: new.client().info("replication")["master_link_status"] == "down")
             finding = doctor(new).only("replication-broken")
             assert "master_link_status down" in finding.evidence

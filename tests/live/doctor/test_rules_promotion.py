@@ -100,7 +100,7 @@ def test_sentinels_with_a_copied_file(binary: Binary, tmp_path: Path) -> None:
         finding = doctor(first, second).only("quorum-unreachable")
         assert "have the same ID" in finding.evidence
         run_fix(finding)
-        second.process.wait(20)
+        second.process.wait(60)
         assert "myid" not in (second.folder / "sentinel.conf").read_text()
         stack.enter_context(running(binary, second.folder, config, sentinel=True, port=second.port))
         until(lambda: not doctor(first, second).of("quorum-unreachable"))

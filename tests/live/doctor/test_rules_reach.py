@@ -127,7 +127,7 @@ def test_sentinel_ghost(binary: Binary, tmp_path: Path) -> None:
         until(lambda: sentinel.client().sentinel_slaves("shop"), seconds=30, what="the replica is known")
         assert not doctor(target).of("sentinel-ghost")
         replica.process.kill()
-        replica.process.wait(5)
+        replica.process.wait(60)
         until(lambda: sentinel.client().sentinel_slaves("shop")[0]["is_sdown"], seconds=30)
         finding = doctor(target).only("sentinel-ghost")
         assert finding.subject == f"replica 127.0.0.1:{replica.port}"

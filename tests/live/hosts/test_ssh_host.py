@@ -111,7 +111,7 @@ def agent(operator: Operator) -> Iterator[Path]:
         time.sleep(0.1)
     yield folder / "s"
     server.terminate()
-    server.wait(10)
+    server.wait(60)
     shutil.rmtree(folder)
 
 

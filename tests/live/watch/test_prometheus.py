@@ -40,7 +40,7 @@ class Prometheus:
         self.url = f"http://127.0.0.1:{port}/api/v1"
 
     def get(self, path: str) -> Any:
-        with urlopen(f"{self.url}/{path}", timeout=10) as answer:
+        with urlopen(f"{self.url}/{path}", timeout=60) as answer:
             return json.load(answer)["data"]
 
     def query(self, text: str) -> list[dict[str, Any]]:

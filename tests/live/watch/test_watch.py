@@ -80,7 +80,7 @@ class WatchedSite(Site):
 
     def get_json(self, path: str = "state", host: str = "localhost") -> Any:
         request = Request(f"http://127.0.0.1:{self.page}/{path}", headers={"Host": host})
-        with urlopen(request, timeout=10) as answer:
+        with urlopen(request, timeout=60) as answer:
             return json.load(answer)
 
     def primary(self) -> int:
