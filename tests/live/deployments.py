@@ -22,7 +22,9 @@ def linked(replica: Server, password: str | None = None) -> bool:
 
 
 def has_replicas(primary: Server, count: int, password: str | None = None) -> bool:
-    return bool(primary.client(password=password).info("replication")["connected_slaves"] == count)
+    """A primary counts a replica as online a moment after the replica reports its link as up."""
+    info = primary.client(password=password).info("replication")
+    return [info[f"slave{i}"]["state"] for i in range(info["connected_slaves"])] == ["online"] * count
 
 
 def cluster_ok(node: Server) -> bool:
@@ -74,9 +76,10 @@ def clustered(binary: Binary, folder: Path, *, extra: str = "") -> Iterator[tupl
 def one_sentinel(
     binary: Binary, folder: Path, primary: Server, *, name: str = "shop", extra: str = ""
 ) -> Iterator[Server]:
+    """With a shorter detection time, a pause of a busy machine would start a failover."""
     text = (
         f"sentinel monitor {name} 127.0.0.1 {primary.port} 1\n"
-        f"sentinel down-after-milliseconds {name} 500\n{extra}"
+        f"sentinel down-after-milliseconds {name} 2000\n{extra}"
     )
     with running(binary, folder, text, sentinel=True) as sentinel:
         yield sentinel

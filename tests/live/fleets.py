@@ -44,8 +44,17 @@ class Fleet:
             server.client().execute_command(*words)
 
     def settled(self) -> None:
-        """Waits until every node reports the Cluster as ok, and lists all nodes as healthy."""
-        until(lambda: all(_settled(s, len(self.all)) for s in self.all), seconds=40, what="the Cluster")
+        """Waits until every node reports the Cluster as ok, lists all nodes as healthy, and agrees on their roles."""
+
+        def agreed() -> bool:
+            primaries_by_id = [{line[0]: line[3] for line in cluster_nodes(s)} for s in self.all]
+            return all(view == primaries_by_id[0] for view in primaries_by_id)
+
+        until(
+            lambda: all(_settled(s, len(self.all)) for s in self.all) and agreed(),
+            seconds=40,
+            what="the Cluster",
+        )
 
 
 def _settled(server: Server, nodes: int) -> bool:

@@ -43,7 +43,7 @@ def servers(tmp_path_factory: pytest.TempPathFactory) -> Iterator[dict[str, Serv
 
 @pytest.fixture(scope="module")
 def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Fleet]:
-    with fleet(valkey(), tmp_path_factory.mktemp("cluster")) as started:
+    with fleet(valkey(), tmp_path_factory.mktemp("cluster"), timeout=5000) as started:
         yield started
 
 

@@ -11,6 +11,7 @@ from typing import Any
 
 import pytest
 
+from redkeep.planning.hostfiles.acl import HELLO
 from tests.cli import Redkeep
 from tests.live.deployments import REMOTE_ACCESS, one_sentinel
 from tests.live.doctor.test_rules_access import tls_files
@@ -111,6 +112,7 @@ def test_sentinels_are_discovered_from_a_server(run: Redkeep, tmp_path: Path) ->
         one_sentinel(BINARY, tmp_path / "s1", server),
         one_sentinel(BINARY, tmp_path / "s2", server),
     ):
+        until(lambda: server.client().pubsub_numsub(HELLO)[0][1] == 2, what="both Sentinels")
         result = run("check", f"redis://127.0.0.1:{server.port}", "--json")
         assert result.json["nodes"] == {"servers": 1, "sentinels": 2}
 

@@ -12,7 +12,7 @@ import pytest
 from redkeep.errors import RedkeepError
 from tests.live.doctor.diagnosis import Diagnosis, doctor
 from tests.live.fake_servers import Answer, count_commands, fake_server, fixed_reply
-from tests.live.servers import available, running
+from tests.live.servers import available, running, until
 
 pytestmark = pytest.mark.live
 
@@ -169,9 +169,8 @@ def test_truncated_and_corrupted_real_replies_cause_no_crash(tmp_path: Path) -> 
 
 def test_timeout_of_a_silent_node_is_waited_for_once(tmp_path: Path) -> None:
     with fake_server(lambda data: None) as silent, running(available()[0], tmp_path) as server:
-        started = time.monotonic()
         diagnosis = doctor(server, f"127.0.0.1:{silent.port}")
-        assert time.monotonic() - started < 5
+        assert len(until(lambda: silent.received)) == 1, "each request waits for its own timeout"
         assert any("but does not answer" in f.evidence for f in diagnosis.of("not-checked")), (
             diagnosis.summary
         )

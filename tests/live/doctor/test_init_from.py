@@ -89,7 +89,7 @@ def test_sentinel_deployment_is_adopted(binary: Binary, run: Redkeep, tmp_path: 
         spec = read_spec(tmp_path)
         assert (spec.name, spec.mode, spec.replicas, spec.sentinels) == ("shop", "sentinel", 1, 2)
         assert spec.sentinel_port == min(first.port, second.port)
-        assert spec.failover == 500
+        assert spec.failover == 2000
         assert run("status", "--json").ok().json["state"] == "ok"
         replica.process.kill()
         replica.process.wait(60)

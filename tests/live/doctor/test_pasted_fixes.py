@@ -54,8 +54,9 @@ def kill(*servers: Server) -> None:
 def assert_failover(servers: tuple[Server, ...], password: str | None = None) -> Server:
     """Kills the primary, asserts that a replica has all data and accepts writes, and returns that replica."""
     primary, *replicas = servers
-    primary.client(password=password).set("kept", "1")
-    assert primary.client(password=password).wait(len(replicas), 10_000) == len(replicas)
+    client = primary.client(password=password)  # WAIT covers only the writes of its own connection
+    client.set("kept", "1")
+    assert client.wait(len(replicas), 25_000) == len(replicas)
     kill(primary)
 
     def promoted() -> Server | None:

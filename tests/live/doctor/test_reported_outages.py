@@ -341,7 +341,7 @@ def test_writes_that_stayed_paused(newest: Binary, tmp_path: Path) -> None:
 
 @pytest.fixture(scope="module")
 def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Fleet]:
-    with fleet(available()[0], tmp_path_factory.mktemp("cluster")) as cluster:
+    with fleet(available()[0], tmp_path_factory.mktemp("cluster"), timeout=5000) as cluster:
         yield cluster
 
 

@@ -67,6 +67,7 @@ def test_a_monitor_that_does_not_read(binary: Binary, tmp_path: Path) -> None:
         socket.create_connection(("127.0.0.1", server.port)) as monitor,
     ):
         monitor.sendall(b"MONITOR\r\n")
+        assert monitor.recv(5) == b"+OK\r\n"
         for _ in range(40):
             server.client().echo("x" * 500_000)
         assert refuses_writes(server)

@@ -157,6 +157,7 @@ def test_node_stale_if_only_some_nodes_have_forgotten_it(any_binary: Binary, tmp
         until(lambda: not doctor(b).of("node-stale"), seconds=30)
 
         unused_port = free_port()
+        a.client().config_set("cluster-node-timeout", 60_000)  # a handshake expires after this time
         a.client().execute_command("CLUSTER", "MEET", "127.0.0.1", unused_port)
         finding = doctor(b).only("node-stale")
         assert finding.subject == f"127.0.0.1:{unused_port}"

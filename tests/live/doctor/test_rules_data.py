@@ -48,7 +48,7 @@ def test_restart_rollback(binary: Binary, tmp_path: Path) -> None:
         assert f"-p {primary.port} CONFIG SET appendonly yes" in finding.fix
         # the predicted data loss really happens
         primary.client().set("k", "v")
-        assert primary.client().wait(1, 2000) == 1
+        until(lambda: replica.client().get("k"))
         crash(primary)
         until(lambda: replica.client().info("replication")["master_link_status"] == "up")
         until(lambda: replica.client().get("k") is None)
@@ -79,7 +79,7 @@ def test_empty_restart_wipe(binary: Binary, tmp_path: Path) -> None:
         finding = doctor(f"sentinel://127.0.0.1:{sentinel.port}/shop").only("empty-restart-wipe")
         assert finding.severity == "error"
         assert 'save ""' in finding.evidence
-        assert "a failover begins after 0.5 s" in finding.evidence
+        assert "a failover begins after 2 s" in finding.evidence
         primary.client().config_set("appendonly", "yes")
         assert not doctor(primary).of("empty-restart-wipe")
 

@@ -415,11 +415,11 @@ def stall(server: Server, milliseconds: int) -> None:
     """Blocks the server with a script for at least ``milliseconds``. The server records the stall."""
     client = server.client()
     client.config_set("latency-monitor-threshold", 100)
-    iterations, seconds = 5_000_000, 0.0
-    while seconds < milliseconds / 1000:
-        started = time.monotonic()
+    iterations = 5_000_000
+    # Use the server's measurement: on a busy machine, the client waits longer than the server is blocked.
+    while not any(event[3] >= milliseconds for event in client.execute_command("LATENCY", "LATEST")):
         client.eval("for i = 1, tonumber(ARGV[1]) do end", 0, iterations)
-        seconds, iterations = time.monotonic() - started, iterations * 3 // 2
+        iterations = iterations * 3 // 2
 
 
 # Cluster
@@ -428,7 +428,7 @@ def stall(server: Server, milliseconds: int) -> None:
 @pytest.fixture(scope="module", params=available(), ids=str)
 def cluster(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Fleet]:
     """Three primaries and a replica of the first, on one machine. Each test leaves it as it was."""
-    with fleet(request.param, tmp_path_factory.mktemp("cluster")) as cluster:
+    with fleet(request.param, tmp_path_factory.mktemp("cluster"), timeout=5000) as cluster:
         yield cluster
 
 
@@ -450,6 +450,7 @@ def test_cluster_without_replicas(cluster: Fleet) -> None:
     until(lambda: primary_id not in str(doctor(b).of("no-replica")))
     cluster.replica.client().execute_command("CLUSTER", "REPLICATE", my_id(cluster.primaries[0]))
     wait_for_link(cluster.replica)
+    cluster.settled()
 
 
 def test_no_eligible_replica_in_a_cluster(cluster: Fleet) -> None:
@@ -465,7 +466,6 @@ def test_no_eligible_replica_in_a_cluster(cluster: Fleet) -> None:
 
 @one_cluster
 def test_cluster_timeout_too_short_and_too_long(cluster: Fleet) -> None:
-    before = 1000
     for value, rule in ((15_000, "failover-slow"), (499, "failover-hair-trigger")):
         config_set(cluster.all, "cluster-node-timeout", value)
         finding = doctor(cluster.replica).only(rule)
@@ -480,7 +480,6 @@ def test_cluster_timeout_too_short_and_too_long(cluster: Fleet) -> None:
     assert "in LATENCY LATEST), and cluster-node-timeout is 550 (CONFIG GET)" in finding.evidence
     config_set(cluster.all, "cluster-node-timeout", 5000)
     assert not doctor(cluster.replica).of("failover-hair-trigger")
-    config_set(cluster.all, "cluster-node-timeout", before)
 
 
 @one_cluster
@@ -508,9 +507,11 @@ def test_colocated_replica(cluster: Fleet) -> None:
     assert finding.evidence.startswith("on zone z1: ")
     replica.client().execute_command("CLUSTER", "REPLICATE", my_id(b))
     wait_for_link(replica)
+    cluster.settled()
     assert "colocated-replica" not in {f.rule for f in findings_on_hosts((a,), placement)}
     replica.client().execute_command("CLUSTER", "REPLICATE", my_id(a))
     wait_for_link(replica)
+    cluster.settled()
 
 
 @one_cluster
@@ -526,11 +527,13 @@ def test_host_and_zone_majority(cluster: Fleet) -> None:
         assert "without them 1 are left, and 2 must agree" in by_rule[rule].evidence
         assert f"-p {replica.port} CLUSTER FAILOVER" in by_rule[rule].fix
     promote(replica)
+    cluster.settled()
     rules = {f.rule for f in findings_on_hosts((a,), placement)}
     assert not rules & {"host-majority", "zone-majority"}
     wait_for_link(a)
     promote(a)
     wait_for_link(replica)
+    cluster.settled()
 
 
 def promote(server: Server) -> None:

@@ -59,9 +59,11 @@ def test_sentinel_failover_is_reported(binary: Binary, receiver: Receiver, tmp_p
             os.kill(primary.process.pid, signal.SIGKILL)
             until(lambda: receiver.titles, seconds=60, what="the message")
             assert receiver.titles[0].startswith("shop: ")
-            events = run("history", url, "--json").ok().json["events"]
-            # With a detection time of 500 ms, the Sentinel sometimes replaces the new primary as well.
-            assert f"took over from 127.0.0.1:{primary.port}" in events[0]["text"]
+            took_over = f"took over from 127.0.0.1:{primary.port}"
+            until(
+                lambda: took_over in run("history", url, "--json").ok().json["events"][0]["text"],
+                what="the failover in the history",
+            )
         finally:
             process.send_signal(signal.SIGINT)
             assert process.wait(30) == 0, log.read_text()
