@@ -72,7 +72,7 @@ def test_one_second_stall_is_reported(binary: Binary, tmp_path: Path) -> None:
             print(json.dumps(settings), file=load.stdin, flush=True)
             assert load.stdout.readline() == "{}\n"
             print('{"seconds": 5, "rate": 1000}', file=load.stdin, flush=True)
-            time.sleep(1)
+            until(lambda: "cmdstat_get" in server.client().info("commandstats"), what="the load")
             server.process.send_signal(signal.SIGSTOP)
             time.sleep(1)
             server.process.send_signal(signal.SIGCONT)

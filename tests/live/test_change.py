@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import os
 import signal
-import time
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
@@ -111,11 +110,9 @@ def test_setting_that_needs_a_restart_loses_no_write(cluster: Cluster) -> None:
 def test_after_a_failover_there_is_nothing_to_do(cluster: Cluster) -> None:
     replica = next(n for n in cluster.status() if n["role"] == "replica")
     server = cluster.admin(int(replica["name"].partition(":")[2]))
+    old = cluster.admin(int(replica["primary"].partition(":")[2]))
     server.execute_command("CLUSTER", "FAILOVER")
-    deadline = time.monotonic() + 30
-    while server.info("replication")["role"] != "master":
-        assert time.monotonic() < deadline
-        time.sleep(0.1)
+    until(lambda: old.info("replication").get("master_link_status") == "up", what="the new roles")
     assert cluster.apply() == []
 
 
@@ -136,7 +133,7 @@ def test_shard_without_its_replica_is_not_healthy(cluster: Cluster) -> None:
         assert state() == "ok"
         moved.cluster("REPLICATE", ids[other["name"]])
         until(lambda: moved.info("replication")["master_link_status"] == "up", seconds=30)
-        assert state() == "degraded"
+        until(lambda: state() == "degraded")
     finally:
         moved.cluster("REPLICATE", ids[replica["primary"]])
         for server in cluster.all():

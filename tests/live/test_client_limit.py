@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import selectors
 import socket
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager, suppress
@@ -27,14 +28,19 @@ def leaked(port: int, host: str = "127.0.0.1") -> Iterator[list[socket.socket]]:
     """Opens as many connections as the server accepts."""
     with ExitStack() as stack:
         connections: list[socket.socket] = []
-        while len(connections) <= LIMIT:
+        while True:
             connection = stack.enter_context(socket.create_connection((host, port)))
             connection.settimeout(0.05)
             with suppress(TimeoutError):
                 connection.recv(100)
                 break
             connections.append(connection)
-        yield connections
+        # A busy server refuses late. It answers in order, so all earlier refusals have arrived by now.
+        with selectors.DefaultSelector() as selector:
+            for connection in connections:
+                selector.register(connection, selectors.EVENT_READ)
+            refused = {key.fileobj for key, _ in selector.select(0)}
+        yield [connection for connection in connections if connection not in refused]
 
 
 def server_states(site: Site) -> list[Any]:
@@ -72,6 +78,7 @@ def test_apply_closes_leaked_connections_and_keeps_those_of_servers(
             assert step["id"].startswith(f"close-connections:local:{primary}")
             assert server_states(site) == before
             for connection in connections:
+                connection.settimeout(60)
                 with pytest.raises(ConnectionResetError):
                     connection.recv(1)
         client = site.application() if isinstance(site, TlsSite) else site.client()

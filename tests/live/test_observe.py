@@ -165,7 +165,7 @@ async def test_loading_server_gives_no_partial_view(binary: Binary, tmp_path: Pa
         pipeline.execute()
         client.save()
     # The delay is in microseconds per key. The server handles clients every few hundred bytes.
-    slow_loading = f"{cluster}key-load-delay 1000\nloading-process-events-interval-bytes 1024\n"
+    slow_loading = f"{cluster}key-load-delay 20000\nloading-process-events-interval-bytes 1024\n"
     with running(binary, tmp_path, slow_loading, port=first.port) as restarted:
         try:
             view = await view_of(restarted)

@@ -17,7 +17,9 @@ import pytest
 from redkeep.rescue.disk.mountedfiles import MountedFiles, call_local
 from redkeep.rescue.disk.tree import Tree, hash_content
 from tests.cli import Redkeep
+from tests.live.servers import until
 from tests.rescue import disks, olddisk
+from tests.rescue.databases import are_gone
 from tests.rescue.disks import MIB
 
 
@@ -186,24 +188,20 @@ def _kill_after(run: Redkeep, root: Path, bundle: Path, files: int) -> None:
         stderr=subprocess.DEVNULL,
     )
     with process:
-        until = time.monotonic() + 120
+        deadline = time.monotonic() + 120
         while process.poll() is None and _count(bundle / "files") < files:
-            assert time.monotonic() < until
+            assert time.monotonic() < deadline
             time.sleep(0.05)
+        children = Path(f"/proc/{process.pid}/task").glob("*/children")
+        readers = {int(pid) for file in children for pid in file.read_text().split()}
         process.send_signal(signal.SIGKILL)
     assert process.returncode == -signal.SIGKILL, "the command finished before the test could kill it"
-    _wait_for_reader_exit(bundle / "files")
+    assert readers
+    until(lambda: are_gone(readers), what="the end of the reader, which is a separate process")
 
 
 def _count(directory: Path) -> int:
     return sum(len(files) for _, _, files in os.walk(directory))
-
-
-def _wait_for_reader_exit(directory: Path) -> None:
-    """Waits until no more files appear. The reader is a separate process, which ends soon after the command."""
-    before = -1
-    while before != (before := _count(directory)):
-        time.sleep(0.3)
 
 
 @pytest.fixture

@@ -37,6 +37,11 @@ def is_running(text: str) -> bool:
     return any(text in line and not line.startswith("Z") for line in listed.splitlines())
 
 
+async def wait_for_exit(text: str) -> None:
+    """A killed process exits only when it gets the CPU."""
+    await asyncio.to_thread(until, lambda: not is_running(text), what=f"the end of {text}")
+
+
 async def test_stdin_stdout_and_stderr(host: LocalHost) -> None:
     result = await host.run("cat; echo out; echo err >&2; exit 3", stdin=b"in\n", check=False)
     assert (result.status, result.stdout, result.stderr) == (3, "in\nout\n", "err\n")
@@ -61,13 +66,13 @@ async def test_timeout_kills_child_processes(host: LocalHost) -> None:
     with pytest.raises(CommandFailed, match="took longer than"):
         await host.run("sleep 5711 & sleep 5712", timeout=0.3)
     assert time.monotonic() - started < 30
-    assert not is_running("sleep 571")
+    await wait_for_exit("sleep 571")
 
 
 async def test_command_that_ignores_sigterm_is_killed(host: LocalHost) -> None:
     with pytest.raises(CommandFailed, match="took longer than"):
         await host.run("trap '' TERM; while :; do sleep 5713; done", timeout=0.3)
-    assert not is_running("sleep 5713")
+    await wait_for_exit("sleep 5713")
 
 
 async def test_cancelling_ends_the_command(host: LocalHost) -> None:
@@ -76,7 +81,7 @@ async def test_cancelling_ends_the_command(host: LocalHost) -> None:
     task.cancel()
     with pytest.raises(asyncio.CancelledError):
         await task
-    assert not is_running("sleep 5714")
+    await wait_for_exit("sleep 5714")
 
 
 @pytest.mark.parametrize("iterations", range(12))
@@ -89,7 +94,7 @@ async def test_cancelling_during_process_creation(host: LocalHost, iterations: i
     finished, _ = await asyncio.wait([task], timeout=60)
     assert finished, "the cancelled task did not finish"
     assert task.cancelled()
-    assert not is_running("sleep 5716")
+    await wait_for_exit("sleep 5716")
 
 
 async def test_unusual_files_are_written_and_read_unchanged(host: LocalHost, tmp_path: Path) -> None:
