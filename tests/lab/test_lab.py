@@ -254,16 +254,18 @@ class TestHosts:
         lab.exec("a16", "echo more > /srv/data/other; umount /srv/data")
 
     def test_clock_is_wrong_for_one_host_only(self, lab: Lab) -> None:
-        def ahead(name: str) -> float:
-            return float(ssh(lab, name, "date +%s.%N").stdout) - time.time()
+        def is_ahead(name: str, seconds: float) -> bool:
+            before = time.time()
+            clock = float(ssh(lab, name, "date +%s.%N").stdout)
+            return before - 2 < clock - seconds < time.time() + 2
 
         lab.set_clock("a16", -90)
         try:
-            assert ahead("a16") == pytest.approx(-90, abs=2)
-            assert ahead("a15") == pytest.approx(0, abs=2)
+            assert is_ahead("a16", -90)
+            assert is_ahead("a15", 0)
         finally:
             lab.set_clock("a16", 0)
-        assert ahead("a16") == pytest.approx(0, abs=2)
+        assert is_ahead("a16", 0)
 
     def test_each_host_has_its_own_kernel_settings(self, lab: Lab) -> None:
         outer_value = Path("/proc/sys/vm/overcommit_memory").read_text()

@@ -35,6 +35,7 @@ def test_a_server_in_a_private_network_moves_to_another_host(
     lab.exec("a11", "apt-get -qq update && apt-get -qq install -y redis-server", timeout=120)
     lab.exec("a11", f"cd /tmp && redis-server --port 7000 --bind {private} --requirepass old --daemonize yes")
     client = f"redis-cli -h {private} -p 7000 -a old --no-auth-warning"
+    lab.exec("a11", f"until {client} PING; do sleep 0.1; done")
     lab.exec("a11", f"for i in $(seq 300); do echo SET key:$i $i; done | {client} >/dev/null")
     options = ("--yes", "--applications-ready", "--json")
     copied = site.run("migrate", f"redis://:old@{private}:7000", *options).ok().json
@@ -66,6 +67,7 @@ def test_valkey_8_server_is_migrated_into_a_cluster(fresh_lab: LabFactory, tmp_p
         "a11", f"cd /tmp && valkey-server --port 7000 --bind {private} --requirepass old --daemonize yes"
     )
     client = f"valkey-cli -h {private} -p 7000 -a old --no-auth-warning"
+    lab.exec("a11", f"until {client} PING; do sleep 0.1; done")
     assert "valkey_version:8." in lab.exec("a11", f"{client} INFO server").stdout
     for command in (
         "XADD events 1 number 1",

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from pathlib import Path
 
+from tests.live.servers import until
+
 from .conftest import LabFactory
 from .site import Site, unit
 
@@ -24,7 +26,9 @@ def test_apply_recovers_from_a_masked_unit_and_a_server_started_by_hand(
     assert site.lab.exec("a11", pid).stdout == before, "the server must not be restarted"
 
     site.lab.exec("a11", f"{mask}; systemctl kill -s KILL {service}; sleep 1")
-    (finding,) = (f for f in site.run("check", "--json").json["findings"] if f["rule"] == "start-failed")
+    (finding,) = until(
+        lambda: [f for f in site.run("check", "--json").json["findings"] if f["rule"] == "start-failed"]
+    )
     assert service in finding["evidence"], finding
     assert "masked" in finding["evidence"], finding
     assert finding["fix"].split("\n")[-1].strip() == "redkeep apply"
@@ -33,7 +37,8 @@ def test_apply_recovers_from_a_masked_unit_and_a_server_started_by_hand(
 
     by_hand = (
         f"u=$(systemctl show -p User --value {service}); c=$(systemctl cat {service} | sed -n 's/^ExecStart=//p'); "
-        f"systemctl stop {service}; setsid runuser -u $u -- $c >/dev/null 2>&1 & sleep 3"
+        f"systemctl stop {service}; setsid runuser -u $u -- $c >/dev/null 2>&1 & "
+        "until ss -Htln | grep -q :6379; do sleep 0.1; done"
     )
     site.lab.exec("a11", by_hand)
     advice = site.run("apply", "--yes", "--json").error(1, "a11:6379 was started by hand")[2]

@@ -93,16 +93,17 @@ def findings(site: Site) -> list[dict[str, Any]]:
     return list(result.json["findings"])
 
 
-def first_finding(site: Site, rule: str) -> dict[str, Any]:
-    """Waits until the first finding is of this rule, and returns it. A busy host takes a while to fail."""
+def first_finding(site: Site, rule: str, evidence: str) -> dict[str, Any]:
+    """Waits until the first finding has this rule and evidence, and returns it. A busy host takes a while to fail."""
     finding: dict[str, Any] = {}
 
     def check() -> None:
         finding.clear()
         finding.update(findings(site)[0])
         assert finding["rule"] == rule, finding
+        assert evidence in finding["evidence"], finding
 
-    eventually(check, 30)
+    eventually(check, 90)
     return finding
 
 
@@ -114,15 +115,14 @@ def first_finding(site: Site, rule: str) -> dict[str, Any]:
     ],
 )
 def test_start_failed(site: Site, what: str) -> None:
-    eventually(lambda: assert_answers(site.lab), 30)
+    eventually(lambda: assert_answers(site.lab), 90)
     command, expected = BROKEN[what]
     site.lab.exec("a11", command, check=False)
     if "stopped" not in what:
         site.lab.exec("a11", "systemctl restart --no-block redis-server; sleep 2")
-    finding = first_finding(site, "start-failed")
-    assert expected in finding["evidence"], finding
+    finding = first_finding(site, "start-failed", expected)
     run_fix(site, finding)
-    eventually(lambda: assert_answers(site.lab), 20)
+    eventually(lambda: assert_answers(site.lab), 90)
     assert not [f for f in findings(site) if f["rule"] == "start-failed"]
 
 
@@ -140,17 +140,18 @@ def test_unwritable_data_folder_is_found_and_fixed(site: Site, what: str) -> Non
     """The server keeps running, but refuses writes."""
     folder, change, expected = UNWRITABLE[what]
     cli = f"redis-cli -a {PASSWORD} --no-auth-warning"
+    save = f"{cli} BGSAVE; until {cli} INFO | grep -q rdb_bgsave_in_progress:0; do sleep 0.1; done"
     site.lab.exec(
         "a11",
         f"sed -i /^cluster-enabled/d {CONFIG}; install -d -o redis -g redis {folder}; "
         f"printf 'dir {folder}\\nappendonly no\\nsave 60 1\\n' >> {CONFIG}; "
-        f"systemctl reset-failed redis-server; systemctl restart redis-server; sleep 1; {cli} SET kept 1; "
-        f"{change or 'true'}; {cli} BGSAVE; sleep 1",
+        f"systemctl reset-failed redis-server; systemctl restart redis-server; "
+        f"until {cli} SET kept 1 | grep -q OK; do sleep 0.1; done; "
+        f"{change or 'true'}; {save}",
     )
-    finding = first_finding(site, "persistence-failing")
-    assert expected in finding["evidence"], finding
+    finding = first_finding(site, "persistence-failing", expected)
     run_fix(site, finding)
-    eventually(lambda: assert_answers(site.lab), 20)
+    eventually(lambda: assert_answers(site.lab), 90)
     assert site.lab.exec("a11", f"{cli} GET kept").stdout.strip() == "1"
-    site.lab.exec("a11", f"{cli} SET more 1; {cli} BGSAVE; sleep 1")
+    site.lab.exec("a11", f"{cli} SET more 1; {save}")
     assert not [f for f in findings(site) if f["rule"] == "persistence-failing"]
