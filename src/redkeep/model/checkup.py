@@ -1,7 +1,10 @@
-"""The doctor's observation of a deployment: the input of the rules. No I/O.
+"""Everything that ``redkeep check`` observed about a deployment: the input of the rules in ``doctor/rules``. No I/O.
+
+A *view* is what one node reports about itself and the other nodes. A *visit* is one attempt to connect to an address.
+A *vantage point* is a machine from which addresses are visited.
 
 Views of different nodes are never merged. Missing data is explicit: a view is ``Unreachable`` with a reason, an
-unreadable setting is ``None``, and a host that we may not inspect is not in ``hosts``.
+unreadable setting is ``None``, and a host that we may not inspect is not in ``Checkup.hosts``.
 """
 
 from __future__ import annotations
@@ -24,9 +27,11 @@ if TYPE_CHECKING:
 
 T = TypeVar("T")
 
+#: Result of a TCP connection attempt.
 Outcome = Literal["open", "refused", "timeout", "unreachable", "untried"]
 
-#: Result of authentication: not required, accepted, refused, or not tried (``Visit.login_detail`` has the reason).
+#: Result of authentication. ``none``: the server asked for no password. ``withheld``: we did not send the password, and
+#: ``Visit.login_detail`` has the reason.
 LoginState = Literal["none", "ok", "refused", "withheld"]
 
 
@@ -42,34 +47,34 @@ TOO_MANY_CLIENTS = "ERR max number of clients"
 
 
 class Certificate(Value):
-    """A server's certificate. ``trusted``: the given CA or a system CA verifies it for the name that we used."""
+    """The TLS certificate that a server presented."""
 
     names: tuple[str, ...]
     not_after: datetime
     issuer: str
     sha256: str
+    #: whether the user's CA or a system CA verifies the certificate for the name that we connected to
     trusted: bool = False
 
 
 class Visit(Value):
-    """Result of connecting to an address from a vantage point.
-
-    ``ping`` (``PONG`` or the error) and ``anonymous_info`` (whether INFO succeeded) are from before authentication.
-    ``run_id`` is empty if the server did not report it.
-    """
+    """The result of connecting to an address from one vantage point."""
 
     outcome: Outcome
     detail: str = ""
+    #: empty if the server did not report its run ID
     run_id: str = ""
     tls: bool = False
     certificate: Certificate | None = None
+    #: the reply to PING before authentication: ``PONG`` or an error
     ping: str = ""
+    #: whether INFO succeeded before authentication
     anonymous_info: bool = False
     login: LoginState = "none"
     login_detail: str = ""
     #: the user that logged in; empty for ``default``
     user: str = ""
-    #: why the accepted password is weak: ``6 characters long``
+    #: why the accepted password is weak, such as ``6 characters long``
     weakness: str = ""
     #: the resolved IP address, if the node has a host name
     ip: str = ""
@@ -84,23 +89,23 @@ class Visit(Value):
 
     @property
     def allows_anonymous(self) -> bool:
-        """Whether PING or INFO works without a password. PING alone is not enough: it may be renamed or denied."""
+        """Whether PING or INFO works without a password. We try both, because PING may be renamed or denied."""
         return self.ping == "PONG" or self.anonymous_info
 
 
 class Node(Value):
-    """One server or Sentinel. ``address`` is the address that we queried, or the one announced to clients.
+    """One server or Sentinel."""
 
-    ``name`` is the name from the deployment file, or else the address. ``host`` is a key of ``Checkup.hosts`` if the
-    host is known, or else the address without the port. ``desired_settings``: settings that the deployment file asks for.
-    """
-
+    #: the name from the deployment file, or else the address
     name: str
+    #: the address that we queried, or the address that the node announces to clients
     address: Address
+    #: a key of ``Checkup.hosts`` if the host is known, or else the address without the port
     host: str
     view: NodeView | Unreachable
     details: Details = field(default_factory=Details)
     process: ProcessFacts | None = None
+    #: the settings that the deployment file asks for
     desired_settings: Mapping[str, str] | None = field(default=None, repr=False)
     #: the log is fetched only if the node has a problem
     log: ServerLog | None = None
@@ -153,14 +158,14 @@ class Node(Value):
 
 
 class HostView(Value):
-    """A host. ``zone`` is from the deployment file. ``here``: the host has an address of this machine.
-
-    ``login``: the name of the session used to inspect the host, if the user gave one for this check.
-    """
+    """What is known about one host."""
 
     facts: HostFacts | Unreachable
+    #: the zone of the host in the deployment file
     zone: str = ""
+    #: whether the host is the operator's computer
     here: bool = False
+    #: the name of the SSH session that inspected the host, if the user specified that login for this check
     login: str = ""
 
     @property
@@ -169,9 +174,10 @@ class HostView(Value):
 
 
 class Vantage(Value):
-    """Connection results from one vantage point. ``buses`` is keyed by host and bus port, and has ``Visit.tls`` set."""
+    """The results of connecting to the nodes from one vantage point."""
 
     visits: Mapping[Address, Visit] = field(default_factory=dict)
+    #: address of a Cluster bus port -> the result of connecting to it, including whether it uses TLS
     buses: Mapping[Address, Visit] = field(default_factory=dict)
 
 
@@ -181,29 +187,32 @@ class SkippedHost(Value):
     name: str
     purpose: Literal["vantage", "host"]
     reason: str
+    #: what the user can do about it
     next: str
 
 
 class MigrationStatus(Value):
-    """An unfinished migration. ``next``: the command that continues it. ``healthy``: applications can write, and the
-    copy is up to date. ``reshaped``: the servers' roles differ from the deployment file on purpose.
-    """
+    """A migration (``redkeep migrate``) that is not finished."""
 
     text: str
+    #: the command that continues the migration
     next: str
+    #: whether applications can write, and the copy of the data is up to date
     healthy: bool = True
+    #: whether the migration gave the servers other roles than the deployment file describes
     reshaped: bool = True
 
 
 class BackupTimes(Value):
-    """Unix times. ``snapshot``: the newest verified snapshot (0: none). ``writes``: all hosts have backed up writes
-    until this time (``None``: only snapshots are stored). ``unverified_since``: later writes are not verified yet.
-    ``problem``: why the last upload or verification failed on a host.
-    """
+    """How recent the scheduled backups are. All times are Unix times."""
 
+    #: the time of the newest verified snapshot; 0 if there is none
     snapshot: int
+    #: all hosts have backed up the writes until this time; ``None`` if only snapshots are stored
     writes: int | None = None
+    #: the backups of writes after this time are not verified yet
     unverified_since: int | None = None
+    #: why the last upload or verification failed on a host
     problem: str = ""
 
     def as_json(self) -> dict[str, Any]:
@@ -211,18 +220,20 @@ class BackupTimes(Value):
 
 
 class Checkup(Value):
-    """One observation. ``by_vantage``: vantage points by name; if empty, reachability comes from the local ``visits``."""
+    """One observation of a whole deployment."""
 
     target: str
     time: datetime
     nodes: tuple[Node, ...]
+    #: the results of connecting from the operator's computer
     visits: Mapping[Address, Visit] = field(default_factory=dict)
+    #: name of a vantage point -> its results; if this is empty, the rules use ``visits``
     by_vantage: Mapping[str, Vantage] = field(default_factory=dict)
     #: (host name, node name) -> result of connecting from that host to the node's Cluster bus port
     bus_paths: Mapping[tuple[str, str], Visit] = field(default_factory=dict)
     hosts: Mapping[str, HostView] = field(default_factory=dict)
     spec: Spec | None = None
-    #: address that was not queried -> name of the node that other nodes list under this address
+    #: address that was not queried -> the name of the node that other nodes list at this address
     aliases: Mapping[Address, str] = field(default_factory=dict)
     skipped_hosts: tuple[SkippedHost, ...] = ()
     #: redis-cli options for the TLS files that the user gave: ``--cacert FILE``
@@ -236,7 +247,7 @@ class Checkup(Value):
     migration: MigrationStatus | None = None
     #: what ``redkeep apply`` would do
     steps: tuple[Step, ...] = ()
-    #: host that was removed from the deployment file but still has its old servers -> their addresses
+    #: host that was removed from the deployment file but still runs its old servers -> the addresses of those servers
     returned_hosts: Mapping[str, tuple[Address, ...]] = field(default_factory=dict)
 
     @cached_property
@@ -291,20 +302,18 @@ class Checkup(Value):
     def _by_id(self) -> Mapping[str, Node]:
         nodes: dict[str, Node] = {}
         for node, view in self.answering:
-            cluster = view.cluster.my_id if view.cluster else ""
-            for identity in (view.run_id, cluster, node.details.sentinel_id):
-                if identity:
-                    nodes.setdefault(identity, node)
+            cluster_id = view.cluster.my_id if view.cluster else ""
+            for node_id in (view.run_id, cluster_id, node.details.sentinel_id):
+                if node_id:
+                    nodes.setdefault(node_id, node)
         return nodes
 
-    def by_id(self, identity: str) -> Node | None:
+    def by_id(self, node_id: str) -> Node | None:
         """The node with this run ID, Cluster node ID or Sentinel ID."""
-        return self._by_id.get(identity)
+        return self._by_id.get(node_id)
 
     def at(self, address: Address) -> Node | None:
-        """Returns the node at an address. Matches by address, then by the run ID reported there, then by
-        ``aliases``.
-        """
+        """Returns the node at an address, which need not be the address at which we queried that node."""
         for node in self.nodes:
             if node.address == address:
                 return node
@@ -320,7 +329,7 @@ class Checkup(Value):
         return address in self.visits and not self.visits[address].connects
 
     def error_reply(self, node: Node, *prefixes: str) -> str:
-        """Returns the node's error reply to this check if it starts with one of the prefixes, or else ""."""
+        """Returns the error that the node sent us, if it starts with one of the prefixes. Otherwise empty."""
         visit = self.visit(node)
         replies = (
             node.view.reason if isinstance(node.view, Unreachable) else "",
@@ -347,8 +356,9 @@ class Checkup(Value):
         replid = view.info.get("master_replid", "")
         primary = self.at(view.primary)
         if primary is None and view.link_up and replid:
-            same = [n for n, v in self.primaries if v.info.get("master_replid") == replid]
-            primary = same[0] if len(same) == 1 else None
+            # The replica uses an address that we do not know. It has the same replication ID as its primary.
+            matches = [n for n, v in self.primaries if v.info.get("master_replid") == replid]
+            primary = matches[0] if len(matches) == 1 else None
         return primary
 
     @cached_property
@@ -359,7 +369,7 @@ class Checkup(Value):
         return self._replicas_by_primary.get(node.name, ())
 
     def has_replicas(self, primary: Node) -> bool:
-        """Whether the primary lists a replica, or a replica that answered follows it."""
+        """Whether the primary lists a replica, or a replica that answered replicates from it."""
         return bool((primary.live_view and primary.live_view.replicas) or self.replicas_of(primary))
 
     def shard_of(self, primary: Node) -> list[Node]:

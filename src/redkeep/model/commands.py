@@ -13,8 +13,11 @@ from redkeep.model.engine import Engine, Version
 
 
 @cache
-def _lines() -> tuple[tuple[str, str, frozenset[str]], ...]:
-    """Returns each command's name, the first Redis and Valkey versions that have the command, and its categories."""
+def _command_table() -> tuple[tuple[str, str, frozenset[str]], ...]:
+    """Returns the rows of ``commands.txt``: name, first version with this command, and ACL categories.
+
+    The version is written ``REDIS/VALKEY`` if the flavors differ, and ``-`` means that a flavor lacks the command.
+    """
     text = files("redkeep.model").joinpath("commands.txt").read_text(encoding="ascii")
     rows = [line.split() for line in text.splitlines() if not line.startswith("#")]
     return tuple((name, since, frozenset(categories)) for name, since, *categories in rows)
@@ -24,9 +27,9 @@ def _lines() -> tuple[tuple[str, str, frozenset[str]], ...]:
 def command_categories(engine: Engine | None = None) -> Mapping[str, frozenset[str]]:
     """Returns the categories of each command of this engine, or of all known commands if no engine is given."""
     if engine is None:
-        return {name: categories for name, _, categories in _lines()}
+        return {name: categories for name, _, categories in _command_table()}
     available = {}
-    for name, since, categories in _lines():
+    for name, since, categories in _command_table():
         redis, _, valkey = since.partition("/")
         first = valkey if valkey and engine.flavor == "valkey" else redis
         if first != "-" and Version.parse(first) <= engine.version:

@@ -1,4 +1,7 @@
-"""Faults that a drill injects, and its results. Names that end in ``_ms`` are milliseconds."""
+"""The faults that a drill (``redkeep drill``) injects, and its results. Names that end in ``_ms`` are milliseconds.
+
+A *run* is one fault and the recovery from it. A *window* is the time during which writes fail.
+"""
 
 from __future__ import annotations
 
@@ -43,17 +46,17 @@ HOST_FAULTS: frozenset[FaultKind] = frozenset({"host-loss", "partition", "full-d
 
 
 class FaultTarget(Value):
-    """The target of one run. ``shards``: shards whose writes are expected to pause. ``hold``: seconds that the
-    fault lasts.
-
-    ``hosts``: where the fault is injected (several only for a partition). ``other_side``: the other side of a partition.
-    """
+    """What one run injects its fault into."""
 
     fault: FaultKind
     nodes: tuple[str, ...]
+    #: where the fault is injected; several hosts only for a partition
     hosts: tuple[str, ...]
+    #: the shards whose writes are expected to pause
     shards: tuple[int, ...]
+    #: how long the fault lasts, in seconds
     hold: float
+    #: for a partition, the hosts that are cut off from ``hosts``
     other_side: tuple[str, ...] = ()
 
     @property
@@ -71,14 +74,7 @@ class NodeEvent(Value):
 
 
 class ShardImpact(Value):
-    """Measurements of one shard's writer.
-
-    ``series`` has, for each time slice: its start, the number of acknowledged writes, their highest latency in
-    milliseconds, and the number of errors.
-
-    To verify the counts: the writer sent ``sent`` keys, whose names are the prefix ``keys`` followed by 0, 1, 2, ...
-    ``unacknowledged`` lists the numbers that were not acknowledged.
-    """
+    """The measurements of the test client that writes to one shard."""
 
     shard: str
     window_ms: float
@@ -86,9 +82,13 @@ class ShardImpact(Value):
     acknowledged: int
     lost: int
     errors: int
+    #: The test client sent ``sent`` keys, whose names are this prefix followed by 0, 1, 2, ... With these fields, the
+    #: user can verify the counts.
     keys: str = ""
     sent: int = 0
+    #: the numbers of the keys whose writes were not acknowledged
     unacknowledged: tuple[int, ...] = ()
+    #: for each time slice: (its start, acknowledged writes, their highest latency in milliseconds, errors)
     series: tuple[tuple[float, int, float, int], ...] = ()
 
     def as_json(self) -> dict[str, Any]:
@@ -97,34 +97,33 @@ class ShardImpact(Value):
 
 
 class ClientImpact(Value):
-    """Measurements of a real client library with the settings that Redkeep prints. Times are relative to the fault.
-
-    ``window_ms`` is when the client's longest write pause ended (0: no pause over 250 ms; ``None``: no recovery within
-    ``watched_ms``). ``failed`` is the number of failed operations. ``errors`` has the first error of each kind.
-    """
+    """The measurements of a real client library that uses the settings which Redkeep recommends."""
 
     library: str
+    #: Time from the fault to the end of the client's longest write pause. 0 if no pause was over 250 ms. ``None`` if
+    #: the client did not recover within ``watched_ms``.
     window_ms: float | None
+    #: the number of failed operations
     failed: int
     watched_ms: float
+    #: the first error of each kind
     errors: tuple[str, ...] = ()
 
 
 class DrillRun(Value):
-    """One fault and its recovery.
-
-    ``window_ms``: the longest outage of an affected shard. ``voted_ms``: time until a replica reported the primary role
-    (``None``: never). ``redundant_again_ms``: time until all nodes were healthy.
-    ``reordered``: the number of reads that missed a value which an earlier read had returned.
-    """
+    """One fault and the recovery from it."""
 
     fault: FaultKind
     subject: str
     impacts: tuple[ShardImpact, ...]
+    #: the longest outage of an affected shard
     window_ms: float
+    #: time from the fault until a replica reported the primary role; ``None`` if no replica did
     voted_ms: float | None
+    #: time from the fault until all nodes were healthy
     redundant_again_ms: float
     stale_reads: int
+    #: the number of reads that missed a value which an earlier read had returned
     reordered: int
     reads: int
     events: tuple[NodeEvent, ...]
@@ -145,22 +144,21 @@ class DrillRun(Value):
     def as_json(self) -> dict[str, Any]:
         counts = self.as_dict("acknowledged", "lost", "stale_reads", "reordered", "reads", "errors")
         times = self.as_dict("window_ms", "voted_ms", "redundant_again_ms")
-        shards, events = (
-            [impact.as_json() for impact in self.impacts],
-            [event.as_json() for event in self.events],
-        )
+        shards = [impact.as_json() for impact in self.impacts]
+        events = [event.as_json() for event in self.events]
         return (
             self.as_dict("fault", "subject", "client") | times | counts | {"shards": shards, "events": events}
         )
 
 
 class Drill(Value):
-    """All runs of one command. ``fault`` is ``sequence`` if there were several kinds of faults."""
+    """All runs of one ``redkeep drill`` command."""
 
     name: str
     mode: str
     engine: str
     began: str
+    #: the kind of fault, or ``sequence`` if there were several kinds
     fault: str
     settings: Mapping[str, Any]
     runs: tuple[DrillRun, ...]

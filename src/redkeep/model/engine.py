@@ -1,6 +1,6 @@
-"""Server flavors, versions and capabilities.
+"""Engines: the server software, given by its flavor (Redis or Valkey) and version, and what each version can do.
 
-The rules in doctor/rules also compare versions. End-of-life dates are in model/endoflife.py.
+The rules in doctor/rules also compare versions. End-of-life dates are in planning/analysis/endoflife.py.
 
 Sources: the release notes of the versions listed here, and tests against these versions.
 """
@@ -42,7 +42,11 @@ class Version(Value):
 
 
 class Capability(Enum):
-    """A feature: the first Redis and Valkey version that has it (``None``: no version), and a description."""
+    """A feature that only some versions have.
+
+    Its value is (first Redis version, first Valkey version, description). A version is ``None`` if that flavor lacks
+    the feature.
+    """
 
     ACL_SUBCOMMANDS = (7, 0), (7, 2), "ACL rules may forbid one subcommand (-config|set)"
     ACL_SELECTORS = (7, 0), (7, 2), "ACL rules may hold selectors"
@@ -60,7 +64,7 @@ class Capability(Enum):
     PRIMARY_NAMES = None, (8, 0), "primaryauth and primaryuser are the names that CONFIG REWRITE writes"
     SENTINEL_COORDINATED = None, (9, 0), "SENTINEL FAILOVER name COORDINATED"
     SETSLOT_REPLICATED = None, (8, 0), "CLUSTER SETSLOT waits for the replicas"
-    REPLICA_NAMES = (5, 0), (7, 2), "REPLICAOF, min-replicas-to-write: older ones say slave"
+    REPLICA_NAMES = (5, 0), (7, 2), "REPLICAOF and min-replicas-to-write; older versions have only SLAVEOF"
     PAUSE_WRITES = (6, 2), (7, 2), "CLIENT PAUSE WRITE: reads and administration continue"
     SANITIZE = (6, 2), (7, 2), "sanitize-dump-payload: loaded data is validated as untrusted"
     RELAXED_RDB = (
@@ -71,9 +75,9 @@ class Capability(Enum):
     FIELD_TTL = (7, 4), (9, 0), "HPEXPIREAT: a hash's fields expire one by one"
     SET_AT = (6, 2), (7, 2), "SET with PXAT, which newer versions send to their replicas"
     EXPIRETIME = (7, 0), (7, 2), "PEXPIRETIME, and SET with PXAT: expiry as a point in time"
-    # Valkey pull requests 1305 and 1356. Tested on 9.1; we assume that older versions wait.
+    # Valkey pull requests 1305 and 1356. Tested on 9.1; we assume that older versions wait between two votes.
     VOTES_AT_ONCE = None, (9, 1), "a Cluster's primaries can vote again at once in the same shard"
-    # Source: the log of 9.1 ("can initiate the election immediately"). We assume that older versions wait.
+    # Source: the log of 9.1 ("can initiate the election immediately"). We assume that older versions lack this.
     ELECTS_AT_ONCE = None, (9, 1), "a Cluster's best replica asks for votes without the random wait"
 
 
@@ -90,8 +94,9 @@ _RDB_VERSIONS: dict[Flavor, tuple[tuple[Version, int], ...]] = {
     "valkey": ((Version(9, 0), 80), (Version(0), 11)),
 }
 
-#: Oldest versions that Redkeep deploys. They are the oldest with security fixes (endoflife tables, late 2026).
+#: Oldest versions that Redkeep deploys. They are the oldest with security fixes (as of late 2026).
 _OLDEST: dict[Flavor, Version] = {"redis": Version(6, 2), "valkey": Version(7, 2)}
+#: Oldest Redis version that Redkeep builds from a tarball.
 _OLDEST_FROM_SOURCE = Version(6, 0)
 
 
@@ -100,18 +105,19 @@ class Engine(Value):
 
     flavor: Flavor
     version: Version
+    #: whether the server was built with TLS support
     tls: bool = True
 
     @classmethod
     def from_info(cls, info: dict[str, str]) -> Engine:
-        """From the ``server`` section of INFO. Valkey shows redis_version 7.2.4 for compatibility."""
+        """Parses the ``server`` section of INFO. Valkey always reports redis_version 7.2.4 there, for compatibility."""
         if info.get("server_name") == "valkey" or "valkey_version" in info:
             return cls("valkey", Version.parse(info.get("valkey_version", info.get("redis_version", ""))))
         return cls("redis", Version.parse(info.get("redis_version", "")))
 
     @classmethod
     def from_banner(cls, text: str) -> Engine:
-        """From ``redis-server --version`` or ``valkey-server --version``: ``Redis server v=7.0.15 sha=...``."""
+        """Parses what the server prints for ``--version``, such as ``Redis server v=7.0.15 sha=...``."""
         match = re.search(r"(Redis|Valkey) server v=(\S+)", text)
         if not match:
             raise EngineError(f"not a Redis or Valkey server: {text.strip()[:120]!r}")
@@ -124,7 +130,10 @@ class Engine(Value):
         return since is not None and self.version >= Version(*since)
 
     def refusal(self, *, from_source: bool) -> str | None:
-        """Why Redkeep does not deploy this version, or ``None``. Redis 6.0 is deployed from a tarball only."""
+        """Returns why Redkeep does not deploy this version, or ``None`` if it does.
+
+        ``from_source`` is true if the server is built from a tarball, which also allows Redis 6.0.
+        """
         oldest = _OLDEST_FROM_SOURCE if from_source and self.flavor == "redis" else _OLDEST[self.flavor]
         if self.version >= oldest:
             return None
@@ -148,14 +157,16 @@ class Engine(Value):
         return next(number for since, number in _RDB_VERSIONS[self.flavor] if self.version >= since)
 
     def loads_from(self, other: Engine) -> bool:
-        """Whether this engine can do a full sync from ``other``. Tested: Redis 7.0 cannot sync from Valkey 9 or
-        Redis 7.2.
+        """Whether a replica with this engine can do a full sync from a primary with the ``other`` engine.
+
+        For example, Redis 7.0 cannot sync from Valkey 9 or Redis 7.2 (tested).
         """
         return other.rdb_version <= self.reads_rdb_of(other)
 
     def reads_rdb_of(self, other: Engine) -> int:
-        """Returns the newest RDB version of ``other``'s flavor that this engine reads. Redis and Valkey share the
-        RDB versions up to 11.
+        """Returns the newest RDB version that this engine reads if the flavor of ``other`` wrote it.
+
+        Redis and Valkey share the RDB versions up to 11.
         """
         return self.rdb_version if self.flavor == other.flavor else min(self.rdb_version, 11)
 
@@ -182,7 +193,7 @@ def oldest_that_reads(flavor: Flavor, rdb_version: int) -> Version | None:
     return known[-1] if known else None
 
 
-#: CONFIG SET refuses these (IMMUTABLE_CONFIG in config.c of 6.2 to 9.1).
+#: CONFIG SET refuses these settings (IMMUTABLE_CONFIG in config.c of 6.2 to 9.1).
 _IMMUTABLE = frozenset(
     {
         "aclfile", "appenddirname", "appendfilename", "cluster-config-file", "cluster-enabled", "daemonize", "databases",
@@ -220,17 +231,16 @@ DEFAULTS: dict[str, str] = {
 
 
 class EngineRequest(Value):
-    """The server software that the deployment file requests for a host.
-
-    ``version`` pins a package (``7.0.15``, ``7.0``, or the distribution's full version). ``path`` is a source archive
-    on the operator's machine (tarball), or the server on each host (binary). ``in_place`` runs the bundled server
-    from the download cache. Use it only for demos, because cleaning the cache removes the server.
-    """
+    """The server software that the deployment file requests for a host."""
 
     flavor: Flavor
     source: Source
+    #: pins the version of a package: ``7.0.15``, ``7.0``, or the distribution's full version
     version: str | None = None
+    #: for a tarball, the source archive on the operator's computer; for a binary, the server program on each host
     path: str | None = None
+    #: Run the bundled server directly from the download cache. Only for demos, because cleaning the cache removes the
+    #: server.
     in_place: bool = False
 
     def __str__(self) -> str:
@@ -239,8 +249,9 @@ class EngineRequest(Value):
 
 
 class Installed(Value):
-    """Server software on a host. ``server`` and ``cli`` are absolute paths. ``engine.tls`` comes from a test on
-    that host.
+    """The server software on a host.
+
+    ``server`` and ``cli`` are absolute paths of programs. ``engine.tls`` is the result of a test on that host.
     """
 
     server: str

@@ -1,4 +1,7 @@
-"""Progress events and questions of use cases. Terminals, JSON, logs and web pages all consume the same stream."""
+"""The progress events that commands emit, and the questions that they ask the user.
+
+The terminal, JSON output, logs and web pages all consume the same events.
+"""
 
 from __future__ import annotations
 
@@ -18,7 +21,7 @@ ApprovalKind = Literal["ordinary", "host-key", "risk", "clear-text", "applicatio
 
 
 class StageStarted(Value):
-    """The steps of one stage begin; they run at the same time."""
+    """A stage of a plan begins (see plan.py). Its steps run at the same time."""
 
     name: str
     steps: tuple[Step, ...] = ()
@@ -41,7 +44,7 @@ class Note(Value):
 
 
 class Progress(Value):
-    """Progress of a task of known size: ``copying valkey-server``, 3, 12, ``MiB``."""
+    """The progress of a task of known size, such as ``Progress("copying valkey-server", 3, 12, "MiB")``."""
 
     what: str
     done: float
@@ -54,16 +57,16 @@ Emit = Callable[[Event], None]
 
 
 class Approval(Value):
-    """A question for the user.
-
-    ``text`` is the question and ``detail`` its background. ``file_hint`` is what to add to the deployment file to
-    avoid the question. ``applications`` lists the changes that applications must adapt to.
-    """
+    """A question that the user must answer with yes before Redkeep continues."""
 
     kind: ApprovalKind
+    #: the question
     text: str
+    #: background for the question
     detail: str = ""
+    #: what to add to the deployment file to avoid the question
     file_hint: str = ""
+    #: the changes that applications must adapt to
     applications: tuple[str, ...] = ()
 
 
@@ -71,7 +74,10 @@ Approve = Callable[[Approval], Awaitable[bool]]
 
 
 def question(text: str, detail: str = "", *, applications: Sequence[str] = ()) -> Approval:
-    """Returns the confirmation for a plan. If ``applications`` is not empty, ``--yes`` alone does not confirm it."""
+    """Returns the question that confirms a plan.
+
+    If ``applications`` lists changes that applications must adapt to, ``--yes`` alone does not answer the question.
+    """
     kind: ApprovalKind = "applications" if applications else "ordinary"
     return Approval(kind, text, detail, applications=tuple(applications))
 
@@ -81,7 +87,7 @@ def these_steps(count: int) -> str:
 
 
 async def confirm(approve: Approve, approval: Approval, *, next: str, where: str = "") -> None:
-    """Raises ``RefusedError`` if the answer is no."""
+    """Asks the question. Raises ``RefusedError`` with the hint ``next`` if the answer is no."""
     if not await approve(approval):
         raise RefusedError("nothing was changed: not confirmed", where=where, next=next)
 

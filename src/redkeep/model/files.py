@@ -8,9 +8,9 @@ from redkeep.model.values import Value
 
 
 class RemoteFile(Value):
-    """Absolute path, bytes, octal mode, and owner (a user name on the host).
+    """A file with its absolute path, content, mode and owner (a user name on the host).
 
-    Contents may be secret: they travel on standard input, never in an argument, and are not shown.
+    The content may be secret. So it is sent on standard input, never in an argument, and it is never shown.
     """
 
     path: str

@@ -1,4 +1,4 @@
-"""Findings of the doctor and the preflight checks, and the report that holds them."""
+"""Findings: the problems that the rules of ``redkeep check`` and the checks before a deployment report."""
 
 from __future__ import annotations
 
@@ -18,24 +18,25 @@ class Command(str):
 
 
 class Finding(Value):
-    """One problem that a rule detected.
-
-    ``fix``: lines of text; lines that begin with two spaces are shell commands.
-    ``cause``: rule and subject of the finding that causes this one (``host-down sz-1``); empty for a root cause.
-    ``about``: names or addresses of the affected nodes.
-    ``changes``: the commands of the fix that ``check --fix`` may run unchanged.
-    ``repairs``: functions that plan the other repairs of ``check --fix`` (``doctor/repairs``).
-    """
+    """One problem that a rule detected."""
 
     rule: str
     severity: Severity
+    #: the node, host or other thing that has the problem
     subject: str
+    #: what was observed
     evidence: str
+    #: why this matters
     why: str
+    #: Advice, in lines of text. Lines that begin with two spaces are shell commands.
     fix: str
+    #: rule and subject of the finding that causes this one, such as ``host-down sz-1``; empty for a root cause
     cause: str = ""
+    #: the names or addresses of the affected nodes
     about: frozenset[str] = frozenset()
+    #: the commands of the fix that ``check --fix`` may run unchanged
     changes: tuple[Command, ...] = ()
+    #: functions that plan the other repairs of ``check --fix`` (see ``doctor/repairs``)
     repairs: tuple[Callable[..., Iterable[Any]], ...] = field(default=(), repr=False, compare=False)
 
     @property
@@ -54,7 +55,7 @@ def fix_lines(parts: Iterable[str]) -> str:
 
 
 class Report(Value):
-    """``findings`` has the most important finding first."""
+    """All findings of one check, the most important first."""
 
     target: str
     findings: tuple[Finding, ...]

@@ -1,4 +1,4 @@
-"""What the doctor reads from a node in addition to its ``NodeView``: logs, clients, samples and counters."""
+"""What ``redkeep check`` reads from a node in addition to its ``NodeView``: logs, clients, samples and counters."""
 
 from __future__ import annotations
 
@@ -14,13 +14,13 @@ class SlotOwner(Value):
 
     address: Address
     node_id: str
-    #: listed without a host, so clients use the host that they are already connected to
-    #: (``cluster-preferred-endpoint-type unknown-endpoint``)
+    #: Whether the server is listed without a host (``cluster-preferred-endpoint-type unknown-endpoint``). Clients then
+    #: use the host that they are already connected to.
     unnamed: bool = False
 
 
 class Sample(Value):
-    """The beginning of a small string value that looks suspicious."""
+    """The beginning of a small string value. Rules search such values for signs of an attack."""
 
     key: str
     text: str
@@ -34,14 +34,16 @@ class SentinelHello(Value):
 
 
 class AclLogEntry(Value):
-    """An ACL LOG entry. ``reason`` is ``auth``, ``command``, ``key`` or ``channel``. ``client`` is the connection's
-    name, and ``host`` its source address.
-    """
+    """An ACL LOG entry: something that the server denied."""
 
+    #: ``auth``, ``command``, ``key`` or ``channel``
     reason: str
     user: str
+    #: the command, key or channel that was denied
     what: str
+    #: the name of the connection
     client: str
+    #: the source address of the connection
     host: str
     count: int
     seconds_ago: float
@@ -52,7 +54,7 @@ FLUSH = ("FLUSHALL", "FLUSHDB")
 
 
 class SlowCommand(Value):
-    """A SLOWLOG entry."""
+    """A command that a client ran, usually from SLOWLOG. ``seconds`` is its duration."""
 
     name: str
     host: str
@@ -61,30 +63,32 @@ class SlowCommand(Value):
 
 
 class Details(Value):
-    """Data about a node in addition to ``NodeView``. ``refused`` maps denied commands to the server's error."""
+    """Data about a node in addition to its ``NodeView``."""
 
     slot_owners: tuple[SlotOwner, ...] = ()
     modules: tuple[str, ...] = ()
     samples: tuple[Sample, ...] = ()
     sentinel_id: str = ""
-    #: which of the administrative commands that we asked about exist (not renamed or disabled); ``None`` if unknown
+    #: those of the administrative commands we asked about that are not renamed or disabled; ``None`` if unknown
     commands: frozenset[str] | None = None
     #: event -> longest stall in milliseconds (LATENCY LATEST)
     stalls: Mapping[str, int] = field(default_factory=dict)
+    #: command that the server denied to us -> the server's error
     refused: Mapping[str, str] = field(default_factory=dict)
     #: users that connected Sentinels authenticate as (CLIENT LIST)
     sentinel_users: frozenset[str] = frozenset()
     #: Sentinel user -> missing permissions (ACL DRYRUN, since 7.0)
     missing_sentinel_rights: Mapping[str, tuple[str, ...]] = field(default_factory=dict)
-    #: the newest first
+    #: the newest entry first
     acl_log: tuple[AclLogEntry, ...] = ()
     slowlog: tuple[SlowCommand, ...] = ()
-    #: number of flushes since the server started, and connected clients whose last command was a flush
+    #: the number of FLUSHALL and FLUSHDB commands since the server started
     flush_count: int = 0
+    #: the flushes that are the last command of a connected client
     recent_flushes: tuple[SlowCommand, ...] = ()
     #: slot -> number of keys, for slots that this node is migrating or importing
     open_slot_keys: Mapping[int, int] = field(default_factory=dict)
-    #: a second INFO replication, taken ``sample_seconds`` later, to compute rates; empty if not requested
+    #: a second reply to INFO replication, read ``sample_seconds`` later to compute rates; empty if not requested
     second_sample: Mapping[str, str] = field(default_factory=dict)
     sample_seconds: float = 0.0
     #: job queue libraries in use (``BullMQ``); checked only if the server evicts keys
@@ -96,16 +100,19 @@ class Details(Value):
 
 
 class ServerLog(Value):
-    """The last lines of a server's log. For a stopped server also its unit, the unit's systemd ``properties``, its
-    configuration file with some ``settings``, and the ``journal`` of its last start.
-    ``container`` is the container tool (``docker``) if the server runs in a container, not as a systemd unit.
+    """The last lines of a server's log. The fields after ``lines`` help to explain why a stopped server does not
+    start.
     """
 
     file: str
     lines: tuple[str, ...] = ()
     unit: str = ""
+    #: the properties of the systemd unit
     properties: Mapping[str, str] = field(default_factory=dict)
     config_file: str = ""
+    #: some of the settings in ``config_file``
     settings: Mapping[str, str] = field(default_factory=dict, repr=False)
+    #: the systemd journal of the server's last start
     journal: tuple[str, ...] = ()
+    #: the container tool, such as ``docker``, if the server runs in a container and not as a systemd unit
     container: str = ""

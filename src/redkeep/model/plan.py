@@ -14,13 +14,13 @@ from redkeep.model.values import Value
 
 #: Stage names and their titles, in order. A planner may skip stages, but never reorder them.
 STAGES = {
-    "clients": "close connections of full servers",  # a server at maxclients accepts no new connection
+    "clients": "close connections of full servers",  # first, because a server at maxclients refuses us too
     "engine": "install the server software",
     "host": "prepare hosts",  # users, kernel settings, folders, firewall
-    "files": "write configuration",  # also access lists, certificates, units
+    "files": "write configuration",  # also ACL files, certificates, units
     "certificates": "load new certificates",  # every new connection between nodes depends on them
     "start": "start servers",
-    "slots": "assign hash slots",  # before nodes meet: config epochs can be set only then
+    "slots": "assign hash slots",  # a config epoch can be set only before CLUSTER MEET
     "meet": "connect the nodes of the Cluster",
     "replicate": "start replication",
     "monitor": "set up Sentinels",
@@ -39,14 +39,16 @@ STAGES = {
 
 
 class Step(Value):
-    """One thing to do. ``args`` is free of secrets: it is shown, logged and written to the journal."""
+    """One action on a host or a node, with the reason for it. ``run/steps`` has the code of each action."""
 
+    #: a key of ``STAGES``
     stage: str
     action: str
     host: str
     node: str = ""
     why: str = ""
     destructive: bool = False
+    #: The arguments of the action. They must not contain secrets, because they are shown and logged.
     args: Mapping[str, Any] = field(default_factory=dict)
 
     @property

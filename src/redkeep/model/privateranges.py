@@ -5,8 +5,9 @@ from __future__ import annotations
 import ipaddress
 from functools import lru_cache
 
-#: Not routed on the internet: RFC 1918, shared address space (used by overlay networks), unique local IPv6. Python's
-#: ``is_private`` also includes the documentation ranges, which test labs use as public addresses.
+#: The ranges that are not routed on the internet: RFC 1918, shared address space (used by overlay networks), and unique
+#: local IPv6. We avoid Python's ``is_private`` because it also includes the documentation ranges, which our test labs
+#: use as public addresses.
 _PRIVATE = tuple(
     ipaddress.ip_network(text)
     for text in ("10.0.0.0/8", "172.16.0.0/12", "192.168.0.0/16", "100.64.0.0/10", "fc00::/7")

@@ -18,11 +18,12 @@ class Disk(Value):
 
 
 class Package(Value):
-    """The distribution package of a program. ``fixes``: CVE numbers in its changelog; ``None`` without a changelog."""
+    """The distribution package that a program belongs to."""
 
     name: str
     version: str
     vendor: str
+    #: the CVE numbers in the changelog of the package; ``None`` if it has no changelog
     fixes: frozenset[str] | None = None
 
 
@@ -33,18 +34,19 @@ class ProcessFacts(Value):
     config_file: str = ""
     #: directives of the configuration file, includes resolved; a directive may have several values
     settings: Mapping[str, tuple[str, ...]] | None = field(default=None, repr=False)
-    open_files: int | None = None
+    open_files: int | None = None  # the limit on open files
     supervisor: str = ""  # the unit or container of the process
     restart: str = ""  # the supervisor's restart policy
     starts_at_boot: bool | None = None
     restart_seconds: float | None = None  # the supervisor's delay before a restart
-    gate: str = ""  # how Redkeep's check before every start (gate.sh) is run; empty if it is not
-    rewritten: frozenset[str] = frozenset()  # directives that the server wrote itself
-    file_changed: float | None = None  # Unix time, by the host's clock
+    #: how the start gate (gate.sh: delays a start that could lose data) is run; empty if the server has no gate
+    gate: str = ""
+    rewritten: frozenset[str] = frozenset()  # directives that the server wrote with CONFIG REWRITE
+    file_changed: float | None = None  # when the configuration file last changed: Unix time on the host
     options: frozenset[str] = frozenset()  # settings that are also on the command line
     swapped: int | None = None  # bytes in swap
     huge_pages: bool | None = None  # whether the kernel may give the process huge pages
     disk: Disk | None = None
     package: Package | None = None
-    #: seconds since the OOM killer killed a server in the same control group (unit, container)
+    #: seconds since the kernel's OOM killer killed a server in the same unit or container
     oom_killed: float | None = None

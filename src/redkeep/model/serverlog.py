@@ -28,7 +28,7 @@ _LINE = re.compile(r"\d+:[A-Z] (\d+ \w{3} \d{4} \d\d:\d\d:\d\d\.\d{3}) \S (.*)",
 #: A line of the journal with ``-o short-unix``: seconds since 1970, host, program and its process ID, text.
 _JOURNAL = re.compile(r"(\d+\.\d+) \S+ [^:]+: (?:\S+-(sentinel-)?(\d+)\.service: )?(.*)", re.ASCII)
 
-#: Log pattern -> event text; ``{}`` takes the pattern's groups. Redis writes "master", Valkey "primary".
+#: Log pattern -> event text, in which the pattern's groups replace ``{}``. Redis writes "master", Valkey "primary".
 _SERVER_MESSAGES = {
     r"(?:Redis|Valkey) version=([\d.]+).* just started": "started (version {})",
     r"User requested shutdown|Received SIGTERM scheduling": "is stopped on request",
@@ -70,7 +70,7 @@ GREP_PATTERN = (
 
 def server_events(subject: str, text: str, offset: str) -> Iterator[LogEvent]:
     """Yields the events in a server's log. Servers log local time; ``offset`` is the host's ``date +%z``."""
-    running = False
+    was_running = False
     for line in text.splitlines():
         if not (match := _LINE.match(line)):
             continue
@@ -80,15 +80,15 @@ def server_events(subject: str, text: str, offset: str) -> Iterator[LogEvent]:
                 groups = [g for g in hit.groups() if g]
                 try:
                     summary = meaning.format(*groups, line=message)
-                except IndexError:
+                except IndexError:  # the alternative that matched has no group
                     summary = meaning.partition("{")[0]
                 try:
                     time = datetime.strptime(f"{match[1]} {offset}", "%d %b %Y %H:%M:%S.%f %z")
                 except ValueError:  # invalid time or time zone
                     break
-                if summary.startswith("started") and running:
+                if summary.startswith("started") and was_running:
                     summary += ", after it was killed or its host failed"
-                running = not summary.startswith(("is stopped", "CRASHED"))
+                was_running = not summary.startswith(("is stopped", "CRASHED"))
                 yield LogEvent(time, subject, summary.strip())
                 break
 
@@ -97,10 +97,11 @@ def unit_events(host: str, text: str) -> Iterator[LogEvent]:
     """Yields the events in the systemd journal, which also contains the Sentinels' logs."""
     for line in text.splitlines():
         if match := _JOURNAL.match(line):
-            for event in server_events(host, match[4], "+0000"):
-                yield event._replace(time=datetime.fromtimestamp(float(match[1]), UTC))
+            seconds, _, port, message = match.groups()
+            for event in server_events(host, message, "+0000"):
+                yield event._replace(time=datetime.fromtimestamp(float(seconds), UTC))
             for pattern, meaning in _UNIT_MESSAGES.items():
-                if re.search(pattern, match[4]):
-                    subject = f"{host}:{match[3]}" if match[3] else host
-                    yield LogEvent(datetime.fromtimestamp(float(match[1]), UTC), subject, meaning)
+                if re.search(pattern, message):
+                    subject = f"{host}:{port}" if port else host
+                    yield LogEvent(datetime.fromtimestamp(float(seconds), UTC), subject, meaning)
                     break

@@ -26,7 +26,7 @@ def parse_size(value: str | int) -> int:
 
 
 def format_size(size: int) -> str:
-    """The shortest exact spelling in binary units, or plain bytes: ``2GiB``, ``1536MiB``, ``1000000``."""
+    """Formats bytes exactly, as in the deployment file: ``2GiB``, ``1536MiB``, or ``1000000`` if no binary unit fits."""
     for power, unit in ((4, "TiB"), (3, "GiB"), (2, "MiB"), (1, "KiB")):
         if size and size % 1024**power == 0:
             return f"{size // 1024**power}{unit}"
@@ -34,7 +34,7 @@ def format_size(size: int) -> str:
 
 
 def human(count: int) -> str:
-    """Formats bytes for display: ``1.5 MiB``."""
+    """Formats bytes for display, rounded: ``1.5 MiB``."""
     value = float(count)
     for unit in ("B", "KiB", "MiB", "GiB"):
         if value < 1024:

@@ -15,7 +15,7 @@ SLOTS = 16384
 
 
 def key_slot(key: bytes) -> int:
-    """The slot of a key. Only the first ``{...}`` that is not empty counts as its hash tag."""
+    """Returns the slot of a key. If its first ``{...}`` is not empty, only that part (the hash tag) is hashed."""
     start = key.find(b"{")
     if start >= 0:
         end = key.find(b"}", start + 1)
@@ -25,14 +25,17 @@ def key_slot(key: bytes) -> int:
 
 
 def pattern_slot(pattern: str) -> int | None:
-    """Returns the slot of all matching keys if the pattern is a literal key or has a fixed hash tag, else ``None``."""
+    """Returns the slot of all keys that match a glob pattern, or ``None`` if they may be in different slots.
+
+    The slot is known if the pattern has no wildcard, or has a hash tag before its first wildcard.
+    """
     prefix = re.split(r"[*?[\\]", pattern, maxsplit=1)[0]
     fixed = prefix == pattern or re.match(r"[^{]*\{[^}]+\}", prefix)
     return key_slot(prefix.encode()) if prefix and fixed else None
 
 
 def hash_tag(slot: int | None, salt: str = "") -> str:
-    """Returns a hash tag that starts with ``salt`` and maps to ``slot`` (to any slot if that is ``None``)."""
+    """Returns a hash tag that starts with ``salt`` and maps to ``slot``. If ``slot`` is ``None``, any slot is fine."""
     number = 0
     while slot is not None and key_slot(f"{salt}{number}".encode()) != slot:
         number += 1

@@ -15,8 +15,10 @@ _SCHEMES = ("redis", "valkey", "sentinel")
 _TLS_SCHEMES = ("rediss", "valkeys", "sentinels")
 _PORT, _SENTINEL_PORT = 6379, 26379
 _WHERE = "redkeep check TARGET"
-_ESCAPE = "write / as %2F, # as %23, ? as %3F, @ as %40 and % as %25 in the password, or use REDKEEP_PASSWORD"
-_HINT = "write redis://HOST:PORT, rediss://HOST:PORT, sentinel://HOST:PORT/NAME or HOST:PORT"
+_ESCAPE_HINT = (
+    "write / as %2F, # as %23, ? as %3F, @ as %40 and % as %25 in the password, or use REDKEEP_PASSWORD"
+)
+_FORMAT_HINT = "write redis://HOST:PORT, rediss://HOST:PORT, sentinel://HOST:PORT/NAME or HOST:PORT"
 
 
 class Target(Value):
@@ -39,19 +41,21 @@ class Target(Value):
 
 
 class Access(Value):
-    """Credentials, and which servers may receive them. ``password`` is used if a target's URL has no password.
-
-    ``vantages``: hosts from which reachability is tested. ``machines``: SSH logins of the nodes' hosts.
-    ``cert`` and ``key``: the client certificate, for servers that require one.
-    """
+    """How to log in to the servers that the user specified, and which servers may receive the password."""
 
     user: str = ""
+    #: used if a target's URL has no password
     password: str = field(default="", repr=False)
     ca: Path | None = None
+    #: also send the password to nodes that the user did not list, but that other nodes report
     trust_discovered: bool = False
+    #: allow sending the password unencrypted to public addresses
     allow_clear_text: bool = False
+    #: the hosts from which to test whether the nodes are reachable
     vantages: tuple[str, ...] = ()
+    #: the SSH logins of the nodes' hosts
     machines: tuple[str, ...] = ()
+    #: the client certificate and its key, for servers that require one
     cert: Path | None = None
     key: Path | None = None
 
@@ -66,19 +70,21 @@ def parse_target(text: str) -> Target:
     """Parses a URL or ``host:port``. Raises ``UsageError``, which never shows the password."""
     scheme, separator, _ = text.partition("://")
     if separator and scheme not in _SCHEMES + _TLS_SCHEMES:
-        raise UsageError(f"not a target: {scheme[:20]}://", where=_WHERE, next=_HINT)
+        raise UsageError(f"not a target: {scheme[:20]}://", where=_WHERE, next=_FORMAT_HINT)
     try:
         parts = urlsplit(text if separator else f"redis://{text}")
         # an unescaped character in the password ended the host part too early
         if "@" in f"{parts.path}{parts.query}{parts.fragment}":
             raise UsageError(
-                "not a target: its password contains an unescaped character", where=_WHERE, next=_ESCAPE
+                "not a target: its password contains an unescaped character", where=_WHERE, next=_ESCAPE_HINT
             )
         port, host = parts.port, parts.hostname or ""
     except ValueError:
-        raise UsageError("not a target: its host or port cannot be read", where=_WHERE, next=_HINT) from None
+        raise UsageError(
+            "not a target: its host or port cannot be read", where=_WHERE, next=_FORMAT_HINT
+        ) from None
     if not host or not re.fullmatch(r"[\w.:-]+", host, re.ASCII) or (not separator and "@" in text):
-        raise UsageError("not a target: it has no host", where=_WHERE, next=_HINT)
+        raise UsageError("not a target: it has no host", where=_WHERE, next=_FORMAT_HINT)
     sentinel = parts.scheme.startswith("sentinel")
     return Target(
         Address(host, port or (_SENTINEL_PORT if sentinel else _PORT)),

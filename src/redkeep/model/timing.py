@@ -6,28 +6,30 @@ from redkeep.model.values import Value
 
 
 class Timing(Value):
-    """Time until an unresponsive primary counts as down, and until a failover is retried.
+    """The timeouts of automatic failover."""
 
-    ``detection_ms`` is cluster-node-timeout, or a Sentinel's down-after-milliseconds.
-    """
-
+    #: time until a silent primary counts as down: cluster-node-timeout, or a Sentinel's down-after-milliseconds
     detection_ms: int
+    #: a Sentinel's failover-timeout, which decides how soon a failed failover is tried again
     failover_timeout_ms: int
 
 
-#: Detection time in milliseconds: (Cluster, Sentinel). ``fast`` is safe within one data centre. ``balanced`` tolerates
-#: the network pauses of 1-2 s that are common between clouds. ``patient`` is near the engines' defaults.
+#: Preset -> detection time in milliseconds, as (in a Cluster, with Sentinels). ``fast`` is safe within one data centre.
+#: ``balanced`` tolerates the network pauses of 1-2 s that are common between clouds. ``patient`` is near the engines'
+#: defaults.
 DETECTION_MS: dict[str, tuple[int, int]] = {
     "fast": (2_000, 1_000),
     "balanced": (5_000, 5_000),
     "patient": (15_000, 30_000),
 }
-#: The engines' default of three minutes delays a retry for too long; a few times the detection time is enough.
+#: The default failover-timeout of three minutes delays a retry for too long. A few times the detection time is enough.
 _FAILOVER_TIMEOUT_FACTOR, _MIN_FAILOVER_TIMEOUT_MS = 3, 10_000
 
 
 def timing_of(failover: str | int, *, cluster: bool) -> Timing:
-    """``failover`` is a key of ``DETECTION_MS``, or milliseconds."""
+    """Returns the timeouts for the key ``failover`` of the deployment file: a preset in ``DETECTION_MS``, or
+    milliseconds.
+    """
     if isinstance(failover, int):
         detection = failover
     else:

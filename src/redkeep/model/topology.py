@@ -19,10 +19,10 @@ from redkeep.model.values import Value
 
 Role = Literal["primary", "replica", "sentinel"]
 
-_FAILING = frozenset({"fail", "fail?"})
+_FAILING_FLAGS = frozenset({"fail", "fail?"})
 
 #: Maximum number of digits of a 64-bit number.
-_DIGITS = 20
+_MAX_DIGITS = 20
 
 #: Cluster bus port = the node's port + this offset.
 BUS_OFFSET = 10_000
@@ -39,12 +39,10 @@ class Address(NamedTuple):
 
 
 class Unreachable(Value):
-    """A host or a server that did not answer, and why.
-
-    ``refused``: the connection was refused, so the process is known to be down.
-    """
+    """A host or a node that did not answer, and why."""
 
     reason: str
+    #: whether the connection was refused, which shows that the process is down
     refused: bool = False
     #: for a server at ``maxclients``: (client address, number of connections), highest number first
     client_counts: tuple[tuple[str, int], ...] = ()
@@ -95,7 +93,7 @@ class ClusterView(Value):
     @cached_property
     def down(self) -> frozenset[str]:
         """IDs of the nodes that this node marks as failing."""
-        return frozenset(n.id for n in self.nodes if n.flags & _FAILING)
+        return frozenset(n.id for n in self.nodes if n.flags & _FAILING_FLAGS)
 
     def by_id(self, node_id: str) -> ClusterNode | None:
         return self._by_id.get(node_id)
@@ -140,26 +138,28 @@ class SentinelEntry(Value):
 
 
 class NodeView(Value):
-    """A server as it sees itself.
-
-    ``info`` is INFO as flat text values; ``config`` is CONFIG GET (empty if the server refused it); ``acl`` is the
-    lines of ACL LIST, in which passwords are SHA-256 digests.
-    """
+    """A server or Sentinel as it sees itself."""
 
     role: Role
     engine: Engine
     run_id: str
+    #: all fields of INFO, as text
     info: Mapping[str, str]
+    #: the reply to CONFIG GET; empty if the server refused the command
     config: Mapping[str, str]
+    #: the replication offset
     offset: int = 0
+    #: for a replica, the address that it replicates from
     primary: Address | None = None
     link_up: bool = True
     syncing: bool = False
     replicas: tuple[ReplicaLine, ...] = ()
     cluster: ClusterView | None = None
+    #: for a Sentinel, the primaries that it monitors
     monitored: tuple[SentinelEntry, ...] = ()
     #: the address that a Sentinel announces; empty if it is not set or not reported
     announce: str = ""
+    #: the lines of ACL LIST, in which passwords are SHA-256 digests
     acl: tuple[str, ...] = ()
     keys: int = 0
     certificate: str = ""  # SHA-256 of the certificate (DER) it presented to us; empty without TLS
@@ -167,7 +167,10 @@ class NodeView(Value):
 
     @property
     def monitored_addresses(self) -> dict[str, Address]:
-        """Name -> address of all primaries of a Sentinel. From INFO, so it works without the SENTINEL command."""
+        """For a Sentinel: name -> address of each primary that it monitors.
+
+        This reads INFO, so it works even if we may not run the SENTINEL command.
+        """
         lines = (re.match(r"name=(\S+),status=\w+,address=([^,]+):(\d{1,5}),", v) for v in self.info.values())
         return {line[1]: Address(line[2], int(line[3])) for line in lines if line}
 
@@ -180,7 +183,7 @@ class NodeView(Value):
     def memory(self) -> int:
         """``used_memory`` in bytes, or 0 if it is missing or invalid."""
         text = self.info.get("used_memory", "")
-        return int(text) if text.isascii() and text.isdigit() and len(text) < _DIGITS else 0
+        return int(text) if text.isascii() and text.isdigit() and len(text) < _MAX_DIGITS else 0
 
 
 class Listener(Value):
@@ -195,39 +198,41 @@ class Listener(Value):
 class HostFacts(Value):
     """Facts about one host, from one read-only inspection. Sizes are in bytes, times in seconds."""
 
-    system: str  # the ID of os-release: debian, ubuntu, rocky, ...
-    system_version: str  # its VERSION_ID
+    system: str  # ID in /etc/os-release: debian, ubuntu, rocky, ...
+    system_version: str  # VERSION_ID in /etc/os-release
     family: str  # apt | dnf | other
     architecture: str  # x86_64, aarch64
     libc: str  # glibc 2.36 | musl | ""
     systemd: bool  # systemd runs, and we may use it
-    root: bool
+    root: bool  # we may run commands as root
     memory: int
-    disk_free: int  # below the base folder
+    disk_free: int  # on the file system of the deployment's folder
     clock_offset: float  # seconds that the host's clock is ahead of ours
-    clock_uncertainty: float  # half of the time that reading the clock took
+    clock_uncertainty: float  # the maximum error of clock_offset: half of the time that the query took
     addresses: tuple[str, ...]  # interface addresses, except loopback and container bridges
     outgoing_address: str  # the source address of its default route
-    kernel: Mapping[str, str]  # vm.overcommit_memory, ...; also "NAME:read-only" if we may not change NAME
+    #: kernel setting -> its value; has an additional key "NAME:read-only" if we may not change the setting NAME
+    kernel: Mapping[str, str]
     listeners: tuple[Listener, ...]
-    tools: frozenset[str]  # installed tools, out of those that we may need
-    digests: Mapping[str, str]  # absolute path -> SHA-256, of the files that we write
-    existing_paths: frozenset[str]  # existing paths, out of those that the servers write
-    # our units (without systemd: node folders) -> active | inactive | activating | failed
+    tools: frozenset[str]  # which of the programs that Redkeep may need are installed
+    digests: Mapping[str, str]  # absolute path -> SHA-256, of the files that Redkeep writes
+    existing_paths: frozenset[str]  # which of the paths that the servers write exist
+    #: Redkeep's units (without systemd: its node folders) -> active | inactive | activating | failed
     services: Mapping[str, str]
-    enabled_units: frozenset[str]  # our units that start at boot
-    identity: str = ""  # the text of BASE/identity: see planning/identity.py
-    #: the operator that changes the deployment now: "USER@COMPUTER since TIME (COMMAND)"
+    enabled_units: frozenset[str]  # Redkeep's units that start at boot
+    #: the text of the file ``identity`` in the deployment's folder: see planning/identity.py
+    identity: str = ""
+    #: the operator who is changing the deployment now: "USER@COMPUTER since TIME (COMMAND)"
     lock_holder: str = ""
-    # node folders below the base (6379, sentinel-26379) that have been started
+    #: the node folders (``6379``, ``sentinel-26379``) whose nodes have been started at least once
     started_folders: frozenset[str] = frozenset()
     #: node folder -> "ADDRESS PORT" that its server replicates from after the next start; empty for a primary
     saved_primaries: Mapping[str, str] = field(default_factory=dict)
     unknown_files: tuple[str, ...] = ()  # files in the data folders of nodes that were never started
-    #: folders of former primaries whose start waits for a majority of hosts, because another primary may exist
-    #: (gate.sh)
+    #: the folders of former primaries that gate.sh does not start until most hosts answer, because another primary may
+    #: exist
     awaiting_majority: frozenset[str] = frozenset()
-    #: (major, minor) of bash, and of systemd if we use it
+    #: ``bash``, and ``systemd`` if we use it -> its version as (major, minor)
     versions: Mapping[str, tuple[int, int]] = field(default_factory=dict)
     boot_id: str = ""
     acl_lines: tuple[str, ...] = field(default=(), repr=False)  # lines of the nodes' aclfiles: PATH:user ...

@@ -1,7 +1,7 @@
 """``Value``: a base class for frozen dataclasses that are fast to import.
 
-``dataclass`` compiles six functions per class, which adds 1 ms to startup, and a command uses only a third of the
-classes that it imports. ``Value`` sets up a class on its first instantiation, and compiles only ``__init__``.
+``dataclass`` compiles six functions for each class, which takes 1 ms at startup. But a command uses only a third of the
+classes that it imports. So ``Value`` sets up a class on its first instantiation, and compiles only ``__init__``.
 """
 
 from __future__ import annotations
@@ -11,7 +11,7 @@ from dataclasses import MISSING, Field, FrozenInstanceError, dataclass, field, f
 from operator import attrgetter
 from typing import Any, ClassVar, dataclass_transform
 
-#: Other threads also import modules, which can create values.
+#: Two threads may create the first instance of a class at the same time, for example while they import modules.
 _SETUP_LOCK = threading.RLock()
 
 
@@ -33,7 +33,7 @@ class Value:
         return hash(self._compared_values(self))
 
     def __repr__(self) -> str:
-        shown: tuple[Field[Any], ...] = fields(self)  # type: ignore[arg-type]  # its subclasses have them
+        shown: tuple[Field[Any], ...] = fields(self)  # type: ignore[arg-type]  # subclasses are dataclasses
         parts = ", ".join(f"{f.name}={getattr(self, f.name)!r}" for f in shown if f.repr)
         return f"{type(self).__qualname__}({parts})"
 
@@ -69,7 +69,7 @@ def _lazy_init(self: Any, *args: Any, **kwargs: Any) -> None:
 
 
 def _set_up(cls: Any) -> None:
-    cls.__doc__ = cls.__doc__ or cls.__name__  # without a docstring, dataclass computes the signature
+    cls.__doc__ = cls.__doc__ or cls.__name__  # or else dataclass builds a docstring, which is slow
     dataclass(init=False, repr=False, eq=False)(cls)
     all_fields = fields(cls)
     cls._compared_values = attrgetter(*(f.name for f in all_fields if f.compare))

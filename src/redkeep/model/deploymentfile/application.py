@@ -1,7 +1,8 @@
-"""ACL rules of the application user: full access to the data, no control of the server.
+"""The section ``application`` of the deployment file, and the ACL rules of the user that applications log in as.
 
-docs/applications.md has the reasons for each command. The key ``application`` in the deployment file allows or denies
-more commands, but cannot allow commands that would let a client take over the server.
+That user has full access to the data, and no control of the server. The section allows or denies more commands, but
+cannot allow commands that would let a client take over the server. docs/applications.md has the reasons for each
+command.
 """
 
 from __future__ import annotations
@@ -20,14 +21,15 @@ from redkeep.model.deploymentfile.yamltext import Problem
 from redkeep.model.engine import Capability, Engine
 
 #: @dangerous covers commands that are slow, erase data, or manage the server. We allow the commands that only affect
-#: data, and the commands that client libraries use to find a node's role and to list their workers.
-_DEFAULT = (
+#: data, and the commands that client libraries use to find a node's role. Job queues need CLIENT LIST to list their
+#: workers.
+_DEFAULT_RULES = (
     "+@all -@dangerous +flushall +flushdb +keys +restore +sort +sort_ro +swapdb "
     "+info +role +client|list +cluster|replicas +cluster|slaves -script|debug -memory +memory|usage"
 )
 
 #: Redis 6.2 and older cannot deny a single subcommand, so the allowed subcommands are listed.
-_DEFAULT_BEFORE_7 = (
+_DEFAULT_RULES_BEFORE_7 = (
     "+@all -@admin -migrate -restore-asking "
     "+client|setname +client|getname +client|id +client|info +client|setinfo +client|reply +client|tracking "
     "+client|trackinginfo +client|caching +client|getredir +client|no-touch +client|help +client|list "
@@ -36,13 +38,13 @@ _DEFAULT_BEFORE_7 = (
     "-script +script|load +script|exists +script|flush +script|kill +script|help -memory +memory|usage"
 )
 
-#: More commands that ``allow`` accepts. At worst they disturb a server, or show what other clients do.
-_OPTIONAL = (
+#: Commands that the key ``allow`` may add. At worst they disturb a server, or show what other clients do.
+_OPTIONAL_COMMANDS = (
     "client|kill", "client|unblock", "client|no-evict", "slowlog", "commandlog", "latency", "memory", "monitor", "lastsave",
     "bgsave", "bgrewriteaof", "module|list", "cluster|count-failure-reports",
 )  # fmt: skip
 
-#: Redkeep runs these as the application user to test a deployment.
+#: Redkeep runs these commands as the application user to test a deployment.
 _TEST_COMMANDS = frozenset(("ping", "info", "set", "get", "del"))
 
 
@@ -87,14 +89,16 @@ class Application(SpecModel):
                     "stop the server, or copy its data"
                 )
                 yield Problem(where, what, alternative_to(word))
-        if denied := ", ".join(
-            sorted(_TEST_COMMANDS - allowed_commands([*_DEFAULT.split(), *self._extra_rules()]))
-        ):
+        permitted = allowed_commands([*_DEFAULT_RULES.split(), *self._extra_rules()])
+        if denied := ", ".join(sorted(_TEST_COMMANDS - permitted)):
             what = f"Redkeep needs {denied} to test whether applications can work"
             yield Problem(("deny",), what, f"add to allow: {denied}")
 
     def _extra_rules(self) -> list[str]:
-        """Returns ``deny`` and ``allow`` as ACL rules: categories first and subcommands last, as later rules win."""
+        """Returns the entries of ``deny`` and ``allow`` as ACL rules.
+
+        Later rules win, so categories come first, then commands, then subcommands.
+        """
         rules = [*(f"-{word}" for word in self.deny), *(f"+{word}" for word in self.allow)]
         return sorted(rules, key=lambda rule: (rule[1] != "@", "|" in rule))
 
@@ -102,7 +106,7 @@ class Application(SpecModel):
         """Returns the ACL rules in order. Skips commands that this version lacks: the server would reject them."""
         if engine.supports(Capability.ACL_SUBCOMMANDS):
             return (
-                *_DEFAULT.split(),
+                *_DEFAULT_RULES.split(),
                 *(rule for rule in self._extra_rules() if commands_in(rule[1:], engine)),
             )
         if self.allow or self.deny:
@@ -111,20 +115,22 @@ class Application(SpecModel):
                 where="application",
                 next="remove the key `application`, or use Redis 7.0 or later",
             )
-        return tuple(_DEFAULT_BEFORE_7.split())
+        return tuple(_DEFAULT_RULES_BEFORE_7.split())
 
 
 @cache
 def _harmless_commands() -> frozenset[str]:
-    return allowed_commands(_DEFAULT.split()).union(*map(commands_in, _OPTIONAL))
+    """Returns all commands that the application user has by default, or that the key ``allow`` may add."""
+    return allowed_commands(_DEFAULT_RULES.split()).union(*map(commands_in, _OPTIONAL_COMMANDS))
 
 
 def alternative_to(word: str) -> str:
-    """Returns advice for a command that applications must not run, or an empty string if it can be allowed."""
+    """Returns what to do instead of allowing a command or category. Empty if the key ``allow`` accepts it."""
     if commands_in(word) <= _harmless_commands():
         return ""
     if word.startswith("config"):
         return "change settings in this file (below settings:), and read them with redkeep cli CONFIG GET"
-    if any(not name.endswith("|help") for name in commands_in(word) & _harmless_commands() if name != word):
+    harmless_parts = (commands_in(word) & _harmless_commands()) - {word}
+    if any(not name.endswith("|help") for name in harmless_parts):
         return "list the individual commands that the application needs"
     return "run it as the administrator, with redkeep cli"

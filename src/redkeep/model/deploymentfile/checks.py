@@ -14,7 +14,10 @@ from redkeep.model.topology import BUS_OFFSET
 
 
 def conflicts(spec: Spec) -> Iterator[Problem]:
-    """Yields conflicts between keys. For an adopted deployment (not created by Redkeep), checks only the hosts."""
+    """Yields the conflicts between keys.
+
+    If the file sets ``adopted: true``, Redkeep did not create the deployment, and only the hosts are checked.
+    """
     if spec.adopted and spec.hosts:
         yield from _host_problems(spec)
         return
@@ -71,12 +74,12 @@ def _count_problems(spec: Spec) -> Iterator[Problem]:
         )
     if spec.is_local:
         return
-    there_are = "there is 1" if hosts == 1 else f"there are {hosts}"
+    available = "there is 1" if hosts == 1 else f"there are {hosts}"
     if spec.replicas >= hosts:
-        what = f"too few hosts: a primary and its replicas need {spec.replicas + 1} hosts, but {there_are}"
+        what = f"too few hosts: a primary and its replicas need {spec.replicas + 1} hosts, but {available}"
         yield Problem(("hosts",), what, f"add hosts, or write replicas: {hosts - 1}")
     if spec.sentinels > hosts:
-        what = f"too few hosts: {spec.sentinels} Sentinels need one host each, but {there_are}"
+        what = f"too few hosts: {spec.sentinels} Sentinels need one host each, but {available}"
         fewer = f"write sentinels: {hosts}"
         if hosts < 3 and not spec.accept_risk:  # two Sentinels have no majority if one is lost
             fewer += " and accept_risk: true (when a host is lost, no replica is promoted)"
@@ -103,9 +106,10 @@ def _host_problems(spec: Spec) -> Iterator[Problem]:
                 )
 
 
-def _machine(host: HostSpec) -> str:
-    """Identifies a machine by IP address and port, ignoring the user. A name may be an SSH alias, so it
-    is returned unchanged.
+def _ssh_identity(host: HostSpec) -> str:
+    """Returns a text that is equal for two SSH destinations with the same IP address and port, whatever their users.
+
+    A destination with a host name is returned unchanged, because the name may be an alias in ``~/.ssh/config``.
     """
     try:
         return f"{ipaddress.ip_address(host.ssh_host)} {host.ssh_port or 22}"
@@ -114,6 +118,7 @@ def _machine(host: HostSpec) -> str:
 
 
 def _duplicates(spec: Spec, key: str) -> Iterator[Problem]:
+    """Yields a problem for each host that has the same value for this key as an earlier host."""
     first_index: dict[tuple[str, str], int] = {}
     hint = (
         "one host can run several nodes; list it once" if key == "ssh" else "give each host a different value"
@@ -123,7 +128,8 @@ def _duplicates(spec: Spec, key: str) -> Iterator[Problem]:
             continue
         # different networks may use the same private address
         scope = host.network_name if key == "private" and (host.network or host.zone) else ""
-        earlier = first_index.setdefault((scope, _machine(host) if key == "ssh" else value), index)
+        compared = _ssh_identity(host) if key == "ssh" else value
+        earlier = first_index.setdefault((scope, compared), index)
         if earlier != index:
             yield Problem(
                 ("hosts", index, key), f"{value} is already the {key} value of hosts[{earlier}]", hint
@@ -132,11 +138,12 @@ def _duplicates(spec: Spec, key: str) -> Iterator[Problem]:
 
 def _port_problems(spec: Spec) -> Iterator[Problem]:
     """Yields port conflicts on a host, assuming that nodes are spread evenly over the hosts."""
-    nodes = ceil(spec.nodes_total / len(spec.hosts))
-    ranges: list[tuple[str, KeyPath, range]] = [("port", ("port",), range(spec.port, spec.port + nodes))]
+    servers = ceil(spec.nodes_total / len(spec.hosts))  # on one host
+    # (name in messages, key in the deployment file, ports)
+    ranges: list[tuple[str, KeyPath, range]] = [("port", ("port",), range(spec.port, spec.port + servers))]
     if spec.mode == "cluster":
         bus = spec.port + BUS_OFFSET
-        ranges.append(("the cluster bus (port + 10000)", ("port",), range(bus, bus + nodes)))
+        ranges.append(("the cluster bus (port + 10000)", ("port",), range(bus, bus + servers)))
     if spec.mode == "sentinel":
         sentinels = ceil(spec.sentinels / len(spec.hosts))
         ranges.append(
@@ -144,16 +151,18 @@ def _port_problems(spec: Spec) -> Iterator[Problem]:
         )
     for (first_name, _, first), (second_name, path, second) in combinations(ranges, 2):
         if shared := range(max(first.start, second.start), min(first.stop, second.stop)):
-            users = f"{first_name} takes {_span(first)}, {second_name} takes {_span(second)}"
+            usage = f"{first_name} takes {_format_ports(first)}, {second_name} takes {_format_ports(second)}"
             yield Problem(
-                path, f"two servers on port {shared.start}: {users}", "write ports that are further apart"
+                path, f"two servers on port {shared.start}: {usage}", "write ports that are further apart"
             )
     for name, path, taken in ranges:
         if taken.stop > 65_536:
-            yield Problem(path, f"{name} takes {_span(taken)}, and ports end at 65535", "write a lower port")
+            yield Problem(
+                path, f"{name} takes {_format_ports(taken)}, and ports end at 65535", "write a lower port"
+            )
 
 
-def _span(ports: range) -> str:
+def _format_ports(ports: range) -> str:
     return f"{ports.start}" if len(ports) == 1 else f"{ports.start}-{ports.stop - 1}"
 
 

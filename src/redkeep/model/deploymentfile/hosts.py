@@ -71,6 +71,7 @@ def _ssh_target(value: str) -> str:
 
 
 def _matching(pattern: str, what: str, example: str) -> AfterValidator:
+    """Returns a validator for a regular expression. ``what`` and ``example`` are used in its error message."""
     compiled = re.compile(pattern, re.ASCII)
 
     def check(value: str) -> str:
@@ -100,7 +101,7 @@ Fingerprint = Annotated[
     _matching(
         r"SHA256:[A-Za-z0-9+/]{43}=?", "a fingerprint", "ssh-keygen -l prints it: SHA256: and 43 characters"
     ),
-    AfterValidator(lambda value: value.rstrip("=")),  # as OpenSSH writes it; other tools pad
+    AfterValidator(lambda value: value.rstrip("=")),  # OpenSSH omits the padding, other tools keep it
 ]
 
 
@@ -143,13 +144,14 @@ class HostSpec(SpecModel):
             )
         if isinstance(data, dict) and data.get("ssh") is None:
             name = data.get("name")
-            usable = isinstance(name, str) and _NAME.fullmatch(name)  # an invalid name has its own error
-            return {**data, "ssh": name if usable else LOCAL}
+            # An invalid name gets its own error. LOCAL is then a placeholder that avoids a second error for `ssh`.
+            is_valid = isinstance(name, str) and _NAME.fullmatch(name)
+            return {**data, "ssh": name if is_valid else LOCAL}
         return data
 
     @property
     def is_local(self) -> bool:
-        """Whether this is the local machine, where commands run without SSH."""
+        """Whether this host is the operator's computer, where commands run without SSH."""
         return self.ssh == LOCAL
 
     @property
@@ -170,7 +172,7 @@ class HostSpec(SpecModel):
     def network_name(self) -> str:
         """Hosts with the same network name reach each other by private addresses.
 
-        Empty if the deployment file does not tell the network. The host must then be inspected.
+        Empty if the network does not follow from the deployment file. The host must then be inspected.
         """
         if self.network:
             return self.network

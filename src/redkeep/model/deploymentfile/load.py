@@ -15,9 +15,12 @@ from redkeep.model.deploymentfile.yamltext import Problem, read
 
 
 def _known_keys(annotation: Any, path: str = "") -> Iterator[tuple[str, list[str]]]:
-    """Yields each path without indexes (``hosts``, ``backup.keep``; empty for the root) and the keys valid there."""
+    """Yields the path of each section, with the keys that are valid in it.
+
+    Paths have no list indexes: ``hosts``, ``backup.keep``, or an empty string for the top level.
+    """
     if not (isinstance(annotation, type) and issubclass(annotation, BaseModel)):
-        for inner in get_args(annotation):  # of ``tuple[HostSpec, ...]`` or ``BackupSpec | None``
+        for inner in get_args(annotation):  # look inside types such as ``tuple[HostSpec, ...]``
             yield from _known_keys(inner, path)
         return
     yield path, list(annotation.model_fields)

@@ -1,4 +1,6 @@
-"""Validates ``settings`` in the deployment file, and lists the settings that only Redkeep may write."""
+"""Validates the section ``settings`` of the deployment file, and lists the server settings that only Redkeep may
+write.
+"""
 
 from __future__ import annotations
 
@@ -8,8 +10,8 @@ from typing import Any
 from redkeep.model.deploymentfile.problems import BadValue, Conflicts
 from redkeep.model.deploymentfile.yamltext import Problem
 
-#: Setting that Redkeep writes -> key of the deployment file that controls it (empty: derived from the plan).
-_OWNED: dict[str, str] = {
+#: Setting that Redkeep writes -> the key of the deployment file that controls it (empty if no single key does).
+_MANAGED: dict[str, str] = {
     "port": "port",
     "requirepass": "auth",
     "masterauth": "passwords",
@@ -29,8 +31,8 @@ _OWNED: dict[str, str] = {
     ),
     "",
 )  # fmt: skip
-#: Like ``_OWNED``, for all settings whose name starts with the prefix.
-_OWNED_PREFIXES: dict[str, str] = {
+#: Like ``_MANAGED``, for all settings whose name starts with the prefix.
+_MANAGED_PREFIXES: dict[str, str] = {
     "cluster-": "mode, failover and clients",
     "tls-": "tls",
     "replica-announce": "clients",
@@ -50,7 +52,7 @@ _OLD_NAMES = {
     "min-slaves-max-lag": "min-replicas-max-lag",
 }
 
-_KEY = re.compile(r"[a-z][a-z0-9-]{0,63}", re.ASCII)
+_SETTING_NAME = re.compile(r"[a-z][a-z0-9-]{0,63}", re.ASCII)
 
 
 def validate(value: Any) -> dict[str, str]:
@@ -68,11 +70,11 @@ def validate(value: Any) -> dict[str, str]:
 
 
 def _problem(name: str, value: Any) -> Problem | None:
-    if not _KEY.fullmatch(name):
+    if not _SETTING_NAME.fullmatch(name):
         what = f"not the name of a server setting: {name[:80]}"
         return Problem((name,), what, "write it as in redis.conf, in lower case")
-    by_prefix = next((key for prefix, key in _OWNED_PREFIXES.items() if name.startswith(prefix)), None)
-    if (key := _OWNED.get(name, by_prefix)) is not None:
+    by_prefix = next((key for prefix, key in _MANAGED_PREFIXES.items() if name.startswith(prefix)), None)
+    if (key := _MANAGED.get(name, by_prefix)) is not None:
         derived = "remove the setting: Redkeep derives it from the rest of the file"
         return Problem(
             (name,), f"{name} is written by Redkeep", f"use the key {key} instead" if key else derived

@@ -15,13 +15,15 @@ _SECRET_KEY = "passwords"
 #: Maximum number of known keys that a message lists.
 _MAX_LISTED = 8
 
-#: A number in another notation (``007``, ``1_000``, ``3.0``), and a word that could be a list item.
+#: A whole number in a notation that the deployment file does not accept: ``007``, ``1_000``, ``3.0``.
 _NUMBER = re.compile(r"0*(\d[\d_]{0,18})(?:\.0*)?", re.ASCII)
+#: A single word, which the user may have meant as a list with one item.
 _WORD = re.compile(r"[\w.:@/-]{1,60}", re.ASCII)
-#: Value that users write directly after ``engine:`` -> the key that it belongs under.
-_ENGINES = dict.fromkeys(get_args(Flavor), "flavor") | dict.fromkeys(get_args(Source), "source")
+#: Value that users write directly after ``engine:`` -> the key of that section which takes this value.
+_ENGINE_KEYS = dict.fromkeys(get_args(Flavor), "flavor") | dict.fromkeys(get_args(Source), "source")
 
-_TYPES = {
+#: Type of a pydantic error -> the description of the expected value.
+_EXPECTED_TYPES = {
     "int_type": "a whole number",
     "bool_type": "true or false",
     "string_type": "text",
@@ -50,9 +52,13 @@ class Conflicts(ValueError):
 
 
 def problems_of(
-    errors: Iterable[Mapping[str, Any]], keys_of: Mapping[str, Iterable[str]]
+    errors: Iterable[Mapping[str, Any]], valid_keys: Mapping[str, Iterable[str]]
 ) -> Iterator[Problem]:
-    """Converts the errors. ``keys_of`` maps each path without indexes (``hosts``; empty: the root) to its valid keys."""
+    """Converts pydantic's errors.
+
+    ``valid_keys`` maps the path of each section to its keys. Paths have no list indexes, and the top level has the
+    empty path.
+    """
     for error in errors:
         path: KeyPath = tuple(error["loc"])
         cause = (error.get("ctx") or {}).get("error")
@@ -61,14 +67,14 @@ def problems_of(
         elif isinstance(cause, BadValue):
             yield Problem(path, cause.what, cause.next)
         else:
-            yield _problem(path, error, keys_of)
+            yield _problem(path, error, valid_keys)
 
 
-def _problem(path: KeyPath, error: Mapping[str, Any], keys_of: Mapping[str, Iterable[str]]) -> Problem:
+def _problem(path: KeyPath, error: Mapping[str, Any], valid_keys: Mapping[str, Iterable[str]]) -> Problem:
     kind, ctx, name = error["type"], error.get("ctx") or {}, str(path[-1]) if path else ""
-    value = "" if path and path[0] == _SECRET_KEY else f": {shorten(error['input'])}"
+    value_suffix = "" if path and path[0] == _SECRET_KEY else f": {shorten(error['input'])}"
     if kind == "extra_forbidden":
-        known = keys_of.get(".".join(p for p in path[:-1] if isinstance(p, str)), ())
+        known = valid_keys.get(".".join(p for p in path[:-1] if isinstance(p, str)), ())
         return Problem(path, f"unknown key: {name}", did_you_mean(name, known))
     if kind == "missing":
         return Problem(path, f"{name} is missing", f"add {name}: ... here; redkeep schema describes it")
@@ -77,14 +83,18 @@ def _problem(path: KeyPath, error: Mapping[str, Any], keys_of: Mapping[str, Iter
             str(ctx.get("expected", "")).replace("'", "").replace("True", "true").replace("False", "false")
         )
         quoted = ", without quotes" if error["input"] in ("true", "false") and "true" in allowed else ""
-        return Problem(path, f"not a valid value for {name}{value}", f"write {allowed}{quoted}")
-    if kind in _TYPES:
-        return Problem(path, f"not {_TYPES[kind]}{value}", f"write {_suggestion(path, kind, error['input'])}")
+        return Problem(path, f"not a valid value for {name}{value_suffix}", f"write {allowed}{quoted}")
+    if kind in _EXPECTED_TYPES:
+        return Problem(
+            path,
+            f"not {_EXPECTED_TYPES[kind]}{value_suffix}",
+            f"write {_suggestion(path, kind, error['input'])}",
+        )
     limits = {"greater_than_equal": "at least {ge}", "less_than_equal": "at most {le}"}
     if kind in limits:
         limit = limits[kind].format(**ctx)
-        return Problem(path, f"out of range{value}", f"write a number of {limit}")
-    return Problem(path, f"{error['msg']}{value}")
+        return Problem(path, f"out of range{value_suffix}", f"write a number of {limit}")
+    return Problem(path, f"{error['msg']}{value_suffix}")
 
 
 def _suggestion(path: KeyPath, kind: str, value: Any) -> str:
@@ -96,9 +106,9 @@ def _suggestion(path: KeyPath, kind: str, value: Any) -> str:
             return f"{value} without quotes"
         if kind == "tuple_type" and _WORD.fullmatch(value):
             return f"a list, such as [{value}]"
-        if path == ("engine",) and value in _ENGINES:
-            return f"a mapping (key: value): engine: {{{_ENGINES[value]}: {value}}}"
-    return _TYPES[kind]
+        if path == ("engine",) and value in _ENGINE_KEYS:
+            return f"a mapping (key: value): engine: {{{_ENGINE_KEYS[value]}: {value}}}"
+    return _EXPECTED_TYPES[kind]
 
 
 def did_you_mean(word: str, known: Iterable[str]) -> str:

@@ -17,7 +17,7 @@ from redkeep.model.timing import DETECTION_MS
 
 #: Bytes. No server starts with less memory, so a smaller value probably lacks its unit.
 _MIN_MEMORY = 1024**2
-#: Bytes. More than any machine has, and far below an overflow in the server.
+#: Bytes. More than any machine has, and still too small to cause an integer overflow in the server.
 _MAX_MEMORY = 1024**5
 
 
@@ -40,7 +40,7 @@ def validate_memory(value: Any) -> Any:
 
 
 def validate_failover(value: Any) -> Any:
-    """Validates ``failover``: a preset name or milliseconds."""
+    """Validates the key ``failover``: the name of a preset, or milliseconds."""
     if isinstance(value, str) and value in DETECTION_MS:
         return value
     if isinstance(value, int) and not isinstance(value, bool) and 200 <= value <= 600_000:
@@ -68,7 +68,7 @@ def validate_network(value: str) -> str:
     return str(parsed)
 
 
-def _variable(value: str) -> str:
+def _validate_variable(value: str) -> str:
     if not re.fullmatch(r"[A-Za-z_][A-Za-z0-9_]*", value):
         raise BadValue(
             "not the name of an environment variable", "write a name such as SHOP_REDIS_PASSWORD, without $"
@@ -76,10 +76,10 @@ def _variable(value: str) -> str:
     return value
 
 
-Variable = Annotated[StrictStr, AfterValidator(_variable)]
+Variable = Annotated[StrictStr, AfterValidator(_validate_variable)]
 
 
-def _package_version(value: str) -> str:
+def _validate_version(value: str) -> str:
     if not re.fullmatch(r"[0-9][0-9A-Za-z.:~+_-]*", value):
         raise BadValue(
             f"not a version: {value}",
@@ -96,8 +96,8 @@ class EngineSpec(SpecModel):
         description="bundled: downloaded by Redkeep and copied to the hosts; package: the distribution's; tarball: "
         "built from the source archive at `path`; binary: the server program at `path`."
     )
-    version: Annotated[Text, AfterValidator(_package_version)] | None = Field(
-        default=None, description="Pins the version. Default: what the source has."
+    version: Annotated[Text, AfterValidator(_validate_version)] | None = Field(
+        default=None, description="Pins the version. Default: the version that the source offers."
     )
     path: Annotated[StrictStr, Field(min_length=1)] | None = Field(
         default=None,
@@ -114,7 +114,7 @@ class SecretSource(SpecModel):
     )
     command: Annotated[StrictStr, Field(min_length=1)] | None = Field(
         default=None,
-        description="A command that prints the password, run by the shell on the operator's machine.",
+        description="A command that prints the password, run by the shell on the operator's computer.",
     )
 
     @model_validator(mode="before")
@@ -145,15 +145,15 @@ class Suppression(SpecModel):
     because: StrictStr = Field(min_length=1, description="The reason.")
 
 
-#: s3:https://ENDPOINT/BUCKET/FOLDER, sftp:USER@HOST:/PATH (or HOST:PORT:/PATH), /PATH
-_STORE = re.compile(
+#: A backup location: s3:https://ENDPOINT/BUCKET/FOLDER, sftp:USER@HOST:/PATH, sftp:USER@HOST:PORT:/PATH, or /PATH.
+_BACKUP_LOCATION = re.compile(
     r"s3:https?://[^/\s?#@]+/[^/\s?#]+(/[^\s?#]+)*/?|sftp:[\w][\w.-]*@[\w][\w.-]*(:\d{1,5})?:/\S*|/.*",
     re.ASCII,
 )
 
 
-def _store(value: str) -> str:
-    if _STORE.fullmatch(value):
+def _validate_backup_location(value: str) -> str:
+    if _BACKUP_LOCATION.fullmatch(value):
         return value.rstrip("/") or "/"
     raise BadValue(
         f"not a valid backup location: {shorten(value)}",
@@ -164,7 +164,7 @@ def _store(value: str) -> str:
 _UNIT_SECONDS = {"m": 60, "h": 3600, "d": 86400}
 
 
-def _interval(value: Any) -> Any:
+def _parse_interval(value: Any) -> Any:
     """Parses an interval such as ``1h`` into seconds."""
     match = re.fullmatch(r"([1-9]\d{0,3})([mhd])", str(value), re.ASCII)
     seconds = int(match[1]) * _UNIT_SECONDS[match[2]] if match else 0
@@ -184,13 +184,13 @@ class Keep(SpecModel):
 
 
 class BackupSpec(SpecModel):
-    """Where backups go. They are encrypted with a key of the deployment: redkeep backup key."""
+    """Where backups go. They are encrypted with a key of the deployment, which `redkeep backup key` shows."""
 
-    to: Annotated[StrictStr, AfterValidator(_store)] = Field(
+    to: Annotated[StrictStr, AfterValidator(_validate_backup_location)] = Field(
         description="s3:https://ENDPOINT/BUCKET/FOLDER, sftp:USER@HOST:/PATH, or the absolute path of a directory that all "
         "hosts share."
     )
-    every: Annotated[int, BeforeValidator(_interval, json_schema_input_type=str)] | None = Field(
+    every: Annotated[int, BeforeValidator(_parse_interval, json_schema_input_type=str)] | None = Field(
         default=None,
         description="Interval of scheduled backups, 10m to 7d. Default: none; use redkeep backup now.",
     )
@@ -203,7 +203,7 @@ class BackupSpec(SpecModel):
 
 
 class AlertUrl(SpecModel):
-    """Where messages go."""
+    """A URL that redkeep watch uses. It usually contains a token, so it is read from the environment."""
 
     env: Variable = Field(description="The environment variable that holds the URL.")
 

@@ -33,7 +33,7 @@ Eviction = Literal[
 
 
 def _without_default(schema: dict[str, Any]) -> None:
-    """Hides a default that depends on other keys. The field's description explains it instead."""
+    """Hides a default from the JSON Schema because it depends on other keys. The field's description explains it."""
     schema.pop("default", None)
 
 
@@ -68,13 +68,13 @@ class Spec(SpecModel):
         int | None, BeforeValidator(sections.validate_memory, json_schema_input_type=str | int | None)
     ] = Field(
         default=None,
-        description="Memory for data on each node: 2GiB, 512mb, or bytes; units as in redis.conf. Default: the engine's.",
+        description="Memory for data on each server: 2GiB, 512mb, or bytes; units as in redis.conf. Default: no limit.",
     )
     persistence: Persistence = Field(
         default="rdb",
         json_schema_extra=_without_default,
-        description="What is written to disk: snapshots, the append-only file. Default: rdb, or rdb+aof if "
-        "backup.every is set. With aof, the hosts back up new writes every minute; with rdb, only snapshots.",
+        description="What is written to disk: snapshots (rdb), the append-only file (aof). Default: rdb, or "
+        "rdb+aof if backup.every is set. With aof, the hosts back up new writes every minute; with rdb, only snapshots.",
     )
     appendfsync: Literal["everysec", "always", "no"] = Field(
         default="everysec", description="When the append-only file is forced to disk."
@@ -168,7 +168,7 @@ class Spec(SpecModel):
 
     @property
     def is_local(self) -> bool:
-        """Whether all nodes run on this machine."""
+        """Whether all nodes run on the operator's computer."""
         return self.hosts[0].is_local
 
     @property
@@ -188,7 +188,7 @@ class Spec(SpecModel):
 
     @property
     def timing(self) -> Timing:
-        """``failover`` in milliseconds, for this mode."""
+        """The timeouts that the key ``failover`` results in."""
         return timing_of(self.failover, cluster=self.mode == "cluster")
 
     @property
@@ -201,8 +201,8 @@ class Spec(SpecModel):
 
     def backs_up_writes(self, engine: Engine) -> bool:
         """Whether the hosts back up new writes every minute. This needs a multi-part append-only file."""
-        every = self.backup is not None and self.backup.every is not None
-        return every and self.aof and engine.supports(Capability.MULTIPART_AOF)
+        scheduled = self.backup is not None and self.backup.every is not None
+        return scheduled and self.aof and engine.supports(Capability.MULTIPART_AOF)
 
     def host(self, name: str) -> HostSpec:
         """Returns the host with this name, or raises ``KeyError``."""
@@ -233,8 +233,8 @@ def _with_defaults(data: dict[str, Any]) -> dict[str, Any]:
     backup = filled.get("backup")
     if isinstance(backup, dict) and backup.get("every"):
         filled.setdefault("persistence", "rdb+aof")
-    synced = "aof" in str(filled.get("persistence", "")) and filled.get("appendfsync") == "always"
-    filled.setdefault("crash_failover", cluster and not synced)
+    syncs_every_write = "aof" in str(filled.get("persistence", "")) and filled.get("appendfsync") == "always"
+    filled.setdefault("crash_failover", cluster and not syncs_every_write)
     filled.setdefault("sentinels", 3 if sentinel else 0)
     if not sentinel and type(filled["sentinels"]) is int:
         filled["sentinels"] = 0
@@ -242,7 +242,7 @@ def _with_defaults(data: dict[str, Any]) -> dict[str, Any]:
 
 
 def _is_local(host: Any) -> bool:
-    """Accepts a raw entry of the deployment file or a ``HostSpec``."""
+    """Whether an entry of ``hosts`` is the operator's computer. The entry may be unvalidated YAML or a ``HostSpec``."""
     if isinstance(host, HostSpec):
         return host.is_local
     return bool(host == LOCAL or (isinstance(host, dict) and (host.get("ssh") or host.get("name")) == LOCAL))

@@ -15,6 +15,7 @@ import yaml
 from redkeep.errors import SpecError
 from redkeep.model.values import Value
 
+#: The location of a value in the file, as keys and list indexes: ``("hosts", 2, "private")``.
 KeyPath = tuple[str | int, ...]
 
 #: PyYAML's C parser is ten times as fast, but not always installed.
@@ -25,16 +26,18 @@ _MAX_TEXT, _MAX_DEPTH = 1_000_000, 20
 _MAX_MESSAGE = 300
 
 _INT = re.compile(r"[-+]?(0|[1-9][0-9]{0,18})")
-_WORDS: dict[str, bool | None] = {"": None, "~": None}
+#: Unquoted words that are not text -> their values.
+_KEYWORDS: dict[str, bool | None] = {"": None, "~": None}
 for _word, _value in (("null", None), ("true", True), ("false", False)):
-    _WORDS |= dict.fromkeys((_word, _word.title(), _word.upper()), _value)
+    _KEYWORDS |= dict.fromkeys((_word, _word.title(), _word.upper()), _value)
 _PLAIN_TAGS = frozenset(f"tag:yaml.org,2002:{kind}" for kind in ("str", "seq", "map"))
 
 
 class Problem(Value):
-    """An error in the deployment file: the key, what is wrong, and what to write instead.
+    """An error in the deployment file: its key (``path``), what is wrong (``what``), and what to write instead
+    (``next``).
 
-    ``line`` overrides the line of the key's value, for example for a duplicate key.
+    ``line`` is set if the error is not on the line of the key's value, as for a duplicate key.
     """
 
     path: KeyPath
@@ -53,18 +56,21 @@ class Document:
     problems: list[Problem] = field(default_factory=list)
 
     def where(self, path: KeyPath, line: int | None = None) -> str:
-        """``redkeep.yaml:12: hosts[2].private``; a missing key is shown at the mapping that lacks it."""
+        """Returns a location such as ``redkeep.yaml:12: hosts[2].private``."""
         place = f"{self.filename}:{line or self.line(path)}"
         keys = "".join(f"[{part}]" if isinstance(part, int) else f".{part}" for part in path)
         return f"{place}: {_one_line(keys.removeprefix('.'))}" if path else place
 
     def line(self, path: KeyPath) -> int:
+        """Returns the line of a key. For a missing key, returns the line of the mapping that lacks it."""
         while path and path not in self.lines:
             path = path[:-1]
         return self.lines.get(path, 1)
 
     def error(self, problems: list[Problem]) -> SpecError:
-        """One error for all problems: the first one in the file in full, then a line for each further one."""
+        """Returns one error for all problems. It describes the first problem in full, and each other problem in one
+        line.
+        """
         ordered = sorted(problems, key=lambda problem: problem.line or self.line(problem.path))
         first, *rest = ((_one_line(p.what), self.where(p.path, p.line), _one_line(p.next)) for p in ordered)
         what, where, next = first
@@ -79,14 +85,17 @@ def _one_line(text: str) -> str:
 
 
 def read(text: str, filename: str) -> Document:
-    """Raises ``SpecError`` for invalid YAML. Collects other errors, such as duplicate keys, in ``problems``."""
+    """Parses the text. Raises ``SpecError`` for invalid YAML.
+
+    Other errors, such as duplicate keys, are collected in ``Document.problems``.
+    """
     document = Document(filename)
     if len(text) > _MAX_TEXT:
         raise SpecError(
             "too long for a deployment file", where=filename, next="specify the deployment file with -f FILE"
         )
     try:
-        # Check the depth with the event parser first, because the composer could overflow the C stack.
+        # Check the depth with the event parser first, because yaml.compose could overflow the C stack.
         depth = 0
         for event in yaml.parse(text, Loader=_LOADER):
             depth += isinstance(event, yaml.CollectionStartEvent) - isinstance(event, yaml.CollectionEndEvent)
@@ -158,9 +167,11 @@ class _Builder:
                     inner, f"duplicate key: {name} is already on line {first}", "keep one of them", line
                 )
                 continue
-            # a scalar may be on a line below its key; an alias has the position of its anchor
-            below = isinstance(child, yaml.ScalarNode) and child.value and id(child) not in self.visited
-            self.document.lines[inner] = child.start_mark.line + 1 if below else line
+            # Use the line of a scalar, which may be below its key. But an alias has the line of its anchor.
+            has_own_line = (
+                isinstance(child, yaml.ScalarNode) and child.value and id(child) not in self.visited
+            )
+            self.document.lines[inner] = child.start_mark.line + 1 if has_own_line else line
             values[name] = self.value(child, inner)
         return values
 
@@ -172,6 +183,6 @@ def _scalar(node: Any) -> str | int | bool | None:
     text = str(node.value)
     if node.style in ("'", '"', "|", ">"):
         return text
-    if text in _WORDS:
-        return _WORDS[text]
+    if text in _KEYWORDS:
+        return _KEYWORDS[text]
     return int(text) if _INT.fullmatch(text) else text
