@@ -1,4 +1,4 @@
-"""Finds the changes in a plan that applications must adapt to, or they can no longer connect or run commands. Pure."""
+"""Finds the changes in a plan that would break applications unless they are adapted."""
 
 from __future__ import annotations
 
@@ -17,7 +17,10 @@ from redkeep.planning.takeover import application_notes
 def application_changes(
     desired: Desired, observed: Observed, plan: Plan, *, rotating: Collection[str] = ()
 ) -> tuple[str, ...]:
-    """Returns a line for each change that affects applications. ``rotating``: password changes already approved."""
+    """Returns a line for each change that affects applications.
+
+    ``rotating`` has the names of the passwords, such as ``app``, whose change the user has already approved.
+    """
     switchovers = [(s.args["from"], s.args["to"]) for s in plan if s.action == "switchover"]
     changes = [
         *application_notes(desired, observed),
@@ -31,7 +34,9 @@ def application_changes(
 
 
 def change_of_primary(desired: Desired, former: str, primary: str) -> tuple[str, ...]:
-    """Returns a note in standalone mode, where applications are configured with the primary's address."""
+    """Returns a note about a new primary. Only standalone mode needs one: there, applications use the primary's
+    address.
+    """
     if desired.spec.mode != "standalone":
         return ()
     return (
@@ -44,26 +49,31 @@ def _client_address(node: DesiredNode) -> Address:
 
 
 def _changed_addresses(desired: Desired, observed: Observed) -> Iterator[str]:
-    """Compares with the addresses that the hosts have on record, so a manual change on a server is ignored."""
+    """Yields a note for each node that clients will reach at another address.
+
+    The old address comes from the hosts' identity records, so that a manual change on a server is ignored.
+    """
     recorded = recorded_addresses(observed.hosts)
     for node in desired.nodes:
         if (view := observed.views.get(node.name)) is None:
             continue
-        names = ("cluster-announce-client-ipv4", "cluster-announce-client-ipv6")
-        before = next((view.config[n] for n in names if view.config.get(n)), recorded.get(node.host))
+        settings = ("cluster-announce-client-ipv4", "cluster-announce-client-ipv6")
+        before = next((view.config[n] for n in settings if view.config.get(n)), recorded.get(node.host))
         if before and before != _client_address(node).host:
             yield f"{node.name} is now at {_client_address(node)}, no longer at {Address(before, node.port)}"
 
 
 def _all_seeds_removed(desired: Desired, observed: Observed) -> Iterator[str]:
-    """Yields a note if all Sentinels or Cluster nodes that applications first connect to are removed."""
+    """Yields a note if the change removes all seeds: the Sentinels or Cluster nodes that applications first connect
+    to.
+    """
     if desired.spec.mode == "standalone":
         return  # see change_of_primary
-    sentinels = desired.spec.mode == "sentinel"
-    staying = desired.sentinels if sentinels else desired.servers
-    leaving = [n for n in desired.leaving if n.sentinel == sentinels and observed.views.get(n.name)]
+    seeds_are_sentinels = desired.spec.mode == "sentinel"
+    staying = desired.sentinels if seeds_are_sentinels else desired.servers
+    leaving = [n for n in desired.leaving if n.sentinel == seeds_are_sentinels and observed.views.get(n.name)]
     if leaving and not any(observed.views.get(n.name) for n in staying):
-        what = "Sentinel" if sentinels else "Cluster node"
+        what = "Sentinel" if seeds_are_sentinels else "Cluster node"
         addresses = ", ".join(str(_client_address(n)) for n in staying)
         yield f"every {what} that applications connect to is removed. New addresses: {addresses}"
 
@@ -72,10 +82,10 @@ def _lost_rights(
     desired: Desired, observed: Observed, plan: Plan, rotating: Collection[str]
 ) -> Iterator[str]:
     """Yields the passwords and permissions that the application user loses."""
-    changing = {s.node for s in plan if s.action == "set-users"}
+    nodes_with_new_users = {s.node for s in plan if s.action == "set-users"}
     for node in desired.servers:
         view = observed.views.get(node.name)
-        if view is None or node.name not in changing or not is_primary(observed, node):
+        if view is None or node.name not in nodes_with_new_users or not is_primary(observed, node):
             continue
         revoked = revoked_rights(APP, node.acl, view.acl, view.engine)
         passwords = {word for word in revoked if word.startswith("#")}

@@ -1,7 +1,7 @@
 """Checks that each primary stays below ``maxmemory`` when it receives keys or its limit is lowered.
 
-Otherwise a server without eviction refuses writes (OOM) partway through, and a server with eviction drops unrelated
-application keys. Both can be estimated in advance.
+Otherwise a server without eviction refuses writes (OOM) during the change, and a server with eviction drops
+unrelated application keys.
 """
 
 from __future__ import annotations
@@ -19,11 +19,14 @@ from redkeep.planning.reshard import SlotMove
 from redkeep.planning.scaling import move_size, scaling_moves
 
 #: Hash table overhead per key in bytes, which ``used_memory_dataset`` does not include.
-_KEY_OVERHEAD = 72
+_KEY_OVERHEAD_BYTES = 72
 
 
 class MemoryOverflow(Value):
-    """A primary whose current (``used``) plus incoming bytes exceed its ``limit``. ``policy``: its eviction policy."""
+    """A primary for which ``used`` plus ``incoming`` bytes exceed ``limit``, its ``maxmemory``.
+
+    ``policy`` is its eviction policy.
+    """
 
     node: str
     used: int
@@ -41,25 +44,26 @@ class MemoryOverflow(Value):
 
 
 def memory_overflows(
-    desired: Desired, observed: Observed, wanted: Iterable[tuple[SlotMove, int, float]] | None = None
+    desired: Desired, observed: Observed, moves: Iterable[tuple[SlotMove, int, float]] | None = None
 ) -> tuple[MemoryOverflow, ...]:
     """Returns the primaries that would exceed ``maxmemory``.
 
-    ``wanted``: slot moves with their number of keys and bytes, checked against the servers' current limits. If it is
-    ``None``, checks the moves of ``apply`` against the limits in the deployment file, because ``apply`` changes
-    settings before it moves keys.
+    Each entry of ``moves`` is (slot move, number of keys, bytes). These moves are checked against the servers' current
+    limits. Without ``moves``, the moves of ``apply`` are checked against the limit in the deployment file, because
+    ``apply`` changes settings before it moves keys.
     """
-    applying = wanted is None
-    if wanted is None:
+    is_apply = moves is None
+    if moves is None:
         estimates = ((move, move_size(observed, move)) for move in scaling_moves(desired, observed))
-        wanted = ((move, estimate.keys, estimate.bytes) for move, estimate in estimates)
+        moves = ((move, estimate.keys, estimate.bytes) for move, estimate in estimates)
     incoming: Counter[str] = Counter()
-    for move, keys, size in wanted:
-        incoming[move.target] += int(size) + keys * _KEY_OVERHEAD
+    for move, keys, size in moves:
+        incoming[move.target] += int(size) + keys * _KEY_OVERHEAD_BYTES
     overflows = []
-    for node in desired.servers if applying else desired.all_servers:
+    for node in desired.servers if is_apply else desired.all_servers:
         view, added = observed.views.get(node.name), incoming[node.name]
-        settings = node.settings if applying else view.config if view else {}
+        running_settings = view.config if view else {}
+        settings = node.settings if is_apply else running_settings
         limit = int(settings.get("maxmemory", "0"))
         if not limit or (view is not None and view.role != "primary"):
             continue
@@ -75,7 +79,7 @@ def memory_overflows(
 
 
 def check_keys_fit(overflows: Iterable[MemoryOverflow], *, where: str, instead: str) -> None:
-    """Raises ``RefusedError`` if a server would refuse writes. ``instead``: an alternative to suggest."""
+    """Raises ``RefusedError`` if a server would refuse writes. The error suggests more memory, or else ``instead``."""
     full = [o for o in overflows if not o.evicts]
     if full:
         needed = max(o.used + o.incoming for o in full)

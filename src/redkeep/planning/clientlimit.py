@@ -1,6 +1,6 @@
 """Servers that have reached ``maxclients``: finds the addresses that hold the connections, and plans closing them.
 
-A connection leak locks out administrators too, so the connections are read from the host's kernel.
+A full server refuses Redkeep too. So the connections are read from the host's kernel, not from CLIENT LIST.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ _NEARLY_FULL = 0.9
 def client_counts(node: DesiredNode, reason: str, addresses: Iterable[str]) -> tuple[tuple[str, int], ...]:
     """Returns client addresses with their connection counts, highest first. Empty if the node is not full.
 
-    ``reason``: why the node is unreachable. ``addresses``: the client address of each connection.
+    ``reason`` says why the node is unreachable. ``addresses`` has the client address of each connection.
     """
     counted = Counter(addresses)
     limit = int(node.settings.get("maxclients") or _DEFAULT_LIMIT)

@@ -1,7 +1,7 @@
 """Plans the steps that form a Cluster: assign hash slots, introduce the nodes, attach the replicas.
 
-The engine decides roles: a node that owns slots is a primary, regardless of the placement. Steps are planned only for
-unowned slots, and for nodes that have neither slots nor a primary.
+The servers decide their roles: a node that owns slots is a primary, even if it was planned as a replica.
+Steps are planned only for unowned slots, and for nodes that have neither slots nor a primary.
 """
 
 from __future__ import annotations
@@ -28,7 +28,7 @@ def cluster_steps(desired: Desired, observed: Observed) -> Iterator[Step]:
     if not _is_formed(desired, views, down):
         yield Step("meet", "meet", "", why=f"not all of the {len(desired.servers)} nodes know each other")
     yield from _replicate_steps(desired, views, down)
-    yield from _forget_stale(desired, views, down)
+    yield from _forget_stale_steps(desired, views, down)
 
 
 def in_creation(desired: Desired, observed: Observed) -> bool:
@@ -61,7 +61,7 @@ def _down_members(desired: Desired, observed: Observed) -> frozenset[str]:
 
 
 def entries_for(node: DesiredNode, view: ClusterView) -> list[ClusterNode]:
-    """Returns the entries of the view that have this node's address."""
+    """Returns the lines of CLUSTER NODES, in the view of some node, that have the address of ``node``."""
     return [n for n in view.nodes if n.address == node.announced and "handshake" not in n.flags]
 
 
@@ -69,12 +69,15 @@ def _is_formed(desired: Desired, views: Mapping[str, ClusterView], down: Abstrac
     """Whether every server answers or is a known member, and all that answer list each other."""
     if not all(n.name in views or n.name in down for n in desired.servers):
         return False
-    ids = {v.my_id for v in views.values()}
-    return all(ids <= {n.id for n in v.nodes if "handshake" not in n.flags} for v in views.values())
+    answering_ids = {v.my_id for v in views.values()}
+    return all(answering_ids <= {n.id for n in v.nodes if "handshake" not in n.flags} for v in views.values())
 
 
 def meet_pairs(count: int) -> list[tuple[int, int]]:
-    """Returns the index pairs for CLUSTER MEET: a full mesh, or a ring with shortcuts at distances of 4, 16, 64 ..."""
+    """Returns which nodes to introduce to each other with CLUSTER MEET, as pairs of indexes.
+
+    A small Cluster gets all pairs. A large one gets a ring, with shortcuts at distances of 4, 16, 64, and so on.
+    """
     if count <= FULL_MESH_MAX_NODES:
         return [(a, b) for a in range(count) for b in range(count) if a != b]
     distances = [4**power for power in range(count.bit_length()) if 4**power < count]
@@ -121,20 +124,23 @@ def primaries_by_shard(desired: Desired, views: Mapping[str, ClusterView]) -> di
     Includes nodes and shards that are being removed.
     """
     primaries: dict[int, str] = {}
+    # Four sources follow, the most reliable first. The first one is a node that reports owning slots.
     for node in sorted(desired.all_servers, key=lambda n: n.initial_role != "primary"):
         view = views.get(node.name)
         if view and view.me.is_primary and view.me.slots:
             primaries.setdefault(node.shard, node.name)
-    by_id = {v.my_id: name for name, v in views.items()}
+    # The primary that a replica of the shard reports.
+    name_by_id = {v.my_id: name for name, v in views.items()}
     for node in desired.servers:
         view = None if node.shard in desired.joining else views.get(node.name)
-        if view and not view.me.is_primary and view.me.primary_id in by_id:
-            primaries.setdefault(node.shard, by_id[view.me.primary_id])
+        if view and not view.me.is_primary and view.me.primary_id in name_by_id:
+            primaries.setdefault(node.shard, name_by_id[view.me.primary_id])
+    # An unreachable node that owns slots according to the other nodes.
     for node in desired.all_servers:
-        # For an unreachable node, use the role that the other nodes report.
-        lines = [n for v in views.values() for n in entries_for(node, v)] if node.name not in views else []
-        if any(n.is_primary and n.slots for n in lines):
+        entries = [n for v in views.values() for n in entries_for(node, v)] if node.name not in views else []
+        if any(n.is_primary and n.slots for n in entries):
             primaries.setdefault(node.shard, node.name)
+    # The planned primary.
     for node in desired.servers:
         if node.initial_role == "primary":
             primaries.setdefault(node.shard, node.name)
@@ -151,13 +157,13 @@ def forget_rejoined(desired: Desired, observed: Observed, addresses: Collection[
     Since Valkey 8.1, such nodes rejoin by themselves when the 60 s ban of CLUSTER FORGET expires.
     """
     views = cluster_views(desired, observed)
-    lines = {n.id: n for view in views.values() for n in view.nodes if n.address.host in addresses}
-    for line in lines.values():
-        if desired.at(line.address) is None and not line.slots:
-            yield forget_step(line.id, f"{line.address} was removed, and joined again")
+    entries = {n.id: n for view in views.values() for n in view.nodes if n.address.host in addresses}
+    for entry in entries.values():
+        if desired.at(entry.address) is None and not entry.slots:
+            yield forget_step(entry.id, f"{entry.address} was removed, and joined again")
 
 
-def _forget_stale(
+def _forget_stale_steps(
     desired: Desired, views: Mapping[str, ClusterView], down: AbstractSet[str]
 ) -> Iterator[Step]:
     """Plans CLUSTER FORGET for stale node entries: the old IDs of nodes that came back with an empty disk.
@@ -165,17 +171,17 @@ def _forget_stale(
     A stale entry has either the address of a node that is not down, or no address at all. The Cluster clears the
     address of an entry when that address answers with a new ID.
     """
-    current = {v.my_id for v in views.values()}
-    expected = {n.name for n in desired.servers} - down
+    current_ids = {v.my_id for v in views.values()}
+    not_down = {n.name for n in desired.servers} - down
     all_up = all(n.name in views for n in desired.servers)
     stale: dict[str, ClusterNode] = {}
     for view in views.values():
         for n in view.nodes:
-            if n.id in current or n.slots or "handshake" in n.flags:
+            if n.id in current_ids or n.slots or "handshake" in n.flags:
                 continue
             node = desired.at(n.address)
-            no_address = "noaddr" in n.flags and not down and all_up and not desired.leaving
-            if no_address or (node and node.name in expected):
+            lost_its_address = "noaddr" in n.flags and not down and all_up and not desired.leaving
+            if lost_its_address or (node and node.name in not_down):
                 stale[n.id] = n
     for entry in stale.values():
         what = f"an old node ID of {entry.address}" if entry.address.port else f"node {entry.id[:8]}"

@@ -1,4 +1,4 @@
-"""Computes the desired state from the deployment file and the host facts. Pure."""
+"""Computes the desired state (``desired.py``) from the deployment file and the facts about the hosts."""
 
 from __future__ import annotations
 
@@ -23,7 +23,9 @@ from redkeep.planning.placing.placement import PlacedNode, Placement
 
 
 class HostCertificate(Value):
-    """A host's certificate and key with the CA's certificate, all PEM, and the certificate's SHA-256 (DER)."""
+    """A host's certificate and key, and the CA's certificate, all as PEM. ``digest`` is the SHA-256 of the host's
+    certificate in DER form.
+    """
 
     ca: bytes = field(repr=False)
     certificate: bytes = field(repr=False)
@@ -42,6 +44,7 @@ class ComposeInputs(Value):
     identity: Identity
     layout: Layout
     engine_request: EngineRequest
+    #: the engine to assume on hosts where none is installed yet
     expected_engine: Engine
     installed: Mapping[str, Installed]
     certificates: Mapping[str, HostCertificate]
@@ -49,7 +52,7 @@ class ComposeInputs(Value):
     #: announced host and port of the current primary; ``None``: use the planned primary
     primary: tuple[str, int] | None
     secrets_file: bytes = field(repr=False)
-    #: node -> the engine that it keeps running for now, although another one is installed
+    #: node -> the engine that it keeps running until it is restarted, although the host's package was upgraded
     retained_engines: Mapping[str, Engine] = field(default_factory=dict)
     #: node -> the run ID of the process that is to be restarted
     to_restart: Mapping[str, str] = field(default_factory=dict)
@@ -78,7 +81,7 @@ class ComposeInputs(Value):
 
 
 def compose(inputs: ComposeInputs) -> Desired:
-    """Returns the desired state. While nodes leave or shards join, its ``final`` is the state after that change."""
+    """Returns the desired state. While nodes leave or shards join, ``Desired.final`` is the state after that change."""
     membership = inputs.membership
     desired = _desired_state(inputs)
     if not membership.leaving and not membership.joining:
@@ -98,16 +101,16 @@ def _desired_state(inputs: ComposeInputs) -> Desired:
     hosts = (*(host.name for host in inputs.spec.hosts), *membership.removed_hosts)
     return Desired(
         inputs.spec,
-        hosts={name: _host(inputs, name) for name in hosts},
-        nodes=tuple(_node(inputs, placed) for placed in membership.placement.nodes),
+        hosts={name: _desired_host(inputs, name) for name in hosts},
+        nodes=tuple(_desired_node(inputs, placed) for placed in membership.placement.nodes),
         to_restart=inputs.to_restart,
-        leaving=tuple(_node(inputs, placed) for placed in membership.leaving),
+        leaving=tuple(_desired_node(inputs, placed) for placed in membership.leaving),
         joining=membership.joining,
         lost_hosts=inputs.lost_hosts,
     )
 
 
-def _host(inputs: ComposeInputs, name: str) -> DesiredHost:
+def _desired_host(inputs: ComposeInputs, name: str) -> DesiredHost:
     layout, installed = inputs.layout, inputs.installed.get(name)
     files = [
         RemoteFile(layout.identity, (inputs.identity.text() + "\n").encode(), 0o600),
@@ -153,11 +156,15 @@ def _host(inputs: ComposeInputs, name: str) -> DesiredHost:
     )
 
 
-def _node(inputs: ComposeInputs, placed: PlacedNode) -> DesiredNode:
+def _desired_node(inputs: ComposeInputs, placed: PlacedNode) -> DesiredNode:
     spec, layout, secrets = inputs.spec, inputs.layout, inputs.secrets
     sentinel = placed.kind == "sentinel"
     paths = layout.node(placed.port, sentinel=sentinel)
-    installed = inputs.installed.get(placed.host) or _expected_software(inputs)
+    installed = inputs.installed.get(placed.host)
+    if installed is None:  # use a placeholder; only the paths of a package are known before it is installed
+        expected = inputs.expected_engine
+        cli = f"/usr/bin/{expected.cli}" if inputs.engine_request.source == "package" else None
+        installed = Installed(f"/usr/bin/{expected.server}", cli, expected)
     engine = inputs.retained_engines.get(placed.name) or installed.engine
     host = inputs.all_addresses[placed.host]
     network = redisconf.NodeNetwork(placed.port, host.bind, host.announce, host.client_announce, inputs.tls)
@@ -167,7 +174,13 @@ def _node(inputs: ComposeInputs, placed: PlacedNode) -> DesiredNode:
         open_to_all = spec.sentinel_auth == "none"
         users = acl.sentinel_users(engine, secrets, gate_rules=gate_rules, open_to_all=open_to_all)
         initial_config = redisconf.sentinel_file(
-            spec, network, layout, paths, primary=_primary(inputs), password=secrets.sentinel, engine=engine
+            spec,
+            network,
+            layout,
+            paths,
+            primary=_primary_address(inputs),
+            password=secrets.sentinel,
+            engine=engine,
         )
     else:
         users = acl.server_users(
@@ -177,7 +190,7 @@ def _node(inputs: ComposeInputs, placed: PlacedNode) -> DesiredNode:
             spec, network, engine, layout, paths, replication_password=secrets.replication
         )
         initial_config = "# The server's own file: it keeps its replication state here.\n"
-        if spec.mode != "cluster" and (primary := _primary(inputs)) != inputs.announced(placed):
+        if spec.mode != "cluster" and (primary := _primary_address(inputs)) != inputs.announced(placed):
             initial_config += f"replicaof {primary[0]} {primary[1]}\n"
     owner = layout.user or "root"
     files = []
@@ -186,7 +199,9 @@ def _node(inputs: ComposeInputs, placed: PlacedNode) -> DesiredNode:
         files.append(RemoteFile(paths.acl, acl.aclfile(users).encode(), 0o400, owner))
     if not sentinel:
         files.append(RemoteFile(paths.managed, redisconf.server_file(settings).encode(), 0o400, owner))
-        files.append(RemoteFile(paths.gate_env, gate_env(_gate(inputs, placed, installed)).encode(), 0o600))
+        files.append(
+            RemoteFile(paths.gate_env, gate_env(_gate_settings(inputs, placed, installed)).encode(), 0o600)
+        )
     if inputs.systemd:
         kind = "Sentinel" if sentinel else "server"
         title = f"{inputs.expected_engine.flavor.capitalize()} {kind} {placed.name} of {spec.name}"
@@ -211,19 +226,12 @@ def _node(inputs: ComposeInputs, placed: PlacedNode) -> DesiredNode:
     )
 
 
-def _expected_software(inputs: ComposeInputs) -> Installed:
-    """Returns a placeholder for software that is not installed yet. Only a package's paths are known in advance."""
-    engine = inputs.expected_engine
-    cli = f"/usr/bin/{engine.cli}" if inputs.engine_request.source == "package" else None
-    return Installed(f"/usr/bin/{engine.server}", cli, engine)
-
-
-def _primary(inputs: ComposeInputs) -> tuple[str, int]:
+def _primary_address(inputs: ComposeInputs) -> tuple[str, int]:
     planned = (n for n in inputs.membership.placement.servers if n.initial_role == "primary")
     return inputs.primary or inputs.announced(next(planned))
 
 
-def _gate(inputs: ComposeInputs, placed: PlacedNode, installed: Installed) -> GateSettings:
+def _gate_settings(inputs: ComposeInputs, placed: PlacedNode, installed: Installed) -> GateSettings:
     spec, host = inputs.spec, inputs.all_addresses[placed.host]
     return GateSettings(
         mode=spec.mode,

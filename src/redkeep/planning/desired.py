@@ -18,24 +18,26 @@ from redkeep.planning.hostfiles.redisconf import NodeNetwork
 
 
 class DesiredNode(Value):
-    """One server or Sentinel.
-
-    Redkeep keeps ``files`` up to date. ``initial_config`` is the server's own file, written once before its first start.
-    """
+    """One server or Sentinel."""
 
     name: str
     host: str
     port: int
     sentinel: bool
     shard: int
+    #: the role at its first start; a failover or switchover may have changed it since
     initial_role: Role
     paths: NodePaths
     network: NodeNetwork
     engine: Engine
     settings: Mapping[str, str]
+    #: the files that Redkeep keeps up to date
     files: tuple[RemoteFile, ...]
+    #: the configuration file that the node rewrites itself; Redkeep writes it only before the first start
     initial_config: RemoteFile
+    #: the lines of its aclfile
     acl: tuple[str, ...]
+    #: the command line that starts it
     command: tuple[str, ...]
     #: SHA-256 of the password that a Sentinel sends to servers and to other Sentinels
     peer_password: str = ""
@@ -49,7 +51,7 @@ class DesiredNode(Value):
 
 
 class DesiredHost(Value):
-    """One machine: its folders, its engine (``None``: not installed yet) and the files that its nodes share."""
+    """One host: its folders, its engine (``None`` if not installed yet) and the files that its nodes share."""
 
     name: str
     layout: Layout
@@ -77,7 +79,7 @@ class Desired(Value):
     #: new shards that still need their share of the hash slots
     joining: frozenset[int] = frozenset()
     final: Desired | None = None
-    #: hosts that the operator declared permanently lost: a primary there does not come back
+    #: hosts that the operator declared permanently lost (``apply --lost``)
     lost_hosts: frozenset[str] = frozenset()
 
     @property
@@ -104,7 +106,7 @@ class Desired(Value):
     def server(self, name: str, where: str) -> DesiredNode:
         """Returns the server with this name, or the only server on the host with this name.
 
-        Raises ``UsageError`` otherwise. ``where``: the command, for the error.
+        Raises ``UsageError`` otherwise. ``where`` is the command to show in that error.
         """
         matches = [n for n in self.servers if name in (n.name, n.host)]
         if len(matches) == 1:

@@ -1,4 +1,8 @@
-"""The identity record on each host, and checks that refuse foreign folders and unsupported changes."""
+"""The identity: a record on each host of which deployment the host belongs to, and of all its members.
+
+The checks at the end compare these records with the deployment file. They refuse folders of other deployments, and
+changes that a running deployment does not support.
+"""
 
 from __future__ import annotations
 
@@ -21,19 +25,19 @@ from redkeep.planning.upgrade import check_upgrade
 
 
 class Identity(Value):
-    """The contents of BASE/identity on every host: one line of JSON.
+    """The contents of the file ``identity`` in the deployment's folder on every host: one line of JSON."""
 
-    ``nodes`` stay the same when hosts are reordered or added. During a change, ``leaving`` holds the nodes still to be
-    removed, and ``joining`` the new shards that still need hash slots.
-    """
-
+    #: distinguishes deployments that have the same name
     id: str
     name: str
     mode: str
+    #: stored so that nodes stay where they are when hosts are reordered or added
     nodes: NodeRoles
     hosts: Mapping[str, HostEntry]
     tls: bool = False
+    #: during a change, the nodes that are still to be removed
     leaving: NodeRoles = field(default_factory=dict)
+    #: during a change, the new shards that still need hash slots
     joining: frozenset[int] = frozenset()
     #: the values of ``port`` and ``sentinel_port`` in the deployment file
     ports: tuple[int, int] = (0, 0)
@@ -41,8 +45,9 @@ class Identity(Value):
     serial: int = 0
     #: host -> addresses, for hosts that were removed while unreachable and may still run servers
     retired: Mapping[str, Sequence[str]] = field(default_factory=dict)
-    #: which addresses servers announce (``AddressPlan.address_mode``), and the value of ``clients`` when that was decided
+    #: which addresses servers announce (``AddressPlan.address_mode``)
     address_mode: str = ""
+    #: the value of the key ``clients`` in the deployment file when ``address_mode`` was decided
     clients: str = ""
 
     @classmethod
@@ -51,7 +56,7 @@ class Identity(Value):
         spec: Spec,
         membership: Membership,
         deployment_id: str,
-        plan: AddressPlan | None = None,
+        address_plan: AddressPlan | None = None,
         *,
         tls: bool = False,
     ) -> Identity:
@@ -61,8 +66,8 @@ class Identity(Value):
             if host.name not in used:
                 continue
             entry: dict[str, Any] = {"entry": host.model_dump(mode="json", exclude_defaults=True)}
-            if plan:
-                entry |= plan[host.name].as_dict("announce", "private", "public")
+            if address_plan:
+                entry |= address_plan[host.name].as_dict("announce", "private", "public")
             hosts[host.name] = entry
         return cls(
             deployment_id,
@@ -74,7 +79,7 @@ class Identity(Value):
             {n.name: (n.shard, n.initial_role) for n in membership.leaving},
             membership.joining,
             (spec.port, spec.sentinel_port),
-            address_mode=plan.address_mode if plan else "",
+            address_mode=address_plan.address_mode if address_plan else "",
             clients=spec.clients,
         )
 
@@ -86,9 +91,11 @@ class Identity(Value):
     def after(
         self, former: Iterable[Identity], lost: Iterable[str], cleaned: Collection[str] = ()
     ) -> Identity:
-        """Returns this identity as the successor of the ``former`` ones. The serial increases only after a change.
+        """Returns this identity as the successor of the ``former`` ones. The serial increases only if something
+        changed.
 
-        ``lost``: leaving hosts that are unreachable. ``cleaned``: removed hosts whose old servers have been stopped.
+        ``lost`` are the hosts that are being removed and are unreachable. ``cleaned`` are the removed hosts whose old
+        servers have been stopped.
         """
         newest = max(former, key=attrgetter("serial"), default=None)
         if newest is None:
@@ -125,9 +132,13 @@ class Identity(Value):
 
 
 def _keep_public_address(entry: HostEntry, before: HostEntry) -> HostEntry:
-    """Keeps the recorded public address if it is not announced, so that a floating IP does not count as a change."""
-    known = "public" in entry and "public" in before
-    if known and entry["public"] != entry["announce"] == before.get("announce"):
+    """Returns the entry with the public address of the earlier entry, if servers do not announce that address.
+
+    Otherwise a public address that the cloud reassigns would count as a change.
+    """
+    if "public" not in entry or "public" not in before:
+        return entry
+    if entry["public"] != entry["announce"] and entry["announce"] == before.get("announce"):
         return {**entry, "public": before["public"]}
     return entry
 
@@ -174,7 +185,7 @@ def returned_hosts(
     """Returns the hosts that were removed while unreachable and still have their old servers.
 
     A host that is being removed normally is not included: its primaries do a switchover before they stop.
-    ``confirmed``: see ``former_members``.
+    ``former_members`` explains ``confirmed``.
     """
     former = former_members(identities(hosts), confirmed)
     return {name: facts for name, facts in hosts.items() if name in former and isinstance(facts, HostFacts)}
@@ -189,10 +200,14 @@ def hosts_with_old_servers(
 
     Skips a machine that is also among the current ``hosts`` under another name, because its servers are in use.
     """
-    used = {(f.boot_id, frozenset(f.addresses)) for f in hosts.values() if isinstance(f, HostFacts)}
-    old = returned_hosts({**hosts, **former}, confirmed)
+    machines_in_use = {
+        (f.boot_id, frozenset(f.addresses)) for f in hosts.values() if isinstance(f, HostFacts)
+    }
+    returned = returned_hosts({**hosts, **former}, confirmed)
     return frozenset(
-        n for n, f in former.items() if n in old and (f.boot_id, frozenset(f.addresses)) not in used
+        n
+        for n, f in former.items()
+        if n in returned and (f.boot_id, frozenset(f.addresses)) not in machines_in_use
     )
 
 
@@ -200,15 +215,15 @@ def former_members(records: Mapping[str, Identity], confirmed: Collection[str] =
     """Returns the hosts that were removed but still have an outdated record.
 
     More hosts must report the removal than still list the host as a member. Otherwise one compromised host could make
-    Redkeep stop the other servers, or adopt its passwords and CA. ``confirmed``: hosts whose removal the operator or
-    the local records confirm. For these, one report is enough.
+    Redkeep stop the other servers, or adopt its passwords and CA. ``confirmed`` are the hosts whose removal the
+    operator or the local state confirms. For these hosts, one report is enough.
     """
-    reports = removal_reports(records)
-    return frozenset(
-        name
-        for name, hosts in reports.items()
-        if name in confirmed or len(hosts) > sum(name == n or name in i.hosts for n, i in records.items())
-    )
+    former = set()
+    for name, reporters in removal_reports(records).items():
+        listed_as_member = sum(host == name or name in record.hosts for host, record in records.items())
+        if name in confirmed or len(reporters) > listed_as_member:
+            former.add(name)
+    return frozenset(former)
 
 
 def removal_reports(records: Mapping[str, Identity]) -> dict[str, list[str]]:
@@ -247,7 +262,7 @@ def without_old_servers(name: str, facts: HostFacts) -> HostFacts:
 
 
 def recorded_addresses(hosts: Mapping[str, Any]) -> dict[str, str]:
-    """Returns host -> the announced address on record."""
+    """Returns host -> the address that its servers announce, according to the newest identity that lists the host."""
     return {
         host: str(entry.get("announce", ""))
         for identity in sorted(identities(hosts).values(), key=attrgetter("serial"))
@@ -309,7 +324,8 @@ def check_identity(desired: Desired, observed: Observed, wanted: Identity) -> No
 def _unknown_path(desired: Desired, host: str, facts: HostFacts, *, known: bool) -> str:
     """Returns the first path in our folders that this deployment did not create, or an empty string.
 
-    Redkeep never leaves data in a folder without the server's own configuration file.
+    Data in a node's folder that lacks the node's configuration file is never ours. That file itself is ours only if the
+    host is ``known`` to belong to this deployment.
     """
     nodes = desired.on(host)
     paths = [p for p in facts.unknown_files if p.startswith(tuple(f"{n.paths.data}/" for n in nodes))]

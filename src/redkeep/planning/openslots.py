@@ -1,9 +1,10 @@
-"""Decides which node owns each hash slot of an interrupted move, and where its keys belong. Pure.
+"""Decides which node owns each hash slot of an interrupted move, and where its keys belong.
 
 The owner is the node that claims the slot. If several do, the highest config epoch wins (Cluster specification, "Hash
-slots configuration propagation"). If none does, the owner is the node that the former owner assigned it to. A slot
-that its owner marks as migrating moves on to the target, because ASK already sends clients there. A slot that is only
-marked as importing stays with its owner, and the importing node returns its keys.
+slots configuration propagation"). If none does, the owner is the node that the other primaries list for it.
+
+A slot that its owner marks as migrating moves on to the target, because ASK already sends clients there. A slot that
+is only marked as importing stays with its owner, and the importing node returns its keys.
 """
 
 from __future__ import annotations
@@ -32,7 +33,7 @@ class UndecidedSlot(Value):
 def decide_slots(
     primaries: Mapping[str, ClusterView], slots: frozenset[int]
 ) -> dict[int, SlotDecision | UndecidedSlot]:
-    """Returns a decision for each slot. ``primaries``: the views of all primaries, by name."""
+    """Returns a decision for each slot. ``primaries`` maps the name of every primary to its view of the Cluster."""
     names = _primary_names(primaries)
     known_ids = {n.id for view in primaries.values() for n in view.nodes}
     claims: dict[int, dict[str, int]] = defaultdict(dict)  # slot -> the config epoch of each claiming primary

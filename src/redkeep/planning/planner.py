@@ -17,7 +17,7 @@ from redkeep.planning.takeover import takeover_steps
 
 
 def steps_left(desired: Desired, observed: Observed) -> tuple[Step, ...]:
-    """Returns the steps that ``apply`` would run, or none if a host or server is unreachable.
+    """Returns the steps that ``apply`` would run. Empty if a host or node is unreachable.
 
     Raises ``RedkeepError`` if the deployment file asks for something that is refused.
     """
@@ -28,14 +28,14 @@ def steps_left(desired: Desired, observed: Observed) -> tuple[Step, ...]:
 
 
 def plan(desired: Desired, observed: Observed) -> Plan:
-    """Returns the remaining steps. After any prefix of them has run, planning again returns the rest."""
+    """Returns the remaining steps. If they are interrupted at any point, planning again returns the rest."""
     steps = [*close_connection_steps(desired, observed)]
     steps += provision_steps(desired, observed)
-    if observed.adopted:  # the rest is planned after the takeover
+    if observed.adopted:  # nodes that were set up by hand; the rest is planned after their takeover
         return Plan.of([*steps, *takeover_steps(desired, observed)])
     if desired.spec.mode == "cluster":
         steps += cluster_steps(desired, observed)
-        if desired.final:  # repair interrupted moves only as part of this membership change
+        if desired.final:  # interrupted slot moves are repaired only while nodes leave or shards join
             steps += settle_steps(desired, observed)
         steps += scaling_steps(desired, observed)
     else:

@@ -12,7 +12,7 @@ from redkeep.planning.hostfiles.units import KERNEL_WANTED, SOMAXCONN
 from redkeep.planning.upgrade import awaits_engine
 
 #: File name -> its description in plans. All other files are shown as "system files".
-_CONTENTS = {
+_FILE_DESCRIPTIONS = {
     "managed.conf": "settings",
     "users.acl": "users and passwords",
     "gate.env": "addresses of the other nodes",
@@ -28,14 +28,11 @@ _CONTENTS = {
     "90-redkeep.conf": "kernel settings",
     "firewall.nft": "the firewall",
 }
-#: Unit states in which a start would do nothing: the server runs, or its start gate is waiting for peers.
-UP = frozenset({"active", "activating", "reloading"})
+#: Unit states in which a start would do nothing: the server runs, or gate.sh is waiting for its peers.
+_STARTED_STATES = frozenset({"active", "activating", "reloading"})
 
 
-def provision_steps(
-    desired: Desired,
-    observed: Observed,
-) -> Iterator[Step]:
+def provision_steps(desired: Desired, observed: Observed) -> Iterator[Step]:
     """Yields the steps that set up the software, folders, files and processes on every host."""
     for host in desired.hosts.values():
         facts = observed.facts.get(host.name)
@@ -86,7 +83,7 @@ def is_started(node: DesiredNode, host: DesiredHost, facts: HostFacts) -> bool:
     """Whether the node's process runs, even if its unit has since been masked or disabled."""
     if not host.systemd:
         return node.paths.folder in facts.services
-    return facts.services.get(node.paths.unit) in UP
+    return facts.services.get(node.paths.unit) in _STARTED_STATES
 
 
 def changed_files(
@@ -102,7 +99,7 @@ def changed_files(
 
 
 def _describe_update(files: tuple[RemoteFile, ...]) -> str:
-    names = {_CONTENTS.get(f.path.rsplit("/", 1)[-1], "system files") for f in files}
+    names = {_FILE_DESCRIPTIONS.get(f.path.rsplit("/", 1)[-1], "system files") for f in files}
     return f"update {', '.join(sorted(names))}"
 
 
@@ -121,6 +118,7 @@ def _host_reasons(
     facts: HostFacts | None,
     final_files: tuple[RemoteFile, ...],
 ) -> list[str]:
+    """Returns the reasons why the host must be prepared. Empty if it is up to date."""
     if facts is None:
         return ["its state is not known yet"]
     if not any(f.path in facts.digests for f in host.files):
@@ -132,11 +130,11 @@ def _host_reasons(
         reasons.append("folders of new nodes")
     if host.systemd:
         reasons += kernel_reasons(facts)
-    wanted = host.layout.firewall in {f.path for f in host.files}
-    loaded = facts.services.get(host.layout.firewall_unit) == "active"
-    if wanted and not loaded:
+    firewall_wanted = host.layout.firewall in {f.path for f in host.files}
+    firewall_loaded = facts.services.get(host.layout.firewall_unit) == "active"
+    if firewall_wanted and not firewall_loaded:
         reasons.append("the firewall is not loaded")
-    if not wanted and (loaded or host.layout.firewall in facts.digests):
+    if not firewall_wanted and (firewall_loaded or host.layout.firewall in facts.digests):
         reasons.append("the firewall is no longer wanted")
     return reasons
 

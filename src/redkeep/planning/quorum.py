@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
+from typing import NamedTuple
 
 from redkeep.model.topology import NodeView, SentinelEntry, Unreachable
 from redkeep.planning.desired import Desired
@@ -13,10 +14,18 @@ from redkeep.planning.placing.placement import majority
 HIGHEST_EPOCH = 1_000_000_000
 
 
-def votes(entry: SentinelEntry) -> tuple[int, int, int]:
-    """Returns the number of Sentinels that answer, that exist, and that must agree, as one Sentinel reports them."""
-    count = 1 + len(entry.sentinel_details)
-    return count - len(entry.down_sentinels), count, max(entry.quorum, majority(count))
+class Votes(NamedTuple):
+    """The numbers of Sentinels that answer, that exist, and that must agree to a failover."""
+
+    answering: int
+    total: int
+    needed: int
+
+
+def votes(entry: SentinelEntry) -> Votes:
+    """Counts the Sentinels as one of them reports them, including itself."""
+    total = 1 + len(entry.sentinel_details)
+    return Votes(total - len(entry.down_sentinels), total, max(entry.quorum, majority(total)))
 
 
 def epoch_of(entry: SentinelEntry) -> int:
@@ -27,7 +36,10 @@ def epoch_of(entry: SentinelEntry) -> int:
 def failover_conditions(
     desired: Desired, views: Mapping[str, NodeView | Unreachable]
 ) -> Iterator[tuple[str, str]]:
-    """Yields each condition for a failover, with a text on the problem and its fix (empty if the condition holds)."""
+    """Yields (condition, problem) for each condition that a failover needs.
+
+    The problem says what is wrong and how to fix it. It is empty if the condition holds.
+    """
     entries = desired.sentinel_entries(views).values()
     unknown = {a: None for e in entries for a in e.sentinels if desired.at(a) is None}
     if any(not node.network.announce for node in desired.sentinels):

@@ -40,14 +40,14 @@ def reconfigure_steps(desired: Desired, observed: Observed) -> Iterator[Step]:
         if acl_changes(node.acl, view.acl, view.engine):
             yield node.step("settings", "set-users", "the users differ from the deployment's")
         certificate = desired.hosts[node.host].certificate
-        outdated = bool(certificate and view.certificate and view.certificate != certificate)
-        if outdated and not node.sentinel:
+        old_certificate = bool(certificate and view.certificate and view.certificate != certificate)
+        if old_certificate and not node.sentinel:
             yield node.step("certificates", "reload-tls", "it still presents an older certificate")
-        at_run_time, at_restart = differences(node, view)
+        at_run_time, at_restart = differing_settings(node, view)
         if at_run_time or temporary:
             why = _describe_changes(node, view, at_run_time) if at_run_time else _AFTER_CREATION
             yield node.step("settings", "set", why, settings=tuple(sorted({*at_run_time, *temporary})))
-        if outdated and node.sentinel:
+        if old_certificate and node.sentinel:
             restarts[node.name] = (
                 "it still presents an older certificate, and a Sentinel loads certificates only at startup"
             )
@@ -58,7 +58,7 @@ def reconfigure_steps(desired: Desired, observed: Observed) -> Iterator[Step]:
     yield from rolling_restart(desired, observed, restarts)
 
 
-def differences(node: DesiredNode, view: NodeView) -> tuple[list[str], list[str]]:
+def differing_settings(node: DesiredNode, view: NodeView) -> tuple[list[str], list[str]]:
     """Returns the names of differing settings: those that CONFIG SET can change, and those that need a restart."""
     immutable = immutable_settings(view.engine)
     changed = sorted(

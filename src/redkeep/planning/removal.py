@@ -22,13 +22,14 @@ def removal_steps(desired: Desired, observed: Observed) -> Iterator[Step]:
     """Yields the steps that remove the leaving nodes, and the final steps of any membership change."""
     if (final := desired.final) is None:
         return
-    for name, successor in switchover_candidates(desired, observed).items():
+    for name, candidate in switchover_candidates(desired, observed).items():
         yield switchover_step(
-            desired, name, successor.name, f"it is being removed, and {successor.name} stays"
+            desired, name, candidate.name, f"it is being removed, and {candidate.name} stays"
         )
     for node in desired.leaving:
         if not is_removed(node, observed):
-            why = f"{'the Sentinel' if node.sentinel else 'the server'} is no longer wanted; its data is kept"
+            kind = "Sentinel" if node.sentinel else "server"
+            why = f"the {kind} is no longer wanted; its data is kept"
             yield Step("remove", "remove-node", node.host, node.name, why=why, destructive=True)
     if desired.spec.mode == "cluster":
         yield from _forget_steps(desired, cluster_views(desired, observed))
@@ -45,9 +46,10 @@ def removal_steps(desired: Desired, observed: Observed) -> Iterator[Step]:
 
 
 def switchover_candidates(desired: Desired, observed: Observed) -> dict[str, DesiredNode]:
-    """Returns leaving primary -> its successor, for shards that stay.
+    """Returns leaving primary -> the replica that will replace it, for the shards that stay.
 
-    Prefers a node with the same engine, since promoting a newer one needs approval; then the planned primary.
+    Prefers a replica with the same engine, because promoting a newer engine needs the user's approval. Among those,
+    prefers the planned primary.
     """
     if not desired.leaving:
         return {}
@@ -73,13 +75,13 @@ def switchover_candidates(desired: Desired, observed: Observed) -> dict[str, Des
 def _forget_steps(desired: Desired, views: Mapping[str, ClusterView]) -> Iterator[Step]:
     """Plans CLUSTER FORGET for the ID that a leaving node reports, and for IDs that others list at its address."""
     leaving = {n.name for n in desired.leaving}
-    current = {v.my_id for name, v in views.items() if name not in leaving}
+    staying_ids = {v.my_id for name, v in views.items() if name not in leaving}
     for node in desired.leaving:
         ids = {views[node.name].my_id} if node.name in views else set()
         for name, view in views.items():
             if name not in leaving:
-                ids |= {line.id for line in entries_for(node, view)}
-        for node_id in sorted(ids - current):
+                ids |= {entry.id for entry in entries_for(node, view)}
+        for node_id in sorted(ids - staying_ids):
             yield forget_step(node_id, "other nodes still list it", node.name)
 
 
@@ -115,11 +117,12 @@ def check_leaving_nodes(desired: Desired, observed: Observed) -> None:
         return
     views = cluster_views(desired, observed)
     for node in unreachable:
-        lines = [line for v in views.values() for line in entries_for(node, v)]
-        if any(line.slots for line in lines):
-            failed = any("fail" in line.flags for line in lines)
-            state = "but it is down and no replica has taken over yet" if failed else "and it serves them"
-            raise _cannot_remove(node.name, observed, f"it owns hash slots, {state}")
+        entries = [entry for v in views.values() for entry in entries_for(node, v)]
+        if any(entry.slots for entry in entries):
+            why = "it owns hash slots, and it serves them"
+            if any("fail" in entry.flags for entry in entries):
+                why = "it owns hash slots, but it is down and no replica has taken over yet"
+            raise _cannot_remove(node.name, observed, why)
 
 
 def _cannot_remove(name: str, observed: Observed, why: str) -> RefusedError:

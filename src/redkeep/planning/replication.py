@@ -32,9 +32,9 @@ def current_primary(desired: Desired, observed: Observed) -> DesiredNode:
     planned = next(n for n in desired.servers if n.initial_role == "primary")
     primaries = [(n, v) for n, v in views if v.role == "primary"]
     addresses = (v.primary for _, v in views if v.primary)
-    followed = {node.name for a in addresses if (node := desired.at(a))}
+    with_replicas = {node.name for a in addresses if (node := desired.at(a))}
     candidates = (
-        [n for n, v in primaries if n.name in followed]
+        [n for n, v in primaries if n.name in with_replicas]
         or [n for n, v in primaries if v.keys]
         or [n for n, _ in primaries]
     )
@@ -44,25 +44,25 @@ def current_primary(desired: Desired, observed: Observed) -> DesiredNode:
             where=", ".join(n.name for n in candidates),
             next="compare them by hand, make the others replicas with REPLICAOF, and run redkeep apply again",
         )
-    if not candidates and len(followed) == 1:
-        return desired.node(*followed)  # unreachable now, but all others replicate from it
+    if not candidates and len(with_replicas) == 1:
+        return desired.node(*with_replicas)  # unreachable now, but all others replicate from it
     return planned if planned in candidates or not candidates else candidates[0]
 
 
 def replication_steps(desired: Desired, observed: Observed) -> Iterator[Step]:
-    """Attaches servers that have no primary, or a foreign one, to the current primary."""
+    """Attaches servers to the current primary if they have no primary, or one outside the deployment."""
     if down := _unreachable_copies(desired, observed):
         action = "start-anyway" if _last_copy(desired, observed) else "start"
         why = "it may have data, and no server that answers has any"
         yield from (node.step("start", action, why) for node in down)
         return
-    if successor := replica_to_promote(desired, observed):
+    if candidate := replica_to_promote(desired, observed):
         why = "no server accepts writes, and this replica has the newest data"
-        yield successor.step("replicate", "promote", why)
+        yield candidate.step("replicate", "promote", why)
         return
     primary = current_primary(desired, observed)
     entries = desired.sentinel_entries(observed.nodes).values()
-    known = {a for e in entries for a in (e.address, *e.replicas)}
+    known_to_sentinels = {a for e in entries for a in (e.address, *e.replicas)}
     for node in desired.servers:
         view = observed.views.get(node.name)
         if view is None:
@@ -71,7 +71,7 @@ def replication_steps(desired: Desired, observed: Observed) -> Iterator[Step]:
             yield from _save_role_steps(node, view, observed)
             continue
         # Sentinels demote a former primary that comes back, unless its address changed while it was down.
-        left_to_sentinels = desired.sentinels and (not entries or node.announced in known)
+        left_to_sentinels = desired.sentinels and (not entries or node.announced in known_to_sentinels)
         if view.role == "primary" and view.keys and left_to_sentinels:
             continue
         why = "it has no primary"
@@ -98,12 +98,16 @@ def _unreachable_copies(desired: Desired, observed: Observed) -> list[DesiredNod
 
 
 def _last_copy(desired: Desired, observed: Observed) -> DesiredNode | None:
-    """Returns the former primary whose start gate waits for newer writes that only lost hosts had."""
+    """Returns the former primary if it has the last copy of the data, but does not start.
+
+    Its start gate (hostfiles/hooks/gate.sh) waits for newer writes, which only the lost hosts had.
+    """
     down = _unreachable_copies(desired, observed)
     if not desired.sentinels or len(down) != 1:
         return None
     saved_primary = observed.facts[down[0].host].saved_primaries.get(down[0].paths.name)
-    return down[0] if saved_primary == "" else None
+    was_primary = saved_primary == ""
+    return down[0] if was_primary else None
 
 
 def _save_role_steps(node: DesiredNode, view: NodeView, observed: Observed) -> Iterator[Step]:
@@ -125,9 +129,9 @@ def sentinel_address_steps(desired: Desired, observed: Observed) -> Iterator[Ste
             why = f"it announces {view.announce}, and its host is {node.network.announce} now"
             yield node.step("monitor", "announce", why)
     entries = desired.sentinel_entries(observed.nodes)
-    if old := next((e.address for e in entries.values() if desired.at(e.address) is None), None):
+    if old_address := next((e.address for e in entries.values() if desired.at(e.address) is None), None):
         primary = current_primary(desired, observed)
-        why = f"the Sentinels watch {old}, which is no longer the address of a server"
+        why = f"the Sentinels watch {old_address}, which is no longer the address of a server"
         yield Step("monitor", "watch-again", "", why=why, args={"primary": primary.name})
         return
     if desired.leaving:
@@ -135,8 +139,8 @@ def sentinel_address_steps(desired: Desired, observed: Observed) -> Iterator[Ste
     view = observed.views.get(current_primary(desired, observed).name) if entries else None
     linked = {line.address for line in view.replicas} if view else set()
     for name, entry in entries.items():
-        remembered = [a for a in entry.replicas if a not in linked] + entry.down_sentinels
-        stale = [a for a in remembered if desired.at(a) is None]
+        disconnected = [a for a in entry.replicas if a not in linked] + entry.down_sentinels
+        stale = [a for a in disconnected if desired.at(a) is None]
         if view is not None and stale:
             why = (
                 f"it still lists {', '.join(map(str, stale[:3]))}, which is no longer the address of a server"
@@ -147,7 +151,7 @@ def sentinel_address_steps(desired: Desired, observed: Observed) -> Iterator[Ste
 def _has_valid_source(desired: Desired, observed: Observed, view: NodeView, primary: DesiredNode) -> bool:
     """Whether the server replicates from the primary, or from another server that stays.
 
-    That other server must be reachable, unless there are Sentinels, which repair this themselves.
+    That other server must be reachable, unless there are Sentinels, which then reattach the replica.
     """
     source = desired.at(view.primary)
     if source is None or source == primary:

@@ -1,4 +1,4 @@
-"""Computes hash slot moves from the current contents of the shards. Pure.
+"""Computes hash slot moves from the current contents of the shards.
 
     current = current_shards(desired, observed)
     moves = rebalance(current, weights={"sz-1:6379": 2.0})
@@ -32,7 +32,7 @@ ATOMIC_PAUSE_SECONDS = 0.2
 
 #: When balancing by keys or memory, which change constantly, a deviation below this fraction of a shard's share is
 #: ignored. (redis-cli also uses 2 %.)
-TOLERANCE = 0.02
+_TOLERANCE = 0.02
 #: Number of slots that get test writes to measure client latency.
 _PROBE_SLOTS = 8
 
@@ -40,12 +40,14 @@ _ATOMIC = (Capability.ATOMIC_MIGRATION_SOURCE, Capability.ATOMIC_MIGRATION_TARGE
 
 
 class Shard(Value):
-    """A primary's slots and data. ``sizes``: keys (or bytes) per slot. If it is empty, the average is used."""
+    """A primary's slots and data."""
 
     name: str
     slots: tuple[SlotRange, ...]
     keys: int = 0
+    #: the bytes that its keys use
     memory: int = 0
+    #: slot -> its number of keys or bytes; if this is empty, all slots count as equally large
     sizes: Mapping[int, float] = field(default_factory=dict)
 
     @property
@@ -193,12 +195,13 @@ def move_steps(desired: Desired, moves: Iterable[SlotMove], *, why: str) -> Iter
 def settle_steps(desired: Desired, observed: Observed, also: Iterable[int] = ()) -> Iterator[Step]:
     """Yields one step that repairs all slots whose move was interrupted, if there are any.
 
-    ``also``: slots with keys on a node that does not own them, which the Cluster views do not show.
+    ``also`` are further slots to repair: a node that does not own them has keys in them, and no Cluster view shows that.
     """
     slots = sorted({*unsettled_slots(cluster_views(desired, observed)), *also})
     if slots:
-        count = f"{len(slots)} hash slots were" if len(slots) > 1 else "a hash slot was"
-        why = f"{count} left in the middle of a move"
+        why = "a hash slot was left in the middle of a move"
+        if len(slots) > 1:
+            why = f"{len(slots)} hash slots were left in the middle of a move"
         yield Step("settle", "settle-slots", "", why=why, args={"slots": to_ranges(slots)})
 
 
@@ -231,30 +234,31 @@ def primary_of_node(name: str, desired: Desired, observed: Observed) -> DesiredN
 
 
 def move_method(observed: Observed, source: str, target: str, max_pause: float | None) -> MoveMethod:
-    """Chooses atomic migration if both nodes support it and ``max_pause`` (seconds; ``None``: no limit) allows it.
+    """Chooses atomic migration if both nodes support it, and if clients may wait as long as it needs.
 
-    Otherwise keys move with MIGRATE. That handles only one database, so ``max_pause`` is ignored if a node
-    has several databases.
+    ``max_pause`` is the longest wait in seconds, or ``None`` for no limit. Otherwise keys move with MIGRATE. MIGRATE
+    handles only one database, so ``max_pause`` is ignored if a node has several databases.
     """
     views = [observed.views.get(name) for name in (source, target)]
     supported = any(all(v and v.engine.supports(c) for v in views) for c in _ATOMIC)
     several_databases = any(v and int(v.config.get("cluster-databases", "1")) > 1 for v in views)
-    return (
-        "atomic"
-        if supported and (max_pause is None or max_pause >= ATOMIC_PAUSE_SECONDS or several_databases)
-        else "migrate"
-    )
+    pause_is_allowed = max_pause is None or max_pause >= ATOMIC_PAUSE_SECONDS
+    return "atomic" if supported and (pause_is_allowed or several_databases) else "migrate"
 
 
 def _apportion(
     count: int, weight: Mapping[str, float], slots_now: Mapping[str, int], *, capped: bool = True
 ) -> dict[str, int]:
-    """Splits ``count`` into integers in proportion to the weights. ``capped``: no result exceeds ``slots_now``."""
+    """Splits ``count`` into integers in proportion to the weights.
+
+    If ``capped`` is true, no shard gets more than its entry in ``slots_now``.
+    """
     total = sum(weight.values()) or 1.0
     exact = {name: count * w / total for name, w in weight.items()}
     shares = {name: int(part) for name, part in exact.items()}
     left = count - sum(shares.values())
-    # The rest goes to the largest remainders. But a shard already above its rounded share keeps its extra slot.
+    # The rest goes to the shards that lost most by rounding. But if the shares are not capped, shards that
+    # already have more than their share come first, so that their extra slot need not move.
     order = sorted(
         (n for n in weight if weight[n] > 0),
         key=lambda n: (capped or slots_now[n] <= shares[n], shares[n] - exact[n]),
@@ -277,7 +281,7 @@ def _wanted_sizes(
         s.name: s.size(by)
         for s in current
         if (weight[s.name] > 0 or not s.count)
-        and abs(s.size(by) - wanted[s.name]) <= TOLERANCE * max(wanted[s.name], 1.0)
+        and abs(s.size(by) - wanted[s.name]) <= _TOLERANCE * max(wanted[s.name], 1.0)
     }
     return wanted if len(close_enough) < len(current) else close_enough
 
@@ -289,27 +293,27 @@ def distribute(
 
     The order is fixed, so a resumed change has the same result as an uninterrupted one.
     """
-    surplus = {s.name: s.size(by) - wanted[s.name] for s in current}
-    left = {s.name: in_ranges(s.slots) for s in current}
+    surplus = {s.name: s.size(by) - wanted[s.name] for s in current}  # negative if a shard is too small
+    remaining = {s.name: in_ranges(s.slots) for s in current}
     by_name = {s.name: s for s in current}
     moves: dict[tuple[str, str], list[int]] = {}
-    for source in [n for n in surplus if surplus[n] > 0 or (wanted[n] == 0 and left[n])]:
-        empties = wanted[source] == 0
+    for source in [n for n in surplus if surplus[n] > 0 or (wanted[n] == 0 and remaining[n])]:
+        is_emptied = wanted[source] == 0
         for target in [n for n in surplus if surplus[n] < 0]:
-            while left[source] and surplus[target] < 0 and (empties or surplus[source] > 0):
-                slot = left[source].pop()
+            while remaining[source] and surplus[target] < 0 and (is_emptied or surplus[source] > 0):
+                slot = remaining[source].pop()
                 size = by_name[source].slot_size(slot, by)
-                # Keep a slot if moving it would overshoot by more than it helps.
-                if not empties and size >= -2 * surplus[target]:
-                    left[source].append(slot)
+                # Keep a slot if moving it would put the target or the source further from its wanted size.
+                if not is_emptied and size >= -2 * surplus[target]:
+                    remaining[source].append(slot)
                     break
-                if not empties and (not size or size >= 2 * surplus[source]):
+                if not is_emptied and (not size or size >= 2 * surplus[source]):
                     continue
                 moves.setdefault((source, target), []).append(slot)
                 surplus[source] -= size
                 surplus[target] += size
-        if empties and left[source]:
-            last = min((n for n in surplus if wanted[n] > 0), key=lambda n: surplus[n])
-            moves.setdefault((source, last), []).extend(left[source])
-            left[source] = []
+        if is_emptied and remaining[source]:
+            neediest = min((n for n in surplus if wanted[n] > 0), key=lambda n: surplus[n])
+            moves.setdefault((source, neediest), []).extend(remaining[source])
+            remaining[source] = []
     return tuple(SlotMove(a, b, to_ranges(slots)) for (a, b), slots in moves.items())

@@ -1,4 +1,4 @@
-"""Plans a rolling restart. Pure.
+"""Plans a rolling restart.
 
 For each shard: restart the replicas, do a switchover, restart the former primary. Sentinels come last.
 
@@ -25,7 +25,7 @@ from redkeep.planning.switchover import (
 
 
 def rolling_restart(desired: Desired, observed: Observed, reasons: Mapping[str, str]) -> Iterator[Step]:
-    """Yields the steps that restart the running nodes in ``reasons`` (node -> why)."""
+    """Yields the steps that restart running nodes. ``reasons`` maps each node to restart to the reason."""
     if not reasons:
         return
     current = [n for n in desired.servers if is_primary(observed, n)]
@@ -33,7 +33,7 @@ def rolling_restart(desired: Desired, observed: Observed, reasons: Mapping[str, 
     remaining = [n for n in desired.servers if n.name in reasons]
     final_primaries = {n.name: n for n in primaries}  # updated with each planned switchover
     for primary in primaries:
-        # Its current replicas, plus nodes of its shard that are new or down, since those are started first.
+        # Nodes of the shard that are new or down count as replicas too, because an earlier stage starts them.
         attached = replicas_of(desired, observed, primary)
         expected = [n for n in desired.servers if n.shard == primary.shard and not is_primary(observed, n)]
         replicas = tuple(n for n in desired.servers if n in attached or (n in expected and n != primary))
@@ -46,17 +46,17 @@ def rolling_restart(desired: Desired, observed: Observed, reasons: Mapping[str, 
                 why += "; no switchover, because applications use its address: writes are unavailable until it runs again"
             else:
                 others = [n for name, n in final_primaries.items() if name != primary.name]
-                step = _switchover(desired, observed, primary, replicas, others)
+                step = _switchover_before_restart(desired, observed, primary, replicas, others)
                 yield step
                 final_primaries[primary.name] = desired.node(step.args["to"])
             yield primary.step("restart", "restart", why)
         remaining = [n for n in remaining if n != primary and n not in replicas]
-    # servers without a primary and without slots, then Sentinels
+    # What remains are servers without a primary and without slots. Sentinels come last.
     remaining += [n for n in desired.sentinels if n.name in reasons]
     yield from (n.step("restart", "restart", reasons[n.name]) for n in remaining)
 
 
-def _switchover(
+def _switchover_before_restart(
     desired: Desired,
     observed: Observed,
     primary: DesiredNode,
@@ -67,14 +67,17 @@ def _switchover(
     eligible = [
         n
         for n in replicas
-        if not any("must not" in o for o in promotion_obstacles(desired, observed, primary, n, one_way=True))
+        if not any(
+            "must not" in obstacle
+            for obstacle in promotion_obstacles(desired, observed, primary, n, one_way=True)
+        )
     ]
-    successor = min(
+    candidate = min(
         eligible or replicas, key=lambda n: (count_nearby_primaries(desired, n, other_primaries), n.name)
     )
-    step = switchover_step(desired, primary.name, successor.name, "switchover before the primary restarts")
+    step = switchover_step(desired, primary.name, candidate.name, "switchover before the primary restarts")
     view = observed.views.get(primary.name)
-    if view is not None and not view.engine.loads_from(successor.engine):
+    if view is not None and not view.engine.loads_from(candidate.engine):
         # The old version cannot sync from the new one, but it is upgraded before it has to.
         step = replace(step, args={**step.args, "one_way": True})
     return replace(step, stage="restart")

@@ -49,10 +49,10 @@ def scaling_steps(desired: Desired, observed: Observed) -> Iterator[Step]:
     removed = _removed_shards(desired)
     for move in scaling_moves(desired, observed):
         size = move_size(observed, move)
-        target = "a new shard" if desired.node(move.target).shard in desired.joining else "the others"
-        source = desired.node(move.source)
-        change = "leaves" if source.shard in removed else "shrinks"
-        why = f"shard {source.shard + 1} {change}: {move.count} slots to {target}"
+        receiver = "a new shard" if desired.node(move.target).shard in desired.joining else "the others"
+        shard = desired.node(move.source).shard
+        change = f"shard {shard + 1} leaves" if shard in removed else f"shard {shard + 1} shrinks"
+        why = f"{change}: {move.count} slots to {receiver}"
         yield from move_steps(desired, [move], why=f"{why}; {size}")
 
 

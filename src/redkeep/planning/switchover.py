@@ -1,7 +1,7 @@
-"""Plans a switchover: chooses the replica to promote, or explains why none qualifies. Pure.
+"""Plans a switchover: chooses the candidate (the replica to promote), or explains why no replica qualifies.
 
-The candidate must be eligible for promotion and nearly caught up. Among those, the one that spreads the primaries
-best over hosts is chosen. If no replica qualifies, the switchover is refused.
+The candidate must be eligible for promotion and nearly caught up. If several replicas are, the one that spreads the
+primaries best over the hosts is chosen.
 """
 
 from __future__ import annotations
@@ -20,12 +20,12 @@ from redkeep.planning.placing.placement import majority
 
 #: No server listens at this address. A replica of this address accepts no writes, and keeps its data.
 NOWHERE = Address("127.0.0.1", 1)
-#: Maximum lag of a candidate in bytes: what it can catch up while writes are paused.
+#: Maximum replication lag of a candidate: the amount that it can catch up while writes are paused.
 MAX_LAG_BYTES = 16 * 1024**2
 #: Maximum seconds since a candidate last heard from its primary, which pings every ten seconds.
 MAX_SILENCE_SECONDS = 15
 #: Lag is compared in units of this number of bytes, so that small differences do not count.
-_LAG_UNIT = 1024**2
+_LAG_UNIT_BYTES = 1024**2
 
 
 class PrimaryChange(Value):
@@ -59,9 +59,12 @@ def primary_of_shard(desired: Desired, observed: Observed, shard: int) -> Desire
 def replica_to_promote(desired: Desired, observed: Observed) -> DesiredNode | None:
     """Returns the server to promote if all servers are replicas and no failover will come.
 
-    Normally this is the replica with the highest offset. Returns ``None`` if a replica's primary is unreachable but not
-    declared lost, or if that primary may be a foreign server that still sends data. Exception: the old primary of an
-    interrupted switchover is returned if its candidate is unreachable.
+    Normally this is the replica with the highest offset. The result is ``None`` if a primary may still exist: a
+    replica's primary is unreachable but not declared lost, or it is a server outside the deployment that may still
+    send data.
+
+    There is one exception. If a switchover was interrupted and its candidate is unreachable, the old primary is
+    returned.
     """
     views = desired.answering_servers(observed)
     if any(view.primary is None for _, view in views):
@@ -80,7 +83,10 @@ def replica_to_promote(desired: Desired, observed: Observed) -> DesiredNode | No
 
 
 def _was_in_switchover(desired: Desired, observed: Observed, node: DesiredNode, view: NodeView) -> bool:
-    """Whether the Sentinels still report this replica as primary, or it runs FAILOVER TO. It then has every write."""
+    """Whether this replica is the old primary of an interrupted switchover, and so has every write.
+
+    That is the case if it still runs FAILOVER TO, or if the Sentinels still report it as the primary.
+    """
     if view.info.get("master_failover_state") == "failover-in-progress":
         return True
     reported = [desired.at(entry.address) for entry in desired.sentinel_entries(observed.nodes).values()]
@@ -106,8 +112,8 @@ def is_writable(desired: Desired, observed: Observed) -> bool:
 def check_roles_known(desired: Desired, observed: Observed, nodes: Iterable[DesiredNode]) -> None:
     """Raises ``RefusedError`` for a node that does not answer and may still be the primary."""
     for node in nodes:
-        others = [n for n in desired.servers if n.shard == node.shard]
-        if observed.views.get(node.name) is None and not any(is_primary(observed, n) for n in others):
+        shard_servers = [n for n in desired.servers if n.shard == node.shard]
+        if observed.views.get(node.name) is None and not any(is_primary(observed, n) for n in shard_servers):
             raise RefusedError(
                 f"{node.name} does not answer, so its role is unknown and a switchover is not possible",
                 where=f"shard {node.shard + 1}",
@@ -141,11 +147,11 @@ def choose_candidate(
     elsewhere: bool = False,
     one_way: bool = False,
 ) -> DesiredNode:
-    """Returns the replica to promote in place of ``primary``.
+    """Returns the replica to promote in place of ``primary``. Raises ``RefusedError`` if no replica qualifies.
 
-    ``to``: only this replica. ``elsewhere``: only replicas on other hosts. ``one_way``: accept a replica from which
-    the old primary cannot do a full sync (an upgrade). Raises ``RefusedError`` with the reasons if no replica
-    qualifies.
+    - ``to`` is the name of the only replica to consider.
+    - ``elsewhere`` excludes the replicas on the primary's host.
+    - ``one_way`` accepts a replica with a newer engine, from which the old primary cannot do a full sync afterwards.
     """
     shard = f"shard {primary.shard + 1}"
     if blockers := "; ".join(_shard_obstacles(desired, observed, primary)):
@@ -160,11 +166,12 @@ def choose_candidate(
     if elsewhere:
         replicas = tuple(n for n in replicas if n.host != primary.host)
     if not replicas:
-        place = " on another host" if elsewhere else ""
-        what = f"it has no replica{place} that answers"
         if to is not None:
-            unreachable = observed.views.get(to) is None
-            what = f"{to} {'does not answer' if unreachable else 'is not its replica'}"
+            what = f"{to} is not its replica" if to in observed.views else f"{to} does not answer"
+        elif elsewhere:
+            what = "it has no replica on another host that answers"
+        else:
+            what = "it has no replica that answers"
         raise RefusedError(
             f"no replica can take over from {primary.name}: {what}", where=shard, next="see redkeep status"
         )
@@ -187,7 +194,7 @@ def choose_candidate(
     def rank(replica: DesiredNode) -> tuple[int, tuple[int, int], int, str]:
         lag = observed.views[primary.name].offset - observed.views[replica.name].offset
         return (
-            max(0, lag) // _LAG_UNIT,
+            max(0, lag) // _LAG_UNIT_BYTES,
             count_nearby_primaries(desired, replica, other_primaries),
             lag,
             replica.name,
@@ -207,7 +214,8 @@ def promotion_obstacles(
 ) -> Iterator[str]:
     """Yields the reasons why this replica cannot be promoted, as phrases that follow its name.
 
-    ``named``: the user asked for this replica. This overrides settings that only apply to automatic failovers.
+    ``named`` is true if the user asked for this replica, which overrides the settings that only apply to automatic
+    failovers. ``choose_candidate`` explains ``one_way``.
     """
     view, primary_view = observed.views.get(replica.name), observed.views.get(primary.name)
     if view is None:
@@ -275,14 +283,14 @@ def count_nearby_primaries(
 
 def restoring_switchovers(desired: Desired, observed: Observed) -> tuple[PrimaryChange, ...]:
     """Returns the switchovers that restore the planned primaries. Skips a shard if either node is unreachable."""
-    moves = []
+    changes = []
     for node in desired.servers:
         if node.initial_role != "primary" or is_primary(observed, node):
             continue
         primary = primary_of_shard(desired, observed, node.shard)
         if primary is not None and observed.views.get(node.name) is not None:
-            moves.append(PrimaryChange(node.shard, primary.name, node.name))
-    return tuple(moves)
+            changes.append(PrimaryChange(node.shard, primary.name, node.name))
+    return tuple(changes)
 
 
 def _primary_imbalance(desired: Desired, observed: Observed) -> str:
@@ -304,18 +312,18 @@ def _primary_imbalance(desired: Desired, observed: Observed) -> str:
     return ""
 
 
-def nodes_exist(desired: Desired, move: PrimaryChange) -> bool:
-    """Whether both nodes are still in the deployment."""
-    return {move.primary, move.replica} <= {n.name for n in desired.servers}
+def nodes_exist(desired: Desired, change: PrimaryChange) -> bool:
+    """Whether the primary and the replica of this change are both still in the deployment."""
+    return {change.primary, change.replica} <= {n.name for n in desired.servers}
 
 
-def needs_new_approval(desired: Desired, observed: Observed, move: PrimaryChange) -> bool:
+def needs_new_approval(desired: Desired, observed: Observed, change: PrimaryChange) -> bool:
     """Whether an interrupted switchover needs new approval.
 
     In standalone mode, applications use the primary's address. So if the old primary still has its role, only the user
     may change that.
     """
-    return desired.spec.mode == "standalone" and not is_primary(observed, desired.node(move.replica))
+    return desired.spec.mode == "standalone" and not is_primary(observed, desired.node(change.replica))
 
 
 def primary_hints(
@@ -327,24 +335,27 @@ def primary_hints(
         if facts and node.paths.name in facts.awaiting_majority:
             unreachable = [host for host in observed.hosts if host not in observed.facts]
             options = " ".join(f"--lost {host}" for host in unreachable)
-            lost = f". If they are lost for good, replace them in the deployment file, then run: redkeep apply {options}"
-            return (
-                f"{node.name} was the primary, and does not start: {', '.join(unreachable) or 'other hosts'} may have newer "
-                f"writes. Start those hosts{lost if unreachable else ''}",
-            )
+            hosts = ", ".join(unreachable) or "other hosts"
+            hint = f"{node.name} was the primary, and does not start: {hosts} may have newer writes. Start those hosts"
+            if unreachable:
+                hint += (
+                    ". If they are lost for good, replace them in the deployment file, "
+                    f"then run: redkeep apply {options}"
+                )
+            return (hint,)
     if replica_to_promote(desired, observed):
         return (
             "no server accepts writes: the primary stopped, or a change of the primary was interrupted. redkeep apply "
             "promotes the replica with the newest data",
         )
     hints = [
-        f"a switchover was interrupted ({move}) before the primary changed; redkeep switchover begins it again"
-        if needs_new_approval(desired, observed, move)
-        else f"a switchover was interrupted ({move}); redkeep apply continues it"
-        for move in unfinished
-        if nodes_exist(desired, move)
+        f"a switchover was interrupted ({change}) before the primary changed; redkeep switchover begins it again"
+        if needs_new_approval(desired, observed, change)
+        else f"a switchover was interrupted ({change}); redkeep apply continues it"
+        for change in unfinished
+        if nodes_exist(desired, change)
     ]
     if reason := _primary_imbalance(desired, observed):
-        moves = "; ".join(map(str, restoring_switchovers(desired, observed)))
-        hints.append(f"{reason}; redkeep switchover --restore spreads the primaries again ({moves})")
+        changes = "; ".join(map(str, restoring_switchovers(desired, observed)))
+        hints.append(f"{reason}; redkeep switchover --restore spreads the primaries again ({changes})")
     return tuple(hints)

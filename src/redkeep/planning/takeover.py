@@ -1,4 +1,6 @@
-"""Plans the takeover of a deployment that was set up by hand. Hosts, ports, data and passwords stay the same. Pure.
+"""Plans the takeover of a deployment that was set up by hand. Hosts, ports, data and passwords stay the same.
+
+An *old* node is one that Redkeep has not replaced yet (``Observed.adopted``).
 
 First, Redkeep's users are added to every server and Sentinel. Old and new nodes can then authenticate to each other,
 so failover works throughout. Next, the nodes are replaced one by one (``run/steps/takeover.py``): Sentinels,
@@ -26,7 +28,7 @@ from redkeep.planning.rollingrestart import rolling_restart
 from redkeep.planning.switchover import PrimaryChange, is_primary, switchover_step
 
 #: Settings that an old server needs to replicate from a Redkeep server and to announce the planned address.
-_SETTINGS = ("masteruser", "masterauth", "replica-announce-ip", "replica-announce-port")
+_REPLICATION_SETTINGS = ("masteruser", "masterauth", "replica-announce-ip", "replica-announce-port")
 #: Commands in INFO commandstats that come from replicas, Sentinels and operators, not from applications.
 _ADMIN_COMMANDS = frozenset(
     ("acl", "config", "replconf", "psync", "sync", "slaveof", "replicaof", "shutdown", "debug", "monitor", "failover")
@@ -42,14 +44,14 @@ def existing_members(
     spec: Spec, hosts: Mapping[str, HostFacts | Unreachable], actual_roles: Mapping[str, ObservedRole]
 ) -> StoredMembership:
     """Returns the nodes that already listen on the deployment file's ports, as input for the placement."""
-    ports = {spec.port: 0} | ({spec.sentinel_port: None} if spec.mode == "sentinel" else {})
+    shard_of_port = {spec.port: 0} | ({spec.sentinel_port: None} if spec.mode == "sentinel" else {})
     nodes: dict[str, tuple[int | None, Role]] = {}
     for host, facts in hosts.items():
-        taken = {sock.port for sock in facts.listeners} if isinstance(facts, HostFacts) else set()
-        for port in taken & ports.keys():
+        listening = {sock.port for sock in facts.listeners} if isinstance(facts, HostFacts) else set()
+        for port in listening & shard_of_port.keys():
             name = f"{host}:{port}"
             role = actual_roles[name].role if name in actual_roles else "replica"
-            nodes[name] = (ports[port], "sentinel" if ports[port] is None else role)
+            nodes[name] = (shard_of_port[port], "sentinel" if shard_of_port[port] is None else role)
     return StoredMembership(nodes)
 
 
@@ -72,7 +74,9 @@ def takeover_steps(desired: Desired, observed: Observed) -> Iterator[Step]:
         if step.action == "switchover":
             reason = "the original primary gets its role back"
             switch_back = switchover_step(desired, step.args["to"], step.args["from"], reason)
-    if switch_back:  # runs as a pending switchover: see final_switchover
+    # Once the original primary is replaced, this step can no longer be planned. So apply stores it in advance, as an
+    # unfinished switchover: see final_switchover.
+    if switch_back:
         yield replace(switch_back, stage="restart")
 
 
@@ -86,11 +90,9 @@ def final_switchover(desired: Desired, observed: Observed) -> PrimaryChange | No
 
 
 def preparation_commands(desired: Desired, observed: Observed, node: DesiredNode) -> list[tuple[str, ...]]:
-    """Returns the commands that prepare an old node. Run ACL first on all nodes, and REPLICAOF and CLIENT last.
+    """Returns the commands that prepare an old node.
 
-    Replicas must reconnect, because they report their address only on connecting and Sentinels read it from the
-    primary. Otherwise a failover would wait for replicas at outdated addresses. REPLICAOF repairs replicas that point
-    at themselves: a Sentinel that monitors its local server as 127.0.0.1 causes this three minutes after their start.
+    The caller must run the ACL commands first, on all nodes, and the REPLICAOF and CLIENT commands last.
     """
     view = observed.views.get(node.name)
     if node.name not in observed.adopted or view is None:
@@ -101,10 +103,16 @@ def preparation_commands(desired: Desired, observed: Observed, node: DesiredNode
         if view.announce != node.network.announce:
             commands.append(("SENTINEL", "CONFIG", "SET", "announce-ip", node.network.announce))
         return commands
-    different = (k for k in _SETTINGS if k in node.settings and view.config.get(k) != node.settings[k])
+    different = (
+        k for k in _REPLICATION_SETTINGS if k in node.settings and view.config.get(k) != node.settings[k]
+    )
     commands += [("CONFIG", "SET", k, node.settings[k]) for k in different]
+    # Replicas report their address only when they connect, and Sentinels read it from the primary. So make replicas
+    # with an outdated address reconnect. Otherwise a failover would wait for them.
     if any(desired.at(line.address) is None for line in view.replicas):
         commands.append(("CLIENT", "KILL", "TYPE", "replica"))
+    # Repair a replica that replicates from itself. A Sentinel that monitors its local server as 127.0.0.1 causes this
+    # three minutes after the replica's start.
     if view.primary and is_loopback(view.primary.host) and view.primary.port == node.port:
         primary = next(n for n in desired.servers if is_primary(observed, n))
         commands.append(("REPLICAOF", primary.network.announce, str(primary.port)))
@@ -136,9 +144,9 @@ def check_takeover(desired: Desired, observed: Observed) -> None:
                 node.name,
                 "set REDKEEP_PASSWORD to the server's password",
             )
-        if why := "; ".join(_obstacles(spec, node, view, observed.adopted[node.name].supervisor)):
+        if why := "; ".join(_takeover_obstacles(spec, node, view, observed.adopted[node.name].supervisor)):
             raise _refused(why, node.name, "change that, and run the command again")
-    if undecided := [name for name, missing in _exposed_commands(desired, observed).items() if missing]:
+    if undecided := [name for name, unlisted in _exposed_commands(desired, observed).items() if unlisted]:
         names = ", ".join(undecided)
         raise _refused(
             f"rename-command hides {names.upper()}, but Redkeep's servers have these commands",
@@ -155,7 +163,7 @@ def check_takeover(desired: Desired, observed: Observed) -> None:
         )
 
 
-def _obstacles(spec: Spec, node: DesiredNode, view: NodeView, supervisor: str) -> Iterator[str]:
+def _takeover_obstacles(spec: Spec, node: DesiredNode, view: NodeView, supervisor: str) -> Iterator[str]:
     if not supervisor.endswith(".service"):
         yield f"it is run by {supervisor or 'no service'}, and only systemd services can be replaced"
     if not view.engine.supports(Capability.SENTINEL_ACL):
@@ -207,6 +215,7 @@ def application_notes(desired: Desired, observed: Observed) -> Iterator[str]:
 
 
 def _refused_commands(desired: Desired, old: Iterable[tuple[DesiredNode, NodeView]]) -> set[str]:
+    """Returns the commands that applications used on the old servers, and that are denied after the takeover."""
     denied = set()
     for _, view in old:
         used = {key.removeprefix("cmdstat_") for key in view.info if key.startswith("cmdstat_")}
@@ -244,13 +253,13 @@ def _downtime_notes(desired: Desired, observed: Observed, node: DesiredNode) -> 
         "applications that ask the Sentinels follow two switchovers. Those that have the address "
         f"{address} in their settings cannot write while that server is replaced"
     )
-    advertised = {
+    announced = {
         f"{entry.address.host}:{entry.address.port}"
         for n in desired.sentinels
         if (view := observed.views.get(n.name))
         for entry in view.monitored
     }
-    if wrong := sorted(advertised - {address}):
+    if wrong := sorted(announced - {address}):
         yield f"the Sentinels send applications to {address}, and no longer to {', '.join(wrong)}"
 
 

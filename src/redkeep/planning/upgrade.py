@@ -1,8 +1,8 @@
 """Handles a change of engine version, flavor or source: finds the servers to restart, and refuses unsafe changes.
 
-Servers are restarted for a version that the user asked for: with the keys ``flavor`` or ``version``, or with an engine
-``source`` that only the user changes. If the host's package manager upgraded the package instead, the server keeps its
-files, and a restart is only suggested.
+Servers are restarted only if the user asked for another engine: by changing the key ``flavor`` or ``version``, or by
+providing another tarball, binary or bundled server. If the host's package manager upgraded the package, the server
+keeps its files, and a restart is only suggested.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ from redkeep.planning.placing.placement import host_of
 def retained_engines(
     request: EngineRequest, installed: Mapping[str, Installed], observed: Observed
 ) -> dict[str, Engine]:
-    """Returns node -> the engine that it may keep running, even if the host's package has changed."""
+    """Returns node -> the engine that it runs now, for nodes that need no restart if the host's package was upgraded."""
     if request.source != "package" or request.version is not None:
         return {}
     engines = {}
@@ -56,7 +56,7 @@ def _same_version(engine: Engine, other: Engine) -> bool:
 def awaits_engine(desired: Desired, observed: Observed, node: DesiredNode) -> bool:
     """Whether the node runs an engine that will be replaced, so that its files are written during the restart.
 
-    If it crashes before then, it restarts unchanged.
+    If the node crashes before then, it starts again with the old engine and the old files.
     """
     view = observed.views.get(node.name)
     return view is not None and bool(upgrade_reason(desired.hosts[node.host], node, view))

@@ -15,7 +15,7 @@ NEARLY_FULL = 0.9
 
 
 class WriteWarning(NamedTuple):
-    """A warning for the user. ``refused``: writes are already refused."""
+    """A warning for the user. ``refused`` is true if writes are refused already."""
 
     refused: bool
     text: str
@@ -36,15 +36,19 @@ def _server_warnings(name: str, view: NodeView) -> Iterator[WriteWarning]:
     info, limit = view.info, maxmemory_of(view)
     policy = info.get("maxmemory_policy", "noeviction")
     # volatile-* policies evict only keys with a TTL
-    expiring = any(k[:2] == "db" and "expires=" in v and "expires=0" not in v for k, v in info.items())
-    evicts = policy.startswith("allkeys-") or (policy != "noeviction" and expiring)
+    has_keys_with_ttl = any(
+        k[:2] == "db" and "expires=" in v and "expires=0" not in v for k, v in info.items()
+    )
+    evicts = policy.startswith("allkeys-") or (policy != "noeviction" and has_keys_with_ttl)
     if limit and view.memory >= limit * NEARLY_FULL and not evicts:
-        full = view.memory >= limit
-        state = "refuses writes: its memory is" if full else "soon refuses writes: its memory is nearly"
         used = f"{human(view.memory)} of {human(limit)}"
-        yield WriteWarning(
-            full, f"{name} {state} full ({used}). Raise `maxmemory` in the file, then run redkeep apply"
-        )
+        hint = "Raise `maxmemory` in the file, then run redkeep apply"
+        if view.memory >= limit:
+            yield WriteWarning(True, f"{name} refuses writes: its memory is full ({used}). {hint}")
+        else:
+            yield WriteWarning(
+                False, f"{name} soon refuses writes: its memory is nearly full ({used}). {hint}"
+            )
     saves = view.config.get("save", "") != ""
     stops_on_error = saves and view.config.get("stop-writes-on-bgsave-error", "yes") == "yes"
     if info.get("aof_last_write_status") == "err" or (

@@ -1,1 +1,1 @@
-"""Renders the files on a host: settings, users, systemd units and scripts. Pure."""
+"""Renders the files on a host: settings, users, systemd units and scripts."""

@@ -1,16 +1,19 @@
 """The ACL users of servers and Sentinels, as lines of an aclfile.
 
     user          on a server                                   on a Sentinel
-    default       the application (model/deploymentfile/application.py),       discovery of the primary
-                  no messages to Sentinels
+    default       the application: all data, but no messages    discovery of the primary
+                  to Sentinels
     redkeep       administration: everything                    administration: everything
     replication   what a replica sends to its primary           -
     sentinel      what a Sentinel sends to a server             what Sentinels send to each other
     gate          the start gate's commands                     the start gate's commands
     watch         what redkeep watch and an exporter send       -
 
-The application is ``default`` because many clients send a password but no user name. The lines contain passwords only
-as SHA-256. Every line begins with ``reset``, so it works both in an aclfile and with ACL SETUSER.
+The start gate is the script that delays an unsafe start (gate.py). The commands of the application are listed in
+model/deploymentfile/application.py.
+
+Applications log in as ``default``, because many clients send a password but no user name. The lines contain passwords
+only as SHA-256. Every line begins with ``reset``, so it works both in an aclfile and with ACL SETUSER.
 
 ``acl_changes`` compares the lines with ACL LIST. Since 7.2, a server prints the command rules as given, except those
 that a later rule overrides. Up to 7.0, it stores a bitmap and derives new rules from that (``ACLDescribe...Rules`` in
@@ -40,14 +43,14 @@ if TYPE_CHECKING:
 APP, ADMIN, REPLICATION, SENTINEL, GATE = "default", "redkeep", "replication", "sentinel", "gate"
 WATCH = "watch"
 
-#: The secrets of a deployment, by the names that the deployment file and the local state use.
+#: The names of the passwords, as in ``Secrets``, the deployment file and the local state.
 ROLES = ("app", "admin", "replication", "sentinel", "gate", "watch")
 
 
 class Secrets(Value):
     """The passwords. ``app`` is ``None`` if the deployment file sets ``auth: none``.
 
-    ``previous``: field name -> the old password, which still works during a rotation.
+    ``previous`` maps the name of a field to its old password, which still works during a rotation.
     """
 
     app: str | None = field(repr=False)
@@ -64,8 +67,8 @@ class Secrets(Value):
 #: an epoch that blocks failovers.
 HELLO = "__sentinel__:hello"
 
-#: Patterns that match every channel except HELLO, since an ACL rule cannot exclude a channel: names that differ in a
-#: character, longer names, and prefixes.
+#: An ACL rule cannot exclude a channel. So these patterns match every channel except HELLO: names that differ from
+#: HELLO in a character, longer names, and its prefixes.
 _NOT_HELLO = " ".join(
     (
         *(f"&{HELLO[:i]}[^{c}]*" for i, c in enumerate(HELLO)),
@@ -76,38 +79,44 @@ _NOT_HELLO = " ".join(
 
 #: Patterns of keyspace events that libraries subscribe to. If channels are restricted, PSUBSCRIBE only accepts
 #: patterns that appear literally in the user's rules.
-_EVENTS = " ".join(
+_KEYSPACE_EVENTS = " ".join(
     f"&__{kind}@{database}__:{what}"
     for kind in ("keyevent", "keyspace")
     for database in "*0"
     for what in ("*", "expired", "del")
 )
 
-#: Redis documentation, "ACL rules for Sentinel and replicas"; SYNC for Valkey's dual-channel replication (measured on 8.1).
-_REPLICATION = "+psync +sync +replconf +ping"
+#: The commands that a replica sends (Redis documentation, "ACL rules for Sentinel and replicas"). Valkey's dual-channel
+#: replication also needs SYNC (measured on 8.1).
+_REPLICATION_RULES = "+psync +sync +replconf +ping"
 
-#: From the same documentation page, and sentinel.c: monitoring, hello messages, REPLICAOF in a transaction with
-#: CONFIG REWRITE and CLIENT KILL, and SCRIPT KILL for a primary that hangs in a script.
-_SENTINEL_ON_SERVER = (
+#: The commands that a Sentinel sends to a server (the same documentation page, and sentinel.c): monitoring, hello
+#: messages, REPLICAOF in a transaction with CONFIG REWRITE and CLIENT KILL, and SCRIPT KILL for a primary that hangs in
+#: a script.
+_SENTINEL_ON_SERVER_RULES = (
     "+ping +info +role +publish +subscribe +multi +exec +slaveof +replicaof +config|rewrite "
     "+client|setname +client|kill +script|kill"
 )
 
-#: Allows a test write that changes nothing, and the commands of redis_exporter. No access to the application's keys
-#: and values, or to the entries of the slow log.
-_WATCH = "+ping +info +setrange +cluster|nodes +cluster|info +client|setname +latency|latest +slowlog|len"
+#: The commands of the user ``watch``: a test write that changes nothing, and the commands of redis_exporter. This user
+#: cannot read the application's keys and values, or the entries of the slow log.
+_WATCH_RULES = (
+    "+ping +info +setrange +cluster|nodes +cluster|info +client|setname +latency|latest +slowlog|len"
+)
+#: The prefix of the keys that the user ``watch`` may use for its test writes.
 PROBE = "redkeep:probe"
 
-#: What client libraries ask of a Sentinel. Not PUBLISH: a forged hello message would move the primary.
-_DISCOVERY = (
+#: The commands that client libraries send to a Sentinel. PUBLISH is left out, because a forged hello message could
+#: replace the primary.
+_DISCOVERY_RULES = (
     "+ping +hello +auth +info +role +command +subscribe +unsubscribe +psubscribe +punsubscribe "
     "+client|setname +client|getname +client|id +client|reply "
     "+sentinel|get-master-addr-by-name +sentinel|masters +sentinel|master +sentinel|replicas +sentinel|slaves "
     "+sentinel|sentinels +sentinel|ckquorum +sentinel|myid"
 )
 
-#: From sentinel.c: vote requests, and the hello messages that Sentinels also send to each other.
-_SENTINEL_PEER = "+ping +hello +auth +publish +client|setname +sentinel|is-master-down-by-addr"
+#: The commands that Sentinels send to each other (sentinel.c): vote requests and hello messages.
+_SENTINEL_PEER_RULES = "+ping +hello +auth +publish +client|setname +sentinel|is-master-down-by-addr"
 
 
 def server_users(
@@ -118,37 +127,38 @@ def server_users(
     gate_rules: str,
     application: Application | None = None,
 ) -> tuple[str, ...]:
-    """Returns the lines of a server's aclfile. ``gate_rules``: the start gate's commands (``+role +cluster|nodes``)."""
+    """Returns the lines of a server's aclfile. ``gate_rules`` are the rules of the user ``gate``."""
     from redkeep.model.deploymentfile.application import (
         Application,  # imports pydantic, which redkeep watch avoids
     )
 
     rules = (application or Application()).rules(engine)
     app_rules, channels = " ".join(rules), "&*"
+    # With Sentinels, the application must not publish on the channel HELLO.
     if mode == "sentinel" and engine.supports(Capability.ACL_SELECTORS):
         if "publish" in allowed_commands(rules, engine):
             app_rules += f" -publish (resetchannels {_NOT_HELLO} -@all +publish)"
     elif mode == "sentinel":
-        channels = f"resetchannels {_NOT_HELLO} {_EVENTS}"
-    sentinel_rules = _SENTINEL_ON_SERVER
+        channels = f"resetchannels {_NOT_HELLO} {_KEYSPACE_EVENTS}"
+    sentinel_rules = _SENTINEL_ON_SERVER_RULES
     if engine.supports(Capability.SENTINEL_COORDINATED):
         # With SENTINEL FAILOVER name COORDINATED, the primary does the switchover (seen in the ACL LOG of Valkey 9.1).
         sentinel_rules += " +client|pause +failover"
     user = partial(_user_line, engine, secrets)
     if mode == "cluster" and engine.supports(Capability.ATOMIC_MIGRATION_SOURCE):
-        # Valkey's CLUSTER MIGRATESLOTS logs in as this user, and every key that it imports is checked (measured).
+        # Valkey's CLUSTER MIGRATESLOTS logs in as this user, and needs the right to write every key (measured).
         replication = user(REPLICATION, "+@all", keys="~*", channels="&*")
     elif mode == "cluster" and engine.supports(Capability.ATOMIC_MIGRATION_TARGET):
-        replication = user(REPLICATION, f"{_REPLICATION} +cluster|syncslots")
+        replication = user(REPLICATION, f"{_REPLICATION_RULES} +cluster|syncslots")
     else:
-        replication = user(REPLICATION, _REPLICATION)
+        replication = user(REPLICATION, _REPLICATION_RULES)
     return (
         user(APP, app_rules, keys="~*", channels=channels),
         user(ADMIN, "+@all", keys="~*", channels="&*"),
         replication,
         user(SENTINEL, sentinel_rules, channels="&*"),
         user(GATE, gate_rules),
-        user(WATCH, _WATCH, keys=f"~{PROBE}*"),
+        user(WATCH, _WATCH_RULES, keys=f"~{PROBE}*"),
     )
 
 
@@ -174,7 +184,7 @@ def sentinel_users(
     """Returns the lines of a Sentinel's aclfile. Empty for Redis 6.0, whose Sentinel only has ``requirepass``."""
     if not engine.supports(Capability.SENTINEL_ACL):
         return ()
-    discovery, peer = _DISCOVERY, _SENTINEL_PEER
+    discovery, peer = _DISCOVERY_RULES, _SENTINEL_PEER_RULES
     if engine.supports(Capability.CLIENT_SETINFO):
         discovery += " +client|setinfo"
     if engine.supports(Capability.PRIMARY_NAMES):
@@ -225,19 +235,19 @@ def digest(password: str) -> str:
 def acl_changes(wanted: Iterable[str], listed: Iterable[str], engine: Engine) -> tuple[str, ...]:
     """Returns the ACL SETUSER arguments that give a server the ``wanted`` users. ``listed`` is its ACL LIST.
 
-    Other users are kept: see ``unmanaged_users``. We avoid ACL LOAD, which up to Redis 7.0 closes all connections except
-    those of ``default``: replication links, Sentinels and our own (measured on 6.0.20, 6.2.14 and 7.0.15; 8.0 and Valkey
-    keep them).
+    Other users are kept: see ``unmanaged_users``. We avoid ACL LOAD, because up to Redis 7.0 it closes the connections
+    of all users except ``default``, and so those of replicas, Sentinels and Redkeep (measured on 6.0.20, 6.2.14 and
+    7.0.15).
     """
     wanted_users = {line.split()[1]: line for line in wanted}
     listed_users = {line.split()[1]: line for line in listed}
-    exact = engine.supports(Capability.ACL_SUBCOMMANDS)
+    can_expand_rules = engine.supports(Capability.ACL_SUBCOMMANDS)
     changes = []
     for name, line in wanted_users.items():
         current = listed_users.get(name)
         same = current is not None and (
             _canonical(line) == _canonical(current)
-            or (exact and _canonical(line, engine) == _canonical(current, engine))
+            or (can_expand_rules and _canonical(line, engine) == _canonical(current, engine))
         )
         if not same:
             changes.append(line.removeprefix("user "))
@@ -250,17 +260,13 @@ def revoked_rights(user: str, wanted: Iterable[str], listed: Iterable[str], engi
     ``listed`` is the server's ACL LIST. Up to 6.2 this returns rules instead of command names, including new rules that
     deny something (``-keys``).
     """
-    exact = engine if engine.supports(Capability.ACL_SUBCOMMANDS) else None
-    after, before = (
-        frozenset(
-            word
-            for line in lines
-            if line.split()[1] == user
-            for ordered, others in _canonical(line, exact)
-            for word in (*ordered, *others)
-        )
-        for lines in (wanted, listed)
-    )
+    expand_for = engine if engine.supports(Capability.ACL_SUBCOMMANDS) else None
+
+    def rights_in(lines: Iterable[str]) -> set[str]:
+        parts = (part for line in lines if line.split()[1] == user for part in _canonical(line, expand_for))
+        return {word for ordered, others in parts for word in (*ordered, *others)}
+
+    after, before = rights_in(wanted), rights_in(listed)
     lost = {word for word in before - after if not word.startswith("-") and word not in ("on", "off")}
     return frozenset(lost | {word for word in after - before if word.startswith("-")})
 
@@ -276,10 +282,10 @@ def unmanaged_users(listed: Iterable[str], saved: Iterable[str] = ()) -> tuple[s
     ``listed`` is the server's ACL LIST, ``saved`` its aclfile. Of two equivalent lines the saved one is used, because
     older servers print the rules in a different order after each start.
     """
-    written = {_canonical(line): line for line in saved}
-    ours = {APP, ADMIN, REPLICATION, SENTINEL, GATE, WATCH}
+    saved_lines = {_canonical(line): line for line in saved}
+    managed = {APP, ADMIN, REPLICATION, SENTINEL, GATE, WATCH}
     return tuple(
-        sorted(written.get(_canonical(line), line) for line in listed if line.split()[1] not in ours)
+        sorted(saved_lines.get(_canonical(line), line) for line in listed if line.split()[1] not in managed)
     )
 
 
@@ -298,18 +304,20 @@ _SENTINEL_CATEGORIES = {
 
 
 def _canonical(line: str, engine: Engine | None = None) -> tuple[tuple[tuple[str, ...], frozenset[str]], ...]:
-    """Returns the permissions of the user and each selector in comparable form.
+    """Returns the rights in an ACL line in a form that can be compared: one entry for the user, and one for each
+    selector.
 
-    With ``engine``, expands rules to commands.
+    If ``engine`` is given, rules are expanded to the commands that they allow in this engine.
     """
     parts = (part.rstrip(")").split() for part in " ".join(line.split()[2:]).split(" ("))
     return tuple(_rights(words, engine) for words in parts)
 
 
 def _rights(words: list[str], engine: Engine | None) -> tuple[tuple[str, ...], frozenset[str]]:
-    """Returns the categories in order, which matters, and everything else as a set.
+    """Returns the rules whose order matters (categories) as a tuple, and all other rules as a set.
 
-    Older servers print single commands in hash table order, which changes at every start.
+    The set is needed because older servers print single commands in an order that changes at every start. If
+    ``engine`` is given, the tuple has the allowed commands instead of the categories.
     """
     normalized = [_SYNONYMS.get(word, word) for word in words]
     rules = [word for word in normalized if word not in _IGNORED_WORDS]
@@ -344,7 +352,7 @@ def users_to_keep(
     A new node gets the users of an existing node of the same kind.
     """
     kept: dict[str, tuple[str, ...]] = {}
-    new = []
+    new_nodes = []
     for node in nodes:
         facts, view = hosts[node.host], views.get(node.name)
         lines = [line.partition(":") for line in facts.acl_lines] if isinstance(facts, HostFacts) else []
@@ -353,9 +361,9 @@ def users_to_keep(
         if users := unmanaged_users(listed, saved):
             kept[node.name] = users
         elif not listed:
-            new.append(node)
-    for node in new:
-        same = (kept[n.name] for n in nodes if n.name in kept and n.sentinel == node.sentinel)
-        if users := next(same, ()):
+            new_nodes.append(node)
+    for node in new_nodes:
+        users_of_same_kind = (kept[n.name] for n in nodes if n.name in kept and n.sentinel == node.sentinel)
+        if users := next(users_of_same_kind, ()):
             kept[node.name] = users
     return kept

@@ -1,8 +1,11 @@
-"""The scripts that run on the hosts (``hooks/``), and their settings in ``gate.env``.
+"""The hooks (the scripts in ``hooks/``, which run on the hosts), and their settings in ``gate.env``.
 
-``gate.sh`` decides whether a server may start, ``switchover.sh`` does a switchover before a primary stops, and
-``crashed.sh`` requests a failover after a crash. All run as the server's user. If started as root, they switch to the
-owner of the data folder. ``supervise.sh`` replaces systemd where there is none.
+- ``gate.sh``, the start gate, delays the start of a server while that start could lose data.
+- ``switchover.sh`` does a switchover before a primary stops.
+- ``crashed.sh`` requests a failover after a crash.
+- ``supervise.sh`` replaces systemd where there is none.
+
+The hooks run as the server's user. If they are started as root, they switch to the owner of the data folder.
 """
 
 from __future__ import annotations
@@ -22,24 +25,24 @@ _HOOKS = files("redkeep.planning.hostfiles") / "hooks"
 
 
 class GateSettings(Value):
-    """The settings of one node's hooks.
-
-    ``address`` is what this node announces (what Sentinels report when it is the primary); ``aliases`` are its other
-    addresses. ``peers`` are all other servers of the deployment, since in a Cluster they may change shards.
-    ``server`` is the engine's binary. ``cli`` is the path of redis-cli or valkey-cli. Without it, the gate sends
-    RESP over a socket itself, which does not work with TLS.
-    """
+    """The settings of one server's hooks."""
 
     mode: Mode
+    #: The address that this server announces.
     address: str
     port: int
+    #: All other servers of the deployment, also those of other shards, because servers may change shards.
     peers: tuple[Address, ...]
+    #: The path of the server program.
     server: str
+    #: The other addresses of this server.
     aliases: tuple[str, ...] = ()
     sentinels: tuple[Address, ...] = ()
+    #: The name under which the Sentinels monitor the primary.
     primary_name: str = ""
     user: str = ""
     password: str = field(default="", repr=False)
+    #: The path of redis-cli or valkey-cli. Without one, the hooks use a plain socket, which does not work with TLS.
     cli: str | None = None
     #: Where the certificates are; ``None`` without TLS.
     tls: Layout | None = None
@@ -47,8 +50,9 @@ class GateSettings(Value):
     crash_failover: bool = False
     persistence: Persistence = "rdb"
     appendfsync: str = "everysec"
-    #: Seconds to wait for unreachable peers (as after a power cut on all hosts), and for a single reply.
+    #: How long to wait for unreachable peers, as after a power cut on all hosts.
     wait_peers_seconds: int = 5
+    #: How long to wait for a single reply.
     query_seconds: int = 2
 
 
@@ -89,7 +93,7 @@ def gate_acl_rules(engine: Engine, mode: Mode, *, sentinel: bool = False) -> str
     """Returns the ACL rules of the hooks' user on a server or Sentinel, without name and password.
 
     In a Cluster the hooks request a failover from the best replica. In other modes they pause writes and change the
-    roles themselves. Backups need BGREWRITEAOF for a new base file.
+    roles themselves. Backups use the same user, and need BGREWRITEAOF.
 
     ``+command|subcommand`` needs Redis 6.0. ``resetchannels`` needs 6.2, where a new user could otherwise subscribe
     to every channel.
@@ -100,7 +104,9 @@ def gate_acl_rules(engine: Engine, mode: Mode, *, sentinel: bool = False) -> str
         commands = "+info +bgrewriteaof +cluster|nodes +cluster|failover"
     else:
         commands = "+info +bgrewriteaof +replicaof +config|rewrite +client|pause +client|unpause"
-        if mode == "standalone" and engine.supports(Capability.PAUSE_WRITES):  # implies FAILOVER
+        if mode == "standalone" and engine.supports(
+            Capability.PAUSE_WRITES
+        ):  # these versions also have FAILOVER
             commands += " +failover"
     channels = "resetchannels " if engine.supports(Capability.PUBSUB_ACL) else ""
     return f"resetkeys {channels}-@all +ping {commands}"

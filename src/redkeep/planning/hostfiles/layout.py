@@ -3,7 +3,7 @@
 BASE                        /var/lib/redkeep/<deployment>; without root ~/.local/share/redkeep/<deployment>
   identity                  which deployment this folder belongs to
   bin/gate                  the start gate: delays a start that could lose data
-  bin/switchover, crashed   the stop hook and the crash hook
+  bin/switchover, crashed   the scripts that run before a server stops, and after it has crashed
   bin/supervise             the supervisor for hosts without systemd
   tls/                      the CA's certificate, the host's certificate and key
   6379/conf/                Redkeep's files: managed.conf, users.acl, gate.env
@@ -25,7 +25,7 @@ ROOT_BASE = "/var/lib/redkeep"
 
 
 def service_user(name: str) -> str:
-    """Returns the deployment's own system user. A compromised server then cannot read another deployment's data."""
+    """Returns the deployment's own system user. It keeps a compromised server from other deployments' data."""
     user = f"redkeep-{name}"
     if len(user) <= _USER_NAME_LIMIT:
         return user
@@ -101,13 +101,13 @@ class Layout(Value):
     ca = _Path("{base}/tls/ca.crt")
     certificate = _Path("{base}/tls/node.crt")
     key = _Path("{base}/tls/node.key")
-    #: All passwords, readable only by root. Used for recovery if the operator's folder is lost.
+    #: All passwords, readable only by root. Used for recovery if the local state (``.redkeep/``) is lost.
     secrets = _Path("{base}/secrets.json")
     #: The request of an interrupted command, readable only by root; see ``run/unfinished.py``.
     unfinished = _Path("{base}/unfinished.json")
-    #: Holds a Unix time. Until then, a drill may crash the primaries of a shard one after another.
+    #: Holds a Unix time. Until then, crashed.sh allows repeated failovers in a shard, as a drill needs them.
     drill_until = _Path("{base}/drill-until")
-    #: While this file exists, servers stop without a switchover.
+    #: Exists while the whole deployment is being stopped. Servers then stop without a switchover.
     taken_down = _Path("{base}/taken-down")
     firewall = _Path("{base}/firewall.nft")
     firewall_unit = _Path("redkeep-{name}-firewall.service")

@@ -1,9 +1,9 @@
 """Settings of servers and Sentinels, as values and as the text of their files.
 
-Two files, node.conf and managed.conf, replace the usual valkey.conf or redis.conf.
-A server starts as ``SERVER data/node.conf --include conf/managed.conf``. Redkeep writes managed.conf, which is read
-last. The server rewrites node.conf. So Redkeep's settings survive CONFIG REWRITE and failovers (tested on Redis 7.0
-and Valkey 9.1).
+Two files replace the usual redis.conf: a server starts as ``SERVER data/node.conf --include conf/managed.conf``. The
+server rewrites node.conf. Redkeep writes managed.conf, which is read last. So Redkeep's settings survive CONFIG
+REWRITE and failovers (tested on Redis 7.0 and Valkey 9.1).
+
 Redkeep writes a Sentinel's file only once, and later changes it with SENTINEL commands.
 """
 
@@ -22,24 +22,24 @@ from redkeep.planning.hostfiles.quoting import quote
 #: Snapshots after 1 change in an hour, 100 in five minutes, 10,000 in one minute: the engines' own default since 7.0.
 SAVE_POINTS = "3600 1 300 100 60 10000"
 
-#: Seconds. Some cloud networks drop idle connections sooner than the engines' default of 300 s.
+#: Some cloud networks drop idle connections sooner than the engines' default of 300 s.
 TCP_KEEPALIVE_SECONDS = 60
 
-#: Bytes kept for replicas that disconnect briefly. The default of 1 MiB lasts only seconds.
+#: The replication backlog, for replicas that disconnect briefly. The default of 1 MiB lasts only seconds.
 BACKLOG_BYTES = 64 * 1024**2
 
-#: Used only while a Cluster is being created. Nodes rejoin after clamp(node timeout, 500, 5000) ms, so the shortest
-#: timeout cuts creation from 7 s to 0.5 s (measured on Redis 7.0 and Valkey 9.1). Diskless loading avoids another
-#: delay: Valkey 9 checks for a received snapshot file only once per second.
+#: Used only while a Cluster is being created. A new node waits for the node timeout (at least 500 ms, at most 5 s)
+#: before it serves, so the shortest timeout cuts creation from 7 s to 0.5 s (measured on Redis 7.0 and Valkey 9.1).
+#: Diskless loading avoids another delay: Valkey 9 checks for a received snapshot file only once per second.
 CREATION_SETTINGS = {
     "cluster-node-timeout": "500",
     "repl-diskless-sync-delay": "0",
     "repl-diskless-load": "on-empty-db",
 }
-#: Milliseconds of timeout per node. All nodes ping each other twice per timeout, which would overload a large Cluster.
+#: A large Cluster needs a longer node timeout during creation, because all nodes ping each other twice per timeout.
 CREATION_TIMEOUT_MS_PER_NODE = 30
 
-#: Aliases of settings in ``DEFAULTS``, except those that ``model/deploymentfile/managedsettings.py`` converts.
+#: Setting in ``DEFAULTS`` -> its other name. model/deploymentfile/managedsettings.py converts further aliases.
 _OTHER_NAMES = {
     "lua-time-limit": "busy-reply-threshold",
     "repl-ping-replica-period": "repl-ping-slave-period",
@@ -77,18 +77,18 @@ def server_settings(
     Includes engine defaults. Otherwise a setting removed from the deployment file would stay in effect.
     """
     settings = {
-        **_network(network, layout),
+        **_network_settings(network, layout),
         "protected-mode": "no" if spec.auth == "none" else "yes",
         "dir": paths.data,
         "aclfile": paths.acl,
-        # The gate reads the log to see whether the last shutdown was clean.
+        # gate.sh reads the log to see whether the last shutdown was clean.
         "logfile": f"{paths.data}/server.log",
         "tcp-keepalive": str(TCP_KEEPALIVE_SECONDS),
         "masteruser": "replication",
         "masterauth": replication_password,
         "replica-announce-ip": network.announce,
         "replica-announce-port": str(network.port),
-        # A switchover briefly changes a replica's priority. This restores it after an interruption.
+        # A switchover briefly changes a replica's priority. This entry resets it if the switchover is interrupted.
         "replica-priority": "100",
         "repl-backlog-size": str(BACKLOG_BYTES),
         "repl-diskless-sync": "yes",
@@ -103,14 +103,14 @@ def server_settings(
         "appendfsync": spec.appendfsync,
     }
     if spec.aof and engine.supports(Capability.MULTIPART_AOF):
-        settings["aof-timestamp-enabled"] = "yes"  # redkeep restore --at
+        settings["aof-timestamp-enabled"] = "yes"  # needed for redkeep restore --at
     if engine.supports(Capability.SANITIZE):
-        # The application may RESTORE, and a forged value could otherwise crash the server or take it over.
+        # The application may run RESTORE, and a forged value could otherwise crash the server or take it over.
         settings["sanitize-dump-payload"] = "clients"
     if network.tls:
         settings["tls-replication"] = "yes"
     if spec.mode == "cluster":
-        settings |= _cluster(spec, network, engine)
+        settings |= _cluster_settings(spec, network, engine)
     # Leave out a default if the deployment file has that setting, under either of its names.
     defaults = {k: v for k, v in DEFAULTS.items() if not {k, _OTHER_NAMES.get(k)} & spec.settings.keys()}
     return {**defaults, **settings, **spec.settings}
@@ -119,15 +119,15 @@ def server_settings(
 def creation_settings(settings: Mapping[str, str], nodes: int = 0) -> dict[str, str]:
     """Returns the temporary settings for creating a Cluster. They are reverted afterwards."""
     overrides = {k: v for k, v in CREATION_SETTINGS.items() if settings.get(k, v) != v}
-    name = "cluster-node-timeout"
-    if name in overrides:
-        overrides[name] = str(max(int(overrides[name]), CREATION_TIMEOUT_MS_PER_NODE * nodes))
-        if int(overrides[name]) >= int(settings[name]):
-            del overrides[name]
+    timeout = "cluster-node-timeout"
+    if timeout in overrides:
+        overrides[timeout] = str(max(int(overrides[timeout]), CREATION_TIMEOUT_MS_PER_NODE * nodes))
+        if int(overrides[timeout]) >= int(settings[timeout]):
+            del overrides[timeout]
     return overrides
 
 
-def _network(network: NodeNetwork, layout: Layout) -> dict[str, str]:
+def _network_settings(network: NodeNetwork, layout: Layout) -> dict[str, str]:
     settings = {"bind": " ".join(network.bind), "port": str(network.port)}
     if network.tls:
         settings |= {
@@ -142,7 +142,7 @@ def _network(network: NodeNetwork, layout: Layout) -> dict[str, str]:
     return settings
 
 
-def _cluster(spec: Spec, network: NodeNetwork, engine: Engine) -> dict[str, str]:
+def _cluster_settings(spec: Spec, network: NodeNetwork, engine: Engine) -> dict[str, str]:
     settings = {
         "cluster-enabled": "yes",
         "cluster-config-file": "nodes.conf",
@@ -154,7 +154,7 @@ def _cluster(spec: Spec, network: NodeNetwork, engine: Engine) -> dict[str, str]
     if network.tls:
         settings["tls-cluster"] = "yes"
     if engine.supports(Capability.SHUTDOWN_FAILOVER):
-        # For a stop that bypasses the stop hook. After the hook, the node has no replica to fail over to.
+        # For a stop that bypasses switchover.sh. If that script has run, the node is no longer a primary.
         settings["shutdown-on-sigterm"] = "failover"
     if network.client_announce and engine.supports(Capability.CLIENT_ADDRESS):
         kind = "ipv6" if ":" in network.client_announce else "ipv4"
@@ -191,14 +191,14 @@ def sentinel_file(
 ) -> str:
     """Returns the initial sentinel.conf.
 
-    ``primary``: the announced address of the primary. ``password``: for logging in to servers and other Sentinels.
+    ``primary`` is the announced address of the primary. The Sentinel sends ``password`` to servers and other Sentinels.
     """
     host, port = primary
     has_users = engine.supports(Capability.SENTINEL_ACL)
     lines = [
-        *(f"{k} {v if k == 'bind' else quote(v)}" for k, v in _network(network, layout).items()),
+        *(f"{k} {v if k == 'bind' else quote(v)}" for k, v in _network_settings(network, layout).items()),
         *(["tls-replication yes"] if network.tls else []),
-        # Read only at startup. Without it, a later sentinel_auth: none would lock out all other hosts.
+        # This cannot change at run time. With "yes", a later `sentinel_auth: none` would lock out all other hosts.
         "protected-mode no",
         f"dir {quote(paths.data)}",
         *([f"aclfile {quote(paths.acl)}"] if has_users else []),
@@ -237,8 +237,8 @@ def same_value(key: str, wanted: str, running: str) -> bool:
     if key == "client-output-buffer-limit":
         shown = _buffer_limits(running)
         return all(shown.get(kind) == limits for kind, limits in _buffer_limits(wanted).items())
-    sizes = re.compile(r"\d+(\.\d+)?\s*[kmg]i?b?", re.IGNORECASE)
-    if sizes.fullmatch(wanted) or sizes.fullmatch(running):
+    size_pattern = re.compile(r"\d+(\.\d+)?\s*[kmg]i?b?", re.IGNORECASE)
+    if size_pattern.fullmatch(wanted) or size_pattern.fullmatch(running):
         try:
             return parse_size(wanted) == parse_size(running)
         except ValueError:

@@ -1,10 +1,10 @@
-"""systemd units, kernel settings and firewall units, as text."""
+"""The system files of a host, as text: systemd units, kernel settings and log rotation."""
 
 from __future__ import annotations
 
 from redkeep.planning.hostfiles.layout import Layout, NodePaths
 
-#: A server needs a descriptor for each client and some of its own; the engines ask for maxclients (10,000) + 32.
+#: The limit on open files. A server needs one for each client (``maxclients``, by default 10,000), and 32 more.
 OPEN_FILES = 65536
 
 #: Maximum length of the queue of new connections. The default since Linux 5.4; a server asks for 511 (tcp-backlog).
@@ -41,7 +41,7 @@ def logrotate_file(layout: Layout) -> str:
 """
 
 
-#: Groups of system calls that no server needs. @resources stays: ``server-cpulist`` binds threads to processors.
+#: Groups of system calls that no server needs. @resources is allowed, because ``server-cpulist`` needs it.
 DENIED_CALLS = (
     "@clock @cpu-emulation @debug @keyring @module @mount @obsolete @privileged @raw-io @reboot @swap"
 )
@@ -59,14 +59,14 @@ def start_command(server: str, paths: NodePaths) -> tuple[str, ...]:
 
 
 def node_unit(layout: Layout, paths: NodePaths, server: str, title: str, *, cluster: bool = False) -> str:
-    """Returns a node's sandboxed systemd unit. Servers also get the start gate, the stop hook and the crash hook."""
-    before_start = after_start = ""
+    """Returns a node's sandboxed systemd unit. The unit of a server also runs the hooks that gate.py describes."""
+    hook_before_start = later_hooks = ""
     if not paths.sentinel:
-        before_start = f"ExecStartPre=+{layout.gate} {paths.folder}\n"
+        hook_before_start = f"ExecStartPre=+{layout.gate} {paths.folder}\n"
         if not cluster:
-            after_start = f"ExecStartPost=+/bin/sh -c '{layout.gate} --after {paths.folder} &'\n"
-        after_start += f"ExecStop=-+{layout.switchover} {paths.folder}\n"
-        after_start += f"ExecStopPost=-+{layout.crashed} {paths.folder}\n"
+            later_hooks = f"ExecStartPost=+/bin/sh -c '{layout.gate} --after {paths.folder} &'\n"
+        later_hooks += f"ExecStop=-+{layout.switchover} {paths.folder}\n"
+        later_hooks += f"ExecStopPost=-+{layout.crashed} {paths.folder}\n"
     return f"""\
 # Written by Redkeep.
 [Unit]
@@ -83,8 +83,8 @@ User={layout.user}
 Group={layout.user}
 UMask=0077
 WorkingDirectory={paths.data}
-{before_start}ExecStart={" ".join(start_command(server, paths))}
-{after_start}Restart=always
+{hook_before_start}ExecStart={" ".join(start_command(server, paths))}
+{later_hooks}Restart=always
 RestartSec=1
 # The start gate may wait for other servers, and loading the data may take long.
 TimeoutStartSec=infinity

@@ -1,1 +1,1 @@
-"""Places nodes on hosts, chooses their addresses, and computes which failures the result survives. Pure."""
+"""Places nodes on hosts, chooses their addresses, and computes which failures the result survives."""

@@ -21,8 +21,8 @@ from redkeep.model.topology import HostFacts, Unreachable
 from redkeep.model.values import Value
 from redkeep.planning.placing.networks import LOOPBACK, HostAddresses, detect_addresses
 
-#: Which addresses the servers announce. ``hairpin``: public ones, although all hosts are in one network behind a NAT.
-#: ``client-address``: private ones to each other, and public ones to clients.
+#: Which addresses the servers announce. ``hairpin``: public addresses, although all hosts are in one network behind a
+#: NAT. ``client-address``: private addresses to each other, and public addresses to clients.
 AddressMode = Literal["private", "public", "hairpin", "client-address"]
 
 _SERVER_TRAFFIC = {
@@ -52,17 +52,17 @@ class NetworkDecisions(Value):
 
 
 class AddressPlan(Value):
-    """The addresses of all hosts, and the reason (``why``) for the address mode.
-
-    ``notes``: what was discovered on the hosts. ``suggestion``: a hint on how to switch to private addresses.
-    """
+    """The addresses of all hosts."""
 
     hosts: Mapping[str, HostAddresses]
     address_mode: AddressMode
+    #: the reason for the address mode
     why: str
     #: one line for each kind of traffic that uses public addresses
     public_traffic: tuple[str, ...]
+    #: for the user: which addresses were detected on the hosts
     notes: tuple[str, ...] = ()
+    #: for the user: how to switch to private addresses, if that seems possible
     suggestion: str = ""
 
     def __getitem__(self, host: str) -> HostAddresses:
@@ -75,20 +75,22 @@ class AddressPlan(Value):
         """
         sender, receiver = self.hosts[source], self.hosts[target]
         private = sender.private if sender.network == receiver.network else ""
-        public = "" if receiver.announce == receiver.private != receiver.public else sender.public
+        to_private_address = receiver.announce == receiver.private and receiver.private != receiver.public
+        public = "" if to_private_address else sender.public
         return tuple(dict.fromkeys(address for address in (public, private) if address))
 
     def uses_hairpin(self, host: str) -> bool:
         """Whether traffic from the host to its own announced address goes through a NAT."""
         addrs = self.hosts[host]
-        return addrs.announce == addrs.public != addrs.private and not addrs.direct
+        return addrs.announce == addrs.public and addrs.public != addrs.private and not addrs.direct
 
 
 class TlsDecision(Value):
-    """Whether TLS is on, and why. ``clear_text``: unencrypted traffic over public addresses, which the user must accept."""
+    """Whether TLS is on, and why."""
 
     on: bool
     why: str
+    #: the traffic that uses public addresses without encryption, which the user must accept
     clear_text: tuple[str, ...] = ()
 
 
@@ -100,7 +102,7 @@ def plan_addresses(
 ) -> AddressPlan:
     """Chooses the addresses of all hosts. Without ``engine``, assumes no support for a separate client address.
 
-    ``decided``: the decisions of an existing deployment. A Cluster keeps announcing public addresses even after an
+    ``decided`` has the decisions of an existing deployment. A Cluster keeps announcing public addresses even after an
     upgrade to a version that supports a separate client address. Otherwise, during the rolling restart, old nodes would
     give clients the private addresses of upgraded nodes (measured: such a client could not write for 16 s).
 
@@ -117,21 +119,21 @@ def plan_addresses(
             (),
         )
     facts = facts or {}
-    known = {name: f for name, f in facts.items() if isinstance(f, HostFacts)}
+    reachable = {name: f for name, f in facts.items() if isinstance(f, HostFacts)}
     announced_before = decided.announced if decided else {}
     detected = {
-        h.name: detect_addresses(h, known.get(h.name), announced_before.get(h.name, "")) for h in spec.hosts
+        h.name: detect_addresses(h, reachable.get(h.name), announced_before.get(h.name, ""))
+        for h in spec.hosts
     }
-    if any(
-        not addrs.public for host, addrs in detected.items() if host in known and host not in announced_before
-    ):
+    new_hosts = [host for host in detected if host in reachable and host not in announced_before]
+    if any(not detected[host].public for host in new_hosts):
         decided = None  # a new host has no public address, so the others may have to announce private ones
     mode, why = _choose_mode(spec, detected, engine, decided)
     # The addresses of an unreachable host cannot be detected now.
     _require_addresses(
         spec, {h: a for h, a in detected.items() if not isinstance(facts.get(h), Unreachable)}, mode
     )
-    plan = {
+    chosen = {
         host: _choose_addresses(addrs, mode, announced_before.get(host, ""))
         for host, addrs in detected.items()
     }
@@ -143,7 +145,7 @@ def plan_addresses(
             "all hosts are in one network now. If all applications are there too, remove the key `public` "
             "from each host. Then servers announce private addresses"
         )
-    return AddressPlan(plan, mode, why, tuple(_public_traffic(spec, plan, mode)), notes, suggestion)
+    return AddressPlan(chosen, mode, why, tuple(_public_traffic(spec, chosen, mode)), notes, suggestion)
 
 
 def removed_host_addresses(entries: Mapping[str, Mapping[str, Any]]) -> dict[str, HostAddresses]:
@@ -158,10 +160,13 @@ def removed_host_addresses(entries: Mapping[str, Mapping[str, Any]]) -> dict[str
 
 
 def decide_tls(
-    spec: Spec, plan: AddressPlan, engine: Engine, decided: NetworkDecisions | None = None
+    spec: Spec, address_plan: AddressPlan, engine: Engine, decided: NetworkDecisions | None = None
 ) -> TlsDecision:
-    """Turns TLS on for all traffic or for none; a mix would hide what is encrypted. ``decided``: see ``addresses``."""
-    public_traffic = plan.public_traffic
+    """Turns TLS on for all traffic or for none, because a mix would hide what is encrypted.
+
+    ``decided`` has the decisions of an existing deployment.
+    """
+    public_traffic = address_plan.public_traffic
     if spec.tls is True and not engine.tls:
         raise SpecError(
             f"the file sets `tls: true`, but {engine} was built without TLS",
@@ -194,6 +199,7 @@ def _choose_mode(
     engine: Engine | None,
     decided: NetworkDecisions | None,
 ) -> tuple[AddressMode, str]:
+    """Returns the address mode, and its reason for the user."""
     networks = _hosts_per_network(detected)
     several_networks = len(networks) > 1
     public_clients = spec.clients == "public"
@@ -203,8 +209,12 @@ def _choose_mode(
     if not several_networks and not public_clients:
         return "private", "private, because applications and servers are in one network"
     if several_networks:
-        prefix = "applications are outside the hosts' networks, and " if public_clients else ""
-        why = f"public, because {prefix}the hosts are in {len(networks)} networks"
+        why = f"public, because the hosts are in {len(networks)} networks"
+        if public_clients:
+            why = (
+                "public, because applications are outside the hosts' networks, "
+                f"and the hosts are in {len(networks)} networks"
+            )
         shared = [name for name, count in networks.items() if count > 1]
         hairpin = (
             f"; hosts within {', '.join(shared[:4])} reach each other through their provider's NAT (hairpin)"
@@ -267,7 +277,7 @@ def _require_addresses(spec: Spec, detected: Mapping[str, HostAddresses], mode: 
 def _choose_addresses(detected: HostAddresses, mode: AddressMode, announced_before: str) -> HostAddresses:
     """Adds the addresses to announce and to bind.
 
-    Redkeep itself connects to loopback, through SSH. A public address behind a NAT cannot be bound.
+    Loopback is always bound, because Redkeep connects to it through SSH. A public address behind a NAT cannot be bound.
     """
     announces_public = mode in ("public", "hairpin")
     bind = [detected.private] if detected.private else []
@@ -285,6 +295,7 @@ def _choose_addresses(detected: HostAddresses, mode: AddressMode, announced_befo
 
 
 def _public_traffic(spec: Spec, hosts: Mapping[str, HostAddresses], mode: AddressMode) -> Iterator[str]:
+    """Yields a line for each kind of traffic that uses public addresses."""
     public_hosts = [
         name
         for name, host in hosts.items()

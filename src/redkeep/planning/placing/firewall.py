@@ -19,7 +19,8 @@ from redkeep.planning.placing.placement import Placement
 
 #: Every IPv4 address, and every IPv6 address.
 ANYWHERE = ("0.0.0.0/0", "::/0")
-_HOOK = "type filter hook {} priority -10; policy accept;"
+#: The first line of an nftables chain; ``{}`` is ``input`` or ``output``.
+_CHAIN_HEADER = "type filter hook {} priority -10; policy accept;"
 
 
 class InboundRule(Value):
@@ -40,29 +41,33 @@ class InboundRule(Value):
         return self.as_dict("hosts", "protocol", "ports", "source", "why")
 
 
-def security_group_rules(spec: Spec, placement: Placement, plan: AddressPlan) -> tuple[InboundRule, ...]:
+def security_group_rules(
+    spec: Spec, placement: Placement, address_plan: AddressPlan
+) -> tuple[InboundRule, ...]:
     """Returns the inbound rules, except for SSH. Omits rules that another rule already covers.
 
     Hosts that need the same rule share it. A local deployment needs none.
     """
     hosts = list(dict.fromkeys(node.host for node in placement.nodes))
-    if all(plan[host].announce.startswith("127.") for host in hosts):
+    if all(address_plan[host].announce.startswith("127.") for host in hosts):
         return ()
     ports: dict[tuple[str, str, str], set[int]] = defaultdict(set)  # by source, reason and host
     for node in placement.nodes:
-        for source, why in _client_sources(spec, plan[node.host].for_clients):
+        for source, why in _client_sources(spec, address_plan[node.host].for_clients):
             ports[source, why, node.host].add(node.port)
-    serving = {node.host for node in placement.servers}
+    server_hosts = {node.host for node in placement.servers}
     traffic = "replication and Sentinels" if spec.mode == "sentinel" else "replication"
     for node in placement.nodes:
-        clients = [ipaddress.ip_network(s) for s, _ in _client_sources(spec, plan[node.host].for_clients)]
+        client_ranges = [
+            ipaddress.ip_network(s) for s, _ in _client_sources(spec, address_plan[node.host].for_clients)
+        ]
         # A host needs a rule for itself only behind a hairpin NAT.
-        hairpin = plan.uses_hairpin(node.host) and len(placement.on(node.host)) > 1
+        hairpin = address_plan.uses_hairpin(node.host) and len(placement.on(node.host)) > 1
         for peer in (host for host in hosts if host != node.host or hairpin):
-            for source in plan.source_addresses(peer, node.host):
-                if not any(ipaddress.ip_address(source) in network for network in clients):
+            for source in address_plan.source_addresses(peer, node.host):
+                if not any(ipaddress.ip_address(source) in network for network in client_ranges):
                     ports[source, f"{traffic}, from {peer}", node.host].add(node.port)
-                if spec.mode == "cluster" and peer in serving:
+                if spec.mode == "cluster" and peer in server_hosts:
                     ports[source, f"Cluster bus, from {peer}", node.host].add(node.bus_port)
     hosts_of_rule: dict[tuple[SlotRange, str, str], list[str]] = defaultdict(list)
     for (source, why, host), numbers in ports.items():
@@ -91,17 +96,20 @@ def open_ports_warning(spec: Spec, rules: Iterable[InboundRule]) -> str:
 
 
 def _client_sources(spec: Spec, address: str) -> list[tuple[str, str]]:
+    """Returns the ranges from which applications connect to this address, each with a description for the user."""
     if spec.allow_from:
         return [(source, "applications (allow_from)") for source in merge_cidrs(spec.allow_from)]
     if (private_network := private_range(address)) and spec.clients == "private":
         return [(private_network, "applications; narrow it to their subnet, or set allow_from")]
-    return [(ANYWHERE[":" in address], "applications, from anywhere; set allow_from to narrow it")]
+    return [
+        (ANYWHERE[1 if ":" in address else 0], "applications, from anywhere; set allow_from to narrow it")
+    ]
 
 
 def nftables_rules(
     spec: Spec,
     placement: Placement,
-    plan: AddressPlan,
+    address_plan: AddressPlan,
     host: str,
     *,
     tls: bool,
@@ -111,18 +119,19 @@ def nftables_rules(
 ) -> str:
     """Returns the host's nftables table, or an empty string if it needs none.
 
-    The table covers only our ports and replaces itself when reloaded. If the file sets ``allow_from``, these ports are
-    closed to all other sources. The Cluster bus has no password, and an attacker who sends MEET can take all slots
-    (measured). So without TLS the bus is open only to the deployment's hosts, and closed to other users of these hosts.
+    The table covers only our ports and replaces itself when reloaded. If the deployment file sets ``allow_from``,
+    these ports are closed to all other sources. The Cluster bus has no password, and an attacker who sends MEET can
+    take all slots (measured). So without TLS the bus is open only to the deployment's hosts, and closed to other users
+    of these hosts.
 
-    ``nft``: the host supports nftables. Without TLS, such a host always gets a table.
-    ``user``: the system user of the servers.
-    ``former``: addresses of hosts that were removed while unreachable. They may connect, because a former primary there
-    accepts writes until its Sentinel reaches the new primary and demotes it (measured).
+    - ``nft`` says whether the host supports nftables. Without TLS, such a host always gets a table.
+    - ``user`` is the system user of the servers.
+    - ``former`` are the addresses of hosts that were removed while unreachable. These hosts may connect, because a
+      former primary there accepts writes until its Sentinel reaches the new primary and demotes it (measured).
     """
     nodes = placement.on(host)
     filters_sources = bool(spec.allow_from) or (spec.mode == "cluster" and not tls)
-    filters_sources = filters_sources and not set(plan[host].bind) <= {LOOPBACK}
+    filters_sources = filters_sources and not set(address_plan[host].bind) <= {LOOPBACK}
     guards_listeners = nft and not tls
     if not nodes or not (filters_sources or guards_listeners):
         return ""
@@ -131,7 +140,7 @@ def nftables_rules(
     other_users = f"meta skuid != {{ root, {user} }}"
     chains: dict[str, list[str]] = {}
     if filters_sources:
-        peers = {a for h in plan.hosts.values() for a in (h.private, h.public) if a}
+        peers = {a for h in address_plan.hosts.values() for a in (h.private, h.public) if a}
         accepted = [f'{m} accept comment "the deployment\'s hosts"' for m in _address_matches("saddr", peers)]
         if spec.allow_from:
             for why, sources in (("allow_from", spec.allow_from), ("former hosts", former)):
@@ -139,17 +148,17 @@ def nftables_rules(
                 accepted += [f"{m} {action}" for m in _address_matches("saddr", sources)]
         filtered = ports | bus_ports if spec.allow_from else bus_ports
         chains["ours"] = ['iifname "lo" accept', *accepted, "drop"]
-        chains["input"] = [_HOOK.format("input"), f"tcp dport {_port_set(filtered)} jump ours"]
+        chains["input"] = [_CHAIN_HEADER.format("input"), f"tcp dport {_port_set(filtered)} jump ours"]
         if bus_ports:
             # Every node trusts this host's address, so other local users must not reach the bus.
             targets = _address_matches("daddr", (*peers, "127.0.0.0/8", "::1"))
             rejected = [f"{m} tcp dport {_port_set(bus_ports)} {other_users} reject" for m in targets]
-            chains["output"] = [_HOOK.format("output"), *rejected]
+            chains["output"] = [_CHAIN_HEADER.format("output"), *rejected]
     if guards_listeners:
         # While a server is stopped, any local user could listen on its port and collect the passwords of
         # applications, replicas, Sentinels and Redkeep. So drop the SYN-ACK of such a listener.
         syn_ack = f"tcp sport {_port_set(ports | bus_ports)} tcp flags & (syn | ack) == syn | ack"
-        chains["answers"] = [_HOOK.format("output"), f"{syn_ack} {other_users} drop"]
+        chains["answers"] = [_CHAIN_HEADER.format("output"), f"{syn_ack} {other_users} drop"]
     table = f"table inet {units.nftables_table_name(spec.name)}"
     header = (
         "# Written by Redkeep: the firewall of this deployment. Loading this file again replaces the table."

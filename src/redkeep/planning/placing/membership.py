@@ -1,7 +1,7 @@
 """Decides which nodes stay, join and leave when the deployment file differs from what the hosts have stored.
 
-A node marked as leaving is always removed, even if the file changes again; a new node is created if needed. So the
-remaining work is well defined after a change is interrupted or superseded.
+A node that is marked as leaving is always removed, even if the deployment file changes again. If it is needed after
+all, a new node is created. So the remaining work is well defined after an interrupted change.
 """
 
 from __future__ import annotations
@@ -16,21 +16,21 @@ from redkeep.model.topology import NodeView, Role, Unreachable
 from redkeep.model.values import Value
 from redkeep.planning.placing.placement import NodeRoles, PlacedNode, Placement, host_of, place, port_of
 
-#: The stored record of a host, used to find the host after it is removed from the deployment file. Keys: ``entry`` (its
-#: part of the file), ``private`` and ``public`` (configured or detected addresses), ``announce``
-#: (the address its nodes announce).
+#: The stored record of a host, used to find the host after it is removed from the deployment file. Its keys are
+#: ``entry`` (its part of the deployment file), ``private`` and ``public`` (its configured or detected addresses), and
+#: ``announce`` (the address that its nodes announce).
 HostEntry = Mapping[str, Any]
 
 
 class StoredMembership(Value):
-    """The merged membership records of all hosts. ``nodes`` includes the leaving nodes.
+    """The members of the deployment, merged from the records on all hosts (see planning/identity.py)."""
 
-    ``joining``: new shards that still need their share of the hash slots.
-    """
-
+    #: includes the leaving nodes
     nodes: NodeRoles
     leaving: frozenset[str] = frozenset()
+    #: new shards that still need their share of the hash slots
     joining: frozenset[int] = frozenset()
+    #: host name -> its record
     entries: Mapping[str, HostEntry] = field(default_factory=dict)
 
 
@@ -43,14 +43,13 @@ class ObservedRole(Value):
 
 
 class Membership(Value):
-    """The desired nodes and the leaving nodes.
-
-    ``removed_hosts``: the records of hosts that are no longer in the deployment file.
-    """
+    """The desired nodes (``placement``) and the nodes that are to be removed (``leaving``)."""
 
     placement: Placement
     leaving: tuple[PlacedNode, ...] = ()
+    #: new shards that still need their share of the hash slots
     joining: frozenset[int] = frozenset()
+    #: the records of hosts that are no longer in the deployment file
     removed_hosts: Mapping[str, HostEntry] = field(default_factory=dict)
 
     @property
@@ -90,7 +89,7 @@ def observed_roles(
 ) -> dict[str, ObservedRole]:
     """Returns the role and shard that each node reports. A replica belongs to the shard of its primary.
 
-    ``deleted``: the nodes that are already deleted from their hosts.
+    ``deleted`` are the nodes that are already deleted from their hosts.
     """
     shards = {n.name: n.shard for n in membership.nodes}
     by_id = {v.cluster.my_id: n for n, v in views.items() if isinstance(v, NodeView) and v.cluster}
@@ -140,7 +139,11 @@ def _split_nodes(
 def _removal_rank(
     name: str, group: list[str], zones: Mapping[str, str], roles: Mapping[str, Role], load: Mapping[str, int]
 ) -> tuple[object, ...]:
-    """Sort key; the highest is removed first: replicas, then nodes that share a host or zone with their group."""
+    """Returns a sort key; the node with the highest key is removed first.
+
+    Replicas go before the primary. Then come nodes that share a host or zone with others of their ``group`` (their
+    shard, or all Sentinels).
+    """
     host = host_of(name)
     others = [host_of(n) for n in group if n != name]
     return (
@@ -160,7 +163,10 @@ def _joining_shards(
     leaving_names: Iterable[str],
     actual_roles: Mapping[str, ObservedRole],
 ) -> frozenset[int]:
-    """Returns the new shards that still need hash slots. A shard whose nodes are all replaced is new only if empty."""
+    """Returns the new shards that still need hash slots.
+
+    A shard whose nodes are all replaced counts as new only if the leaving nodes own no slots.
+    """
     if spec.mode != "cluster":
         return frozenset()
     existing = {shard for shard, _ in staying.values()}

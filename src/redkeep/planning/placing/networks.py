@@ -52,7 +52,7 @@ def cidr(address: str) -> str:
 def detect_addresses(host: HostSpec, facts: HostFacts | None, announced: str = "") -> HostAddresses:
     """Returns the host's addresses from the deployment file, or else from its facts.
 
-    ``announced``: the address that the host's servers announce now. This address is kept if the host gets an
+    ``announced`` is the address that the host's servers announce now. This address is kept if the host gets an
     additional address.
     """
     private, note = host.private or "", ""
@@ -63,22 +63,22 @@ def detect_addresses(host: HostSpec, facts: HostFacts | None, announced: str = "
                 where=f"hosts: {host.name}: private",
                 next=f"the host has {', '.join(facts.addresses)}: write one of these, or remove the key `private`",
             )
-        if not private and (private := _internal_address(facts, announced)):
+        if not private and (private := _private_address(facts, announced)):
             source = (
                 "the source of its default route"
                 if private == facts.outgoing_address
                 else "its only private address"
             )
             note = f"{host.name}: address {private} was found on the host, {source}"
-    on_interfaces = [a for a in facts.addresses if _is_usable(a) and not is_private(a)] if facts else []
+    public_on_host = [a for a in facts.addresses if _is_usable(a) and not is_private(a)] if facts else []
     public = host.public or (private if private and not is_private(private) else "")
-    if not public and (announced in on_interfaces or len(on_interfaces) == 1):
-        public = announced if announced in on_interfaces else on_interfaces[0]
+    if not public and (announced in public_on_host or len(public_on_host) == 1):
+        public = announced if announced in public_on_host else public_on_host[0]
     return HostAddresses(
         private=private,
         public=public,
         network=host.network_name or (network_of(private) if private else ""),
-        direct=bool(public) and public in (private, *on_interfaces),
+        direct=bool(public) and public in (private, *public_on_host),
         outgoing_address=facts.outgoing_address if facts else "",
         note=note,
     )
@@ -94,11 +94,11 @@ def with_network_zones(spec: Spec, facts: Mapping[str, HostFacts | Unreachable])
     return spec.model_copy(update={"hosts": tuple(hosts)})
 
 
-def _internal_address(facts: HostFacts, announced: str) -> str:
+def _private_address(facts: HostFacts, announced: str) -> str:
     """Returns the address at which other hosts of the same network reach this host.
 
-    This is usually the source of the default route. If that is public and the host has exactly one private address,
-    the host has a second interface for the private network.
+    This is usually the source address of the default route. If that address is public and the host has exactly one
+    private address, the host has a second interface for the private network.
     """
     usable = [address for address in facts.addresses if _is_usable(address)]
     outgoing = facts.outgoing_address if facts.outgoing_address in usable else ""

@@ -27,7 +27,7 @@ NodeRoles = Mapping[str, tuple[int | None, Role]]
 class PlacedNode(Value):
     """A server, or a Sentinel if ``shard`` is ``None``.
 
-    ``initial_role``: the role at its first start; for an existing node, the observed role.
+    ``initial_role`` is the role at its first start. For an existing node, it is the observed role.
     """
 
     host: str
@@ -94,11 +94,11 @@ def majority(members: int) -> int:
 
 
 def place(spec: Spec, existing: NodeRoles | None = None, *, taken: Collection[str] = ()) -> Placement:
-    """Places the deployment's nodes. Existing nodes keep their host and role; missing nodes are added around them.
+    """Places the deployment's nodes. Existing nodes keep their host and role, and missing nodes are added.
 
-    ``existing``: the nodes whose shard is known. Nodes on hosts that are no longer in the file are replaced. If the
-    other nodes match a fresh placement, that placement is returned, so an interrupted creation continues as planned.
-    ``taken``: names of leaving nodes, whose ports are still in use.
+    ``existing`` has the nodes whose shard is known. Those on hosts that are no longer in the deployment file are
+    replaced. If the others match a fresh placement, that placement is returned, so an interrupted creation continues
+    as planned. ``taken`` has the names of leaving nodes, whose ports are still in use.
     """
     hosts = {host.name for host in spec.hosts}
     kept = {name: entry for name, entry in (existing or {}).items() if host_of(name) in hosts}
@@ -109,8 +109,10 @@ def place(spec: Spec, existing: NodeRoles | None = None, *, taken: Collection[st
 
 
 def _assign_roles(placement: Placement, kept: NodeRoles) -> Placement:
-    """Marks one node per shard as its initial primary: the current primary, or else the planned one. If that node has
-    left, picks the node whose host has the fewest primaries, so that no single host is needed for a majority.
+    """Marks one node per shard as its initial primary: the current primary, or else the planned one.
+
+    If that node has left, picks the node whose host has the fewest primaries. Then no single host is needed for a
+    majority.
     """
     current = [n for n in placement.servers if n.name in kept and kept[n.name][1] == "primary"]
     planned = [n for n in placement.servers if n.name not in kept and n.initial_role == "primary"]
@@ -175,7 +177,7 @@ def _arrange(spec: Spec, kept: NodeRoles, taken: Collection[str]) -> Placement:
 def _assignments(spec: Spec, kept: NodeRoles) -> list[Assignment]:
     """Returns existing servers first, then the primaries of new shards, then missing replicas, one per shard in turn.
 
-    A shard with an existing node gets no new primary: the engine decides which node is the primary.
+    A shard with an existing node gets no new primary: its servers decide which of them is the primary.
     """
     order = {host.name: index for index, host in enumerate(spec.hosts)}
     assignments = [

@@ -1,4 +1,4 @@
-"""Checks the hosts and the network between them before anything is changed."""
+"""The preflight checks: they test the hosts and the network between them before anything is changed."""
 
 from __future__ import annotations
 
@@ -21,28 +21,27 @@ _MIB, _GIB = 1024**2, 1024**3
 MEMORY_SHARE = 0.75
 #: Minimum free disk space: room for the server software, logs, and small data.
 MIN_DISK_BYTES = 256 * _MIB
-#: Maximum clock difference in seconds. Larger jumps put Sentinels into TILT mode and break leases, and logs
-#: cannot be compared.
+#: With a larger difference between two clocks, keys expire at different times, and logs cannot be compared.
 _MAX_CLOCK_SKEW_SECONDS = 0.5
-#: The bundled servers are for this architecture, and built against this C library.
+#: The architecture of the bundled servers, and the oldest glibc that they run with.
 _ARCHITECTURE, MIN_GLIBC = "x86_64", (2, 17)
-#: The oldest versions that can run the start gate. Before systemd 231, ``ExecStartPre=+...`` is ignored, and the server
-#: starts without the gate. Before bash 4.4, an empty array counts as unset, and the gate ends with an error.
+#: The oldest versions that can run gate.sh. Before systemd 231, ``ExecStartPre=+...`` is ignored, and the server
+#: starts without the script. Before bash 4.4, an empty array counts as unset, and the script ends with an error.
 _MIN_VERSIONS = {"systemd": (231, 0), "bash": (4, 4)}
 
 
 def preflight(
     spec: Spec,
     placement: Placement,
-    plan: AddressPlan,
+    address_plan: AddressPlan,
     probes: Collection[Probe],
     facts: Mapping[str, HostFacts | Unreachable],
     *,
     running: Collection[str] = (),
 ) -> list[Finding]:
-    """Returns all preflight findings. ``running``: our running nodes, whose ports are expected to be in use."""
-    known = {host: f for host, f in facts.items() if isinstance(f, HostFacts) and host in plan.hosts}
-    findings = list(blocked_paths(spec, plan, probes))
+    """Returns the findings of all checks. ``running`` are our running nodes, whose ports are expected to be in use."""
+    known = {host: f for host, f in facts.items() if isinstance(f, HostFacts) and host in address_plan.hosts}
+    findings = list(blocked_paths(spec, address_plan, probes))
     if skew := clock_skew(known):
         why = "keys expire at different times on different hosts, and log entries cannot be compared"
         fix = "run chrony or systemd-timesyncd on every host, and see timedatectl"
@@ -50,7 +49,7 @@ def preflight(
     for host, host_facts in known.items():
         nodes = placement.on(host)
         findings += chain(
-            _check_ports(spec, nodes, plan[host].bind, host_facts, running),
+            _check_ports(spec, nodes, address_plan[host].bind, host_facts, running),
             _check_ephemeral_ports(spec, host, nodes, host_facts),
             _check_memory(spec, host, nodes, host_facts),
             _check_disk(spec, host, nodes, host_facts, running),
@@ -91,18 +90,22 @@ def _check_ports(
 
 
 def _port_conflict(node: PlacedNode, port: int, listener: Listener) -> Finding:
-    redis = any(word in listener.process for word in ("redis", "valkey", "sentinel"))
+    is_redis = any(word in listener.process for word in ("redis", "valkey", "sentinel"))
     pid = f", pid {listener.pid}" if listener.pid else ""
     key = "sentinel_port" if node.kind == "sentinel" else "port"
+    if is_redis:
+        why = "that Redis or Valkey server is not part of this deployment, so Redkeep leaves it alone"
+    elif port == node.port:
+        why = f"{node.name} needs this port"
+    else:
+        why = f"{node.name} needs this port for the Cluster bus"
     return Finding(
-        rule="preflight-other-redis" if redis else "preflight-port-taken",
+        rule="preflight-other-redis" if is_redis else "preflight-port-taken",
         severity="error",
         subject=f"{node.host}:{port}",
         evidence=f"port {port} is taken: {listener.process or 'an unknown program'}{pid} "
         f"listens on {listener.address}",
-        why="that Redis or Valkey server is not part of this deployment, so Redkeep leaves it alone"
-        if redis
-        else f"{node.name} needs this port{'' if port == node.port else ' for the Cluster bus'}",
+        why=why,
         fix=f"set the key `{key}` to a different port in the deployment file",
     )
 
@@ -122,15 +125,14 @@ def _check_ephemeral_ports(
     at_risk = sorted(port for port in node_at if first <= port <= last and port not in reserved_ports)
     if not at_risk:
         return
-    bus = (
-        "" if at_risk[0] == node_at[at_risk[0]].port else f", the Cluster bus of {node_at[at_risk[0]].name},"
-    )
+    example, its_node = at_risk[0], node_at[at_risk[0]]
+    bus = "" if example == its_node.port else f", the Cluster bus of {its_node.name},"
     to_reserve = ",".join(filter(None, [reserved, *map(str, at_risk)]))
     yield Finding(
         rule="preflight-outgoing-ports",
         severity="warning",
         subject=host,
-        evidence=f"port {at_risk[0]}{bus} is in the host's range for outgoing connections ({first} to {last})"
+        evidence=f"port {example}{bus} is in the host's range for outgoing connections ({first} to {last})"
         + (f"; so are {len(at_risk) - 1} more" if at_risk[1:] else ""),
         why="the server cannot start while an outgoing connection uses its port",
         fix=f"reserve the ports: sysctl -w net.ipv4.ip_local_reserved_ports={to_reserve}, and add the setting to "
@@ -166,12 +168,13 @@ def _check_disk(
     spec: Spec, host: str, nodes: tuple[PlacedNode, ...], facts: HostFacts, running: Collection[str]
 ) -> Iterator[Finding]:
     """Reports too little disk space. A server writes a new snapshot or append-only file while the old one exists."""
-    copies = 3 if spec.aof else 2 if spec.rdb else 0
+    copies = 3 if spec.aof else 2 if spec.rdb else 0  # of the data, on disk at the same time
     servers = [node for node in nodes if node.kind == "server"]
+    # A running server already has one copy on the disk.
     started = sum(node.name in running for node in servers) if copies else 0
-    data = spec.maxmemory or 0
-    needed = MIN_DISK_BYTES + (copies * len(servers) - started) * data
-    minimum = MIN_DISK_BYTES + (len(servers) - started) * data * (copies > 0)
+    data_bytes = spec.maxmemory or 0
+    needed = MIN_DISK_BYTES + (copies * len(servers) - started) * data_bytes
+    minimum = MIN_DISK_BYTES + (len(servers) - started) * data_bytes * (copies > 0)
     if facts.disk_free >= needed:
         return
     yield Finding(

@@ -15,7 +15,7 @@ from redkeep.planning.placing.networks import cidr
 from redkeep.planning.placing.placement import Placement
 
 Purpose = Literal["server", "bus", "sentinel", "client"]
-#: The source of probes from the operator's machine.
+#: The source of probes from the operator's computer.
 HERE = "here"
 #: The source of probes for clients inside the hosts' network: one host connects to the others.
 THE_HOSTS = "the hosts"
@@ -27,9 +27,10 @@ _MAX_NAMED = 6
 
 
 class Probe(Value):
-    """A planned or completed TCP connection test from a host, or from ``here``, to an address of a host.
+    """A planned or completed TCP connection test to an address of the host ``target``.
 
-    ``refused`` counts as passed: the network path is open, and the server does not run yet.
+    ``source`` is a host name, or ``HERE`` for the operator's computer. The outcome ``refused`` counts as passed: the
+    network path is open, and the server does not run yet.
     """
 
     source: str
@@ -45,40 +46,45 @@ class Probe(Value):
         return self.outcome in ("open", "refused")
 
 
-def wanted_probes(spec: Spec, placement: Placement, plan: AddressPlan) -> tuple[Probe, ...]:
-    """Returns probes from every host to every node's announced ports, and from this machine if clients are public.
+def wanted_probes(spec: Spec, placement: Placement, address_plan: AddressPlan) -> tuple[Probe, ...]:
+    """Returns probes from every host to the announced ports of every node.
 
-    In a large deployment, each host is probed from the hosts 1, 2, 4, ... places after it in the list, and from one
-    host per network.
+    If applications are outside the hosts' network, the operator's computer probes the nodes too. In a large
+    deployment, each host is probed only from the hosts 1, 2, 4, ... places after it in the list, and from one host per
+    network.
     """
     hosts = list(dict.fromkeys(node.host for node in placement.nodes))
-    if all(plan[host].announce.startswith("127.") for host in hosts):
+    if all(address_plan[host].announce.startswith("127.") for host in hosts):
         return ()
     wanted = []
     for node in placement.nodes:
-        address = plan[node.host].announce
-        for source in _sources(node.host, hosts, placement, plan):
+        address = address_plan[node.host].announce
+        for source in _probing_hosts(node.host, hosts, placement, address_plan):
             wanted.append(Probe(source, node.host, address, node.port, node.kind))
             if spec.mode == "cluster":
                 wanted.append(Probe(source, node.host, address, node.bus_port, "bus"))
     if spec.clients == "public":
-        wanted += [Probe(HERE, n.host, plan[n.host].for_clients, n.port, "client") for n in placement.nodes]
+        wanted += [
+            Probe(HERE, n.host, address_plan[n.host].for_clients, n.port, "client") for n in placement.nodes
+        ]
     return tuple(wanted)
 
 
-def _sources(target: str, hosts: list[str], placement: Placement, plan: AddressPlan) -> list[str]:
-    itself = [target] if plan.uses_hairpin(target) and len(placement.on(target)) > 1 else []
+def _probing_hosts(
+    target: str, hosts: list[str], placement: Placement, address_plan: AddressPlan
+) -> list[str]:
+    itself = [target] if address_plan.uses_hairpin(target) and len(placement.on(target)) > 1 else []
     if len(hosts) <= _FULL_MESH_HOSTS:
         return [host for host in hosts if host != target] + itself
     index = hosts.index(target)
     by_distance = [
         hosts[(index + (1 << power)) % len(hosts)] for power in range((len(hosts) - 1).bit_length())
     ]
-    by_network = {plan[host].network: host for host in reversed(hosts)}
+    by_network = {address_plan[host].network: host for host in reversed(hosts)}
     return [host for host in dict.fromkeys((*by_distance, *by_network.values())) if host != target] + itself
 
 
-def blocked_paths(spec: Spec, plan: AddressPlan, probes: Collection[Probe]) -> Iterator[Finding]:
+def blocked_paths(spec: Spec, address_plan: AddressPlan, probes: Collection[Probe]) -> Iterator[Finding]:
     """Yields a finding for each blocked port, or one per host if all ports of its private address are blocked."""
     passing = {(p.source, p.target, p.address) for p in probes if p.passed}
     unrouted: dict[str, list[Probe]] = defaultdict(list)
@@ -86,7 +92,8 @@ def blocked_paths(spec: Spec, plan: AddressPlan, probes: Collection[Probe]) -> I
     for probe in probes:
         if probe.passed:
             continue
-        to_private_address = probe.address == plan[probe.target].private != plan[probe.target].public
+        target = address_plan[probe.target]
+        to_private_address = probe.address == target.private and target.private != target.public
         if to_private_address and (probe.source, probe.target, probe.address) not in passing:
             unrouted[probe.target].append(probe)
         else:
@@ -95,9 +102,9 @@ def blocked_paths(spec: Spec, plan: AddressPlan, probes: Collection[Probe]) -> I
         yield _no_route_finding(group)
     for _, group in sorted(closed.items()):
         yield (
-            _closed_to_clients(spec, group)
+            _closed_to_clients_finding(spec, group)
             if group[0].purpose == "client"
-            else _closed_port_finding(plan, group)
+            else _closed_port_finding(address_plan, group)
         )
 
 
@@ -110,7 +117,7 @@ def _no_route_finding(probes: list[Probe]) -> Finding:
         severity="error",
         subject=target,
         evidence=f"{listed(p.source for p in probes)} cannot reach {address}, ports {', '.join(map(str, ports))}: "
-        f"{_outcome(probes[0])}",
+        f"{_describe_outcome(probes[0])}",
         why="hosts of one network talk to each other by private addresses, and this host's address is unreachable",
         fix=f"if {target} is in a different network, give each side its own value for the key `network`, "
         "and set the key `public`. Otherwise let its security group and firewall accept these ports from the hosts in "
@@ -118,11 +125,15 @@ def _no_route_finding(probes: list[Probe]) -> Finding:
     )
 
 
-def _closed_port_finding(plan: AddressPlan, probes: list[Probe]) -> Finding:
+def _closed_port_finding(address_plan: AddressPlan, probes: list[Probe]) -> Finding:
     """Returns the finding for a blocked port that other hosts need."""
     first = probes[0]
     sources = list(dict.fromkeys(probe.source for probe in probes))
-    allow = [cidr(a) for source in sources[:_MAX_NAMED] for a in plan.source_addresses(source, first.target)]
+    allow = [
+        cidr(a)
+        for source in sources[:_MAX_NAMED]
+        for a in address_plan.source_addresses(source, first.target)
+    ]
     reasons = {
         "bus": "without the bus port (port + 10000) the nodes never become one Cluster",
         "sentinel": "Sentinels that cannot reach each other never agree on a failover",
@@ -133,14 +144,17 @@ def _closed_port_finding(plan: AddressPlan, probes: list[Probe]) -> Finding:
         rule="preflight-port-closed",
         severity="error",
         subject=f"{first.target}:{first.port}",
-        evidence=f"{listed(sources)} cannot reach {first.address} port {first.port} ({first.purpose}): {_outcome(first)}",
+        evidence=f"{listed(sources)} cannot reach {first.address} port {first.port} ({first.purpose}): "
+        f"{_describe_outcome(first)}",
         why=reasons.get(first.purpose, "servers replicate from each other through this port"),
         fix=_rule_hint(first.target, first.port, allow) + rest,
     )
 
 
-def _closed_to_clients(spec: Spec, probes: list[Probe]) -> Finding:
-    """Returns the finding for a port that this machine cannot reach. It is only a warning if ``allow_from`` is set."""
+def _closed_to_clients_finding(spec: Spec, probes: list[Probe]) -> Finding:
+    """Returns the finding for a port that the operator's computer cannot reach. With ``allow_from``, it is only a
+    warning.
+    """
     first = probes[0]
     anywhere = "::/0" if ":" in first.address else "0.0.0.0/0"
     why = "applications are outside the hosts' network, and the servers announce this address to them"
@@ -148,7 +162,7 @@ def _closed_to_clients(spec: Spec, probes: list[Probe]) -> Finding:
         rule="preflight-client-closed",
         severity="warning" if spec.allow_from else "error",
         subject=f"{first.target}:{first.port}",
-        evidence=f"this machine cannot reach {first.address} port {first.port}: {_outcome(first)}",
+        evidence=f"this machine cannot reach {first.address} port {first.port}: {_describe_outcome(first)}",
         why=f"{why}. This matters only if allow_from includes this machine" if spec.allow_from else why,
         fix=_rule_hint(first.target, first.port, spec.allow_from or (anywhere,)),
     )
@@ -159,5 +173,5 @@ def _rule_hint(target: str, port: int, sources: Collection[str]) -> str:
     return f"add to the security group of {target}: inbound, TCP, port {port}, source {addresses}"
 
 
-def _outcome(probe: Probe) -> str:
+def _describe_outcome(probe: Probe) -> str:
     return f"{probe.outcome} ({probe.detail})" if probe.detail else probe.outcome

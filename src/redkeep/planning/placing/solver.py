@@ -21,10 +21,10 @@ from math import ceil
 
 from redkeep.model.deploymentfile.spec import Spec
 
-#: One number per preference, in the order above. Lower is better.
+#: One number for each of the preferences 1 to 7, and two for preference 8 (hosts, zones). Lower is better.
 Cost = tuple[int, ...]
 
-#: A node is moved only to improve the first six preferences, up to even load.
+#: A server is moved only to improve the preferences 1 to 6.
 _MAIN_PREFERENCES = 6
 #: Maximum number of moves and swaps to try. Only large deployments without a good arrangement reach it.
 _MAX_ATTEMPTS = 1_000
@@ -32,7 +32,10 @@ _MAX_ATTEMPTS = 1_000
 
 @dataclass
 class Assignment:
-    """A server and its host, as an index into the file's hosts. A server with a ``name`` exists and cannot move."""
+    """A server and its host. ``host`` is an index into the hosts of the deployment file.
+
+    A server with a ``name`` exists already, and cannot move.
+    """
 
     shard: int
     primary: bool
@@ -48,11 +51,12 @@ class PlacementSolver:
     """
 
     def __init__(self, spec: Spec, assignments: list[Assignment], sentinels: Iterable[int] = ()) -> None:
-        """``sentinels``: the hosts of existing Sentinels."""
+        """``sentinels`` has the host index of each existing Sentinel."""
         self.assignments = assignments
         self._sentinels = Counter(sentinels)
         self._hosts = len(spec.hosts)
         names = sorted({host.zone for host in spec.hosts if host.zone})
+        # Host index -> zone number. A host without a zone gets a negative number of its own.
         self._zones = [names.index(host.zone) if host.zone else -1 - i for i, host in enumerate(spec.hosts)]
         self._max_load = ceil(len(assignments) / self._hosts) + 1
         # The number of primaries that can be lost while the rest are still a majority.
@@ -69,6 +73,7 @@ class PlacementSolver:
     def arrange(self) -> None:
         """Assigns a host to every server."""
         primary_host: dict[int, int] = {}
+        # (host of a primary, host of its replica) -> the number of such pairs, for preference 9
         host_pairs: Counter[tuple[int, int]] = Counter()
         for server in self.assignments:
             if not server.name:
@@ -85,6 +90,7 @@ class PlacementSolver:
         self._improve()
 
     def _cost(self, server: Assignment, host: int) -> Cost:
+        """Returns the cost of adding the server to this host. The server must not be in the counters."""
         zone, primary = self._zones[host], server.primary
         return (
             self._copies[server.shard][host],
@@ -99,6 +105,7 @@ class PlacementSolver:
         )
 
     def _update_counters(self, server: Assignment, step: int) -> None:
+        """Adds the server to the counters if ``step`` is 1, or removes it if ``step`` is -1."""
         host, zone = server.host, self._zones[server.host]
         self._load[host] += step
         self._copies[server.shard][host] += step
@@ -121,11 +128,18 @@ class PlacementSolver:
 
     def _badly_placed(self, server: Assignment) -> bool:
         self._update_counters(server, -1)
-        same_host, host_votes, full, same_zone, zone_votes, load, *_ = self._cost(server, server.host)
+        copies_on_host, host_risks_majority, overloaded, copies_in_zone, zone_risks_majority, load, *_ = (
+            self._cost(server, server.host)
+        )
         self._update_counters(server, 1)
         crowded = load > min(self._load)
         return bool(
-            same_host or host_votes or full or same_zone >= self._max_zone_copies or zone_votes or crowded
+            copies_on_host
+            or host_risks_majority
+            or overloaded
+            or copies_in_zone >= self._max_zone_copies
+            or zone_risks_majority
+            or crowded
         )
 
     def _move(self, server: Assignment) -> bool:

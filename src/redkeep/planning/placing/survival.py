@@ -1,7 +1,7 @@
 """Computes which failures a deployment survives, and refuses placements that an ordinary failure would stop.
 
-All hosts of a failure are assumed to go down at once, with no repair in between. Replicas that the engine would later
-move to an orphaned shard do not count, and neither does the disk of a lost host.
+All hosts of a failure are assumed to go down at once, with no repair in between. The data on the disk of a lost host
+does not count. Neither do replicas that a Cluster would later move to a primary without replicas.
 """
 
 from __future__ import annotations
@@ -21,13 +21,13 @@ _MAX_HOSTS_TO_LIST_PAIRS = 12
 
 
 class Survival(Value):
-    """The outcome of a failure. ``loss``: what is lost, such as ``host a``.
+    """The outcome of a failure."""
 
-    ``writes``: every shard accepts writes again by itself. ``data``: every shard still has a running copy.
-    """
-
+    #: what is lost, such as ``host a``
     loss: str
+    #: whether every shard accepts writes again without an operator's help
     writes: bool
+    #: whether every shard still has a running copy
     data: bool
     why: str
 
@@ -35,10 +35,10 @@ class Survival(Value):
 def failure_outcomes(
     spec: Spec, placement: Placement, roles: Mapping[str, Role] | None = None
 ) -> tuple[Survival, ...]:
-    """Returns the outcome of losing each host, each pair of hosts, and each zone and each cloud in the hosts' ``zone`` keys.
+    """Returns the outcome of losing each host, each zone, each cloud, and each pair of hosts.
 
-    ``roles``: the observed roles; a node missing from them counts as down. Without ``roles``, the planned roles are
-    used.
+    ``roles`` has the observed roles, and a node that is missing there counts as down. Without ``roles``, the planned
+    roles are used.
     """
     model = _LossModel(spec, placement, roles)
     hosts = [host.name for host in spec.hosts]
@@ -57,9 +57,8 @@ def after_loss(
     spec: Spec, placement: Placement, hosts: tuple[str, ...], roles: Mapping[str, Role] | None = None
 ) -> Survival:
     """Returns the outcome of losing these hosts together."""
-    return _LossModel(spec, placement, roles).after(
-        f"host{'s' * (len(hosts) > 1)} {' + '.join(hosts)}", hosts
-    )
+    loss = f"hosts {' + '.join(hosts)}" if len(hosts) > 1 else f"host {''.join(hosts)}"
+    return _LossModel(spec, placement, roles).after(loss, hosts)
 
 
 def _summarize(pairs: list[Survival]) -> list[Survival]:
@@ -78,8 +77,10 @@ def _summarize(pairs: list[Survival]) -> list[Survival]:
     return summary
 
 
-class _ShardLoss(Value):
-    """What is left of a shard. ``hosts``: the hosts of all its nodes, lost or not."""
+class _ShardRemains(Value):
+    """What is left of a shard. ``hosts`` are the hosts of all its nodes, lost or not. ``replicas`` are the replicas
+    that are left.
+    """
 
     number: int
     hosts: tuple[str, ...]
@@ -121,7 +122,11 @@ class _LossModel:
         until_back = f"until {' or '.join(hosts)} is back"
         need_failover = [s for s in shards if not s.has_primary]
         if not need_failover:
-            why = f"{'every shard' if self.mode == 'cluster' else 'the deployment'} keeps its primary"
+            why = (
+                "every shard keeps its primary"
+                if self.mode == "cluster"
+                else "the deployment keeps its primary"
+            )
             if not has_majority:
                 why += f"; too few Sentinels are left to promote a replica {until_back}"
             return Survival(loss, True, True, why)
@@ -131,20 +136,21 @@ class _LossModel:
             why = f"standalone has no automatic failover: {replicas[0]} has the data, no writes {until_back}"
             return Survival(loss, False, True, why)
         which = self._names(need_failover) if self.mode == "cluster" else "the primary"
-        votes = f"{voters_left} of {self.voters} {'Sentinels' if self.mode == 'sentinel' else 'primaries'} are left"
+        voters = "Sentinels" if self.mode == "sentinel" else "primaries"
+        votes = f"{voters_left} of {self.voters} {voters} are left"
         if not has_majority:
             why = f"{which} cannot fail over: {votes}, {majority(self.voters)} must agree; no writes {until_back}"
             return Survival(loss, False, True, why)
         successors = f" to {' or '.join(replicas[:2])}" if len(need_failover) == 1 else ""
         return Survival(loss, True, True, f"failover of {which}{successors}: {votes} to vote")
 
-    def _shard_after_loss(self, shard: tuple[PlacedNode, ...], lost_hosts: tuple[str, ...]) -> _ShardLoss:
+    def _shard_after_loss(self, shard: tuple[PlacedNode, ...], lost_hosts: tuple[str, ...]) -> _ShardRemains:
         alive = [n.name for n in shard if n.host not in lost_hosts and n.name in self.roles]
         replicas = tuple(name for name in alive if self.roles[name] == "replica")
         hosts = tuple(dict.fromkeys(n.host for n in shard))
-        return _ShardLoss(shard[0].shard or 0, hosts, len(alive) > len(replicas), replicas)
+        return _ShardRemains(shard[0].shard or 0, hosts, len(alive) > len(replicas), replicas)
 
-    def _names(self, shards: list[_ShardLoss]) -> str:
+    def _names(self, shards: list[_ShardRemains]) -> str:
         if self.mode != "cluster":
             return "the data"
         numbers = ", ".join(str(s.number + 1) for s in shards[:4]) + (", ..." if len(shards) > 4 else "")
@@ -154,18 +160,18 @@ class _LossModel:
 def placement_risk(spec: Spec, placement: Placement) -> RefusedError | None:
     """Returns an error if an ordinary failure would stop the deployment, otherwise ``None``.
 
-    Local deployments, which are for development, and files with ``accept_risk`` are never refused.
+    Local deployments, which are for development, and deployment files with ``accept_risk: true`` are never refused.
     """
     if spec.accept_risk or spec.is_local:
         return None
-    checks = {"cluster": _refused_cluster, "sentinel": _refused_sentinel, "standalone": _refused_one_host}
-    error = checks[spec.mode](placement) or _refused_one_host(placement)
+    checks = {"cluster": _cluster_risk, "sentinel": _sentinel_risk, "standalone": _one_host_risk}
+    error = checks[spec.mode](placement) or _one_host_risk(placement)
     if error:
         error.next += ", or write accept_risk: true if such an outage is acceptable"
     return error
 
 
-def _refused_cluster(placement: Placement) -> RefusedError | None:
+def _cluster_risk(placement: Placement) -> RefusedError | None:
     hosts = sorted({n.host for n in placement.servers})
     if len(hosts) < 3:
         what = f"a Cluster on {_count(len(hosts), 'host')}: when one is lost, too few primaries may be left to vote"
@@ -183,7 +189,7 @@ def _refused_cluster(placement: Placement) -> RefusedError | None:
     return RefusedError(what, where=where, next="add a host, or write an odd number of shards")
 
 
-def _refused_sentinel(placement: Placement) -> RefusedError | None:
+def _sentinel_risk(placement: Placement) -> RefusedError | None:
     sentinels = placement.sentinels
     per_host = Counter(n.host for n in sentinels)
     where = f"Sentinels on: {', '.join(sorted(per_host))}"
@@ -197,7 +203,7 @@ def _refused_sentinel(placement: Placement) -> RefusedError | None:
     return None
 
 
-def _refused_one_host(placement: Placement) -> RefusedError | None:
+def _one_host_risk(placement: Placement) -> RefusedError | None:
     for shard in placement.shards:
         hosts = {n.host for n in shard}
         if len(shard) > 1 and len(hosts) == 1:

@@ -32,7 +32,10 @@ def one_way_failover_risk(engines: Mapping[str, Engine]) -> RefusedError | None:
 
 
 def vulnerability_risk(spec: Spec, engine: Engine, *, tls: bool) -> RefusedError | None:
-    """Returns an error if the bundled server can be exploited without a password. Distributions patch their packages."""
+    """Returns an error if the bundled server can be exploited without a password.
+
+    Packages are not checked, because distributions patch them without changing the version.
+    """
     for flaw in VULNERABILITIES if spec.engine.source == "bundled" else ():
         if flaw.pre_auth and (tls or not flaw.tls) and flaw.fix(engine) is not None:
             newer = flaw.fix(engine) or "a newer version"
@@ -44,7 +47,9 @@ def vulnerability_risk(spec: Spec, engine: Engine, *, tls: bool) -> RefusedError
     return None
 
 
-def check_firewall(desired: Desired, facts: Mapping[str, HostFacts | Unreachable], plan: AddressPlan) -> None:
+def check_firewall(
+    desired: Desired, facts: Mapping[str, HostFacts | Unreachable], address_plan: AddressPlan
+) -> None:
     """Raises ``RefusedError`` if a host needs Redkeep's firewall and cannot run it.
 
     A Cluster bus on private addresses does not need it: the cloud's security group protects the bus.
@@ -53,10 +58,10 @@ def check_firewall(desired: Desired, facts: Mapping[str, HostFacts | Unreachable
     tls = any(node.network.tls for node in desired.nodes)
     for name, host in desired.hosts.items():
         host_facts = facts.get(name)
-        if name not in plan.hosts or not isinstance(host_facts, HostFacts):
+        if name not in address_plan.hosts or not isinstance(host_facts, HostFacts):
             continue
-        open_bus = spec.mode == "cluster" and not tls and _is_exposed(plan, name)
-        if set(plan[name].bind) <= {LOOPBACK} or not (spec.allow_from or open_bus):
+        open_bus = spec.mode == "cluster" and not tls and _is_exposed(address_plan, name)
+        if set(address_plan[name].bind) <= {LOOPBACK} or not (spec.allow_from or open_bus):
             continue
         what = "allow_from" if spec.allow_from else "the Cluster bus, which has no password,"
         if not host.systemd:
@@ -73,20 +78,23 @@ def check_firewall(desired: Desired, facts: Mapping[str, HostFacts | Unreachable
             )
 
 
-def _is_exposed(plan: AddressPlan, host: str) -> bool:
+def _is_exposed(address_plan: AddressPlan, host: str) -> bool:
     """Whether the host's servers are reachable from outside its network."""
-    addrs = plan[host]
-    return plan.address_mode in ("public", "hairpin") or (bool(addrs.public) and addrs.public in addrs.bind)
+    addrs = address_plan[host]
+    return address_plan.address_mode in ("public", "hairpin") or (
+        bool(addrs.public) and addrs.public in addrs.bind
+    )
 
 
-def check_passwordless(spec: Spec, plan: AddressPlan) -> None:
+def check_passwordless(spec: Spec, address_plan: AddressPlan) -> None:
     """Raises ``RefusedError`` if servers without a password would listen on public addresses."""
     if spec.auth != "none":
         return
     exposed = {
         host: addrs.for_clients
-        for host, addrs in plan.hosts.items()
-        if addrs.announce != LOOPBACK and (_is_exposed(plan, host) or not is_private(addrs.for_clients))
+        for host, addrs in address_plan.hosts.items()
+        if addrs.announce != LOOPBACK
+        and (_is_exposed(address_plan, host) or not is_private(addrs.for_clients))
     }
     if exposed:
         raise RefusedError(

@@ -32,8 +32,8 @@ raw_query() {
     REPLY=${REPLY%-ERR Protocol error*}
 }
 
-# gate --query HOST PORT COMMAND...: prints the raw reply, for engines without a command-line client. Runs as a separate
-# process under `timeout`, since bash has no connect timeout.
+# SCRIPT --query HOST PORT COMMAND...: prints the raw reply, for engines without a command-line client. Runs as a
+# separate process under `timeout`, since bash has no connect timeout.
 if [ "${1-}" = --query ]; then
     shift
     raw_query "$@" || exit 1
@@ -54,7 +54,8 @@ query() {
     fi | tr -d '\r'
 }
 
-# query_all COMMAND...: sends the command to all TARGETS in parallel. Sets REPLIES, in the same order.
+# query_all COMMAND...: sends the command to all addresses in the array TARGETS in parallel. Sets the array REPLIES, in
+# the same order.
 query_all() {
     local target fd fds=() text
     REPLIES=()
@@ -76,7 +77,7 @@ field() {
     [ "$rest" = "$2" ] || printf '%s' "${rest%%$'\n'*}"
 }
 
-# is_self HOST PORT: true for any address of this node.
+# is_self HOST PORT: true if this is one of the addresses of this node.
 is_self() {
     local name
     [ "$2" = "$PORT" ] || return 1
@@ -102,7 +103,7 @@ may_be_replica_of() {
     [[ ,${4-}, == *,master,* && ,${4-}, != *,myself,* ]] && ! has_slots "${@:2}"
 }
 
-# load_settings WORD...: reads NODE/conf/gate.env, which the service user may be unable to open. So root only opens the
+# load_settings WORD...: reads NODE/conf/gate.env, which the server's user may be unable to open. So root only opens the
 # file, and then runs the hook again as that user, with the same WORDs and the open file.
 load_settings() {
     local owner group text=

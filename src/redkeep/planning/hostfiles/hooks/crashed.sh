@@ -1,15 +1,15 @@
 #!/usr/bin/env bash
 # crashed N: runs when the server of node folder N has died (crash, kill -9, out of memory) and its host is still up.
 # To skip the failure detection delay, it asks the replica with the highest offset for a failover at once. The
-# majority of primaries must vote for it (CLUSTER FAILOVER FORCE; never TAKEOVER). The server restarts through its
-# start gate in any case, so a failed vote does no harm.
+# majority of primaries must vote for it (CLUSTER FAILOVER FORCE; never TAKEOVER). A failed vote does no harm: the
+# server is restarted in any case, as soon as gate.sh finds that safe.
 #
-# SENTINEL FAILOVER has no vote: one Sentinel decides. So it is used only with crash_failover: true, and only on a
-# Sentinel that has a quorum now (SENTINEL CKQUORUM).
+# SENTINEL FAILOVER has no vote: one Sentinel decides. So it is used only if the deployment file sets
+# `crash_failover: true`, and only on a Sentinel that has a quorum now (SENTINEL CKQUORUM).
 #
-# Does nothing for a primary that was promoted by force less than ten minutes ago, so that a command that crashes
-# servers cannot crash one server after another. For drills, this limit is off until the Unix time in the file
-# drill-until, in the deployment's folder.
+# The script does nothing for a primary that was promoted by force less than ten minutes ago. Otherwise a command
+# that crashes servers could crash one server after another. For `redkeep drill`, this limit is off until the Unix
+# time in the file drill-until, in the deployment's folder.
 #
 # Needs bash >= 4.4 and coreutils. Settings are in N/conf/gate.env.
 set -u
@@ -19,7 +19,7 @@ export LC_ALL=C # lengths in bytes; messages in English
 
 log() { echo "crashed: $*" >&2; }
 skip_failover() {
-    # A role change reconnects all replication links, and each would fail the certificate check.
+    # With invalid certificates a failover would do harm: every replication link would fail when it reconnects.
     [[ ${REPLIES[*]-} != *"certificate verify failed"* ]] || set -- "certificates are not accepted; redkeep apply renews them"
     log "restarting without a failover: $*"
     exit 0
@@ -79,7 +79,7 @@ send() {
     fi
 }
 
-# search_log WORDS: starts a background search of the server's log for a promotion.
+# search_log TEXT: starts to search the server's log for the message of a promotion. promoted_recently reads the result.
 search_log() { exec {LOG}< <(exec grep -aF -- "$1" data/server.log 2>/dev/null); }
 
 # promoted_recently: true if the last promotion was less than ten minutes ago, or if its time cannot be read.
@@ -184,7 +184,7 @@ crashed_sentinel() {
         fast_query_all SENTINEL CKQUORUM "$PRIMARY_NAME"
         [[ ${REPLIES[0]} == *"OK "* && ${REPLIES[0]} != *NOQUORUM* ]] || continue
         fast_query_all SENTINEL MASTER "$PRIMARY_NAME"
-        names_self_as_primary "${REPLIES[0]}" || exit 0
+        reports_self_as_primary "${REPLIES[0]}" || exit 0
         log "asking the Sentinel ${sentinel/,/:} to fail over"
         send "$sentinel" SENTINEL FAILOVER "$PRIMARY_NAME"
         TARGETS=($PEERS)
@@ -194,8 +194,8 @@ crashed_sentinel() {
     skip_failover "no Sentinel has a quorum"
 }
 
-# names_self_as_primary TEXT: true if this reply to SENTINEL MASTER reports this node as the primary.
-names_self_as_primary() {
+# reports_self_as_primary TEXT: true if this reply to SENTINEL MASTER reports this node as the primary.
+reports_self_as_primary() {
     local line lines=() i host='' port='' protocol='^([$*][0-9]+$|[-+][A-Z]|AUTH failed)'
     while IFS= read -r line; do [[ $line =~ $protocol ]] || lines+=("$line"); done <<<"$1"
     for ((i = 0; i + 1 < ${#lines[@]}; i += 2)); do
@@ -214,7 +214,7 @@ HERE=$PWD
 [[ ${NODE##*/} != sentinel-* ]] || exit 0
 cd "$NODE" || exit 0
 NODE=$PWD
-# As in switchover.sh, a leftover file expires after ten minutes.
+# The file taken-down exists while the whole deployment is being stopped. A leftover one expires after ten minutes.
 [ ! -e "${NODE%/*}/taken-down" ] || [ -z "$(find "${NODE%/*}/taken-down" -mmin -10)" ] || exit 0
 # systemd reports how the server ended. Without systemd, the supervisor calls this script only after a crash.
 if [ -n "${SERVICE_RESULT-}" ]; then

@@ -1,4 +1,7 @@
 #!/usr/bin/env bash
+# The start gate. "Peers" are the other servers of the deployment. A replica is "ahead" if it has writes that the
+# disk of this node lacks. To "fence" a server means to make it a replica of 127.0.0.1:1, so that it accepts no writes.
+#
 # gate N: runs before the server of node folder N starts, and exits with 0 when the start is safe.
 # gate --after N: runs in the background after a start, except in Cluster mode; see watch_elections and take_back.
 # gate --failover N: runs during a switchover without Sentinels; see abort_stuck_failover.
@@ -9,8 +12,8 @@
 # Replicas, Sentinels and first starts pass at once.
 #
 # The gate never elects a primary. In a Cluster it asks the best replica for a failover that the majority votes on
-# (FAILOVER FORCE; never TAKEOVER). With Sentinels it waits for their election and accepts the result. In standalone
-# mode the node copies the newer writes from its replica, and then becomes the primary again.
+# (CLUSTER FAILOVER FORCE; never TAKEOVER). With Sentinels it waits for their election and accepts the result. In
+# standalone mode the node copies the newer writes from its replica, and then becomes the primary again.
 #
 # Needs bash >= 4.4, coreutils, grep and sed. Settings are in N/conf/gate.env. Files in N/data:
 #   gate.boot     boot ID, persistence mode and log size at the last start
@@ -45,15 +48,16 @@ rdb_field() {
 }
 
 # read_disk sets:
-#   EMPTY                     the server will start without data
-#   DISK_COMPLETE             no write is missing, unless the disk is an old copy and the server ran after STOPPED_AT
+#   EMPTY                     true if the server will start without data
+#   DISK_COMPLETE             true if the disk has every write that the server accepted until it stopped
+#   STOPPED_AT                after a reboot, the Unix time of that stop; is_ahead uses it to detect an old disk image
 #   NEWEST                    the Unix time of the newest data on our disk
 #   DISK_REPLID, DISK_OFFSET  a snapshot's position in the replication stream
 read_disk() {
     local boot='' last_persistence='' log_size=0 file aof=()
     EMPTY=true DISK_COMPLETE=false STOPPED_AT='' NEWEST=0 DISK_REPLID='' DISK_OFFSET=0
     [ ! -e gate.boot ] || read -r boot last_persistence log_size <gate.boot
-    if [[ $PERSISTENCE == *aof* ]]; then # then the server reads nothing else, not even a newer dump.rdb
+    if [[ $PERSISTENCE == *aof* ]]; then # the server reads only the append-only file, even if dump.rdb is newer
         for file in appendonlydir/*.aof appendonlydir/*.manifest appendonly.aof; do [ ! -e "$file" ] || aof+=("$file"); done
         [ ${#aof[@]} -gt 0 ] && ! aof_is_unfinished || return
         EMPTY=false
@@ -75,6 +79,7 @@ read_disk() {
     fi
 }
 
+# aof_is_unfinished: true if the server died while it rewrote its append-only file.
 # A replica rewrites its append-only file after each full sync (Redis, and Valkey before 9). If it dies before the
 # rewrite ends, the next start loads the previous file: old data, or none. In that case the incremental file still has
 # its temporary name. Redis 6 has a single file, which is then older than dump.rdb.
@@ -86,6 +91,7 @@ aof_is_unfinished() {
     return 1
 }
 
+# keep_snapshot: renames dump.rdb to appendonly.aof if the server would otherwise ignore it.
 # With `appendonly yes`, a server that has only a dump.rdb starts empty. This happens if `persistence` was changed and
 # the server died before its first append-only file was complete. All versions load a snapshot named appendonly.aof.
 keep_snapshot() {
@@ -156,20 +162,20 @@ is_ahead() {
 }
 
 # is_silent ANSWER: true if the peer's state is unknown, because it did not reply or denied access. False for a refused
-# connection: that process is down, and will have had no link when it starts again.
+# connection: that process is down, and when it starts again it has only the data on its disk.
 is_silent() { [[ $1 != *"Connection refused"* && $1 != *$'\n'role:* && $1 != *[\ ,]myself,* && $1 != *LOADING* ]]; }
 
-# note_bad_certificate ADDRESS ANSWER: adds a peer with a rejected certificate to BAD_CERTIFICATES. It is up and may have newer writes.
-# --insecure would get a reply, but could send our password to an attacker. So we wait. Clients reject such a
-# certificate too, so staying down costs little.
+# note_bad_certificate ADDRESS ANSWER: adds the peer to BAD_CERTIFICATES if we rejected its certificate. Such a peer is
+# up and may have newer writes. The option --insecure would get a reply, but could send our password to an attacker. So
+# we wait. Clients reject such a certificate too, so staying down costs little.
 note_bad_certificate() { [[ $2 != *"certificate verify failed"* ]] || BAD_CERTIFICATES+="${BAD_CERTIFICATES:+, }${1/,/:}"; }
 wait_for_certificates() {
     delay_start 1 "the certificate of $BAD_CERTIFICATES is not accepted, and it may hold newer writes; the certificate" \
         "has expired, or this host's clock is wrong. redkeep apply renews certificates, $ANYWAY"
 }
 
-# password_is_refused: true if more servers in REPLIES reject our password than accept it. The password changed while this host
-# was down, and the primary may have changed too.
+# password_is_refused: true if more servers in REPLIES reject our password than accept it. Then the password changed
+# while this host was down, and the primary may have changed too.
 password_is_refused() {
     local answer count=0
     for answer in "${REPLIES[@]}"; do
@@ -261,9 +267,11 @@ delay_start() {
 # may_wait_longer: true during the first WAIT_PEERS seconds.
 may_wait_longer() { [ "$SECONDS" -lt "$WAIT_PEERS" ]; }
 
-# read_peers: reads INFO from all TARGETS. Sets AHEAD (the replica that is furthest ahead, or empty), AHEAD_OFFSET,
-# NEW_PRIMARY (a peer that is an active primary), FOLLOWED_BY_PEER (a primary that only its replica can reach) and
-# SILENT (peers that did not answer, with the reason). Adds to INFORMED_HOSTS.
+# read_peers: reads INFO from all TARGETS, adds to INFORMED_HOSTS (see lacks_majority), and sets:
+#   AHEAD, AHEAD_OFFSET  the replica that is furthest ahead (empty if none is), and its replication offset
+#   NEW_PRIMARY          a peer that is a primary with keys or replicas
+#   FOLLOWED_BY_PEER     another primary that a peer replicates from, which this host may be unable to reach
+#   SILENT               the peers that did not answer, with the reason
 read_peers() {
     local i info offset
     AHEAD='' AHEAD_OFFSET=-1 NEW_PRIMARY='' FOLLOWED_BY_PEER='' SILENT=''
@@ -275,7 +283,7 @@ read_peers() {
             INFORMED_HOSTS+=" ${TARGETS[i]%,*} "
         elif is_fenced "${TARGETS[i]}"; then
             [ "$(field role "$info")" = master ] || continue
-            # If this node was down for a long time, the operator may have switched to the fenced server.
+            # If this node was down for a long time, the operator may have made the fenced server the primary.
             while [ -e gate.fences ] && [ "$(field connected_slaves "$info")" != 0 ] &&
                 [ $(($(date +%s) - $(stat -c %Y gate.fences))) -gt 600 ]; do
                 delay_start 0.2 "${TARGETS[i]/,/:} accepts writes and has replicas, and this node has writes of its own." \
@@ -323,8 +331,8 @@ is_replica() {
 # was_promoted: true if the primary given in node.conf is now our replica. This means that a switchover (FAILOVER TO)
 # promoted this node and was interrupted before the role was saved.
 #
-# If the failover is still in progress, this node died before its promotion. The engine checks only the replication
-# ID, so it would promote us with an old snapshot, which the other server would copy. So we abort the failover first.
+# If FAILOVER TO is still in progress, this node died before its promotion. The servers check only the replication ID.
+# So this node would be promoted with an old snapshot, which the other server would copy. We abort FAILOVER TO first.
 was_promoted() {
     local info
     while :; do
@@ -351,7 +359,7 @@ wait_for_switchover() {
         case $(field role "$info") in
             slave) ;;
             master)
-                # Sentinels that still see it as a replica would promote us as well. They refresh every ten seconds.
+                # Sentinels that still list that server as a replica would promote us. They refresh every ten seconds.
                 [ -n "$restored_at" ] && [ $((SECONDS - restored_at)) -lt 30 ] && read_sentinels && [[ $FLAGS == *slave* ]] || return
                 delay_start 0.2 "the Sentinels do not report yet that ${FOLLOWED/,/:} is the primary again"
                 continue
@@ -392,7 +400,7 @@ wait_for_switchover() {
 #   ELECTED_HOST, ELECTED_PORT  the primary with the highest config epoch
 #   FLAGS                       that primary's flags and last reported role, from all Sentinels
 #   INFORMED_HOSTS              hosts that would report a new primary, for lacks_majority
-#   LOCALLY_MONITORED           the local Sentinel has seen our server run
+#   LOCALLY_MONITORED           true if the Sentinel on this host has seen our server run
 read_sentinels() {
     local sentinel line lines i epoch=-1 protocol='^([$*][0-9]+$|[-+][A-Z]|AUTH failed)'
     local -A entry
@@ -434,6 +442,7 @@ wait_for_hosts() {
     [ "$SECONDS" -lt 60 ] || exit 1 # the gate is started again, and reads the settings that redkeep apply may have written
 }
 
+# gate_replication: waits until this former primary may start, as the primary or as a replica.
 gate_replication() {
     local sentinels=($SENTINELS) answering_text
     while :; do
@@ -502,9 +511,9 @@ gate_replication() {
     done
 }
 
+# watch_elections: watches the Sentinels for a while, and demotes this node as soon as they report another primary.
 # The gate cannot see an election that begins just as the server starts. Sentinels leave such a primary writable for
-# about ten seconds (measured), and those writes are lost. So watch the Sentinels for a while, and demote this node as
-# soon as they report another primary.
+# about ten seconds (measured), and those writes are lost.
 watch_elections() {
     while [ "$SECONDS" -lt $((WAIT_PEERS * 3)) ]; do
         read_sentinels
@@ -561,8 +570,8 @@ take_back() {
     done
 }
 
-# read_replicas: sets `other` and `other_info` (the server that we copy from, and its INFO), and FURTHEST. If a third
-# server is already the primary, makes this node its replica permanently and exits.
+# read_replicas: sets `other` and `other_info` (the server that we copy from, and its INFO), and FURTHEST (the peer with
+# the highest offset). If a third server is already the primary, makes this node its replica permanently and exits.
 read_replicas() {
     local i offset best
     other=$(<gate.returns) other_info='' FURTHEST=$other
@@ -603,9 +612,10 @@ set_primary() {
     query "$1" CONFIG REWRITE >/dev/null
 }
 
-# has_all_writes OWN_INFO OTHER_INFO: true if the two INFO replies show that we have every write of the other server. With the same
-# replication ID, compare offsets: it may have restarted with an older snapshot than ours. With another ID it has
-# restarted and sends nothing more, so it is enough that we have synced once since our start.
+# has_all_writes OWN_INFO OTHER_INFO: true if the two INFO replies show that we have every write of the other server.
+# If the replication IDs are equal, our offset must be at least as high. (It is higher if the other server restarted
+# with an older snapshot.) If they differ, the other server has restarted and sends nothing more. Then it is enough
+# that we have synced once since our start.
 has_all_writes() {
     local down
     if [ "$(field master_replid "$1")" = "$(field master_replid "$2")" ]; then
@@ -617,6 +627,7 @@ has_all_writes() {
     [ "$(field master_link_status "$1")" = up ] || [[ $down =~ ^[0-9]{1,9}$ ]]
 }
 
+# abort_stuck_failover: aborts a switchover (FAILOVER TO) whose candidate has died.
 # The timeout of FAILOVER TO stops applying once the old primary has become a replica. If the candidate dies at that
 # moment, no server accepts writes until the failover is aborted. The Redkeep command (run/steps/switchover.py) may be
 # gone by then, so this host aborts it. If the candidate only times out, wait longer: it may just be slow.
@@ -674,9 +685,9 @@ is_fenced() { [ -e gate.fences ] && [[ " $(<gate.fences) " == *" $1 "* ]]; }
 
 # ---------------------------------------------------------------- Cluster
 
-# read_own_node: sets MY_ID, MY_EPOCH, MY_SLOT (one of our slots) and REPLICA_IDS (our replicas) from nodes.conf. Fails unless this
-# node is a primary with slots. For up to a second after a promotion (measured), the file lists the old primary as a
-# primary without slots. Such a node counts as our replica, too.
+# read_own_node: sets MY_ID, MY_EPOCH, MY_SLOT (one of our slots) and REPLICA_IDS (our replicas) from nodes.conf. Fails
+# unless this node is a primary with slots. For up to a second after a promotion (measured), the file lists the old
+# primary as a primary without slots. Such a node counts as our replica, too.
 read_own_node() {
     local line
     MY_ID='' REPLICA_IDS=''
@@ -689,7 +700,7 @@ read_own_node() {
     while read -r -a line; do ! may_be_replica_of "$MY_ID" "${line[@]}" || REPLICA_IDS+=" ${line[0]}"; done <nodes.conf
 }
 
-# read_view ADDRESS TEXT: parses a peer's CLUSTER NODES. Adds the peer to ANSWERING_IDS, VOTERS and REPLICAS by its own line.
+# read_view ADDRESS TEXT: parses one peer's reply to CLUSTER NODES, and updates the variables that read_cluster lists.
 read_view() {
     local -a line
     local flags owner_epoch=-1 my_slots=0 size=0 slot myself=''
@@ -720,11 +731,11 @@ read_view() {
 }
 
 # read_cluster sets:
-#   REPLACED               another primary has our slots
+#   REPLACED               true if another primary has our slots
 #   ANSWERING_IDS          the IDs of the peers that answer
 #   PRIMARIES, VOTERS      the number of primaries with slots, and of those that answer
 #   REPLICAS, NO_FAILOVER  our replicas that may be promoted, and those that must not
-#   MISSING                one of our replicas may be running but does not answer, or no peer answers
+#   MISSING                true if one of our replicas may be running but does not answer, or no peer answers
 read_cluster() {
     local i id any_silent=false
     REPLACED=false MISSING=false BAD_CERTIFICATES='' ANSWERING_IDS='' PRIMARIES=0 VOTERS=0 REPLICAS=() NO_FAILOVER=()
@@ -740,9 +751,9 @@ read_cluster() {
     [ -n "$ANSWERING_IDS" ] || MISSING=true
 }
 
-# The voter is a temporary server with this node's ID, without data and closed to clients. If the running primaries
-# are not a majority, the gates of the others would wait for each other's votes forever. A voter can vote, but no
-# replica can copy its empty data set, since only the gates can authenticate.
+# The voter is a temporary server with this node's ID, without data and closed to clients. It is needed if the running
+# primaries are not a majority: the stopped primaries would otherwise wait for each other's votes forever. No replica
+# can copy the voter's empty data set, since only the gates can log in to it.
 VOTER_PID=0
 start_voter() {
     [ "$VOTER_PID" != 0 ] && kill -0 "$VOTER_PID" 2>/dev/null && return
@@ -791,6 +802,7 @@ stop_old_voter() {
 
 LAST_FORCE=-10
 ROUNDS_TO_WAIT=0
+# request_election: asks the replica AHEAD to start an election, as soon as enough primaries can vote.
 request_election() {
     local needed=$((PRIMARIES / 2 + 1)) votes=$VOTERS pause=0.05 ms
     local why="the replica ${AHEAD/,/:} holds writes that this node lacks; its election needs $needed of $PRIMARIES primaries"
@@ -817,9 +829,9 @@ request_election() {
     delay_start $pause "$why, $votes answer, $ANYWAY"
 }
 
-# clear_slot_marks: removes the migrating and importing marks from nodes.conf. A former primary that completes a move takes a
-# new config epoch (SETSLOT NODE; Valkey does it by itself once the source releases the slot). That epoch is higher
-# than the promoted replica's, so this node would take the shard back with its old data.
+# clear_slot_marks: removes the migrating and importing marks from nodes.conf. A former primary that completes a slot
+# move takes a new config epoch (on SETSLOT NODE; Valkey also does it when the source releases the slot). That epoch
+# is higher than the promoted replica's, so this node would take the shard back with its old data.
 SLOT_MARKS=' \[[0-9]+-[<>]-[0-9a-f]+\]'
 has_slot_marks() { grep -Eq "$SLOT_MARKS" nodes.conf; }
 clear_slot_marks() {
@@ -828,6 +840,7 @@ clear_slot_marks() {
         mv -f nodes.conf.new nodes.conf && log "removed the marks of unfinished slot moves from nodes.conf"
 }
 
+# gate_cluster: waits until this node may start. If a replica is ahead, that replica must be promoted first.
 gate_cluster() {
     read_own_node || allow_start "not a primary with slots"
     [ -n "$REPLICA_IDS" ] || allow_start "this primary has no replica"
@@ -907,7 +920,7 @@ else
     [ -e gate.boot ] || [ -e dump.rdb ] || [ -e appendonlydir ] || [ -e appendonly.aof ] || allow_start "the first start"
     if is_replica; then
         PRIMARY=$FOLLOWED
-        # Remove the setting left over from take_back.
+        # Remove replica-serve-stale-data from node.conf if take_back left it there.
         [ -e gate.returns ] || ! grep -q ^replica-serve-stale-data node.conf || write_role "${FOLLOWED%,*}" "${FOLLOWED##*,}"
         [ "$MODE" != sentinel ] || wait_for_switchover
         [ "$PRIMARY" = "$FOLLOWED" ] || follow "${FOLLOWED%,*}" "${FOLLOWED##*,}" "is the primary according to the Sentinels"

@@ -1,9 +1,10 @@
 #!/usr/bin/env bash
 # supervise N COMMAND...: keeps the server of node folder N running without systemd (local deployments, demos).
 #
-# Returns as soon as the supervisor has detached. The supervisor runs the gate, then COMMAND in N/data. When the
+# Returns as soon as the supervisor has detached. The supervisor runs gate.sh, then COMMAND in N/data. When the
 # server exits, it repeats both after 1 s, or up to 5 s if the server keeps failing. It logs to N/data/supervisor.log.
-# On TERM (the supervisor's pid is in N/data/supervisor.pid) it runs `switchover`, stops the server (KILL after 20 s) and exits.
+# On SIGTERM it runs switchover.sh, stops the server (with SIGKILL after 20 s) and exits. The supervisor's process ID
+# is in N/data/supervisor.pid.
 #
 # Needs bash, coreutils, and util-linux (flock, setsid).
 set -u
@@ -19,8 +20,8 @@ mkdir -p "$NODE/data" && cd "$NODE/data" || exit 1
 # write_pid FILE PROCESS: writes a pid file atomically.
 write_pid() { echo "$2" >"$1.new" && mv -f "$1.new" "$1"; }
 
-# The supervisor holds the lock through an open file. The lock is released when the process exits, so
-# stale pid files do no harm.
+# A lock on supervisor.lock (file descriptor 9) prevents a second supervisor. The lock is released when the process
+# exits, so stale pid files do no harm.
 if [ "${SUPERVISOR_STARTS-}" != "$NODE" ]; then
     exec 9>>supervisor.lock
     if ! flock -n 9; then

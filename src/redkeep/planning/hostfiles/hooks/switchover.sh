@@ -3,10 +3,11 @@
 # Writes are paused until the replica has all of them, so none is lost.
 #
 # Always exits with 0 within SWITCHOVER_SECONDS: nothing may block a shutdown. Does nothing for a replica, for a primary
-# without a candidate, in standalone mode (clients use the primary's address), or when the whole deployment is being
-# stopped (the file taken-down exists in the deployment's folder).
-# In a Cluster, Valkey 9 can do this itself (shutdown-on-sigterm failover, which Redkeep
-# also sets), but it waits for acknowledgements that replicas send once per second.
+# without a healthy replica, in standalone mode (clients use the primary's address), or when the whole deployment is
+# being stopped (the file taken-down exists in the deployment's folder).
+#
+# In a Cluster, Valkey 9 can do a switchover itself (`shutdown-on-sigterm failover`, which Redkeep also sets). That is
+# slower, because it waits for acknowledgements that replicas send once per second.
 #
 # Needs bash >= 4.4 and coreutils. Settings are in N/conf/gate.env.
 set -u
@@ -96,13 +97,13 @@ switchover_cluster() {
 
 # ---------------------------------------------------------------- Sentinel
 
-# find_sentinel: sets SENTINEL to one that has a quorum now. Local Sentinels come last, since they may be stopping
-# too. The others are tried in reverse order: clients ask the first, and the Sentinel that runs a failover is the last
-# to report it. Waits while any Sentinel has a failover in progress.
+# find_sentinel: sets SENTINEL to a Sentinel that has a quorum now. Waits while any Sentinel runs a failover.
+# Sentinels on this host come last, since they may be stopping too. The others are tried in reverse order, because
+# clients ask the first Sentinel, and the Sentinel that runs a failover is the last to report the new primary.
 find_sentinel() {
-    local candidate answer own='' others=''
-    for candidate in $SENTINELS; do
-        if [ "${candidate%,*}" = "$ADDRESS" ]; then own="$candidate $own"; else others="$candidate $others"; fi
+    local sentinel answer own='' others=''
+    for sentinel in $SENTINELS; do
+        if [ "${sentinel%,*}" = "$ADDRESS" ]; then own="$sentinel $own"; else others="$sentinel $others"; fi
     done
     SENTINEL=
     TARGETS=($SENTINELS)
@@ -112,11 +113,11 @@ find_sentinel() {
         sleep 0.1
         query_all SENTINEL MASTER "$PRIMARY_NAME"
     done
-    for candidate in $others $own; do
-        succeeded "$(query "$candidate" SENTINEL CKQUORUM "$PRIMARY_NAME")" || continue
-        answer=$(query "$candidate" SENTINEL MASTER "$PRIMARY_NAME")
+    for sentinel in $others $own; do
+        succeeded "$(query "$sentinel" SENTINEL CKQUORUM "$PRIMARY_NAME")" || continue
+        answer=$(query "$sentinel" SENTINEL MASTER "$PRIMARY_NAME")
         [[ $answer != *failover_in_progress* && $answer != *_down* ]] || continue
-        SENTINEL=$candidate
+        SENTINEL=$sentinel
         return
     done
 }
@@ -202,7 +203,7 @@ load_settings
 QUERY_SECONDS=1
 LOCAL_SERVER=127.0.0.1,$PORT
 if ! is_primary; then
-    # A role change reconnects all replication links, and each would fail the certificate check.
+    # With invalid certificates a switchover would do harm: every replication link would fail when it reconnects.
     [[ $OWN_INFO != *"certificate verify failed"* ]] || skip_switchover "certificates are not accepted; redkeep apply renews them"
     exit 0
 fi
