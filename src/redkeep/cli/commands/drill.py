@@ -94,7 +94,7 @@ def drill(
         hint = f"one of {', '.join(FAULTS)}"
         raise UsageError(f"no such fault: {unknown}", where="redkeep drill", next=hint)
     kinds = cast("tuple[FaultKind, ...]", tuple(faults))
-    if history == bool(kinds):
+    if (history and kinds) or not (history or kinds):
         raise UsageError(
             "give either a fault or --history",
             where="redkeep drill",

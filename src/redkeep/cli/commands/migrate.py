@@ -104,6 +104,7 @@ def migrate(
         )
     into_option = "" if into == DEFAULT_FILE else f" --into {into}"
     show(result, json, lambda migrated: _text(migrated, into_option, cluster=spec.mode == "cluster"))
+    # Keys that are copied one by one may differ until --cut-over copies the latest changes.
     return 1 if result.different and not result.copied else 0
 
 

@@ -91,12 +91,13 @@ def restore(
     options = RestoreOptions(backup_id, point_in_time, keys, prefix, other_deployment, output, server)
     result = run(lambda approve, emit: use_case(spec, file, options, approve=approve, emit=emit), yes=yes)
     no_key_matched = bool(keys) and not result.keys
+    status = 1 if result.different or no_key_matched else 0
     if json:
         out_json(result.as_json())
-        return 1 if result.different or no_key_matched else 0
+        return status
     if no_key_matched:
         out(f"The backup of {local_time(result.backup.time)} has no key {keys}. Nothing was changed.")
-        return 1
+        return status
     if result.different:
         out(f"FAILED: {result.different:,} of {result.keys:,} keys differ from the backup {result.backup.id}")
     else:
@@ -114,4 +115,4 @@ def restore(
             undo = f"rescue redis {quote(os.path.relpath(result.kept))} --into {changed} --replace{server_option}"
             undo += "" if keys else " --with-functions"
         out(f"To get the keys back that were there before: redkeep {undo}")
-    return 1 if result.different else 0
+    return status

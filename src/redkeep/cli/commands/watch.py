@@ -88,7 +88,8 @@ def watch(
         wanted = page or page_cert or listen != LOOPBACK
         return StatusPage(name, file, page or PORT, listen, page_cert, page_key) if wanted else None
 
-    if not (describe or test or prometheus or install or once or json):
+    keeps_watching = not (describe or test or prometheus or install or once or json)
+    if keeps_watching:
         # A subprocess reads the deployment file, so that this long-running process does not import pydantic.
         managed = None if target else run(lambda approve, emit: deployments.read_managed(file))
         watched = managed or _unmanaged_deployment(target, load_target_or_file(target, file), file, access)
@@ -105,19 +106,19 @@ def watch(
         for name in run(lambda approve, emit: send_test(spec.name, Alerts.of(spec))):
             out(f"Sent to {name}.")
         return 0
-    external = _unmanaged_deployment(target, spec, file, access) if spec.adopted else None
+    unmanaged = _unmanaged_deployment(target, spec, file, access) if spec.adopted else None
     if prometheus:
         from redkeep.watch.prometheus import write
 
         written = run(
-            lambda approve, emit: write(spec, file, prometheus, page, approve=approve, external=external)
+            lambda approve, emit: write(spec, file, prometheus, page, approve=approve, external=unmanaged)
         )
         out("\n".join(f"{path}: {what}" for path, what in written.items()))
         return 0
     if install:
         from redkeep.watch.service import install as install_service
 
-        deployment = external or WatchedDeployment(
+        deployment = unmanaged or WatchedDeployment(
             spec.name, file, Alerts.of(spec), ("-f", str(file.resolve()))
         )
         served = status_page(spec.name)
@@ -127,9 +128,10 @@ def watch(
             out(served.instructions)
         _warn_without_alerts(deployment, target)
         return 0
+    # Only --once and --json are left. Both check once.
     from redkeep.watch.once import check_once
 
-    deployment = external or deployments.managed(
+    deployment = unmanaged or deployments.managed(
         file, run(lambda approve, emit: deployments.describe(spec, file, approve))
     )
     result = run(lambda approve, emit: check_once(deployment))

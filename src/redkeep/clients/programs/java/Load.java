@@ -12,6 +12,7 @@ public final class Load {
         void set(String key, String value) throws Exception;
     }
 
+    // Writes are counted in buckets of 10 ms. There are enough buckets for one hour.
     private static final int BUCKETS = 360_000, BUCKET_MS = 10, PAUSE_MS = 20;
     private static final long START = System.currentTimeMillis();
     private static final Set<String> REPORTED = ConcurrentHashMap.newKeySet();
@@ -57,7 +58,7 @@ public final class Load {
     private static void write(Writer writer, String tag, String key, AtomicIntegerArray[] counters) {
         for (long number = 0; ; number++) {
             long began = System.currentTimeMillis();
-            int kind = 0;
+            int kind = 0; // the index in counters: 0 for a success, 1 for an error
             try {
                 writer.set(key, "value-" + number);
             } catch (Throwable error) {

@@ -10,13 +10,18 @@ import threading
 import time
 from typing import Any
 
-#: Seconds: the interval that one count covers, and the interval between two writes of a thread.
-BUCKET, PAUSE = 0.01, 0.02
+#: Writes are counted in buckets, which each cover this much time.
+BUCKET_SECONDS = 0.01
+#: The time from one write of a thread to its next write.
+PAUSE_SECONDS = 0.02
+#: The positions of the two counters of a hash tag.
+SUCCESSES, ERRORS = 0, 1
 START = time.time()
 
+#: The errors that were printed, with their numbers replaced by N. Similar errors are printed only once.
 _reported: set[str] = set()
 _lock = threading.Lock()
-#: Hash tag -> (successes, errors), each by interval number.
+#: Hash tag -> (successes, errors), each by the number of the bucket.
 _counters: dict[str, tuple[dict[int, int], dict[int, int]]] = {}
 
 
@@ -43,31 +48,31 @@ def write(client: Any, tag: str, key: str) -> None:
     number = 0
     while True:
         began = time.time()
-        kind = 0
+        outcome = SUCCESSES
         try:
             client.set(key, number, ex=3600)
         except Exception as error:  # count every error that an application would see
-            kind = 1
+            outcome = ERRORS
             text = " ".join(f"{type(error).__name__}: {error}".split())
             shape = re.sub("[0-9]+", "N", text)
             if len(_reported) < 20 and shape not in _reported:
                 _reported.add(shape)
                 print_line(f"E {tag} {text}")
         number += 1
-        bucket = int((time.time() - START) / BUCKET)
+        bucket = int((time.time() - START) / BUCKET_SECONDS)
         with _lock:
-            counter = _counters[tag][kind]
+            counter = _counters[tag][outcome]
             counter[bucket] = counter.get(bucket, 0) + 1
-        time.sleep(max(0.001, PAUSE - (time.time() - began)))
+        time.sleep(max(0.001, PAUSE_SECONDS - (time.time() - began)))
 
 
 def report() -> None:
     first = 0
     while True:
         time.sleep(0.25)
-        last = int((time.time() - START) / BUCKET) - 1
-        for tag, kinds in _counters.items():
-            lists = (",".join(str(counter.get(i, 0)) for i in range(first, last)) for counter in kinds)
+        last = int((time.time() - START) / BUCKET_SECONDS) - 1
+        for tag, counters in _counters.items():
+            lists = (",".join(str(counter.get(i, 0)) for i in range(first, last)) for counter in counters)
             print_line(f"B {int(START * 1000) + first * 10} {tag} {' '.join(lists)}")
         first = last
 
