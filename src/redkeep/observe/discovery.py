@@ -1,6 +1,7 @@
 """Discovers all nodes of a deployment from some of its addresses. Read-only.
 
-Each round queries the addresses that the nodes of the previous round announced.
+Discovery starts with the seeds, which are the addresses that the user gave. Each later round queries the addresses that
+the nodes of the previous round announced. A vantage point is a host, or this computer, from which Redkeep connects.
 """
 
 from __future__ import annotations
@@ -26,25 +27,22 @@ from redkeep.planning.placing.probes import HERE
 from redkeep.wire.contact import contact_bus
 from redkeep.wire.nodedetails import hello_sentinels
 
-#: Protects against a server that reports invented nodes.
+#: Maximum number of addresses to query. A broken or hostile server may report any number of invented nodes.
 _MAX_NODES = 2000
 
 
-#: Address -> whether a trusted node announced it. A node is trusted if we were allowed to send it the password.
+#: Address -> whether a trusted node announced it. A node is trusted if Redkeep was allowed to send it the password.
 Announced = dict[Address, bool]
 
 
 @dataclass
 class _Discovery:
-    """The results so far.
-
-    ``local``: a seed (an address that discovery starts from) is a loopback address, so announced loopback addresses
-    are usable.
-    """
+    """The nodes that were found so far, and the result of connecting to each address."""
 
     visitors: Visitors
     primary_names: frozenset[str]
-    local: bool
+    #: true if a seed is a loopback address; announced loopback addresses are then queried too
+    allow_loopback: bool
     nodes: dict[Address, Node] = field(default_factory=dict)
     visits: dict[Address, Visit] = field(default_factory=dict)
     guesses: Guesses = field(default_factory=Guesses)
@@ -52,7 +50,7 @@ class _Discovery:
     async def query(self, pending: Announced, *, seed: bool = False, guessed: bool = False) -> Announced:
         """Queries the addresses and adds their nodes. Returns the addresses that these nodes announce.
 
-        ``guessed``: add only the nodes that prove to belong to the deployment.
+        If the addresses are ``guessed`` (see ``guesses.py``), adds only the nodes that belong to the deployment.
         """
         answers = await asyncio.gather(
             *(self.visitors.examine(a, from_trusted=trusted, seed=seed) for a, trusted in pending.items())
@@ -81,7 +79,10 @@ class _Discovery:
         return Node(str(address), address, address.host, view, report.details)
 
     async def next_round(self, announced: Announced) -> Announced:
-        """Returns the announced addresses that are still to be queried. If there are none, tries guesses first."""
+        """Returns the announced addresses that are still to be queried.
+
+        If there are none, queries the guessed addresses, and returns what the nodes at those addresses announce.
+        """
         if pending := self._unvisited(announced):
             return pending
         announced = {}
@@ -90,7 +91,11 @@ class _Discovery:
         return self._unvisited(announced)
 
     def _unvisited(self, announced: Announced) -> Announced:
-        return {a: v for a, v in announced.items() if a not in self.visits and _is_usable(a, self.local)}
+        return {
+            a: trusted
+            for a, trusted in announced.items()
+            if a not in self.visits and _is_usable(a, self.allow_loopback)
+        }
 
     async def find_sentinels(self) -> Announced:
         """If no Sentinel is known yet, finds them by their hello messages on a primary, or else on a replica."""
@@ -114,35 +119,35 @@ async def explore(
 ) -> Checkup:
     """Returns all nodes that can be discovered from ``seeds``.
 
-    ``primary_names`` selects primaries by name if Sentinels monitor several. Reachability is tested from ``vantages``
-    (default: this machine).
+    If the Sentinels monitor several primaries, ``primary_names`` selects some of them by name. ``vantages`` lists the
+    vantage points from which reachability is tested (default: this computer).
     """
     pending = dict.fromkeys(seeds, True)
-    state = _Discovery(visitors, primary_names, local=any(is_loopback(a.host) for a in pending))
-    sentinels_tried, seed, unqueried = False, True, 0
+    state = _Discovery(visitors, primary_names, allow_loopback=any(is_loopback(a.host) for a in pending))
+    sentinels_tried, first_round, unqueried = False, True, 0
     while pending and len(state.visits) < _MAX_NODES:
-        room = _MAX_NODES - len(state.visits)
-        unqueried += max(0, len(pending) - room)
-        announced = await state.query(dict(islice(pending.items(), room)), seed=seed)
-        if seed:  # a host name may resolve to loopback
-            state.local |= any(v.ip and is_loopback(v.ip) for v in state.visits.values())
-        pending, seed = await state.next_round(announced), False
+        remaining = _MAX_NODES - len(state.visits)
+        unqueried += max(0, len(pending) - remaining)
+        announced = await state.query(dict(islice(pending.items(), remaining)), seed=first_round)
+        if first_round:  # a host name may resolve to loopback
+            state.allow_loopback |= any(v.ip and is_loopback(v.ip) for v in state.visits.values())
+        pending, first_round = await state.next_round(announced), False
         if not pending and not sentinels_tried:
             sentinels_tried = True
             pending = await state.next_round(await state.find_sentinels())
     nodes = tuple(_with_real_host(n, state.visits, visitors) for n in state.nodes.values())
     checkup = Checkup(target, datetime.now(UTC), nodes, state.visits, unqueried=unqueried + len(pending))
     checkup = merge_aliases(checkup, visitors.here.named)
-    by_place = {HERE: visitors.here, **visitors.others}
+    by_vantage = {HERE: visitors.here, **visitors.others}
     names = vantages or (HERE,)
-    buses = await asyncio.gather(*(_probe_buses(checkup, by_place[name]) for name in names))
+    buses = await asyncio.gather(*(_probe_buses(checkup, by_vantage[name]) for name in names))
     visits = [visitors.visits[name] if vantages else state.visits for name in names]
     return replace(checkup, by_vantage=dict(zip(names, map(Vantage, visits, buses), strict=True)))
 
 
-def _is_usable(address: Address, local: bool) -> bool:
-    """An announced loopback address refers to the server's own machine, so it is usable only if ``local`` is true."""
-    return bool(address.port) and (local or not is_loopback(address.host))
+def _is_usable(address: Address, allow_loopback: bool) -> bool:
+    """Whether to query an announced address. A loopback address normally refers to the host of the announcing node."""
+    return bool(address.port) and (allow_loopback or not is_loopback(address.host))
 
 
 async def _hellos(address: Address, visitor: Visitor) -> tuple[SentinelHello, ...]:
@@ -154,7 +159,10 @@ async def _hellos(address: Address, visitor: Visitor) -> tuple[SentinelHello, ..
 
 
 def _with_real_host(node: Node, visits: Mapping[Address, Visit], visitors: Visitors) -> Node:
-    """Replaces a loopback host by the address that other nodes use, or by the host the node was reached through."""
+    """If the node's host is a loopback address, replaces it with a name that identifies the host.
+
+    That is another address of the same process or, if there is none, the host through which the node was reached.
+    """
     if not is_loopback(node.host) or node.live_view is None:
         return node
     run_id = node.live_view.run_id
@@ -173,10 +181,10 @@ async def _visit_from(checkup: Checkup, visitor: Visitor) -> Vantage:
     for advertised in advertised_addresses(checkup):
         wanted.setdefault(advertised.address, False)
     local = checkup.spec is not None and checkup.spec.is_local
-    todo = {a: v for a, v in wanted.items() if _is_usable(a, local)}
-    visits = asyncio.gather(*(visitor.visit(a, from_trusted=v) for a, v in todo.items()))
+    usable = {address: trusted for address, trusted in wanted.items() if _is_usable(address, local)}
+    visits = asyncio.gather(*(visitor.visit(a, from_trusted=trusted) for a, trusted in usable.items()))
     answers, buses = await asyncio.gather(visits, _probe_buses(checkup, visitor))
-    return Vantage(dict(zip(todo, answers, strict=True)), buses)
+    return Vantage(dict(zip(usable, answers, strict=True)), buses)
 
 
 async def _probe_buses(checkup: Checkup, visitor: Visitor) -> dict[Address, Visit]:
@@ -184,9 +192,10 @@ async def _probe_buses(checkup: Checkup, visitor: Visitor) -> dict[Address, Visi
     wanted: dict[Address, None] = {}
     for node, view in checkup.servers:
         if view.cluster:
-            lines = [n for n in view.cluster.nodes if n.bus_port and is_public(n.address.host)]
-            wanted |= {Address(n.address.host, n.bus_port): None for n in lines}
+            public_nodes = [n for n in view.cluster.nodes if n.bus_port and is_public(n.address.host)]
+            wanted |= {Address(n.address.host, n.bus_port): None for n in public_nodes}
             if (port := view.cluster.me.bus_port) and is_public(checkup.ip_of(node)):
-                wanted[Address(node.address.host, port)] = None  # even if it announces a private address
+                # The bus listens at this public address even if the node announces a private one.
+                wanted[Address(node.address.host, port)] = None
     answers = await asyncio.gather(*(contact_bus(visitor.route(*bus), timeout=TIMEOUT) for bus in wanted))
     return dict(zip(wanted, answers, strict=True))

@@ -1,7 +1,7 @@
 """Guesses the real addresses of nodes that are announced with a loopback address.
 
-If a server announces ``127.0.0.1:6379``, that node is on the server's machine. A Sentinel that announces loopback may
-be on the machine of any server. A guess is accepted only if the node there has the announced ID.
+If a server announces ``127.0.0.1:6379``, that node is on the same host as the server. A Sentinel that announces a
+loopback address may be on the host of any server. A guess is accepted only if the node there has the announced ID.
 """
 
 from __future__ import annotations
@@ -17,18 +17,17 @@ from redkeep.model.topology import Address, NodeView
 from redkeep.observe.advertised import AdvertisedAddress
 from redkeep.observe.visits import NodeReport
 
-#: A broken or hostile server may invent Sentinels.
+#: Maximum number of guessed addresses. A broken or hostile server may invent Sentinels.
 _MAX_GUESSES = 500
 
 
 @dataclass
 class Guesses:
-    """``sentinels``: port and ID of Sentinels whose announced address may be unreachable from here.
+    """The guessed addresses of one discovery (``discovery.py``), and the node IDs that are expected there."""
 
-    ``unconfirmed``: nodes at guessed addresses that are not known to belong to the deployment.
-    """
-
+    #: the port and ID of each Sentinel whose announced address may be unreachable from this computer
     sentinels: set[tuple[int, str]] = field(default_factory=set)
+    #: the nodes at guessed addresses that did not have an expected ID
     unconfirmed: dict[Address, NodeReport] = field(default_factory=dict)
     _expected_ids: dict[Address, set[str]] = field(default_factory=lambda: defaultdict(set))
     _tried: set[Address] = field(default_factory=set)
@@ -42,12 +41,12 @@ class Guesses:
             self.sentinels.add((advertised.address.port, advertised.identity))
 
     def pending(self, nodes: Iterable[Node], visited: Mapping[Address, Visit]) -> dict[Address, bool]:
-        """Returns the untried addresses, each with whether a trusted node runs on the same machine."""
+        """Returns the untried addresses, each with whether a trusted node runs on the same host."""
         views = [(n, n.view) for n in nodes if isinstance(n.view, NodeView)]
         for node in (n for n, v in views if v.role != "sentinel"):
             for port, identity in self.sentinels:
                 self._expected_ids[Address(node.address.host, port)].add(identity)
-        known_ids = {i for n, v in views for i in _identities(v, n.details)}
+        known_ids = {i for n, v in views for i in _ids_of(v, n.details)}
         untried = {
             a
             for a, wanted in self._expected_ids.items()
@@ -59,15 +58,15 @@ class Guesses:
         return {a: a.host in trusted_hosts for a in chosen}
 
     def confirms(self, address: Address, report: NodeReport) -> bool:
-        """Whether the node has an announced ID. Accepts any Sentinel before 6.2, which does not report its ID."""
+        """Whether the node has an announced ID. Sentinels before 6.2 report no ID, so they are always accepted."""
         if not isinstance(report.view, NodeView):
             return False
-        unnamed = report.view.role == "sentinel" and not report.details.sentinel_id
-        if unnamed or _identities(report.view, report.details) & self._expected_ids[address]:
+        sentinel_without_id = report.view.role == "sentinel" and not report.details.sentinel_id
+        if sentinel_without_id or _ids_of(report.view, report.details) & self._expected_ids[address]:
             return True
         self.unconfirmed[address] = report
         return False
 
 
-def _identities(view: NodeView, details: Details) -> set[str]:
+def _ids_of(view: NodeView, details: Details) -> set[str]:
     return {view.run_id, details.sentinel_id, view.cluster.my_id if view.cluster else ""} - {""}

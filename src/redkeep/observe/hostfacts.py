@@ -1,4 +1,7 @@
-"""Adds facts from the hosts to a checkup: server processes, their files and logs. Read-only."""
+"""Reads server processes, their files and their logs on the hosts. Read-only.
+
+The results are added to a ``Checkup``, which holds everything that ``redkeep check`` has observed.
+"""
 
 from __future__ import annotations
 
@@ -29,7 +32,7 @@ async def local_facts() -> HostFacts | Unreachable:
 
 
 async def facts_of(host: Host, *, root: bool = True) -> HostFacts | Unreachable:
-    """Returns the host facts that the doctor needs."""
+    """Returns the host facts that ``redkeep check`` needs."""
     try:
         return await gather_facts(host, FactsQuery("/"), root=root)
     except HostError as error:
@@ -39,9 +42,9 @@ async def facts_of(host: Host, *, root: bool = True) -> HostFacts | Unreachable:
 async def with_local_facts(
     checkup: Checkup, facts: Awaitable[HostFacts | Unreachable] | None = None
 ) -> Checkup:
-    """Adds this machine's facts for every node address that is local. Used without a deployment file.
+    """Adds this computer's facts for every node that runs here. This is used when there is no deployment file.
 
-    ``facts``: a request for these facts that was already started.
+    If the caller has already started ``local_facts``, it passes that task as ``facts``.
     """
     names = {host for host in {node.host for node in checkup.nodes} if is_here(host)}
     if not names:
@@ -54,7 +57,7 @@ async def with_local_facts(
 async def with_processes(checkup: Checkup, hosts: Mapping[str, Host], *, root: bool = True) -> Checkup:
     """Adds the process facts of each node. Skips unreachable hosts.
 
-    ``root=False``: reads as the SSH user first, and uses passwordless sudo only for what this user cannot read.
+    If ``root`` is false, reads as the SSH user first, and uses passwordless sudo only for what this user cannot read.
     """
     by_node: dict[str, ProcessFacts] = {}
 
@@ -62,7 +65,7 @@ async def with_processes(checkup: Checkup, hosts: Mapping[str, Host], *, root: b
         nodes = [(n, v) for n, v in checkup.answering if n.host == name]
         with contextlib.suppress(HostError):
             by_node.update(await _processes(host, nodes, (), root=root))
-            # in a container, or not readable by this user
+            # These nodes run in a container, or this user cannot read their configuration.
             hidden = [(n, v) for n, v in nodes if n.name not in by_node or by_node[n.name].settings is None]
             if hidden:
                 by_node.update(await _processes(host, hidden, await listeners(host), root=True))
@@ -91,28 +94,32 @@ async def _with_logs(checkup: Checkup, hosts: Mapping[str, Host]) -> Checkup:
                     ports |= await stopped_containers(host)
                 by_node.update({n.name: ports[p] for n in down if (p := str(n.address.port)) in ports})
 
-    # Once per host: a hostile server can list thousands of loopback addresses, which are all this computer.
+    # Read each host only once: a hostile server can list thousands of loopback addresses, which all mean this computer.
     await asyncio.gather(*map(read_logs, set(hosts.values())))
     nodes = tuple(replace(n, log=by_node[n.name]) if n.name in by_node else n for n in checkup.nodes)
     return replace(checkup, nodes=nodes)
 
 
 def units_by_port(units: Iterable[ServerLog], spec: Spec | None) -> dict[str, ServerLog]:
-    """Returns port -> the unit of the server that should listen there.
+    """Returns port -> the systemd unit of the server that should listen there.
 
     If ``spec`` is given, only the deployment's own units count, because the distribution's unit for the same port is
     stopped on purpose.
     """
-    own = f"redkeep-{spec.name}-" if spec else "redkeep-"
-    ordered = sorted(units, key=lambda u: u.unit.startswith(own))
+    own_prefix = f"redkeep-{spec.name}-" if spec else "redkeep-"
+    # Redkeep's units come last, so that they replace other units with the same port.
+    ordered = sorted(units, key=lambda u: u.unit.startswith(own_prefix))
     if spec:
-        return {_port(u): u for u in ordered if u.unit.startswith(own)}
+        return {_port(u): u for u in ordered if u.unit.startswith(own_prefix)}
     ports = {_port(u): u for u in ordered}
     return ports | {u.settings["tls-port"]: u for u in ordered if "tls-port" in u.settings}
 
 
 def _port(log: ServerLog) -> str:
-    """Returns the unit's port. For Redkeep's units it comes from the unit name: the setting is in an included file."""
+    """Returns the unit's port.
+
+    Redkeep's units set the port in an included file, which is not read here. So their port comes from the unit name.
+    """
     if named := re.fullmatch(r"redkeep-.*-(\d+)\.service", log.unit):
         return named[1]
     return log.settings.get("port", "26379" if "sentinel" in log.unit else "6379")
@@ -133,25 +140,25 @@ async def _processes(
     host: Host, nodes: Iterable[tuple[Node, NodeView]], sockets: Sequence[Listener], *, root: bool
 ) -> dict[str, ProcessFacts]:
     """Returns process facts by node name."""
-    owners = {s.port: s.pid for s in sockets if s.pid and s.process.startswith(("redis", "valkey"))}
+    pid_by_port = {s.port: s.pid for s in sockets if s.pid and s.process.startswith(("redis", "valkey"))}
     wanted = {}
     for node, view in nodes:
-        # prefer the process that listens: in a container, INFO reports another PID than the host has
-        pid = owners.get(node.address.port) or owners.get(number(view.info.get("tcp_port")))
+        # Prefer the process that listens on the port. In a container, the PID in INFO differs from the PID on the host.
+        pid = pid_by_port.get(node.address.port) or pid_by_port.get(number(view.info.get("tcp_port")))
         if (pid := pid or number(view.info.get("process_id"))) <= 0:
             continue
         file = view.info.get("config_file", "")
         # Redkeep's own nodes have a second configuration file
         managed = str(PurePosixPath(file).parent.parent / "conf/managed.conf")
-        more = (managed,) if file.endswith("/data/node.conf") else ()
+        included_files = (managed,) if file.endswith("/data/node.conf") else ()
         executable, folder = view.info.get("executable", ""), node.setting("dir") or ""
-        wanted[node.name] = ServerProcess(pid, file, more, executable, folder)
+        wanted[node.name] = ServerProcess(pid, file, included_files, executable, folder)
     by_pid = await processes(host, list(wanted.values()), root=root) if wanted else {}
     return {name: by_pid[p.pid] for name, p in wanted.items() if p.pid in by_pid}
 
 
 def is_here(address: str) -> bool:
-    """Whether an interface of this machine has this IP address. A socket can bind only to such addresses."""
+    """Whether an interface of this computer has this IP address. A socket can bind only to such addresses."""
     family = socket.AF_INET6 if ":" in address else socket.AF_INET
     try:
         with socket.socket(family, socket.SOCK_DGRAM) as probe:

@@ -18,8 +18,10 @@ from redkeep.planning.placing.probes import HERE, Probe
 
 #: Seconds until a port counts as filtered; long enough for one retransmission of a lost packet.
 TIMEOUT_SECONDS = 3
+#: Maximum number of concurrent connections from this computer.
+_MAX_CONNECTIONS = 64
 
-#: Uses bash's /dev/tcp, so the host needs no extra tool. Prints one line per target: number, status, message.
+#: Uses bash's /dev/tcp, so the host needs no extra tool. Prints one line per probe: index, exit status, message.
 _SCRIPT = r"""
 try() {{ e=$(timeout {limit} bash -c ": </dev/tcp/$2/$3" 2>&1); echo "$1 $? $(echo $e | tr '\n' ' ')"; }}
 {calls}
@@ -39,7 +41,7 @@ async def probe(hosts: Mapping[str, Host], wanted: Collection[Probe]) -> list[Pr
 
 
 async def _from_here(wanted: list[Probe]) -> list[Probe]:
-    semaphore = asyncio.Semaphore(64)
+    semaphore = asyncio.Semaphore(_MAX_CONNECTIONS)
 
     async def connect(item: Probe) -> Probe:
         async with semaphore:
@@ -60,6 +62,7 @@ async def _from_here(wanted: list[Probe]) -> list[Probe]:
 
 async def _from_host(host: Host, wanted: list[Probe]) -> list[Probe]:
     calls = "\n".join(f"try {i} {item.address} {item.port} &" for i, item in enumerate(wanted))
+    # a small host needs more time to start many probes
     timeout = 30 + TIMEOUT_SECONDS * (1 + len(wanted) // 50)
     try:
         result = await host.run(

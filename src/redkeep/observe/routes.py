@@ -17,20 +17,22 @@ from redkeep.wire.client import Opener
 
 @dataclass
 class Visitors:
-    """``here`` queries every node. If it cannot reach a node, the first of ``others`` that can reach it is used.
+    """One ``Visitor`` (``visits.py``) for each vantage point, that is, for each place from which Redkeep connects."""
 
-    ``visits`` holds the results by vantage point. ``loopback_host`` is the machine that loopback addresses refer to:
-    this machine, unless only another host has a server at the loopback address that the user gave.
-    """
-
+    #: connects from this computer, and is tried first
     here: Visitor
+    #: host name -> a visitor that connects from that host; the first one that reaches a node is the fallback
     others: Mapping[str, Visitor] = field(default_factory=dict)
+    #: vantage point -> address -> the result of connecting to that address
     visits: dict[str, dict[Address, Visit]] = field(default_factory=lambda: defaultdict(dict))
+    #: address -> the host through which it was queried
     routed_via: dict[Address, str] = field(default_factory=dict)
+    #: Where loopback addresses lead. This is another host only if the user gave a loopback address, and a server
+    #: answers at that address on the other host but not on this computer.
     loopback_host: str = HERE
 
     async def examine(self, address: Address, *, from_trusted: bool, seed: bool) -> Answer:
-        """Like ``Visitor.examine``, with the fallback to other hosts. ``seed``: the user gave this address."""
+        """Like ``Visitor.examine``, with the fallback to other hosts. ``seed`` is true if the user gave the address."""
         if is_loopback(address.host) and self.loopback_host != HERE:
             return await self._examine_from(self.loopback_host, address, from_trusted)
         (visit, report), others = await asyncio.gather(

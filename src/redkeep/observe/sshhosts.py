@@ -1,4 +1,4 @@
-"""Matches the SSH logins that the user gave to nodes, and adds the facts of those machines to a checkup."""
+"""Finds out which nodes run on the hosts that the user gave with ``--ssh``, and reads the facts of those hosts."""
 
 from __future__ import annotations
 
@@ -17,43 +17,43 @@ from redkeep.observe.hostfacts import facts_of, with_processes
 from redkeep.observe.visits import resolve_host
 
 
-async def with_ssh_hosts(checkup: Checkup, machines: Mapping[str, Host], spec: Spec | None) -> Checkup:
-    """Adds the machines, matched to nodes by address. Unusable machines are listed in ``skipped_hosts``.
+async def with_ssh_hosts(checkup: Checkup, hosts: Mapping[str, Host], spec: Spec | None) -> Checkup:
+    """Adds the hosts to the checkup, matched to nodes by address. Unusable hosts are listed in ``skipped_hosts``.
 
-    ``spec`` supplies more addresses of the hosts, and their zones. Root is used only for what the SSH user cannot
-    read.
+    The deployment file supplies more addresses of the hosts, and their zones. Root is used only for what the SSH user
+    cannot read.
     """
-    remote = {n: h for n, h in machines.items() if not h.is_local}
+    remote = {n: h for n, h in hosts.items() if not h.is_local}
     if not remote:
         return checkup
     all_facts = await asyncio.gather(*(facts_of(host, root=False) for host in remote.values()))
     facts = dict(zip(remote, all_facts, strict=True))
-    described = {h.name: h for h in spec.hosts} if spec else {}
+    in_file = {h.name: h for h in spec.hosts} if spec else {}
     addresses = {
-        n: _addresses(n, remote[n], f, described.get(n)) for n, f in facts.items() if isinstance(f, HostFacts)
+        n: _addresses(n, remote[n], f, in_file.get(n)) for n, f in facts.items() if isinstance(f, HostFacts)
     }
     node_hosts = list({node.host for node in checkup.nodes} - checkup.hosts.keys())
     resolved = await asyncio.gather(*map(resolve_host, node_hosts))
-    owners = {  # address or host name of a node -> the machines that have it
+    owners = {  # address or host name of a node -> the SSH hosts that have this address
         host: [name for name in addresses if addresses[name] & {host, *ips}]
         for host, ips in zip(node_hosts, resolved, strict=True)
     }
-    unique = {address: names[0] for address, names in owners.items() if len(names) == 1}
-    zones = {name: host.zone or "" for name, host in described.items()}
-    views = {a: HostView(facts[name], zones.get(name, ""), login=name) for a, name in unique.items()}
-    skipped_hosts = (*checkup.skipped_hosts, *_skipped_machines(facts, owners))
+    ssh_host_of = {address: names[0] for address, names in owners.items() if len(names) == 1}
+    zones = {name: host.zone or "" for name, host in in_file.items()}
+    views = {a: HostView(facts[name], zones.get(name, ""), login=name) for a, name in ssh_host_of.items()}
+    skipped_hosts = (*checkup.skipped_hosts, *_skipped_hosts(facts, owners))
     checkup = replace(checkup, hosts={**checkup.hosts, **views}, skipped_hosts=skipped_hosts)
-    return await with_processes(checkup, {a: remote[name] for a, name in unique.items()}, root=False)
+    return await with_processes(checkup, {a: remote[name] for a, name in ssh_host_of.items()}, root=False)
 
 
-def _addresses(name: str, host: Host, facts: HostFacts, described: HostSpec | None) -> set[str]:
-    """Returns all addresses of a machine, including the SSH address: no interface has a NAT address."""
-    configured = (described.private, described.public, described.ssh_host) if described else ()
+def _addresses(name: str, host: Host, facts: HostFacts, in_file: HostSpec | None) -> set[str]:
+    """Returns all addresses of a host. Includes the SSH address, because behind NAT no interface has that address."""
+    configured = (in_file.private, in_file.public, in_file.ssh_host) if in_file else ()
     peer = () if is_loopback(host.peer) else (host.peer,)
     return {name, *facts.addresses, *peer, *filter(None, configured)}
 
 
-def _skipped_machines(
+def _skipped_hosts(
     by_host: Mapping[str, HostFacts | Unreachable], owners: Mapping[str, list[str]]
 ) -> Iterable[SkippedHost]:
     used = {name for names in owners.values() for name in names}

@@ -1,4 +1,8 @@
-"""Opens SSH sessions to the hosts given on the command line: vantage points, and machines to examine.
+"""Opens SSH sessions to the hosts given on the command line.
+
+A vantage point (``--from``) is a host from which Redkeep tests whether the nodes are reachable. On a host that is given
+with ``--ssh``, Redkeep examines the operating system and the server processes.
+
 
 Aliases, keys and host key prompts work as in ``apply``. An unreachable host is reported and skipped.
 """
@@ -32,16 +36,14 @@ _LOGIN = re.compile(r"(?:[^\s@-][^\s@]*@)?(?:\[[0-9A-Fa-f:.]+\]|\w[\w.-]*)(?::\d
 
 
 class HostSelection(Value):
-    """The hosts as the user typed them: ``[user@]host[:port]``, an alias in ~/.ssh/config, or a name in ``spec``.
-
-    ``from_file``: hosts with a login in the deployment file that the user did not specify.
-    ``folder``: the deployment's local folder.
-    """
+    """The hosts as the user typed them: ``[user@]host[:port]``, an SSH alias, or a name in the deployment file."""
 
     vantages: Sequence[str] = ()
     to_examine: Sequence[str] = ()
+    #: hosts that are also examined, because the deployment file has a login for them; their errors are not fatal
     from_file: Sequence[str] = ()
     spec: Spec | None = None
+    #: the folder of the local state (``.redkeep/``)
     folder: Path | None = None
 
     @property
@@ -53,13 +55,11 @@ class HostSelection(Value):
 
 @dataclass
 class VantagePoints:
-    """The reachable hosts by name, and the ``errors`` of the others.
-
-    ``names``: the vantage points to test reachability from, including this machine if requested.
-    """
+    """The open sessions by host name, and the errors of the hosts that could not be reached."""
 
     vantages: dict[str, Host] = field(default_factory=dict)
     to_examine: dict[str, Host] = field(default_factory=dict)
+    #: the names of the reachable vantage points, including this computer if the user asked for it
     names: tuple[str, ...] = ()
     errors: dict[str, RedkeepError] = field(default_factory=dict)
     skipped_hosts: tuple[SkippedHost, ...] = ()
@@ -79,8 +79,8 @@ async def vantage_points(
 ) -> AsyncIterator[VantagePoints]:
     """Opens the sessions, and closes them on exit. Raises ``UsageError`` for an invalid login.
 
-    ``ready``: existing sessions by host name, which are reused and left open.
-    ``failed``: the errors of hosts whose existing session is not usable.
+    The caller can pass sessions that are already open as ``ready``. They are reused and left open. ``failed`` has the
+    errors of the hosts among them that could not be reached.
     """
     logins = list(dict.fromkeys([*wanted.vantages, *wanted.to_examine, *wanted.from_file]))
     for login in logins:
@@ -88,15 +88,15 @@ async def vantage_points(
             hint = "write user@host, user@host:port, or a name from ~/.ssh/config"
             raise UsageError(f"not an SSH login: {login!r}", where="redkeep check", next=hint)
     configured = {h.name: (h.ssh, h.fingerprint) for h in wanted.spec.hosts} if wanted.spec else {}
-    # login -> display name: without the user, unless two logins would then have the same name
+    # A host's name is its login without the user, unless two logins would then have the same name.
     short = {login: login.rpartition("@")[2] for login in logins if login != HERE}
     names = {login: login if [*short.values()].count(name) > 1 else name for login, name in short.items()}
-    missing = {
+    to_open = {
         name: configured.get(login, (login, None))
         for login, name in names.items()
         if name not in (ready or {})
     }
-    sessions = await open_hosts(missing, HostKeys(wanted.known_hosts, accept), ours=False)
+    sessions = await open_hosts(to_open, HostKeys(wanted.known_hosts, accept), ours=False)
     try:
         hosts, errors = {**(ready or {}), **sessions.hosts}, {**(failed or {}), **sessions.failed}
         requested = [names[n] for n in (*wanted.vantages, *wanted.to_examine) if n != HERE]
@@ -130,7 +130,7 @@ def _visitor_on(host: Host, visitor: Visitor) -> Visitor:
 
 
 async def _resolve_on(host: Host, name: str) -> list[str]:
-    """Resolves a name on the host (getent of glibc and musl). Falls back to the local resolver."""
+    """Resolves a name on the host with ``getent``. If that cannot be run, resolves the name on this computer."""
     with contextlib.suppress(ValueError):
         ipaddress.ip_address(name)
         return [name]

@@ -1,4 +1,7 @@
-"""Connects to addresses and examines the servers there. Sends the password only where the policy allows it."""
+"""Connects to addresses and examines the nodes there. Sends the password only where ``PasswordPolicy`` allows it.
+
+A visit is one attempt to connect to an address. A vantage point is the host, or this computer, that it starts from.
+"""
 
 from __future__ import annotations
 
@@ -41,7 +44,7 @@ Resolve = Callable[[str], Awaitable[list[str]]]
 
 
 async def resolve_host(host: str) -> list[str]:
-    """Returns the IP addresses of a name. Callers connect by IP, so the policy checks the address actually used."""
+    """Returns the IP addresses of a name. Callers connect to these, so the password policy checks the real address."""
     with contextlib.suppress(ValueError):
         return [str(ipaddress.ip_address(host))]
     try:
@@ -52,7 +55,7 @@ async def resolve_host(host: str) -> list[str]:
 
 
 class NodeReport(Value):
-    """The view and the details that a node reported."""
+    """What a node reported: its role and replication state (``view``), and more ``details`` for ``redkeep check``."""
 
     view: NodeView | Unreachable
     details: Details = field(default_factory=Details)
@@ -64,24 +67,26 @@ Answer = tuple[Visit, NodeReport | None]
 
 @dataclass
 class Visitor:
-    """Connects to servers from one vantage point.
-
-    ``logins``: by address; the default login has the key ``None``. If it is rejected, the other logins are tried,
-    because Sentinels may have their own password. ``tls``: try TLS first; ``schemes`` overrides this by address.
-    ``named``: the addresses that the user gave. ``own_ca``: ``context`` trusts the user's own CA (--ca).
-    ``remote``: connects from another machine, where only ``trusted_loopback`` addresses on loopback get the password.
-    """
+    """Connects to nodes from one vantage point."""
 
     policy: PasswordPolicy
+    #: Address -> its login. The key ``None`` holds the default login. If a node rejects the default login, the other
+    #: logins are tried, because Sentinels may have their own password.
     logins: dict[Address | None, Login] = field(default_factory=dict)
+    #: the addresses that the user gave
     named: frozenset[Address] = frozenset()
+    #: whether to try TLS first at addresses that are not in ``tls_by_address``
     tls: bool = False
-    schemes: Mapping[Address, bool] = field(default_factory=dict)
+    #: address -> whether the user's URL for it asks for TLS
+    tls_by_address: Mapping[Address, bool] = field(default_factory=dict)
     context: ssl.SSLContext | None = None
+    #: true if the TLS ``context`` trusts the user's own CA (--ca)
     own_ca: bool = False
     route: Route = direct
     resolve: Resolve = resolve_host
+    #: true if the vantage point is not this computer
     remote: bool = False
+    #: the only loopback addresses of a remote vantage point that may get the password
     trusted_loopback: set[Address] = field(default_factory=set)
     _semaphore: asyncio.Semaphore = field(default_factory=lambda: asyncio.Semaphore(MAX_CONNECTIONS))
     _run_ids: set[str] = field(default_factory=set)
@@ -102,20 +107,20 @@ class Visitor:
             self._run_ids.add(visit.run_id)
             report = await examine_node(conn.client)
             if isinstance(report.view, NodeView):
-                run_id = report.view.run_id  # some managed services hide it
-                known = bool(run_id) and not visit.run_id and run_id in self._run_ids
+                run_id = report.view.run_id  # empty for some managed services
+                already_examined = bool(run_id) and not visit.run_id and run_id in self._run_ids
                 self._run_ids.add(run_id)
-                return replace(visit, run_id=run_id), None if known else report
+                return replace(visit, run_id=run_id), None if already_examined else report
             return visit, report
 
     @contextlib.asynccontextmanager
     async def connect(self, address: Address, from_trusted: bool) -> AsyncIterator[ContactResult]:
         """Connects, and authenticates if that is needed and allowed.
 
-        ``from_trusted``: the address comes from the user, or from a node that may receive the password.
+        ``from_trusted`` is true if the address comes from the user, or from a node that may receive the password.
         """
         trust = Trust(self.context, None if self.own_ca else address.host) if self.context else None
-        tls_first = self.schemes.get(address, self.tls)
+        tls_first = self.tls_by_address.get(address, self.tls)
         conn, ip = ContactResult(Visit("unreachable", f"{UNKNOWN_NAME} {address.host}")), ""
         for ip in await self.resolve(address.host):
             opener = self.route(ip, address.port)
@@ -136,7 +141,7 @@ class Visitor:
     async def _authenticate(
         self, conn: ContactResult, address: Address, ip: str, from_trusted: bool
     ) -> ContactResult:
-        # logins with a password, the most likely first
+        # Try the login for this address or, if there is none, the default login and then all others.
         own = self.logins.get(address)
         candidates = [own] if own else [*filter(None, [self.logins.get(None)]), *self.logins.values()]
         logins = [login for login in dict.fromkeys(candidates) if login.password]
@@ -145,7 +150,7 @@ class Visitor:
             return conn
         if not logins:
             return ContactResult(replace(conn.visit, login_detail="no password was given"), conn.client)
-        if reason := self._withheld(conn.visit, address, ip, from_trusted):
+        if reason := self._reason_to_withhold(conn.visit, address, ip, from_trusted):
             return ContactResult(replace(conn.visit, login="withheld", login_detail=reason), conn.client)
         first_refusal = ""
         for login in logins:
@@ -161,12 +166,12 @@ class Visitor:
             first_refusal = first_refusal or refusal
         return ContactResult(replace(conn.visit, login="refused", login_detail=first_refusal), conn.client)
 
-    def _withheld(self, visit: Visit, address: Address, ip: str, from_trusted: bool) -> str:
+    def _reason_to_withhold(self, visit: Visit, address: Address, ip: str, from_trusted: bool) -> str:
         """Returns why the password must not be sent, or an empty string."""
         if self.remote and is_loopback(ip) and address not in self.trusted_loopback:
             return "the password was not sent: this is a loopback address on a remote host"
-        all_tls = bool(self.schemes) and all(self.schemes.values())
-        if not visit.tls and self.schemes.get(address, all_tls) and not self.policy.allow_clear_text:
+        all_tls = bool(self.tls_by_address) and all(self.tls_by_address.values())
+        if not visit.tls and self.tls_by_address.get(address, all_tls) and not self.policy.allow_clear_text:
             return (
                 "the password was not sent: you asked for TLS, but this node has none (use redis:// or "
                 "--allow-clear-text)"
@@ -198,12 +203,14 @@ async def examine_node(client: Client) -> NodeReport:
 
 def visitor_for(targets: Sequence[Target], access: Access) -> Visitor:
     """Returns a visitor with the credentials from the URLs and from ``access``. Raises ``UsageError``."""
-    given = [t for t in targets if t.password]
-    logins: dict[Address | None, Login] = {t.address: Login(t.user or "default", t.password) for t in given}
+    with_password = [t for t in targets if t.password]
+    logins: dict[Address | None, Login] = {
+        t.address: Login(t.user or "default", t.password) for t in with_password
+    }
     if access.password:
         logins[None] = Login(access.user or "default", access.password)
-    elif given:
-        servers = [t for t in given if not t.sentinel] or given
+    elif with_password:
+        servers = [t for t in with_password if not t.sentinel] or with_password
         logins[None] = logins[servers[0].address]
     tls = any(t.tls for t in targets)
     return Visitor(
@@ -211,13 +218,13 @@ def visitor_for(targets: Sequence[Target], access: Access) -> Visitor:
         logins,
         frozenset(t.address for t in targets),
         tls=tls,
-        schemes={t.address: t.tls for t in targets},
-        context=_context(access) if tls or access.ca or access.cert or access.key else None,
+        tls_by_address={t.address: t.tls for t in targets},
+        context=_client_tls_context(access) if tls or access.ca or access.cert or access.key else None,
         own_ca=access.ca is not None,
     )
 
 
-def _context(access: Access) -> ssl.SSLContext:
+def _client_tls_context(access: Access) -> ssl.SSLContext:
     """Returns the TLS context, with the client certificate if one is given. Raises ``UsageError``."""
     if access.key and not access.cert:
         raise UsageError("--key needs --cert", where=str(access.key), next="add --cert FILE")
@@ -226,7 +233,7 @@ def _context(access: Access) -> ssl.SSLContext:
         try:
             context.load_cert_chain(access.cert, access.key, password="")
         except (OSError, ValueError) as error:
-            where = f"{access.cert}{f', {access.key}' if access.key else ''}"
+            where = f"{access.cert}, {access.key}" if access.key else str(access.cert)
             hint = "use a PEM certificate and its private key without a passphrase, in one or two files"
             raise UsageError(f"no usable certificate and key: {error}", where=where, next=hint) from None
     return context
