@@ -33,8 +33,7 @@ _ROLES = {b"master": "primary", b"slave": "replica"}
 
 @dataclass
 class EventLog:
-    """Events in order: (seconds on the monotonic clock, node, description)."""
-
+    #: each event has its time in seconds on the monotonic clock, the name of the node, and a description
     events: list[tuple[float, str, str]] = field(default_factory=list)
 
     def add(self, node: str, what: str) -> None:
@@ -55,19 +54,23 @@ async def _poll_role(deployment: Deployment, node: DesiredNode, log: EventLog) -
     """Logs changes of the node's role and reachability."""
     client: Client | None = None
     previous_role = ""
-    while True:
-        try:
-            client = client or await deployment.fleet.new_client(node, timeout=TIMEOUT)
-            reply = await client.call("ROLE")
-            role = _ROLES.get(reply[0], reply[0].decode())
-        except (RedkeepError, OSError):
-            if client is not None:
-                client.close()
-            client, role = None, "unreachable"
-        if role != previous_role and previous_role:
-            log.add(node.name, "stopped answering" if role == "unreachable" else f"is {role}")
-        previous_role = role
-        await asyncio.sleep(INTERVAL)
+    try:
+        while True:
+            try:
+                client = client or await deployment.fleet.new_client(node, timeout=TIMEOUT)
+                reply = await client.call("ROLE")
+                role = _ROLES.get(reply[0], reply[0].decode())
+            except (RedkeepError, OSError):
+                if client is not None:
+                    client.close()
+                client, role = None, "unreachable"
+            if role != previous_role and previous_role:
+                log.add(node.name, "stopped answering" if role == "unreachable" else f"is {role}")
+            previous_role = role
+            await asyncio.sleep(INTERVAL)
+    finally:  # the loop ends when the task is cancelled
+        if client is not None:
+            client.close()
 
 
 async def _subscribe(deployment: Deployment, node: DesiredNode, log: EventLog) -> None:

@@ -15,8 +15,8 @@ def batches(seconds_of: Callable[[int], float]) -> list[int]:
     throttle = Throttle(LIMIT)
     sizes = []
     for _ in range(300):
-        sizes.append(throttle.keys)
-        throttle.record_batch(throttle.keys, seconds_of(throttle.keys))
+        sizes.append(throttle.batch_size)
+        throttle.record_batch(throttle.batch_size, seconds_of(throttle.batch_size))
     return sizes[100:]
 
 

@@ -24,26 +24,27 @@ if TYPE_CHECKING:
     from redkeep.planning.desired import DesiredNode
     from redkeep.run.steps.context import Context
 
-_POLL = 0.01
+_POLL_SECONDS = 0.01
 #: Seconds to wait for other migrations to the same target.
 _BUSY_LIMIT = 600.0
-#: Seconds until a server lists a migration that it has accepted.
+#: Seconds to wait until a server lists a migration that it has accepted.
 _APPEAR_LIMIT = 10.0
-#: Seconds until the source also reports the migration as ended, after the target owns the slots.
+#: Seconds to wait until the source also reports the migration as ended, after the target owns the slots.
 _AGREE_LIMIT = 60.0
 #: Valkey's and Redis's commands that list a node's running and finished migrations.
-_STATUS_COMMANDS = (("CLUSTER", "GETSLOTMIGRATIONS"), ("CLUSTER", "MIGRATION", "STATUS", "ALL"))
+_VALKEY_STATUS = ("CLUSTER", "GETSLOTMIGRATIONS")
+_REDIS_STATUS = ("CLUSTER", "MIGRATION", "STATUS", "ALL")
 _DONE = {"success", "completed"}
 _ENDED = _DONE | {"failed", "cancelled", "canceled"}
 
 
 class MigrationJob(Value):
-    """One migration as a node reports it. ``direction`` is relative to that node."""
+    """One migration as a node reports it. ``direction`` is "in" if the slots move to that node."""
 
     id: str
     direction: Literal["in", "out"]
     state: str
-    why: str
+    error_message: str
 
     @property
     def ended(self) -> bool:
@@ -69,7 +70,7 @@ async def move_atomically(
             initiator, direction = sender, "out"
             command = ("CLUSTER", "MIGRATESLOTS", "SLOTSRANGE", *ranges, "NODE", receiver.id)
         earlier_ids = {job.id for job in await _jobs(initiator)}
-        job_id = await _begin(initiator, command)
+        job_id = await _start_migration(initiator, command)
         cancelled = False
         deadline = time.monotonic() + _APPEAR_LIMIT
         # Valkey returns no ID, but a source runs only one migration at a time
@@ -80,23 +81,26 @@ async def move_atomically(
                 )
             if stop.is_set() and job is not None and not cancelled:
                 cancelled = True
-                by_source: tuple[str, ...] = ("CLUSTER", "CANCELSLOTMIGRATIONS")
-                by_target = ("CLUSTER", "MIGRATION", "CANCEL", "ID", job.id)
-                await initiator.client.pipeline([by_source if job.direction == "out" else by_target])
-            await asyncio.sleep(_POLL)
+                cancel_on_source: tuple[str, ...] = ("CLUSTER", "CANCELSLOTMIGRATIONS")
+                cancel_on_target = ("CLUSTER", "MIGRATION", "CANCEL", "ID", job.id)
+                await initiator.client.pipeline(
+                    [cancel_on_source if job.direction == "out" else cancel_on_target]
+                )
+            await asyncio.sleep(_POLL_SECONDS)
         if job.state in _DONE:
             await wait_for_migrations(sender, seconds=_AGREE_LIMIT)
             context.move_state.moved_keys += keys
             context.move_state.add_moved(len(slots), context.emit)
         elif not cancelled:
+            status_command = " ".join(_REDIS_STATUS if direction == "in" else _VALKEY_STATUS)
             raise EngineError(
-                f"{source.name} could not migrate its slots: {job.why or job.state}",
-                where=f"{source.name} to {target.name}, {' '.join(_STATUS_COMMANDS[direction == 'in'])} on {initiator.name}",
+                f"{source.name} could not migrate its slots: {job.error_message or job.state}",
+                where=f"{source.name} to {target.name}, {status_command} on {initiator.name}",
                 next="run the command again. Add --max-pause 10ms to move key by key instead",
             )
 
 
-async def _begin(initiator: MoveNode, command: Sequence[str | int]) -> str:
+async def _start_migration(initiator: MoveNode, command: Sequence[str | int]) -> str:
     """Starts the migration. Returns its ID (Redis) or OK (Valkey). Raises ``ReplyError`` if the server refuses.
 
     Redis runs one import at a time ("another ASM task is already in progress"), so that error is retried.
@@ -108,7 +112,7 @@ async def _begin(initiator: MoveNode, command: Sequence[str | int]) -> str:
         except ReplyError as error:
             if "already in progress" not in error.what or time.monotonic() > deadline:
                 raise
-        await asyncio.sleep(_POLL)
+        await asyncio.sleep(_POLL_SECONDS)
 
 
 async def wait_for_migrations(source: MoveNode, *, seconds: float) -> None:
@@ -122,21 +126,21 @@ async def wait_for_migrations(source: MoveNode, *, seconds: float) -> None:
                 next="wait, or cancel it with CLUSTER CANCELSLOTMIGRATIONS or CLUSTER MIGRATION CANCEL ALL, "
                 "then run the command again",
             )
-        await asyncio.sleep(_POLL)
+        await asyncio.sleep(_POLL_SECONDS)
 
 
 async def _jobs(node: MoveNode) -> list[MigrationJob]:
-    """Returns the node's running and finished migrations; none if it does not support atomic migration."""
+    """Returns the node's running and finished migrations. The list is empty if it cannot migrate atomically."""
     result: list[MigrationJob] = []
-    for answer in await node.client.pipeline(_STATUS_COMMANDS):
+    for answer in await node.client.pipeline([_VALKEY_STATUS, _REDIS_STATUS]):
         if not isinstance(answer, ReplyError):
             assert isinstance(answer, list)
-            result += [_job(flat_map(entry)) for entry in answer]
+            result += [_parse_job(flat_map(entry)) for entry in answer]
     return result
 
 
-def _job(fields: dict[str, str]) -> MigrationJob:
-    """Parses the fields of Valkey (name, EXPORT or IMPORT, message) or Redis (id, migrate or import, last_error)."""
+def _parse_job(fields: dict[str, str]) -> MigrationJob:
+    """Parses one entry of the list of migrations. Valkey and Redis use different field names and values."""
     outgoing = fields.get("operation", "").upper() in ("EXPORT", "MIGRATE")
     return MigrationJob(
         fields.get("id") or fields.get("name", ""),
@@ -151,5 +155,6 @@ async def _find_job(
 ) -> MigrationJob | None:
     """Returns the migration with this ID, or else the one that is not in ``earlier_ids``."""
     candidates = [job for job in await _jobs(initiator) if job.direction == direction]
-    named = [job for job in candidates if job.id == job_id]
-    return next(iter(named or (job for job in candidates if job.id not in earlier_ids)), None)
+    with_id = [job for job in candidates if job.id == job_id]
+    new = [job for job in candidates if job.id not in earlier_ids]
+    return next(iter(with_id + new), None)

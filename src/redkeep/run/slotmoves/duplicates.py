@@ -1,7 +1,9 @@
-"""Keys that exist on both the source and the target. Both values are saved, then the slot owner's value is kept.
+"""Handles keys that exist on both the source and the target of a slot move.
 
-Causes: the target answers MIGRATE too late (so the source keeps a key that the target has stored), a failover during
-a move, or other tools.
+Both values are saved to a file. Then the value on the slot's owner is kept.
+
+A key exists twice if the target answers MIGRATE too late, because the source then keeps a key that the target has
+stored. A failover during a move, or another tool, can also cause this.
 """
 
 from __future__ import annotations
@@ -19,9 +21,9 @@ from redkeep.run.slotmoves.movestate import MoveState
 from redkeep.run.slotmoves.transfer import MoveNode
 
 
-async def present(node: MoveNode, keys: Sequence[bytes]) -> list[bytes]:
+async def existing_keys(node: MoveNode, keys: Sequence[bytes]) -> list[bytes]:
     """Returns the keys that exist on the node, even if it is only importing their slot."""
-    answers = await _asking(node, [("EXISTS", key) for key in keys])
+    answers = await _run_with_asking(node, [("EXISTS", key) for key in keys])
     return [key for key, count in zip(keys, answers, strict=True) if count == 1]
 
 
@@ -29,7 +31,7 @@ async def save(move_state: MoveState, keys: Sequence[bytes], *, winner: MoveNode
     """Saves both values of each key to a file, and syncs the file to disk.
 
     Each line is a JSON document with the key and, for both nodes, the DUMP (base64, for RESTORE) and the TTL in
-    milliseconds (-1: none). Raises ``EngineError`` if there is no folder to save to.
+    milliseconds (-1 if there is none). Raises ``EngineError`` if there is no folder to save to.
     """
     if move_state.folder is None:
         raise EngineError(
@@ -37,8 +39,8 @@ async def save(move_state: MoveState, keys: Sequence[bytes], *, winner: MoveNode
             where=f"{winner.name} and {loser.name}",
             next="run redkeep reshard to resolve the duplicates",
         )
-    commands = [(word, key) for key in keys for word in ("DUMP", "PTTL")]
-    kept, given_up = await _asking(winner, commands), await _asking(loser, commands)
+    commands = [(name, key) for key in keys for name in ("DUMP", "PTTL")]
+    kept, given_up = await _run_with_asking(winner, commands), await _run_with_asking(loser, commands)
     lines = []
     for key, kept_dump, kept_ttl, other_dump, other_ttl in zip(
         keys, kept[::2], kept[1::2], given_up[::2], given_up[1::2], strict=True
@@ -69,10 +71,10 @@ async def save(move_state: MoveState, keys: Sequence[bytes], *, winner: MoveNode
 
 async def drop(node: MoveNode, keys: Sequence[bytes]) -> None:
     """Deletes the keys. Call ``save`` first."""
-    await _asking(node, [("UNLINK", key) for key in keys])
+    await _run_with_asking(node, [("UNLINK", key) for key in keys])
 
 
-async def _asking(node: MoveNode, commands: Sequence[tuple[Any, ...]]) -> list[Any]:
+async def _run_with_asking(node: MoveNode, commands: Sequence[tuple[Any, ...]]) -> list[Any]:
     """Runs each command after ASKING, which a server requires for a slot that it is importing."""
     sent: list[tuple[Any, ...]] = [part for command in commands for part in (("ASKING",), command)]
     answers = (await node.client.pipeline(sent))[1::2]

@@ -1,7 +1,7 @@
 """Keeps a shard that loses its last slot, so that the number of shards still matches the deployment file.
 
-By default, its servers would become replicas of the slot's new owner (``cluster-allow-replica-migration``;
-``clusterUpdateSlotsConfigWith`` in cluster.c).
+By default, the shard's servers would become replicas of the slot's new owner. The setting
+``cluster-allow-replica-migration`` controls this (``clusterUpdateSlotsConfigWith`` in cluster.c).
 """
 
 from __future__ import annotations

@@ -28,7 +28,7 @@ async def with_key_counts(fleet: Fleet, desired: Desired, shards: Sequence[Shard
 
 
 async def stray_slots(fleet: Fleet, desired: Desired, observed: Observed) -> tuple[int, ...]:
-    """Returns the slots in which a primary has keys although it does not own them."""
+    """Returns the slots in which a primary has stray keys, that is, keys of a slot that the primary does not own."""
 
     async def strays_on(name: str, cluster: ClusterView) -> set[int]:
         owned = set(in_ranges(cluster.me.slots))

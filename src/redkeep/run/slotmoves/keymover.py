@@ -1,17 +1,18 @@
 """Moves the keys of migrating slots to the target, in batches of MIGRATE commands.
 
-A connection sends one batch at a time, together with the query for the next keys: deeper pipelines would block
-clients. TIME before and after a batch measures how long it blocked the server. A batch covers a few slots, with one
-MIGRATE per slot as Cluster requires. If the round trip is slow, several connections take turns.
+A connection sends one batch at a time, together with the query for the next keys: a longer pipeline would block
+clients. The TIME commands before and after a batch measure how long the batch blocked the server. A batch covers a few
+slots, with one MIGRATE per slot, as Cluster requires. If the round trip is slow, several connections take turns.
 """
 
 from __future__ import annotations
 
 import asyncio
+import contextlib
 from collections import deque
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
-from typing import Any
+from typing import Any, NamedTuple
 
 from redkeep.errors import EngineError, ReplyError
 from redkeep.run.fleet import Fleet
@@ -23,16 +24,18 @@ from redkeep.run.slotmoves.transfer import COMMAND_TIMEOUT, Transfer, answers_wi
 from redkeep.wire.client import Client
 from redkeep.wire.replies import seconds, text
 
-#: MIGRATE commands per batch, and the timeout of each in milliseconds. If the target hangs, a batch blocks the source
-#: for the sum of these timeouts.
+#: Maximum number of slots, and so of MIGRATE commands, in a batch.
 _SLOTS_PER_BATCH = 4
+#: Timeout of one MIGRATE command. If the target hangs, a batch blocks the source for the sum of its timeouts.
 _TIMEOUT_MS = 500
-#: Seconds to wait for an unreachable target, and the maximum number of consecutive failures.
+#: Seconds to wait for an unreachable target.
 _TARGET_LIMIT = 20.0
+#: Maximum number of consecutive network errors, and of consecutive rounds in which no key moves.
 _MAX_FAILURES = 5
 #: Maximum number of connections. One connection is added for each ``_RTT_PER_CONNECTION`` seconds of round-trip time.
 _MAX_CONNECTIONS, _RTT_PER_CONNECTION = 8, 0.005
 
+#: Beginning of the target's error message -> advice for the user.
 _HINTS = {
     "OOM": "the target is full: raise maxmemory there, or move fewer slots",
     "NOAUTH": "redkeep apply repairs the passwords",
@@ -43,17 +46,23 @@ _HINTS = {
 }
 
 
+class _SlotShare(NamedTuple):
+    """The part of one slot that goes into a batch."""
+
+    slot: int
+    keys_to_move: int
+    keys_left: int
+
+
 @dataclass
 class KeyMover:
-    """Moves keys from one source to one target.
-
-    ``owner_is_source``: keep the source's value if both nodes have a key.
-    """
+    """Moves keys from one source to one target."""
 
     fleet: Fleet
     transfer: Transfer
     throttle: Throttle
     move_state: MoveState
+    #: if both nodes have a key, the value on the slot's owner is kept
     owner_is_source: bool = True
     _large_keys: dict[int, dict[bytes, LargeKey]] = field(default_factory=dict)
     _failures: int = 0
@@ -64,20 +73,23 @@ class KeyMover:
             self._large_keys.setdefault(large.slot, {})[large.key] = large
 
     async def move(self, counts: Mapping[int, int]) -> None:
-        """Moves all keys of these slots. ``counts``: the approximate number of keys in each."""
+        """Moves all keys of these slots. ``counts`` has the approximate number of keys in each slot."""
         left = {slot: count for slot, count in counts.items() if count}
-        before, stalled_rounds = -1, 0
+        keys_before, stalled_rounds = -1, 0
         while left:
             await self._move_batches(left)
             for slot in left:
                 for large in self._large_keys.get(slot, {}).values():
-                    await self._move_large_key(large)
+                    # The target does not answer while it loads the key, so allow ten times the estimated pause.
+                    timeout_ms = int(max(2 * _TIMEOUT_MS, large.pause * 10_000))
+                    command = self.transfer.migrate([large.key], timeout_ms=timeout_ms)
+                    await self._migrate_alone(slot, [large.key], command, COMMAND_TIMEOUT + timeout_ms / 1000)
             left = await self.transfer.source.slots_with_keys(list(counts))
-            stalled_rounds = stalled_rounds + 1 if sum(left.values()) == before else 0
-            before = sum(left.values())
+            stalled_rounds = stalled_rounds + 1 if sum(left.values()) == keys_before else 0
+            keys_before = sum(left.values())
             if stalled_rounds > _MAX_FAILURES:
                 raise EngineError(
-                    f"{before} keys could not be moved",
+                    f"{keys_before} keys could not be moved",
                     where=self.transfer.source.name,
                     next="run redkeep check for details",
                 )
@@ -85,26 +97,27 @@ class KeyMover:
     async def _move_batches(self, left: Mapping[int, int]) -> None:
         queue = deque(sorted(left.items()))
         workers = 1 + min(_MAX_CONNECTIONS - 1, int(self.throttle.round_trip / _RTT_PER_CONNECTION))
-        clients = [
-            await self.fleet.new_client(self.transfer.source.node) for _ in range(min(workers, len(queue)))
-        ]
-        try:
-            async with asyncio.TaskGroup() as group:
-                for client in clients:
-                    group.create_task(self._worker(client, queue))
-        except ExceptionGroup as errors:
-            raise errors.exceptions[0] from None
-        finally:
-            for client in clients:
-                client.close()
+        async with contextlib.AsyncExitStack() as stack:
+            clients = [
+                await stack.enter_async_context(await self.fleet.new_client(self.transfer.source.node))
+                for _ in range(min(workers, len(queue)))
+            ]
+            try:
+                async with asyncio.TaskGroup() as group:
+                    for client in clients:
+                        group.create_task(self._worker(client, queue))
+            except ExceptionGroup as errors:
+                raise errors.exceptions[0] from None
 
     async def _worker(self, client: Client, queue: deque[tuple[int, int]]) -> None:
-        batch: list[tuple[int, list[bytes]]] = []
+        """Moves batches until the queue is empty. Each entry of the queue is a slot and its number of keys."""
+        batch: list[tuple[int, list[bytes]]] = []  # slots, each with the keys to move
         while queue or batch:
             wanted = self._take_batch(queue)
-            commands = [self.transfer.migrate(keys, timeout=_TIMEOUT_MS) for _, keys in batch]
+            commands = [self.transfer.migrate(keys, timeout_ms=_TIMEOUT_MS) for _, keys in batch]
             queries = [
-                ("CLUSTER", "GETKEYSINSLOT", s, n + len(self._large_keys.get(s, ()))) for s, n, _ in wanted
+                ("CLUSTER", "GETKEYSINSLOT", slot, keys_to_move + len(self._large_keys.get(slot, ())))
+                for slot, keys_to_move, _ in wanted
             ]
             began, *answers = await client.pipeline(
                 [("TIME",), *commands, ("TIME",), *queries], timeout=COMMAND_TIMEOUT
@@ -116,57 +129,51 @@ class KeyMover:
             for (slot, keys), answer in zip(batch, moved, strict=True):
                 await self._handle_reply(slot, keys, answer)
             batch = await self._next_batch(wanted, listed)
-            if self.throttle.gap:
-                await asyncio.sleep(self.throttle.gap)
+            if self.throttle.pause:
+                await asyncio.sleep(self.throttle.pause)
 
-    def _take_batch(self, queue: deque[tuple[int, int]]) -> list[tuple[int, int, int]]:
-        """Takes one batch from the queue: (slot, number of keys to move, number of keys left in the slot)."""
-        taken: list[tuple[int, int, int]] = []
-        room = self.throttle.keys
+    def _take_batch(self, queue: deque[tuple[int, int]]) -> list[_SlotShare]:
+        """Takes the slots of one batch from the queue. The rest of a slot that does not fit stays in the queue."""
+        taken: list[_SlotShare] = []
+        room = self.throttle.batch_size
         while queue and room > 0 and len(taken) < _SLOTS_PER_BATCH:
             slot, count = queue.popleft()
             part = min(count, room)
             if taken and part < count // 2:  # prefer whole slots
                 queue.appendleft((slot, count))
                 break
-            taken.append((slot, part, count))
+            taken.append(_SlotShare(slot, part, count))
             room -= part
             if part < count:  # the batch is full
                 queue.appendleft((slot, count - part))
         return taken
 
     async def _next_batch(
-        self, wanted: Sequence[tuple[int, int, int]], answers: Sequence[Any]
+        self, wanted: Sequence[_SlotShare], answers: Sequence[Any]
     ) -> list[tuple[int, list[bytes]]]:
         """Returns the keys of the next batch, without the large keys."""
         batch = []
-        for (slot, _, count), answer in zip(wanted, answers, strict=True):
+        for (slot, _, keys_left), answer in zip(wanted, answers, strict=True):
             if isinstance(answer, ReplyError):
                 raise answer
             keys = [key for key in answer if key not in self._large_keys.get(slot, ())]
-            if count > SCAN_LIMIT and keys:  # the initial scan did not cover all keys of this slot
+            if keys_left > SCAN_LIMIT and keys:  # the initial scan did not cover all keys of this slot
                 self.move_separately(await filter_large_keys(self.transfer.source, slot, keys))
                 keys = [key for key in keys if key not in self._large_keys.get(slot, ())]
             if keys:
                 batch.append((slot, keys))
         return batch
 
-    async def _move_large_key(self, large: LargeKey) -> None:
-        """Moves one large key, with a longer timeout: the target does not answer while it loads the key."""
-        timeout = int(max(2 * _TIMEOUT_MS, large.cost * 10_000))
-        command = self.transfer.migrate([large.key], timeout=timeout)
-        await self._migrate_alone(large.slot, [large.key], command, COMMAND_TIMEOUT + timeout / 1000)
-
     async def _migrate_alone(
         self, slot: int, keys: Sequence[bytes], command: Sequence[Any], timeout: float
     ) -> None:
-        """Sends one MIGRATE command on a new connection. ``timeout``: seconds to wait for its reply."""
+        """Sends one MIGRATE command on a new connection, and waits ``timeout`` seconds for its reply."""
         async with await self.fleet.new_client(self.transfer.source.node, timeout=timeout) as client:
             (answer,) = await client.pipeline([command])
         await self._handle_reply(slot, keys, answer)
 
     async def _handle_reply(self, slot: int, keys: Sequence[bytes], answer: Any) -> None:
-        """Handles MIGRATE's reply. Keys that did not move are found by the next count."""
+        """Handles MIGRATE's reply. If keys did not move, ``move`` finds them when it counts the keys again."""
         if not isinstance(answer, ReplyError):
             if text(answer) == "OK":
                 self.move_state.moved_keys += len(keys)
@@ -197,13 +204,14 @@ class KeyMover:
             )
 
     async def _resolve_duplicates(self, slot: int, keys: Sequence[bytes]) -> None:
-        """For keys that exist on both nodes, keeps the slot owner's value. Checks the owner again before removing any."""
+        """For keys that exist on both nodes, keeps the value on the slot's owner. Fails if the owner has changed."""
         source, target = self.transfer.source, self.transfer.target
-        both = await duplicates.present(target, keys)
+        both = await duplicates.existing_keys(target, keys)
         if not both:
             return
         view = await source.view()
-        if any(slot in r for r in view.me.slots) != self.owner_is_source:
+        source_owns_slot = any(slot in slot_range for slot_range in view.me.slots)
+        if source_owns_slot != self.owner_is_source:
             raise EngineError(
                 f"hash slot {slot} changed its owner meanwhile",
                 where=source.name,
@@ -214,5 +222,5 @@ class KeyMover:
             await duplicates.drop(source, both)
             return
         await duplicates.save(self.move_state, both, winner=source, loser=target)
-        command = self.transfer.migrate(both, timeout=_TIMEOUT_MS * 10, replace=True)
+        command = self.transfer.migrate(both, timeout_ms=_TIMEOUT_MS * 10, replace=True)
         await self._migrate_alone(slot, both, command, COMMAND_TIMEOUT)

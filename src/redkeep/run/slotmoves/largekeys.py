@@ -1,7 +1,7 @@
 """Finds keys that are large enough to block the server while they move.
 
-A script on the source scans one slot at a time and returns only the large keys. In a slot with very many keys, it
-scans the first ``SCAN_LIMIT``; the others are checked just before they move.
+A Lua script on the source server scans one slot at a time and returns only the large keys. In a slot with very many
+keys, it scans only the first ``SCAN_LIMIT`` keys. The other keys are checked just before they move.
 """
 
 from __future__ import annotations
@@ -14,15 +14,14 @@ from redkeep.model.values import Value
 from redkeep.run.slotmoves.transfer import MoveNode
 from redkeep.wire.replies import text
 
-#: Minimum size of a large key, in bytes.
-LARGE = 64 * 1024
+#: Minimum size of a large key.
+_LARGE_BYTES = 64 * 1024
 #: Maximum number of keys per script call. Each key blocks the server for about a microsecond.
 SCAN_LIMIT = 2000
-#: Slots in one pipeline.
 _SLOTS_PER_PIPELINE = 16
 #: Seconds that DUMP, the transfer and RESTORE take per element and per byte. Measured with Redis 7.0 on two cores:
 #: 1.4 s for a hash with a million fields, and 30 microseconds for a string of 10 KB.
-_PER_ELEMENT, _PER_BYTE = 1.4e-6, 3e-9
+_SECONDS_PER_ELEMENT, _SECONDS_PER_BYTE = 1.4e-6, 3e-9
 
 _SCRIPT = """
 local found = {}
@@ -41,32 +40,32 @@ _AMONG_KEYS = _SCRIPT % "KEYS"
 
 
 class LargeKey(Value):
-    """A large key. ``size``: bytes in memory. ``cost``: estimated seconds that its move blocks the source."""
-
     key: bytes
     slot: int
     kind: str
+    #: bytes in memory
     size: int
     elements: int
 
     @property
-    def cost(self) -> float:
-        return self.elements * _PER_ELEMENT + self.size * _PER_BYTE
+    def pause(self) -> float:
+        """The estimated number of seconds for which moving this key blocks the source."""
+        return self.elements * _SECONDS_PER_ELEMENT + self.size * _SECONDS_PER_BYTE
 
     def __str__(self) -> str:
         shown = repr(self.key)[2:-1]
         name = shown if len(shown) <= 60 else shown[:57] + "..."
-        many = f", {self.elements} elements" if self.elements > 1 else ""
-        return f"{name} ({self.kind}{many}, {self.size / 2**20:.1f} MiB): about {self.cost:.1f} s"
+        elements = f", {self.elements} elements" if self.elements > 1 else ""
+        return f"{name} ({self.kind}{elements}, {self.size / 2**20:.1f} MiB): about {self.pause:.1f} s"
 
 
 async def find_large_keys(source: MoveNode, counts: Mapping[int, int]) -> list[LargeKey]:
-    """Returns the large keys of these slots. ``counts``: the number of keys in each slot."""
+    """Returns the large keys of these slots. ``counts`` has the number of keys in each slot."""
     large: list[LargeKey] = []
     slots = [slot for slot, count in counts.items() if count]
     for start in range(0, len(slots), _SLOTS_PER_PIPELINE):
         batch = slots[start : start + _SLOTS_PER_PIPELINE]
-        calls = [("EVAL", _IN_SLOT, 0, LARGE, slot, min(counts[slot], SCAN_LIMIT)) for slot in batch]
+        calls = [("EVAL", _IN_SLOT, 0, _LARGE_BYTES, slot, min(counts[slot], SCAN_LIMIT)) for slot in batch]
         for slot, answer in zip(batch, await source.client.pipeline(calls), strict=True):
             large += _parse(slot, answer)
     return large
@@ -74,11 +73,11 @@ async def find_large_keys(source: MoveNode, counts: Mapping[int, int]) -> list[L
 
 async def filter_large_keys(source: MoveNode, slot: int, keys: Sequence[bytes]) -> list[LargeKey]:
     """Returns the large keys among these keys of one slot."""
-    (answer,) = await source.client.pipeline([("EVAL", _AMONG_KEYS, len(keys), *keys, LARGE)])
+    (answer,) = await source.client.pipeline([("EVAL", _AMONG_KEYS, len(keys), *keys, _LARGE_BYTES)])
     return _parse(slot, answer)
 
 
 def _parse(slot: int, answer: Any) -> list[LargeKey]:
     if isinstance(answer, ReplyError):
-        return []  # EVAL is not allowed: the throttle still limits batches by their measured duration
+        return []  # EVAL is not allowed; throttle.py still limits the batches by their measured duration
     return [LargeKey(key, slot, text(kind), int(size), int(count)) for key, size, count, kind in answer]

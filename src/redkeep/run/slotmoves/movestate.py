@@ -23,13 +23,11 @@ MAX_SOURCES = 2
 
 @dataclass
 class MoveState:
-    """``max_latency``: allowed additional p99 latency in seconds while keys move in batches.
-    ``max_pause``: allowed pause of a shard in seconds; ``None`` allows atomic migration, which needs about 0.1 s.
-    ``folder``: where to save keys that exist on both nodes. Without a folder, such keys stop the move.
-    """
-
+    #: the p99 latency, in seconds, that moving keys in batches may add for clients
     max_latency: float = MAX_LATENCY
+    #: The longest time, in seconds, that a shard may pause. ``None`` allows atomic migration, which needs about 0.1 s.
     max_pause: float | None = None
+    #: Where to save keys that exist on both the source and the target. Without a folder, such keys stop the move.
     folder: Path | None = None
     #: source node -> a lock, so that each source runs only one move at a time
     source_locks: dict[str, asyncio.Lock] = field(default_factory=lambda: defaultdict(asyncio.Lock))
@@ -42,39 +40,40 @@ class MoveState:
     planned_slots: int = 0
     moved_slots: int = 0
     moved_keys: int = 0
-    #: number of slots repaired after interrupted moves
+    #: number of slots that got a single owner again after an interrupted move
     repaired_slots: int = 0
+    #: the methods that were used: "atomic", "migrate" (key by key), or both
     methods: set[str] = field(default_factory=set)
     #: number of keys that existed on both nodes, and the file with both of their values
     duplicate_keys: int = 0
     duplicates_file: Path | None = None
+    #: method -> node name -> the number of running moves
     _reserved: dict[MoveMethod, Counter[str]] = field(default_factory=lambda: defaultdict(Counter))
-    _ended: asyncio.Condition = field(default_factory=asyncio.Condition)
+    _reservation_ended: asyncio.Condition = field(default_factory=asyncio.Condition)
     _started_at: float = 0.0
     _reported_at: float = 0.0
 
     @contextlib.asynccontextmanager
     async def reserve(self, method: MoveMethod, *nodes: str) -> AsyncIterator[None]:
-        """Reserves the nodes for one migration method while the block runs. Moves with the same method run
-        concurrently.
+        """Reserves the nodes for one migration method while the block runs.
 
-        Valkey 9 refuses to mark a slot as importing during an atomic import ("Slot import in progress"), and vice
-        versa.
+        Moves with the same method can run concurrently, but moves with different methods cannot. Valkey 9 refuses to
+        mark a slot as importing during an atomic import ("Slot import in progress"), and vice versa.
         """
 
         def free() -> bool:
             others = (counts for other, counts in self._reserved.items() if other != method)
             return not any(counts[node] for counts in others for node in nodes)
 
-        async with self._ended:
-            await self._ended.wait_for(free)
+        async with self._reservation_ended:
+            await self._reservation_ended.wait_for(free)
             self._reserved[method].update(nodes)
         try:
             yield
         finally:
-            async with self._ended:
+            async with self._reservation_ended:
                 self._reserved[method].subtract(nodes)
-                self._ended.notify_all()
+                self._reservation_ended.notify_all()
 
     def add_planned(self, slots: int) -> None:
         self.planned_slots += slots

@@ -1,4 +1,4 @@
-"""Repairs slots whose move was interrupted, so that each has one owner with all its keys.
+"""Settles slots whose move was interrupted: afterwards each slot has one owner, and that owner has all its keys.
 
 Every primary is queried for its slot states and key counts. ``planning/openslots.py`` decides which node gets each
 slot, and the keys on other nodes move there. If a key exists on two nodes, both values are saved to a file first.
@@ -27,7 +27,7 @@ if TYPE_CHECKING:
     from redkeep.model.topology import ClusterView
     from redkeep.run.steps.context import Context
 
-#: Seconds to wait until all primaries agree on the repaired slots.
+#: Seconds to wait until all primaries agree on the owners of the settled slots.
 _AGREE_LIMIT = 30.0
 
 
@@ -43,7 +43,7 @@ class _Primaries(Value):
 
 
 async def settle(context: Context, slots: Sequence[int]) -> None:
-    """Repairs the slots. Then raises ``EngineError`` if the owner of some slots could not be determined."""
+    """Settles all slots whose owner can be determined. Raises ``EngineError`` afterwards if other slots remain."""
     async with contextlib.AsyncExitStack() as stack:
         nodes = await _connect_primaries(context, stack)
         views = await _views(nodes)
@@ -91,14 +91,17 @@ async def _views(nodes: Mapping[str, MoveNode]) -> dict[str, ClusterView]:
 async def _finish_move(
     context: Context, cluster: _Primaries, decision: SlotDecision, slots: Sequence[int]
 ) -> None:
-    """Finishes the move. Keys on other nodes move last, so that the owner's and the target's values are kept."""
+    """Moves the slots from their owner to the destination.
+
+    Keys on any third node move last. So if a key exists twice, the value on the owner or the destination is kept.
+    """
     source, target = cluster.nodes[decision.owner], cluster.nodes[decision.destination]
     transfer = Transfer(source, target, context.fleet.login)
     await wait_for_cluster_ok(target)
     await transfer.mark(slots)
     await _move_keys(context, transfer, slots, owner_is_source=True)
     for name in cluster.nodes.keys() - {decision.owner, decision.destination}:
-        await _move_strays(context, cluster, name, decision.destination, decision.owner, slots)
+        await _move_stray_keys(context, cluster, name, decision.destination, decision.owner, slots)
     await transfer.assign(slots)
 
 
@@ -109,20 +112,20 @@ async def _keep_owner(context: Context, cluster: _Primaries, owner: str, slots: 
     migrating = [s for s in slots if s in cluster.views[owner].me.migrating]
     await destination.all([("CLUSTER", "SETSLOT", s, "STABLE") for s in migrating])
     unclaimed = [s for s in slots if not cluster.owns(owner, s)]
+    # The other nodes accept a new owner only if it has a new config epoch. SETSLOT NODE gives it one only if the slot
+    # was marked as importing. So mark the slots first, as imported from any other node.
     other_id = next((node.id for name, node in cluster.nodes.items() if name != owner), "")
-    # Only a slot that was marked as importing gets a new config epoch.
-    # Without a new epoch, the other nodes ignore the new owner.
     unmarked = [s for s in unclaimed if s not in cluster.views[owner].me.importing]
     await destination.all([("CLUSTER", "SETSLOT", s, "IMPORTING", other_id) for s in unmarked])
     await destination.all([("CLUSTER", "SETSLOT", s, "NODE", destination.id) for s in unclaimed])
     for name in cluster.nodes.keys() - {owner}:
-        await _move_strays(context, cluster, name, owner, owner, slots)
+        await _move_stray_keys(context, cluster, name, owner, owner, slots)
 
 
-async def _move_strays(
+async def _move_stray_keys(
     context: Context, cluster: _Primaries, holder: str, destination: str, owner: str, slots: Sequence[int]
 ) -> None:
-    """Moves the keys that ``holder`` has in these slots to ``destination``."""
+    """Moves the keys that ``holder`` has in these slots to ``destination``. The holder should not have these keys."""
     held = [s for s in slots if cluster.counts[holder].get(s)]
     if not held:
         return
@@ -144,9 +147,9 @@ async def _move_keys(
     async with throttled(context.fleet, transfer.source.node, context.move_state.max_latency) as throttle:
         large = await find_large_keys(transfer.source, counts)
         await confirm_large_keys(context, transfer.source.node, large)
-        drain = KeyMover(context.fleet, transfer, throttle, context.move_state, owner_is_source)
-        drain.move_separately(large)
-        await drain.move(counts)
+        mover = KeyMover(context.fleet, transfer, throttle, context.move_state, owner_is_source)
+        mover.move_separately(large)
+        await mover.move(counts)
 
 
 async def _clear_marks(cluster: _Primaries, destination: str, slots: Sequence[int]) -> None:

@@ -1,12 +1,13 @@
 """Throttles key moves to keep client latency within the limit.
 
-MIGRATE blocks the source, so a batch may take at most a sixth of the limit. The rest is for clients that wait for two
-batches or are redirected to the busy target, and for other load. Measured p99 on two cores with a limit of 5 ms: 8 ms
-if a batch may take half of the limit, 4.8 to 5.9 ms with a fifth, and 4.3 to 5.1 ms with a sixth.
+MIGRATE blocks the source, so a batch of keys may take at most a sixth of the limit. The rest is a reserve: a client may
+have to wait for two batches, or may be redirected to the busy target. We measured the clients' p99 latency on two cores
+with a limit of 5 ms. It was 8 ms if a batch could take half of the limit, 4.8 to 5.9 ms with a fifth of the limit, and
+4.3 to 5.1 ms with a sixth.
 
-A probe on a separate connection also measures the latency. It uses p95, because the p99 of 80 samples is their
-maximum, which is often a delay in Redkeep itself. Above the limit, batches get smaller and pauses get longer. If that
-does not lower the latency, the move returns to its normal speed.
+A probe (PING on a separate connection) also measures the latency. It uses p95, because the p99 of 80 samples is their
+maximum, which is often a delay in Redkeep itself. If the latency is above the limit, batches get smaller and the pauses
+between them get longer. If that does not lower the latency, the move returns to its normal speed.
 """
 
 from __future__ import annotations
@@ -35,24 +36,29 @@ _SMALL_BATCH = 8
 #: Number of recent batches used to estimate the cost per key.
 _HISTORY = 20
 #: Limits of the pause between two batches, in seconds.
-_SHORTEST_GAP, _LONGEST_GAP = 0.0005, 0.02
+_SHORTEST_PAUSE, _LONGEST_PAUSE = 0.0005, 0.02
 #: Maximum number of consecutive slowdowns without effect.
 _MAX_SLOWDOWNS = 3
 
 
 class Throttle:
-    """``keys``: the current batch size. ``gap``: seconds to wait after each batch."""
+    """Chooses the size of the batches and the pause between them. ``limit`` is the allowed latency in seconds."""
 
     def __init__(self, limit: float) -> None:
         self.limit = limit
-        self.keys = _FIRST_BATCH
-        self.gap = 0.0
+        #: the number of keys in the next batch
+        self.batch_size = _FIRST_BATCH
+        #: seconds to wait after each batch
+        self.pause = 0.0
+        #: seconds for which one batch may block the source
         self._budget = limit / LIMIT_DIVISOR
         self._samples: list[float] = []
+        #: the number of keys and the duration of each recent batch
         self._batches: deque[tuple[int, float]] = deque(maxlen=_HISTORY)
         self._fastest = float("inf")
-        #: the latency that the move does not cause, and the latency before the first slowdown
+        #: the latency that the move does not cause
         self._baseline = 0.0
+        #: the latency before the first of the consecutive slowdowns
         self._first_latency = 0.0
         self._slowdowns = 0
 
@@ -64,15 +70,17 @@ class Throttle:
         """
         seconds = max(seconds, 1e-5)
         self._batches.append((keys, seconds))
-        fitting = keys * self._budget / seconds
+        keys_in_budget = keys * self._budget / seconds
         sizes, durations = zip(*self._batches, strict=True)
-        if fitting < _SMALL_BATCH and len(set(sizes)) > 1:
+        if keys_in_budget < _SMALL_BATCH and len(set(sizes)) > 1:
             seconds_per_key = linear_regression(sizes, durations).slope
-            fitting = max(fitting, min(_SMALL_BATCH, self._budget / max(seconds_per_key, 1e-6)))
-        if fitting < keys:
-            self.keys = max(1, int(fitting))
-        elif keys * 2 >= self.keys:
-            self.keys = int(min(_MAX_BATCH, max(self.keys, fitting * 0.8), self.keys * 2))
+            keys_in_budget = max(keys_in_budget, min(_SMALL_BATCH, self._budget / max(seconds_per_key, 1e-6)))
+        if keys_in_budget < keys:
+            self.batch_size = max(1, int(keys_in_budget))
+        elif keys * 2 >= self.batch_size:
+            # Grow only after a batch that was at least half full, and at most to twice the size.
+            larger = max(self.batch_size, keys_in_budget * 0.8)
+            self.batch_size = int(min(larger, self.batch_size * 2, _MAX_BATCH))
 
     def record_probe(self, seconds: float) -> None:
         """Records the response time of a probe."""
@@ -99,11 +107,12 @@ class Throttle:
         return ordered[min(len(ordered) - 1, int(len(ordered) * 0.95))] - self.round_trip
 
     def _adapt(self, latency: float) -> None:
+        """Speeds up if the measured latency is well below the limit, and slows down if it is above the limit."""
         limit = max(self.limit, 2 * self._baseline)
         if latency <= limit:
             if latency < 0.7 * limit:
                 self._budget = min(self.limit / LIMIT_DIVISOR, self._budget * 1.3)
-                self.gap = 0.0 if self.gap < _SHORTEST_GAP else self.gap * 0.6
+                self.pause = 0.0 if self.pause < _SHORTEST_PAUSE else self.pause * 0.6
             self._baseline *= 0.95
             self._slowdowns = 0
             return
@@ -111,13 +120,13 @@ class Throttle:
             self._first_latency = latency
         self._slowdowns += 1
         if self._slowdowns > _MAX_SLOWDOWNS and latency > 0.8 * self._first_latency:
-            # Going slower does not help, so the machine is busy with something else.
+            # Going slower does not help, so the host is busy with something else.
             self._baseline, self._slowdowns = latency, 0
-            self._budget, self.gap = self.limit / LIMIT_DIVISOR, 0.0
+            self._budget, self.pause = self.limit / LIMIT_DIVISOR, 0.0
             return
         self._budget = max(self.limit / 10, self._budget * 0.7)
-        self.keys = max(1, int(self.keys * 0.7))
-        self.gap = min(_LONGEST_GAP, max(_SHORTEST_GAP, self.gap * 2))
+        self.batch_size = max(1, int(self.batch_size * 0.7))
+        self.pause = min(_LONGEST_PAUSE, max(_SHORTEST_PAUSE, self.pause * 2))
 
 
 @contextlib.asynccontextmanager

@@ -1,9 +1,11 @@
 """The source and the target of a slot move: their connections, and the CLUSTER SETSLOT commands.
 
-The order follows the Cluster specification ("Live reconfiguration"): IMPORTING on the target, MIGRATING on the
-source, and finally NODE on the target, then on the source. If the target takes a slot while the source still has keys
-in it, the source deletes them (``clusterUpdateSlotsConfigWith``, "dirty slots", in cluster.c of Redis 6 and 7). So
-the slot is first checked to be empty; no new keys can be created in a migrating slot.
+The order of the commands follows the Cluster specification ("Live reconfiguration"): IMPORTING on the target, MIGRATING
+on the source, and finally NODE on the target, then on the source.
+
+If the target takes a slot while the source still has keys in it, the source deletes those keys ("dirty slots" in
+``clusterUpdateSlotsConfigWith``, cluster.c of Redis 6 and 7). So Redkeep first checks that the slot is empty on the
+source. It stays empty, because no new keys can be created in a migrating slot.
 """
 
 from __future__ import annotations
@@ -25,7 +27,7 @@ from redkeep.run.tasks import becomes_true
 from redkeep.wire.client import Client, Login
 from redkeep.wire.replies import cluster_view, info, text
 
-#: Seconds for commands that may have to wait for others in the server.
+#: Timeout in seconds. It is long, because a command may have to wait in the server for a slow MIGRATE.
 COMMAND_TIMEOUT = 60.0
 #: Number of slots assigned per batch, and seconds between batches. The target broadcasts each assignment
 #: (``clusterBroadcastPong`` in SETSLOT NODE), and every node then scans all slots: assigning 64 slots at once blocked
@@ -69,7 +71,9 @@ class MoveNode:
         return cluster_view(*await self.all([("CLUSTER", "NODES"), ("CLUSTER", "INFO")]))
 
     async def set_owner(self, owner: str, slots: Sequence[int]) -> None:
-        """Sets the owner of the slots on this node, unless the node already has that owner or owns them itself.
+        """Tells this node that the node with the ID ``owner`` owns the slots.
+
+        Skips the slots for which this node already has that owner, and the slots that it owns itself.
 
         A node ignores updates for slots that it imports (``clusterUpdateSlotsConfigWith``). If the owner of these
         slots then fails over, the node has no owner for them and answers CLUSTERDOWN.
@@ -81,21 +85,22 @@ class MoveNode:
 
 
 class Transfer(Value):
-    """A source and a target. ``login``: how the source authenticates to the target."""
+    """The two nodes of a slot move."""
 
     source: MoveNode
     target: MoveNode
+    #: how the source authenticates to the target
     login: Login | None
 
-    def migrate(self, keys: Sequence[bytes], *, timeout: int, replace: bool = False) -> tuple[Any, ...]:
-        """Returns a MIGRATE command. ``timeout``: milliseconds that the source blocks while it waits for the target."""
+    def migrate(self, keys: Sequence[bytes], *, timeout_ms: int, replace: bool = False) -> tuple[Any, ...]:
+        """Returns a MIGRATE command. While the source waits for the target, it blocks for up to ``timeout_ms``."""
         host, port = self.target.node.announced
         auth = ("AUTH2", self.login.user, self.login.password) if self.login and self.login.password else ()
         options = ("REPLACE",) if replace else ()
-        return ("MIGRATE", host, port, "", 0, timeout, *options, *auth, "KEYS", *keys)
+        return ("MIGRATE", host, port, "", 0, timeout_ms, *options, *auth, "KEYS", *keys)
 
     async def mark(self, slots: Sequence[int]) -> None:
-        """Marks the slots as importing and migrating. Clients are then redirected to the target for missing keys."""
+        """Marks the slots as importing and migrating. The source then redirects requests for missing keys to the target."""
         await self.target.set_owner(self.source.id, slots)
         await self.target.all([("CLUSTER", "SETSLOT", s, "IMPORTING", self.source.id) for s in slots])
         await self.source.all([("CLUSTER", "SETSLOT", s, "MIGRATING", self.target.id) for s in slots])
@@ -118,7 +123,10 @@ class Transfer(Value):
                 raise answer
 
     async def _source_is_primary(self) -> bool:
-        """A source that loses its last slot becomes a replica of the target, and may be loading its data."""
+        """Whether the source is still a primary.
+
+        A source that loses its last slot becomes a replica of the target, and may already be loading the target's data.
+        """
         try:
             return (await self.source.view()).me.is_primary
         except ReplyError as error:
@@ -129,8 +137,13 @@ class Transfer(Value):
 
 @contextlib.asynccontextmanager
 async def open_node(fleet: Fleet, node: DesiredNode) -> AsyncIterator[MoveNode]:
+    """Opens a separate connection to the node while the block runs."""
     async with await fleet.new_client(node) as client:
-        yield MoveNode(node, text(await client.call("CLUSTER", "MYID")), client)
+        move_node = MoveNode(node, text(await client.call("CLUSTER", "MYID")), client)
+        try:
+            yield move_node
+        finally:
+            move_node.client.close()  # ``answers_within`` may have replaced the first connection
 
 
 async def wait_for_cluster_ok(target: MoveNode) -> None:

@@ -1,4 +1,7 @@
-"""Moves slots with MIGRATE in groups (windows): marks the slots, moves their keys, then assigns them to the target.
+"""Moves slots key by key with MIGRATE, one window at a time. A window is a small group of slots.
+
+The slots of a window are first marked as migrating and importing. Then their keys move, and then the slots are assigned
+to the target.
 
 While one window's keys move, the next window is marked and the previous one is assigned. After a request to stop,
 up to two windows are still finished, so that no slot stays marked as migrating or importing.
@@ -26,6 +29,7 @@ if TYPE_CHECKING:
 _MAX_SLOTS, _MAX_KEYS = 64, 5000
 #: Seconds that one key may block all clients without the user's confirmation.
 DEFAULT_MAX_PAUSE = 0.1
+#: Maximum number of large keys that the confirmation question lists.
 _MAX_LISTED = 5
 
 
@@ -41,15 +45,15 @@ async def move_in_windows(
             large_keys = await find_large_keys(sender, counts)
             await confirm_large_keys(context, source, large_keys)
             throttle.set_baseline()
-            drain = KeyMover(fleet, Transfer(sender, receiver, fleet.login), throttle, move_state)
-            drain.move_separately(key for key in large_keys if key.cost > move_state.max_latency / 4)
-            await _move_windows(context, drain, counts, stop)
+            mover = KeyMover(fleet, Transfer(sender, receiver, fleet.login), throttle, move_state)
+            mover.move_separately(key for key in large_keys if key.pause > move_state.max_latency / 4)
+            await _move_windows(context, mover, counts, stop)
 
 
 async def _move_windows(
-    context: Context, drain: KeyMover, counts: Mapping[int, int], stop: asyncio.Event
+    context: Context, mover: KeyMover, counts: Mapping[int, int], stop: asyncio.Event
 ) -> None:
-    transfer, windows = drain.transfer, group_slots(counts, _MAX_KEYS, _MAX_SLOTS)
+    transfer, windows = mover.transfer, group_slots(counts, _MAX_KEYS, _MAX_SLOTS)
     marking: asyncio.Task[None] | None = asyncio.create_task(transfer.mark(windows[0]))
     assigning: asyncio.Task[None] | None = None
     try:
@@ -57,9 +61,9 @@ async def _move_windows(
             if marking is None:
                 break
             await marking
-            more = index + 1 < len(windows) and not stop.is_set()
-            marking = asyncio.create_task(transfer.mark(windows[index + 1])) if more else None
-            await drain.move({slot: counts[slot] for slot in window})
+            has_next = index + 1 < len(windows) and not stop.is_set()
+            marking = asyncio.create_task(transfer.mark(windows[index + 1])) if has_next else None
+            await mover.move({slot: counts[slot] for slot in window})
             if assigning is not None:
                 await assigning
             assigning = asyncio.create_task(transfer.assign(window))
@@ -73,7 +77,7 @@ async def _move_windows(
 async def confirm_large_keys(context: Context, source: DesiredNode, large: Sequence[LargeKey]) -> None:
     """Asks before moving keys that block the server for a long time. Raises ``RefusedError`` if declined."""
     limit = context.move_state.max_pause or DEFAULT_MAX_PAUSE
-    slow = sorted((key for key in large if key.cost > limit), key=lambda key: -key.cost)
+    slow = sorted((key for key in large if key.pause > limit), key=lambda key: -key.pause)
     if not slow:
         return
     heading = (
@@ -93,7 +97,7 @@ async def confirm_large_keys(context: Context, source: DesiredNode, large: Seque
 
 
 def group_slots(counts: Mapping[int, int], max_keys: int, max_slots: int = SLOTS) -> list[list[int]]:
-    """Splits the slots into groups, in ascending order. ``counts``: the number of keys in each slot."""
+    """Splits the slots into groups, in ascending order. ``counts`` has the number of keys in each slot."""
     groups: list[list[int]] = [[]]
     keys = 0
     for slot, count in sorted(counts.items()):

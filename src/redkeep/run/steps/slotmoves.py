@@ -1,4 +1,4 @@
-"""Steps that move hash slots between primaries, and repair interrupted moves."""
+"""Steps that move hash slots between primaries, and clean up after interrupted moves. See ``run/slotmoves/``."""
 
 from __future__ import annotations
 
@@ -22,9 +22,10 @@ from redkeep.run.steps.context import Context
 
 #: Seconds to wait for another program's migration, and for a cancelled move to stop cleanly.
 _IDLE_LIMIT, _STOP_LIMIT = 600.0, 60.0
-#: Valkey's moves are split into parts of about this number of keys; parts grow if there would be too many. After each
-#: part, the source and its replicas block while they delete its keys (delKeysNotOwnedByMyself): about 10 µs per key on
-#: a busy machine. Smaller parts block for less time, but each part costs a fork.
+#: Valkey's atomic moves are split into parts of about ``_KEYS_PER_PART`` keys. The parts get larger if there would be
+#: more than ``_MAX_PARTS``. After each part, the source and its replicas block while they delete the moved keys
+#: (``delKeysNotOwnedByMyself``), for about 10 µs per key on a busy host. Smaller parts block for less time, but each
+#: part costs a fork.
 _KEYS_PER_PART, _MAX_PARTS = 5_000, 100
 
 
@@ -32,7 +33,7 @@ async def move_slots(context: Context, step: Step) -> None:
     """Moves ``args["slots"]`` from node ``args["from"]`` to node ``args["to"]``, with their keys.
 
     Skips slots that the source does not own. Returns when both nodes agree on the new owner. After Ctrl-C, no slot
-    stays marked as migrating or importing. After any other interruption, the step ``settle-slots`` repairs such slots.
+    stays marked as migrating or importing. After any other interruption, ``settle_slots`` clears these marks.
     """
     await _with_graceful_stop(lambda stop: _move(context, step, stop))
 
@@ -87,7 +88,7 @@ async def _prepare_target(
 ) -> None:
     """Copies the source's functions to the target.
 
-    If the target already has keys in these slots, moves them back to the source, which may have the same keys.
+    If the target already has keys in these slots, moves those keys back to the source, which may have them too.
     """
     async with open_node(context.fleet, source) as sender, open_node(context.fleet, target) as receiver:
         async with context.move_state.function_locks[target.name]:
@@ -95,10 +96,10 @@ async def _prepare_target(
                 context.note(
                     f"{target.name} has the functions of {source.name} now, before it gets its first slots"
                 )
-        strays = list(await receiver.slots_with_keys(slots))
-    if strays:
+        slots_with_stray_keys = list(await receiver.slots_with_keys(slots))
+    if slots_with_stray_keys:
         async with context.move_state.reserve("migrate", source.name, target.name):
-            await settle(context, strays)
+            await settle(context, slots_with_stray_keys)
 
 
 async def _split_by_method(
@@ -114,14 +115,14 @@ async def _split_by_method(
     if move_method(context.observed, source.name, target.name, None) == "migrate":
         return [], slots
     large_keys = await find_large_keys(sender, await sender.counts(slots))
-    large = {key.slot for key in large_keys if key.cost > ATOMIC_PAUSE_SECONDS}
+    large = {key.slot for key in large_keys if key.pause > ATOMIC_PAUSE_SECONDS}
     return [s for s in slots if s in large], [s for s in slots if s not in large]
 
 
 async def _try_atomic(
     context: Context, source: DesiredNode, target: DesiredNode, slots: list[int], stop: asyncio.Event
 ) -> list[int]:
-    """Moves the slots atomically. Returns the remaining slots if the server refuses (modules can forbid it)."""
+    """Moves the slots atomically. If the server refuses, which a module can cause, returns the slots that did not move."""
     parts, view = [slots], context.observed.views.get(source.name)
     if view and view.engine.supports(Capability.ATOMIC_MIGRATION_SOURCE):
         async with open_node(context.fleet, source) as sender:
