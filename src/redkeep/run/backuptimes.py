@@ -12,7 +12,7 @@ from redkeep.run.deployment import Deployment
 
 
 async def backup_times(deployment: Deployment, hosts: Mapping[str, Host]) -> BackupTimes | None:
-    """Returns ``None`` if no backups are scheduled."""
+    """Returns the times and the first problem that the hosts recorded, or ``None`` if no backups are scheduled."""
     spec = deployment.spec.backup
     if spec is None or spec.every is None:
         return None
@@ -28,7 +28,11 @@ async def backup_times(deployment: Deployment, hosts: Mapping[str, Host]) -> Bac
     write_problems, snapshot_problems = await asyncio.gather(
         read_all("problem-writes"), read_all("problem-due")
     )
-    problems = zip(hosts, write_problems, snapshot_problems, strict=True)
+    problems = [
+        f"{host}: {of_writes or of_snapshot}"
+        for host, of_writes, of_snapshot in zip(hosts, write_problems, snapshot_problems, strict=True)
+        if of_writes or of_snapshot
+    ]
     # The file "writes" holds the time up to which writes are backed up. If some of these writes are not verified yet,
     # it also holds the time of the oldest unverified write.
     writes = [times for text in await read_all("writes") if (times := _times(text))]
@@ -36,9 +40,7 @@ async def backup_times(deployment: Deployment, hosts: Mapping[str, Host]) -> Bac
         snapshot=max(snapshots, default=0),
         writes=min((times[0] for times in writes), default=None),
         unverified_since=min((times[1] for times in writes if len(times) > 1), default=None),
-        problem=next(
-            (f"{host}: {first or second}" for host, first, second in problems if first or second), ""
-        ),
+        problem=problems[0] if problems else "",
     )
 
 

@@ -31,7 +31,9 @@ from redkeep.wire.client import Login, Opener, direct
 async def examine_deployment(
     deployment: Deployment, removed: RemovedHosts, *, allow_clear_text: bool, points: VantagePoints
 ) -> Checkup:
-    """Collects the data that the rules of ``redkeep check`` need. ``points``: other places to test connections from.
+    """Collects the data that the rules of ``redkeep check`` need.
+
+    ``points`` has the vantage points that the user gave: more hosts from which to test connections to the nodes.
 
     Raises ``HostUnreachable`` if none of several hosts is reachable, and ``UsageError`` before the first apply.
     """
@@ -48,14 +50,14 @@ async def examine_deployment(
         for n, address, report in zip(state.desired.nodes, addresses, reports, strict=True)
     )
     hosts = {h.name: HostView(state.observed.hosts[h.name], h.zone or "") for h in spec.hosts}
-    vantage, route = _vantage(deployment, state)
+    vantage, route = _client_vantage(deployment, state)
     visitor = _visitor(deployment, {n.address for n in nodes}, route, allow_clear_text)
     checkup = Checkup(str(deployment.file), datetime.now(UTC), nodes, hosts=hosts, spec=spec)
     reachable = deployment.fleet.reachable_hosts
     here = replace(visitor, route=direct)
-    others = {HERE: here, **points.visitors(here)}
+    visitors = {HERE: here, **points.visitors(here)}
     by_vantage, paths, with_facts, backup = await asyncio.gather(
-        visit_from_all(checkup, {**{name: others[name] for name in points.names}, vantage: visitor}),
+        visit_from_all(checkup, {**{name: visitors[name] for name in points.names}, vantage: visitor}),
         _bus_paths(deployment, state),
         with_processes(checkup, reachable),
         backup_times(deployment, reachable),
@@ -64,7 +66,8 @@ async def examine_deployment(
         SkippedHost(n, "host", e.what, e.next) for n, e in deployment.fleet.failed.items() if n in hosts
     ]
     steps: tuple[Step, ...] = ()
-    # The planned steps are reported as repairs. That would be wrong after an edit of the file, or during a migration.
+    # The planned steps are offered as repairs. After an edit of the deployment file, or during a migration, the steps
+    # would not be repairs, so they are left out.
     if deployment.unfinished.was_applied(spec) and MIGRATE not in deployment.unfinished.requests:
         with suppress(RedkeepError):
             steps = steps_left(state.desired, state.observed)
@@ -118,8 +121,11 @@ def _visitor(deployment: Deployment, named: set[Address], route: Route, allow_cl
     )
 
 
-def _vantage(deployment: Deployment, state: State) -> tuple[str, Route]:
-    """Returns where clients connect from: this computer, or another host of the deployment."""
+def _client_vantage(deployment: Deployment, state: State) -> tuple[str, Route]:
+    """Returns the name of the place that applications connect from, and how to connect from there.
+
+    That place is this computer or, for each node, another host of the deployment if there is one.
+    """
     spec, fleet = deployment.spec, deployment.fleet
     names = list(fleet.reachable_hosts)
     if spec.is_local:
@@ -136,7 +142,7 @@ def _vantage(deployment: Deployment, state: State) -> tuple[str, Route]:
 
 
 async def _bus_paths(deployment: Deployment, state: State) -> dict[tuple[str, str], Visit]:
-    """Tests the cluster bus between the hosts."""
+    """Tests the cluster bus between the hosts. Each key of the result is a source host and a target node."""
     if deployment.spec.mode != "cluster":
         return {}
     wanted = wanted_probes(deployment.spec, deployment.placement, state.addresses)

@@ -1,4 +1,7 @@
-"""The loop that applies changes: observe, plan, approve, execute the next stage, observe again, until the plan is empty."""
+"""The loop that applies changes: observe, plan, approve, execute the next stage, observe again, until the plan is empty.
+
+A plan is a list of stages. A stage is a group of steps that can run at the same time, unless it is in ``ONE_BY_ONE``.
+"""
 
 from __future__ import annotations
 
@@ -17,7 +20,7 @@ from redkeep.run.tasks import raise_first_error
 
 #: Stages whose steps run one at a time, with a new observation after each.
 ONE_BY_ONE = frozenset({"restart", "in-turn", "switchover", "reset"})
-#: Maximum number of concurrent steps, so that a large deployment does not overload the operator's machine.
+#: Maximum number of concurrent steps, so that a large deployment does not overload the operator's computer.
 MAX_PARALLEL = 64
 #: Maximum number of runs of one step. A step that is planned more often is being undone by other stages.
 _MAX_RUNS = 2
@@ -50,10 +53,10 @@ async def converge(
     done: list[StepResult],
     actions: Mapping[str, Callable[[C, Step], Awaitable[None]]],
 ) -> None:
-    """Runs stages until the plan is empty. ``observe`` plans again; it receives the name of the stage that just ran.
+    """Runs stages until the plan is empty. After each stage, calls ``observe`` with its name to get a new plan.
 
-    Appends each step's result to ``done``. Raises the error of a failed step, or ``StuckError`` if the same steps are
-    planned twice in a row or a third time in total.
+    Appends each step's result to ``done``. Raises the error of a failed step. Raises ``StuckError`` if the same steps
+    are planned twice in a row, or three times in total.
     """
     semaphore = asyncio.Semaphore(MAX_PARALLEL)
 

@@ -67,15 +67,16 @@ class State(Value):
 
 @dataclass
 class Deployment:
-    """Created in ``opening.py``. Writes passwords and certificates to the local state only if ``save_state`` is set."""
+    """A deployment with open sessions to its hosts. ``opening.py`` creates it."""
 
     spec: Spec
     file: Path
     local_state: LocalState
-    #: changes are saved by the next ``save_secrets``
+    #: the current passwords; ``save_secrets`` saves changes to them
     secrets_file: SecretsFile
     membership: Membership
     fleet: Fleet
+    #: whether passwords, certificates and the journal are written to the local state (``.redkeep/``)
     save_state: bool
     unfinished: Unfinished
     #: true for the demo, which must leave no files behind: the bundled server runs from the download cache
@@ -90,9 +91,9 @@ class Deployment:
     unconfirmed_hosts: set[str] = field(default_factory=set)
     #: removed hosts that are back with their old servers; planning ignores those servers
     returned_hosts: dict[str, HostFacts] = field(default_factory=dict)
-    #: former hosts whose old servers this run has stopped
+    #: removed hosts whose old servers this run has stopped
     cleaned_hosts: set[str] = field(default_factory=set)
-    #: the deployment was set up by hand and is being taken over (``planning/takeover.py``)
+    #: true if the deployment was set up by hand, and Redkeep is taking it over (``planning/takeover.py``)
     takes_over: bool = False
     _facts: dict[str, HostFacts | Unreachable] = field(default_factory=dict)
     _installed: dict[str, Installed] = field(default_factory=dict)
@@ -126,7 +127,7 @@ class Deployment:
         engine = self.spec.engine
         path = engine.path
         if path and (engine.source == "tarball" or self.spec.is_local):
-            # do not resolve symlinks: a server's behaviour depends on its program name
+            # Do not resolve symlinks, because the name of the program decides whether it runs as a server or a Sentinel.
             path = os.path.abspath(self.file.parent / os.path.expanduser(path))  # noqa: PTH100, PTH111
         return EngineRequest(engine.flavor, engine.source, engine.version, path, in_place=self.temporary)
 
@@ -154,12 +155,12 @@ class Deployment:
         return bool(rotating_roles(self.secrets_file))
 
     def advance_rotation(self) -> bool:
-        """Saves the next phase of the password or CA rotation. Returns whether there is anything to change on the hosts."""
-        contents = next_phase(self.secrets_file)
-        if contents is None:
+        """Saves the next phase of the password or CA rotation. Returns whether the hosts need any change for it."""
+        advanced = next_phase(self.secrets_file)
+        if advanced is None:
             return False
-        hosts_change = for_hosts(contents) != for_hosts(self.secrets_file)
-        self.secrets_file = contents
+        hosts_change = for_hosts(advanced) != for_hosts(self.secrets_file)
+        self.secrets_file = advanced
         self.save_secrets()
         return hosts_change
 
@@ -177,8 +178,9 @@ class Deployment:
 
     @asynccontextmanager
     async def locked(self, command: str, hosts: Collection[str] | None = None) -> AsyncIterator[None]:
-        """Locks these hosts (default: all reachable hosts in the deployment file). Then reads the record of
-        unfinished commands again, because another command may have changed it.
+        """Locks these hosts (default: all reachable hosts in the deployment file).
+
+        Then reads the record of unfinished commands again, because another command may have changed it.
         """
         wanted = self.fleet.reachable_hosts if hosts is None else hosts
         names = [h.name for h in self.spec.hosts if h.name in wanted]
@@ -192,7 +194,7 @@ class Deployment:
     async def observe(self, *, hosts: bool = True, engine: bool = True) -> State:
         """Observes all nodes and, unless ``hosts`` is false, all hosts.
 
-        ``engine``: also check which server is installed on the hosts.
+        If ``engine`` is true, also checks which version of Redis or Valkey is installed on the hosts.
         Raises ``HostUnreachable`` if the address of an unreachable host cannot be determined.
         """
         if self.takes_over and not self._facts:
@@ -226,10 +228,10 @@ class Deployment:
         )
         all_views = {n.name: views.get(n.name, not_started) for n in desired.all_nodes}
         observed = Observed(self._facts, all_views, services)
-        # include the modes stored on the hosts: the mode in the deployment file may have been edited
+        # Include the modes that the hosts have stored, because the user may have edited the mode in the deployment file.
         modes = {self.spec.mode, *(i.mode for i in identities(self._facts).values())}
         if "cluster" not in modes and any(isinstance(v, NodeView) for v in views.values()):
-            # with two primaries, planning refuses later; status must still be able to show them
+            # If there are two primaries, the planner refuses later. Do not fail here: `redkeep status` must show them.
             with suppress(RefusedError):
                 self._primary = current_primary(desired, observed).announced
         running = retained_engines(self.engine_request, self._installed, observed)
@@ -244,7 +246,7 @@ class Deployment:
         return State(observed, self._installed, address_plan, tls, desired, inputs.identity)
 
     async def _observe_nodes(self, desired: Desired) -> dict[str, NodeView | Unreachable]:
-        """Queries the nodes, except those that were never set up: another program on that port would get our password."""
+        """Queries the nodes. Skips nodes that were never started: another program on their port would get the password."""
         old_nodes = self._old_nodes
         self.fleet.logins = dict.fromkeys(old_nodes, self.app_login)
         views = await self.fleet.views(
@@ -273,7 +275,8 @@ class Deployment:
         self.membership = updated
         unknown = {h: e for h, e in updated.removed_hosts.items() if h not in self.fleet.hosts}
         recorded = members.read(self.local_state).hosts if unknown else {}
-        # never connect to a lost host at an address that another host supplied
+        # The SSH address of a removed host comes from the other hosts, which may be compromised. Use it only if this
+        # computer has recorded the same address, or if the operator confirmed the removal of a host that is not lost.
         confirmed = self.confirmed_removals - self.lost_hosts
         trusted = {
             host: record
@@ -299,17 +302,17 @@ class Deployment:
         return oldnodes.old_nodes(self.membership, self.layout, self._facts)
 
     async def _observe_hosts(self, *, engine: bool) -> None:
-        """Reads host facts and installed engines, and connects to servers. Runs all at once, to save round trips."""
+        """Reads host facts and installed engines, and connects to the nodes. Does all three at once, to save time."""
         names = (*(h.name for h in self.spec.hosts), *self.membership.removed_hosts)
         wanted = {name: self._facts_query(name) for name in names}
-        first = not self._facts
+        first_time = not self._facts
         reachable = {
             h.name: self.fleet.hosts[h.name] for h in self.spec.hosts if h.name not in self.fleet.failed
         }
         self._facts, installed, _ = await asyncio.gather(
             self.fleet.facts(wanted),
             installers.find_all(reachable if engine else {}, self.engine_request),
-            self.fleet.preconnect(self.placement.nodes if first else ()),
+            self.fleet.preconnect(self.placement.nodes if first_time else ()),
         )
         self.returned_hosts = returned_hosts(
             self._facts, self.confirmed_removals | members.removed_here(self.local_state)
@@ -340,27 +343,31 @@ class Deployment:
         self._require_reachable(state.observed.hosts, impact)
 
     def _require_reachable(self, hosts: Mapping[str, HostFacts | Unreachable], impact: str = "") -> None:
-        named = {h.name for h in self.spec.hosts}
-        lost = {n: f for n, f in hosts.items() if isinstance(f, Unreachable) and n in named}
-        if not lost:
+        """Raises ``HostUnreachable`` for the unreachable hosts. ``impact`` says what that means for applications."""
+        in_file = {h.name for h in self.spec.hosts}
+        down = {n: f for n, f in hosts.items() if isinstance(f, Unreachable) and n in in_file}
+        if not down:
             return
-        error = self.fleet.fact_errors.get(next(iter(lost)))
-        only = error if len(lost) == 1 else None
-        reasons = "; ".join(f"{n} ({f.reason})" for n, f in list(lost.items())[:6])
-        what = only.what if only else f"{len(lost)} of {len(hosts)} hosts cannot be reached: {reasons}"
-        where = only.where if only else f"{self.file}: hosts"
-        hint = error.next if error and error.next else "start the hosts, then run the command again"
+        first_error = self.fleet.fact_errors.get(next(iter(down)))
+        if first_error and len(down) == 1:
+            what, where, pronoun = first_error.what, first_error.where, "it"
+        else:
+            reasons = "; ".join(f"{n} ({f.reason})" for n, f in list(down.items())[:6])
+            what = f"{len(down)} of {len(hosts)} hosts cannot be reached: {reasons}"
+            where, pronoun = f"{self.file}: hosts", "them"
+        hint = (first_error and first_error.next) or "start the hosts, then run the command again"
         if identities(hosts):  # the deployment exists and can continue without these hosts
             what += f"; {impact}" if impact else ""
+            options = " ".join(f"--lost {name}" for name in down)
             hint += (
-                f". If {' and '.join(lost)} will not come back, replace or remove {'it' if only else 'them'} in the "
-                f"deployment file, then: redkeep apply {' '.join(f'--lost {name}' for name in lost)}"
+                f". If {' and '.join(down)} will not come back, replace or remove {pronoun} in the "
+                f"deployment file, then: redkeep apply {options}"
             )
         raise HostUnreachable(what, where=where, next=hint)
 
     @property
     def expected_engine(self) -> Engine:
-        """The installed engine or, before installation, the engine that the source is expected to provide.
+        """The installed engine or, before installation, the engine that is expected to be installed.
 
         If the hosts have different versions, returns the oldest, because all hosts must support a feature.
         """
@@ -389,7 +396,7 @@ class Deployment:
         for host in self.spec.hosts:
             planned = plan[host.name]
             if not planned.announce or isinstance(self._facts[host.name], Unreachable):
-                continue  # its addresses are uncertain, so keep its certificate
+                continue  # the host's addresses are uncertain, so it keeps its certificate
             names = certificate_names(
                 planned.announce, planned.client_announce, planned.private, planned.public, host.name
             )
@@ -397,18 +404,21 @@ class Deployment:
         return certificates
 
     def _set_credentials(self, certificates: Mapping[str, HostCertificate], *, tls: bool) -> None:
-        """Sets the admin login and TLS contexts. Each server is verified with the certificates read from its host
-        over SSH. A server that still uses its previous certificate passes too: the CA and the host are the same.
+        """Sets the admin login and TLS contexts.
+
+        Each server is verified with the certificates that were read from its host over SSH. A server that still uses
+        its previous certificate also passes, because that certificate has the same CA and the same host name.
         """
         self.fleet.login = Login(ADMIN, self.secrets.admin)
         ca = next((c.ca for c in certificates.values()), b"")
         self.fleet.tls = client_context(ca) if ca else None
         self.fleet.host_tls = {}
-        for name, facts in self._facts.items() if tls else ():
+        if not tls:
+            return
+        for name, facts in self._facts.items():
             if isinstance(facts, HostFacts) and facts.certificates:
-                with suppress(
-                    ssl.SSLError, ValueError
-                ):  # if the files are damaged, fall back to the deployment's CA
+                # If the files are damaged, the server is verified with the deployment's CA alone.
+                with suppress(ssl.SSLError, ValueError):
                     self.fleet.host_tls[name] = client_context(ca + facts.certificates.encode(), names=True)
 
     def _compose_inputs(
@@ -425,14 +435,18 @@ class Deployment:
         identity = Identity.of(
             self.spec, self.membership, self.secrets_file.deployment_id, plan, tls=wanted_tls.on
         )
-        lost = [h for h in self.membership.removed_hosts if isinstance(self._facts[h], Unreachable)]
+        unreachable_removed = [
+            h for h in self.membership.removed_hosts if isinstance(self._facts[h], Unreachable)
+        ]
         return ComposeInputs(
             spec=self.spec,
             membership=self.membership,
             addresses=plan,
             tls=tls,
             secrets=self.secrets,
-            identity=identity.after(identities(self._facts).values(), lost, self.cleaned_hosts),
+            identity=identity.after(
+                identities(self._facts).values(), unreachable_removed, self.cleaned_hosts
+            ),
             layout=self.layout,
             engine_request=self.engine_request,
             expected_engine=self.expected_engine,
@@ -444,7 +458,7 @@ class Deployment:
             to_restart=self.to_restart,
             lost_hosts=self.lost_hosts,
             somaxconn={name: int(f.kernel.get("net.core.somaxconn", "0")) for name, f in reachable.items()},
-            # old servers run as another user, so our firewall would block their replies
+            # Servers that are not yet taken over run as another user, so Redkeep's firewall would block their replies.
             nft_hosts=frozenset(
                 name for name, f in reachable.items() if "nft" in f.tools and name not in old_hosts
             ),

@@ -1,4 +1,7 @@
-"""Stores each drill as a file in ``.redkeep/NAME/drills``, with the time series for charts."""
+"""Stores the result of each drill (a fault that ``redkeep drill`` causes on purpose) in ``.redkeep/NAME/drills``.
+
+Each file also has the time series that are needed to draw charts.
+"""
 
 from __future__ import annotations
 
@@ -24,9 +27,9 @@ def save_drill(state_folder: Path, drill: Drill, began: datetime) -> Drill:
         for impact, shard in zip(run.impacts, entry["shards"], strict=True):
             shard["series"] = impact.series
     document["slice_ms"] = SLICE_MS
-    part = path.with_suffix(".part")
-    part.write_text(json.dumps(document, indent=1), encoding="utf-8")
-    part.rename(path)
+    temporary = path.with_suffix(".part")
+    temporary.write_text(json.dumps(document, indent=1), encoding="utf-8")
+    temporary.rename(path)
     return drill
 
 
@@ -50,6 +53,6 @@ def _is_record(document: Any) -> bool:
         isinstance(document, dict)
         and isinstance(document.get("runs"), list)
         and all(isinstance(run, dict) for run in document["runs"])
-        and all(isinstance(document.get(w), str) for w in strings)
-        and all(isinstance(document.get(n), int | float) for n in numbers)
+        and all(isinstance(document.get(key), str) for key in strings)
+        and all(isinstance(document.get(key), int | float) for key in numbers)
     )

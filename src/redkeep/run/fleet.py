@@ -48,19 +48,20 @@ def layout_for(spec: Spec, *, base: str | None, systemd: bool) -> Layout:
 
 @dataclass
 class Fleet:
-    """The sessions to the hosts. ``failed``: hosts that could not be connected to. ``fact_errors``: hosts that
-    returned no facts in the last observation.
-    """
+    """The sessions to all hosts of a deployment, and one shared connection to each node."""
 
     layout: Layout
     systemd: bool
     hosts: dict[str, Host] = field(default_factory=dict)
+    #: host -> why no session could be opened
     failed: dict[str, RedkeepError] = field(default_factory=dict)
+    #: host -> why it returned no facts in the last observation
     fact_errors: dict[str, RedkeepError] = field(default_factory=dict)
+    #: the login of Redkeep's admin user
     login: Login | None = None
     #: node -> the login to use while the deployment's own users may not exist yet
     logins: dict[str, Login] = field(default_factory=dict)
-    #: trusts the deployment's CA, as clients do
+    #: a context that trusts the deployment's CA, as applications do
     tls: ssl.SSLContext | None = None
     #: host -> a context that trusts the certificates stored on that host
     host_tls: dict[str, ssl.SSLContext] = field(default_factory=dict)
@@ -98,11 +99,12 @@ class Fleet:
         return dict(zip(wanted, await asyncio.gather(*map(read, wanted)), strict=True))
 
     async def views(self, nodes: Iterable[DesiredNode]) -> dict[str, NodeView | Unreachable]:
-        """Reads the views of these nodes concurrently."""
+        """Calls ``view`` for these nodes concurrently."""
         wanted = list(nodes)
         return dict(zip((n.name for n in wanted), await asyncio.gather(*map(self.view, wanted)), strict=True))
 
     async def view(self, node: DesiredNode) -> NodeView | Unreachable:
+        """Returns what the node reports about itself: its role, its replication state, its settings."""
         try:
             return await observe(await self.client(node))
         except WireError as error:
@@ -111,6 +113,7 @@ class Fleet:
             hung_up = isinstance(error.__cause__, ConnectionError | EOFError | ssl.SSLEOFError)
             if failure.refused or not (hung_up or failure.reason.startswith(TOO_MANY_CLIENTS)):
                 return failure
+            # The server may have reached maxclients. If so, report the number of connections per client address.
             clients: tuple[tuple[str, int], ...] = ()
             with contextlib.suppress(HostError):
                 sockets = await connections(self.hosts[node.host], f"sport = :{node.port}")
@@ -160,7 +163,8 @@ class Fleet:
         return await self._open(node, opener, timeout, login)
 
     async def expiring_client(self, node: DesiredNode, seconds: int) -> Client:
-        """Opens a connection that the host closes after ``seconds``, so that a delayed command cannot reach the node."""
+        """Opens a connection that the host closes after ``seconds``, so that no delayed command can reach the node."""
+        # This script on the host copies bytes between the session and the node until the time is over.
         relay = (
             f"exec 3<>/dev/tcp/127.0.0.1/{node.port} || exit; cat <&3 & timeout {seconds} cat >&3; kill $!"
         )

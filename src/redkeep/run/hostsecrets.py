@@ -1,9 +1,10 @@
-"""``BASE/secrets.json`` on each host (root only), which lets any computer operate the deployment.
+"""The file ``secrets.json`` on each host, which lets any computer operate the deployment. Only root can read it.
 
-It holds the deployment ID, passwords and rotation phases (``secretsfile.py``), and the CA with its key. Root on a
-host can read the passwords from the servers' configuration anyway. ``apply`` writes this file before all files that
-depend on it. Each change increases the file's generation (a counter). The local state (``.redkeep/`` on the operator's
-computer) is only a cache.
+The file holds the deployment ID, the passwords and their rotation phases (``secretsfile.py``), and the CA with its key.
+This adds no risk for the passwords: root on a host can read them from the servers' configuration anyway.
+
+``apply`` writes this file before all files that depend on it. Each change increases a counter in the file, its
+generation. The local state (``.redkeep/`` on the operator's computer) is only a cache of this file.
 """
 
 from __future__ import annotations
@@ -26,9 +27,10 @@ from redkeep.run.secretsfile import SecretsFile
 
 
 class HostRecord(Value):
-    """The contents of ``secrets.json`` on a host. ``ca_files``: name of a CA file in the local state -> its contents."""
+    """The contents of ``secrets.json`` on a host."""
 
     contents: SecretsFile
+    #: name of a CA file in the local state -> its text
     ca_files: Mapping[str, str]
 
     @classmethod
@@ -58,7 +60,7 @@ class HostRecord(Value):
 async def newer_record(
     local_state: LocalState, hosts: Mapping[str, Host], layout: Layout
 ) -> HostRecord | None:
-    """Returns the hosts' record if it supersedes this computer's; see ``superseding_record``."""
+    """Returns the hosts' record if it supersedes the local state. See ``superseding_record``."""
     records = {}
     for name, text in (await read_from_members(hosts, layout, layout.secrets)).items():
         with suppress(RefusedError):  # ignore a damaged record; the next apply replaces it
@@ -68,7 +70,7 @@ async def newer_record(
 
 
 def superseding_record(records: Mapping[str, HostRecord], local: HostRecord | None) -> HostRecord | None:
-    """Returns the record that supersedes this computer's (``local``), or ``None``.
+    """Returns the hosts' record if it supersedes the ``local`` record of this computer. Otherwise returns ``None``.
 
     The highest generation that at least half of the hosts have reached wins. A change interrupted before that point
     has not affected any server. The old record of a host that was down is ignored. If this computer has a higher
@@ -87,8 +89,9 @@ def superseding_record(records: Mapping[str, HostRecord], local: HostRecord | No
     if local is not None and local.contents.generation > generation:
         return None
     reached = {host: record for host, record in matching.items() if record.contents.generation == generation}
-    (text, count), *others = Counter(record.to_json() for record in reached.values()).most_common()
-    if others and others[0][1] == count:
+    counts = Counter(record.to_json() for record in reached.values())
+    (text, highest_count), *others = counts.most_common()
+    if any(count == highest_count for _, count in others):
         raise RefusedError(
             "two computers changed the passwords or certificates of this deployment at the same time",
             where=f"{', '.join(reached)}: secrets.json differs, and both are generation {generation}",
@@ -126,7 +129,7 @@ async def read_from_members(hosts: Mapping[str, Host], layout: Layout, path: str
 
 
 async def _read(hosts: Mapping[str, Host], path: str) -> list[bytes | None]:
-    """Reads a file from every host. Gives ``None`` for a missing file or an unreachable host."""
+    """Reads a file from every host. Returns ``None`` for a missing file or an unreachable host."""
 
     async def read(host: Host) -> bytes | None:
         with suppress(HostError):

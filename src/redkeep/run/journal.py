@@ -1,4 +1,4 @@
-"""A log of the steps that ran: when, why and for how long. For people only; no decision depends on it."""
+"""A log of the steps that ran: when, why and for how long. Redkeep bases no decision on this log."""
 
 from __future__ import annotations
 
@@ -15,8 +15,9 @@ from redkeep.model.values import Value
 
 
 class Journal(Value):
-    """One JSON document per line in ``.redkeep/NAME/journal.jsonl``. Each line is written at once, unbuffered."""
+    """Appends one JSON document per line to ``.redkeep/NAME/journal.jsonl``, without buffering."""
 
+    #: ``None`` if this command does not write to the local state
     path: Path | None
     command: str = ""
 
@@ -44,6 +45,7 @@ class Journal(Value):
         descriptor = os.open(self.path, os.O_RDWR | os.O_APPEND | os.O_CREAT, 0o600)
         try:
             size = os.fstat(descriptor).st_size
+            # A full disk may have cut off the previous line. The new entry must then start on its own line.
             truncated = size > 0 and os.pread(descriptor, 1, size - 1) != b"\n"
             os.write(descriptor, b"\n" + line if truncated else line)
         except OSError as error:

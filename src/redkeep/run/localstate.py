@@ -1,15 +1,15 @@
-"""The folder ``.redkeep/`` beside the deployment file: a cache of what the hosts store, and local records.
+"""The local state: the folder ``.redkeep/`` beside the deployment file. It holds secrets and records of past commands.
 
     .redkeep/                 0700, ignored by git through its own .gitignore
         <name>/               one deployment (several deployment files may share a folder)
-            secrets.json      identity and passwords, 0600
+            secrets.json      deployment ID and passwords, 0600
             pki/...           see pki.py
 
-Every file is replaced in one rename, so an interrupted write leaves the old file or the new one. The folder's own lock
-(``flock``, which ends with the process) keeps two first runs from making two sets of passwords.
+Every file is replaced in one rename, so an interrupted write leaves the old file or the new one. Writers lock the folder
+with ``flock``, so that two simultaneous first runs cannot generate two sets of passwords.
 
-Every host stores identity, passwords and the CA with its key as well (``hostsecrets``), so that a deployment can be
-operated from any computer, and deleting this folder loses no secret.
+Every host also stores the deployment ID, the passwords and the CA with its key (``hostsecrets.py``). So a deployment
+can be operated from any computer, and deleting this folder loses no secret.
 """
 
 from __future__ import annotations
@@ -36,7 +36,7 @@ _NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9_.-]*")
 
 
 class LocalState:
-    """The secrets of one deployment on the operator's machine. ``notes``: messages about repaired permissions."""
+    """The secrets of one deployment on the operator's computer."""
 
     def __init__(self, deployment_file: Path, name: str) -> None:
         if not _NAME.fullmatch(name):  # checked again here, because the name becomes part of a path
@@ -46,6 +46,7 @@ class LocalState:
         self.root = deployment_file.absolute().parent / FOLDER
         self.folder = self.root / name
         self.name = name
+        #: messages for the user about unsafe permissions that were corrected
         self.notes: list[str] = []
         self._holds_lock = False
         #: File name -> the contents that the hosts have. Empty contents mean that the file does not exist.
@@ -61,7 +62,7 @@ class LocalState:
         return self.folder / "pki/ca.crt"
 
     def use_host_files(self, files: Mapping[str, bytes]) -> None:
-        """Overrides local files with the hosts' files. They are written to disk with the next change."""
+        """Makes ``read`` return these files instead of the local ones. The next change writes them to disk."""
         self._from_hosts = dict(files)
 
     def load_secrets(self) -> SecretsFile | None:
@@ -101,7 +102,7 @@ class LocalState:
         return new
 
     def read(self, name: str) -> bytes | None:
-        """Reads a file in this deployment's folder. Repairs its permissions if other users can access it."""
+        """Reads a file in this deployment's folder. Restricts its permissions if other users can access it."""
         if name in self._from_hosts:
             return self._from_hosts[name] or None
         self._restrict_permissions(self.root, 0o700)
@@ -137,7 +138,7 @@ class LocalState:
     def _write(self, name: str, content: bytes) -> None:
         path = self._path_of(name)
         path.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
-        _replace(path, content)
+        _replace_file(path, content)
 
     @contextmanager
     def locked(self) -> Iterator[None]:
@@ -152,9 +153,9 @@ class LocalState:
             fcntl.flock(folder, fcntl.LOCK_EX)
             self._holds_lock = True
             if not (self.root / ".gitignore").exists():
-                _replace(self.root / ".gitignore", b"# Passwords and keys: never commit them.\n*\n")
+                _replace_file(self.root / ".gitignore", b"# Passwords and keys: never commit them.\n*\n")
             self.folder.mkdir(mode=0o700, exist_ok=True)
-            # secrets.json comes last: its generation implies that the other files are current
+            # secrets.json is the last of these files, because its generation says that the other files are up to date.
             for name, content in self._from_hosts.items():
                 if content:
                     self._write(name, content)
@@ -180,7 +181,8 @@ class LocalState:
             status = path.stat()
         except FileNotFoundError:
             return
-        # root also accepts the owner of the parent folder, but no other user: anyone can create a folder in /tmp
+        # The path must belong to the current user, because any user can create a folder in a place such as /tmp.
+        # If Redkeep runs as root, the path may also belong to the owner of the parent folder.
         allowed_uid = path.parent.stat().st_uid if os.geteuid() == 0 else os.geteuid()
         if status.st_uid not in (os.geteuid(), allowed_uid):
             what = "the folder with the passwords belongs to another user"
@@ -200,7 +202,7 @@ class LocalState:
         self.notes.append(f"{path} could be read by others (mode {old_mode:o}); now {mode:o}")
 
 
-def _replace(path: Path, content: bytes) -> None:
+def _replace_file(path: Path, content: bytes) -> None:
     """Replaces a file atomically. Other users cannot read it at any moment."""
     temporary = path.with_name(f".{path.name}.new")
     temporary.unlink(missing_ok=True)  # left by an interrupted write

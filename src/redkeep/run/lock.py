@@ -23,8 +23,8 @@ from redkeep.run.tasks import raise_first_error
 
 _HEARTBEAT_SECONDS = 10.0
 
-#: The flock lasts as long as the shell. The file contains the current or last holder. Its modification time is the
-#: time of release. ``redkeep watch`` uses both to distinguish planned interruptions from faults.
+#: Holds the lock until the shell ends. The lock file contains the name of the current or last holder, and its
+#: modification time is the time of release. ``redkeep watch`` uses both to distinguish planned interruptions from faults.
 _LOCK_SCRIPT = r"""
 umask 022; mkdir -p {folder} && umask 077 && exec 9>>{lock} || exit 3
 flock -n 9 || {{ echo "held $(cat {lock})"; exit 4; }}
@@ -36,7 +36,9 @@ touch {lock}
 
 @contextlib.asynccontextmanager
 async def locked(hosts: Sequence[tuple[Host, str]], *, purpose: str) -> AsyncIterator[None]:
-    """Holds the deployment's lock on all hosts (each with its base folder), or raises ``LockedError``.
+    """Holds the deployment's lock on all hosts while the block runs, or raises ``LockedError``.
+
+    Each entry of ``hosts`` is a host and the deployment's folder on that host.
 
     The first host is locked before the others, so only one of two simultaneous operators wins.
     """
@@ -93,7 +95,7 @@ def _locked_error(host: str, holder: str) -> LockedError:
 def _user() -> str:
     try:
         return getpass.getuser()
-    except (KeyError, OSError):  # a container's user without a name
+    except (KeyError, OSError):  # in a container, the user may have no name
         return f"uid {os.getuid()}"
 
 
@@ -107,7 +109,7 @@ async def _acquire(host: Host, base: str, holder: str) -> RunningCommand:
         return session
     await session.close()
     if line.startswith("held"):
-        raise _locked_error(host.name, line[5:])
+        raise _locked_error(host.name, line.removeprefix("held").removeprefix(" "))
     raise HostError(
         "the lock could not be taken",
         where=f"{host.name}: {base}/{OPERATOR_LOCK}",
@@ -116,7 +118,7 @@ async def _acquire(host: Host, base: str, holder: str) -> RunningCommand:
 
 
 async def _heartbeat(sessions: Sequence[RunningCommand], worker: asyncio.Task[None] | None) -> None:
-    """Keeps the lock alive. Cancels ``worker`` if the lock is lost, as after a suspend or a network outage."""
+    """Keeps the lock alive. Cancels ``worker`` if the lock is lost, for example after a network outage."""
     try:
         while all(session.alive for session in sessions):
             for session in sessions:

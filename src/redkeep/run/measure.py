@@ -1,4 +1,7 @@
-"""Shared by the demo and the drills: puts load on every shard, waits for recovery, and counts lost writes."""
+"""Measures what applications experience during a fault or a change: the pause in writes, and the lost writes.
+
+It writes test keys to every shard (with the clients in ``meter/``), waits for recovery, and reads the keys back.
+"""
 
 from __future__ import annotations
 
@@ -25,9 +28,11 @@ from redkeep.wire.client import Client
 RECOVERY_LIMIT = 90.0
 #: Seconds allowed for removing the keys of an interrupted run.
 _CLEANUP_LIMIT = 5.0
-#: Seconds that a probe writes before and after the change, and seconds that it waits for writes to resume.
-_MARGIN, _RESUME_LIMIT = 0.3, 30.0
-#: Keys removed in one pipeline.
+#: Seconds that ``probing`` writes before and after the change.
+_EXTRA_WRITE_SECONDS = 0.3
+#: Seconds that ``probing`` waits for writes to resume after the change.
+_RESUME_LIMIT = 30.0
+#: Number of keys that one UNLINK command removes.
 _BATCH = 1000
 
 
@@ -50,7 +55,7 @@ def shard_name(number: int) -> str:
 
 
 def new_hash_tags(slots: Mapping[str, int | None]) -> dict[str, str]:
-    """Returns a new hash tag for each slot, so that keys of an earlier run are not mistaken for this run's."""
+    """Returns shard name -> a hash tag for its slot. The tags are new, so keys of an earlier run are not counted."""
     return {name: hash_tag(slot, f"{time.time_ns()}-") for name, slot in slots.items()}
 
 
@@ -73,8 +78,8 @@ def load_connector(
 ) -> tuple[Connect, str]:
     """Returns how the load connects, and a description of where it connects from.
 
-    Local deployments and those with public clients use redis-py on this computer. Others connect from one of the
-    hosts, if possible not one in ``avoid`` (the hosts that are about to fail).
+    If the deployment is local or has public clients, the load uses redis-py on this computer. Otherwise it connects from
+    one of the hosts. ``avoid`` lists the hosts that are about to fail, which are not used if there is another host.
     """
     app = app_access(deployment, state)
     if deployment.spec.is_local or deployment.spec.clients == "public":
@@ -91,7 +96,7 @@ def _connect_from(deployment: Deployment, app: AppAccess, host: str) -> Connect:
 
 
 async def is_healthy(deployment: Deployment, state: State) -> bool:
-    """Whether every node answers, every replica has its link, and there is one primary per shard."""
+    """Whether every node answers, every replica is connected to its primary, and there is one primary per shard."""
     views = await deployment.fleet.views(state.desired.nodes)
     reachable = {n: v for n, v in views.items() if isinstance(v, NodeView)}
     if len(reachable) < len(views):
@@ -105,6 +110,7 @@ async def is_healthy(deployment: Deployment, state: State) -> bool:
 async def wait_until(
     condition: Callable[[], Awaitable[bool]], failure: str, *, seconds: float = RECOVERY_LIMIT
 ) -> None:
+    """Waits for the condition. On timeout, raises an error whose message begins with ``failure``."""
     if not await becomes_true(condition, within=seconds, poll=0.05):
         hint = "redkeep status and redkeep check show what is missing"
         raise RedkeepError(f"{failure} within {seconds:.0f} s", next=hint)
@@ -126,7 +132,7 @@ async def primary_clients(deployment: Deployment, state: State) -> AsyncIterator
 
 
 async def read_test_keys(clients: dict[str, Client], stream: WriteStream, keys: list[str]) -> list[Any]:
-    """Reads the keys from the primary that has them now."""
+    """Reads the keys from the primary that has them now. Tries the stream's own shard first."""
     answers: list[Any] = []
     for client in [c for s, c in clients.items() if s == stream.shard] + list(clients.values()):
         answers = await client.pipeline([("GET", k) for k in keys])
@@ -136,7 +142,7 @@ async def read_test_keys(clients: dict[str, Client], stream: WriteStream, keys: 
 
 
 async def remove_test_keys(clients: dict[str, Client], streams: list[WriteStream]) -> None:
-    """Removes everything that the streams wrote, acknowledged or not."""
+    """Removes everything that the streams wrote, including writes that were not acknowledged."""
     for stream in streams:
         for client in [c for s, c in clients.items() if s == stream.shard] or list(clients.values()):
             for start in range(0, stream.sent, _BATCH):
@@ -165,9 +171,11 @@ async def cleanup_on_error(
 
 @dataclass
 class ProbeResult:
-    """A client's measurements during a change: the longest gap between acknowledged writes, and the lost writes."""
+    """What a writing client measured during a change."""
 
+    #: the longest gap between two acknowledged writes
     window_ms: float = 0.0
+    #: the numbers of acknowledged and lost writes
     audit: Audit = field(default_factory=lambda: Audit(0, 0))
 
 
@@ -184,14 +192,14 @@ async def probing(
     await load.start()
     try:
         await load.wait_for_writes()
-        await asyncio.sleep(_MARGIN)
+        await asyncio.sleep(_EXTRA_WRITE_SECONDS)
         yield result
         ended = time.monotonic()
         while any(stream.times[-1] <= ended for stream in load.streams):
             if time.monotonic() > ended + _RESUME_LIMIT:
                 break
             await asyncio.sleep(0.05)
-        await asyncio.sleep(_MARGIN)
+        await asyncio.sleep(_EXTRA_WRITE_SECONDS)
     finally:
         await load.stop()
     result.window_ms = max(stream.longest_gap(stream.times[0]) for stream in load.streams) * 1000

@@ -1,8 +1,9 @@
 """``.redkeep/NAME/members.json``: the nodes and hosts that have appeared in deployment files on this computer.
 
-The hosts also store the members, but a host may be compromised, and the deployment file may be outdated. So Redkeep
-does not connect to a host that appears only in other hosts' records, and does not remove servers that were added from
-another computer. The operator can allow both for one host (``redkeep apply --remove HOST``).
+These are the members of the deployment. The hosts also store a list of members, but a host may be compromised, and
+the deployment file may be outdated. So Redkeep does not connect to a host that appears only in other hosts' records,
+and it does not remove servers that were added from another computer. The operator can allow both for one host with
+``redkeep apply --remove HOST``.
 """
 
 from __future__ import annotations
@@ -21,9 +22,9 @@ _FILE = "members.json"
 
 
 class Members(Value):
-    """``nodes``: node names. ``hosts``: host name -> its entry in the deployment file."""
-
+    #: the names of the nodes
     nodes: frozenset[str] = frozenset()
+    #: host name -> its entry in the deployment file
     hosts: Mapping[str, Any] = field(default_factory=dict)
 
 
@@ -35,8 +36,10 @@ def read(local_state: LocalState) -> Members:
 def save(
     local_state: LocalState, identity: Identity, *, done: bool, unreachable: Collection[str] = ()
 ) -> None:
-    """Saves the current members. Former members are kept until the change is ``done``. Former hosts that are
-    ``unreachable`` are kept longer, since their servers may still run (``removedhosts.py``).
+    """Saves the members that ``identity`` lists.
+
+    Removed members stay in the file until the change is ``done``. Removed hosts that are ``unreachable`` stay even
+    then, because their servers may still run (``removedhosts.py``).
     """
     before = read(local_state)
     nodes = frozenset(identity.nodes) | (frozenset() if done else before.nodes)

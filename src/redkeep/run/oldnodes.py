@@ -1,4 +1,7 @@
-"""Observes servers that were set up by hand while Redkeep takes them over (``planning/takeover.py``)."""
+"""Observes and stops old nodes during a takeover (``planning/takeover.py``).
+
+An old node is a server or Sentinel that was set up by hand, and that Redkeep has not yet replaced with its own service.
+"""
 
 from __future__ import annotations
 
@@ -22,14 +25,14 @@ from redkeep.wire.replies import info
 
 Views = Mapping[str, NodeView | Unreachable]
 
-#: Name of the systemd unit that replaces one server (``steps/takeover.py``). Fields: deployment name, port.
+#: Name of the systemd unit that replaces one server (``steps/takeover.py``). Fill in the deployment name and the port.
 TAKEOVER_UNIT = "redkeep-takeover-{}-{}"
 #: Seconds for a server to save its data, and for copying that file.
 REPLACE_LIMIT = 3600.0
 
 #: ``down PORT FILE`` stops the old server on PORT, and prints its data folder. It stops nothing if FILE (the new node's
-#: configuration file) exists, because Redkeep's service has then replaced the old one. The old server is recognized by
-#: Redkeep's user in its files; for any other server, ``down`` only prints a message.
+#: configuration file) exists, because Redkeep's service has then replaced the old one. An old server has the ACL user
+#: ``redkeep`` in its files, because the takeover added it. For any other server, ``down`` only prints a message.
 _STOP_OLD = r"""
 set -eu
 down() {
@@ -63,9 +66,12 @@ def stop_old_script(nodes: Iterable[NodePaths]) -> str:
 
 async def wait_for_replacements(hosts: Mapping[str, Host], name: str) -> None:
     """Waits until the hosts have finished replacing old servers, if a killed ``redkeep apply`` started that work."""
-    busy = f"systemctl list-units --no-legend --plain '{TAKEOVER_UNIT.format(name, '*')}' | grep -q ."
+    is_running = f"systemctl list-units --no-legend --plain '{TAKEOVER_UNIT.format(name, '*')}' | grep -q ."
     await asyncio.gather(
-        *(host.run(f"while {busy}; do sleep 0.2; done", timeout=REPLACE_LIMIT) for host in hosts.values())
+        *(
+            host.run(f"while {is_running}; do sleep 0.2; done", timeout=REPLACE_LIMIT)
+            for host in hosts.values()
+        )
     )
 
 
@@ -109,7 +115,7 @@ async def with_command_stats(
 
 
 async def old_services(hosts: Mapping[str, Host], views: Views) -> dict[str, ProcessFacts]:
-    """Returns the processes of old nodes, with the services that run them."""
+    """Returns node name -> the process of that old node, including the systemd service that runs it."""
 
     async def on_host(host: str) -> dict[str, ProcessFacts]:
         by_node = {

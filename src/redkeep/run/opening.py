@@ -38,10 +38,11 @@ async def open_deployment(
 ) -> AsyncIterator[Deployment]:
     """Connects to all hosts, unless ``sessions`` is given. Unreachable hosts are listed in ``fleet.failed``.
 
-    ``save_state``: update ``.redkeep/`` and save new certificates; otherwise they exist only for this run. A first run
-    saves nothing before ``save_secrets``.
-    ``base``: a temporary folder for the servers, for the demo.
-    ``adopt``: the application password of a deployment that was set up by hand and is being taken over.
+    If ``save_state`` is true, new passwords and certificates are saved in the local state (``.redkeep/``). Otherwise
+    they exist only in memory. A new deployment saves nothing until ``Deployment.save_secrets`` is called.
+
+    The demo passes a temporary folder for the servers as ``base``. To take over a deployment that was set up by hand,
+    pass its application password as ``adopt``.
     """
     refuse_adopted(spec, file)
     local_state = LocalState(file, spec.name)
@@ -49,9 +50,9 @@ async def open_deployment(
         if sessions is not None:
             stack.push_async_callback(sessions.close)
         external = read_external(spec.passwords, str(file))
-        # remote hosts need systemd; on this machine it is optional
+        # remote hosts need systemd; on this computer it is optional
         systemd = not spec.is_local or (
-            base is None and os.geteuid() == 0 and Path("/run/systemd/system").is_dir()  # noqa: ASYNC240  in memory
+            base is None and os.geteuid() == 0 and Path("/run/systemd/system").is_dir()  # noqa: ASYNC240 - /run is in memory
         )
         if adopt is not None and not systemd:
             raise RefusedError(
@@ -67,24 +68,24 @@ async def open_deployment(
         fleet = Fleet(layout, systemd, connected.hosts, connected.failed)
         stack.push_async_callback(fleet.close)
         if refused := [error for error in connected.failed.values() if isinstance(error, RefusedError)]:
-            raise _unknown_keys(refused)
+            raise _unknown_host_keys_error(refused)
         unfinished = Unfinished(fleet.reachable_hosts, layout)
         await asyncio.gather(load_from_hosts(local_state, fleet.reachable_hosts, layout), unfinished.read())
         stored = local_state.load_secrets()
         save_state = save_state and stored is not None
-        contents = local_state.ensure() if save_state else stored or SecretsFile.fresh(spec.name)
-        contents = with_external_passwords(contents, external, fresh=stored is None, file=str(file))
+        secrets_file = local_state.ensure() if save_state else stored or SecretsFile.fresh(spec.name)
+        secrets_file = with_external_passwords(secrets_file, external, fresh=stored is None, file=str(file))
         if stored is None and adopt:
             check_secret(adopt, where="REDKEEP_PASSWORD")
-            contents = replace(contents, passwords={**contents.passwords, "app": adopt})
+            secrets_file = replace(secrets_file, passwords={**secrets_file.passwords, "app": adopt})
         if spec.backup:
-            contents = with_backup_key(contents)
+            secrets_file = with_backup_key(secrets_file)
         membership = plan_membership(spec, None)
         yield Deployment(
             spec,
             file,
             local_state,
-            contents,
+            secrets_file,
             membership,
             fleet,
             save_state,
@@ -94,7 +95,7 @@ async def open_deployment(
         )
 
 
-def _unknown_keys(refused: list[RefusedError]) -> RefusedError:
+def _unknown_host_keys_error(refused: list[RefusedError]) -> RefusedError:
     """Combines the errors, so that the user can check all host keys at once."""
     if len(refused) == 1:
         return refused[0]

@@ -1,4 +1,7 @@
-"""A deployment's passwords: generated, or read from an environment variable or a command, as the deployment file says."""
+"""Reads a deployment's passwords from the environment variables or commands that the deployment file gives.
+
+Such passwords are called external. Redkeep generates all others. A role is the purpose of a password, such as ``app``.
+"""
 
 from __future__ import annotations
 
@@ -14,6 +17,7 @@ from redkeep.planning.hostfiles.quoting import check_secret
 from redkeep.run.rotation import begin_rotation
 from redkeep.run.secretsfile import SecretsFile, make_password
 
+#: Timeout for a command that prints a password.
 _COMMAND_SECONDS = 60
 #: The name under which the backup key is stored with the passwords, and the environment variable that can supply it.
 BACKUP, BACKUP_KEY_VARIABLE = "backup", "REDKEEP_BACKUP_KEY"
@@ -32,23 +36,24 @@ def read_external(sources: Passwords, file: str) -> dict[str, str]:
 
 
 def with_external_passwords(
-    contents: SecretsFile, external: Mapping[str, str], *, fresh: bool, file: str
+    secrets_file: SecretsFile, external: Mapping[str, str], *, fresh: bool, file: str
 ) -> SecretsFile:
-    """Adds the passwords from the deployment file's sources. A changed password starts a rotation.
+    """Adds the external passwords. If one has changed, starts a rotation to the new password (``rotation.py``).
 
-    ``fresh``: nothing is deployed yet, so no rotation is needed.
+    If ``fresh`` is true, nothing is deployed yet, so the passwords are simply replaced.
     """
-    contents = replace(contents, external_roles=frozenset(external))
+    secrets_file = replace(secrets_file, external_roles=frozenset(external))
     if fresh:
-        return replace(contents, passwords={**contents.passwords, **external})
-    return begin_rotation(contents, external, where=f"{file}: passwords")
+        return replace(secrets_file, passwords={**secrets_file.passwords, **external})
+    return begin_rotation(secrets_file, external, where=f"{file}: passwords")
 
 
-def with_backup_key(contents: SecretsFile) -> SecretsFile:
-    """Adds the key that encrypts backups. It is never replaced, since older backups need it. A new deployment can be
-    given the key of a lost one, to read its backups.
+def with_backup_key(secrets_file: SecretsFile) -> SecretsFile:
+    """Adds the key that encrypts backups. The key is never replaced, because older backups need it.
+
+    To read the backups of a lost deployment, a new deployment can take its key from the environment variable.
     """
-    stored, external = contents.passwords.get(BACKUP), os.environ.get(BACKUP_KEY_VARIABLE)
+    stored, external = secrets_file.passwords.get(BACKUP), os.environ.get(BACKUP_KEY_VARIABLE)
     if stored and external and external != stored:
         raise UsageError(
             "this deployment already has a different backup key",
@@ -56,15 +61,18 @@ def with_backup_key(contents: SecretsFile) -> SecretsFile:
             next=f"unset {BACKUP_KEY_VARIABLE}. Or, if these hosts are new and empty: redkeep destroy, then redkeep apply",
         )
     key = check_secret(stored or external or make_password(), where=BACKUP_KEY_VARIABLE)
-    return replace(contents, passwords={**contents.passwords, BACKUP: key})
+    return replace(secrets_file, passwords={**secrets_file.passwords, BACKUP: key})
 
 
-def secrets_of(contents: SecretsFile, *, auth: bool = True) -> Secrets:
-    """Returns the passwords for planning. With ``auth=False`` (``auth: none`` in the file), applications need none."""
-    app = contents.passwords["app"] if auth else None
+def secrets_of(secrets_file: SecretsFile, *, auth: bool = True) -> Secrets:
+    """Returns the passwords for planning.
+
+    ``auth`` is false if the deployment file has ``auth: none``. Applications then need no password.
+    """
+    app = secrets_file.passwords["app"] if auth else None
     # a user added by a newer Redkeep version gets its password at the next apply
-    others = {role: contents.passwords.get(role, "") for role in ROLES[1:]}
-    return Secrets(app, **others, previous=contents.previous)
+    others = {role: secrets_file.passwords.get(role, "") for role in ROLES[1:]}
+    return Secrets(app, **others, previous=secrets_file.previous)
 
 
 def password_from_environment(name: str, where: str) -> str:

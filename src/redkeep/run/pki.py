@@ -1,17 +1,18 @@
-"""The deployment's own certificate authority, and a certificate for each host.
+"""The deployment's own certificate authority (CA), and a certificate for each host.
 
-    <local_state>/pki/ca.crt  ca.key         the CA; the hosts also store both (``hostsecrets``)
+    <local_state>/pki/ca.crt  ca.key         the CA; the hosts also store both (``hostsecrets.py``)
     <local_state>/pki/hosts/<host>.crt .key  issued certificates, reused by the next apply
 
-During a CA rotation (``rotation``), ``ca.crt`` holds both certificates, and ``ca.key`` the current key followed by
-the next one. Applications, servers and hooks trust all of ``ca.crt``.
+During a CA rotation (``rotation.py``), ``ca.crt`` holds both certificates, and ``ca.key`` holds the current key
+followed by the next one. Applications, servers and the scripts on the hosts trust every certificate in ``ca.crt``.
 
 A host's certificate is valid for servers and for clients: nodes connect to each other, and the cluster bus requires a
-client certificate regardless of ``tls-auth-clients`` (measured). It lists every announced address, since clients
-verify the name. ``apply`` replaces it when addresses change.
+client certificate regardless of ``tls-auth-clients`` (measured). The certificate lists every announced address, because
+clients verify the name. ``apply`` replaces the certificate when the addresses change.
 
-All certificates of a deployment expire on the same day, after 30 years; the nodes then reject each other. This module
-takes 100 ms to import, so it is imported lazily.
+All certificates of a deployment expire on the same day, after 30 years; the nodes then reject each other.
+
+This module takes 100 ms to import, so it is imported lazily.
 """
 
 from __future__ import annotations
@@ -40,7 +41,7 @@ from redkeep.planning.compose import HostCertificate
 from redkeep.run.localstate import LocalState
 from redkeep.run.secretsfile import ACCEPT, END, USE
 
-#: ``apply`` renews certificates long before they expire, since years may pass between two runs.
+#: How long a certificate is valid, and how long before its end ``apply`` renews it. Years may pass between two runs.
 VALID, RENEW_BEFORE = timedelta(days=30 * 365), timedelta(days=10 * 365)
 #: Start of validity. It is early, for hosts whose clock was reset by a power cut. It is also before July 2019: Apple's
 #: TLS library rejects server certificates that start later and are valid for more than 825 days
@@ -59,15 +60,18 @@ def certificate_names(*names: str) -> tuple[str, ...]:
 
 
 def certificate_needs_renewal(
-    certificate: bytes, wanted_names: Iterable[str], authority: bytes, *, two_cas: bool = False
+    certificate: bytes, wanted_names: Iterable[str], ca_pem: bytes, *, two_cas: bool = False
 ) -> str | None:
-    """Returns why ``authority`` must reissue a host's certificate, or ``None``. ``two_cas``: during a CA rotation."""
-    issuer = x509.load_pem_x509_certificate(authority)
+    """Returns why the CA (``ca_pem``) must issue a new certificate for a host, or ``None`` if there is no reason.
+
+    ``two_cas`` is true during a CA rotation, while both the old and the new CA are trusted.
+    """
+    issuer = x509.load_pem_x509_certificate(ca_pem)
     try:
         current = x509.load_pem_x509_certificate(certificate)
     except ValueError:
         return "it is not a certificate"
-    # A renewed CA needs new host certificates: only these show that a server has reloaded the CA file.
+    # A renewed CA needs new host certificates, because only a new certificate shows that a server has reloaded its files.
     if current.not_valid_after_utc != issuer.not_valid_after_utc:
         return f"it expires on {current.not_valid_after_utc:%Y-%m-%d}, its CA on {issuer.not_valid_after_utc:%Y-%m-%d}"
     if bool(current.subject.get_attributes_for_oid(NameOID.ORGANIZATIONAL_UNIT_NAME)) != two_cas:
@@ -83,7 +87,7 @@ def certificate_needs_renewal(
 
 
 class Pki:
-    """Issues certificates and saves them in the local state; with ``save_state=False``, only in memory."""
+    """Issues certificates and saves them in the local state or, if ``save_state`` is false, only in memory."""
 
     def __init__(self, local_state: LocalState, *, save_state: bool = True) -> None:
         self._local_state = local_state
@@ -96,32 +100,32 @@ class Pki:
         Renewal keeps the key and subject, so the old CA file accepts new host certificates, and vice versa.
         """
         with self._local_state.locked() if self._save_state else nullcontext():
-            trusted, keys = self._authorities(), self._authority_keys()
+            trusted, keys = self._ca_certificates(), self._ca_keys()
             if not trusted:
                 key = _new_key()
                 self._write("pki/ca.key", _key_pem(key))  # first, so that no certificate lacks its key
-                self._write("pki/ca.crt", created := self._authority_certificate(key, now))
+                self._write("pki/ca.crt", created := self._new_ca_certificate(key, now))
                 return created
             issuer = next((c for c in trusted if keys and _key_matches(c, keys[0])), trusted[0])
             if x509.load_pem_x509_certificate(issuer).not_valid_after_utc - now > RENEW_BEFORE:
                 return issuer
-            renewed = self._authority_certificate(self._authority_key(issuer), now)
+            renewed = self._new_ca_certificate(self._ca_key(issuer), now)
             self._write("pki/ca.crt", b"".join(renewed if c == issuer else c for c in trusted))
             return renewed
 
     def update_ca_files(self, phase: str | None, now: datetime) -> None:
-        """Updates the CA files for the rotation phase that the local state already holds. Idempotent; does nothing without
-        a CA.
+        """Updates the CA files for the rotation phase that the local state already holds. Does nothing if there is no CA.
 
-        Safe to interrupt: only the phase ``accept`` writes two files, and the new key is not used without its certificate.
+        It is safe to repeat and to interrupt this. Only the phase ``accept`` writes two files, and the new key is not
+        used without its certificate.
         """
         with self._local_state.locked():
-            trusted, keys = self._authorities(), self._authority_keys()
+            trusted, keys = self._ca_certificates(), self._ca_keys()
             files = {}
             if phase == ACCEPT and len(trusted) == 1 and keys:
                 key = _new_key()
                 files["pki/ca.key"] = keys[0] + _key_pem(key)
-                files["pki/ca.crt"] = trusted[0] + self._authority_certificate(key, now)
+                files["pki/ca.crt"] = trusted[0] + self._new_ca_certificate(key, now)
             elif phase == USE and len(keys) > 1:
                 files["pki/ca.key"] = keys[1]
             elif phase == END and len(trusted) > 1:
@@ -131,23 +135,23 @@ class Pki:
 
     def certificate(self, host: str, names: Iterable[str], now: datetime) -> HostCertificate:
         """Returns the host's existing certificate if it is still valid, or issues a new one."""
-        authority, wanted = self.ca_certificate(now), tuple(names)
-        two_cas = len(self._authorities()) > 1
+        ca_pem, wanted = self.ca_certificate(now), tuple(names)
+        two_cas = len(self._ca_certificates()) > 1
         certificate, key = self._read(f"pki/hosts/{host}.crt"), self._read(f"pki/hosts/{host}.key")
         if (
             certificate is None
             or key is None
             or not _key_matches(certificate, key)
-            or certificate_needs_renewal(certificate, wanted, authority, two_cas=two_cas)
+            or certificate_needs_renewal(certificate, wanted, ca_pem, two_cas=two_cas)
         ):
             certificate, key = self._issue(host, wanted, now, two_cas=two_cas)
         digest = x509.load_pem_x509_certificate(certificate).fingerprint(hashes.SHA256()).hex()
         return HostCertificate(self._read("pki/ca.crt") or b"", certificate, key, digest)
 
-    def _authorities(self) -> list[bytes]:
+    def _ca_certificates(self) -> list[bytes]:
         return _pem_blocks(self._read("pki/ca.crt"))
 
-    def _authority_keys(self) -> list[bytes]:
+    def _ca_keys(self) -> list[bytes]:
         return _pem_blocks(self._read("pki/ca.key"))
 
     def _read(self, name: str) -> bytes | None:
@@ -159,8 +163,8 @@ class Pki:
         else:
             self._unsaved[name] = content
 
-    def _authority_certificate(self, key: ec.EllipticCurvePrivateKey, now: datetime) -> bytes:
-        name = _name(f"Redkeep CA of {self._local_state.name}")
+    def _new_ca_certificate(self, key: ec.EllipticCurvePrivateKey, now: datetime) -> bytes:
+        name = _subject_name(f"Redkeep CA of {self._local_state.name}")
         certificate = (
             _builder(name, name, key, now + VALID)
             .add_extension(x509.BasicConstraints(ca=True, path_length=0), critical=True)
@@ -173,13 +177,13 @@ class Pki:
     def _issue(
         self, host: str, names: tuple[str, ...], now: datetime, *, two_cas: bool
     ) -> tuple[bytes, bytes]:
-        authority = self.ca_certificate(now)
-        ca, ca_key = x509.load_pem_x509_certificate(authority), self._authority_key(authority)
+        ca_pem = self.ca_certificate(now)
+        ca, ca_key = x509.load_pem_x509_certificate(ca_pem), self._ca_key(ca_pem)
         key = _new_key()
         alternative_names = x509.SubjectAlternativeName([_general_name(name) for name in names])
         issuer_key = x509.AuthorityKeyIdentifier.from_issuer_public_key(ca_key.public_key())
         certificate = (
-            _builder(_name(host, two_cas=two_cas), ca.subject, key, ca.not_valid_after_utc)
+            _builder(_subject_name(host, two_cas=two_cas), ca.subject, key, ca.not_valid_after_utc)
             .add_extension(x509.BasicConstraints(ca=False, path_length=None), critical=True)
             .add_extension(_key_usage(ca=False), critical=True)
             .add_extension(x509.ExtendedKeyUsage([Usage.SERVER_AUTH, Usage.CLIENT_AUTH]), critical=False)
@@ -193,8 +197,8 @@ class Pki:
         self._write(f"pki/hosts/{host}.crt", certificate_pem)
         return certificate_pem, key_pem
 
-    def _authority_key(self, certificate: bytes) -> ec.EllipticCurvePrivateKey:
-        keys = self._authority_keys()
+    def _ca_key(self, certificate: bytes) -> ec.EllipticCurvePrivateKey:
+        keys = self._ca_keys()
         where = str(self._local_state.folder / "pki")
         if not keys:
             raise RefusedError(
@@ -226,7 +230,7 @@ def _builder(
     )
 
 
-def _name(common_name: str, *, two_cas: bool = False) -> x509.Name:
+def _subject_name(common_name: str, *, two_cas: bool = False) -> x509.Name:
     # X.520 limits a common name to 64 characters. Clients verify only the alternative names.
     attributes = [x509.NameAttribute(NameOID.COMMON_NAME, common_name[:64])]
     if two_cas:

@@ -24,8 +24,10 @@ async def observe_for_change(deployment: Deployment) -> State:
 
 
 def check_adopted(deployment: Deployment, state: State) -> None:
-    """Raises ``RefusedError`` if a file with ``adopted: true`` describes servers that Redkeep already operates with
-    another file. Applying it would reset all settings that it omits.
+    """Raises ``RefusedError`` if Redkeep already operates the servers with another deployment file.
+
+    This applies to a file with ``adopted: true``, which describes servers that were set up by hand. Applying that file
+    would reset all settings that it omits.
     """
     if (
         deployment.takes_over
@@ -42,8 +44,9 @@ def check_adopted(deployment: Deployment, state: State) -> None:
 
 
 def require_majority(deployment: Deployment, state: State, *, migrating: bool = False) -> None:
-    """Raises ``RefusedError`` if too few hosts are reachable, if the hosts' records conflict, or if a migration is in
-    progress (unless the caller is the migration itself: ``migrating``).
+    """Raises ``RefusedError`` if too few hosts are reachable, or if the hosts' records conflict.
+
+    Also refuses during a migration. Only the migration itself may continue, and it passes ``migrating=True``.
 
     An unreachable host may have newer passwords and members. Hosts declared lost and hosts without a record (a new
     host or a new disk) do not count.
@@ -67,14 +70,14 @@ def require_majority(deployment: Deployment, state: State, *, migrating: bool = 
     down = {name: facts for name in sorted(members) if isinstance(facts := hosts.get(name), Unreachable)}
     recorded = [name for name in members if name in records]
     if down and len(recorded) <= len(down):
-        named = [h.name for h in deployment.spec.hosts if h.name in down]
-        first = f"take {' and '.join(named)} out of the deployment file, then " if named else ""
+        in_file = " and ".join(h.name for h in deployment.spec.hosts if h.name in down)
+        command = "redkeep apply " + " ".join(f"--lost {name}" for name in down)
+        if_lost = f"take {in_file} out of the deployment file, then {command}" if in_file else command
         raise RefusedError(
             f"{len(down)} of {len(recorded) + len(down)} hosts cannot be reached, and a change needs more than half of "
             "them. The unreachable hosts may have newer passwords",
             where="; ".join(f"{name}: {facts.reason}" for name, facts in down.items()),
-            next=f"bring them back; if they are lost for good, {first}redkeep apply "
-            + " ".join(f"--lost {name}" for name in down),
+            next=f"bring them back; if they are lost for good, {if_lost}",
         )
     if deployment.unfinished.conflict:
         raise RefusedError(
@@ -88,12 +91,13 @@ def _refuse_during_migration(deployment: Deployment) -> None:
     migration = deployment.unfinished.requests.get(MIGRATE)
     if not migration:
         return
-    if migration["phase"] != "moved":
+    if migration["phase"] != "moved":  # "moved" means that this deployment has become the primary
         raise RefusedError(
             f"a migration from {migration['source']} is under way, and other changes have to wait",
             where=str(deployment.file),
             next="redkeep migrate --cut-over completes the migration; redkeep migrate --cancel cancels it",
         )
+    # A migration by replication changes the layout of a Cluster or a single server until the migration is finished.
     if not migration.get("copied") and (deployment.spec.mode == "cluster" or not deployment.spec.replicas):
         raise RefusedError(
             f"the migration from {migration['source']} is not finished, and other changes have to wait",
@@ -103,8 +107,9 @@ def _refuse_during_migration(deployment: Deployment) -> None:
 
 
 def duplicate_hosts(state: State) -> list[tuple[str, str]]:
-    """Returns pairs of current or former host names that refer to one machine: same boot ID and same addresses.
-    Containers share only the boot ID.
+    """Returns the pairs of host names, current or removed, that refer to the same host.
+
+    They have the same boot ID and the same addresses. The boot ID alone is not enough, because containers share it.
     """
     first_names: dict[tuple[str, frozenset[str]], str] = {}
     pairs = []
@@ -116,10 +121,10 @@ def duplicate_hosts(state: State) -> list[tuple[str, str]]:
 
 
 def check_duplicate_hosts(state: State) -> None:
-    """Raises ``SpecError`` for two names of one machine."""
-    named = {h.name for h in state.desired.spec.hosts}
+    """Raises ``SpecError`` if two names refer to the same host."""
+    in_file = {h.name for h in state.desired.spec.hosts}
     for first, second in duplicate_hosts(state):
-        former = next((n for n in (first, second) if n not in named), "")
+        former = next((n for n in (first, second) if n not in in_file), "")
         raise SpecError(
             f"{first} and {second} are the same machine",
             where=f"hosts: {first}, {second}",
@@ -130,7 +135,7 @@ def check_duplicate_hosts(state: State) -> None:
 
 
 def check_hosts(state: State) -> None:
-    """Raises ``RefusedError`` if a host cannot run servers, and ``SpecError`` if a machine is listed twice."""
+    """Raises ``RefusedError`` if a host cannot run servers, and ``SpecError`` if a host is listed twice."""
     check_duplicate_hosts(state)
     for name, facts in state.observed.facts.items():
         if state.desired.hosts[name].systemd and not facts.systemd:

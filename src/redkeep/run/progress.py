@@ -11,7 +11,7 @@ _MIB = 1 << 20
 
 
 class ProgressMeter:
-    """``total``: the size of the job in bytes or, if ``keys`` is true, its number of keys."""
+    """Emits the progress of one job. ``total`` is its size in bytes or, if ``keys`` is true, its number of keys."""
 
     def __init__(self, what: str, total: int, emit: Emit, *, keys: bool = False) -> None:
         self._what, self._total, self._emit, self._keys = what, total, emit, keys

@@ -18,7 +18,7 @@ from redkeep.planning.identity import hosts_with_old_servers
 from redkeep.run import members
 from redkeep.run.deployment import Deployment, State
 
-#: Seconds to wait for a removed host. Short, because most of these hosts never answer, and the command has to wait.
+#: Seconds to wait for a removed host. The limit is short, because most of these hosts never answer.
 ANSWER_LIMIT = 5.0
 
 #: Host name -> the session with that host, and its facts.
@@ -36,7 +36,7 @@ class RemovedHosts:
 
     async def reachable(self) -> ReachedHosts:
         """Waits for all connection attempts, and returns the removed hosts that answered."""
-        return {result[0]: result[1:] for result in await self._results if result}
+        return {name: (host, facts) for name, host, facts in filter(None, await self._results)}
 
     async def with_old_servers(self, state: State) -> ReachedHosts:
         """Returns the removed hosts that are reachable again and still have their old servers."""
@@ -50,8 +50,8 @@ class RemovedHosts:
 @contextlib.asynccontextmanager
 async def contact_removed(deployment: Deployment) -> AsyncIterator[RemovedHosts]:
     """Starts connecting to removed hosts, but only to those that were once in a deployment file on this computer."""
-    named = {h.name for h in deployment.spec.hosts}
-    entries = {n: e for n, e in members.read(deployment.local_state).hosts.items() if n not in named}
+    in_file = {h.name for h in deployment.spec.hosts}
+    entries = {n: e for n, e in members.read(deployment.local_state).hosts.items() if n not in in_file}
     query = FactsQuery(deployment.layout.base, systemd=deployment.systemd, user=deployment.layout.user)
     opened: list[Sessions] = []
 
@@ -66,11 +66,11 @@ async def contact_removed(deployment: Deployment) -> AsyncIterator[RemovedHosts]
                     return name, sessions.hosts[name], await gather_facts(sessions.hosts[name], query)
         return None
 
-    calls = asyncio.gather(*map(contact, entries))
+    attempts = asyncio.gather(*map(contact, entries))
     try:
-        yield RemovedHosts(frozenset(entries), members.removed_here(deployment.local_state), calls)
+        yield RemovedHosts(frozenset(entries), members.removed_here(deployment.local_state), attempts)
     finally:
-        calls.cancel()
+        attempts.cancel()
         with contextlib.suppress(asyncio.CancelledError):
-            await calls
+            await attempts
         await asyncio.gather(*(s.close() for s in opened))

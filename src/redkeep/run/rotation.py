@@ -7,12 +7,12 @@ A role is the purpose of a password, such as ``app`` or ``admin``. The rotation 
     end      servers accept only the new password
     done     the rotation is removed from the hosts' records, and then from this computer's
 
-The application's old password works until ``finish`` is called, because only the operator knows when applications no
-longer use it. A CA rotation waits for ``finish`` in an earlier phase, because applications must trust the new CA before
-servers use it (``pki.py``). Its phases are:
+The application's old password works until the operator runs ``redkeep rotate --finish``, because only the operator knows
+when applications no longer use it. A CA rotation waits for that command in an earlier phase, because applications must
+trust the new CA before servers use it (``pki.py``). A CA rotation has these phases:
 
     accept   a second CA is created; servers, Sentinels and Redkeep trust both
-    wait     until ``finish_rotation`` is called; the operator gives applications the file with both CAs
+    wait     the operator gives applications the file with both CAs, and then runs ``redkeep rotate --finish``
     use      servers present certificates from the new CA; the old CA's key is deleted
     end      the old CA is no longer trusted
     done     as above
@@ -32,107 +32,115 @@ from redkeep.planning.hostfiles.acl import ROLES
 from redkeep.run.secretsfile import ACCEPT, CA, DONE, END, USE, WAIT, SecretsFile
 
 
-def begin_rotation(contents: SecretsFile, new: Mapping[str, str], where: str = "") -> SecretsFile:
+def begin_rotation(secrets: SecretsFile, new: Mapping[str, str], where: str = "") -> SecretsFile:
     """Starts a rotation to the new passwords (role -> password). Skips those already in use.
 
     Raises ``RefusedError`` if a role's previous password still works: servers would have to accept three.
     """
-    wanted = {role: password for role, password in new.items() if contents.passwords[role] != password}
+    wanted = {role: password for role, password in new.items() if secrets.passwords[role] != password}
     for role in wanted:
-        if contents.phases.get(role) == ACCEPT and contents.previous[role] == new[role]:
+        if secrets.phases.get(role) == ACCEPT and secrets.previous[role] == new[role]:
             continue  # this rotation has already started
-        if role in contents.previous:
-            command = "redkeep rotate" if role in contents.phases else "redkeep rotate --finish"
+        if role in secrets.previous:
+            command = "redkeep rotate" if role in secrets.phases else "redkeep rotate --finish"
             raise RefusedError(
                 f"the password of {role} was changed before, and the previous one still works",
                 where=where or f"password: {role}",
                 next=f"finish that change first: {command}; nothing was changed",
             )
     return replace(
-        contents,
-        previous={**contents.previous, **wanted},
-        phases={**contents.phases, **dict.fromkeys(wanted, ACCEPT)},
+        secrets,
+        previous={**secrets.previous, **wanted},
+        phases={**secrets.phases, **dict.fromkeys(wanted, ACCEPT)},
     )
 
 
-def begin_ca_rotation(contents: SecretsFile) -> SecretsFile:
+def begin_ca_rotation(secrets: SecretsFile) -> SecretsFile:
     """Starts a CA rotation. Raises ``RefusedError`` if one is in progress."""
-    if CA in contents.phases:
+    if CA in secrets.phases:
         raise RefusedError(
             "the CA was changed before, and the previous one is still trusted",
             where="pki/ca.crt",
             next="finish that change first: redkeep rotate --finish; nothing was changed",
         )
-    return replace(contents, phases={**contents.phases, CA: ACCEPT})
+    return replace(secrets, phases={**secrets.phases, CA: ACCEPT})
 
 
-def rotating_roles(contents: SecretsFile) -> tuple[str, ...]:
+def rotating_roles(secrets: SecretsFile) -> tuple[str, ...]:
     """Returns the roles whose rotation is in progress and is not waiting for ``finish_rotation``."""
-    return tuple(role for role, phase in contents.phases.items() if phase != WAIT)
+    return tuple(role for role, phase in secrets.phases.items() if phase != WAIT)
 
 
 def describe_roles(roles: Sequence[str], age: str = "") -> str:
-    """Returns a text such as ``the old passwords of app, admin and the old CA``."""
+    """Returns a text such as ``the old passwords of app, admin and the old CA``. ``age`` is "old ", "new " or empty."""
     passwords = [role for role in roles if role != CA]
-    plural = "s" if len(passwords) > 1 else ""
-    parts = [f"the {age}password{plural} of {', '.join(passwords)}"] if passwords else []
-    return " and ".join([*parts, *([f"the {age}CA"] if CA in roles else [])])
+    parts = []
+    if passwords:
+        noun = "passwords" if len(passwords) > 1 else "password"
+        parts.append(f"the {age}{noun} of {', '.join(passwords)}")
+    if CA in roles:
+        parts.append(f"the {age}CA")
+    return " and ".join(parts)
 
 
-def next_phase(contents: SecretsFile) -> SecretsFile | None:
-    """Returns the next state, or ``None`` if no rotation is in progress. All nodes must be in the current state."""
-    if not rotating_roles(contents):
+def next_phase(secrets: SecretsFile) -> SecretsFile | None:
+    """Returns the secrets of the next phase, or ``None`` if no rotation can continue.
+
+    Call this only when all nodes are in the current phase.
+    """
+    if not rotating_roles(secrets):
         return None
-    phases = dict(contents.phases)
+    phases = dict(secrets.phases)
     ca_phase = {ACCEPT: WAIT, WAIT: WAIT, USE: END, END: DONE}.get(phases.pop(CA, ""))
-    advanced = _advance_passwords(replace(contents, phases=phases))
+    advanced = _advance_passwords(replace(secrets, phases=phases))
     return replace(advanced, phases={**advanced.phases, CA: ca_phase}) if ca_phase else advanced
 
 
-def _advance_passwords(contents: SecretsFile) -> SecretsFile:
-    if accepted := [role for role, phase in contents.phases.items() if phase == ACCEPT]:
-        passwords, previous = dict(contents.passwords), dict(contents.previous)
+def _advance_passwords(secrets: SecretsFile) -> SecretsFile:
+    if accepted := [role for role, phase in secrets.phases.items() if phase == ACCEPT]:
+        passwords, previous = dict(secrets.passwords), dict(secrets.previous)
         for role in accepted:
             passwords[role], previous[role] = previous[role], passwords[role]
-        phases = {role: USE for role in contents.phases if role != "app"}
-        return replace(contents, passwords=passwords, previous=previous, phases=phases)
-    if used := {role for role, phase in contents.phases.items() if phase == USE}:
-        return _retire(contents, used)
-    return replace(contents, phases={role: DONE for role, phase in contents.phases.items() if phase == END})
+        # The application's password now has no phase: its old password stays valid until ``finish_rotation``.
+        phases = {role: USE for role in secrets.phases if role != "app"}
+        return replace(secrets, passwords=passwords, previous=previous, phases=phases)
+    if used := {role for role, phase in secrets.phases.items() if phase == USE}:
+        return _retire(secrets, used)
+    return replace(secrets, phases={role: DONE for role, phase in secrets.phases.items() if phase == END})
 
 
-def finish_rotation(contents: SecretsFile, roles: Sequence[str] = (*ROLES, CA)) -> SecretsFile:
+def finish_rotation(secrets: SecretsFile, roles: Sequence[str] = (*ROLES, CA)) -> SecretsFile:
     """Retires the old passwords and CA that were kept for applications. Other rotations continue."""
-    ended = _retire(contents, {r for r in roles if r in contents.previous and r not in contents.phases})
-    if CA in roles and contents.phases.get(CA) == WAIT:
+    ended = _retire(secrets, {r for r in roles if r in secrets.previous and r not in secrets.phases})
+    if CA in roles and secrets.phases.get(CA) == WAIT:
         return replace(ended, phases={**ended.phases, CA: USE})
     return ended
 
 
-def _retire(contents: SecretsFile, roles: set[str]) -> SecretsFile:
+def _retire(secrets: SecretsFile, roles: set[str]) -> SecretsFile:
     return replace(
-        contents,
-        previous={r: p for r, p in contents.previous.items() if r not in roles},
-        phases={**contents.phases, **dict.fromkeys(roles, END)},
+        secrets,
+        previous={r: p for r, p in secrets.previous.items() if r not in roles},
+        phases={**secrets.phases, **dict.fromkeys(roles, END)},
     )
 
 
-def for_hosts(contents: SecretsFile) -> SecretsFile:
-    """Returns the contents as hosts store them: without finished rotations."""
-    return replace(contents, phases={r: p for r, p in contents.phases.items() if p != DONE})
+def for_hosts(secrets: SecretsFile) -> SecretsFile:
+    """Returns the secrets as the hosts store them: without finished rotations."""
+    return replace(secrets, phases={r: p for r, p in secrets.phases.items() if p != DONE})
 
 
-def waiting_roles(contents: SecretsFile) -> tuple[str, ...]:
+def waiting_roles(secrets: SecretsFile) -> tuple[str, ...]:
     """Returns the roles (including the CA) whose old secret still works until ``finish_rotation``."""
-    roles = tuple(r for r in ROLES if r in contents.previous and r not in contents.phases)
-    return (*roles, CA) if contents.phases.get(CA) == WAIT else roles
+    roles = tuple(r for r in ROLES if r in secrets.previous and r not in secrets.phases)
+    return (*roles, CA) if secrets.phases.get(CA) == WAIT else roles
 
 
-def rotation_lines(contents: SecretsFile) -> list[str]:
+def rotation_lines(secrets: SecretsFile) -> list[str]:
     """Returns messages about unfinished rotations."""
     notes = []
-    roles = rotating_roles(contents)
-    if for_apps := [r for r in roles if r in ("app", CA) and contents.phases[r] == ACCEPT]:
+    roles = rotating_roles(secrets)
+    if for_apps := [r for r in roles if r in ("app", CA) and secrets.phases[r] == ACCEPT]:
         names = describe_roles(for_apps, "new ")
         notes.append(f"{names}: the current credentials work until redkeep rotate --finish")
     if others := sorted(set(roles) - set(for_apps)):
@@ -140,7 +148,10 @@ def rotation_lines(contents: SecretsFile) -> list[str]:
         notes.append(
             f"a change is under way ({names}): old and new both work until redkeep apply has finished it"
         )
-    if waiting := waiting_roles(contents):
-        verb = "work" if len(waiting) > 1 else "works"
-        notes.append(f"{describe_roles(waiting, 'old ')} still {verb}: redkeep rotate --finish")
+    if waiting := waiting_roles(secrets):
+        names = describe_roles(waiting, "old ")
+        if len(waiting) > 1:
+            notes.append(f"{names} still work: redkeep rotate --finish")
+        else:
+            notes.append(f"{names} still works: redkeep rotate --finish")
     return notes

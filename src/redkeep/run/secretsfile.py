@@ -1,4 +1,4 @@
-"""``secrets.json``: a deployment's identity and passwords, as the operator's computer and every host store them."""
+"""``secrets.json``: a deployment's ID and passwords, as the operator's computer and every host store them."""
 
 from __future__ import annotations
 
@@ -15,29 +15,27 @@ from redkeep.planning.hostfiles.acl import ROLES
 
 #: The phases of a rotation, which ``rotation.py`` explains.
 ACCEPT, WAIT, USE, END, DONE = "accept", "wait", "use", "end", "done"
-#: The CA's name in ``phases``, next to the password roles. The CA's private keys are in separate files.
+#: The key in ``phases`` for the rotation of the certificate authority. The CA's private keys are in separate files.
 CA = "ca"
 
 _FORMAT = 1
 
 
 class SecretsFile(Value):
-    """The deployment's random ID and its passwords.
-
-    ``passwords``: the current passwords by role.
-    ``external_roles``: the roles whose password comes from an environment variable or a command.
-    ``previous``: role -> a second password that servers accept during a rotation. In the phase ``accept`` this is the
-    new password, and later the old one.
-    ``phases``: role -> the phase of its rotation (see ``rotation.py``).
-    ``generation`` increases with each change of passwords or the CA. If copies differ, the highest generation wins.
-    """
+    """The deployment's random ID and its passwords. A role is the purpose of a password, such as ``app`` or ``admin``."""
 
     name: str
     deployment_id: str
+    #: role -> its current password
     passwords: Mapping[str, str] = field(repr=False)
+    #: Role -> a second password that servers accept during a rotation. In the phase ``accept`` this is the new
+    #: password, and later it is the old one.
     previous: Mapping[str, str] = field(default_factory=dict, repr=False)
+    #: role -> the phase of its rotation (see ``rotation.py``)
     phases: Mapping[str, str] = field(default_factory=dict)
+    #: the roles whose password comes from an environment variable or a command
     external_roles: frozenset[str] = frozenset()
+    #: Increases with each change of the passwords or the CA. ``hostsecrets.py`` uses it to find the newest copy.
     generation: int = field(default=0, compare=False)
 
     @classmethod

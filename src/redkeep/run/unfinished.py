@@ -1,8 +1,9 @@
-"""``BASE/unfinished.json`` on each host (root only): the requests of commands that have not finished.
+"""The file ``unfinished.json`` on each host: the requests of commands that have not finished. Only root can read it.
 
-A request is relative ("another primary", "1,000 more slots", "restart"), so its concrete goal is stored before the
-work starts and removed afterwards. ``apply``, or the same command, can continue the work from any computer. Each change
-increases a counter (the generation, as in ``hostsecrets.py``), so the stale copy of a host that was down is ignored.
+A request such as "move 1,000 more slots" depends on the state at its start, so it cannot simply be repeated. Its exact
+goal is therefore stored before the work starts, and removed afterwards. ``apply``, or the same command, can continue
+the work from any computer. Each change increases a counter in the file, its generation, so that the outdated copy of a
+host that was down is ignored.
 
 The file also holds the digest of the last applied deployment file. Two digests in one generation mean that two
 computers made changes, and neither could reach the other's hosts.
@@ -36,27 +37,30 @@ MIGRATE = "migrate"
 
 
 class ReshardGoal(Value):
-    """The goal of a reshard. ``request``: as the user typed it. ``slots``: node name -> slots that its shard gets."""
-
+    #: the options of ``redkeep reshard``, as the user typed them
     request: str
+    #: node name -> the slots that its shard gets
     slots: Mapping[str, tuple[SlotRange, ...]]
+    #: when the goal was stored (ISO 8601)
     at: str = ""
 
 
 class Unfinished:
-    """``requests``: command -> its goal, as JSON. Call ``read`` first; ``put`` needs the deployment's lock."""
+    """Reads and writes the file on all hosts. Call ``read`` first, and write only with the deployment's lock held."""
 
     def __init__(self, hosts: Mapping[str, Host], layout: Layout) -> None:
         self._hosts = hosts
         self._layout = layout
         self._generation = 0
+        #: command name -> its goal, as a JSON value
         self.requests: dict[str, Any] = {}
         self._applied_digest = ""
-        #: the hosts, grouped by the deployment file that was applied to them; empty unless the two largest groups are tied
+        #: Empty if the hosts agree on the last applied deployment file, or if one file has more hosts than any other.
+        #: Otherwise it has the host names, grouped by the deployment file that was applied to them.
         self.conflict: tuple[tuple[str, ...], ...] = ()
 
     async def read(self) -> None:
-        """Loads the most common record of the newest generation that at least half of the hosts have."""
+        """Finds the highest generation that at least half of the hosts have reached, and loads its most common record."""
         records: dict[str, dict[str, Any]] = {}
         texts = await read_from_members(self._hosts, self._layout, self._layout.unfinished)
         for name, text in texts.items():
@@ -76,9 +80,11 @@ class Unfinished:
         for name, record in records.items():
             if record["generation"] == generation:
                 groups[record["file"]].append(name)
-        first, *others = sorted(groups.values(), key=len, reverse=True)
-        self.conflict = tuple(map(tuple, (first, *others))) if others and len(others[0]) == len(first) else ()
-        self._applied_digest, self.requests = records[first[0]]["file"], records[first[0]]["requests"]
+        largest, *others = sorted(groups.values(), key=len, reverse=True)
+        tied = any(len(group) == len(largest) for group in others)
+        self.conflict = tuple(map(tuple, (largest, *others))) if tied else ()
+        chosen = records[largest[0]]
+        self._applied_digest, self.requests = chosen["file"], chosen["requests"]
 
     async def put(self, command: str, request: Any) -> None:
         """Stores a request; ``None`` removes it. Raises ``HostError`` if that fails on most hosts."""
@@ -192,12 +198,16 @@ def migration_status(unfinished: Unfinished, observed: Observed) -> MigrationSta
         return None
     source, phase, node, copied = request["source"], request["phase"], request["node"], request.get("copied")
     view = observed.views.get(node)
+    # In the phase "following", this deployment receives the old server's data. In the phase "moved", it is the
+    # primary. Any other phase is the name of the option of ``redkeep migrate`` that is running or was interrupted.
+    # ``copied`` is true if keys are copied instead of replicated.
     if phase == "moved":
         # Until --finish, a Cluster has all keys on one server, and a single server runs with an append-only file.
         is_cluster = any(v.cluster for v in observed.views.values())
         reshaped = not copied and (is_cluster or len(observed.nodes) == 1)
         text = f"this deployment is the primary, but the migration from {source} is not finished"
-        return MigrationStatus(text, "redkeep migrate --finish", not reshaped or view is not None, reshaped)
+        healthy = not reshaped or view is not None
+        return MigrationStatus(text, "redkeep migrate --finish", healthy=healthy, reshaped=reshaped)
     if phase != "following" and any(facts.lock_holder for facts in observed.facts.values()):
         text = f"redkeep migrate --{phase} is running"
         return MigrationStatus(text, "redkeep status", reshaped=not copied)

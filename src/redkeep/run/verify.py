@@ -26,9 +26,8 @@ from redkeep.planning.switchover import is_primary
 from redkeep.run.deployment import Deployment, State
 from redkeep.wire.client import Client
 
-#: Prefix of the test keys, and the seconds after which they expire.
-PREFIX = "redkeep:verify"
-EXPIRY = 60
+_KEY_PREFIX = "redkeep:verify"
+_KEY_TTL_SECONDS = 60
 
 
 class Check(Value):
@@ -134,10 +133,10 @@ async def _check_writes(
     return await asyncio.gather(*(check(node) for node in desired.servers if is_primary(observed, node)))
 
 
-def _client_machine(deployment: Deployment) -> tuple[Host, str]:
-    """Returns the machine to connect from, and its name for messages.
+def _client_host(deployment: Deployment) -> tuple[Host, str]:
+    """Returns the host to connect from, and its name for messages.
 
-    Uses this computer if the deployment is local or the file sets ``clients: public``. Otherwise uses one of the hosts.
+    That is this computer if the deployment is local, or if the deployment file sets ``clients: public``.
     """
     name = deployment.placement.servers[-1].host
     if deployment.spec.is_local:
@@ -148,10 +147,11 @@ def _client_machine(deployment: Deployment) -> tuple[Host, str]:
 
 
 async def _check_write(deployment: Deployment, node: DesiredNode, slots: Sequence[SlotRange]) -> Check:
-    host, host_name = _client_machine(deployment)
+    host, host_name = _client_host(deployment)
     address = f"{node.network.for_clients}:{node.port}"
     title = f"written and read at {address} from {host_name}"
-    keys = (f"{PREFIX}:{secrets.token_hex(4)}" for _ in itertools.count())
+    # In a Cluster, take the first random key that belongs to one of this primary's slots.
+    keys = (f"{_KEY_PREFIX}:{secrets.token_hex(4)}" for _ in itertools.count())
     key = next(k for k in keys if not slots or any(key_slot(k.encode()) in span for span in slots))
     value = secrets.token_hex(8)
     opener = partial(host.connect, node.network.for_clients, node.port, timeout=5.0)
@@ -161,7 +161,7 @@ async def _check_write(deployment: Deployment, node: DesiredNode, slots: Sequenc
     try:
         async with await Client.open(opener, where=address, login=deployment.app_login, tls=tls) as client:
             set_reply, get_reply, _ = await client.pipeline(
-                [("SET", key, value, "EX", EXPIRY), ("GET", key), ("DEL", key)]
+                [("SET", key, value, "EX", _KEY_TTL_SECONDS), ("GET", key), ("DEL", key)]
             )
     except RedkeepError as error:
         return Check(title, False, error.what)

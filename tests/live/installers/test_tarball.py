@@ -100,7 +100,7 @@ async def test_real_sources_are_built(
     facts = await facts_of(host, root=False)
     request = EngineRequest("redis", "tarball", path=str(archive))
     sources = read_archive(archive)
-    assert sources.jemalloc
+    assert sources.includes_jemalloc
     notes: list[str] = []
     installed = await installers.install(host, facts, request, notes.append)
     assert installed.engine.version == sources.engine.version

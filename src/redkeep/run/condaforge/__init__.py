@@ -1,7 +1,7 @@
-"""The bundled servers and rclone, as conda-forge builds them, with the libraries that they need.
+"""Downloads conda-forge's builds of Redis, Valkey and rclone, with the libraries that they need.
 
-``x86_64.json`` pins the packages with their SHA-256; ``pin.py`` writes it. A program is downloaded once (``download.py``),
-kept on this computer, and copied from here to hosts, which need no internet:
+``x86_64.json`` lists the exact packages and their SHA-256; ``pin.py`` writes that file. A program is downloaded once
+(``download.py``), kept on this computer, and copied from here to the hosts, so the hosts need no internet access:
 
     program = next(p for p in pinned("x86_64") if p.name == "valkey-server")    # the newest
     folder = await fetch(program, note)                                         # with bin/ and lib/
@@ -32,15 +32,16 @@ _MIRROR_EXAMPLE = "export REDKEEP_MIRROR=https://mirrors.tuna.tsinghua.edu.cn/an
 
 
 class Program(Value):
-    """One version of a program. ``packages``: each package's path in the conda channel, SHA-256, size and needed files."""
+    """One version of a program."""
 
     name: str
     version: str
+    #: for each package: its path in the conda channel, its SHA-256, its size, and the files that are needed from it
     packages: list[dict[str, Any]]
 
     @property
     def folder(self) -> str:
-        """The folder name: ``valkey-9.1.0-`` and a digest of the packages."""
+        """The name of the program's folder, such as ``valkey-9.1.0-`` followed by a digest of the packages."""
         digest = hashlib.sha256("".join(p["sha256"] for p in self.packages).encode()).hexdigest()
         return f"{self.name.removesuffix('-server')}-{self.version}-{digest[:12]}"
 
@@ -101,11 +102,11 @@ async def copy(program: Program, host: Host, base: str, note: Callable[[str], No
         return path
     packed = await fetch(program, note) / "packed.tar.gz"
     note(f"copying {program} to {host.name}")
-    stage = f"{base}/.{program.folder}.{secrets.token_hex(4)}"
-    quoted = shlex.quote(stage)
+    staging_folder = f"{base}/.{program.folder}.{secrets.token_hex(4)}"
+    quoted = shlex.quote(staging_folder)
     await host.run(f"umask 022; mkdir -p {quoted}")
     try:
-        await host.upload(str(packed), f"{stage}/packed", mode=0o600)
+        await host.upload(str(packed), f"{staging_folder}/packed", mode=0o600)
         await host.run(
             f"set -e; cd {quoted}; tar -xzpf packed --no-same-owner; rm packed; "
             f"[ -e {shlex.quote(path)} ] || mv -T {quoted} {shlex.quote(path)}",

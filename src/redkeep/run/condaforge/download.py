@@ -1,7 +1,9 @@
-"""Downloads and verifies a program's packages, and extracts the needed files: ``download FOLDER PACKAGES NAME``.
+"""Downloads and verifies a program's packages, and extracts the needed files.
 
-Runs as a separate process, because py-rattler 0.28 may crash Python at exit. If several run at once, one downloads
-and the others wait. Progress goes to standard output, errors to standard error.
+Its arguments are the target folder, the packages as JSON, and the program's name for messages.
+
+It runs as a separate process, because the conda library (py-rattler 0.28) may crash Python at exit. If several of these
+processes run at once, one downloads and the others wait. Progress goes to standard output, errors to standard error.
 """
 
 from __future__ import annotations
@@ -21,8 +23,9 @@ from typing import Any
 
 #: Seconds to download one package over a slow connection.
 _DOWNLOAD_LIMIT = 1800
-#: Replaces the prefix that is compiled into the packages, which is in the home folder of a user "conda". libcrypto
-#: reads a configuration file in ``PREFIX/ssl``, which can load code. So this must be a path that only root can create.
+#: Replaces the installation path that is compiled into the packages, which is in the home folder of the user "conda".
+#: libcrypto reads a configuration file in the subfolder ``ssl``, and that file can load code. So only root must be able
+#: to create this path.
 _PREFIX = b"/opt/redkeep"
 
 
@@ -35,7 +38,7 @@ async def _download(package: dict[str, Any], folder: Path) -> Path:
     url = f"{mirror.rstrip('/')}/{package['path']}"
     file = folder / Path(package["path"]).name
     await download_to_path(Client.default_client(timeout=_DOWNLOAD_LIMIT), url, file)
-    # download_and_extract of the same library ignores the digest that it is given
+    # Check the digest here, because rattler's download_and_extract ignores the digest that it is given.
     with file.open("rb") as stream:
         digest = hashlib.file_digest(stream, "sha256").hexdigest()
     if digest != package["sha256"]:
@@ -57,8 +60,9 @@ def _copy_files(package: dict[str, Any], source: Path, into: Path) -> None:
             continue
         shutil.copyfile(file, target)
         if placeholder := placeholders[name].encode():
-            text = re.compile(re.escape(placeholder) + rb"([^\0]*)")
-            content = text.sub(lambda m: (_PREFIX + m[1]).ljust(len(m[0]), b"\0"), target.read_bytes())
+            # Each C string that has the placeholder keeps its length: the rest is filled with zero bytes.
+            c_string = re.compile(re.escape(placeholder) + rb"([^\0]*)")
+            content = c_string.sub(lambda m: (_PREFIX + m[1]).ljust(len(m[0]), b"\0"), target.read_bytes())
             target.write_bytes(content)
         target.chmod(0o755)
 

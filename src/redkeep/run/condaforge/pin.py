@@ -1,7 +1,7 @@
-"""Pins the conda-forge packages of each program: ``make lock``.
+"""Pins the exact conda-forge packages of each program. Run it with ``make lock``.
 
-Pins the newest rclone, and the newest server of each release series (7.2, 7.4 ...). Writes the file for this
-machine's architecture, such as ``x86_64.json``, because it runs ``ldd`` to find the needed libraries.
+Pins the newest rclone, and the newest server of each release series (7.2, 7.4 ...). Writes only the file for this
+computer's architecture, such as ``x86_64.json``, because it runs ``ldd`` to find the needed libraries.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ _SYSTEM = {"__glibc": "2.17", "__linux": "3.10", "__unix": "0"}
 
 
 async def _newest(name: str) -> list[rattler.RepoDataRecord]:
-    """Returns the newest release of each series, newest first."""
+    """Returns the newest release of each series, newest first. All releases of rclone count as one series."""
     results = await rattler.Gateway().query(
         ["conda-forge"], [rattler.Subdir.current()], [name], recursive=False
     )

@@ -1,4 +1,4 @@
-"""Finds and installs the server software on a host. There is one module for each ``source`` in the deployment file:
+"""Finds and installs the server software on a host. There is one module for each value of ``engine.source``:
 
 bundled.py   copies conda-forge's build from this computer
 package.py   installs the distribution's package, with apt.py or dnf.py
@@ -24,7 +24,7 @@ _SOURCES: dict[str, Any] = {"bundled": bundled, "package": package, "tarball": t
 
 
 async def find(host: Host, facts: HostFacts | None, request: EngineRequest) -> Installed | None:
-    """Returns the requested server if it is installed. Takes one command, about 10 ms.
+    """Returns the requested server if it is installed. This runs one command on the host, in about 10 ms.
 
     Raises ``EngineError`` if something is missing on this computer, such as the source archive.
     """
@@ -37,8 +37,10 @@ async def find_all(
     request: EngineRequest,
     facts: Mapping[str, HostFacts | Unreachable] | None = None,
 ) -> dict[str, Installed] | None:
-    """Returns the requested server by host, where it is installed. Returns ``None`` if the source needs ``facts`` and
-    none are given; other sources can be checked while the facts are still being read.
+    """Returns host name -> the requested server, for the hosts where it is installed.
+
+    The sources ``package`` and ``binary`` can be checked while the host facts are still being read. The other sources
+    need ``facts``; if none are given, the result is ``None``.
     """
     if facts is None and request.source not in ("package", "binary"):
         return None

@@ -13,7 +13,7 @@ from redkeep.run.installers.installation import ABSENT
 _STATE = "/var/lib/redkeep-apt"
 _POLICY = "/usr/sbin/policy-rc.d"
 
-#: Reports the server as absent if an installation was interrupted, so that the installation is resumed.
+#: A script that reports the server as absent if an installation was interrupted, so that the installation is resumed.
 UNFINISHED = f"[ ! -e {_STATE} ] || exit {ABSENT}\n"
 
 _HEAD = """\
@@ -22,7 +22,8 @@ export LC_ALL=C DEBIAN_FRONTEND=noninteractive
 trap 'exit 130' HUP INT TERM
 """
 
-#: apt waits for dpkg's lock but not for the package lists' lock, which unattended-upgrades can hold for a long time.
+#: Updates the package lists, with retries. apt waits for dpkg's lock by itself, but not for the lock of the package
+#: lists, which unattended-upgrades can hold for a long time.
 _REFRESH = """\
 log=$(mktemp)
 tries=0
@@ -34,9 +35,9 @@ done
 rm -f "$log"
 """
 
-#: policy-rc.d keeps the package from starting its service (invoke-rc.d, deb-systemd-invoke); other services are not
-#: affected. New units are then disabled, and stay disabled after upgrades. deb-systemd-helper disables them if
-#: systemd is not running. Output goes to a file, so that a lost SSH session does not break a running dpkg.
+#: Installs the packages. A temporary policy-rc.d keeps them from starting their service, and does not affect other
+#: services. New units are then disabled, and stay disabled after upgrades. If systemd is not running,
+#: deb-systemd-helper disables them. Output goes to a file, so that a lost SSH session does not break a running dpkg.
 _INSTALL = """\
 new_policy() {
   cat >POLICY.new <<'END'
@@ -76,7 +77,7 @@ install() {
   apt-get install -y -q --no-install-recommends -o DPkg::Lock::Timeout=600 -o Dpkg::Use-Pty=0 \\
     -o Dpkg::Options::=--force-confold PACKAGES >>"$log" 2>&1 </dev/null
 }
-# Old package lists name files that the mirror has deleted.
+# Outdated package lists may refer to files that the mirror has deleted. If so, update the lists and try again.
 install || { grep -q 'Failed to fetch' "$log" && (REFRESH) >>"$log" 2>&1 && install; }
 """
 
@@ -88,19 +89,19 @@ class Apt:
     def units(self, flavor: str) -> tuple[str, ...]:
         return f"{flavor}-server.service", f"{flavor}-sentinel.service"
 
-    def offers(self, package: str, *, refresh: bool) -> str:
+    def versions_script(self, package: str, *, refresh: bool) -> str:
         """Returns a script that lists the available versions. ``refresh`` updates the package lists first."""
         name = shlex.quote(package)
         return f"{_HEAD}{_REFRESH if refresh else ''}apt-cache policy {name}; apt-cache madison {name}"
 
-    def parse(self, output: str) -> tuple[str, ...]:
-        """Returns the available versions, apt's candidate first."""
+    def parse_versions(self, output: str) -> tuple[str, ...]:
+        """Returns the available versions. The first is the one that apt would install by default."""
         candidate = re.findall(r"^ *Candidate: (\d\S*)", output, re.MULTILINE)
         others = re.findall(r"^ *\S+ \| (\d\S*) \|", output, re.MULTILINE)
         return tuple(dict.fromkeys(candidate + others))
 
-    def install(self, packages: Sequence[str], version: str | None, units: Sequence[str]) -> str:
-        """Returns the installation script. On failure, it prints the end of its log."""
+    def install_script(self, packages: Sequence[str], version: str | None, units: Sequence[str]) -> str:
+        """Returns the installation script. If the script fails, it prints the end of its log."""
         wanted = [f"{package}={version}" if version else package for package in packages]
         return _HEAD + fill_script(
             _INSTALL,
@@ -111,11 +112,11 @@ class Apt:
             REFRESH=_REFRESH,
         )
 
-    def tools(self, names: Sequence[str]) -> tuple[str, ...]:
+    def packages_for_tools(self, names: Sequence[str]) -> tuple[str, ...]:
         """Returns the packages that provide these build tools."""
         known = {"cc": "gcc", "c++": "g++", "make": "make", "openssl": "libssl-dev"}
         return tuple(dict.fromkeys(["libc6-dev", "pkg-config", *(known[name] for name in names)]))
 
-    def command(self, packages: Sequence[str]) -> str:
+    def install_command(self, packages: Sequence[str]) -> str:
         """Returns the installation command to show to the user."""
         return f"apt-get install -y {' '.join(packages)}"

@@ -17,16 +17,14 @@ from redkeep.model.values import Value
 
 
 class SourceArchive(Value):
-    """``inner``: path of the source tree in the archive (``a/b/`` or empty). ``jemalloc``: the tree includes
-    jemalloc. ``cplusplus``: it needs a C++ compiler (for fast_float).
-    """
-
     path: Path
-    inner: str
+    #: the path of the source tree inside the archive, such as ``a/b/``; empty if the tree is at the top
+    tree: str
     engine: Engine
     digest: str
-    jemalloc: bool
-    cplusplus: bool
+    includes_jemalloc: bool
+    #: true if the tree includes the library fast_float, which needs a C++ compiler
+    needs_cplusplus: bool
 
     @property
     def name(self) -> str:
@@ -34,7 +32,7 @@ class SourceArchive(Value):
         return f"{self.engine.flavor}-{self.engine.version}-{self.digest[:12]}"
 
 
-def digest(path: Path) -> str:
+def archive_digest(path: Path) -> str:
     """Returns the SHA-256 of the archive. Raises ``EngineError`` if it cannot be read."""
     try:
         status = path.stat()
@@ -45,12 +43,13 @@ def digest(path: Path) -> str:
 
 @functools.lru_cache(maxsize=8)
 def _digest(path: Path, _mtime: int, _size: int) -> str:
+    """The unused arguments are part of the cache key, so that a changed file is read again."""
     return sha256(path)
 
 
 def read_archive(path: Path) -> SourceArchive:
     """Finds the source tree and reads its version. Raises ``EngineError`` if the archive has no source tree."""
-    return _read(path, digest(path))
+    return _read(path, archive_digest(path))
 
 
 @functools.lru_cache(maxsize=8)
@@ -64,8 +63,8 @@ def _read(path: Path, checksum: str) -> SourceArchive:
             trees = [root for root in roots if {f"{root}src/server.c", f"{root}src/redis.c"} & names.keys()]
             if not trees:
                 raise _unusable(path, "there is no source tree of Redis or Valkey in it")
-            inner = min(trees, key=len)
-            stream = archive.extractfile(names[f"{inner}src/version.h"])
+            tree = min(trees, key=len)
+            stream = archive.extractfile(names[f"{tree}src/version.h"])
             assert stream is not None  # it is a file
             header = stream.read().decode(errors="replace")
     except (tarfile.TarError, EOFError, OSError) as error:
@@ -73,13 +72,14 @@ def _read(path: Path, checksum: str) -> SourceArchive:
     # Valkey also declares REDIS_VERSION, for compatibility
     declared = dict(re.findall(r'#define\s+(VALKEY|REDIS)_VERSION\s+"([^"]+)"', header))
     flavor: Flavor = "valkey" if "VALKEY" in declared else "redis"
+    includes_fast_float = any(name.startswith(f"{tree}deps/fast_float/") for name in names)
     return SourceArchive(
         path,
-        inner,
+        tree,
         Engine(flavor, Version.parse(declared.get(flavor.upper(), ""))),
         checksum,
-        jemalloc=f"{inner}deps/jemalloc/configure" in names,
-        cplusplus=flavor == "redis" and any(name.startswith(f"{inner}deps/fast_float/") for name in names),
+        includes_jemalloc=f"{tree}deps/jemalloc/configure" in names,
+        needs_cplusplus=flavor == "redis" and includes_fast_float,
     )
 
 

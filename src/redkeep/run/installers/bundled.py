@@ -26,7 +26,7 @@ from redkeep.run.installers.installation import (
 
 
 async def find(host: Host, facts: HostFacts, request: EngineRequest) -> Installed | None:
-    """Returns the copy on the host or, with ``request.in_place``, the server in the download cache."""
+    """Returns the copy on the host or, if ``request.in_place`` is set, the server in the download cache."""
     program = _newest(request, facts.architecture)
     if program is None:
         return None
@@ -40,9 +40,11 @@ async def install(job: Installation) -> Installed:
     host, facts, request = job.host, job.facts, job.request
     program = _newest(request, facts.architecture)
     if program is None:
-        offers = ", ".join(map(str, _servers(request, facts.architecture)))
-        available = f"only {offers}" if offers else "none"
-        raise job.failure(f"{request} was requested, but for {facts.architecture} there is {available}")
+        if available := ", ".join(map(str, _servers(request, facts.architecture))):
+            raise job.failure(
+                f"{request} was requested, but for {facts.architecture} there is only {available}"
+            )
+        raise job.failure(f"{request} was requested, but for {facts.architecture} there is none")
     glibc = re.fullmatch(r"glibc (\d+)\.(\d+).*", facts.libc)
     if not glibc or (int(glibc[1]), int(glibc[2])) < MIN_GLIBC:
         raise job.failure(
@@ -63,7 +65,7 @@ async def install(job: Installation) -> Installed:
 
 
 async def on_this_computer(note: Notify, flavor: Flavor = "valkey") -> Installed:
-    """Returns the newest server of this flavor, downloading it if necessary."""
+    """Returns the newest server of this flavor (Redis or Valkey). Downloads it if necessary."""
     program = _newest(EngineRequest(flavor, "bundled"), os.uname().machine)
     if program is None or os.uname().sysname != "Linux":
         raise EngineError(

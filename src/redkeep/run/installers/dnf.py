@@ -9,7 +9,7 @@ from collections.abc import Sequence
 from redkeep.hosts.shell import fill_script
 from redkeep.model.values import Value
 
-#: Fedora's presets neither start nor enable a server, but those of a derived distribution may do so.
+#: Fedora neither starts nor enables a newly installed server, but a derived distribution may do so.
 #: So new units are disabled afterwards.
 _INSTALL = """\
 set -eu
@@ -24,8 +24,9 @@ for unit in $fresh; do systemctl disable --now "$unit" >/dev/null 2>&1 || true; 
 
 
 class Dnf(Value):
-    """Has the same methods as ``Apt``, which explains them. ``tool``: ``dnf``, or ``yum`` on hosts without it."""
+    """Has the same methods as ``Apt``, where they are documented."""
 
+    #: ``dnf``, or ``yum`` on hosts without dnf
     tool: str
 
     def packages(self, flavor: str) -> tuple[str, ...]:
@@ -34,21 +35,22 @@ class Dnf(Value):
     def units(self, flavor: str) -> tuple[str, ...]:
         return f"{flavor}.service", f"{flavor}-sentinel.service"
 
-    def offers(self, package: str, *, refresh: bool) -> str:
-        return f"LC_ALL=C {self.tool} -q {'--refresh ' if refresh else ''}list --showduplicates {shlex.quote(package)}"
+    def versions_script(self, package: str, *, refresh: bool) -> str:
+        option = "--refresh " if refresh else ""
+        return f"LC_ALL=C {self.tool} -q {option}list --showduplicates {shlex.quote(package)}"
 
-    def parse(self, output: str) -> tuple[str, ...]:
+    def parse_versions(self, output: str) -> tuple[str, ...]:
         """Returns the available versions, newest first (dnf lists the newest last)."""
         return tuple(dict.fromkeys(re.findall(r"^\S+\.\S+ +(\d\S*) +\S+", output, re.MULTILINE)[::-1]))
 
-    def install(self, packages: Sequence[str], version: str | None, units: Sequence[str]) -> str:
-        pin = version.rpartition(":")[2] if version else None
-        wanted = [f"{package}-{pin}" if pin else package for package in packages]
+    def install_script(self, packages: Sequence[str], version: str | None, units: Sequence[str]) -> str:
+        without_epoch = version.rpartition(":")[2] if version else None
+        wanted = [f"{package}-{without_epoch}" if without_epoch else package for package in packages]
         return fill_script(_INSTALL, PACKAGES=shlex.join(wanted), UNITS=shlex.join(units), TOOL=self.tool)
 
-    def tools(self, names: Sequence[str]) -> tuple[str, ...]:
+    def packages_for_tools(self, names: Sequence[str]) -> tuple[str, ...]:
         known = {"cc": "gcc", "c++": "gcc-c++", "make": "make", "openssl": "openssl-devel"}
         return tuple(dict.fromkeys(known[name] for name in names))
 
-    def command(self, packages: Sequence[str]) -> str:
+    def install_command(self, packages: Sequence[str]) -> str:
         return f"{self.tool} install -y {' '.join(packages)}"

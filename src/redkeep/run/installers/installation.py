@@ -1,4 +1,4 @@
-"""Shared by all sources: the installation folder, and how to identify and check a server binary."""
+"""What all installers share: the installation folder, and how to identify and check a server program."""
 
 from __future__ import annotations
 
@@ -18,10 +18,10 @@ Notify = Callable[[str], None]
 #: Asks the operator for a confirmation.
 Ask = Callable[[str], Awaitable[bool]]
 
-#: Our scripts' exit status for "there is no such server".
+#: The exit status of the installers' scripts if the server is not installed.
 ABSENT = 66
 
-#: Prints the banner, ``server=PATH``, ``tls=yes|no`` and ``cli=PATH`` of the first file that matches PATTERN.
+#: Examines the first file that matches PATTERN. Prints its version line, ``server=PATH``, ``tls=yes|no`` and ``cli=PATH``.
 #:
 #: TLS support is detected from the linked libraries (1 ms). ``--version`` keeps the server from starting if the
 #: dynamic loader ignores LD_TRACE_LOADED_OBJECTS.
@@ -29,7 +29,7 @@ ABSENT = 66
 #: If OpenSSL is not linked, the server is started with TLS and a missing certificate. A server with TLS support prints
 #: "Failed to configure TLS". Other servers print "Bad directive" (Redis, Valkey 8) or "Failed finding TLS support"
 #: (Valkey 9). The server always exits before it listens.
-_IDENTITY = """\
+_IDENTIFY_SCRIPT = """\
 export LC_ALL=C
 set -- PATTERN
 s=$1
@@ -77,13 +77,14 @@ def install_folder(host: Host, facts: HostFacts) -> str:
 
 
 async def identify_server(host: Host, path: str, *, glob: str = "", guard: str = "") -> Installed | None:
-    """Identifies a server program in one command. ``glob``: a shell pattern that is appended to the path.
+    """Returns the version and TLS support of the server program at ``path``.
 
-    Returns ``None`` if the file is missing, or if the script ``guard`` exits with ``ABSENT``. Raises ``EngineError``
-    if the file cannot be run or is not a server.
+    If ``glob`` is given, this shell pattern is appended to the path, and the first matching file is used.
+    The script ``guard`` runs first. Returns ``None`` if it exits with ``ABSENT``, or if the file is missing. Raises
+    ``EngineError`` if the file cannot be run or is not a server.
     """
     pattern = shlex.quote(path) + glob
-    result = await host.run(guard + _IDENTITY.replace("PATTERN", pattern), check=False)
+    result = await host.run(guard + _IDENTIFY_SCRIPT.replace("PATTERN", pattern), check=False)
     if result.status == ABSENT:
         return None
     lines = result.stdout.splitlines()
@@ -136,27 +137,27 @@ def is_requested(request: EngineRequest, engine: Engine) -> bool:
     """Whether the server has the requested flavor and version. Ignores a requested version that is not a number."""
     if engine.flavor != request.flavor:
         return False
-    pin = request.version
-    return pin is None or not pin[:1].isdigit() or version_matches(pin, str(engine.version))
+    requested = request.version
+    return requested is None or not requested[:1].isdigit() or version_matches(requested, str(engine.version))
 
 
-def version_matches(pin: str, version: str) -> bool:
-    """Whether a version matches the requested one (``pin``): ``7.0`` and ``7.0.15`` both match 7.0.15 and
-    ``5:7.0.15-1~deb12u1``.
+def version_matches(requested: str, version: str) -> bool:
+    """Whether ``version`` matches the ``requested`` one.
 
+    For example, the requests ``7.0`` and ``7.0.15`` both match the versions ``7.0.15`` and ``5:7.0.15-1~deb12u1``.
     Package epochs (``5:``) are ignored. Package revisions (``-1~deb12u1``) are compared only if both versions have
     one, because a server does not report its revision.
     """
-    offer, wanted = (text.partition(":")[2] or text for text in (version, pin))
-    if "-" in offer and "-" in wanted:
-        return offer == wanted
-    # 8.1.1+dfsg1 is 8.1.1, repacked
-    offer, wanted = (re.split(r"[-+~]", text)[0] for text in (offer, wanted))
-    return offer == wanted or offer.startswith(wanted + ".")
+    actual, wanted = (text.partition(":")[2] or text for text in (version, requested))
+    if "-" in actual and "-" in wanted:
+        return actual == wanted
+    # Ignore suffixes: Debian's 8.1.1+dfsg1 is version 8.1.1.
+    actual, wanted = (re.split(r"[-+~]", text)[0] for text in (actual, wanted))
+    return actual == wanted or actual.startswith(wanted + ".")
 
 
 def other_sources_hint(request: EngineRequest) -> str:
-    """Returns a hint that lists the other sources."""
+    """Returns a hint that lists the other values of ``engine.source``."""
     if request.source == "tarball":
         return "use the sources of a newer release"
     hints = {

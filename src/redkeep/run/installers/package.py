@@ -1,9 +1,9 @@
-"""``source: package``: the distribution's server package, installed without starting its default instance.
+"""``source: package``: the distribution's server package, installed without starting the distribution's own server.
 
 apt was tested on real systems; dnf (Rocky, Alma, Fedora, OpenCloudOS, Alibaba Cloud Linux) was not.
 
 A new installation leaves the distribution's units stopped and disabled, and its configuration unchanged. If the
-distribution's instance already runs, Redkeep never changes it, and refuses an upgrade that would restart it.
+distribution's own server already runs, Redkeep never changes it, and refuses an upgrade that would restart it.
 """
 
 from __future__ import annotations
@@ -30,10 +30,10 @@ from redkeep.run.installers.installation import (
 _LIST_LIMIT, _INSTALL_LIMIT = 300.0, 1200.0
 
 #: Builds a package manager's scripts and parses their output. Both classes have the same methods.
-Manager = Apt | Dnf
+PackageManager = Apt | Dnf
 
 
-def manager(facts: HostFacts) -> Manager | None:
+def package_manager(facts: HostFacts) -> PackageManager | None:
     """Returns the host's package manager, or ``None`` if it is not supported."""
     if facts.family == "apt" or "apt-get" in facts.tools:
         return Apt()
@@ -46,69 +46,77 @@ async def find(host: Host, _facts: HostFacts | None, request: EngineRequest) -> 
 
 
 async def install(job: Installation) -> Installed:
-    """Installs the pinned version, or else the default one. Needs root on the host."""
-    host, flavor, tool = job.host, job.request.flavor, manager(job.facts)
-    if tool is None:
+    """Installs the requested version, or else the default one. Needs root on the host."""
+    host, flavor, manager = job.host, job.request.flavor, package_manager(job.facts)
+    if manager is None:
         raise job.failure(f"`source: package` is not possible: {host.name} has neither apt nor dnf")
     if not job.facts.root:
         # on this computer, the installed package can be used without root
-        by_hand = f"as root: {tool.command(tool.packages(flavor))}, then run redkeep apply again; "
+        by_hand = (
+            f"as root: {manager.install_command(manager.packages(flavor))}, then run redkeep apply again; "
+        )
         what = f"`source: package` is not possible: {host.name} gives Redkeep no root access"
         raise job.failure(what, by_hand if host.is_local else "")
     installed = await find(host, job.facts, job.request)
     if installed is None:
-        await _install_server(job, tool)
+        await _install_server(job, manager)
         installed = await identify_server(host, f"/usr/bin/{flavor}-server")
     if installed is None:
         raise job.failure(f"the package is installed, but there is no /usr/bin/{flavor}-server")
     check_engine(host, job.request, installed.engine, job.note)
-    if await _instance_runs(job, tool):
+    if await _distribution_server_runs(job, manager):
         job.note(f"the distribution's own {flavor} runs on {host.name} and is left alone")
     return installed
 
 
-async def _install_server(job: Installation, tool: Manager) -> None:
-    flavor, version = job.request.flavor, await _choose_version(job, tool)
-    if await _instance_runs(job, tool):
+async def _install_server(job: Installation, manager: PackageManager) -> None:
+    flavor, version = job.request.flavor, await _choose_version(job, manager)
+    if await _distribution_server_runs(job, manager):
         raise EngineError(
             f"{flavor} runs as the distribution's own instance, which installing {version} would restart",
             where=job.where,
             next="remove the key `engine.version` to use the installed version, or stop that instance, "
             "or use `source: tarball`",
         )
-    packages = tool.packages(flavor)
+    packages = manager.packages(flavor)
     job.note(f"installing {packages[0]} {version}")
-    script = tool.install(packages, version if job.request.version else None, tool.units(flavor))
+    script = manager.install_script(packages, version if job.request.version else None, manager.units(flavor))
     await _run_installation(job, script, packages[0], f"; {other_sources_hint(job.request)}")
 
 
-async def _choose_version(job: Installation, tool: Manager) -> str:
+async def _choose_version(job: Installation, manager: PackageManager) -> str:
     """Returns the package version to install. If none matches, raises ``EngineError`` with the available versions."""
-    request, package = job.request, tool.packages(job.request.flavor)[0]
+    request, package = job.request, manager.packages(job.request.flavor)[0]
     for refresh in (False, True):
-        listed = await job.host.run(tool.offers(package, refresh=refresh), check=False, timeout=_LIST_LIMIT)
-        offers = tool.parse(listed.stdout)
-        for offer in offers:
-            if request.version is None or version_matches(request.version, offer):
-                version = Version.parse(offer.rpartition(":")[2])
+        listed = await job.host.run(
+            manager.versions_script(package, refresh=refresh), check=False, timeout=_LIST_LIMIT
+        )
+        available = manager.parse_versions(listed.stdout)
+        for candidate in available:
+            if request.version is None or version_matches(request.version, candidate):
+                version = Version.parse(candidate.rpartition(":")[2])
                 check_engine(job.host, request, Engine(request.flavor, version))
-                return offer
+                return candidate
     release = f"{job.facts.system} {job.facts.system_version}".strip()
-    if offers:
+    if available:
         raise job.failure(
-            f"{package} {request.version} is not available in {release}, only {', '.join(offers)}"
+            f"{package} {request.version} is not available in {release}, only {', '.join(available)}"
         )
     errors = listed.stderr.strip().splitlines()
     reason = f" (reading the lists: {errors[-1]})" if errors else ""
     raise job.failure(f"{release} has no package {package}{reason}")
 
 
-async def install_build_tools(job: Installation, tool: Manager, packages: Sequence[str]) -> None:
-    """Installs these packages. Updates the package lists first if ``packages[0]`` is not in the lists."""
-    listed = await job.host.run(tool.offers(packages[0], refresh=False), check=False, timeout=_LIST_LIMIT)
-    if not tool.parse(listed.stdout):
-        await job.host.run(tool.offers(packages[0], refresh=True), check=False, timeout=_LIST_LIMIT)
-    await _run_installation(job, tool.install(packages, None, ()), " ".join(packages))
+async def install_build_tools(job: Installation, manager: PackageManager, packages: Sequence[str]) -> None:
+    """Installs these packages. Updates the package lists first if they lack the first package."""
+    listed = await job.host.run(
+        manager.versions_script(packages[0], refresh=False), check=False, timeout=_LIST_LIMIT
+    )
+    if not manager.parse_versions(listed.stdout):
+        await job.host.run(
+            manager.versions_script(packages[0], refresh=True), check=False, timeout=_LIST_LIMIT
+        )
+    await _run_installation(job, manager.install_script(packages, None, ()), " ".join(packages))
 
 
 async def _run_installation(job: Installation, script: str, subject: str, hint: str = "") -> None:
@@ -124,9 +132,9 @@ async def _run_installation(job: Installation, script: str, subject: str, hint: 
         )
 
 
-async def _instance_runs(job: Installation, tool: Manager) -> bool:
-    """Whether the distribution's own instance is running. Always false without systemd."""
+async def _distribution_server_runs(job: Installation, manager: PackageManager) -> bool:
+    """Whether the distribution's own server is running. Always false without systemd."""
     result = await job.host.run(
-        f"systemctl is-active {shlex.join(tool.units(job.request.flavor))}", check=False
+        f"systemctl is-active {shlex.join(manager.units(job.request.flavor))}", check=False
     )
     return "active" in result.stdout.split()

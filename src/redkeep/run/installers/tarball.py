@@ -1,6 +1,7 @@
 """``source: tarball``: builds Redis or Valkey on the host from the operator's source archive.
 
-The host needs a compiler but no internet. The new server is tested. Then one rename installs it, with the build log.
+The host needs a compiler but no internet access. The new server is tested, and then installed by renaming its folder.
+
 The build runs in a temporary folder, under a UID that neither distributions nor systemd assign
 (https://systemd.io/UIDS-GIDS). The user ``nobody`` is not safe: other services run as that user and could change the
 files that root installs.
@@ -18,7 +19,7 @@ from redkeep.errors import EngineError
 from redkeep.hosts.base import Host
 from redkeep.model.engine import Engine, EngineRequest, Installed
 from redkeep.model.topology import HostFacts
-from redkeep.run.installers.archive import SourceArchive, digest, read_archive
+from redkeep.run.installers.archive import SourceArchive, archive_digest, read_archive
 from redkeep.run.installers.installation import (
     Installation,
     check_engine,
@@ -52,13 +53,14 @@ trap 'rm -rf "$work" "$archive"' EXIT
 mkdir -p "$prefix"
 : >"$log"
 tar -xf "$archive" -C "$work" --no-same-owner
-source=$work/$inner
+source=$work/$tree
 as="setpriv --reuid=65530 --regid=65530 --clear-groups"
 if [ "$(id -u)" = 0 ] && $as true 2>/dev/null; then chown -R 65530:65530 "$work"; else as=; fi
 jobs=$(nproc 2>/dev/null || echo 1)
 make_() { $as env HOME="$work" make -C "$source" CC="$cc" BUILD_TLS="$tls" USE_SYSTEMD=no "$@" >>"$log" 2>&1; }
 fail() { tail -n 200 "$log"; exit "$1"; }
 
+# If jemalloc is the reason for a failed build, build again with the C library's allocator.
 if ! make_ -j"$jobs" MALLOC="$malloc"; then
   [ "$malloc" = jemalloc ] && tail -n 100 "$log" | grep -q 'deps/jemalloc\\|jemalloc.*Error' || fail 71
   make_ distclean || true
@@ -67,6 +69,7 @@ if ! make_ -j"$jobs" MALLOC="$malloc"; then
 fi
 echo "malloc=$malloc" || true
 
+# Start the new server, and test it with one write and one read.
 src=$source/src
 server=$src/$flavor-server cli=$src/$flavor-cli socket=$work/s
 $as "$server" --version >>"$log" 2>&1 || fail 72
@@ -97,7 +100,7 @@ sync
 
 async def find(host: Host, facts: HostFacts, request: EngineRequest) -> Installed | None:
     """Returns the server that was built from exactly this archive, if any."""
-    short_digest = digest(_path(request))[:12]
+    short_digest = archive_digest(_path(request))[:12]
     glob = f"/{request.flavor}-*-{short_digest}/bin/{request.flavor}-server"
     installed = await identify_server(host, install_folder(host, facts), glob=glob)
     return installed if installed and is_requested(request, installed.engine) else None
@@ -136,29 +139,30 @@ async def expected(request: EngineRequest) -> Engine:
 async def _build(job: Installation, sources: SourceArchive, tools: Toolchain) -> None:
     host, base = job.host, install_folder(job.host, job.facts)
     job.note(f"building {sources.engine}")
-    # not in a world-writable folder: other users see the name in the process list and could create the file first
+    # Do not upload to /tmp: other users see the file name in the process list, and could create the file first.
     archive = f"{base}/.{sources.name}.{secrets.token_hex(4)}"
-    if not sources.jemalloc:
+    if not sources.includes_jemalloc:
         job.note(f"the sources include no jemalloc: {sources.engine} is built with libc's allocator")
     settings = {
         "prefix": base,
         "name": sources.name,
         "flavor": sources.engine.flavor,
         "archive": archive,
-        "inner": sources.inner,
+        "tree": sources.tree,
         "cc": tools.cc,
         "tls": "yes" if tools.tls else "no",
-        "malloc": "jemalloc" if sources.jemalloc else "libc",
+        "malloc": "jemalloc" if sources.includes_jemalloc else "libc",
     }
     await host.run(f"umask 022; mkdir -p {shlex.quote(base)}")
     await host.upload(str(sources.path), archive, mode=0o600)
     variables = "".join(f"{name}={shlex.quote(value)}\n" for name, value in settings.items())
     result = await host.run(variables + _BUILD, check=False, timeout=_BUILD_LIMIT)
     if result.ok:
-        if sources.jemalloc and "malloc=libc" in result.stdout:
+        if sources.includes_jemalloc and "malloc=libc" in result.stdout:
             job.note(f"jemalloc could not be built on {host.name}: libc's allocator is used")
         return
     output = (result.stdout or result.stderr).splitlines()
+    # Show the most specific line. make's "Entering directory" and "Leaving directory" lines are of no use.
     lines = [line.strip() for line in output if line.strip() and "ing directory '" not in line]
     not_from_make = [line for line in lines if not line.startswith("make")]
     errors = list(filter(_ERROR_LINE.search, not_from_make)) or not_from_make or lines or ["no output"]

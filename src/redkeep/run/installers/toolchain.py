@@ -8,11 +8,12 @@ from redkeep.errors import EngineError
 from redkeep.model.values import Value
 from redkeep.run.installers.archive import SourceArchive
 from redkeep.run.installers.installation import Installation
-from redkeep.run.installers.package import install_build_tools, manager
+from redkeep.run.installers.package import install_build_tools, package_manager
 
 #: Valkey and Redis 6.0 and later need C11 with <stdatomic.h> (Redis's src/Makefile tests the same include).
 _OLDEST_GCC = (4, 9)
 
+#: Prints one ``NAME=VALUE`` line for each tool or feature that it tests.
 _SCRIPT = """\
 export LC_ALL=C
 cc=
@@ -43,9 +44,9 @@ class Toolchain(Value):
 async def prepare_toolchain(job: Installation, archive: SourceArchive) -> Toolchain:
     """Installs missing tools if the operator approves. Raises ``EngineError`` if a required tool is still missing."""
     detected, missing = await _detect(job, archive)
-    tool = manager(job.facts)
-    packages = tool.tools([*missing, "openssl"]) if tool else ()
-    command = tool.command(packages) if tool else "the distribution's package manager"
+    tool = package_manager(job.facts)
+    packages = tool.packages_for_tools([*missing, "openssl"]) if tool else ()
+    command = tool.install_command(packages) if tool else "the distribution's package manager"
     if tool and job.ask and job.facts.root and (missing or not detected.get("openssl")):
         what = ", ".join([*missing, "openssl"])
         if await job.ask(f"{job.host.name} lacks {what} to build {archive.engine}: {command}?"):
@@ -69,7 +70,10 @@ async def prepare_toolchain(job: Installation, archive: SourceArchive) -> Toolch
 
 
 async def _detect(job: Installation, archive: SourceArchive) -> tuple[dict[str, str], list[str]]:
-    """Returns the detected tools and the missing ones. Raises ``EngineError`` if the compiler is too old."""
+    """Returns the output of ``_SCRIPT`` as a dictionary, and the names of the missing tools.
+
+    Raises ``EngineError`` if the compiler is too old.
+    """
     result = await job.host.run(_SCRIPT, check=False)
     detected = dict(line.split("=", 1) for line in result.stdout.splitlines() if "=" in line)
     version = re.search(r"(?i)\b(?:gcc|cc)\b.*?(\d+)\.(\d+)", detected.get("version", ""))
@@ -81,5 +85,5 @@ async def _detect(job: Installation, archive: SourceArchive) -> tuple[dict[str, 
         )
     # a compiler without the C library's headers also fails the C11 test
     missing = [] if detected.get("c11") else ["cc"]
-    others = ("make", "c++") if archive.cplusplus else ("make",)
+    others = ("make", "c++") if archive.needs_cplusplus else ("make",)
     return detected, missing + [name for name in others if not detected.get(name)]

@@ -19,7 +19,7 @@ from redkeep.wire import replies
 
 #: Seconds to wait until all nodes know each other.
 MEET_LIMIT = 120.0
-#: Seconds until all nodes have forgotten a node. Well below the 60 s for which CLUSTER FORGET bans the node.
+#: Seconds to wait until all nodes have forgotten a node. This is well below the 60 s for which CLUSTER FORGET bans it.
 FORGET_LIMIT = 40.0
 
 
@@ -41,19 +41,20 @@ async def meet(context: Context, step: Step) -> None:
 
     A new Cluster gets short timeouts, which the next step restores. A running Cluster keeps its timeouts.
     """
-    # include reachable nodes that are leaving: the new nodes copy data from them
-    answering = (n for n in context.desired.leaving if not n.sentinel and _view_of(context, n))
-    nodes = [*context.desired.servers, *answering]
+    # Include the reachable nodes that are being removed, because the new nodes copy data from them.
+    leaving = (n for n in context.desired.leaving if not n.sentinel and _cluster_view(context, n))
+    nodes = [*context.desired.servers, *leaving]
     await _share_functions(context, nodes)
     creating = in_creation(context.desired, context.observed)
     clients = await asyncio.gather(*(context.fleet.client(n) for n in nodes))
+    # For each node, the MEET commands for the other nodes that it does not know yet.
     meets: list[list[tuple[Any, ...]]] = [[] for _ in nodes]
     for a, b in meet_pairs(len(nodes)):
-        own, other = _view_of(context, nodes[a]), _view_of(context, nodes[b])
+        own, other = _cluster_view(context, nodes[a]), _cluster_view(context, nodes[b])
         entry = own.by_id(other.my_id) if own and other else None
         if not entry or "handshake" in entry.flags:
             meets[a].append(("CLUSTER", "MEET", *nodes[b].announced))
-    views = [_view_of(context, n) for n in context.desired.all_servers]
+    views = [_cluster_view(context, n) for n in context.desired.all_servers]
     highest_epoch = max((v.current_epoch for v in views if v), default=0)
 
     async def introduce(index: int) -> None:
@@ -103,13 +104,13 @@ async def _share_functions(context: Context, nodes: Sequence[DesiredNode]) -> No
             await context.fleet.call(node, "FUNCTION", "RESTORE", dump)
 
 
-def _view_of(context: Context, node: DesiredNode) -> ClusterView | None:
+def _cluster_view(context: Context, node: DesiredNode) -> ClusterView | None:
     view = context.observed.views.get(node.name)
     return view.cluster if view else None
 
 
 async def _call_all(context: Context, nodes: Sequence[DesiredNode], *command: str) -> list[Any]:
-    """Runs a command on all nodes. Awaits every reply even if one fails: a connection serves one call at a time."""
+    """Runs a command on all nodes. Waits for every reply even if one fails, so that no connection stays busy."""
     answers = await asyncio.gather(*(context.fleet.call(n, *command) for n in nodes), return_exceptions=True)
     raise_first_error(answers)
     return answers
@@ -117,13 +118,16 @@ async def _call_all(context: Context, nodes: Sequence[DesiredNode], *command: st
 
 async def cluster_id(context: Context, node: DesiredNode) -> str:
     """Returns the node ID from the last observation, or queries it."""
-    if view := _view_of(context, node):
+    if view := _cluster_view(context, node):
         return view.my_id
     return replies.text(await context.fleet.call(node, "CLUSTER", "MYID"))
 
 
 async def forget(context: Context, step: Step) -> None:
-    """Runs CLUSTER FORGET on all nodes at once: the ban lasts only 60 s, and gossip would then restore the entry.
+    """Runs CLUSTER FORGET on all nodes at once.
+
+    A node ignores gossip about the forgotten node for only 60 s. After that, a node that still has the entry would
+    spread it again.
 
     Retries on a replica that still has the node as its primary ("Can't forget my master!").
     """

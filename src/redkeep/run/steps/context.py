@@ -40,7 +40,10 @@ class Context:
         self.emit(Note(text))
 
     async def run_as_server_user(self, node: DesiredNode, command: str) -> Result:
-        """Runs a shell command on the node's host. Root must not touch the node's data folder: see ``as_user``."""
+        """Runs a shell command on the node's host, as the user that the servers run as.
+
+        Use this for the node's data folder, where root could be misled by a symbolic link (see ``as_user``).
+        """
         return await self.host(node.host).run(as_user(self.fleet.layout.user) + command)
 
 

@@ -13,7 +13,7 @@ from redkeep.run.steps.context import Context
 from redkeep.run.steps.processes import ping_error
 from redkeep.run.tasks import becomes_true
 
-#: Seconds to wait until the server notices the closed connections and accepts ours.
+#: Seconds to wait until the server notices the closed connections and accepts Redkeep's connection.
 ACCEPT_LIMIT = 10.0
 
 
@@ -61,7 +61,7 @@ async def _node_ports(
     client_addresses, client_ports = {c.address for c in incoming}, {c.peer_port for c in incoming}
 
     async def ports_on(host: str) -> set[int]:
-        # the host is unreachable and being removed; a replica that still runs there reconnects
+        # This host is unreachable and is being removed. If a replica still runs there, it will reconnect.
         if host not in context.observed.facts:
             return set()
         nodes = [n for n in context.desired.all_nodes if n.host == host]
@@ -69,15 +69,17 @@ async def _node_ports(
         pids = {sock.pid for sock in sockets if any(sock.port == n.port for n in nodes)}
         outgoing = await connections(context.host(host), f"dport = :{node.port}", owners=True)
         from_nodes = [c for c in outgoing if c.pids & pids]
-        # A connection that ``node`` lists with neither its address nor its port may have passed through NAT. Then
-        # only the address could separate it from the clients. If ``node`` lists the address but not the port, the
-        # connection goes to another server with the same port number.
+        # If ``node`` sees neither the source address nor the source port of a connection, NAT may have changed both.
+        # The port then cannot separate that connection from the clients. If ``node`` sees the address but not the
+        # port, the connection goes to another server with the same port number.
         translated = any(
             c.local_address not in client_addresses and c.port not in client_ports for c in from_nodes
         )
         announced = {a for n in nodes for a in (n.network.announce, n.network.client_announce) if a}
         own_addresses = announced | set(context.observed.facts[host].addresses)
-        if 0 in pids or (translated and (address in own_addresses or not own_addresses & client_addresses)):
+        may_use_address = address in own_addresses or not own_addresses & client_addresses
+        unknown_process = 0 in pids
+        if unknown_process or (translated and may_use_address):
             raise EngineError(
                 f"servers of {host} may be connected from {address} too, and cannot be distinguished from its clients",
                 where=f"{node.host}: {node.name}",

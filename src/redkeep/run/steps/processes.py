@@ -21,11 +21,13 @@ from redkeep.run.steps.context import Context
 from redkeep.run.steps.validate import rejected_setting
 from redkeep.run.tasks import becomes_true
 
-#: Seconds for a server to answer after its start (it may have data to load), and for a server to stop.
+#: Seconds to wait until a server answers after its start. It may have data to load.
 START_LIMIT = 120.0
+#: Seconds to wait until a server has stopped.
 STOP_LIMIT = 150.0
 #: Seconds that a start waits for a replica's first sync. A longer sync continues in the background.
 FIRST_SYNC_LIMIT = 20.0
+#: Runs a command in the background, so that it continues after Redkeep exits.
 _DETACHED = "setsid {} </dev/null >/dev/null 2>&1 &"
 #: Log messages of a server that exits at startup.
 _FATAL = (
@@ -39,14 +41,14 @@ async def start(context: Context, step: Step) -> None:
     await launch(context, node)
     await wait_until_ready(context, node)
     if node.initial_role == "replica" and context.spec.mode != "cluster":
-        # Sentinels that start after the first sync see the replica at once, and not after 10 s.
+        # Wait for the first sync. Sentinels that start after it see the replica at once; otherwise they need 10 s.
         with suppress(TimeoutError, EngineError):
             async with asyncio.timeout(FIRST_SYNC_LIMIT):
                 await becomes_true(partial(is_linked, context, node), within=FIRST_SYNC_LIMIT)
 
 
 async def force_restart(context: Context, step: Step) -> None:
-    """Restarts a server that rejects our password, so that it reads its files again."""
+    """Restarts a server that rejects Redkeep's password, so that it reads its files again."""
     await stop(context, context.desired.node(step.node))
     await start(context, step)
 
@@ -67,7 +69,7 @@ async def launch(context: Context, node: DesiredNode) -> None:
         command = shlex.join([context.fleet.layout.supervise, node.paths.folder, *node.command])
         await host.run(_DETACHED.format(command), root=False)
         return
-    # daemon-reload is only a fallback: a new unit does not need it, and on a small host it is the slowest step.
+    # Run daemon-reload only if the first attempt fails. A new unit does not need it, and it is slow on a small host.
     await host.run(
         f"systemctl enable -q --no-reload {unit} || exit; systemctl reset-failed {unit} 2>/dev/null; "
         f"systemctl start --no-block {unit} && "
@@ -128,7 +130,7 @@ async def _start_blocker(context: Context, node: DesiredNode) -> str:
     fatal = [line for line in lines if any(word in line for word in _FATAL)]
     if fatal:
         rejected = rejected_setting("\n".join(lines))
-        reason = f"{rejected[0]}: {rejected[1]}" if rejected else fatal[-1].strip()
+        reason = ": ".join(rejected) if rejected else fatal[-1].strip()
         raise _start_error(context, node, f"{node.name} does not start: {reason[:300]}")
     gate = [line.partition("gate: ")[2] for line in lines if "gate: " in line]
     return gate[-1] if gate and gate[-1].startswith("waiting") else ""
@@ -158,12 +160,16 @@ async def _log_tail(context: Context, node: DesiredNode) -> str:
 
 
 async def is_linked(context: Context, node: DesiredNode) -> bool:
+    """Whether the node answers, is connected to its primary if it is a replica, and sees its Cluster, if any, as up."""
     view = await context.fleet.view(node)
     return isinstance(view, NodeView) and view.link_up and (view.cluster is None or view.cluster.state_ok)
 
 
 def stop_supervised(data: str) -> str:
-    """Returns a script that stops a server that runs without systemd, and waits for it to exit."""
+    """Returns a script that stops a server that runs without systemd, and waits up to 30 s for it to exit.
+
+    ``data`` is the server's data folder. It has the PID of the supervisor script, which replaces systemd.
+    """
     pid = shlex.quote(f"{data}/supervisor.pid")
     return (
         f"p=$(cat {pid} 2>/dev/null) || exit 0; kill -TERM $p 2>/dev/null || exit 0; "

@@ -1,4 +1,4 @@
-"""Steps that set up a host: the engine, users, folders, kernel settings, and files."""
+"""Steps that set up a host: the server software, users, folders, kernel settings, and files."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ async def prepare_host(context: Context, step: Step) -> None:
 
 
 async def tidy(context: Context, step: Step) -> None:
-    """Writes the final files of a host and its nodes at the end of a change."""
+    """Writes the files of a host and its nodes as they must be at the end of a change, without the removed nodes."""
     final = context.desired.final
     assert final is not None
     host, nodes = final.hosts[step.host], final.on(step.host)
@@ -46,11 +46,11 @@ async def tidy(context: Context, step: Step) -> None:
 
 async def _prepare(context: Context, host: DesiredHost, nodes: tuple[DesiredNode, ...]) -> None:
     """Sets up the user, folders, kernel settings, and the files that all nodes of the host share."""
-    machine = context.host(host.name)
-    await machine.run(_prepare_script(host, nodes))
-    await machine.write(host.files)
+    session = context.host(host.name)
+    await session.run(_prepare_script(host, nodes))
+    await session.write(host.files)
     try:
-        await machine.run(_activate_script(host))
+        await session.run(_activate_script(host))
     except CommandFailed as error:
         if error.status != _NOT_RUNNABLE:
             raise
@@ -79,7 +79,8 @@ def _prepare_script(host: DesiredHost, nodes: tuple[DesiredNode, ...]) -> str:
     data = shlex.join(n.paths.data for n in nodes)
     if nodes and layout.user:
         lines.append(f"mkdir -p {data} && chmod 0700 {data} && chown {layout.user}: {data}")
-        lines.append(f"chown root: {shlex.join(n.paths.conf for n in nodes)}")  # see usecases/release.py
+        # `redkeep release` may have given these folders to the servers' user (usecases/release.py).
+        lines.append(f"chown root: {shlex.join(n.paths.conf for n in nodes)}")
     elif nodes:
         lines.append(f"mkdir -p {data} && chmod 0700 {data}")
     return "\n".join(lines)
@@ -114,7 +115,10 @@ def _activate_script(host: DesiredHost) -> str:
 
 
 async def write_files(context: Context, step: Step) -> None:
-    """Writes a node's managed files, and the server's own configuration file if it does not exist yet."""
+    """Writes the files that Redkeep manages for a node.
+
+    The node rewrites its own configuration file, so that file is written only if it does not exist yet.
+    """
     node, host = context.desired.node(step.node), context.host(step.host)
     facts = context.observed.facts.get(step.host)
     files = await validated_changes(context, node)

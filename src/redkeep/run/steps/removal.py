@@ -20,7 +20,8 @@ from redkeep.run.tasks import becomes_true
 SYNC_LIMIT = 3600.0
 #: Seconds to wait until a primary has deleted the keys that it migrated.
 EMPTY_LIMIT = 60.0
-#: Seconds until a primary no longer lists a replica on a host without power: repl-timeout is 60 s.
+#: Seconds to wait until a primary no longer lists a removed replica. If the replica's host lost power, the primary
+#: notices that only after ``repl-timeout``, which is 60 s.
 LISTED_LIMIT = 90.0
 #: Seconds for a Sentinel to rediscover the replicas and other Sentinels. Sentinels send a hello message every 2 s, and
 #: query the primary for its replicas every 10 s.
@@ -34,7 +35,7 @@ async def remove_node(context: Context, step: Step) -> None:
         await _wait_until_removable(context, node)
     host = context.host(node.host)
     if node.settings.get("shutdown-on-sigterm") and isinstance(await context.fleet.view(node), NodeView):
-        # no failover on shutdown: the node is a replica by now, or empty
+        # The node needs no failover on shutdown, because by now it is a replica or has no keys.
         await context.fleet.call(node, "CONFIG", "SET", "shutdown-on-sigterm", "default")
     if context.fleet.systemd:
         unit = node.paths.unit
@@ -53,15 +54,15 @@ async def remove_node(context: Context, step: Step) -> None:
 
 async def _wait_until_removable(context: Context, node: DesiredNode) -> None:
     view = await context.fleet.view(node)
-    if isinstance(view, NodeView) and (
-        (view.cluster and view.cluster.me.slots)
-        or (view.role == "primary" and view.cluster is None and view.replicas)
-    ):
-        raise EngineError(
-            f"{node.name} is to be removed, but is still a primary with replicas or slots",
-            where=node.host,
-            next="run redkeep apply again; it does a switchover first",
-        )
+    if isinstance(view, NodeView):
+        owns_slots = view.cluster and view.cluster.me.slots
+        has_replicas = view.role == "primary" and view.cluster is None and view.replicas
+        if owns_slots or has_replicas:
+            raise EngineError(
+                f"{node.name} is to be removed, but is still a primary with replicas or slots",
+                where=node.host,
+                next="run redkeep apply again; it does a switchover first",
+            )
     if not await becomes_true(partial(_is_empty, context, node), within=EMPTY_LIMIT):
         raise EngineError(
             f"{node.name} owns no hash slots any more, but still has keys",
@@ -101,8 +102,10 @@ def _move_aside_script(layout: Layout, node: DesiredNode) -> str:
 
 
 def remove_user_script(layout: Layout) -> str:
-    """Returns a script that removes the deployment's system user, unless data of removed nodes is still on the host.
-    A new user could get the same UID and read that data.
+    """Returns a script that removes the deployment's system user.
+
+    The user stays if data of removed nodes is still on the host, because a new user could get the same UID and read
+    that data.
     """
     if not layout.user:
         return "true"
@@ -123,15 +126,16 @@ async def reset_sentinel(context: Context, step: Step) -> None:
     """Runs SENTINEL RESET, and waits until the Sentinel has rediscovered all nodes and can take part in a failover."""
     node, name = context.desired.node(step.node), context.spec.name
     removed = {n.announced for n in context.desired.leaving}
-    replicas, others = len(context.desired.servers) - 1, len(context.desired.sentinels) - 1
+    replica_count = len(context.desired.servers) - 1
+    other_sentinel_count = len(context.desired.sentinels) - 1
 
-    async def dropped() -> bool:
+    async def removed_replicas_gone() -> bool:
         views = [await context.fleet.view(n) for n in context.desired.servers]
         listed = {r.address for v in views if isinstance(v, NodeView) for r in v.replicas}
         return not listed & removed
 
     # a Sentinel that is reset too early would read the removed replicas from the primary again
-    if not await becomes_true(dropped, within=LISTED_LIMIT, poll=1.0):
+    if not await becomes_true(removed_replicas_gone, within=LISTED_LIMIT, poll=1.0):
         raise EngineError(
             "the primary still lists replicas that are gone",
             where=node.host,
@@ -144,7 +148,8 @@ async def reset_sentinel(context: Context, step: Step) -> None:
         if entry is None:
             return False
         listed = {*entry.replicas, *entry.sentinels}
-        return len(entry.replicas) >= replicas and len(entry.sentinels) >= others and not listed & removed
+        found_all = len(entry.replicas) >= replica_count and len(entry.sentinels) >= other_sentinel_count
+        return found_all and not listed & removed
 
     if not await becomes_true(rediscovered, within=DISCOVERY_LIMIT, poll=0.1):
         raise EngineError(
@@ -155,7 +160,7 @@ async def reset_sentinel(context: Context, step: Step) -> None:
 
 
 async def clean_host(context: Context, step: Step) -> None:
-    """Removes identity, passwords, scripts and firewall rules from a host without nodes. Keeps the data."""
+    """Removes Redkeep's files, passwords and firewall rules from a host that has no nodes. Keeps the servers' data."""
     layout = context.fleet.layout
     base, aside = shlex.quote(layout.base), _removed_data_folder(layout)
     script = [
@@ -167,7 +172,7 @@ async def clean_host(context: Context, step: Step) -> None:
 
 
 def remove_timers_script(layout: Layout) -> str:
-    """Returns a script that removes the units of ``backup/timer.py``."""
+    """Returns a script that removes the systemd units for scheduled backups (``backup/timer.py``)."""
     units = f"redkeep-{layout.name}-backup"
     return (
         f"systemctl disable -q --now {units}.timer {units}-writes.timer 2>/dev/null; "

@@ -17,7 +17,7 @@ from redkeep.run.steps.context import Context
 @contextlib.asynccontextmanager
 async def prefer_replica(context: Context, new: DesiredNode) -> AsyncIterator[None]:
     """Gives ``new`` the best replica priority while the block runs, if there are several replicas."""
-    if len(context.desired.all_servers) < 3:
+    if len(context.desired.all_servers) < 3:  # a primary and at most one replica
         yield
         return
     await _set_priorities(context, new)
@@ -27,18 +27,21 @@ async def prefer_replica(context: Context, new: DesiredNode) -> AsyncIterator[No
         await _set_priorities(context, None)
 
 
-async def _set_priorities(context: Context, first: DesiredNode | None) -> None:
-    """Sets priority 1 on ``first``, and the configured priority on all others. This also undoes an interrupted run."""
+async def _set_priorities(context: Context, preferred: DesiredNode | None) -> None:
+    """Sets priority 1 (the best) on ``preferred``, and the configured priority on all other servers.
+
+    This also resets a priority that an interrupted switchover has left behind.
+    """
     name = "replica-priority"
 
     async def set_priority(node: DesiredNode) -> None:
-        wanted = "1" if node == first else node.settings.get(name, "100")
+        wanted = "1" if node == preferred else node.settings.get(name, "100")
         for last_try in (False, True):  # Sentinels close all connections of a server whose role they change
             try:
                 await context.fleet.call(node, "CONFIG", "SET", name, wanted)
                 return
             except WireError as error:
-                if node == first:
+                if node == preferred:
                     raise
                 context.fleet.drop(node)
                 if last_try or "no answer" in error.what:

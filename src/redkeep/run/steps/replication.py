@@ -15,8 +15,8 @@ from redkeep.run.steps.processes import spawn_gate, wait_until_ready
 from redkeep.run.steps.sentinels import point_sentinels_to
 from redkeep.run.tasks import becomes_true
 
-#: Milliseconds, beyond ``down-after-milliseconds``, for Sentinels to replace a primary that reports itself as a
-#: replica: two INFO periods (``sentinelCheckSubjectivelyDown``) and two elections.
+#: Time that Sentinels need, in addition to ``down-after-milliseconds``, to replace a primary that reports itself as a
+#: replica. It covers two INFO periods (``sentinelCheckSubjectivelyDown``) and two elections.
 ELECTION_MS = 60_000
 
 #: Seconds to wait until a new replica has synchronized.
@@ -47,8 +47,9 @@ async def replicate(context: Context, step: Step) -> None:
 async def promote(context: Context, step: Step) -> None:
     """Promotes a server when all servers are replicas.
 
-    If there are Sentinels, waits for them to promote a replica, and promotes the server itself only if no other server
-    is running. Otherwise the Sentinels could promote another server at the same time, which would give two primaries.
+    If there are Sentinels, waits for them to promote a replica. If they do not, Redkeep promotes the server, but only
+    if no other server is running. Otherwise the Sentinels could promote another server at the same time, and there
+    would be two primaries.
     """
     node = context.desired.node(step.node)
 
@@ -75,6 +76,7 @@ async def promote(context: Context, step: Step) -> None:
         await client.call("FAILOVER", "ABORT")
     await client.all([("MULTI",), ("REPLICAOF", "NO", "ONE"), ("CONFIG", "REWRITE"), ("EXEC",)])
     if not context.desired.sentinels:
+        # A former primary may come back. The host's script keeps it from accepting writes (``fence_others`` in gate.sh).
         await spawn_gate(context, node, "--fence")
 
 

@@ -1,7 +1,8 @@
 """Restarts one server or Sentinel with its new files, only while all other nodes are healthy.
 
 Before a primary with a replica is restarted, the plan does a switchover (``planning/rollingrestart.py``). Files for another
-engine are written while the node is stopped, so that an unplanned start always finds files that match its engine.
+engine (a new version of Redis or Valkey) are written while the node is stopped, so that an unplanned start always finds
+files that match its engine.
 """
 
 from __future__ import annotations
@@ -24,14 +25,14 @@ HEALTHY_LIMIT = 120.0
 #: Seconds after which a Sentinel is restarted even if servers are unhealthy. The Sentinel may be the cause:
 #: Sentinels with expired certificates reach no server and promote no replica.
 SENTINEL_WAIT = 15.0
-#: Seconds until the restarted node has its replication link.
+#: Seconds to wait until a restarted replica is connected to its primary again.
 SYNC_LIMIT = 600.0
 #: A save point that makes a clean shutdown save the data, and otherwise causes at most one snapshot per hour.
 SAVE_AT_SHUTDOWN = "3600 1"
 
 
 async def restart(context: Context, step: Step) -> None:
-    """Raises ``EngineError`` if other nodes are unhealthy, or if the node is not healthy after the restart."""
+    """Restarts the node. Raises ``EngineError`` if other nodes are unhealthy, or if this node is unhealthy afterwards."""
     node = context.desired.node(step.node)
     files = await validated_changes(context, node)
     await wait_for_others(context, node)
@@ -50,7 +51,7 @@ async def restart(context: Context, step: Step) -> None:
 
 
 async def wait_for_others(context: Context, node: DesiredNode) -> None:
-    """Waits until all other nodes answer, replicas have their links, the Cluster is healthy and the Sentinels agree."""
+    """Waits until all other nodes answer, replicas are connected, the Cluster is up, and the Sentinels agree."""
     problem = ""
     deadline = time.monotonic() + SENTINEL_WAIT
 
@@ -60,6 +61,7 @@ async def wait_for_others(context: Context, node: DesiredNode) -> None:
         others = context.desired.sentinels if sentinels_only else context.desired.nodes
         views = await context.fleet.views(n for n in others if n != node)
         problem = next((f"{n} {reason}" for n, view in views.items() if (reason := _node_problem(view))), "")
+        # Sentinels that were set up by hand, and are not yet taken over, are not checked.
         old_sentinels = any(n.name in context.observed.adopted for n in context.desired.sentinels)
         if not problem and context.desired.sentinels and not sentinels_only and not old_sentinels:
             problem = _sentinel_problem(context.desired, views, node)
@@ -72,14 +74,16 @@ async def wait_for_others(context: Context, node: DesiredNode) -> None:
 def _sentinel_problem(
     desired: Desired, views: Mapping[str, NodeView | Unreachable], restarted: DesiredNode
 ) -> str:
-    """Returns a message if a Sentinel reports another primary or is in a failover. Until the failover ends, SENTINEL
-    MASTERS (used by redis-py) returns the old primary, although GET-MASTER-ADDR-BY-NAME already returns the new one.
+    """Returns a message if a Sentinel reports another primary or is in a failover.
+
+    Until the failover ends, SENTINEL MASTERS (used by redis-py) returns the old primary, although
+    GET-MASTER-ADDR-BY-NAME already returns the new one.
     """
     primaries = (n for n, v in views.items() if isinstance(v, NodeView) and v.role == "primary")
     primary = next(primaries, restarted.name)
     for sentinel, entry in desired.sentinel_entries(views).items():
-        named = desired.at(entry.address)
-        if named is None or named.name != primary:
+        reported = desired.at(entry.address)
+        if reported is None or reported.name != primary:
             return f"{sentinel} still reports {entry.address} as the primary"
         if "failover_in_progress" in entry.flags:
             return f"{sentinel} has a failover in progress"
@@ -99,8 +103,8 @@ def _node_problem(view: NodeView | Unreachable) -> str:
 async def _save_at_shutdown(context: Context, node: DesiredNode) -> bool:
     """Makes a primary without persistence save its data for this restart. Returns whether that was needed.
 
-    SIGTERM saves if there are save points (``prepareForShutdown`` in server.c). Raises ``RefusedError`` if the disk
-    is too full: the server would refuse to exit, and would finally be killed.
+    On SIGTERM, a server saves if it has save points (``prepareForShutdown`` in server.c). Raises ``RefusedError``
+    if the disk is too full, because the server would refuse to exit, and would finally be killed.
     """
     if node.sentinel or context.spec.persistence != "none":
         return False

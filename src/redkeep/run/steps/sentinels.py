@@ -15,7 +15,7 @@ from redkeep.run.steps.context import Context
 from redkeep.run.tasks import raise_first_error
 from redkeep.wire import replies
 
-#: Epochs reserved for elections that start while the Sentinels are given the new address.
+#: Added to the highest current epoch, in case elections start while the Sentinels are given the new address.
 _EPOCH_MARGIN = 100
 
 
@@ -33,7 +33,7 @@ async def _configure(context: Context, node: DesiredNode, primary: DesiredNode) 
         *(("SENTINEL", "SET", name, key, value) for key, value in settings.items()),
     ]
     answers = await (await context.fleet.client(node)).pipeline(commands)
-    raise_first_error(answers[1:])  # MONITOR fails if the Sentinel already has this name
+    raise_first_error(answers[1:])  # MONITOR fails if the Sentinel already monitors this name
 
 
 async def watch_again(context: Context, step: Step) -> None:
@@ -51,8 +51,10 @@ async def point_sentinels_to(context: Context, primary: DesiredNode, *, reset: b
 
     A Sentinel accepts the address in a hello message that has a higher config epoch (``sentinelProcessHelloMessage``
     in sentinel.c, Redis 7.0). So Redkeep sends each Sentinel the hello messages of the others, with a new highest
-    epoch. SENTINEL REMOVE and MONITOR would start at epoch 0. In a test with these commands, a removed host came back
-    and made its old server the primary again.
+    epoch.
+
+    SENTINEL REMOVE and MONITOR are no alternative, because they start at epoch 0. In a test with these commands, a
+    removed host came back and made its old server the primary again.
     """
     name = context.spec.name
     nodes = [n for n in context.desired.all_nodes if n.sentinel and n.name in context.observed.views]
@@ -78,7 +80,8 @@ async def point_sentinels_to(context: Context, primary: DesiredNode, *, reset: b
         # The reset drops old addresses, which the Sentinel would keep connecting to. It also drops the other
         # Sentinels, and no failover is possible until their next hello, so they are introduced again at once.
         client = await context.fleet.client(node)
-        await client.all([(others or hellos)[0], *resets, *others])
+        new_address = (others or hellos)[0]  # a single Sentinel gets its own hello message
+        await client.all([new_address, *resets, *others])
 
     await asyncio.gather(*(send_hellos(number, node) for number, node in enumerate(nodes)))
 
@@ -105,7 +108,7 @@ async def set_sentinel(context: Context, step: Step) -> None:
 
 async def set_sentinel_password(context: Context, step: Step) -> None:
     """Sets the password that the Sentinel sends to servers, and then the one that it sends to other Sentinels.
-    The order matters, because planning checks only the second password.
+    The order matters, because the planner checks only the second password to see whether this step is done.
 
     Connections to servers stay open; those to other Sentinels are reopened.
     """

@@ -3,12 +3,13 @@
 SENTINEL FAILOVER alone leaves the old primary writable for about ten seconds, and those writes are lost (17,500 writes in
 one test). So the old primary becomes a replica *before* another server is promoted:
 
-1. Pause writes on the old primary until all replicas have its offset. Up to here the switchover can be refused.
-2. Make it a replica of an address where nothing listens. It now refuses writes, even after a restart, but still
-   sends data to its replicas. If a primary reports itself as a replica, Sentinels consider it down. So if Redkeep is
-   killed now, they promote a replica after 20 s plus ``down-after-milliseconds``.
-3. When the candidate has the same offset, make the old primary a replica of the candidate. The old primary then
-   gets every write after the promotion. If done earlier, a full sync from a lagging candidate could lose writes.
+1. Pause writes on the old primary until all replicas have its offset. Until then, the switchover can be refused.
+2. Make the old primary a replica of an address where nothing listens. It now refuses writes, even after a restart,
+   but still sends data to its replicas. If a primary reports itself as a replica, Sentinels consider it down. So if
+   Redkeep is killed now, they promote a replica after 20 s plus ``down-after-milliseconds``.
+3. When the candidate (the replica to promote) has the same offset, make the old primary a replica of the candidate.
+   The old primary then gets every write after the promotion. If this were done earlier, a full sync from a lagging
+   candidate could lose writes.
 4. Run SENTINEL FAILOVER. The Sentinels do not vote on that command, so Redkeep checks the quorum beforehand.
 
 Step 2 cannot be undone: REPLICAOF NO ONE could coincide with a promotion and give two primaries. The hosts' stop
@@ -38,7 +39,7 @@ from redkeep.wire.client import Client
 
 #: Milliseconds that writes are paused while replicas catch up. The pause also ends if Redkeep is killed.
 CATCH_UP_MS = 1000
-#: Milliseconds that writers are paused after step 2, instead of failing with READONLY.
+#: Milliseconds that writes stay paused after step 2, so that they wait instead of failing with READONLY.
 PAUSE_MS = 3000
 #: Seconds until the connection to the Sentinel is closed, so that a delayed SENTINEL FAILOVER cannot arrive.
 #: By then the Sentinels may have promoted a replica, and a second failover would lose its writes (1,450 writes in
@@ -49,12 +50,12 @@ IDLE_LIMIT = 60.0
 #: Seconds for a Sentinel to see that a replica can be promoted. It sends INFO every 10 s.
 PROMOTABLE_LIMIT = 25.0
 #: The failover should start this many milliseconds after the Sentinel's last INFO to the replica. The Sentinel
-#: notices the promotion with its next INFO, which is due after 1000 ms. It promotes the replica about 210 ms after the
-#: start (three ticks of 52 to 100 ms), so both then happen in the same tick.
+#: promotes the replica about 210 ms after the start (three timer ticks of 52 to 100 ms). It notices the promotion with
+#: its next INFO, which is due 1000 ms after the last one. With this value, both happen in the same tick.
 INFO_AGE_MS = 790
 #: Number of round trips from reading the age of the last INFO to sending SENTINEL FAILOVER. The old primary's two
 #: role changes are counted separately.
-#: Rounded up: an early start adds only a few milliseconds to the pause, but a late start adds a second.
+#: The number is rounded up: an early start adds only a few milliseconds to the pause, but a late start adds a second.
 ROUND_TRIPS = 8
 #: Seconds to wait until the last INFO is younger than ``INFO_AGE_MS``. That happens every 10 s.
 ALIGN_LIMIT = 12.0
@@ -67,7 +68,7 @@ POLL = 0.001
 
 
 async def sentinel_switchover(context: Context, old: DesiredNode, new: DesiredNode) -> None:
-    """Runs the switchover. Raises ``RefusedError`` if it fails before any change, else ``EngineError``."""
+    """Runs the switchover. Raises ``RefusedError`` if it fails before any change, and ``EngineError`` if later."""
     leader = await _choose_sentinel(context, old)
     begun = time.monotonic()
     await context.fleet.call(old, "CONFIG", "REWRITE")  # fails before any change if the file is not writable
@@ -78,7 +79,7 @@ async def sentinel_switchover(context: Context, old: DesiredNode, new: DesiredNo
             await sentinel.call("PING")
             await _align_with_info(context, leader, new, 2 * rewrite_seconds)
             await _pause_until_synced(context, old, new)
-            await _fence_and_fail_over(context, sentinel, old, new)
+            await _demote_and_fail_over(context, sentinel, old, new)
         promoted = await _wait_for_promotion(context, old)
         try:
             await _replicate_from(context, old, *promoted.announced)
@@ -94,7 +95,7 @@ async def sentinel_switchover(context: Context, old: DesiredNode, new: DesiredNo
         )
 
 
-async def _fence_and_fail_over(
+async def _demote_and_fail_over(
     context: Context, sentinel: Client, old: DesiredNode, new: DesiredNode
 ) -> None:
     """Runs steps 2 to 4. If anything fails after step 2, the Sentinels still promote a replica."""
@@ -120,7 +121,10 @@ async def _fence_and_fail_over(
 async def _replicate_from(
     context: Context, node: DesiredNode, host: str, port: int, *, first: Sequence[tuple[str | int, ...]] = ()
 ) -> None:
-    """Makes the node a replica, and saves that role so that it survives a restart."""
+    """Makes the node a replica, and saves that role so that it survives a restart.
+
+    The commands in ``first`` run before that, in the same transaction.
+    """
     client = await context.fleet.client(node)
     commands = [*first, ("REPLICAOF", host, port), ("CONFIG", "REWRITE")]
     answers = await client.all([("MULTI",), *commands, ("EXEC",)])
@@ -130,7 +134,7 @@ async def _replicate_from(
 async def _align_with_info(context: Context, leader: DesiredNode, new: DesiredNode, overhead: float) -> None:
     """Times the failover so that the Sentinel's next INFO reaches the replica just after its promotion.
 
-    ``overhead``: seconds that the old primary's role changes will take.
+    ``overhead`` is the number of seconds that the old primary's role changes will take.
 
     Clients learn of the new primary only after that INFO. During a failover, the Sentinel sends each INFO one second
     after the previous one (``sentinelSendPeriodicCommands``), so bad timing costs clients a full second.
@@ -140,12 +144,8 @@ async def _align_with_info(context: Context, leader: DesiredNode, new: DesiredNo
         begun = time.monotonic()
         entry = await _replica_entry(context, leader, new)
         trip_ms = (time.monotonic() - begun) * 1000
-        wait_ms = (
-            INFO_AGE_MS
-            - int((entry or {}).get("info-refresh", "0"))
-            - trip_ms * ROUND_TRIPS
-            - overhead * 1000
-        )
+        info_age_ms = int((entry or {}).get("info-refresh", "0"))
+        wait_ms = INFO_AGE_MS - info_age_ms - trip_ms * ROUND_TRIPS - overhead * 1000
         if wait_ms >= 0:
             await asyncio.sleep(wait_ms / 1000)
             return
@@ -178,21 +178,24 @@ async def _reported_primary(context: Context, sentinel: DesiredNode) -> DesiredN
 
 
 async def sentinels_idle(context: Context) -> bool:
-    """Whether no reachable Sentinel is in a failover. If two failovers overlap, one Sentinel ends up with a different
-    primary than the others in the same epoch, and nothing corrects that (measured).
+    """Whether no reachable Sentinel is in a failover.
+
+    If two failovers overlap, one Sentinel ends up with a different primary than the others in the same epoch, and
+    nothing corrects that (measured).
     """
     for sentinel in context.desired.sentinels:
         with contextlib.suppress(WireError):
-            if "failover_in_progress" in await _flags(context, sentinel):
+            if "failover_in_progress" in await _primary_flags(context, sentinel):
                 return False
     return True
 
 
 async def _choose_sentinel(context: Context, old: DesiredNode) -> DesiredNode:
-    """Returns a Sentinel that has a quorum and sees the primary as up, preferably on another host than the primary.
+    """Returns the Sentinel that will run the failover (the leader). It has a quorum, and it sees the primary as up.
 
-    Prefers the last Sentinel, because clients ask the first. The one that runs the failover reports the old primary
-    in SENTINEL MASTERS (used by redis-py) until all replicas are reconfigured; the others report the new one at once.
+    Prefers a Sentinel that is not on the primary's host. Among those, prefers the last one, because clients ask the
+    first one. The leader reports the old primary in SENTINEL MASTERS (used by redis-py) until all replicas are
+    reconfigured, but the other Sentinels report the new primary at once.
     """
     if not await becomes_true(lambda: sentinels_idle(context), within=IDLE_LIMIT, poll=0.05):
         raise _refused(old, "the Sentinels have another failover in progress")
@@ -201,7 +204,7 @@ async def _choose_sentinel(context: Context, old: DesiredNode) -> DesiredNode:
     for sentinel in sorted(last_first, key=lambda n: n.host == old.host):
         try:
             await context.fleet.call(sentinel, "SENTINEL", "CKQUORUM", context.spec.name)
-            flags = await _flags(context, sentinel)
+            flags = await _primary_flags(context, sentinel)
         except WireError as error:
             problems.append(f"{sentinel.name}: {error.what}")
             continue
@@ -211,13 +214,13 @@ async def _choose_sentinel(context: Context, old: DesiredNode) -> DesiredNode:
     raise _refused(old, "no Sentinel has a quorum for a failover: " + "; ".join(problems))
 
 
-async def _flags(context: Context, sentinel: DesiredNode) -> str:
+async def _primary_flags(context: Context, sentinel: DesiredNode) -> str:
     reply = await context.fleet.call(sentinel, "SENTINEL", "MASTER", context.spec.name)
     return replies.flat_map(reply).get("flags", "")
 
 
 async def _wait_until_promotable(context: Context, sentinel: DesiredNode, new: DesiredNode) -> None:
-    """Waits until the Sentinel sees the candidate as up, linked, and with the best priority."""
+    """Waits until the Sentinel sees the candidate as up, connected to the primary, and with the best priority."""
 
     async def ready() -> bool:
         entries = await _replica_entries(context, sentinel)
@@ -273,8 +276,10 @@ async def _pause_until_synced(context: Context, old: DesiredNode, new: DesiredNo
 
 
 async def _linked_replicas(context: Context, old: DesiredNode, new: DesiredNode) -> list[DesiredNode]:
-    """Waits until all reachable replicas have a link, and returns them. After step 2, a replica cannot finish its
-    sync. If the candidate died, the Sentinels could promote that incomplete replica.
+    """Waits until all reachable replicas are connected to the primary, and returns them.
+
+    After step 2, a replica cannot finish its sync. If the candidate then died, the Sentinels could promote that
+    incomplete replica.
     """
     others = [n for n in context.desired.all_servers if n != old]
     links: list[tuple[DesiredNode, str]] = []
@@ -298,7 +303,10 @@ async def _linked_replicas(context: Context, old: DesiredNode, new: DesiredNode)
 
 
 async def _link_state(context: Context, node: DesiredNode) -> str:
-    """Returns the link state (connect, connecting, sync, connected); empty if unreachable or not a replica."""
+    """Returns the state of the node's connection to its primary: connect, connecting, sync or connected.
+
+    Returns an empty string if the node is unreachable or is not a replica.
+    """
     try:
         role = await role_of(context, node)
     except WireError:
@@ -341,7 +349,7 @@ async def _wait_for_promotion(context: Context, old: DesiredNode) -> DesiredNode
 async def _wait_for_announcement(context: Context, leader: DesiredNode, new: DesiredNode) -> None:
     """Waits until a Sentinel other than ``leader`` reports the new primary.
 
-    Clients that are disconnected earlier would reconnect to the old primary and keep failing.
+    If Redkeep disconnected the clients earlier, they would reconnect to the old primary and keep failing.
     """
 
     async def reports_new(sentinel: DesiredNode) -> bool:
@@ -355,8 +363,10 @@ async def _first_matching(
     condition: Callable[[DesiredNode], Awaitable[bool]],
     seconds: float,
 ) -> DesiredNode | None:
-    """Returns the first node that meets the condition, or ``None`` on timeout. Polls each node separately, so that a
-    hung node delays no other. Reconnects, because Sentinels close the connections of a server that they promote.
+    """Returns the first node that meets the condition, or ``None`` on timeout.
+
+    Polls each node separately, so that a node that hangs does not delay the others. Reconnects after an error, because
+    Sentinels close the connections of a server that they promote.
     """
 
     async def poll(node: DesiredNode) -> None:

@@ -17,7 +17,8 @@ from redkeep.run.tasks import POLL
 from redkeep.wire.replies import cluster_view, text
 
 #: Seconds to wait until a node of a new Cluster reports ``cluster_state:ok`` and the roles of all nodes.
-SETTLE_LIMIT = 10.0
+READY_LIMIT = 10.0
+_NODE_TIMEOUT = "cluster-node-timeout"
 
 
 async def set_settings(context: Context, step: Step) -> None:
@@ -26,11 +27,10 @@ async def set_settings(context: Context, step: Step) -> None:
     client = await context.fleet.client(node)
     names = step.args["settings"]
     # A new Cluster starts with a short node timeout. Keep that timeout until the node is ready.
-    timeout = "cluster-node-timeout"
-    short_timeout = creation_settings(node.settings, len(context.desired.servers)).get(timeout)
+    short_timeout = creation_settings(node.settings, len(context.desired.servers)).get(_NODE_TIMEOUT)
     view = context.observed.views.get(node.name)
-    if timeout in names and view is not None and view.config.get(timeout) == short_timeout:
-        await _wait_until_settled(context, node)
+    if _NODE_TIMEOUT in names and view is not None and view.config.get(_NODE_TIMEOUT) == short_timeout:
+        await _wait_until_cluster_ready(context, node)
     answers = await client.pipeline([("CONFIG", "SET", name, node.settings[name]) for name in names])
     for name, answer in zip(names, answers, strict=True):
         if isinstance(answer, ReplyError):
@@ -41,14 +41,14 @@ async def set_settings(context: Context, step: Step) -> None:
             )
 
 
-async def _wait_until_settled(context: Context, node: DesiredNode) -> None:
-    """Waits up to ``SETTLE_LIMIT`` until the node reports ``cluster_state:ok`` and the roles of all nodes.
+async def _wait_until_cluster_ready(context: Context, node: DesiredNode) -> None:
+    """Waits up to ``READY_LIMIT`` until the node reports ``cluster_state:ok`` and the roles of all nodes.
 
     The normal, longer node timeout would delay both: a primary waits one node timeout before it reports
     ``cluster_state:ok``, and changes reach all nodes within half a node timeout.
     """
     client = await context.fleet.client(node)
-    deadline = time.monotonic() + SETTLE_LIMIT
+    deadline = time.monotonic() + READY_LIMIT
     while time.monotonic() < deadline:
         try:
             view = cluster_view(*await client.pipeline([("CLUSTER", "NODES"), ("CLUSTER", "INFO")]))
@@ -56,7 +56,7 @@ async def _wait_until_settled(context: Context, node: DesiredNode) -> None:
                 return
             replicates_setslot = node.engine.supports(Capability.SETSLOT_REPLICATED)
             if view.me.slots and not view.state_ok and not replicates_setslot:
-                # A no-op that makes the node evaluate its state now, and not at its next 100 ms tick.
+                # This command changes nothing, but the node then evaluates its state at once instead of in up to 100 ms.
                 await client.call("CLUSTER", "SETSLOT", view.me.slots[0].first, "STABLE")
         except (WireError, ValueError):
             return
@@ -64,8 +64,10 @@ async def _wait_until_settled(context: Context, node: DesiredNode) -> None:
 
 
 async def set_users(context: Context, step: Step) -> None:
-    """Updates changed users with ACL SETUSER. ACL LOAD would close the connections of all users but the default one,
-    including replication links (up to Redis 7.0, measured). The ACL file is read at the next start.
+    """Updates changed users with ACL SETUSER. The server reads the ACL file only at its next start.
+
+    ACL LOAD would close the connections of all users except ``default``, including replication links (measured with
+    versions up to Redis 7.0).
     """
     node = context.desired.node(step.node)
     client = await context.fleet.client(node)

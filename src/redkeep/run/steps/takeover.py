@@ -1,7 +1,8 @@
-"""Replaces a server or Sentinel that was set up by hand with Redkeep's, keeping its host, port and data.
+"""Replaces a server or Sentinel that was set up by hand with Redkeep's service. The host, port and data stay the same.
 
-One file decides which of the two services can start: the new node's ``node.conf`` or ``sentinel.conf``. A folder
-rename puts it in place together with the data, so exactly one service starts after a power cut. The script runs as a
+One file decides which of the two services can start: the new node's own configuration file (``node.conf`` or
+``sentinel.conf``). The old service starts only while that file is missing. A single rename of a folder puts the file in
+place together with the data, so exactly one service starts after a power cut. The script that does this runs as a
 systemd unit, so it finishes even if the operator's computer disconnects.
 """
 
@@ -27,6 +28,7 @@ from redkeep.run.steps.validate import validate_settings
 from redkeep.run.tasks import becomes_true
 
 #: Stops the old service, copies its data, and starts the new service. After a failure, starts the old one again.
+#: ``old`` and ``new`` are the two units, and ``own`` is the new node's own configuration file.
 _SCRIPT = """\
 set -eu
 old={old} new={new} folder={folder} own={own}
@@ -64,14 +66,17 @@ read_old {file} | grep -E '^sentinel ({words}) ' | as_new sh -c 'cat >>data.new/
 
 
 async def add_users(context: Context, step: Step) -> None:
-    """Adds Redkeep's users to the old nodes and their files: first all users, then the settings that need them."""
+    """Adds Redkeep's ACL users to the nodes that were set up by hand, and saves them in the nodes' files.
+
+    All nodes get the users first, and only then the settings that need these users.
+    """
     pending = [
         (node, preparation_commands(context.desired, context.observed, node))
         for node in context.desired.nodes
     ]
-    for kinds in (("ACL",), ("CONFIG", "SENTINEL"), ("REPLICAOF", "CLIENT")):
+    for command_names in (("ACL",), ("CONFIG", "SENTINEL"), ("REPLICAOF", "CLIENT")):
         for node, commands in pending:
-            batch = [c for c in commands if c[0] in kinds]
+            batch = [c for c in commands if c[0] in command_names]
             if not batch:
                 continue
             if node.sentinel:
@@ -103,8 +108,10 @@ async def take_over(context: Context, step: Step) -> None:
     await validate_settings(context, node)
     await wait_for_others(context, node)
     staged = f"{node.paths.folder}/data.new"
-    make = f"rm -rf {shlex.quote(staged)} && install -d -m 700 -o {user} -g {user} {shlex.quote(staged)}"
-    await asyncio.gather(host.write(files), host.run(make))
+    create_folder = (
+        f"rm -rf {shlex.quote(staged)} && install -d -m 700 -o {user} -g {user} {shlex.quote(staged)}"
+    )
+    await asyncio.gather(host.write(files), host.run(create_folder))
     config = node.initial_config.content
     if node.sentinel:
         epochs = (e.config_epoch for v in context.observed.views.values() for e in v.monitored)
@@ -112,7 +119,7 @@ async def take_over(context: Context, step: Step) -> None:
         copy_script = await _copy_epochs_script(context, node, process.config_file)
     else:
         copy_script = await _copy_data_script(context, node, view)
-        # report this now: after an interruption the host finishes alone, and the next run skips this step
+        # Report this now. If Redkeep is interrupted, the host finishes the step, and the next run skips it.
         context.note(
             f"{node.name}: the old data stays in {view.config['dir']}; delete it once the new server works"
         )
@@ -155,8 +162,9 @@ async def take_over(context: Context, step: Step) -> None:
 
 
 async def _copy_epochs_script(context: Context, node: DesiredNode, file: str) -> str:
-    """Returns a script that copies the Sentinel's epochs. It also copies the ID, unless another Sentinel has the same
-    one, which happens when people copy a configuration file.
+    """Returns a script that copies the Sentinel's epochs and its ID.
+
+    The ID is left out if another Sentinel has the same ID, which happens when people copy a configuration file.
     """
     ids = await asyncio.gather(
         *(context.fleet.call(n, "SENTINEL", "MYID") for n in context.desired.sentinels),
@@ -171,8 +179,8 @@ async def _copy_data_script(context: Context, node: DesiredNode, view: NodeView)
     """Returns a script that copies the data. Raises ``RefusedError`` if the disk is too full.
 
     The data always comes from the shutdown snapshot. A server with AOF reads only the append-only file, so the
-    snapshot is copied to ``appendonly.aof``. It is also marked as complete for the script that checks the data before
-    each start (``record_start`` in gate.sh).
+    snapshot is copied to ``appendonly.aof``. The file ``gate.boot`` marks the copy as complete for the script
+    that checks the data before each start (``record_start`` in gate.sh).
     """
     facts, spec = context.observed.facts[node.host], context.spec
     if facts.disk_free < 2 * view.memory:

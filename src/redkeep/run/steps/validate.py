@@ -1,7 +1,7 @@
 """Validates the deployment file's settings with the server's own parser, before they are written to a host.
 
 Otherwise an invalid setting would fail only at the next start, perhaps after a crash. The parser stops at the first
-invalid line. The last line is invalid on purpose, so the server never starts.
+invalid line. Redkeep appends a line that is invalid on purpose, so the server never starts.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ _REJECTION = re.compile(r">>> '(?P<line>.*)'\n(?P<reason>.*)")
 
 
 async def validated_changes(context: Context, node: DesiredNode) -> Sequence[RemoteFile]:
-    """Returns the node's files that have to be written. Validates the settings if their file is among them."""
+    """Returns the node's files that have to be written. Validates the settings if ``managed.conf`` is among them."""
     files = changed_files(node.files, context.observed.facts.get(node.host))
     if any(f.path == node.paths.managed for f in files):
         await validate_settings(context, node)
@@ -36,7 +36,7 @@ async def validate_settings(context: Context, node: DesiredNode) -> None:
     lines = [line for line in managed.splitlines() if line.split(" ", 1)[0] in settings]
     if not lines:
         return
-    # as the server's user, because some settings open files
+    # Run it as the server's user, because some settings make the server open files.
     command = f"cd / && {as_user(context.fleet.layout.user)}timeout 10 {shlex.quote(node.command[0])} -"
     config = "\n".join([*lines, _INVALID_LINE, ""])
     result = await context.host(node.host).run(command, stdin=config.encode(), check=False)
@@ -51,7 +51,7 @@ async def validate_settings(context: Context, node: DesiredNode) -> None:
 
 
 def rejected_setting(output: str) -> tuple[str, str] | None:
-    """Returns the rejected setting and the reason from the server's output. Ignores our own invalid last line."""
+    """Returns the rejected setting and the reason from the server's output. Ignores ``_INVALID_LINE``."""
     match = _REJECTION.search(output)
     if match is None or match["line"].startswith(_INVALID_LINE.split()[0]):
         return None
