@@ -111,6 +111,7 @@ async def restore(
         enter = stack.enter_async_context
         origin, state = await enter(open_for_backup(spec, file, approve, emit))
         chosen = await _choose_backup(origin, state, options, emit)
+        # The backup comes from ``origin``, and the keys go into ``deployment``.
         deployment = origin
         arguments = chosen.id  # a restore with the same arguments continues an interrupted one
         if options.into:
@@ -144,11 +145,10 @@ async def restore(
         if replaces_all:
             require_memory(memory, target, emptied=True)
             saved_earlier = await _earlier_saved_keys(deployment, arguments)
-            kept = (
-                await _save_current_keys(deployment, target, binary, emit)
-                if saved_earlier is None
-                else saved_earlier
-            )
+            if saved_earlier is None:
+                kept = await _save_current_keys(deployment, target, binary, emit)
+            else:
+                kept = saved_earlier
             await deployment.unfinished.put(_REQUEST_KEY, {"id": arguments, "kept": kept})
             await _flush_all(target)
         elif not options.out:
@@ -201,11 +201,8 @@ async def _choose_backup(deployment: Deployment, state: State, options: RestoreO
                 emit(Note(f"to restore only their last snapshot: redkeep restore {chosen.id}"))
                 return backup_at(chains, last)
             # Do not restore the newest writes by default: they include the mistake that the user wants to undo.
-            emit(
-                Note(
-                    f"warning  writes after this snapshot are left out. To include them: --at {iso_time(last)}"
-                )
-            )
+            option = f"--at {iso_time(last)}"
+            emit(Note(f"warning  writes after this snapshot are left out. To include them: {option}"))
     if chosen.has_duplicate_slots:
         raise RefusedError(
             "two nodes stored the same hash slots: one of them had been cut off, and has old values",
@@ -294,8 +291,8 @@ async def _load_all(
                 raise
             memory += source.memory
             del unloaded_bytes[folder]
-            # Keep the server running if memory remains for the other snapshots (up to three times their file size),
-            # and for verifying the pre-restore backup on this machine.
+            # Keep the server running only if enough memory remains. The other snapshots need up to three times their
+            # file size. The backup of the current keys may also be verified on this computer.
             if free_memory() > 3 * sum(unloaded_bytes.values()) + memory:
                 sources[folder] = source
                 stack.push_async_exit(engine.pop_all())

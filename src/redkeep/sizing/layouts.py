@@ -35,7 +35,7 @@ _KERNEL_SHARE = 0.05
 _SERVICES_BYTES = 300 * _MIB
 #: ``redkeep check`` warns above this fraction of maxmemory.
 _MAX_FILL = 0.9
-#: Payload and headers of one full TCP packet.
+#: The payload size and the header size of one full TCP packet.
 _PACKET_BYTES, _HEADER_BYTES = 1448, 66
 #: Bytes that one operation sends in addition to its value.
 _PROTOCOL_BYTES = 50
