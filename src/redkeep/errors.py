@@ -22,7 +22,11 @@ from __future__ import annotations
 
 
 class RedkeepError(Exception):
-    """Base class: ``what`` happened, ``where`` (a host, a file and line, a server), and what to do ``next``."""
+    """The base class of Redkeep's errors.
+
+    ``what`` says what happened, ``where`` gives the place (a host, a file and line, or a server), and ``next`` says
+    what the user should do next.
+    """
 
     exit_status = 1
 
@@ -47,7 +51,7 @@ class SpecError(UsageError):
 
 
 class RefusedError(RedkeepError):
-    """The operation is possible, but its risk was not accepted, or it affects something that Redkeep does not own."""
+    """The operation is possible, but the user did not accept its risk, or it affects something that Redkeep does not own."""
 
     exit_status = 4
 
@@ -57,7 +61,7 @@ class HostError(RedkeepError):
 
 
 class HostUnreachable(HostError):
-    """No session with the host: network, timeout, host key, login or sudo."""
+    """Redkeep cannot run commands on the host, because of the network, a timeout, the host key, the login or sudo."""
 
 
 class NotForwarded(OSError):
@@ -68,11 +72,11 @@ class NotForwarded(OSError):
 
 
 class ForeignListener(OSError):
-    """Another user's program listens on a local server's port, and must not receive a password."""
+    """The port of a server on this machine is held by another user's program, which must not receive our password."""
 
 
 class CommandFailed(HostError):
-    """A command on a host exited with a non-zero status. ``output``: the end of its standard error, for the journal."""
+    """A command on a host exited with a non-zero status. ``output`` is the end of its standard error."""
 
     def __init__(
         self, what: str, *, where: str = "", next: str = "", status: int = 1, output: str = ""
@@ -91,11 +95,9 @@ class WireError(RedkeepError):
 
 
 class NodeUnreachable(WireError):
-    """No connection to the server, or it stopped answering within the timeout.
+    """Redkeep cannot connect to the server, or the server did not answer within the timeout."""
 
-    ``refused``: the connection was refused, so the process is known to be down.
-    """
-
+    #: True if the host refused the connection. Unlike a timeout, this shows that the server is not running.
     refused = False
 
 
@@ -104,7 +106,7 @@ class ReplyError(WireError):
 
     @property
     def code(self) -> str:
-        """The first word: ``NOAUTH``, ``MOVED``, ``CLUSTERDOWN``, ``ERR``."""
+        """The first word of the error reply, such as ``NOAUTH``, ``MOVED`` or ``ERR``."""
         return self.what.split(" ", 1)[0]
 
 

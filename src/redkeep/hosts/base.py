@@ -17,25 +17,25 @@ from pathlib import Path
 from typing import Any
 
 from redkeep.errors import CommandFailed
-from redkeep.hosts.shell import FUNCTIONS, GRACE, as_user, install_script, sha256
+from redkeep.hosts.shell import GRACE_SECONDS, WRITING_PREAMBLE, as_user, install_script, sha256
 from redkeep.model.files import RemoteFile
 from redkeep.model.values import Value
 
 Streams = tuple[asyncio.StreamReader, asyncio.StreamWriter]
 
-#: Default timeout of a command, and timeout of an upload, in seconds.
-DEFAULT_TIMEOUT, _UPLOAD_TIMEOUT = 30.0, 600.0
+_DEFAULT_TIMEOUT_SECONDS = 30.0
+_UPLOAD_TIMEOUT_SECONDS = 600.0
 #: Exit status of our own scripts for "there is no such file" (EX_NOINPUT of sysexits.h).
-_MISSING = 66
+_STATUS_NO_FILE = 66
 
 
 class Result(Value):
-    """A command's exit status and output. ``expired``: the command timed out."""
+    """A command's exit status, and its standard output and standard error as bytes."""
 
     status: int
     output: bytes = b""
     errors: bytes = b""
-    expired: bool = False
+    timed_out: bool = False
 
     @property
     def ok(self) -> bool:
@@ -51,9 +51,9 @@ class Result(Value):
 
 
 class RunningCommand:
-    """A long-running command with open stdin and stdout. It ends when the connection to its host closes.
+    """A long-running command with open stdin and stdout. The command ends when the connection to its host closes.
 
-    ``process`` is from asyncio or asyncssh: both have stdin, stdout, wait and terminate.
+    ``process`` is a process object of asyncio or of asyncssh. Both have stdin, stdout, wait and terminate.
     """
 
     def __init__(self, process: Any) -> None:
@@ -69,13 +69,13 @@ class RunningCommand:
         return line.decode(errors="replace").rstrip("\n")
 
     async def send(self, data: bytes) -> None:
-        """Raises ``OSError`` if the command has ended."""
+        """Writes to the command's stdin. Raises ``OSError`` if the command has ended."""
         self._process.stdin.write(data)
         await self._process.stdin.drain()
 
     @property
     def streams(self) -> tuple[Any, Any]:
-        """(stdout, stdin), compatible with asyncio's ``StreamReader`` and ``StreamWriter``."""
+        """The command's stdout and stdin, which work like asyncio's ``StreamReader`` and ``StreamWriter``."""
         return self._process.stdout, self._process.stdin
 
     @property
@@ -84,32 +84,32 @@ class RunningCommand:
         return self._process.returncode is None
 
     async def close(self) -> None:
-        """Closes stdin, and terminates the command if it does not exit within ``GRACE``."""
+        """Closes stdin, and terminates the command if it does not exit within ``GRACE_SECONDS``."""
         try:
             self._process.stdin.close()
-            async with asyncio.timeout(GRACE):
+            async with asyncio.timeout(GRACE_SECONDS):
                 await self._process.wait()
         except (TimeoutError, OSError):
-            with suppress(TimeoutError, OSError):  # OSError: it has ended meanwhile
+            with suppress(TimeoutError, OSError):  # OSError means that the command has ended meanwhile
                 self._process.terminate()
                 # asyncio prints a warning if a local process outlives the event loop
                 if isinstance(self._process, asyncio.subprocess.Process):
-                    await asyncio.wait_for(self._process.wait(), GRACE)
+                    await asyncio.wait_for(self._process.wait(), GRACE_SECONDS)
 
 
 class Host(ABC):
-    """One machine. Every call has a time limit and raises ``HostUnreachable`` when the session is lost."""
+    """One machine. Every call has a time limit, and raises ``HostUnreachable`` if the SSH session is lost."""
 
     name: str
     is_local: bool
 
     @property
     def peer(self) -> str:
-        """The remote IP address of the SSH session, or an empty string without a session."""
+        """The remote IP address of the SSH session, or an empty string if there is no SSH session."""
         return ""
 
     async def open(self) -> object:
-        """Connects now. Otherwise the first command opens the connection."""
+        """Connects to the host now. If this method is not called, the first command connects."""
         return None
 
     @abstractmethod
@@ -136,7 +136,7 @@ class Host(ABC):
         script: str,
         *,
         stdin: bytes | Path = b"",
-        timeout: float = DEFAULT_TIMEOUT,
+        timeout: float = _DEFAULT_TIMEOUT_SECONDS,
         check: bool = True,
         root: bool = True,
         title: str = "",
@@ -148,16 +148,16 @@ class Host(ABC):
         line of the script.
         """
         result = await self._execute(script, stdin=stdin, timeout=timeout, root=root)
-        if result.expired or (check and not result.ok):
+        if result.timed_out or (check and not result.ok):
             raise self._failure(title or script, result, timeout)
         return result
 
     async def write(self, files: Sequence[RemoteFile], *, user: str = "") -> None:
         """Writes all files in one round trip. Each file is replaced atomically.
 
-        If the folder does not belong to root, pass its owner as ``user``. New folders have mode 0750 and belong to
-        the writing user. Owners are set only if we are root. A file never has more permissions than its mode, not
-        even temporarily.
+        If the files' folder does not belong to root, pass the folder's owner as ``user``: the files are then written
+        as that user. New folders have mode 0750 and belong to the writing user. A file gets its ``owner`` only if
+        root writes it. A file never has more permissions than its ``mode``, not even temporarily.
         """
         if not files:
             return
@@ -170,34 +170,34 @@ class Host(ABC):
     async def read(self, path: str) -> bytes | None:
         """Returns a file's content, or ``None`` if it does not exist. Raises ``CommandFailed`` if it is unreadable."""
         quoted = shlex.quote(path)
-        script = f"[ -e {quoted} ] || exit {_MISSING}; exec cat -- {quoted}"
+        script = f"[ -e {quoted} ] || exit {_STATUS_NO_FILE}; exec cat -- {quoted}"
         title = f"reading {path}"
         result = await self.run(script, check=False, title=title)
-        if result.status not in (0, _MISSING):
-            raise self._failure(title, result, DEFAULT_TIMEOUT)
+        if result.status not in (0, _STATUS_NO_FILE):
+            raise self._failure(title, result, _DEFAULT_TIMEOUT_SECONDS)
         return result.output if result.ok else None
 
     async def upload(self, source: str, path: str, *, mode: int = 0o755) -> None:
         """Copies a local file of any size to the host. Verifies its SHA-256 there before moving it into place."""
         digest = await asyncio.to_thread(sha256, Path(source))
         folder = shlex.quote(str(Path(path).parent))
-        part = shlex.quote(f"{Path(path).parent}/.redkeep-{os.urandom(4).hex()}")
+        temporary = shlex.quote(f"{Path(path).parent}/.redkeep-{os.urandom(4).hex()}")
         script = (
-            f"{FUNCTIONS}folder {folder}\n"
-            f"trap {shlex.quote(f'rm -f -- {part}')} EXIT\n"
-            f"(umask 077; cat > {part})\n"
-            f"set -- $(sha256sum < {part})\n"
+            f"{WRITING_PREAMBLE}folder {folder}\n"
+            f"trap {shlex.quote(f'rm -f -- {temporary}')} EXIT\n"
+            f"(umask 077; cat > {temporary})\n"
+            f"set -- $(sha256sum < {temporary})\n"
             f'[ "$1" = {digest} ] || {{ echo "the copy differs from the original (SHA-256)" >&2; exit 1; }}\n'
-            f"chmod {mode:o} {part}\nsync {part}\nmv -fT -- {part} {shlex.quote(path)}\n"
+            f"chmod {mode:o} {temporary}\nsync {temporary}\nmv -fT -- {temporary} {shlex.quote(path)}\n"
         )
         title = f"copying {Path(source).name} to {path}"
-        await self.run(script, stdin=Path(source), timeout=_UPLOAD_TIMEOUT, title=title)
+        await self.run(script, stdin=Path(source), timeout=_UPLOAD_TIMEOUT_SECONDS, title=title)
 
     def _failure(self, title: str, result: Result, timeout: float) -> CommandFailed:
         first_line = next((line.strip() for line in title.splitlines() if line.strip()), "command")
         subject = first_line if len(first_line) <= 100 else first_line[:97] + "..."
         output = result.stderr.strip()[-4000:]
-        if result.expired:
+        if result.timed_out:
             what = f"took longer than {timeout:g} s and was stopped: {subject}"
             hint = "find out why the host is slow (top, dmesg), then run the command again"
         else:

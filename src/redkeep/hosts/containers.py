@@ -1,4 +1,4 @@
-"""Reads why a server's container (Docker, Podman) does not run. Changes nothing."""
+"""Reads the state and log of stopped Docker and Podman containers, to explain why a server does not run."""
 
 from __future__ import annotations
 
@@ -27,7 +27,10 @@ done
 
 
 async def stopped_containers(host: Host) -> dict[str, ServerLog]:
-    """Returns the logs of stopped containers that look like servers, by host port. Paths are host paths."""
+    """Returns the logs of stopped containers that seem to contain Redis or Valkey, by their port on the host.
+
+    The paths in the result are paths on the host, not in the container.
+    """
     mark = secrets.token_hex(8)  # a random separator, because clients can inject lines into the log
     try:
         result = await host.run(fill_script(_SCRIPT, MARK=mark), check=False)
@@ -37,39 +40,44 @@ async def stopped_containers(host: Host) -> dict[str, ServerLog]:
     for tool, lines in split_at_marks(result.stdout, mark):
         try:
             info = json.loads(lines[0])
-            logs |= dict.fromkeys(_ports(info), _log(tool, info, lines[1:]))
+            logs |= dict.fromkeys(_ports(info), _container_log(tool, info, lines[1:]))
         except (ValueError, LookupError, TypeError, AttributeError):
             continue  # this version of the tool prints another format
     return logs
 
 
 def _ports(info: Mapping[str, Any]) -> list[str]:
-    """Returns the host ports: the published ports, or the server's own port with host networking."""
+    """Returns a container's published ports. If it publishes none, returns the port of its server."""
     published = (info["HostConfig"].get("PortBindings") or {}).values()
     if ports := [binding["HostPort"] for bindings in published for binding in bindings or ()]:
         return ports
     words = _argv(info)
-    named = [after for word, after in pairwise(words) if word == "--port"]
-    return named or ["26379" if any("sentinel" in word for word in words) else "6379"]
+    port_options = [value for option, value in pairwise(words) if option == "--port"]
+    return port_options or ["26379" if any("sentinel" in word for word in words) else "6379"]
 
 
 def _argv(info: Mapping[str, Any]) -> list[str]:
     return [info.get("Path", ""), *(info.get("Args") or ())]
 
 
-def _log(tool: str, info: Mapping[str, Any], lines: Sequence[str]) -> ServerLog:
-    state, config = info["State"], next((w for w in _argv(info) if w.endswith(".conf")), "")
+def _container_log(tool: str, info: Mapping[str, Any], lines: Sequence[str]) -> ServerLog:
+    """Describes a container with the property names of a systemd unit, so that the same rules explain both.
+
+    ``info`` is the output of ``docker inspect``.
+    """
+    state = info["State"]
+    config = next((word for word in _argv(info) if word.endswith(".conf")), "")
     name = info["Name"].lstrip("/")
-    stopped = state["Status"] == "exited" and state["ExitCode"] == 0
-    result = "oom-kill" if state.get("OOMKilled") else "success" if stopped else "exit-code"
+    exited_cleanly = state["Status"] == "exited" and state["ExitCode"] == 0
+    result = "success" if exited_cleanly else "exit-code"
     return ServerLog(
         file="",
         lines=tuple([state["Error"]] if state.get("Error") else lines),
         unit=name,
         properties={
-            "ActiveState": "inactive" if stopped else "failed",
+            "ActiveState": "inactive" if exited_cleanly else "failed",
             "SubState": f"{state['Status']}, exit status {state['ExitCode']}",
-            "Result": result,
+            "Result": "oom-kill" if state.get("OOMKilled") else result,
             "User": info["Config"].get("User") or "",
             "Image": info["Config"]["Image"],
             "Restart": info["HostConfig"]["RestartPolicy"]["Name"],

@@ -29,25 +29,39 @@ KERNEL = {
     "net.ipv4.ip_local_reserved_ports": "/proc/sys/net/ipv4/ip_local_reserved_ports",
 }
 
-#: File in the base folder with the name of the operator who is changing the deployment. Only its owner may
-#: open it, because any user who can open a file can lock it forever.
+#: The lock file in the deployment's base folder. It contains the name of the operator who is changing the deployment.
+#: Only the file's owner may open it, because any user who can open a file can lock it forever.
 OPERATOR_LOCK = "operator.lock"
 
-#: TCP_LISTEN in ``/proc/net/tcp``.
+#: The state of a listening socket in ``/proc/net/tcp``.
 _LISTENING = "0A"
 
 #: Name prefixes of the network interfaces that other hosts cannot reach.
-_BRIDGES = ("lo", "docker", "br-", "virbr", "veth", "cni", "flannel", "cali", "podman", "lxc", "kube")
+_INTERNAL_INTERFACES = (
+    "lo",
+    "docker",
+    "br-",
+    "virbr",
+    "veth",
+    "cni",
+    "flannel",
+    "cali",
+    "podman",
+    "lxc",
+    "kube",
+)
 
 #: Package manager -> the IDs in ``/etc/os-release`` of the systems that use it.
 _FAMILIES = {"apt": {"debian", "ubuntu"}, "dnf": {"rhel", "fedora", "centos"}}
 
+#: ``echo @NAME`` starts a section of the output, which ``_facts`` parses. ``FactsQuery.script`` replaces the
+#: upper-case placeholders.
 _SCRIPT = r"""
 export LC_ALL=C PATH="$PATH:/usr/sbin:/sbin"
 show() { [ -r "$1" ] && while IFS= read -r l || [ -n "$l" ]; do printf '%s\n' "$l"; done <"$1"; }
 echo @os; show /etc/os-release
 echo @machine; uname -m; u=$(id -u); echo "$u"; cat /proc/sys/kernel/random/boot_id
-manager=supervise; ALLOWED && [ -d /run/systemd/system ] && [ "$u" = 0 ] && manager=systemd
+manager=supervise; MAY_USE_SYSTEMD && [ -d /run/systemd/system ] && [ "$u" = 0 ] && manager=systemd
 echo $manager
 echo @libc; getconf GNU_LIBC_VERSION 2>/dev/null || ldd --version 2>&1 | head -n 1
 echo @versions; [ $manager != systemd ] || systemctl --version | head -n 1; bash --version 2>/dev/null | head -n 1
@@ -84,35 +98,38 @@ echo @operator; l=BASE/OPERATOR_LOCK
 for f in /proc/[0-9]*/fd/9; do [ "$f" -ef "$l" ] && [ -s "$l" ] && cat "$l" && echo && break; done
 echo @users; grep -sH '^user ' BASE/*/conf/users.acl
 echo @certificates; show BASE/tls/ca.crt; show BASE/tls/node.crt
-echo @services; if [ $manager = systemd ]; then UNITS; else FOLDERS; fi
+echo @services; if [ $manager = systemd ]; then SHOW_UNITS; else SHOW_SUPERVISED; fi
 """
 
-_SYSTEMD = "systemctl show -p Id,ActiveState,SubState,UnitFileState {units}"
-_SUPERVISED = (
+_SHOW_UNITS = "systemctl show -p Id,ActiveState,SubState,UnitFileState {units}"
+#: For hosts without systemd: prints the node folders whose supervisor process runs and is not a zombie (state Z).
+_SHOW_SUPERVISED = (
     'for n in {folders}; do p=$(cat "$n/data/supervisor.pid" 2>/dev/null) && '
-    # ignore zombie processes
     's=$(cat "/proc/$p/stat" 2>/dev/null) && [ "${{s##*) Z }}" = "$s" ] && echo "supervised $n"; done'
 )
 
 
 class FactsQuery(Value):
-    """What to gather besides the general facts: the content of the ``base`` folder, the digests of ``files``, which
-    ``paths`` exist, and the state of ``units`` (with systemd) or node ``folders`` (without it).
+    """What to gather about one deployment, in addition to the general facts about the host."""
 
-    ``systemd``: use systemd if it runs and we are root. ``user``: the owner of the data folders.
-    """
-
+    #: the deployment's base folder on the host
     base: str
+    #: files whose SHA-256 digest is needed
     files: Sequence[str] = ()
+    #: paths that are only tested for existence
     paths: Sequence[str] = ()
+    #: systemd units whose state is needed
     units: Sequence[str] = ()
+    #: node folders whose supervisor is checked, on a host where systemd is not used
     folders: Sequence[str] = ()
+    #: whether systemd may be used; it is used only if it runs and we are root
     systemd: bool = True
+    #: the owner of the data folders
     user: str = ""
 
     def script(self) -> str:
-        systemd = _SYSTEMD.format(units=shlex.join(self.units)) if self.units else ":"
-        supervised = _SUPERVISED.format(folders=shlex.join(self.folders)) if self.folders else ":"
+        show_units = _SHOW_UNITS.format(units=shlex.join(self.units)) if self.units else ":"
+        show_supervised = _SHOW_SUPERVISED.format(folders=shlex.join(self.folders)) if self.folders else ":"
         return fill_script(
             _SCRIPT,
             KERNEL_FILES=shlex.join(KERNEL.values()),
@@ -121,31 +138,35 @@ class FactsQuery(Value):
             OPERATOR_LOCK=OPERATOR_LOCK,
             FILES=shlex.join(self.files) or "''",
             PRESENT=shlex.join(self.paths) or "''",
-            ALLOWED="true" if self.systemd else "false",
-            UNITS=systemd,
-            FOLDERS=supervised,
+            MAY_USE_SYSTEMD="true" if self.systemd else "false",
+            SHOW_UNITS=show_units,
+            SHOW_SUPERVISED=show_supervised,
         )
 
 
-async def gather_facts(host: Host, wanted: FactsQuery, *, root: bool = True) -> HostFacts:
+async def gather_facts(host: Host, query: FactsQuery, *, root: bool = True) -> HostFacts:
     """Raises ``HostUnreachable``, or ``HostError`` if the output cannot be parsed."""
     before = time.time()
-    result = await host.run(wanted.script(), check=False, root=root)
+    result = await host.run(query.script(), check=False, root=root)
     return parse(result.stdout, host.name, asked=(before, time.time()))
 
 
 async def listeners(host: Host) -> tuple[Listener, ...]:
-    """Returns the TCP ports in use, with their processes; nothing without ``ss``. Raises ``HostError``.
+    """Returns the listening TCP ports with their processes, or nothing if the host lacks ``ss``. Raises ``HostError``.
 
-    ``HostFacts.listeners`` has no processes, because ``ss`` reads every open file of the host to find them.
+    ``gather_facts`` does not ask for the processes, because ``ss`` reads every open file of the host to find them.
     """
-    # grep, because a process may have line breaks in its name
+    # A process may have line breaks in its name. The grep removes the extra lines that such a name causes.
     result = await host.run("PATH=$PATH:/usr/sbin:/sbin ss -Hltnp 2>/dev/null | grep '^LISTEN '", check=False)
     return tuple(_listeners(result.stdout.splitlines()))
 
 
 def parse(output: str, name: str, *, asked: tuple[float, float]) -> HostFacts:
-    """Parses the script's output. ``asked``: our time before and after the script, to separate clock skew from delay."""
+    """Parses the script's output.
+
+    ``asked`` is the time on the operator's computer before and after the script ran. Both times are needed to
+    separate the offset of the host's clock from the network delay.
+    """
     try:
         return _facts(sections(output, _SCRIPT), asked=asked)
     except (ValueError, KeyError, IndexError) as error:
@@ -158,7 +179,7 @@ def parse(output: str, name: str, *, asked: tuple[float, float]) -> HostFacts:
 
 def _facts(parts: Mapping[str, list[str]], *, asked: tuple[float, float]) -> HostFacts:
     system = {k: v.strip('"') for k, _, v in (line.partition("=") for line in parts["os"])}
-    like = set(f"{system.get('ID', '')} {system.get('ID_LIKE', '')}".split())
+    system_ids = set(f"{system.get('ID', '')} {system.get('ID_LIKE', '')}".split())
     memory = {line.split(":")[0]: int(line.split()[1]) * 1024 for line in parts["memory"]}
     systemd = "systemd" in parts["machine"]
     services, enabled = _services(parts["services"], systemd=systemd)
@@ -166,23 +187,29 @@ def _facts(parts: Mapping[str, list[str]], *, asked: tuple[float, float]) -> Hos
     now = re.match(r"(\d+)(\.\d+)?", parts["clock"][0])
     if now is None:
         raise ValueError(f"not a time: {parts['clock'][0][:40]!r}")
-    precision = 0.0 if now[2] else 0.5  # BusyBox's date prints whole seconds
+    rounding = (
+        0.0 if now[2] else 0.5
+    )  # BusyBox's date prints whole seconds, so assume the middle of that second
     before, after = asked
     route = re.search(r"\bsrc (\S+)", " ".join(parts["route"]))
     libc = "".join(parts["libc"][:1])
+    if "musl" in libc:
+        libc = "musl"
+    elif not libc.startswith("glibc"):
+        libc = ""
     return HostFacts(
         system=system.get("ID", "unknown"),
         system_version=system.get("VERSION_ID", system.get("VERSION_CODENAME", "")),
-        family=next((family for family, systems in _FAMILIES.items() if systems & like), "other"),
+        family=next((family for family, ids in _FAMILIES.items() if ids & system_ids), "other"),
         architecture=parts["machine"][0],
-        libc="musl" if "musl" in libc else libc if libc.startswith("glibc") else "",
+        libc=libc,
         systemd=systemd,
         versions=_versions(parts["versions"]),
         root=parts["machine"][1] == "0",
         memory=memory["MemTotal"],
         disk_free=int(parts["disk"][-1].split()[3]) * 1024,
-        clock_offset=float(now[0]) + precision - (before + after) / 2,
-        clock_uncertainty=(after - before) / 2 + precision,
+        clock_offset=float(now[0]) + rounding - (before + after) / 2,
+        clock_uncertainty=(after - before) / 2 + rounding,
         addresses=tuple(_addresses(parts["address"])),
         outgoing_address=route[1] if route else "",
         kernel=_kernel_settings(parts) | {"swap_used": str(swap_used)},
@@ -210,7 +237,9 @@ def _kernel_settings(parts: Mapping[str, list[str]]) -> dict[str, str]:
     for line in parts["kernel"]:
         path, _, value = line.partition(":")
         if name := names.get(path):
-            choice = re.search(r"\[(\w+)\]", value)  # the active one, as in: always [madvise] never
+            choice = re.search(
+                r"\[(\w+)\]", value
+            )  # the active choice is in brackets: always [madvise] never
             settings[name] = choice[1] if choice else value.strip()
             if path not in parts["writable"]:
                 settings[f"{name}:read-only"] = "yes"
@@ -218,7 +247,7 @@ def _kernel_settings(parts: Mapping[str, list[str]]) -> dict[str, str]:
 
 
 def _configured_primaries(parts: Mapping[str, list[str]]) -> dict[str, str]:
-    """Returns the configured primary of each node folder. The last ``replicaof`` line in a file wins."""
+    """Returns node folder -> ``HOST PORT`` from the last ``replicaof`` line of its node.conf; empty for a primary."""
     primaries = {name: "" for name in parts["set"] if not name.startswith("sentinel-")}
     for line in parts["follows"]:
         path, _, directive = line.partition("/data/node.conf:")
@@ -228,7 +257,7 @@ def _configured_primaries(parts: Mapping[str, list[str]]) -> dict[str, str]:
 
 
 def _versions(lines: list[str]) -> dict[str, tuple[int, int]]:
-    """From ``systemd 252 (252.38-1)`` and ``GNU bash, version 5.2.15(1)-release (x86_64-pc-linux-gnu)``."""
+    """Parses the lines ``systemd 252 (252.38-1)`` and ``GNU bash, version 5.2.15(1)-release`` into (major, minor)."""
     matches = (re.match(r"(?:GNU )?(systemd|bash)\D* (\d+)(?:\.(\d+))?", line) for line in lines)
     return {match[1]: (int(match[2]), int(match[3] or 0)) for match in matches if match}
 
@@ -238,7 +267,7 @@ def _addresses(lines: list[str]) -> Iterator[str]:
     for line in lines:
         match line.split():
             case [_, interface, "inet" | "inet6", address, *rest]:
-                if not interface.startswith(_BRIDGES) and "link" not in (interface, *rest):
+                if not interface.startswith(_INTERNAL_INTERFACES) and "link" not in (interface, *rest):
                     yield address.split("/")[0]
 
 
@@ -264,7 +293,10 @@ def _sockets(lines: list[str]) -> Iterator[Listener]:
 
 
 def _services(lines: list[str], *, systemd: bool) -> tuple[dict[str, str], frozenset[str]]:
-    """Returns the state of each unit (without systemd: node folder), and the units that start at boot."""
+    """Returns the state of each service, and the services that start at boot.
+
+    A service is a systemd unit or, on a host where systemd is not used, a node folder with a running supervisor.
+    """
     if not systemd:
         folders = [line.split(" ", 1)[1] for line in lines if line.startswith("supervised ")]
         return dict.fromkeys(folders, "active"), frozenset(folders)

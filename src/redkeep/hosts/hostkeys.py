@@ -16,27 +16,28 @@ from pathlib import Path
 
 from redkeep.errors import RefusedError
 
-#: Prompt on first use. Takes host name -> ``SHA256:...``; returns true to trust and store all these keys.
+#: Asks the operator about unknown keys. Takes host name -> fingerprint, and returns true to trust all these keys.
 Accept = Callable[[Mapping[str, str]], Awaitable[bool]]
 #: Seconds to wait for the keys of other hosts, so that one prompt covers all of them.
 _BATCH_SECONDS = 0.5
 
 
 async def refuse(keys: Mapping[str, str]) -> bool:
-    """An ``Accept`` for non-interactive use."""
+    """Refuses all unknown keys. This is the ``Accept`` function for non-interactive use."""
     return False
 
 
-def ssh_options(own: Path) -> tuple[str, ...]:
-    """Returns options that make ``ssh`` trust the keys in this file, in addition to the user's ``known_hosts``."""
-    if not own.exists():
+def ssh_options(known_hosts: Path) -> tuple[str, ...]:
+    """Returns options that make ``ssh`` trust the keys in this file, in addition to the user's own file."""
+    if not known_hosts.exists():
         return ()
-    return "-o", f"GlobalKnownHostsFile={min(os.path.relpath(own), str(own), key=len)}"
+    shortest_path = min(os.path.relpath(known_hosts), str(known_hosts), key=len)
+    return "-o", f"GlobalKnownHostsFile={shortest_path}"
 
 
 @dataclass
 class HostKeys:
-    """The ``known_hosts`` files of all hosts of a deployment.
+    """The two ``known_hosts`` files that decide which host keys are trusted.
 
     ``own`` is the deployment's file, which stores accepted keys. ``user`` is the user's file, which is only read.
     """
@@ -58,24 +59,24 @@ class HostKeys:
         return entries
 
     async def first_use(self, host: str, label: str, key: str, fingerprint: str) -> bool:
-        """Prompts for an unknown key, together with the keys of other connecting hosts, and stores accepted keys.
+        """Asks the operator whether to trust an unknown key, and returns the answer. Stores an accepted key.
 
-        ``label`` is the host in ``known_hosts`` format (``[name]:port`` unless the port is 22). ``key`` is its public
-        key in OpenSSH format.
+        One prompt covers the keys of all hosts that are connecting at the same time. ``label`` is the host in
+        ``known_hosts`` format (``[name]:port`` unless the port is 22). ``key`` is the public key in OpenSSH format.
         """
         line = f"{label} {' '.join(key.split()[:2])}"
         if line in self.lines():
             return True
         self._unknown[line] = host, fingerprint
         async with self._prompt_lock:
-            if line in self._unknown:  # otherwise another host's prompt included it
+            if line in self._unknown:  # otherwise the prompt for another host has already covered this key
                 await asyncio.sleep(_BATCH_SECONDS)
                 batch = dict(self._unknown)
                 try:
                     accepted = await self.accept(dict(batch.values()))
                 except RefusedError:
                     del self._unknown[line]
-                    await self.accept({host: fingerprint})  # raises the error for this host alone
+                    await self.accept({host: fingerprint})  # ask again, to get an error about this host alone
                     raise
                 for entry in batch:
                     del self._unknown[entry]

@@ -1,4 +1,4 @@
-"""This machine as a host. Commands run as child processes, without SSH; root is optional."""
+"""This machine as a host. Commands run as child processes, without SSH, and with or without root."""
 
 from __future__ import annotations
 
@@ -19,17 +19,18 @@ from typing import IO
 from redkeep.errors import ForeignListener
 from redkeep.hosts.base import Host, Result, RunningCommand, Streams
 from redkeep.hosts.ports import socket_owners
-from redkeep.hosts.shell import GRACE, timed_out, with_timeout
+from redkeep.hosts.shell import GRACE_SECONDS, TIMEOUT_STATUS, timed_out, with_timeout
 
 
 class LocalHost(Host):
-    """Runs each command in its own session, so that its children can be terminated with it.
+    """Runs each command in its own process group, so that the command's children can be terminated with it.
 
-    ``root=True`` uses sudo only if we are not root and sudo needs no password. With ``sudo=False`` everything runs as
-    the current user: a local deployment needs no root, and its servers must be able to read its files.
+    A command with ``root=True`` uses sudo only if we are not root and sudo needs no password. If ``sudo`` is false,
+    everything runs as the current user: a local deployment needs no root, and its servers must be able to read the
+    files that Redkeep writes.
 
-    ``server_user`` is the system user of the deployment's servers (``""``: no dedicated user). If it is not ``None``,
-    ``connect`` accepts only listeners that belong to that user, root or the current user.
+    If ``server_user`` is not ``None``, ``connect`` checks who owns the listening socket. It accepts root, the current
+    user, and the system user with the name ``server_user`` (empty if the servers have no user of their own).
     """
 
     is_local = True
@@ -37,16 +38,17 @@ class LocalHost(Host):
     def __init__(self, name: str = "local", *, sudo: bool = True, server_user: str | None = None) -> None:
         self.name = name
         self.server_user = server_user
-        self._sudo: bool | None = None if sudo and os.geteuid() and which("sudo") else False
+        #: whether commands use sudo; ``None`` until the first command has tested that sudo needs no password
+        self._sudo: bool | None = None if sudo and os.geteuid() != 0 and which("sudo") else False
 
     async def connect(self, address: str, port: int, *, timeout: float) -> Streams:
-        """See ``Host.connect``; raises ``ForeignListener`` as well."""
+        """See ``Host.connect``. Also raises ``ForeignListener`` if another user's program listens on the port."""
         async with asyncio.timeout(timeout):
             reader, writer = await asyncio.open_connection(address, port)
         peer, local = writer.get_extra_info("peername"), writer.get_extra_info("sockname")
-        if self.server_user is not None and peer:  # no peer: the connection is already closed
-            ours = {0, os.geteuid(), *(u.pw_uid for u in pwd.getpwall() if u.pw_name == self.server_user)}
-            if others := socket_owners(peer, local) - ours:
+        if self.server_user is not None and peer:  # without a peer, the connection is already closed
+            trusted = {0, os.geteuid(), *(u.pw_uid for u in pwd.getpwall() if u.pw_name == self.server_user)}
+            if others := socket_owners(peer, local) - trusted:
                 writer.close()
                 raise ForeignListener(
                     f"another user of this machine (ID {min(others)}) listens on port {port}"
@@ -55,48 +57,48 @@ class LocalHost(Host):
 
     async def start(self, script: str) -> RunningCommand:
         sudo = ["sudo", "-n"] if self._sudo else []
-        return RunningCommand(await _start([*sudo, "sh", "-c", script], stdin=PIPE, stderr=DEVNULL))
+        return RunningCommand(await _start_process([*sudo, "sh", "-c", script], stdin=PIPE, stderr=DEVNULL))
 
     async def close(self) -> None:
         """Does nothing: there is no connection to this machine."""
 
     async def _execute(self, script: str, *, stdin: bytes | Path, timeout: float, root: bool) -> Result:
         if root and self._sudo is None:
-            self._sudo = (await _spawn(["sudo", "-n", "true"], stdin=b"", timeout=10.0)).status == 0
+            self._sudo = (await _run_process(["sudo", "-n", "true"], stdin=b"", timeout=10.0)).status == 0
         if root and self._sudo:
             # We cannot kill root's processes, so the timeout must run under sudo too.
             started = time.monotonic()
             command = ["sudo", "-n", *with_timeout(script, timeout)]
-            result = await _spawn(command, stdin=stdin, timeout=timeout + 2 * GRACE)
-            expired = result.expired or timed_out(result.status, time.monotonic() - started, timeout)
-            return replace(result, expired=expired)
-        return await _spawn(["sh", "-c", script], stdin=stdin, timeout=timeout)
+            result = await _run_process(command, stdin=stdin, timeout=timeout + 2 * GRACE_SECONDS)
+            too_slow = result.timed_out or timed_out(result.status, time.monotonic() - started, timeout)
+            return replace(result, timed_out=too_slow)
+        return await _run_process(["sh", "-c", script], stdin=stdin, timeout=timeout)
 
 
-async def _spawn(command: list[str], *, stdin: bytes | Path, timeout: float) -> Result:
+async def _run_process(command: list[str], *, stdin: bytes | Path, timeout: float) -> Result:
     """Runs a command in its own process group, and terminates the group on timeout or cancellation."""
     if isinstance(stdin, Path):
         with stdin.open("rb") as stream:
-            child = await _start(command, stdin=stream, stderr=PIPE)
+            child = await _start_process(command, stdin=stream, stderr=PIPE)
     else:
-        child = await _start(command, stdin=PIPE, stderr=PIPE)
+        child = await _start_process(command, stdin=PIPE, stderr=PIPE)
     try:
         async with asyncio.timeout(timeout):
             stdout, stderr = await child.communicate(None if isinstance(stdin, Path) else stdin)
     except TimeoutError:
         await _terminate(child)
-        return Result(124, expired=True)
+        return Result(TIMEOUT_STATUS, timed_out=True)
     except asyncio.CancelledError:
         await _terminate(child)
         raise
     return Result(child.returncode if child.returncode is not None else -1, stdout, stderr)
 
 
-async def _start(command: Sequence[str], *, stdin: IO[bytes] | int, stderr: int) -> Process:
-    """Starts a process in its own session.
+async def _start_process(command: Sequence[str], *, stdin: IO[bytes] | int, stderr: int) -> Process:
+    """Starts a process in its own process group.
 
-    If cancelled, finishes starting the process and then terminates it. Otherwise asyncio waits forever for a process
-    whose pipes were not connected yet (seen with Python 3.11.7: Redkeep hung after Ctrl-C at the start of a stage).
+    If the task is cancelled, this function finishes starting the process and then terminates it. Otherwise asyncio
+    waits forever for a process whose pipes are not connected yet (seen with Python 3.11.7 after Ctrl-C).
     """
     starting = asyncio.ensure_future(
         asyncio.create_subprocess_exec(
@@ -115,9 +117,9 @@ async def _terminate(child: Process) -> None:
     with suppress(ProcessLookupError, PermissionError):
         os.killpg(child.pid, signal.SIGTERM)
         with suppress(TimeoutError):
-            async with asyncio.timeout(GRACE):
+            async with asyncio.timeout(GRACE_SECONDS):
                 await child.communicate()
         os.killpg(child.pid, signal.SIGKILL)
     with suppress(TimeoutError):
-        async with asyncio.timeout(GRACE):
+        async with asyncio.timeout(GRACE_SECONDS):
             await child.communicate()

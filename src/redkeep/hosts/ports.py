@@ -43,11 +43,13 @@ def is_free(port: int) -> bool:
 
 
 def socket_owners(server: tuple[Any, ...], client: tuple[Any, ...]) -> set[int]:
-    """Returns the user IDs of the socket that listens at ``server``, and of the one that ``client`` is connected to.
+    """Returns the user IDs that own the server's listening socket and the server's end of a connection.
 
-    The connected socket alone is not enough: it can show user 0 until the server accepts it. Asks the kernel for
-    these two sockets, because /proc/net/tcp lists all sockets and is slow. Returns an empty set
-    if the kernel does not have sock_diag.
+    ``server`` and ``client`` are the socket addresses of the connection's two ends. The server's end alone is not
+    enough, because it can show user 0 until the server accepts the connection.
+
+    This function asks the kernel for these two sockets (sock_diag), because /proc/net/tcp lists all sockets and is
+    slow. It returns an empty set if the kernel does not have sock_diag.
     """
     try:
         kernel = socket.socket(socket.AF_NETLINK, socket.SOCK_DGRAM, _NETLINK_SOCK_DIAG)
@@ -58,17 +60,19 @@ def socket_owners(server: tuple[Any, ...], client: tuple[Any, ...]) -> set[int]:
             return set()
         raise
     family = socket.AF_INET6 if ":" in server[0] else socket.AF_INET
-    ours, theirs = (socket.inet_pton(family, end[0].partition("%")[0]) for end in (client, server))
+    client_ip, server_ip = (socket.inet_pton(family, end[0].partition("%")[0]) for end in (client, server))
     interface = server[3] if family == socket.AF_INET6 else 0
     user_ids = set()
     with kernel:
         for client_port in (client[1], 0):  # no connection has port 0, so the kernel returns the listener
             request = struct.pack("=BBxxI", family, socket.IPPROTO_TCP, _ALL_BITS)  # in any state
-            request += struct.pack("!HH16s16s", server[1], client_port, theirs, ours)
+            request += struct.pack("!HH16s16s", server[1], client_port, server_ip, client_ip)
             request += struct.pack("=III", interface, _ALL_BITS, _ALL_BITS)  # with any cookie
             header = struct.pack("=IHH8x", 16 + len(request), _SOCK_DIAG_BY_FAMILY, _NLM_F_REQUEST)
             kernel.send(header + request)
             reply = kernel.recv(4096)
-            if reply[4:6] == header[4:6]:  # otherwise an error: there is no such socket
+            if (
+                reply[4:6] == header[4:6]
+            ):  # the same message type; another type means that there is no such socket
                 user_ids.add(struct.unpack_from("=I", reply, _UID_OFFSET)[0])
     return user_ids

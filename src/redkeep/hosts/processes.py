@@ -1,4 +1,4 @@
-"""Reads the limits, supervision, files and package of running servers from their host. Writes nothing.
+"""Reads facts about running servers from their host: limits, supervisor, configuration files and software package.
 
 One script covers all servers of a host, which may run hundreds of servers. Starting processes is the main cost, so the
 script runs each tool once and prefers shell builtins. Data that is unreadable or needs a missing tool is omitted.
@@ -20,18 +20,20 @@ from redkeep.model.values import Value
 
 
 class ServerProcess(Value):
-    """A process as the server reports it. ``more``: further configuration files. ``folder``: its ``dir`` setting."""
+    """A server's process, as the server itself reports it."""
 
     pid: int
     config_file: str
-    more: tuple[str, ...] = ()
+    #: configuration files that the server reads after ``config_file``
+    extra_files: tuple[str, ...] = ()
     executable: str = ""
+    #: the server's ``dir`` setting
     folder: str = ""
 
 
-#: Prints the configuration files (the arguments) of one user's servers, with their includes. Runs as that user,
-#: because a compromised server could have created a link to a file that only root may read.
-_READ = r"""
+#: Prints the configuration files of one user's servers, with their includes. The arguments are the files' paths. It
+#: runs as that user, because a compromised server could have created a link to a file that only root may read.
+_READ_CONFIG_FILES = r"""
 set -f
 for f; do shift; [ -f "$f" ] && [ -r "$f" ] && set -- "$@" "$f"; done
 includes=
@@ -50,6 +52,8 @@ folders=$(grep -shiE '^[[:space:]]*dir[[:space:]]' "$@" $includes /dev/null | tr
 echo @folders; [ -z "$folders" ] || stat -L -c '%d:%i %n' $folders 2>/dev/null
 """
 
+#: The main script. ``echo @NAME`` starts a section of the output, and ``script`` replaces the upper-case placeholders.
+#: The first loop collects the parent processes, the systemd units and the users (UID:GID) of the servers.
 _SCRIPT = r"""
 export LC_ALL=C PATH="$PATH:/usr/sbin:/sbin"
 set -f
@@ -66,7 +70,7 @@ for l in $info; do
     */status:Name:*) name=${l##*:} ;;
     */status:Uid:*) uid=${l##*[!0-9]} ;;
     */status:Gid:*)
-      # the PID comes from the server and is untrusted: ignore root processes that are not servers
+      # The PID comes from the server and is untrusted, so ignore root's processes that are not servers.
       case $uid:$name in
         [1-9]*|*redis*|*valkey*|*keydb*)
           p=${l#/proc/} u=$uid:${l##*[!0-9]}
@@ -120,7 +124,7 @@ echo @end
 
 #: Only programs in these folders are looked up in the package database.
 _SYSTEM_FOLDERS = ("/usr/bin/", "/usr/sbin/", "/bin/", "/sbin/")
-#: Matches user-level services that run a server. Other user-level services belong to a terminal or desktop.
+#: Among the services of ``systemd --user``, only those with such a name count. The others run a terminal or a desktop.
 _SERVER_NAME = re.compile("redis|valkey|keydb|sentinel")
 _STARTS_AT_BOOT = ("enabled", "enabled-runtime", "static", "generated", "linked")
 
@@ -134,15 +138,16 @@ async def processes(
 
 
 def script(wanted: Sequence[ServerProcess]) -> str:
+    # For each server, a line that adds its configuration files to the arguments if the server runs as the user $u.
     files = (
-        f'case $servers in *" {w.pid}:$u "*) set -- "$@" {shlex.join(_unique((w.config_file, *w.more)))} ;; esac'
+        f'case $servers in *" {w.pid}:$u "*) set -- "$@" {shlex.join(_unique((w.config_file, *w.extra_files)))} ;; esac'
         for w in wanted
     )
     return fill_script(
         _SCRIPT,
         PIDS=" ".join(str(w.pid) for w in wanted),
         FILES="\n  ".join(files),
-        READ=shlex.quote(_READ),
+        READ=shlex.quote(_READ_CONFIG_FILES),
         FOLDERS=shlex.join(_unique(w.folder for w in wanted)),
         EXECUTABLES=shlex.join(
             _unique(w.executable for w in wanted if w.executable.startswith(_SYSTEM_FOLDERS))
@@ -151,39 +156,39 @@ def script(wanted: Sequence[ServerProcess]) -> str:
 
 
 def _unique(values: Iterable[str]) -> list[str]:
+    """Removes duplicates and empty strings, and keeps the order."""
     return [v for v in dict.fromkeys(values) if v]
 
 
 def parse(output: str, wanted: Sequence[ServerProcess]) -> dict[int, ProcessFacts]:
-    parts = sections(output, _SCRIPT + _READ)
-    host = _Sections(
-        _proc(parts["processes"]),
-        {unit.get("Id", ""): unit for unit in systemd_units(parts["units"])},
-        ConfigFiles.parse(parts["readable"], parts["files"], parts["changed"]),
-        {line.partition(" ")[2]: line.partition(" ")[0] for line in parts["folders"]},
-        _disks(parts["disks"]),
-        _packages(parts["packages"]),
-        _oom_kills(parts["killed"]),
+    parts = sections(output, _SCRIPT + _READ_CONFIG_FILES)
+    host = _HostState(
+        proc=_proc_files(parts["processes"]),
+        units={unit.get("Id", ""): unit for unit in systemd_units(parts["units"])},
+        files=ConfigFiles.parse(parts["readable"], parts["files"], parts["changed"]),
+        inodes={path: inode for inode, _, path in (line.partition(" ") for line in parts["folders"])},
+        disks=_disks(parts["disks"]),
+        packages=_packages(parts["packages"]),
+        oom_killed=_oom_kills(parts["killed"]),
     )
     return {w.pid: facts for w in wanted if (facts := _facts(w, host)) is not None}
 
 
-class _Sections(Value):
-    """The parsed sections of the script's output.
+class _HostState(Value):
+    """The parsed output of the script, for all servers of the host."""
 
-    ``proc`` is keyed by process ID and file name. ``folders`` maps a path to ``device:inode``.
-    """
-
+    #: (process ID, file name) -> the lines of that file in /proc
     proc: Mapping[tuple[int, str], list[str]]
     units: Mapping[str, Mapping[str, str]]
     files: ConfigFiles = field(repr=False)
-    folders: Mapping[str, str]
+    #: the path of a folder -> its ``device:inode``
+    inodes: Mapping[str, str]
     disks: Mapping[str, Disk]
     packages: Mapping[str, Package]
     oom_killed: Mapping[str, float]
 
 
-def _proc(lines: Iterable[str]) -> dict[tuple[int, str], list[str]]:
+def _proc_files(lines: Iterable[str]) -> dict[tuple[int, str], list[str]]:
     """Parses lines of the form ``/proc/PID/file:text``, as ``grep -H`` prints them."""
     files: dict[tuple[int, str], list[str]] = defaultdict(list)
     for line in lines:
@@ -194,25 +199,26 @@ def _proc(lines: Iterable[str]) -> dict[tuple[int, str], list[str]]:
     return files
 
 
-def _facts(server: ServerProcess, host: _Sections) -> ProcessFacts | None:
+def _facts(server: ServerProcess, host: _HostState) -> ProcessFacts | None:
     status = dict(line.split(":", 1) for line in host.proc.get((server.pid, "status"), ()) if ":" in line)
     name = status.get("Name", "").strip()
     if not name or (server.executable and not server.executable.rpartition("/")[2].startswith(name)):
-        return None  # it exited, or it runs in a container and the host uses its PID for another process
+        return None  # the server exited, or it runs in a container and its PID belongs to another process on the host
     parent_pid = int(status.get("PPid", "0"))
     parent = " ".join(host.proc.get((parent_pid, "cmdline"), ()))
-    groups = "\n".join(host.proc.get((server.pid, "cgroup"), ()))
-    unit = _unit(server.pid, groups, host.units)
-    supervisor = unit.get("Id", "") or _other_supervisor(groups, parent, parent_pid)
+    cgroups = "\n".join(host.proc.get((server.pid, "cgroup"), ()))
+    unit = _unit(server.pid, cgroups, host.units)
+    supervisor = unit.get("Id", "") or _other_supervisor(cgroups, parent, parent_pid)
     limit = re.search(r"(\d+)", " ".join(host.proc.get((server.pid, "limits"), ())))
-    settings = read_settings(host.files, server.config_file, server.more)
-    boot = unit.get("UnitFileState")
+    settings = read_settings(host.files, server.config_file, server.extra_files)
+    unit_file_state = unit.get("UnitFileState")
     swapped = re.search(r"(\d+) kB", status.get("VmSwap", ""))
-    oom_kills = [host.oom_killed[g] for g in re.findall(r"(/.+)$", groups, re.M) if g in host.oom_killed]
+    cgroup_paths = re.findall(r"(/.+)$", cgroups, re.MULTILINE)
+    oom_kills = [host.oom_killed[path] for path in cgroup_paths if path in host.oom_killed]
     return ProcessFacts(
         pid=server.pid,
         config_file=server.config_file,
-        settings=settings.values and _with_real_folder(settings.values, server.folder, host.folders),
+        settings=settings.values and _with_real_folder(settings.values, server.folder, host.inodes),
         rewritten=settings.rewritten,
         file_changed=settings.changed,
         options=frozenset(re.findall(r" --([a-z][a-z-]+)", unit.get("ExecStart", ""))),
@@ -222,7 +228,7 @@ def _facts(server: ServerProcess, host: _Sections) -> ProcessFacts | None:
         supervisor=supervisor,
         restart=unit.get("Restart", ""),
         restart_seconds=seconds(unit.get("RestartUSec", "")),
-        starts_at_boot=boot in _STARTS_AT_BOOT if boot else None,
+        starts_at_boot=unit_file_state in _STARTS_AT_BOOT if unit_file_state else None,
         gate=_gate(unit, supervisor, parent),
         disk=host.disks.get(server.folder),
         package=host.packages.get(server.executable),
@@ -240,30 +246,34 @@ def _with_real_folder(
     return {**settings, "dir": (*settings["dir"][:-1], folder)}
 
 
-def _unit(pid: int, groups: str, units: Mapping[str, Mapping[str, str]]) -> Mapping[str, str]:
-    """Returns the service whose main process is ``pid``. Ignores services that only started the process, such as
-    a login service.
+def _unit(pid: int, cgroups: str, units: Mapping[str, Mapping[str, str]]) -> Mapping[str, str]:
+    """Returns the properties of the systemd service whose main process is ``pid``.
+
+    Ignores a service that only started the process, such as a login service.
     """
-    for name in re.findall(r"([^/\n]+\.service)$", groups, re.MULTILINE):
+    for name in re.findall(r"([^/\n]+\.service)$", cgroups, re.MULTILINE):
         unit = units.get(name, {})
         if unit.get("MainPID") == str(pid):
             return unit
-        of_user = re.search(rf"/user@\d+\.service/.*{re.escape(name)}$", groups, re.MULTILINE)
-        if of_user and _SERVER_NAME.search(name):
+        is_user_service = re.search(rf"/user@\d+\.service/.*{re.escape(name)}$", cgroups, re.MULTILINE)
+        if is_user_service and _SERVER_NAME.search(name):
             return {"Id": f"{name} of a user"}
     return {}
 
 
-def _other_supervisor(groups: str, parent: str, parent_pid: int) -> str:
+def _other_supervisor(cgroups: str, parent: str, parent_pid: int) -> str:
     """Returns ``container``, the name of a supervisor other than systemd, or an empty string."""
-    if re.search(r"docker|containerd|kubepods|libpod|lxc", groups) or parent_pid == 0:
+    if re.search(r"docker|containerd|kubepods|libpod|lxc", cgroups) or parent_pid == 0:
         return "container"
     name = re.search(r"bin/supervise\b|supervisord|\brunsv\b|s6-supervise|\bmonit\b|circusd|\bpm2\b", parent)
     return name[0] if name else ""
 
 
 def _gate(unit: Mapping[str, str], supervisor: str, parent: str) -> str:
-    """Returns how Redkeep's check before each start (gate.sh) is run for this server; empty if it is not run."""
+    """Returns the command that runs the gate for this server, or an empty string if nothing runs the gate.
+
+    The gate (``gate.sh``) is the script that Redkeep installs to check a server before each start.
+    """
     if match := re.search(r"path=(\S+/bin/gate) ", unit.get("ExecStartPre", "")):
         return f"ExecStartPre={match[1]}"
     if supervisor == "bin/supervise":
@@ -281,12 +291,14 @@ def seconds(text: str) -> float | None:
 
 
 def _disks(lines: Sequence[str]) -> dict[str, Disk]:
+    """Parses the lines of ``stat -f``, and returns folder -> the file system that contains the folder."""
     disks = {}
     for line in lines:
         words = line.split(" ", 4)
         if len(words) == 5 and all(w.isdigit() for w in words[1:4]):
-            free, size, block = (int(w) for w in words[1:4])
-            disks[words[4]] = Disk(words[0], words[4], size * block, free * block)
+            free_blocks, blocks, block_size = (int(w) for w in words[1:4])
+            file_system_id, folder = words[0], words[4]
+            disks[folder] = Disk(file_system_id, folder, blocks * block_size, free_blocks * block_size)
     return disks
 
 
@@ -300,7 +312,7 @@ def _oom_kills(lines: Sequence[str]) -> dict[str, float]:
 
 
 def _packages(lines: Sequence[str]) -> dict[str, Package]:
-    """Returns executable -> its package. ``@fixes`` and the CVE numbers follow a package only if it has a changelog."""
+    """Returns executable -> its package. If a package has a changelog, ``@fixes`` and its CVE numbers follow it."""
     packages = {}
     for header, rest in split_at_marks("\n".join(lines), "@package "):
         if len(words := header.split("\t")) == 4:

@@ -12,17 +12,18 @@ from redkeep.hosts.base import Host
 from redkeep.hosts.shell import fill_script, split_at_marks
 from redkeep.model.nodedetails import ServerLog
 
-#: Both scripts read at most the last 60 lines and 60 kB of a log, and never follow a link.
-_START = r"""
+#: The beginning of both scripts below. They read at most the last 60 lines and 60 kB of a log, and never follow a link.
+_PREAMBLE = r"""
 export LC_ALL=C PATH="$PATH:/usr/sbin:/sbin"
 readable() { [ -f "$1" ] && [ ! -L "$1" ]; }
 last_lines() { tail -c 60000 "$1" | tail -n 60; }
 """
 
-_FILES = 'for f in FILES; do readable "$f" && { echo "MARK$f"; last_lines "$f"; }; done'
+_READ_LOGS = 'for f in FILES; do readable "$f" && { echo "MARK$f"; last_lines "$f"; }; done'
 
-#: InvocationID selects the journal of a unit's last start. The configuration file gives its port and log file.
-_UNITS = r"""
+#: Prints four sections for each stopped unit: its properties, a few settings from its configuration file (such as the
+#: port and the log file), the journal of its last start (selected by InvocationID), and the end of its log file.
+_READ_STOPPED_UNITS = r"""
 [ -d /run/systemd/system ] || exit 0
 names=$(
   { systemctl list-unit-files --no-legend --type=service; systemctl list-units --all --plain --no-legend --type=service; } |
@@ -46,16 +47,16 @@ done
 
 async def running_logs(host: Host, files: Sequence[str]) -> dict[str, ServerLog]:
     """Returns the logs by path, omitting unreadable files."""
-    parts = await _run(host, _FILES, FILES=shlex.join(files))
+    parts = await _run(host, _READ_LOGS, FILES=shlex.join(files))
     return {file: ServerLog(file, tuple(lines)) for file, lines in parts}
 
 
 async def stopped_units(host: Host) -> list[ServerLog]:
-    """Returns the logs of inactive services that look like servers."""
+    """Returns the logs of the inactive systemd services that seem to run Redis or Valkey."""
     logs: list[ServerLog] = []
     unit: Mapping[str, str] = {}
     config, settings, journal = "", dict[str, str](), list[str]()
-    for header, lines in await _run(host, _UNITS):
+    for header, lines in await _run(host, _READ_STOPPED_UNITS):
         if header == "@unit":
             unit = dict(line.split("=", 1) for line in lines if "=" in line)
         elif header.startswith("@config"):
@@ -65,6 +66,7 @@ async def stopped_units(host: Host) -> list[ServerLog]:
         elif header == "@journal":
             journal = lines
         elif header == "@log":
+            # A starting server logs "oO0OoO0OoO0Oo Redis is starting oO0OoO0OoO0Oo".
             starts = [i for i, line in enumerate(lines) if re.search(r"oO0O|is starting", line)]
             log = ServerLog(
                 file=settings.get("logfile", ""),
@@ -80,12 +82,12 @@ async def stopped_units(host: Host) -> list[ServerLog]:
 
 
 async def _run(host: Host, script: str, **placeholders: str) -> list[tuple[str, list[str]]]:
-    """Runs the script as root, or as the login user if that fails.
+    """Runs the script as root, or as the login user if that fails. Returns the header and the lines of each section.
 
-    The section marker is random, because clients can inject lines into a server's log.
+    The mark that starts a section is random, because clients can inject lines into a server's log.
     """
     mark = secrets.token_hex(8)
-    script = fill_script(f"{_START}{script}\nexit 0", MARK=mark, **placeholders)
+    script = fill_script(f"{_PREAMBLE}{script}\nexit 0", MARK=mark, **placeholders)
     for root in (True, False):
         try:
             result = await host.run(script, check=False, root=root)

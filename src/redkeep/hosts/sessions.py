@@ -1,4 +1,4 @@
-"""Opens sessions to all hosts of a deployment concurrently.
+"""Opens SSH sessions to all hosts of a deployment concurrently.
 
 This module has few imports, so that connecting can start while the rest of the program is still loading.
 """
@@ -23,9 +23,10 @@ from redkeep.model.events import Approval, Approve
 
 @dataclass
 class Sessions:
-    """The hosts by name. ``failed``: the error of each host that is unreachable, or whose key was not accepted."""
+    """The hosts of a deployment by name, after Redkeep has tried to connect to each of them."""
 
     hosts: dict[str, Host] = field(default_factory=dict)
+    #: the error of each host that is unreachable, or whose key was not accepted
     failed: dict[str, RedkeepError] = field(default_factory=dict)
     #: monotonic time when connecting began
     begun: float = field(default_factory=time.monotonic)
@@ -35,7 +36,7 @@ class Sessions:
 
 
 def refuse_adopted(spec: Spec, file: Path) -> None:
-    """Raises ``RefusedError`` for a deployment that Redkeep did not create."""
+    """Raises ``RefusedError`` for an existing deployment that Redkeep has not completely taken over yet."""
     if spec.adopted:
         raise RefusedError(
             "Redkeep does not operate this deployment yet, or only a part of it (adopted: true)",
@@ -45,14 +46,14 @@ def refuse_adopted(spec: Spec, file: Path) -> None:
 
 
 async def connect(spec: Spec, folder: Path, accept: Accept) -> Sessions:
-    """Connects to all hosts. ``folder`` is the deployment's local folder, which stores accepted host keys."""
+    """Connects to all hosts. ``folder`` is the folder of the local state, which stores the accepted host keys."""
     return await open_hosts(_logins(spec.hosts), HostKeys(folder / "known_hosts", accept))
 
 
 async def connect_removed(entries: Mapping[str, Mapping[str, Any]], folder: Path) -> Sessions:
-    """Connects to hosts that were removed from the deployment file, using their stored ``entries``.
+    """Connects to hosts that were removed from the deployment file. Refuses unknown host keys.
 
-    Refuses unknown host keys.
+    ``entries`` maps each host's name to a record whose ``entry`` is what the deployment file said about the host.
     """
     hosts = [HostSpec.model_validate(e["entry"]) for e in entries.values() if e.get("entry")]
     return await open_hosts(_logins(hosts), HostKeys(folder / "known_hosts", refuse))
@@ -65,8 +66,10 @@ def _logins(hosts: Sequence[HostSpec]) -> dict[str, tuple[str, str | None]]:
 async def open_hosts(
     logins: Mapping[str, tuple[str, str | None]], keys: HostKeys, *, ours: bool = True
 ) -> Sessions:
-    """``logins`` maps a name to (SSH destination, host key fingerprint if known).
-    ``ours``: Redkeep created the deployment, so its servers on this machine run as the current user, without sudo.
+    """Connects to the hosts in ``logins``, which maps a name to (SSH destination, host key fingerprint if known).
+
+    ``ours`` means that Redkeep created the deployment. Its servers on this machine then run as the current user, so
+    Redkeep does not use sudo here.
     """
     sessions = Sessions()
     bastions: dict[str, Any] = {}
@@ -99,7 +102,8 @@ def host_key_prompt(approve: Approve) -> Accept:
         question = f"first contact with {host}: trust its SSH key from now on?"
         if len(keys) > 1:
             question = "first contact with these hosts: trust their SSH keys from now on?"
-        lines = [f"{h}  {key}" for h, key in sorted(keys.items(), key=lambda k: (len(k[0]), k))]  # h2, h10
+        by_number = sorted(keys, key=lambda name: (len(name), name))  # h2 comes before h10
+        lines = [f"{name}  {keys[name]}" for name in by_number]
         hint = (
             "check the key on the host (ssh-keygen -lf /etc/ssh/ssh_host_ed25519_key.pub), then write "
             f'fingerprint: "{fingerprint}" into the file'

@@ -14,14 +14,16 @@ from pathlib import Path
 from redkeep.model.files import RemoteFile
 
 #: Seconds between SIGTERM and SIGKILL for a command that timed out.
-GRACE = 2.0
+GRACE_SECONDS = 2.0
+#: The exit status of the program ``timeout`` if its command timed out.
+TIMEOUT_STATUS = 124
 
-#: ``folder PATH`` creates PATH and its parents with mode 0750. ``own OWNER FILE...`` changes the owner, if we are
-#: root.
+#: The beginning of every script that writes files. It defines two shell functions: ``folder PATH`` creates PATH and
+#: its parents with mode 0750, and ``own OWNER FILE...`` changes the files' owner if the script runs as root.
 #:
-#: Root never writes into another user's folder. That user could replace the temporary folder with a link while root
+#: Root never writes into another user's folder. That user could replace our temporary folder with a link while root
 #: works in it, and so get files that only root may read. Use ``as_user`` for such folders.
-FUNCTIONS = """\
+WRITING_PREAMBLE = """\
 set -eu
 trap 'exit 130' HUP INT TERM
 umask 027
@@ -62,7 +64,7 @@ def split_at_marks(text: str, mark: str) -> list[tuple[str, list[str]]]:
 
 
 def systemd_units(lines: Sequence[str]) -> Iterator[dict[str, str]]:
-    """Yields the properties of each unit in ``systemctl show``. The values of a repeated property become lines."""
+    """Yields the properties of each unit in ``systemctl show``. Joins the values of a repeated property with newlines."""
     for block in "\n".join(lines).split("\n\n"):
         unit: dict[str, str] = {}
         for name, value in (line.split("=", 1) for line in block.splitlines() if "=" in line):
@@ -73,7 +75,7 @@ def systemd_units(lines: Sequence[str]) -> Iterator[dict[str, str]]:
 
 def with_timeout(script: str, timeout: float) -> list[str]:
     """Returns a command that enforces the timeout (seconds) on the host, for the script and its children."""
-    return ["timeout", "-k", f"{GRACE:g}", f"{timeout:g}", "sh", "-c", script]
+    return ["timeout", "-k", f"{GRACE_SECONDS:g}", f"{timeout:g}", "sh", "-c", script]
 
 
 def as_user(user: str) -> str:
@@ -91,9 +93,9 @@ def as_user(user: str) -> str:
 def timed_out(status: int, seconds: float, timeout: float) -> bool:
     """Whether the program ``timeout`` stopped the command.
 
-    A script can also exit with 124 or 137 by itself, so the elapsed ``seconds`` are checked too.
+    A script can also exit with 124 or 137 (SIGKILL) by itself, so the elapsed ``seconds`` are checked too.
     """
-    return status in (124, 137) and seconds >= timeout
+    return status in (TIMEOUT_STATUS, 137) and seconds >= timeout
 
 
 def sha256(path: Path) -> str:
@@ -108,31 +110,31 @@ def install_script(files: Sequence[RemoteFile]) -> tuple[str, bytes]:
     """
     import tarfile  # slow to import, and read-only commands do not need it
 
-    stage = f".redkeep-{os.urandom(4).hex()}"
-    owned: dict[str, list[str]] = {}
-    moved: dict[str, list[str]] = {}
+    staging = f".redkeep-{os.urandom(4).hex()}"
+    by_owner: dict[str, list[str]] = {}
+    by_folder: dict[str, list[str]] = {}
     buffer = io.BytesIO()
     now = int(time.time())
     with tarfile.open(fileobj=buffer, mode="w", format=tarfile.GNU_FORMAT) as archive:
         for file in files:
-            folder, _, base = file.path.rpartition("/")
-            if not file.path.startswith("/") or base in ("", ".", ".."):
+            folder, _, name = file.path.rpartition("/")
+            if not file.path.startswith("/") or name in ("", ".", ".."):
                 raise ValueError(f"not an absolute path of a file: {file.path!r}")
-            member = tarfile.TarInfo(f"{folder}/{stage}/{base}".lstrip("/"))
+            staged_path = f"{folder}/{staging}/{name}"
+            member = tarfile.TarInfo(staged_path.lstrip("/"))
             member.size, member.mode, member.mtime = len(file.content), file.mode, now
             archive.addfile(member, io.BytesIO(file.content))
-            part = shlex.quote(f"{folder}/{stage}/{base}")
-            owned.setdefault(file.owner, []).append(part)
-            moved.setdefault(folder, []).append(part)
-    stages = " ".join(shlex.quote(f"{folder}/{stage}") for folder in moved)
+            by_owner.setdefault(file.owner, []).append(staged_path)
+            by_folder.setdefault(folder, []).append(staged_path)
+    staging_folders = shlex.join(f"{folder}/{staging}" for folder in by_folder)
     lines = [
-        FUNCTIONS + f"trap {shlex.quote(f'rm -rf -- {stages}')} EXIT",
-        *(f"folder {shlex.quote(folder)}" for folder in moved),
+        WRITING_PREAMBLE + f"trap {shlex.quote(f'rm -rf -- {staging_folders}')} EXIT",
+        *(f"folder {shlex.quote(folder)}" for folder in by_folder),
         "umask 077",
         "tar -xpof - -C /",
-        *(f"own {shlex.quote(owner)} {' '.join(parts)}" for owner, parts in owned.items()),
-        f"sync -- {' '.join(part for parts in moved.values() for part in parts)}",
-        *(f"mv -f -- {' '.join(parts)} {shlex.quote(folder + '/')}" for folder, parts in moved.items()),
-        f"sync -- {' '.join(shlex.quote(folder + '/') for folder in moved)}",
+        *(f"own {shlex.join([owner, *paths])}" for owner, paths in by_owner.items()),
+        f"sync -- {shlex.join(path for paths in by_folder.values() for path in paths)}",
+        *(f"mv -f -- {shlex.join([*paths, folder + '/'])}" for folder, paths in by_folder.items()),
+        f"sync -- {shlex.join(folder + '/' for folder in by_folder)}",
     ]
     return "\n".join(lines), buffer.getvalue()

@@ -22,13 +22,13 @@ from redkeep.errors import HostError, HostUnreachable, NotForwarded
 from redkeep.hosts import ssherrors
 from redkeep.hosts.base import Host, Result, RunningCommand, Streams
 from redkeep.hosts.hostkeys import HostKeys
-from redkeep.hosts.shell import GRACE, timed_out, with_timeout
+from redkeep.hosts.shell import GRACE_SECONDS, TIMEOUT_STATUS, timed_out, with_timeout
 
-# Skip asyncssh's search for liboqs, which runs a linker and a compiler and takes longer than a remote command. Hosts
-# that offer post-quantum key exchange also offer other methods. Also hide 20 lines of deprecation warnings that the
-# import causes with newer versions of cryptography.
-_search = ctypes.util.find_library
-ctypes.util.find_library = lambda name: None if "oqs" in name else _search(name)
+# On import, asyncssh searches for the post-quantum library liboqs. The search runs a linker and a compiler and takes
+# longer than a remote command, so skip it: hosts that offer post-quantum key exchange also offer other methods.
+# Also hide the deprecation warnings that the import causes with newer versions of the package cryptography.
+_find_library = ctypes.util.find_library
+ctypes.util.find_library = lambda name: None if "oqs" in name else _find_library(name)
 try:
     with warnings.catch_warnings():
         warnings.simplefilter("ignore")
@@ -36,18 +36,18 @@ try:
         from asyncssh import SSHClientConnection as Connection
         from asyncssh.known_hosts import SSHKnownHosts
 finally:
-    ctypes.util.find_library = _search
+    ctypes.util.find_library = _find_library
 
 #: Seconds until a host counts as unreachable, from the first packet to the login.
 CONNECT_TIMEOUT = 10.0
 #: Keepalive interval, and the number of unanswered keepalives after which the session counts as lost.
 KEEPALIVE_SECONDS, KEEPALIVE_COUNT = 5, 3
 #: Maximum output of a command in bytes. Hosts with many servers print a few MB.
-OUTPUT_LIMIT = 64 << 20
+_MAX_OUTPUT_BYTES = 64 << 20
 #: Maximum concurrent commands on one session; sshd's MaxSessions is 10 by default.
 MAX_CONCURRENT_COMMANDS = 8
 #: Host key types to try, to find the key that matches the fingerprint in the deployment file.
-_KEY_KINDS = ["ssh-ed25519", "ecdsa-sha2-nistp256", "rsa-sha2-512"]
+_KEY_TYPES = ["ssh-ed25519", "ecdsa-sha2-nistp256", "rsa-sha2-512"]
 #: An empty ``known_hosts`` in asyncssh's format: no keys, no CAs, no revoked keys, ...
 _NO_KNOWN_HOSTS = ((),) * 7
 #: Errors that a host key mismatch can cause, depending on which side disconnects first.
@@ -57,14 +57,15 @@ _HOST_KEY_ERRORS = (
     asyncssh.ConnectionLost,
     ConnectionResetError,
 )
-_LOGIN = re.compile(r"(?:(?P<user>[^@]+)@)?(?:\[(?P<six>[^]]+)]|(?P<host>[^:\[\]]+))(?::(?P<port>\d+))?")
+_LOGIN = re.compile(r"(?:(?P<user>[^@]+)@)?(?:\[(?P<ipv6>[^]]+)]|(?P<host>[^:\[\]]+))(?::(?P<port>\d+))?")
 
 
 class SshHost(Host):
     """Connects on first use, and reconnects after the session was lost.
 
     ``login`` is ``[user@]host[:port]``, or an alias in ``~/.ssh/config``. If ``fingerprint`` (``SHA256:...``) is
-    given, no other host key is accepted. ``bastions`` lets several hosts share their jump host sessions.
+    given, no other host key is accepted. ``bastions`` holds the jump hosts (ProxyJump). Hosts that get the same
+    dictionary share their sessions to the bastions.
     """
 
     is_local = False
@@ -79,8 +80,9 @@ class SshHost(Host):
         config: Sequence[Path] | None = None,
         bastions: dict[str, SshHost] | None = None,
     ) -> None:
-        own = Path("~/.ssh/config").expanduser()
-        files = config if config is not None else [own] if os.access(own, os.R_OK) else []
+        user_config = Path("~/.ssh/config").expanduser()
+        default_files = [user_config] if os.access(user_config, os.R_OK) else []
+        files = default_files if config is None else config
         match = _LOGIN.fullmatch(login)
         if not match:
             raise HostUnreachable(
@@ -91,10 +93,10 @@ class SshHost(Host):
         self.name = name
         self._login = login
         self._options: dict[str, Any] = {
-            "host": match["six"] or match["host"],
+            "host": match["ipv6"] or match["host"],
             **({"username": match["user"]} if match["user"] else {}),
             **({"port": int(match["port"])} if match["port"] else {}),
-            # explicit, because constructing the options reads no file by default (asyncssh 2.24)
+            # Always pass the files, because asyncssh 2.24 reads none by default when it constructs options.
             "config": list(map(str, files)),
         }
         self._keys = keys
@@ -102,6 +104,7 @@ class SshHost(Host):
         self._config = config
         self._bastions = {} if bastions is None else bastions
         self._bastion: SshHost | None = None
+        #: the hosts that use this host as their bastion
         self._dependents: set[SshHost] = set()
         self._connection: Connection | None = None
         self._opening = asyncio.Lock()
@@ -134,18 +137,18 @@ class SshHost(Host):
                 raise NotForwarded(
                     f"sshd of {self.name} does not allow forwarding (AllowTcpForwarding)"
                 ) from None
-            kind = ConnectionRefusedError if "refused" in error.reason.lower() else OSError
+            error_class = ConnectionRefusedError if "refused" in error.reason.lower() else OSError
             # sshd reports "open failed" for every immediate failure, whatever the cause
-            vague = error.reason == "open failed"
-            reason = "unreachable (no route, or refused)" if vague else error.reason
-            raise kind(reason) from None
+            cause_unknown = error.reason == "open failed"
+            reason = "unreachable (no route, or refused)" if cause_unknown else error.reason
+            raise error_class(reason) from None
         except asyncssh.DisconnectError as error:
-            raise ssherrors.lost(self.name, self._login, error) from error
+            raise ssherrors.session_lost(self.name, self._login, error) from error
 
     async def connect_to_sshd(self) -> Streams:
-        """Opens a plain TCP connection, to find out whether the network works.
+        """Opens a plain TCP connection to the SSH port, to find out whether the network works.
 
-        Call ``open`` first, because it sets the address. It does not matter whether ``open`` succeeds.
+        Call ``open`` first, because ``open`` looks up the address. It does not matter whether ``open`` succeeds.
         """
         if self._bastion:
             return await self._bastion.connect(*self._address, timeout=CONNECT_TIMEOUT)
@@ -158,7 +161,7 @@ class SshHost(Host):
             sudo = "" if self._user == "root" else "sudo -n "
             process = await connection.create_process(f"{sudo}sh -c {shlex.quote(script)}", encoding=None)
         except (asyncssh.Error, OSError) as error:
-            raise ssherrors.lost(self.name, self._login, error) from error
+            raise ssherrors.session_lost(self.name, self._login, error) from error
         return RunningCommand(process)
 
     async def close(self) -> None:
@@ -167,7 +170,7 @@ class SshHost(Host):
             connection, self._connection = self._connection, None
             connection.close()
             try:
-                async with asyncio.timeout(GRACE):
+                async with asyncio.timeout(GRACE_SECONDS):
                     await connection.wait_closed()
             except TimeoutError:  # a dead peer never acknowledges the close
                 connection.abort()
@@ -198,35 +201,35 @@ class SshHost(Host):
         source: dict[str, Any] = {"stdin": str(stdin)} if isinstance(stdin, Path) else {"input": stdin}
         try:
             async with (
-                asyncio.timeout(timeout + 2 * GRACE),
+                asyncio.timeout(timeout + 2 * GRACE_SECONDS),
                 connection.create_process(command, encoding=None, **source) as process,
             ):
                 stdout, stderr = await asyncio.gather(
-                    self._output(process.stdout), self._output(process.stderr)
+                    self._read_output(process.stdout), self._read_output(process.stderr)
                 )
                 await process.wait_closed()
         except TimeoutError:
-            return Result(124, expired=True)
+            return Result(TIMEOUT_STATUS, timed_out=True)
         except (asyncssh.Error, OSError) as error:
             if retries and isinstance(error, asyncssh.ChannelOpenError) and not connection.is_closed():
                 # The command has not started. A busy sshd may still count closed sessions towards MaxSessions.
                 await asyncio.sleep(0.2)
                 return await self._run(connection, command, stdin, timeout, retries - 1)
-            raise ssherrors.lost(self.name, self._login, error) from error
+            raise ssherrors.session_lost(self.name, self._login, error) from error
         status = process.returncode
         if status is None or (status < 0 and process.exit_signal is None):
-            raise ssherrors.lost(self.name, self._login, None)
-        return Result(status, stdout, stderr, expired=timed_out(status, time.monotonic() - started, timeout))
+            raise ssherrors.session_lost(self.name, self._login, None)
+        return Result(status, stdout, stderr, timed_out(status, time.monotonic() - started, timeout))
 
-    async def _output(self, stream: asyncssh.SSHReader[bytes]) -> bytes:
-        """Reads a stream up to ``OUTPUT_LIMIT``, so that a compromised host cannot exhaust our memory."""
+    async def _read_output(self, stream: asyncssh.SSHReader[bytes]) -> bytes:
+        """Reads a stream up to ``_MAX_OUTPUT_BYTES``, so that a compromised host cannot exhaust our memory."""
         parts, size = [], 0
         while part := await stream.read(1 << 16):
             parts.append(part)
             size += len(part)
-            if size > OUTPUT_LIMIT:
+            if size > _MAX_OUTPUT_BYTES:
                 raise HostError(
-                    f"a command on this host printed more than {OUTPUT_LIMIT >> 20} MB",
+                    f"a command on this host printed more than {_MAX_OUTPUT_BYTES >> 20} MB",
                     where=f"{self.name} ({self._login})",
                     next="check the host for a break-in: Redkeep's commands never print that much",
                 )
@@ -240,7 +243,7 @@ class SshHost(Host):
             self._user, self._address = options.username, (options.host, options.port)
             tunnel = await self._open_bastion(cast("str | None", options.tunnel))
             name = options.host_key_alias or options.host
-            label = name if options.port == 22 else f"[{name}]:{options.port}"
+            label = name if options.port == 22 else f"[{name}]:{options.port}"  # as in known_hosts
             if self._fingerprint:
                 return await self._connect_pinned(label, self._fingerprint, tunnel)
             return await self._connect_known(label, tunnel)
@@ -249,10 +252,13 @@ class SshHost(Host):
         except asyncssh.KeyImportError as error:
             raise ssherrors.key_unusable(self.name, self._login, str(error)) from error
         except (asyncssh.Error, OSError, ValueError) as error:
-            raise ssherrors.no_session(self.name, self._login, error) from error
+            raise ssherrors.connect_failed(self.name, self._login, error) from error
 
     async def _open_bastion(self, jump: str | None) -> Connection | None:
-        """Returns the session of the last bastion in ``ProxyJump``. That session goes through the earlier ones."""
+        """Returns the session of the last bastion in ``jump``, the value of ProxyJump.
+
+        That session goes through the earlier bastions in the list.
+        """
         if not jump or jump.lower() == "none":
             return None
         before, _, last = jump.rpartition(",")
@@ -275,12 +281,12 @@ class SshHost(Host):
             known_keys = {key.get_fingerprint() for key in trusted[0]}
             checker = _KeyChecker(None)
             try:
-                return await self._attempt(tunnel, checker, known_hosts=trusted)
+                return await self._try_login(tunnel, checker, known_hosts=trusted)
             except _HOST_KEY_ERRORS:
                 if checker.offered is None and known_keys:  # the host may have only keys of other types
                     with suppress(*_HOST_KEY_ERRORS):
-                        await self._attempt(
-                            tunnel, checker, known_hosts=_NO_KNOWN_HOSTS, server_host_key_algs=_KEY_KINDS
+                        await self._try_login(
+                            tunnel, checker, known_hosts=_NO_KNOWN_HOSTS, server_host_key_algs=_KEY_TYPES
                         )
                 if checker.offered is None:
                     raise
@@ -292,20 +298,20 @@ class SshHost(Host):
                 raise ssherrors.key_unknown(self.name, label, fingerprint)
 
     async def _connect_pinned(self, label: str, fingerprint: str, tunnel: Any) -> Connection:
-        """Connects if any of the host's keys has this fingerprint."""
+        """Connects if any of the host's keys has this fingerprint. Tries the host's preferred key, then each key type."""
         offered: set[str] = set()
-        for kinds in ({}, *({"server_host_key_algs": [kind]} for kind in _KEY_KINDS)):
+        for key_type_option in ({}, *({"server_host_key_algs": [key_type]} for key_type in _KEY_TYPES)):
             checker = _KeyChecker(fingerprint)
             try:
-                return await self._attempt(tunnel, checker, known_hosts=_NO_KNOWN_HOSTS, **kinds)
+                return await self._try_login(tunnel, checker, known_hosts=_NO_KNOWN_HOSTS, **key_type_option)
             except _HOST_KEY_ERRORS:
                 if checker.offered is not None:
                     offered.add(checker.offered.get_fingerprint())
-                elif not kinds:
+                elif not key_type_option:
                     raise
         raise ssherrors.key_changed(self.name, label, {fingerprint}, offered)
 
-    async def _attempt(self, tunnel: Any, checker: Any, **settings: Any) -> Connection:
+    async def _try_login(self, tunnel: Any, checker: Any, **settings: Any) -> Connection:
         async with asyncio.timeout(CONNECT_TIMEOUT):
             return await asyncssh.connect(
                 **self._options | {"tunnel": tunnel},
@@ -318,7 +324,7 @@ class SshHost(Host):
 
 
 class _KeyChecker(asyncssh.SSHClient):
-    """Records the key that a server offers, and trusts it only if it has this fingerprint."""
+    """Records the key that a host offers, and trusts the key only if it has the given fingerprint."""
 
     def __init__(self, fingerprint: str | None) -> None:
         self.offered: asyncssh.SSHKey | None = None

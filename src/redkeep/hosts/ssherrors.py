@@ -1,4 +1,8 @@
-"""The errors of ``ssh.py``, each with its next step."""
+"""Builds the errors that ``ssh.py`` raises, each with advice for the user.
+
+In all functions, ``host`` is the host's name in the deployment file, ``login`` is its SSH destination, and ``label``
+is its name in ``known_hosts``.
+"""
 
 from __future__ import annotations
 
@@ -25,7 +29,7 @@ def key_unknown(host: str, label: str, offered: str) -> HostUnreachable:
     )
 
 
-def lost(host: str, login: str, error: Exception | None) -> HostUnreachable:
+def session_lost(host: str, login: str, error: Exception | None) -> HostUnreachable:
     reason = str(error).strip() if error else "it closed the connection"
     return HostUnreachable(
         f"the SSH session with {host} was lost: {reason or type(error).__name__}",
@@ -64,7 +68,7 @@ def key_unusable(host: str, login: str, reason: str) -> HostUnreachable:
     )
 
 
-def no_session(host: str, login: str, error: Exception) -> HostUnreachable:
+def connect_failed(host: str, login: str, error: Exception) -> HostUnreachable:
     """Returns the error for a failed connection attempt."""
     text = str(error).strip() or type(error).__name__
     match error:

@@ -10,18 +10,17 @@ from redkeep.errors import HostError
 from redkeep.hosts.base import Host
 from redkeep.model.values import Value
 
-#: States in which a server still has the connection among its clients.
-_OPEN = ("ESTAB", "CLOSE-WAIT")
+#: The TCP states in which a server still counts the connection among its clients.
+_OPEN_STATES = ("ESTAB", "CLOSE-WAIT")
 
 
 class TcpConnection(Value):
-    """``local_address`` and ``port`` are the local end; ``address`` and ``peer_port`` the remote end.
-    ``pids``: local processes that have the connection open, if requested and visible.
-    """
+    """A connection between ``local_address``:``port`` on the host, and the remote ``address``:``peer_port``."""
 
     port: int
     address: str
     peer_port: int
+    #: the processes on the host that have the connection open; only filled by ``connections(owners=True)``
     pids: frozenset[int] = frozenset()
     local_address: str = ""
 
@@ -29,7 +28,7 @@ class TcpConnection(Value):
 async def connections(host: Host, condition: str, *, owners: bool = False) -> list[TcpConnection]:
     """Returns the open connections that match ``condition``, a filter of ``ss`` such as ``sport = :6379``.
 
-    ``owners``: also find the processes that have each connection open. Raises ``HostError``.
+    If ``owners`` is true, also finds the processes that have each connection open. Raises ``HostError``.
     """
     options = "-Htnp" if owners else "-Htn"
     result = await host.run(f"ss {options} {shlex.quote(condition)} 2>/dev/null", check=False)
@@ -37,7 +36,7 @@ async def connections(host: Host, condition: str, *, owners: bool = False) -> li
     try:
         for line in result.stdout.splitlines():
             state, _, _, local, remote, *rest = line.split()
-            if state in _OPEN:
+            if state in _OPEN_STATES:
                 (local_address, port), (address, peer_port) = _split_address(local), _split_address(remote)
                 pids = frozenset(map(int, re.findall(r"pid=(\d+)", " ".join(rest))))
                 open_connections.append(TcpConnection(port, address, peer_port, pids, local_address))
@@ -49,5 +48,7 @@ async def connections(host: Host, condition: str, *, owners: bool = False) -> li
 def _split_address(text: str) -> tuple[str, int]:
     address, _, port = text.rpartition(":")
     address = address.partition("%")[0].strip("[]")
-    ipaddress.ip_address(address)  # validate: this untrusted value is used in commands
+    ipaddress.ip_address(
+        address
+    )  # raises ValueError; the address is untrusted, and is later used in commands
     return address, int(port)

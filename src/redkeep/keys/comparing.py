@@ -1,7 +1,7 @@
 """Compares two deployments key by key, by value and expiry.
 
-Most values are compared by digests that the servers compute (``digests.py``). The rest, including large values and
-those on servers that forbid scripts, are read and compared here in a version-independent form (``values.py``).
+Most values are compared by digests that the servers compute (``digests.py``). Redkeep reads the other values and
+compares them itself (``values.py``). These include large values, and all values on servers that forbid scripts.
 """
 
 from __future__ import annotations
@@ -18,31 +18,31 @@ from redkeep.model.engine import Capability
 from redkeep.model.events import Emit, ignore
 from redkeep.run.progress import ProgressMeter
 
-_MAX_LISTED = 1000
+_MAX_LISTED_DIFFERENCES = 1000
 #: A key's metadata and value in the target, and whether both servers report exact expiry times.
 _TargetKey = tuple[KeyInfo | None, HashedValue | None, bool]
 
 
 @dataclass(frozen=True)
 class Difference:
-    """``database`` is the source database. ``what`` is ``missing``, ``another value``, ``another expiry``, ``only in
-    the target``, or a text such as ``a list instead of a hash``.
-    """
+    """A key that is not the same in the source and in the target."""
 
+    #: the key's database in the source
     database: int
     key: bytes
+    #: "missing", "another value", "another expiry", "only in the target", or a text such as "a list instead of a hash"
     what: str
 
 
 @dataclass
 class CompareResult:
-    """Key counts. ``gone``: keys that expired or were deleted at the source during the comparison. ``differences``
-    holds the first 1,000 differences.
-    """
+    """The numbers of compared keys."""
 
     equal: int = 0
     different: int = 0
+    #: keys that expired or were deleted in the source during the comparison
     gone: int = 0
+    #: only the first ``_MAX_LISTED_DIFFERENCES`` differences
     differences: list[Difference] = field(default_factory=list)
 
 
@@ -59,10 +59,12 @@ async def compare(
 ) -> CompareResult:
     """Checks that the target has every key of the source, with the same value and expiry.
 
-    ``match``: a KEYS pattern. ``databases``: source database -> target database (default: all, same numbers).
-    ``extra``: also report keys that only the target has. ``each`` is called with every difference. Keys written
-    during the comparison may be reported as different: pause writes, or compare those keys again. ``retries``: how
-    often a differing key is read again, because an expiring key may briefly exist on one side only.
+    Only keys that match the glob pattern ``match`` are compared. ``databases`` maps each source database to a target
+    database; by default, each database is compared with the database of the same number. If ``extra`` is true, keys
+    that only the target has are differences too. The function ``each`` is called with every difference.
+
+    A differing key is read again up to ``retries`` times, because an expiring key may briefly exist on one side only.
+    A key that is written during the comparison may still be reported: pause writes, or compare that key again.
 
     Raises ``WireError`` and ``RefusedError``.
     """
@@ -80,19 +82,19 @@ async def compare(
             difference = Difference(database, key, what)
             each(difference)
             result.different += 1
-            if len(result.differences) < _MAX_LISTED:
+            if len(result.differences) < _MAX_LISTED_DIFFERENCES:
                 result.differences.append(difference)
 
-    for database, into in mapping.items():
+    for database, target_database in mapping.items():
         await source.select(database)
-        await target.select(into)
+        await target.select(target_database)
 
         async def compare_batch(node: Primary, keys: list[bytes], database: int = database) -> None:
             suspects = await digest_mismatches(node, target, keys, features)
             result.equal += len(keys) - len(suspects)
             differing = await _differing(node, target, suspects, features)
             for _ in range(retries):
-                if not differing or result.different >= _MAX_LISTED:
+                if not differing or result.different >= _MAX_LISTED_DIFFERENCES:
                     break
                 await asyncio.sleep(0.05)
                 differing = await _differing(node, target, list(differing), features)
@@ -113,18 +115,19 @@ async def compare(
 
 def common_features(source: Primaries, target: Primaries) -> ValueFeatures:
     """Returns the value features that both sides support."""
-    fields = all(p.supports(Capability.FIELD_TTL) for p in (source, target))
-    counts = all(
-        p.supports(Capability.EXPIRETIME) for p in (source, target)
-    )  # PEXPIRETIME and the stream counters both came with 7.0
-    replica = any(node.info.get("role") == "slave" for node in target.nodes)
-    return ValueFeatures(fields and (source.fields_expire or target.fields_expire), counts, replica)
+    has_field_expiry = all(side.supports(Capability.FIELD_TTL) for side in (source, target))
+    return ValueFeatures(
+        fields_expire=has_field_expiry and (source.fields_expire or target.fields_expire),
+        # The stream counters came in the same version as PEXPIRETIME, 7.0.
+        stream_counters=all(side.supports(Capability.EXPIRETIME) for side in (source, target)),
+        target_is_replica=any(node.info.get("role") == "slave" for node in target.nodes),
+    )
 
 
 async def _differing(
     node: Primary, target: Primaries, keys: list[bytes], features: ValueFeatures
 ) -> dict[bytes, str]:
-    """Returns key -> difference, or ``gone`` if the source no longer has the key."""
+    """Returns key -> result of ``differences``, for those keys of the source's ``node`` that are not equal."""
     if not keys:
         return {}
     infos = await key_infos(node, keys)
@@ -138,39 +141,43 @@ async def _differing(
 async def differences(
     node: Primary, target: Primaries, infos: Sequence[KeyInfo], features: ValueFeatures
 ) -> list[str]:
-    """Returns a ``Difference.what`` for each key: empty if equal, ``gone`` if the source no longer has the key."""
+    """Compares keys of the source's ``node`` with the target, and returns one text for each key.
+
+    The text is empty if the key is equal, "gone" if the source no longer has the key, and otherwise a
+    ``Difference.what``.
+    """
 
     async def read_target(owner: Primary, indexes: list[int]) -> list[_TargetKey]:
-        others = await key_infos(owner, [infos[i].key for i in indexes])
+        target_infos = await key_infos(owner, [infos[i].key for i in indexes])
         # Use the source's size, so that both sides read the same keys in pieces.
         same_type = [
-            KeyInfo(other.key, other.kind, other.expires, infos[i].memory)
-            for i, other in zip(indexes, others, strict=True)
-            if other and other.kind == infos[i].kind
+            KeyInfo(info.key, info.kind, info.expires, infos[i].memory)
+            for i, info in zip(indexes, target_infos, strict=True)
+            if info and info.kind == infos[i].kind
         ]
         values = await read_values(owner.client, same_type, features)
-        by_key = {other.key: value for other, value in zip(same_type, values, strict=True)}
+        by_key = {info.key: value for info, value in zip(same_type, values, strict=True)}
         exact = node.exact_expiry and owner.exact_expiry
-        return [(other, by_key.get(other.key) if other else None, exact) for other in others]
+        return [(info, by_key.get(info.key) if info else None, exact) for info in target_infos]
 
-    ours, theirs = await asyncio.gather(
+    source_values, target_keys = await asyncio.gather(
         read_values(node.client, infos, features),
         target.retry_redirects(lambda: target.ask_owners([info.key for info in infos], read_target)),
     )
-    return list(map(_difference, infos, ours, theirs))
+    return list(map(_difference, infos, source_values, target_keys))
 
 
 def _difference(info: KeyInfo, value: HashedValue | None, target: _TargetKey) -> str:
-    other, other_value, exact = target
+    target_info, target_value, exact = target
     if value is None:
         return "gone"
-    if other is None:
+    if target_info is None:
         return "missing"
-    if other.kind != info.kind:
-        return f"a {other.kind} instead of a {info.kind}"
-    if other_value is None or other_value.digest != value.digest:
+    if target_info.kind != info.kind:
+        return f"a {target_info.kind} instead of a {info.kind}"
+    if target_value is None or target_value.digest != value.digest:
         return "another value"
-    return "" if same_expiry(info.expires, other.expires, exact=exact) else "another expiry"
+    return "" if same_expiry(info.expires, target_info.expires, exact=exact) else "another expiry"
 
 
 async def _missing(source: Primaries, keys: list[bytes]) -> list[bytes]:
@@ -180,6 +187,7 @@ async def _missing(source: Primaries, keys: list[bytes]) -> list[bytes]:
         missing = []
         for node, indexes in source.by_node(keys):
             node_keys = [keys[i] for i in indexes]
+            # Usually all keys exist, and one command shows that. A Cluster refuses keys of different hash slots.
             if not source.cluster and await node.client.call("EXISTS", *node_keys) == len(node_keys):
                 continue
             answers = await node.client.all([("EXISTS", key) for key in node_keys])

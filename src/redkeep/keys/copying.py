@@ -1,7 +1,8 @@
 """Copies keys from running servers into a deployment, without losing existing keys or blocking on large ones.
 
-Small values are written with RESTORE if the target accepts the payload. Other values are built in pieces under a
-temporary name in the same hash slot, then renamed. RENAMENX and RESTORE without REPLACE keep existing keys.
+A small value is written with RESTORE if the target accepts its DUMP payload. Other values are built in pieces under a
+temporary name in the same hash slot, and then renamed. Neither step overwrites an existing key, unless the caller asks
+for that: the commands are RESTORE without REPLACE, and RENAMENX.
 """
 
 from __future__ import annotations
@@ -30,7 +31,7 @@ from redkeep.run.progress import ProgressMeter
 from redkeep.wire import replies
 from redkeep.wire.client import Client
 
-#: Prefixes of the error replies if this user cannot run RESTORE.
+#: Prefixes of the error replies if our ACL user cannot run RESTORE.
 _NO_RESTORE = ("NOPERM", "ERR unknown command")
 #: Prefixes of the error replies if the server does not support the payload's format.
 _BAD_PAYLOAD = ("ERR DUMP payload version", "ERR Bad data format")
@@ -40,19 +41,16 @@ _LAST_COMMON_TYPE = 21
 
 @dataclass
 class CopyResult:
-    """Key counts. ``written``: new in the target; ``replaced``: overwritten; ``same``: already equal; ``kept``:
-    different in the target and not overwritten; ``gone``: expired at the source during the copy.
+    """The numbers of keys, by what happened to them."""
 
-    ``pending_lost``: pending entries that were deleted from their stream; no command can recreate them.
-    ``restored``: whether RESTORE was used, rather than ordinary write commands.
-    """
-
-    written: int = 0
-    replaced: int = 0
-    same: int = 0
-    kept: int = 0
-    gone: int = 0
+    written: int = 0  # the target did not have the key
+    replaced: int = 0  # the target had a different value, which was overwritten
+    same: int = 0  # the target already had the same value
+    kept: int = 0  # the target has a different value, which was not overwritten
+    gone: int = 0  # the key expired or was deleted in the source during the copy
+    #: Pending entries of consumer groups that had been deleted from their stream. No command can recreate them.
     pending_lost: int = 0
+    #: False if the target does not allow RESTORE, so that ordinary write commands were used instead.
     restored: bool = True
 
 
@@ -67,8 +65,9 @@ async def copy(
 ) -> CopyResult:
     """Copies every key with its value and expiry. Safe to run again after an interruption.
 
-    ``match``: a KEYS pattern. ``databases``: source database -> target database (default: all, same numbers).
-    ``replace``: overwrite keys that have a different value in the target.
+    Only keys that match the glob pattern ``match`` are copied. ``databases`` maps each source database to a target
+    database; by default, each database is copied to the database of the same number. If ``replace`` is true, keys
+    that have a different value in the target are overwritten.
 
     Raises ``RefusedError`` before writing if the target lacks a database or memory, and ``WireError`` for failures
     that affect all keys (memory, permissions, a lost connection).
@@ -76,7 +75,8 @@ async def copy(
     mapping = await map_databases(source, target, databases)
     total = sum(source.databases.get(d, 0) for d in mapping)
     if match == "*" and not replace:
-        require_memory(source.memory * total / max(1, sum(source.databases.values())), target)
+        share_of_keys = total / max(1, sum(source.databases.values()))
+        require_memory(source.memory * share_of_keys, target)
     progress = ProgressMeter("copying", total, emit, keys=True)
     copier = _Copier(source, target, replace=replace)
 
@@ -84,19 +84,19 @@ async def copy(
         await copier.copy(node, keys)
         progress.add(len(keys))
 
-    for database, into in mapping.items():
+    for database, target_database in mapping.items():
         await source.select(database)
-        await target.select(into)
+        await target.select(target_database)
         await for_each_batch(source, copy_batch, match)
     progress.end()
-    return copier.copied
+    return copier.result
 
 
 async def copy_keys(source: Primaries, target: Primaries, node: Primary, keys: Sequence[bytes]) -> CopyResult:
-    """Copies these keys of one node between the currently selected databases."""
+    """Copies these keys of the source's ``node``, between the currently selected databases. Overwrites no key."""
     copier = _Copier(source, target, replace=False)
     await copier.copy(node, keys)
-    return copier.copied
+    return copier.result
 
 
 async def copy_functions(source: Primaries, target: Primaries, *, replace: bool) -> dict[str, str]:
@@ -107,7 +107,7 @@ async def copy_functions(source: Primaries, target: Primaries, *, replace: bool)
             for library in await node.client.call("FUNCTION", "LIST", "WITHCODE"):
                 fields = dict(zip(library[::2], library[1::2], strict=True))
                 codes[fields[b"library_name"]] = fields[b"library_code"]
-    except ReplyError:  # no functions before 7.0
+    except ReplyError:  # servers before 7.0 have no functions
         return {}
     errors = {}
     for name, code in codes.items():
@@ -119,9 +119,9 @@ async def copy_functions(source: Primaries, target: Primaries, *, replace: bool)
 
 
 def require_memory(memory: float, target: Primaries, *, emptied: bool = False) -> None:
-    """Raises ``RefusedError`` if, by a rough estimate, the copy would fail with OOM or evict other keys.
+    """Raises ``RefusedError`` if, by a rough estimate, ``memory`` more bytes would cause OOM errors or evictions.
 
-    ``emptied``: the target's keys will be deleted first.
+    ``emptied`` means that the target's keys will be deleted before the copy.
     """
     per_node = memory / len(target.nodes)
     for node in target.nodes:
@@ -137,18 +137,22 @@ def require_memory(memory: float, target: Primaries, *, emptied: bool = False) -
 
 
 class _Copier:
+    """Copies batches of keys, and counts the outcomes in ``result``. A ``node`` parameter is a primary of the source."""
+
     def __init__(self, source: Primaries, target: Primaries, *, replace: bool) -> None:
         self.target, self.replace = target, replace
         self.features = common_features(source, target)
-        self.copied = CopyResult()
-        self.has_pxat = target.supports(Capability.EXPIRETIME)  # whether SET has the option PXAT
+        self.result = CopyResult()
+        #: whether SET has the option PXAT, which came before PEXPIRETIME
+        self.has_pxat = target.supports(Capability.EXPIRETIME)
 
     async def copy(self, node: Primary, keys: Sequence[bytes]) -> None:
+        """Tries RESTORE first, then pipelined write commands, and builds the remaining keys one by one."""
         infos = await key_infos(node, keys)
-        self.copied.gone += infos.count(None)
+        self.result.gone += infos.count(None)
         for portion in split_by_size(infos):
             small = [info for info in portion if not info.large]
-            remaining = await self._restore(node, small) if self.copied.restored else small
+            remaining = await self._restore(node, small) if self.result.restored else small
             simple = [info for info in remaining if info.kind in READ_COMMANDS]
             one_by_one = await self._write_by_commands(node, simple)
             one_by_one += [info for info in remaining if info.kind not in READ_COMMANDS]
@@ -163,53 +167,58 @@ class _Copier:
         dumps = await node.client.pipeline([(b"DUMP", info.key) for info in infos])
         payloads = [(info, d) for info, d in zip(infos, dumps, strict=True) if isinstance(d, bytes)]
         refused = [info for info, d in zip(infos, dumps, strict=True) if isinstance(d, ReplyError)]
-        self.copied.gone += dumps.count(None)
-        limit = min(n.engine.reads_rdb_of(node.engine) for n in self.target.nodes)
-        if node.engine.rdb_version > limit:
+        self.result.gone += dumps.count(None)
+        target_version = min(n.engine.reads_rdb_of(node.engine) for n in self.target.nodes)
+        if node.engine.rdb_version > target_version:
+            # The target rejects a payload of a newer RDB version. If the payload's type (its first byte) has the same
+            # format in both versions, it is enough to change the payload's version number.
             refused += [info for info, d in payloads if d[0] > _LAST_COMMON_TYPE]
             payloads = [
-                (info, with_rdb_version(d, limit)) for info, d in payloads if d[0] <= _LAST_COMMON_TYPE
+                (info, with_rdb_version(d, target_version))
+                for info, d in payloads
+                if d[0] <= _LAST_COMMON_TYPE
             ]
         existing: list[tuple[KeyInfo, bytes]] = []
-        for payload, answer in zip(payloads, await self._send(payloads), strict=True):
+        for payload, answer in zip(payloads, await self._send_restores(payloads), strict=True):
             if not isinstance(answer, ReplyError):
-                self.copied.written += 1
+                self.result.written += 1
             elif answer.code == "BUSYKEY":
                 existing.append(payload)
             else:
-                refused.append(self._not_restored(payload[0], answer))
+                self._raise_if_fatal(payload[0], answer)
+                refused.append(payload[0])
         if not existing:
             return refused
         compared = await differences(node, self.target, [info for info, _ in existing], self.features)
-        self.copied.same += compared.count("")
-        self.copied.gone += compared.count("gone")
-        others = [dump for dump, what in zip(existing, compared, strict=True) if what not in ("", "gone")]
+        self.result.same += compared.count("")
+        self.result.gone += compared.count("gone")
+        differing = [dump for dump, what in zip(existing, compared, strict=True) if what not in ("", "gone")]
         if not self.replace:
-            self.copied.kept += len(others)
+            self.result.kept += len(differing)
             return refused
-        for (info, _), answer in zip(others, await self._send(others, "REPLACE"), strict=True):
+        for (info, _), answer in zip(differing, await self._send_restores(differing, "REPLACE"), strict=True):
             if isinstance(answer, ReplyError):
-                refused.append(self._not_restored(info, answer))
+                self._raise_if_fatal(info, answer)
+                refused.append(info)
             else:
-                self.copied.replaced += 1
+                self.result.replaced += 1
         return refused
 
-    def _not_restored(self, info: KeyInfo, error: ReplyError) -> KeyInfo:
-        """Returns ``info`` if other commands can write the key. Raises ``WireError`` otherwise."""
+    def _raise_if_fatal(self, info: KeyInfo, error: ReplyError) -> None:
+        """Handles an error reply to RESTORE. Raises ``WireError``, unless other commands can still write the key."""
         if error.what.startswith(_NO_RESTORE):
-            self.copied.restored = False
+            self.result.restored = False  # do not try RESTORE again
         elif not error.what.startswith(_BAD_PAYLOAD):
             raise _write_error(error, info.key)
-        return info
 
-    async def _send(self, payloads: Sequence[tuple[KeyInfo, bytes]], *more: str) -> list[Any]:
+    async def _send_restores(self, payloads: Sequence[tuple[KeyInfo, bytes]], *options: str) -> list[Any]:
         """Sends each RESTORE to the node that owns the key, and retries while hash slots move."""
         answers: list[Any] = [None] * len(payloads)
         waiting = list(range(len(payloads)))
 
         async def send_to(owner: Primary, indexes: list[int]) -> list[Any]:
             return await owner.client.pipeline(
-                [restore_command(*payloads[waiting[i]], *more) for i in indexes]
+                [restore_command(*payloads[waiting[i]], *options) for i in indexes]
             )
 
         async def send() -> None:
@@ -230,31 +239,31 @@ class _Copier:
         """Writes small values with pipelined commands. Returns the keys that must be built one by one."""
         if not infos:
             return []
-        jobs: list[tuple[KeyInfo, list[tuple[Any, ...]]]] = []
+        writes: list[tuple[KeyInfo, list[tuple[Any, ...]]]] = []  # each key with the commands that write it
         one_by_one: list[KeyInfo] = []
         for info, value in zip(infos, await read_values(node.client, infos, self.features), strict=True):
             if value is None:
-                self.copied.gone += 1
+                self.result.gone += 1
             elif value.fields_expire or (info.kind == "string" and not self.has_pxat):
                 one_by_one.append(info)
             else:
-                jobs.append((info, write_commands(info, value)))
+                writes.append((info, write_commands(info, value)))
 
         async def write_to(owner: Primary, indexes: list[int]) -> None:
-            answers = iter(await owner.client.pipeline([c for i in indexes for c in jobs[i][1]]))
-            for info, steps in (jobs[i] for i in indexes):
-                results = [next(answers) for _ in steps]
+            own_writes = [writes[i] for i in indexes]
+            answers = iter(await owner.client.pipeline([c for _, commands in own_writes for c in commands]))
+            for info, commands in own_writes:
+                results = [next(answers) for _ in commands]
                 refused = next((a for a in results if isinstance(a, ReplyError)), None)
-                if refused is None and results[-1] in (1, b"OK"):
-                    self.copied.written += 1
+                if refused is None and results[-1] in (1, b"OK"):  # RENAMENX or SET NX has succeeded
+                    self.result.written += 1
                 elif refused is None or refused.code in REDIRECTED or "no such key" in refused.what:
                     one_by_one.append(info)  # the key exists, or its hash slot is moving
                 else:
                     raise _write_error(refused, info.key)
 
-        await asyncio.gather(
-            *(write_to(n, indexes) for n, indexes in self.target.by_node([info.key for info, _ in jobs]))
-        )
+        keys = [info.key for info, _ in writes]
+        await asyncio.gather(*(write_to(owner, indexes) for owner, indexes in self.target.by_node(keys)))
         return one_by_one
 
     async def _build(self, node: Primary, info: KeyInfo) -> None:
@@ -267,34 +276,37 @@ class _Copier:
             raise _write_error(error, info.key) from None
 
     async def _build_on(self, node: Primary, target: Client, info: KeyInfo) -> None:
-        new = temporary_key(info.key)
-        exists, _ = await target.all([("EXISTS", info.key), ("UNLINK", new)])
+        temporary = temporary_key(info.key)
+        exists, _ = await target.all([("EXISTS", info.key), ("UNLINK", temporary)])
         if exists:
             if (await differences(node, self.target, [info], self.features)) == [""]:
-                self.copied.same += 1
+                self.result.same += 1
                 return
             if not self.replace:
-                self.copied.kept += 1
+                self.result.kept += 1
                 return
         pending_lost = 0
         if info.kind == "stream":
-            pending_lost = await copy_stream(node.client, target, info.key, new, counts=self.features.counts)
+            counters = self.features.stream_counters
+            pending_lost = await copy_stream(node.client, target, info.key, temporary, counters=counters)
         else:
-            await write_pieces(node.client, target, info, new, fields_expire=self.features.fields_expire)
-        steps: list[tuple[Any, ...]] = [("PEXPIREAT", new, info.expires)] if info.expires >= 0 else []
-        steps.append(("RENAME", new, info.key) if exists else ("RENAMENX", new, info.key))
+            await write_pieces(
+                node.client, target, info, temporary, fields_expire=self.features.fields_expire
+            )
+        steps: list[tuple[Any, ...]] = [("PEXPIREAT", temporary, info.expires)] if info.expires >= 0 else []
+        steps.append(("RENAME", temporary, info.key) if exists else ("RENAMENX", temporary, info.key))
         renamed = (await target.pipeline(steps))[-1]
         if isinstance(renamed, ReplyError):
             if "no such key" not in renamed.what:
                 raise renamed
-            self.copied.gone += 1  # expired, or deleted at the source
+            self.result.gone += 1  # expired, or deleted at the source
         elif renamed == 0:  # another client created the key meanwhile
-            await target.call("UNLINK", new)
-            self.copied.kept += 1
+            await target.call("UNLINK", temporary)
+            self.result.kept += 1
         else:
-            self.copied.pending_lost += pending_lost
-            self.copied.replaced += bool(exists)
-            self.copied.written += not exists
+            self.result.pending_lost += pending_lost
+            self.result.replaced += bool(exists)
+            self.result.written += not exists
 
 
 def _write_error(error: ReplyError, key: bytes) -> RedkeepError:

@@ -1,7 +1,7 @@
-"""Server-side digests of small values: 500 keys per command, and no value crosses the network.
+"""Compares small values by digests that the servers compute in a Lua script, so that no value crosses the network.
 
-Equal DUMP payloads mean equal values. Equal values may have different payloads, so after a mismatch the digests of
-the sorted elements are compared.
+The first pass hashes each key's DUMP payload, because equal payloads mean equal values. But equal values may have
+different payloads. So a second pass hashes the sorted elements of the keys whose payloads differ.
 """
 
 from __future__ import annotations
@@ -9,15 +9,16 @@ from __future__ import annotations
 import asyncio
 
 from redkeep.keys.primaries import Primaries, Primary
-from redkeep.keys.values import LARGE, ValueFeatures, expiry_command, run_script
+from redkeep.keys.values import LARGE_VALUE_BYTES, ValueFeatures, expiry_command, run_script
 
 #: Allowed difference in expiry, for servers that report only the remaining TTL.
 _TTL_TOLERANCE_MS = 2000
-#: Returns digest and expiry per key. The digest is false for missing keys, and for large ones (compared in pieces).
+#: Returns the digest and the expiry of each key. The digest is false for a missing key, and for a large key, which
+#: ``values.py`` reads in pieces. DIGEST is replaced with one of the two fragments below, and EXPIRY with a command.
 _SCRIPT = f"""
 local function digest(key)
   local memory = redis.call('MEMORY', 'USAGE', key, 'SAMPLES', 1)
-  if not memory or memory > {LARGE} then return false end
+  if not memory or memory > {LARGE_VALUE_BYTES} then return false end
   local kind = redis.call('TYPE', key).ok
   if kind == 'none' then return false end -- expired, and not deleted yet
   DIGEST
@@ -28,7 +29,7 @@ for i, key in ipairs(ARGV) do
   results[2 * i] = redis.call('EXPIRY', key)
 end
 return results"""
-#: Hashes the payload without version and checksum. Strings use GET, because their compression can vary.
+#: Hashes the DUMP payload without its version and checksum. A string is read with GET, because DUMP may compress it.
 _PAYLOAD_DIGEST = """
   if kind == 'string' then return redis.sha1hex(redis.call('GET', key)) end
   return redis.sha1hex(string.sub(redis.call('DUMP', key), 1, -11))"""
@@ -40,7 +41,7 @@ _ELEMENTS_DIGEST = """
   elseif kind == 'zset' then
     all = redis.call('ZRANGE', key, 0, -1, 'WITHSCORES')
     for i = 1, #all, 2 do parts[#parts + 1] = string.format('%.17g:', tonumber(all[i + 1]) + 0) .. all[i] end
-  elseif kind == 'hash' and FIELDS then
+  elseif kind == 'hash' and NO_FIELD_EXPIRES then
     all = redis.call('HGETALL', key)
     for i = 1, #all, 2 do parts[#parts + 1] = #all[i] .. ':' .. all[i] .. all[i + 1] end
   elseif kind == 'list' then
@@ -53,7 +54,8 @@ _ELEMENTS_DIGEST = """
     end
     all = redis.call('XINFO', 'STREAM', key)
     for i = 1, #all, 2 do
-      if all[i] == 'last-generated-id' or COUNTS and (all[i] == 'entries-added' or all[i] == 'max-deleted-entry-id') then
+      local is_counter = all[i] == 'entries-added' or all[i] == 'max-deleted-entry-id'
+      if all[i] == 'last-generated-id' or STREAM_COUNTERS and is_counter then
         parts[#parts + 1] = all[i] .. all[i + 1]
       end
     end
@@ -70,44 +72,48 @@ async def digest_mismatches(
 ) -> list[bytes]:
     """Returns the keys whose digest or expiry differs in the target, or that have no digest."""
     # The digest of the elements ignores the expiry of hash fields, so it is not used for hashes if fields expire.
-    elements = _ELEMENTS_DIGEST.replace("FIELDS", "false" if features.fields_expire else "true")
-    elements = elements.replace("COUNTS", "true" if features.counts else "false")
-    first = _PAYLOAD_DIGEST
+    elements = _ELEMENTS_DIGEST.replace("NO_FIELD_EXPIRES", "false" if features.fields_expire else "true")
+    elements = elements.replace("STREAM_COUNTERS", "true" if features.stream_counters else "false")
+    first_pass = _PAYLOAD_DIGEST
     if any(other.engine.rdb_version != node.engine.rdb_version for other in target.nodes):
         # Versions encode sets and streams differently, so their payloads would differ.
-        first = f"if kind == 'set' or kind == 'stream' then {elements} end {first}"
-    suspects = await _mismatches(node, target, keys, _SCRIPT.replace("DIGEST", first))
+        first_pass = f"if kind == 'set' or kind == 'stream' then {elements} end {first_pass}"
+    suspects = await _mismatches(node, target, keys, _SCRIPT.replace("DIGEST", first_pass))
     return await _mismatches(node, target, suspects, _SCRIPT.replace("DIGEST", elements))
 
 
 async def _mismatches(node: Primary, target: Primaries, keys: list[bytes], script: str) -> list[bytes]:
     nodes = [node, *(owner for owner, _ in target.by_node(keys))]
-    if not keys or not all(n.scripts for n in nodes):
+    if not keys or not all(n.allows_scripts for n in nodes):
         return keys
-    ours, theirs = await asyncio.gather(
+    source_digests, target_digests = await asyncio.gather(
         _digests(node, keys, script),
         target.ask_owners(keys, lambda owner, indexes: _digests(owner, [keys[i] for i in indexes], script)),
     )
     exact = all(n.exact_expiry for n in nodes)
     return [
         key
-        for key, (digest, expires), (other, other_expires) in zip(keys, ours, theirs, strict=True)
+        for key, (digest, expires), (other, other_expires) in zip(
+            keys, source_digests, target_digests, strict=True
+        )
         if digest is None or digest != other or not same_expiry(expires, other_expires, exact=exact)
     ]
 
 
 async def _digests(node: Primary, keys: list[bytes], script: str) -> list[tuple[bytes | None, int]]:
     """Returns digest and expiry of each key. All digests are None if the node does not run the script."""
-    command, now = await expiry_command(node)
+    command, offset_ms = await expiry_command(node)
     answer = await run_script(node, script.replace("EXPIRY", command), keys)
     if answer is None:
         return [(None, -1)] * len(keys)
     return [
-        (digest, at + now if at >= 0 else at) for digest, at in zip(answer[::2], answer[1::2], strict=True)
+        (digest, expiry + offset_ms if expiry >= 0 else expiry)
+        for digest, expiry in zip(answer[::2], answer[1::2], strict=True)
     ]
 
 
 def same_expiry(expires: int, other: int, *, exact: bool) -> bool:
+    """Compares two expiry times in ms since 1970; -1 means never. ``exact`` is false if a time came from PTTL."""
     return expires == other or (
         not exact and min(expires, other) >= 0 and abs(expires - other) <= _TTL_TOLERANCE_MS
     )

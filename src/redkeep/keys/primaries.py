@@ -23,12 +23,12 @@ from redkeep.run.opening import open_deployment
 from redkeep.wire import replies
 from redkeep.wire.client import Client, direct
 
-#: Timeout in seconds for one batch of commands.
-_TIMEOUT = 60.0
-#: Error codes of a node that does not own the key, or not yet.
+#: Timeout for one batch of commands.
+_TIMEOUT_SECONDS = 60.0
+#: Error codes of a node that does not own the key, or does not own it yet.
 REDIRECTED = frozenset({"MOVED", "ASK", "TRYAGAIN", "CLUSTERDOWN"})
-#: Maximum number of attempts for a command while its hash slot moves, and the seconds between attempts.
-_TRIES, _PAUSE = 100, 0.1
+#: Maximum number of attempts for a command while its hash slot moves, and the time between attempts.
+_MAX_ATTEMPTS, _RETRY_SECONDS = 100, 0.1
 T = TypeVar("T")
 
 
@@ -38,14 +38,18 @@ class LoginError(WireError):
 
 @dataclass
 class Primary:
-    """One primary. ``info``: INFO at the last ``refresh``. ``scripts``: true until the node refuses EVAL."""
+    """A connection to one primary."""
 
     name: str
     client: Client
+    #: the reply to INFO, as of the last ``Primaries.refresh``
     info: dict[str, str]
+    #: the node ID in a Cluster
     id: str = ""
+    #: the selected database
     database: int = 0
-    scripts: bool = True
+    #: true until the node refuses EVAL
+    allows_scripts: bool = True
 
     @property
     def engine(self) -> Engine:
@@ -72,12 +76,12 @@ ConnectPeer = Callable[[ClusterNode], Awaitable[Primary]]
 
 @dataclass
 class Primaries:
-    """Created by ``primaries_at_url``, ``primaries_of_file`` or ``TemporaryServer.primaries``. ``slots``: index into
-    ``nodes`` for each hash slot; empty without a Cluster.
-    """
+    """All primaries of a deployment. Created by ``primaries_at_url``, ``primaries_of_file`` or a ``TemporaryServer``."""
 
+    #: the deployment's name in messages
     title: str
     nodes: list[Primary]
+    #: for each hash slot, the index of its owner in ``nodes``; empty if the deployment is not a Cluster
     slots: list[int] = field(default_factory=list)
     connect_peer: ConnectPeer | None = None
 
@@ -102,7 +106,7 @@ class Primaries:
 
     @property
     def memory(self) -> int:
-        """Bytes that the keys take."""
+        """The bytes of memory that the keys use, on all primaries together."""
         infos = [node.info for node in self.nodes]
         return sum(max(0, int(i.get("used_memory", 0)) - int(i.get("used_memory_startup", 0))) for i in infos)
 
@@ -113,7 +117,7 @@ class Primaries:
         return self.nodes[self.slots[key_slot(key)]] if self.slots else self.nodes[0]
 
     def by_node(self, keys: Sequence[bytes]) -> list[tuple[Primary, list[int]]]:
-        """The positions of these keys, grouped by the node that has them."""
+        """Returns each node that owns some of these keys, with the indexes of those keys in ``keys``."""
         if not self.slots:
             return [(self.nodes[0], list(range(len(keys))))]
         groups: dict[int, list[int]] = {}
@@ -124,9 +128,9 @@ class Primaries:
     async def ask_owners(
         self, keys: Sequence[bytes], ask: Callable[[Primary, list[int]], Awaitable[Sequence[T]]]
     ) -> list[T]:
-        """Calls ``ask`` for each entry of ``by_node``, concurrently. ``ask`` returns one result for each position.
+        """Calls ``ask(node, indexes)`` concurrently for each node that owns some of these keys.
 
-        Returns all results in the order of ``keys``.
+        ``ask`` must return one result for each index. This method returns all results in the order of ``keys``.
         """
         by_node = self.by_node(keys)
         answers = await asyncio.gather(*(ask(node, indexes) for node, indexes in by_node))
@@ -157,15 +161,15 @@ class Primaries:
             node.database = database
 
     async def retry_redirects(self, work: Callable[[], Awaitable[T]]) -> T:
-        """Returns the result of ``work``, retrying while hash slots move."""
-        for _ in range(_TRIES):
+        """Returns the result of ``work``. After a redirect, looks up the slots' owners and calls ``work`` again."""
+        for _ in range(_MAX_ATTEMPTS):
             try:
                 return await work()
             except ReplyError as error:
                 if error.code not in REDIRECTED:
                     raise
                 refused = error
-            await asyncio.sleep(_PAUSE)
+            await asyncio.sleep(_RETRY_SECONDS)
             seed = next((node for node in self.nodes if not node.client.closed), None)
             if seed and self.connect_peer:
                 database = seed.database
@@ -181,11 +185,12 @@ async def primaries_at_url(
 ) -> AsyncIterator[Primaries]:
     """Connects to the deployment at a URL: a single server, any node of a Cluster, or a Sentinel.
 
-    ``write``: refuse a replica. ``route``: how to connect (default: directly from this machine).
+    If ``write`` is true, a replica is refused. ``route`` opens the connections; by default, directly from this machine.
 
     Raises ``UsageError``, ``WireError`` and ``RefusedError``.
     """
     target = parse_target(url)
+    # The visitor (observe/visits.py) connects to an address, detects TLS, and logs in if that is safe.
     visitor = visitor_for([target], access)
     visitor.route = route
     async with contextlib.AsyncExitStack() as stack:
@@ -195,7 +200,9 @@ async def primaries_at_url(
             visit, name = session.visit, str(address)
             if session.client is None:
                 raise WireError(visit.detail, where=name, next="is the server running, and is that its port?")
-            if visit.login == "withheld":
+            if (
+                visit.login == "withheld"
+            ):  # sending the password was unsafe; the detail says which option allows it
                 hint = "pass that option if you accept the risk"
                 raise RefusedError(visit.login_detail, where=name, next=hint)
             if visit.tls and not (visit.certificate and visit.certificate.trusted):
@@ -206,7 +213,7 @@ async def primaries_at_url(
                 raise RefusedError(what, where=name, next="write redis://")
             if visit.login == "refused":
                 raise _login_error(visit.login_detail, name)
-            return await _primary(session.client, name)
+            return await _read_primary(session.client, name)
 
         async def connect_peer(node: ClusterNode) -> Primary:
             return await connect(Address(node.address.host or target.address.host, node.address.port))
@@ -235,8 +242,8 @@ async def primaries_of_file(spec: Spec, file: Path, approve: Approve) -> AsyncIt
         )
 
         async def connect(node: DesiredNode) -> Primary:
-            client = await deployment.fleet.new_client(node, timeout=_TIMEOUT)
-            return await _primary(stack.enter_context(contextlib.closing(client)), node.name)
+            client = await deployment.fleet.new_client(node, timeout=_TIMEOUT_SECONDS)
+            return await _read_primary(stack.enter_context(contextlib.closing(client)), node.name)
 
         state = await deployment.observe()
         deployment.require_all_hosts(state)
@@ -244,7 +251,7 @@ async def primaries_of_file(spec: Spec, file: Path, approve: Approve) -> AsyncIt
         if not primaries:
             hint = "run redkeep apply, then try again"
             raise UsageError("no primary of this deployment runs", where=str(file), next=hint)
-        by_id = {view.cluster.my_id: node for node, view in _running(state) if view.cluster}
+        by_id = {view.cluster.my_id: node for node, view in _running_nodes(state) if view.cluster}
 
         async def connect_peer(node: ClusterNode) -> Primary:
             if node.id not in by_id:
@@ -256,8 +263,11 @@ async def primaries_of_file(spec: Spec, file: Path, approve: Approve) -> AsyncIt
 
 
 def primaries_of(state: State) -> list[DesiredNode]:
-    """Raises ``RefusedError`` for two primaries without a Cluster, because one of them has stale data."""
-    primaries = [(node, view) for node, view in _running(state) if view.role == "primary"]
+    """Returns the running primaries.
+
+    Raises ``RefusedError`` if a deployment that is not a Cluster has two primaries, because one of them has stale data.
+    """
+    primaries = [(node, view) for node, view in _running_nodes(state) if view.role == "primary"]
     if len(primaries) > 1 and not any(view.cluster for _, view in primaries):
         raise RefusedError(
             "two servers are primaries, but only one of them can have the current data",
@@ -267,14 +277,14 @@ def primaries_of(state: State) -> list[DesiredNode]:
     return [node for node, _ in primaries]
 
 
-def _running(state: State) -> list[tuple[DesiredNode, NodeView]]:
+def _running_nodes(state: State) -> list[tuple[DesiredNode, NodeView]]:
     views = state.observed.views
     return [(node, views[node.name]) for node in state.desired.all_nodes if node.name in views]
 
 
 async def primaries_of_client(title: str, client: Client) -> Primaries:
     """Wraps an existing connection to a single server."""
-    return Primaries(title, [await _primary(client, title)])
+    return Primaries(title, [await _read_primary(client, title)])
 
 
 async def _primary_of_sentinel(visitor: Visitor, target: Target) -> Address:
@@ -294,8 +304,9 @@ async def _primary_of_sentinel(visitor: Visitor, target: Target) -> Address:
     return Address(replies.text(address[0]), int(address[1]))
 
 
-async def _primary(client: Client, name: str) -> Primary:
-    client.timeout, client.limit = max(client.timeout, _TIMEOUT), 0
+async def _read_primary(client: Client, name: str) -> Primary:
+    client.timeout = max(client.timeout, _TIMEOUT_SECONDS)
+    client.max_reply_bytes = 0  # values may have any size
     try:
         return Primary(name, client, replies.info(await client.call("INFO")))
     except ReplyError as error:
@@ -311,7 +322,7 @@ def _login_error(what: str, name: str) -> LoginError:
 
 
 async def _connect_all(title: str, first: Primary, connect_peer: ConnectPeer) -> Primaries:
-    """Connects to the other primaries if ``first`` is in a Cluster."""
+    """Returns ``first`` and, if it is in a Cluster, connects to the other primaries as well."""
     if first.info.get("cluster_enabled") != "1":
         return Primaries(title, [first])
     nodes, slots = await _slot_owners(first, connect_peer, [])
@@ -321,7 +332,10 @@ async def _connect_all(title: str, first: Primary, connect_peer: ConnectPeer) ->
 async def _slot_owners(
     seed: Primary, connect_peer: ConnectPeer, connected: Sequence[Primary]
 ) -> tuple[list[Primary], list[int]]:
-    """Returns the nodes that own hash slots, and the owner's index for each slot. Reuses open connections."""
+    """Asks ``seed`` for the primaries that own hash slots. Returns them as ``Primaries.nodes`` and ``Primaries.slots``.
+
+    Reuses the connections in ``connected`` that are still open.
+    """
     view = replies.cluster_view(*await seed.client.all([("CLUSTER", "NODES"), ("CLUSTER", "INFO")]))
     owners = [n for n in view.nodes if n.slots]
     missing = SLOTS - sum(r.size for n in owners for r in n.slots)

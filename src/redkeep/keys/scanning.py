@@ -10,7 +10,7 @@ from redkeep.keys.values import KeyInfo
 
 #: Batch size, in keys and in bytes of memory.
 BATCH_KEYS, BATCH_BYTES = 500, 4 << 20
-#: Concurrent batches per node, so that one server works while the other's replies are read.
+#: Concurrent batches per node, so that the source and the target can work at the same time.
 _CONCURRENCY = 3
 
 
@@ -22,7 +22,7 @@ async def for_each_batch(
     A key appears once, unless it is written during the scan. SCAN repeats keys when the server shrinks its table, but
     only the keys at the cursor (dict.c: dictScan), so it is enough to remember recent keys.
     """
-    # A server checks 10,000 keys against a pattern in about a millisecond.
+    # With a pattern, most keys may be skipped, so ask for more. A server checks 10,000 keys in about a millisecond.
     options = ("COUNT", BATCH_KEYS) if match == "*" else ("MATCH", match, "COUNT", 10_000)
 
     async def process(node: Primary, keys: list[bytes], semaphore: asyncio.Semaphore) -> None:
@@ -32,8 +32,10 @@ async def for_each_batch(
             semaphore.release()
 
     async def scan(node: Primary) -> None:
-        semaphore, recent = asyncio.Semaphore(_CONCURRENCY), dict[bytes, None]()
-        cursor, batch = b"0", list[bytes]()
+        semaphore = asyncio.Semaphore(_CONCURRENCY)
+        recent: dict[bytes, None] = {}  # an ordered set of the most recent keys
+        batch: list[bytes] = []
+        cursor = b"0"
         while True:
             cursor, keys = await node.client.call("SCAN", cursor, *options)
             fresh = [key for key in dict.fromkeys(keys) if key not in recent]
@@ -43,6 +45,7 @@ async def for_each_batch(
             batch += fresh
             while batch and (len(batch) >= BATCH_KEYS or cursor == b"0"):
                 await semaphore.acquire()
+                # SCAN often returns a few more keys than requested. Keep them in the same batch.
                 tasks.create_task(process(node, batch[: 2 * BATCH_KEYS], semaphore))
                 batch = batch[2 * BATCH_KEYS :]
             if cursor == b"0":
@@ -57,7 +60,7 @@ async def for_each_batch(
 
 
 def split_by_size(infos: Sequence[KeyInfo | None]) -> Iterator[list[KeyInfo]]:
-    """Yields the keys that still exist, in groups that fit into memory."""
+    """Yields the keys that still exist, in groups of at most ``BATCH_BYTES``. A larger key is a group of its own."""
     portion: list[KeyInfo] = []
     size = 0
     for info in filter(None, infos):

@@ -1,7 +1,8 @@
 """Reads and writes streams without DUMP: entries, IDs, groups, consumers and pending entries.
 
-An entry's last delivery time is copied to within about 2 ms (XPENDING reports idle time) and is not compared. No
-command can recreate a pending entry that was deleted from its stream, so such entries are only counted.
+The last delivery time of a pending entry is not compared. It is copied with an error of about 2 ms, because XPENDING
+reports only the idle time. No command can recreate a pending entry that was deleted from its stream, so such entries
+are only counted.
 """
 
 from __future__ import annotations
@@ -14,14 +15,17 @@ from typing import Any
 from redkeep.errors import ReplyError
 from redkeep.wire.client import Client
 
-#: Number of entries that one XRANGE, and one XPENDING, reads.
-_ENTRIES, _PENDING = 256, 1000
+#: The number of entries that one XRANGE reads, and that one XPENDING reads.
+_XRANGE_COUNT, _XPENDING_COUNT = 256, 1000
 #: A reply of XINFO. Before 7.0 it lacks ``entries-added``, ``max-deleted-entry-id`` and ``entries-read``.
 Info = dict[bytes, Any]
 
 
 async def _stream_info(client: Client, key: bytes) -> Info | None:
-    """Returns XINFO STREAM, or None if the key does not exist. ``groups`` and their ``consumers`` are sorted lists."""
+    """Returns the reply to XINFO STREAM, or None if the key does not exist.
+
+    The field ``groups`` is replaced with the sorted XINFO GROUPS, and each group's ``consumers`` with their sorted names.
+    """
     try:
         stream = _pairs(await client.call("XINFO", "STREAM", key))
     except ReplyError as error:
@@ -42,9 +46,9 @@ def _pairs(answer: list[Any]) -> Info:
 async def _entries(client: Client, key: bytes) -> AsyncIterator[list[tuple[bytes, list[bytes]]]]:
     """Yields pages of entries: ID and fields."""
     begin = b"-"
-    while page := await client.call("XRANGE", key, begin, "+", "COUNT", _ENTRIES):
+    while page := await client.call("XRANGE", key, begin, "+", "COUNT", _XRANGE_COUNT):
         yield [(entry, fields or []) for entry, fields in page]
-        if len(page) < _ENTRIES:
+        if len(page) < _XRANGE_COUNT:
             return
         begin = _next_id(page[-1][0])
 
@@ -52,26 +56,27 @@ async def _entries(client: Client, key: bytes) -> AsyncIterator[list[tuple[bytes
 async def _pending(client: Client, key: bytes, group: bytes) -> AsyncIterator[list[list[Any]]]:
     """Yields pages of pending entries: ID, consumer, idle time and number of deliveries."""
     begin = b"-"
-    while page := await client.call("XPENDING", key, group, begin, "+", _PENDING):
+    while page := await client.call("XPENDING", key, group, begin, "+", _XPENDING_COUNT):
         yield page
-        if len(page) < _PENDING:
+        if len(page) < _XPENDING_COUNT:
             return
         begin = _next_id(page[-1][0])
 
 
 def _next_id(entry: bytes) -> bytes:
-    """Returns the next possible ID. Exclusive ranges are not available before 6.2."""
+    """Returns the next possible ID after this one. This replaces exclusive ranges, which servers before 6.2 lack."""
     time, _, number = entry.partition(b"-")
     if int(number) == (1 << 64) - 1:
         return b"%d-0" % (int(time) + 1)
     return b"%s-%d" % (time, int(number) + 1)
 
 
-async def stream_digest(client: Client, key: bytes, *, counts: bool, replica: bool) -> bytes | None:
+async def stream_digest(client: Client, key: bytes, *, counters: bool, replica: bool) -> bytes | None:
     """Returns the stream's digest, or None if the key does not exist.
 
-    ``counts``: include the counters added in 7.0. ``replica``: leave out what XREADGROUP changes on the primary only:
-    consumers without pending entries, and the numbers of reads and deliveries.
+    If ``counters`` is true, the digest includes the stream counters that version 7.0 added. If ``replica`` is true, the
+    digest leaves out what XREADGROUP changes only on a primary: consumers without pending entries, and the numbers of
+    reads and deliveries.
     """
     stream = await _stream_info(client, key)
     if stream is None:
@@ -85,63 +90,50 @@ async def stream_digest(client: Client, key: bytes, *, counts: bool, replica: bo
         for entry, fields in page:
             add(entry, fields)
     add(stream[b"length"], stream[b"last-generated-id"])
-    if counts:
+    if counters:
         add(stream.get(b"entries-added"), stream.get(b"max-deleted-entry-id"))
     for group in stream[b"groups"]:
         add(group[b"name"], group[b"last-delivered-id"])
         if not replica:
-            add(group.get(b"entries-read") if counts else None, group[b"consumers"])
+            add(group.get(b"entries-read") if counters else None, group[b"consumers"])
         async for pending in _pending(client, key, group[b"name"]):
             for entry, consumer, _, deliveries in pending:
                 add(entry, consumer, None if replica else deliveries)
     return digest.digest()
 
 
-async def copy_stream(source: Client, target: Client, key: bytes, new: bytes, *, counts: bool) -> int:
-    """Copies the stream to the key ``new``. Returns the number of pending entries that could not be recreated."""
+async def copy_stream(source: Client, target: Client, key: bytes, temporary: bytes, *, counters: bool) -> int:
+    """Copies the stream to the key ``temporary``. Returns the number of pending entries that could not be recreated."""
     stream = await _stream_info(source, key)
     if stream is None:
         return 0
-    if stream[b"length"] == 0:
-        await target.call("XADD", new, "0-1", "x", "x")
-        await target.call("XTRIM", new, "MAXLEN", 0)
+    if stream[b"length"] == 0:  # create an empty stream: add an entry and remove it
+        await target.call("XADD", temporary, "0-1", "x", "x")
+        await target.call("XTRIM", temporary, "MAXLEN", 0)
     async for page in _entries(source, key):
-        await target.all([("XADD", new, entry, *fields) for entry, fields in page])
-    set_id = ["XSETID", new, stream[b"last-generated-id"]]
+        await target.all([("XADD", temporary, entry, *fields) for entry, fields in page])
+    set_id = ["XSETID", temporary, stream[b"last-generated-id"]]
     added, deleted = stream.get(b"entries-added"), stream.get(b"max-deleted-entry-id")
-    if counts and added is not None and deleted is not None:
+    if counters and added is not None and deleted is not None:
         set_id += ["ENTRIESADDED", added, "MAXDELETEDID", deleted]
     await target.call(*set_id)
     lost = 0
     for group in stream[b"groups"]:
         name = group[b"name"]
-        create = ["XGROUP", "CREATE", new, name, group[b"last-delivered-id"]]
-        if counts and group.get(b"entries-read") is not None:
+        create = ["XGROUP", "CREATE", temporary, name, group[b"last-delivered-id"]]
+        if counters and group.get(b"entries-read") is not None:
             create += ["ENTRIESREAD", group[b"entries-read"]]
         await target.call(*create)
         # Reading a consumer's history creates that consumer. This also works before 6.2, which lacks XGROUP
-        # CREATECONSUMER. The new consumer is replicated only if NOACK is given.
-        history = ("NOACK", "STREAMS", new, 0)
+        # CREATECONSUMER. The server replicates the consumer's creation only if the command has the option NOACK.
+        history = ("NOACK", "STREAMS", temporary, 0)
         await target.all(
             [("XREADGROUP", "GROUP", name, consumer, *history) for consumer in group[b"consumers"]]
         )
         async for pending in _pending(source, key, name):
-            claims = [
-                (
-                    "XCLAIM",
-                    new,
-                    name,
-                    consumer,
-                    0,
-                    entry,
-                    "IDLE",
-                    idle,
-                    "RETRYCOUNT",
-                    count,
-                    "FORCE",
-                    "JUSTID",
-                )
-                for entry, consumer, idle, count in pending
-            ]
+            claims = []
+            for entry, consumer, idle, deliveries in pending:
+                options = ("IDLE", idle, "RETRYCOUNT", deliveries, "FORCE", "JUSTID")
+                claims.append(("XCLAIM", temporary, name, consumer, 0, entry, *options))
             lost += sum(not ids for ids in await target.all(claims))
     return lost

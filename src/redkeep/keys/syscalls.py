@@ -1,4 +1,4 @@
-"""A system call filter for database servers that read hostile data. It denies calls that only kernel attacks need.
+"""A system call filter for servers that read hostile data. It denies calls that only an attack on the kernel needs.
 
 ``program`` returns classic BPF for ``bwrap --seccomp`` and prctl(2); see seccomp(2).
 """
@@ -11,7 +11,7 @@ import struct
 
 #: Architecture -> its column in ``_DENIED``, and its AUDIT_ARCH value (linux/audit.h).
 _MACHINES = {"x86_64": (1, 0xC000003E), "aarch64": (2, 0xC00000B7)}
-#: Name, number on x86_64, number on aarch64 (asm/unistd.h).
+#: The denied system calls. Each has its name, its number on x86_64, and its number on aarch64 (asm/unistd.h).
 _DENIED = """
 ptrace 101 117, process_vm_readv 310 270, process_vm_writev 311 271, pidfd_getfd 438 438, kcmp 312 272,
 mount 165 40, umount2 166 39, pivot_root 155 41, chroot 161 51, unshare 272 97, setns 308 268, open_tree 428 428,
@@ -24,41 +24,47 @@ _NAMESPACES = 0x7E020000  # CLONE_NEW*
 _UNIX, _INET, _INET6 = 1, 2, 10  # socket families
 _TIOCSTI, _TIOCLINUX = 0x5412, 0x541C  # these inject input into the controlling terminal
 _LOAD, _EQUAL, _AT_LEAST, _ANY_BIT, _RETURN = 0x20, 0x15, 0x35, 0x45, 0x06  # linux/filter.h
+_RETURN_ERRNO, _RETURN_ALLOW = 0x50000, 0x7FFF0000  # linux/seccomp.h
 
 
 def program() -> bytes:
     """Returns the filter, or no bytes on an unsupported architecture."""
     if platform.machine() not in _MACHINES:
         return b""
-    column, machine = _MACHINES[platform.machine()]
+    column, architecture = _MACHINES[platform.machine()]
 
-    def step(code: int, value: int, yes: int = 0, no: int = 0) -> bytes:
-        return struct.pack("=HBBI", code, yes, no, value)
+    def instruction(code: int, value: int, skip_if_true: int = 0, skip_if_false: int = 0) -> bytes:
+        return struct.pack("=HBBI", code, skip_if_true, skip_if_false, value)
 
     def when(test: int, value: int, *then: bytes) -> bytes:
-        steps = b"".join(then)
-        return step(test, value, no=len(steps) // 8) + steps
+        """Runs the instructions ``then`` only if the loaded word passes the test against ``value``."""
+        body = b"".join(then)
+        return instruction(test, value, skip_if_false=len(body) // 8) + body
 
-    def call(numbers: str, *then: bytes) -> bytes:
-        return when(_EQUAL, int(numbers.split()[column]), *then)
+    def on_call(call: str, *then: bytes) -> bytes:
+        """Runs the instructions ``then`` for one system call, which is written as in ``_DENIED``."""
+        return when(_EQUAL, int(call.split()[column]), *then)
 
-    def answer(error: int) -> bytes:
-        return step(_RETURN, 0x50000 | error)
-
-    allowed, refused = step(_RETURN, 0x7FFF0000), answer(errno.EPERM)
-    first, second = step(_LOAD, 16), step(_LOAD, 24)  # load an argument of the call (struct seccomp_data)
-    allow_families = [when(_EQUAL, family, allowed) for family in (_UNIX, _INET, _INET6)]
-    refuse_injection = [when(_EQUAL, request, refused) for request in (_TIOCSTI, _TIOCLINUX)]
+    allow = instruction(_RETURN, _RETURN_ALLOW)
+    deny = instruction(_RETURN, _RETURN_ERRNO | errno.EPERM)
+    # The offsets are those of struct seccomp_data.
+    load_call_number, load_architecture = instruction(_LOAD, 0), instruction(_LOAD, 4)
+    load_argument_1, load_argument_2 = instruction(_LOAD, 16), instruction(_LOAD, 24)
+    allow_families = [when(_EQUAL, family, allow) for family in (_UNIX, _INET, _INET6)]
+    deny_injection = [when(_EQUAL, request, deny) for request in (_TIOCSTI, _TIOCLINUX)]
     return b"".join(
         [
-            *(step(_LOAD, 4), step(_EQUAL, machine, yes=1), refused, step(_LOAD, 0)),
-            when(_AT_LEAST, 1 << 30, refused),  # other numbers for the same calls (x32)
-            *(call(numbers, refused) for numbers in _DENIED.split(",")),
+            load_architecture,
+            instruction(_EQUAL, architecture, skip_if_true=1),
+            deny,
+            load_call_number,
+            when(_AT_LEAST, 1 << 30, deny),  # the x32 ABI offers the same calls under these higher numbers
+            *(on_call(call, deny) for call in _DENIED.split(",")),
             # seccomp cannot inspect the flags of clone3. On ENOSYS the C library falls back to clone.
-            call("clone3 435 435", answer(errno.ENOSYS)),
-            call("clone 56 220", first, when(_ANY_BIT, _NAMESPACES, refused), allowed),
-            call("socket 41 198", first, *allow_families, refused),
-            call("ioctl 16 29", second, *refuse_injection, allowed),
-            allowed,
+            on_call("clone3 435 435", instruction(_RETURN, _RETURN_ERRNO | errno.ENOSYS)),
+            on_call("clone 56 220", load_argument_1, when(_ANY_BIT, _NAMESPACES, deny), allow),
+            on_call("socket 41 198", load_argument_1, *allow_families, deny),
+            on_call("ioctl 16 29", load_argument_2, *deny_injection, allow),
+            allow,
         ]
     )

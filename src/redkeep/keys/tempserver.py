@@ -1,6 +1,6 @@
-"""Runs a "clean engine": a temporary server for untrusted data, without privileges, network or the old configuration.
+"""Runs a temporary server that loads untrusted data. It has no privileges, no network, and a minimal configuration.
 
-The engine can write to its directory, so files there are untrusted too. Redkeep does not follow links there.
+The server can write to its folder, so the files there are untrusted too. Redkeep does not follow links in that folder.
 """
 
 from __future__ import annotations
@@ -26,12 +26,14 @@ from redkeep.run.installers import bundled
 from redkeep.wire import replies
 from redkeep.wire.client import Client
 
+#: The name of a temporary server in errors and messages.
+SERVER_TITLE = "the temporary server"
 _SOCKET, _LOG = "engine.sock", "log"
-#: Reply timeout in seconds, long enough for SAVE of a large data set.
-_TIMEOUT = 6 * 3600.0
+#: The timeout for a reply, long enough for SAVE of a large data set.
+_TIMEOUT_SECONDS = 6 * 3600.0
 _MIB = 1 << 20
-#: After a failure the engine checks the file and logs the exact offset. The loader's own offset is only accurate to
-#: two megabytes (rdb.c: rdbReportError, redis-check-rdb.c: rdbCheckError).
+#: If loading fails, the server checks the file and logs the exact offset of the error in this form. The offset that it
+#: logs before that check is only accurate to two megabytes (rdb.c: rdbReportError, redis-check-rdb.c: rdbCheckError).
 _ERROR_OFFSET = re.compile(r"--- RDB ERROR DETECTED ---\s*\[offset (\d+)\]")
 _ERROR_WORDS = re.compile(
     r"error|can't|cannot|wrong|unknown|fatal|corrupt|fail|bad file|unexpected|short read|module|version|terminat|exiting|"
@@ -83,20 +85,24 @@ async def binary_at(path: Path | None, emit: Emit, flavor: Flavor = "valkey") ->
 
 @dataclass(frozen=True)
 class LoadOptions:
-    """How to load the engine's folder: ``dump.rdb``, or with ``aof`` either ``appendonlydir`` or ``appendonly.aof``.
+    """How a temporary server loads the data in its folder."""
 
-    ``relaxed``: accept a newer RDB version. ``settings``: extra configuration lines.
-    """
-
+    #: load ``appendonlydir`` or ``appendonly.aof``, instead of ``dump.rdb``
     aof: bool = False
     databases: int = 16
+    #: accept an RDB version that is newer than the server's own
     relaxed: bool = False
+    #: verify the checksum of the RDB file
     checksum: bool = True
+    #: extra configuration lines
     settings: tuple[str, ...] = ()
 
 
 class LoadFailed(UnreadableData):
-    """The engine failed to load the data. ``offset``: position in the file, if logged; ``reason``: from its log."""
+    """The temporary server failed to load the data.
+
+    ``reason`` is the explanation in its log. ``offset`` is the position of the error in the file, if the log has it.
+    """
 
     def __init__(self, what: str, *, where: str, next: str, offset: int | None, reason: str) -> None:
         super().__init__(what, where=where, next=next)
@@ -105,21 +111,25 @@ class LoadFailed(UnreadableData):
 
 @dataclass
 class TemporaryServer:
-    """``descriptor``: a file descriptor of ``folder``. ``log_start``: the log's size before this engine started."""
+    """A running temporary server. Created by ``run_temporary_server``."""
 
     folder: Path
     binary: Binary
     process: asyncio.subprocess.Process
-    descriptor: int
+    folder_descriptor: int
+    #: the size of the log file before this server started
     log_start: int
     clients: list[Client] = field(default_factory=list)
 
     async def client(self) -> Client:
-        """Opens a new connection, which is closed with the engine."""
+        """Opens a new connection, which is closed when the server stops."""
         # Use the descriptor, because the path may be too long for a socket address.
-        folder = f"/proc/self/fd/{self.descriptor}" if sys.platform.startswith("linux") else self.folder
+        folder = (
+            f"/proc/self/fd/{self.folder_descriptor}" if sys.platform.startswith("linux") else self.folder
+        )
         opener = partial(asyncio.open_unix_connection, f"{folder}/{_SOCKET}", limit=_MIB)
-        self.clients.append(client := await Client.open(opener, where="the clean engine", timeout=_TIMEOUT))
+        client = await Client.open(opener, where=SERVER_TITLE, timeout=_TIMEOUT_SECONDS)
+        self.clients.append(client)
         return client
 
     async def wait_for_exit(self, seconds: float) -> None:
@@ -128,8 +138,8 @@ class TemporaryServer:
                 await self.process.wait()
 
     async def primaries(self) -> Primaries:
-        """Returns the engine as a source or target for ``copy`` and ``compare``."""
-        return await primaries_of_client("the clean engine", await self.client())
+        """Returns the server as a source or target for ``copy`` and ``compare``."""
+        return await primaries_of_client(SERVER_TITLE, await self.client())
 
     async def save(self, into: Path) -> None:
         """Saves the data to a new RDB file that only its owner can read. Raises ``RedkeepError``."""
@@ -137,14 +147,14 @@ class TemporaryServer:
             await (await self.client()).call("SAVE")
         except ReplyError as error:
             hint = "check the free disk space, and the file `log` in that folder"
-            what = f"the clean engine cannot save: {error.what}"
+            what = f"the temporary server cannot save: {error.what}"
             raise RedkeepError(what, where=str(self.folder), next=hint) from None
         path = self.folder / "dump.rdb"
         descriptor = os.open(path, os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK)
         try:
             info = os.fstat(descriptor)
             if not stat.S_ISREG(info.st_mode) or info.st_nlink != 1:
-                what = "the engine's output is a link or a special file"
+                what = "the file that the temporary server saved is a link or a special file"
                 raise UnreadableData(what, where=str(path), next="run it again")
             if os.geteuid() == 0:
                 os.fchown(descriptor, 0, 0)
@@ -154,8 +164,8 @@ class TemporaryServer:
         finally:
             os.close(descriptor)
 
-    def died(self) -> LoadFailed:
-        """Returns an error with the reason from the log. Any crash report stays in the log."""
+    def exit_error(self) -> LoadFailed:
+        """Returns an error that explains, from the log, why the server has exited."""
         try:
             with os.fdopen(os.open(self.folder / _LOG, os.O_RDONLY | os.O_NOFOLLOW), "rb") as file:
                 file.seek(max(self.log_start, file.seek(0, os.SEEK_END) - 20_000))
@@ -165,12 +175,12 @@ class TemporaryServer:
         status = self.process.returncode or 0
         reason = _failure_reason(log)
         if status < 0:
-            what = f"the engine died of {signal.Signals(-status).name}: {reason}"
+            what = f"the temporary server died of {signal.Signals(-status).name}: {reason}"
         elif "Out Of Memory" in log:
-            what = f"the engine needed more memory than this machine has free: {reason}"
+            what = f"the temporary server needed more memory than this machine has free: {reason}"
         else:
-            what = f"the engine refused the data: {reason}"
-        hint = "try another copy of the data, or the engine that wrote it: --server PATH"
+            what = f"the temporary server refused the data: {reason}"
+        hint = "try another copy of the data, or the server version that wrote it: --server PATH"
         where = f"{self.binary.engine}, log in {self.folder / _LOG}"
         offset = int(match[1]) if (match := _ERROR_OFFSET.search(log)) else None
         return LoadFailed(what, where=where, next=hint, offset=offset, reason=reason)
@@ -194,7 +204,7 @@ def _failure_reason(log: str) -> str:
 async def run_temporary_server(
     folder: Path, binary: Binary, load: LoadOptions, emit: Emit
 ) -> AsyncIterator[TemporaryServer]:
-    """Starts a server on ``folder`` and waits for the data to load. The server takes over the folder, so pass a copy.
+    """Starts a server in ``folder`` and waits for the data to load. The server may change the folder, so pass a copy.
 
     Raises ``LoadFailed`` if it cannot load the data, and ``EngineError`` if it does not start at all.
     """
@@ -204,12 +214,12 @@ async def run_temporary_server(
         user = _give_to_nobody(folder) if os.geteuid() == 0 else 0
         log_start = (folder / _LOG).lstat().st_size if (folder / _LOG).exists() else 0
         process = await _start(folder, binary, user, _configuration(binary.engine, load))
-        engine = TemporaryServer(folder, binary, process, descriptor, log_start)
+        server = TemporaryServer(folder, binary, process, descriptor, log_start)
         try:
-            await _wait_until_loaded(engine, emit)
-            yield engine
+            await _wait_until_loaded(server, emit)
+            yield server
         finally:
-            for client in engine.clients:
+            for client in server.clients:
                 client.close()
             if process.returncode is None:
                 with contextlib.suppress(ProcessLookupError):
@@ -221,8 +231,9 @@ async def run_temporary_server(
 
 
 def _give_to_nobody(folder: Path) -> int:
-    """Gives the folder to the user ``nobody``, and returns its UID. The parent folder stays private, so the engine
-    cannot leave ``folder``.
+    """Makes the system user ``nobody`` the owner of the folder, and returns that user's UID.
+
+    The parent folder stays private, so the server cannot leave ``folder``.
     """
     try:
         user = pwd.getpwnam("nobody").pw_uid
@@ -263,9 +274,9 @@ def _configuration(engine: Engine, load: LoadOptions) -> str:
 
 
 async def _start(folder: Path, binary: Binary, user: int, configuration: str) -> asyncio.subprocess.Process:
-    """Starts the engine with its configuration on standard input, because its user may not have access to a file.
+    """Starts the server through ``confine.py``, as the UID ``user``, or as the current user if ``user`` is 0.
 
-    ``user``: a UID, or 0 to keep the current user.
+    The configuration is passed on standard input, because the server's user may not have access to a file.
     """
     flags = os.O_WRONLY | os.O_CREAT | os.O_APPEND | os.O_NOFOLLOW
     with binary.path.open("rb") as program, os.fdopen(os.open(folder / _LOG, flags, 0o600), "ab") as log:
@@ -278,7 +289,7 @@ async def _start(folder: Path, binary: Binary, user: int, configuration: str) ->
             stdout=log,
             stderr=log,
             pass_fds=(program.fileno(),),
-            start_new_session=True,  # Ctrl-C goes to Redkeep, which then stops the engine
+            start_new_session=True,  # Ctrl-C goes to Redkeep, which then stops the server
         )
     assert process.stdin is not None
     process.stdin.write(configuration.encode())
@@ -287,37 +298,37 @@ async def _start(folder: Path, binary: Binary, user: int, configuration: str) ->
 
 
 def free_memory() -> int:
-    """Returns the free memory in bytes. The engine is limited to it, so that forged data cannot crash the host."""
+    """Returns the bytes of available memory on this machine, plus a margin of 256 MiB.
+
+    A temporary server is limited to this amount, so that forged data cannot use up the machine's memory.
+    """
+    unlimited = 1 << 46
     try:
         text = Path("/proc/meminfo").read_text(encoding="ascii")
     except OSError:
-        return 1 << 46
+        return unlimited
     match = re.search(r"^MemAvailable:\s+(\d+) kB", text, re.MULTILINE)
-    return int(match[1]) * 1024 + 256 * _MIB if match else 1 << 46
+    return int(match[1]) * 1024 + 256 * _MIB if match else unlimited
 
 
-async def _wait_until_loaded(engine: TemporaryServer, emit: Emit) -> None:
+async def _wait_until_loaded(server: TemporaryServer, emit: Emit) -> None:
     while True:
-        if engine.process.returncode is not None:
-            raise engine.died()
+        if server.process.returncode is not None:
+            raise server.exit_error()
         try:
-            client = await engine.client()
+            client = await server.client()
             info = replies.info(await client.call("INFO"))
-        except (NodeUnreachable, ReplyError):  # not listening yet, or exited
-            await engine.wait_for_exit(0.02)
+        except (NodeUnreachable, ReplyError):  # the server does not listen yet, or has exited
+            await server.wait_for_exit(0.02)
             continue
         try:
             while info.get("loading") == "1" or info.get("async_loading") == "1":
-                _emit_progress(info, emit)
-                await engine.wait_for_exit(0.1)
+                with contextlib.suppress(ValueError):
+                    done, total = int(info["loading_loaded_bytes"]), int(info["loading_total_bytes"])
+                    unit = f"MiB  {max(0, int(info.get('loading_eta_seconds', '0')))} s left"
+                    emit(Progress("loading", round(done / _MIB, 1), round(max(done, total) / _MIB, 1), unit))
+                await server.wait_for_exit(0.1)
                 info = replies.info(await client.call("INFO"))
             return
         except (NodeUnreachable, ReplyError):
-            await engine.process.wait()
-
-
-def _emit_progress(info: dict[str, str], emit: Emit) -> None:
-    with contextlib.suppress(ValueError):
-        done, total = int(info["loading_loaded_bytes"]), int(info["loading_total_bytes"])
-        unit = f"MiB  {max(0, int(info.get('loading_eta_seconds', '0')))} s left"
-        emit(Progress("loading", round(done / _MIB, 1), round(max(done, total) / _MIB, 1), unit))
+            await server.process.wait()

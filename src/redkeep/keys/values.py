@@ -1,14 +1,16 @@
 """Reads values in a version-independent form, to compare two servers.
 
-DUMP and DEBUG DIGEST both depend on a version's encodings, and most servers forbid DEBUG.
+DUMP and DEBUG DIGEST are not suitable: both depend on a version's encodings, and most servers forbid DEBUG.
 
-A digest covers the type and the elements. Lists and streams are hashed in order. Other collections use the sum of
-their elements' digests, so they can be read in pieces and in any order. Scores are hashed as numbers, not as text.
+So Redkeep computes its own digest of a value's type and elements. Lists and streams are hashed in order. The digest of
+any other collection is the sum of its elements' digests, so the collection can be read in pieces and in any order.
+Scores are hashed as numbers, not as text.
 """
 
 from __future__ import annotations
 
 import hashlib
+import itertools
 import struct
 from collections.abc import AsyncIterator, Iterable, Sequence
 from dataclasses import dataclass
@@ -22,44 +24,47 @@ if TYPE_CHECKING:
     from redkeep.wire.client import Client
 
 _MODULUS = 1 << 256
-#: Bytes of memory. Larger values are read and written in pieces, so that no command blocks a server.
-LARGE = 256 << 10
-#: Size of a piece: elements of a collection, bytes of a string.
-PIECE, STRING_PIECE = 512, 1 << 20
+#: A value that uses more memory than this is read and written in pieces, so that no command blocks a server.
+LARGE_VALUE_BYTES = 256 << 10
+#: The size of one piece of a collection, and of one piece of a string.
+_PIECE_ELEMENTS, _PIECE_BYTES = 512, 1 << 20
 #: Error codes for a key that changed its type or moved to another node.
 _KEY_CHANGED_CODES = ("WRONGTYPE", "MOVED", "ASK", "TRYAGAIN", "CLUSTERDOWN")
 
 
-@dataclass(slots=True)  # one for each key; a frozen class is slower to create
+@dataclass(slots=True)  # not frozen, because there is one for each key and a frozen class is slower to create
 class KeyInfo:
-    """A key's metadata. ``expires``: milliseconds since 1970, or -1 for never."""
+    """A key's metadata."""
 
     key: bytes
-    kind: str
-    expires: int
-    memory: int
+    kind: str  # the reply to TYPE
+    expires: int  # in milliseconds since 1970, or -1 for never
+    memory: int  # in bytes
 
     @property
     def large(self) -> bool:
-        return self.memory > LARGE
+        return self.memory > LARGE_VALUE_BYTES
 
 
 class HashedValue(NamedTuple):
-    """``elements``: the server's reply, for small values only. ``fields_expire``: a hash field has an expiry."""
+    """The digest of a value that was read from a server."""
 
     digest: bytes
+    #: the server's reply, which is kept only for a small value
     elements: Sequence[bytes] = ()
+    #: whether the value is a hash with a field that expires
     fields_expire: bool = False
 
 
 class ValueFeatures(NamedTuple):
-    """Optional parts of a value, read only if all compared servers support them. ``fields_expire``: expiry of hash
-    fields. ``counts``: the stream counters added in 7.0. ``replica``: leave out what replication does not transmit.
-    """
+    """Which optional parts of a value are read. A part is read only if both the source and the target support it."""
 
+    #: read the expiry of hash fields
     fields_expire: bool
-    counts: bool
-    replica: bool = False
+    #: read the stream counters that version 7.0 added
+    stream_counters: bool
+    #: leave out the state of consumer groups that replication does not transmit
+    target_is_replica: bool
 
 
 def _hash(*parts: bytes) -> bytes:
@@ -77,7 +82,7 @@ class ValueHasher:
         self._fields_expire = False
 
     def add_piece(self, piece: Sequence[bytes], expiries: Sequence[int] | None = None) -> None:
-        """Adds a piece from ``pieces``. ``expiries``: the result of ``field_expiries``."""
+        """Adds a piece from ``pieces``. For a hash, ``expiries`` is the result of ``field_expiries``."""
         if self._kind == "string":
             self._ordered.update(piece[0])
             self.count = 1
@@ -90,10 +95,13 @@ class ValueHasher:
         elif self._kind == "zset":  # adding 0.0 turns -0.0 into 0.0
             scores = [struct.pack(">d", float(score) + 0.0) for score in piece[1::2]]
             self._add(zip(piece[::2], scores, strict=True))
-        else:
-            times = [(b"%d" % at,) if at > 0 else () for at in expiries or [-1] * (len(piece) // 2)]
-            self._fields_expire |= any(times)
-            self._add((*pair, *time) for *pair, time in zip(piece[::2], piece[1::2], times, strict=True))
+        else:  # a hash: each element is a field, its value, and its expiry if it has one
+            expiries = expiries or [-1] * (len(piece) // 2)
+            self._fields_expire |= any(at > 0 for at in expiries)
+            self._add(
+                (name, value, b"%d" % at) if at > 0 else (name, value)
+                for name, value, at in zip(piece[::2], piece[1::2], expiries, strict=True)
+            )
 
     def _add(self, elements: Iterable[tuple[bytes, ...]]) -> None:
         for parts in elements:
@@ -110,7 +118,7 @@ class ValueHasher:
         return HashedValue(digest, elements, self._fields_expire)
 
 
-#: Reads type, expiry and memory of many keys: half the work of three commands per key, for client and server.
+#: Reads the type, expiry and memory of many keys. This costs half as much as three commands per key.
 _KEY_INFO_SCRIPT = """
 local results = {}
 for i, key in ipairs(ARGV) do
@@ -125,15 +133,15 @@ async def key_infos(node: Primary, keys: Sequence[bytes]) -> list[KeyInfo | None
     """Returns each key's metadata, or None if it is missing. Without PEXPIRETIME, expiry may be off by a few ms."""
     if not keys:
         return []
-    command, now = await expiry_command(node)
-    reply = await run_script(node, _KEY_INFO_SCRIPT % command, keys) if node.scripts else None
+    command, offset_ms = await expiry_command(node)
+    reply = await run_script(node, _KEY_INFO_SCRIPT % command, keys) if node.allows_scripts else None
     if reply is None:
         commands = [(*words, k) for k in keys for words in (("TYPE",), (command,), ("MEMORY", "USAGE"))]
         reply = await node.client.all(commands)
     infos: list[KeyInfo | None] = []
     for key, kind, expires, memory in zip(keys, reply[::3], reply[1::3], reply[2::3], strict=True):
         exists = kind != b"none" and expires != -2 and memory is not None
-        expires = expires + now if expires >= 0 else -1
+        expires = expires + offset_ms if expires >= 0 else -1
         infos.append(KeyInfo(key, kind.decode("ascii", "replace"), expires, memory) if exists else None)
     return infos
 
@@ -147,7 +155,7 @@ async def expiry_command(node: Primary) -> tuple[str, int]:
 
 
 async def run_script(node: Primary, script: str, keys: Sequence[bytes]) -> Any:
-    """Returns the script's reply, or None if this user may not run scripts or the node's hash slots are moving.
+    """Returns the script's reply, or None if our ACL user may not run scripts or the node's hash slots are moving.
 
     Keys are passed in ARGV, so they may be in different hash slots as long as this node owns them all.
     """
@@ -156,7 +164,8 @@ async def run_script(node: Primary, script: str, keys: Sequence[bytes]) -> Any:
     except ReplyError as error:
         if error.code in ("LOADING", "MASTERDOWN", "BUSY"):
             raise
-        node.scripts = "non local key" in error.what
+        # "non local key" only means that a hash slot has moved. After any other error, stop using scripts on this node.
+        node.allows_scripts = "non local key" in error.what
         return None
 
 
@@ -175,7 +184,7 @@ async def read_values(
 ) -> list[HashedValue | None]:
     """Returns the values in order. A value is None if its key is missing, changed its type or moved to another node.
 
-    Raises other errors, such as missing permissions.
+    Any other error reply, such as a missing permission, is raised.
     """
     small = [info for info in infos if not info.large and info.kind in READ_COMMANDS]
     commands = [(READ_COMMANDS[info.kind][0], info.key, *READ_COMMANDS[info.kind][1]) for info in small]
@@ -214,7 +223,9 @@ async def _pipeline_by_key(client: Client, commands: Sequence[tuple[Any, ...]]) 
 async def _read_in_pieces(client: Client, info: KeyInfo, features: ValueFeatures) -> HashedValue | None:
     try:
         if info.kind == "stream":
-            digest = await stream_digest(client, info.key, counts=features.counts, replica=features.replica)
+            digest = await stream_digest(
+                client, info.key, counters=features.stream_counters, replica=features.target_is_replica
+            )
             return HashedValue(digest) if digest else None
         if info.kind == "vectorset":
             return await _vector_set(client, info.key)
@@ -222,14 +233,14 @@ async def _read_in_pieces(client: Client, info: KeyInfo, features: ValueFeatures
         if info.kind not in READ_COMMANDS:
             dump = await client.call("DUMP", info.key)
             return HashedValue(_hash(dump[:-10])) if dump else None
-        length = {"set": "SCARD", "zset": "ZCARD", "hash": "HLEN"}.get(info.kind)
+        length_command = {"set": "SCARD", "zset": "ZCARD", "hash": "HLEN"}.get(info.kind)
         expiring = info.kind == "hash" and features.fields_expire
         # SCAN may return an element twice while the server rehashes the collection. If so, read the collection again.
         for _ in range(20):
             hasher = ValueHasher(info.kind)
             async for piece in pieces(client, info):
                 hasher.add_piece(piece, await field_expiries(client, info.key, piece) if expiring else None)
-            if length is None or hasher.count == await client.call(length, info.key):
+            if length_command is None or hasher.count == await client.call(length_command, info.key):
                 break
         return hasher.value()  # a value that keeps changing shows as a difference
     except ReplyError as error:
@@ -239,11 +250,14 @@ async def _read_in_pieces(client: Client, info: KeyInfo, features: ValueFeatures
 
 
 async def _vector_set(client: Client, key: bytes) -> HashedValue | None:
-    """Hashes names, vectors and attributes. DUMP includes the search graph, which each server builds at random."""
+    """Hashes the names, vectors and attributes of a vector set.
+
+    Its DUMP payload is not suitable, because it includes the search graph, which each server builds at random.
+    """
     hasher = ValueHasher("set")
     names = await client.call("VRANDMEMBER", key, await client.call("VCARD", key))
-    for first in range(0, len(names), PIECE):
-        piece = names[first : first + PIECE]
+    for first in range(0, len(names), _PIECE_ELEMENTS):
+        piece = names[first : first + _PIECE_ELEMENTS]
         vectors = await client.all([("VEMB", key, name, "RAW") for name in piece])
         attributes = await client.all([("VGETATTR", key, name) for name in piece])
         hasher.add_piece([repr(row).encode() for row in zip(piece, vectors, attributes, strict=True)])
@@ -259,18 +273,18 @@ async def field_expiries(client: Client, key: bytes, piece: Sequence[bytes]) -> 
 
 async def pieces(client: Client, info: KeyInfo) -> AsyncIterator[list[bytes]]:
     """Yields a large value in pieces. Fields and values, or members and scores, alternate as in the reply."""
-    offset, cursor = 0, b"0"
-    while info.kind in ("string", "list"):
-        command, size = ("GETRANGE", STRING_PIECE) if info.kind == "string" else ("LRANGE", PIECE)
-        answer = await client.call(command, info.key, offset, offset + size - 1)
-        if answer:
-            yield [answer] if info.kind == "string" else answer
-        if len(answer) < size:
-            return
-        offset += size
+    if info.kind in ("string", "list"):
+        command, size = ("GETRANGE", _PIECE_BYTES) if info.kind == "string" else ("LRANGE", _PIECE_ELEMENTS)
+        for offset in itertools.count(0, size):
+            answer = await client.call(command, info.key, offset, offset + size - 1)
+            if answer:
+                yield [answer] if info.kind == "string" else answer
+            if len(answer) < size:
+                return
     command = {"set": "SSCAN", "hash": "HSCAN", "zset": "ZSCAN"}[info.kind]
+    cursor = b"0"
     while True:
-        cursor, piece = await client.call(command, info.key, cursor, "COUNT", PIECE)
+        cursor, piece = await client.call(command, info.key, cursor, "COUNT", _PIECE_ELEMENTS)
         if piece:
             yield piece
         if cursor == b"0":

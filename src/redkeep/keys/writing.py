@@ -1,4 +1,4 @@
-"""Commands that write a value: RESTORE, or the commands of its type applied to a temporary key."""
+"""Builds the commands that write a value: either RESTORE, or ordinary write commands on a temporary key."""
 
 from __future__ import annotations
 
@@ -12,18 +12,20 @@ from redkeep.keys.values import READ_COMMANDS, HashedValue, KeyInfo, field_expir
 from redkeep.model.slots import hash_tag, key_slot
 from redkeep.wire.client import Client
 
-_MARK = b":redkeep-copy:"
+_TEMPORARY_MARK = b":redkeep-copy:"
 
 
-def restore_command(info: KeyInfo, payload: bytes, *more: str) -> tuple[Any, ...]:
+def restore_command(info: KeyInfo, payload: bytes, *options: str) -> tuple[Any, ...]:
     if info.expires < 0:
-        return (b"RESTORE", info.key, b"0", payload, *more)
-    return (b"RESTORE", info.key, info.expires, payload, b"ABSTTL", *more)
+        return (b"RESTORE", info.key, b"0", payload, *options)
+    return (b"RESTORE", info.key, info.expires, payload, b"ABSTTL", *options)
 
 
 def with_rdb_version(payload: bytes, version: int) -> bytes:
-    """Returns the payload with another RDB version. A payload ends in 2 bytes of version and 8 of checksum
-    (cluster.c: createDumpPayload). CRC-64 is linear, so the checksum changes by the CRC of the changed bits.
+    """Returns the DUMP payload with another RDB version, and with the matching checksum.
+
+    A payload ends in 2 bytes of version and 8 bytes of checksum (cluster.c: createDumpPayload). CRC-64 is linear, so
+    the new checksum is the old checksum XOR the CRC of the changed bits.
     """
     before = int.from_bytes(payload[-10:-8], "little")
     checksum = int.from_bytes(payload[-8:], "little") ^ _crc64(before ^ version)
@@ -32,7 +34,7 @@ def with_rdb_version(payload: bytes, version: int) -> bytes:
 
 @cache
 def _crc64(two_bytes: int) -> int:
-    """Returns the CRC-64 of a message that is all zeros except its last two bytes (crc64.c: Jones)."""
+    """Returns the CRC-64 of a message that is all zeros except its last two bytes. The polynomial is from crc64.c."""
     checksum = two_bytes
     for _ in range(16):
         checksum = checksum >> 1 ^ (0x95AC9329AC4BC9B5 if checksum & 1 else 0)
@@ -47,10 +49,10 @@ def write_commands(info: KeyInfo, value: HashedValue) -> list[tuple[Any, ...]]:
     if info.kind == "string":
         expiry = ("PXAT", info.expires) if info.expires >= 0 else ()
         return [("SET", info.key, value.elements[0], "NX", *expiry)]
-    new = temporary_key(info.key)
-    steps = [("UNLINK", new), _add_command(info.kind, new, value.elements)]
-    steps += [("PEXPIREAT", new, info.expires)] if info.expires >= 0 else []
-    return [*steps, ("RENAMENX", new, info.key)]
+    temporary = temporary_key(info.key)
+    steps = [("UNLINK", temporary), _add_command(info.kind, temporary, value.elements)]
+    steps += [("PEXPIREAT", temporary, info.expires)] if info.expires >= 0 else []
+    return [*steps, ("RENAMENX", temporary, info.key)]
 
 
 def _add_command(kind: str, key: bytes, piece: Sequence[bytes]) -> tuple[Any, ...]:
@@ -61,21 +63,24 @@ def _add_command(kind: str, key: bytes, piece: Sequence[bytes]) -> tuple[Any, ..
 
 
 def temporary_key(key: bytes) -> bytes:
-    """Returns a name in the same hash slot. It depends only on the key, so a rerun finds leftovers of a killed run."""
-    mark = _MARK + hashlib.sha256(key).hexdigest()[:24].encode()
+    """Returns a temporary name in the key's hash slot.
+
+    The name depends only on the key, so that the next run finds what an interrupted run has left behind.
+    """
+    mark = _TEMPORARY_MARK + hashlib.sha256(key).hexdigest()[:24].encode()
     begin = key.find(b"{")
     end = key.find(b"}", begin + 1) if begin >= 0 else -1
-    if end > begin + 1:
+    if end > begin + 1:  # the key has a hash tag
         return b"{" + key[begin + 1 : end] + b"}" + mark
-    if b"}" not in key and key:
+    if b"}" not in key and key:  # the whole key can serve as a hash tag
         return b"{" + key + b"}" + mark
     return b"{" + hash_tag(key_slot(key)).encode() + b"}" + mark
 
 
 async def write_pieces(
-    source: Client, target: Client, info: KeyInfo, new: bytes, *, fields_expire: bool
+    source: Client, target: Client, info: KeyInfo, temporary: bytes, *, fields_expire: bool
 ) -> None:
-    """Builds a large value under the key ``new``, piece by piece."""
+    """Builds a large value under the key ``temporary``, piece by piece."""
     if info.kind not in READ_COMMANDS:
         raise WireError(
             f"the key {info.key[:60]!r} has the type {info.kind}, which the target does not accept",
@@ -83,7 +88,9 @@ async def write_pieces(
             next="load the same module there, in the same or a newer version",
         )
     async for piece in pieces(source, info):
-        await target.call(*_add_command(info.kind, new, piece))
+        await target.call(*_add_command(info.kind, temporary, piece))
         if info.kind == "hash" and fields_expire:
             expiries = zip(piece[::2], await field_expiries(source, info.key, piece), strict=False)
-            await target.all([("HPEXPIREAT", new, at, "FIELDS", 1, name) for name, at in expiries if at > 0])
+            await target.all(
+                [("HPEXPIREAT", temporary, at, "FIELDS", 1, name) for name, at in expiries if at > 0]
+            )

@@ -1,7 +1,8 @@
-"""A small client that connects from one of the hosts, for servers that this computer cannot reach directly.
+"""A small client that connects from one of the hosts, for servers that the operator's computer cannot reach directly.
 
-It finds the primary as a client library does (Cluster: CLUSTER SLOTS on any node; Sentinel: the first Sentinel that
-answers; plain replication: the server whose ROLE is master). After an error, ``Load`` makes a new client.
+It finds the primary as a client library does. In a Cluster, it sends CLUSTER SLOTS to any node. With Sentinels, it asks
+the first Sentinel that answers. Otherwise it looks for the server that answers ROLE with ``master``. After an error,
+``Load`` (in ``load.py``) creates a new client.
 """
 
 from __future__ import annotations
@@ -13,16 +14,13 @@ from typing import Any
 
 from redkeep.errors import NodeUnreachable, RedkeepError, ReplyError
 from redkeep.hosts.base import Host
-from redkeep.meter.load import AppAccess, WriteStream
+from redkeep.meter.load import CLIENT_TIMEOUT_SECONDS, AppAccess, WriteStream
 from redkeep.model.slots import key_slot
 from redkeep.wire.client import Client, Login
 
-#: Timeout in seconds to connect and for each reply. redis-py gets the same timeout in ``load.py``.
-TIMEOUT = 1.0
-
 
 class HostClient:
-    """A connection to the primary of one shard that follows ASK redirects. Created by ``connect_from_host``."""
+    """A connection to the primary of one shard, created by ``connect_from_host``. It follows ASK redirects."""
 
     def __init__(self, client: Client, connect: Callable[[str, int], Awaitable[Client]]) -> None:
         self._client = client
@@ -53,7 +51,7 @@ class HostClient:
 async def connect_from_host(
     stream: WriteStream, *, access: AppAccess, from_host: Host, tls: ssl.SSLContext | None
 ) -> HostClient:
-    """Connects from the host ``from_host`` to the primary of the stream's shard.
+    """Connects from ``from_host`` to the primary of the stream's shard.
 
     Raises ``RedkeepError`` if no primary can be found or reached.
     """
@@ -61,14 +59,15 @@ async def connect_from_host(
 
     async def open_client(host: str, port: int) -> Client:
         return await Client.open(
-            lambda: from_host.connect(host, port, timeout=TIMEOUT),
+            lambda: from_host.connect(host, port, timeout=CLIENT_TIMEOUT_SECONDS),
             where=f"{host}:{port}",
             login=login,
             tls=tls,
-            timeout=TIMEOUT,
+            timeout=CLIENT_TIMEOUT_SECONDS,
         )
 
     async def ask_any(addresses: Sequence[tuple[str, int]], *command: str) -> Any:
+        """Sends the command to one address after another, and returns the first reply that is not nil."""
         last_error: RedkeepError = NodeUnreachable("no server to ask")
         for host, port in addresses:
             try:
@@ -84,15 +83,16 @@ async def connect_from_host(
     if access.mode == "cluster":
         slot = key_slot(stream.tag.encode())
         ranges = await ask_any(access.servers, "CLUSTER", "SLOTS")
-        owner = next((r[2] for r in ranges if r[0] <= slot <= r[1]), None)
+        owner = next((primary for first, last, primary, *_ in ranges if first <= slot <= last), None)
         if owner is None:
             raise ReplyError(f"no server has slot {slot}")
         return HostClient(await open_client(owner[0].decode(), int(owner[1])), open_client)
     if access.mode == "sentinel":
         primary = await ask_any(access.sentinels, "SENTINEL", "get-master-addr-by-name", access.primary_name)
         return HostClient(await open_client(primary[0].decode(), int(primary[1])), open_client)
-    for address in access.servers if len(access.servers) > 1 else ():
-        with contextlib.suppress(RedkeepError, OSError):
-            if (await ask_any([address], "ROLE"))[0] == b"master":
-                return HostClient(await open_client(*address), open_client)
+    if len(access.servers) > 1:
+        for address in access.servers:
+            with contextlib.suppress(RedkeepError, OSError):
+                if (await ask_any([address], "ROLE"))[0] == b"master":
+                    return HostClient(await open_client(*address), open_client)
     return HostClient(await open_client(*access.servers[0]), open_client)

@@ -1,6 +1,6 @@
 """Writes continuously through a real client library, then counts the lost writes.
 
-Drills and the demo measure with redis-py. Its retries are off, so that they do not hide an outage.
+``redkeep drill`` and ``redkeep demo`` measure with redis-py. Its retries are off, so that they do not hide an outage.
 """
 
 from __future__ import annotations
@@ -17,11 +17,13 @@ from typing import Any
 from redkeep.errors import RedkeepError
 from redkeep.model.values import Value
 
-#: Prefix of the test keys. They are removed at the end. If Redkeep is killed, they expire after ``EXPIRY`` seconds.
+#: Prefix of the test keys. Redkeep removes them at the end. If Redkeep is killed, they expire.
 PREFIX = "redkeep:drill"
-EXPIRY = 3600
-#: Seconds to wait for the first acknowledged writes.
-FIRST_WRITE_LIMIT = 30.0
+_KEY_TTL_SECONDS = 3600
+#: Timeout for connecting and for each reply.
+CLIENT_TIMEOUT_SECONDS = 1.0
+#: How long to wait for the first acknowledged writes.
+_FIRST_WRITES_TIMEOUT_SECONDS = 30.0
 
 
 class AppAccess(Value):
@@ -37,7 +39,7 @@ class AppAccess(Value):
 
 @dataclass
 class WriteStream:
-    """One shard's stream of numbered writes. Times are seconds on the monotonic clock."""
+    """The record of the numbered writes to one shard. Times are seconds on the monotonic clock."""
 
     shard: str
     tag: str  # the hash tag that puts all keys of the stream on this shard
@@ -60,9 +62,9 @@ class WriteStream:
         return f"{number}:{hashlib.sha256(self.key(number).encode()).hexdigest()[:16]}"
 
     def outage_seconds(self, since: float) -> float:
-        """Returns the seconds from ``since`` to the first acknowledged write after the first error.
+        """Returns the seconds from ``since`` to the first acknowledged write that follows an error.
 
-        Without errors, returns the longest gap between writes, or 0.0 if no gap exceeds 50 ms.
+        If no write has failed, returns the longest gap between writes, or 0.0 if no gap exceeds 50 ms.
         """
         failed = [at for at, _ in self.errors if at >= since]
         after = [at for at in self.times if at >= since]
@@ -83,9 +85,7 @@ Connect = Callable[[WriteStream], Awaitable[Any]]
 
 
 class Load:
-    """One writer per shard, which looks up the primary again after an error. With ``read_interval`` (seconds), also
-    one reader per shard on a separate connection.
-    """
+    """Runs one writer for each shard. After an error, a writer looks up the primary again."""
 
     def __init__(
         self,
@@ -96,8 +96,10 @@ class Load:
         read_interval: float | None = None,
         limit: float = 1.0,
     ) -> None:
-        """``tags``: shard name -> hash tag. ``interval``: seconds between two writes.
-        ``limit``: timeout in seconds for one command, including the client's own retries.
+        """``tags`` maps each shard's name to a hash tag on that shard. The other options are in seconds.
+
+        ``interval`` is the time between two writes. If ``read_interval`` is given, each shard also gets a reader on a
+        separate connection. ``limit`` is the timeout for one command, including the client's own retries.
         """
         self.streams = [WriteStream(shard, tag) for shard, tag in tags.items()]
         self._connect = connect
@@ -114,8 +116,8 @@ class Load:
             self._tasks += [asyncio.create_task(self._read(stream, interval)) for stream in self.streams]
 
     async def wait_for_writes(self) -> None:
-        """Waits until every shard acknowledges writes, so that later errors can be attributed to the fault."""
-        deadline = time.monotonic() + FIRST_WRITE_LIMIT
+        """Waits until every shard has acknowledged ten writes, so that later errors cannot be startup problems."""
+        deadline = time.monotonic() + _FIRST_WRITES_TIMEOUT_SECONDS
         while stream := next((stream for stream in self.streams if len(stream.times) < 10), None):
             if time.monotonic() > deadline:
                 raise RedkeepError(
@@ -140,10 +142,10 @@ class Load:
                 if client is None:
                     client = await self._connect(stream)
                 async with asyncio.timeout(self._limit):
-                    await client.set(stream.key(number), stream.value(number), ex=EXPIRY)
+                    await client.set(stream.key(number), stream.value(number), ex=_KEY_TTL_SECONDS)
             except Exception as error:  # an application would see any error of the library
                 stream.errors.append((time.monotonic(), f"{type(error).__name__}: {error}"[:200]))
-                await _discard(client)
+                await _close_quietly(client)
                 client = None
                 await asyncio.sleep(0.005)
                 continue
@@ -152,10 +154,13 @@ class Load:
             stream.times.append(now)
             stream.latencies.append(now - began)
             await asyncio.sleep(max(0.0, self._interval - (now - began)))
-        await _discard(client)
+        await _close_quietly(client)
 
     async def _read(self, stream: WriteStream, interval: float) -> None:
-        """Reads the newest acknowledged key and the newest key read so far. An error does not count as a stale read."""
+        """Reads two keys in each interval: the newest acknowledged key, and the newest key that an earlier read found.
+
+        An error does not count as a stale read.
+        """
         client: Any = None
         last_read = -1
         while not self._stopping.is_set():
@@ -167,17 +172,18 @@ class Load:
                 if client is None:
                     client = await self._connect(stream)
                 async with asyncio.timeout(self._limit):
-                    values = await client.mget([stream.key(newest), stream.key(max(last_read, 0))])
+                    keys = [stream.key(newest), stream.key(max(last_read, 0))]
+                    newest_value, earlier_value = await client.mget(keys)
             except Exception:  # the writer records outages
-                await _discard(client)
+                await _close_quietly(client)
                 client = None
                 continue
             stream.reads += 1
-            stream.stale += values[0] is None
-            stream.reordered += last_read >= 0 and values[1] is None
-            if values[0] is not None:
+            stream.stale += newest_value is None
+            stream.reordered += last_read >= 0 and earlier_value is None
+            if newest_value is not None:
                 last_read = max(last_read, newest)
-        await _discard(client)
+        await _close_quietly(client)
 
 
 def _ignore_unclosed(loop: asyncio.AbstractEventLoop, context: dict[str, Any]) -> None:
@@ -196,8 +202,8 @@ async def connect(access: AppAccess) -> Any:
 
     common: dict[str, Any] = {
         "password": access.password,
-        "socket_timeout": 1.0,
-        "socket_connect_timeout": 1.0,
+        "socket_timeout": CLIENT_TIMEOUT_SECONDS,
+        "socket_connect_timeout": CLIENT_TIMEOUT_SECONDS,
     }
     if access.ca:
         common |= {"ssl": True, "ssl_ca_certs": access.ca}
@@ -215,11 +221,11 @@ async def connect(access: AppAccess) -> Any:
         with suppress(Exception):  # try the next server
             if len(access.servers) == 1 or (await client.role())[0] in (b"master", "master"):
                 return client
-        await _discard(client)
+        await _close_quietly(client)
     raise ConnectionError("no server is the primary")
 
 
-async def _discard(client: Any) -> None:
+async def _close_quietly(client: Any) -> None:
     if client is not None:
         with suppress(Exception):  # closing a broken connection can fail in any way
             await client.aclose()
@@ -235,7 +241,10 @@ class Audit(Value):
 async def audit(
     streams: list[WriteStream], read: Callable[[WriteStream, list[str]], Awaitable[list[Any]]]
 ) -> Audit:
-    """Reads every acknowledged key from the stream's primary with ``read``, and counts missing or wrong values."""
+    """Reads back every acknowledged key, and counts a missing or wrong value as a lost write.
+
+    ``read`` returns the values of the given keys from the primary of the stream's shard.
+    """
     acknowledged = lost = 0
     for stream in streams:
         for start in range(0, len(stream.acknowledged), 500):

@@ -95,13 +95,13 @@ async def _recheck_paused(source: Primaries, target: Primaries, keys: list[bytes
     for _ in range(_TRIES):
         started = loop.time()
         await old.client.call("CLIENT", "PAUSE", _PAUSE_MS, "WRITE")
-        scripts, old.scripts = old.scripts, False  # CLIENT PAUSE WRITE also blocks scripts
+        scripts, old.allows_scripts = old.allows_scripts, False  # CLIENT PAUSE WRITE also blocks scripts
         try:
             await wait_for_offset(old, new)
             reasons = await diff_keys(source, target, keys)
             seconds = loop.time() - started
         finally:
-            old.scripts = scripts
+            old.allows_scripts = scripts
             await old.client.call("CLIENT", "UNPAUSE")
         await asyncio.sleep(seconds)  # lets applications catch up before the next pause
         if not (keys := list(reasons)) or seconds < _PAUSE_MS / 1000:

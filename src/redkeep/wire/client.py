@@ -1,7 +1,7 @@
 """A connection to one server. This is the only module that imports the protocol library.
 
-It speaks RESP2 over any pair of streams (a local socket, an SSH channel), packs and parses with hiredis, and puts a
-timeout on everything. It has no retries and no pool, so failures stay visible.
+The client speaks RESP2 over any pair of streams, such as a local socket or an SSH channel. It encodes commands and
+parses replies with hiredis, and every operation has a timeout. It has no retries and no pool, so failures stay visible.
 """
 
 from __future__ import annotations
@@ -31,7 +31,7 @@ Opener = Callable[[], Awaitable[tuple[Any, Any]]]
 NO_ANSWER = "no answer in time"
 NO_LISTENER = "no server listens there (connection refused)"
 
-_CHUNK = 1 << 16
+_READ_BYTES = 1 << 16
 
 #: Matches the header of an array that announces ten million elements or more.
 _HUGE_ARRAY = re.compile(rb"\r\n[*%~>]\d{8,}\r\n")
@@ -45,7 +45,7 @@ class Login(Value):
 
 
 class Client:
-    """One connection. Make it with ``Client.open``."""
+    """One connection to a server. Create it with ``Client.open``."""
 
     def __init__(
         self,
@@ -56,9 +56,8 @@ class Client:
         timeout: float,
         login: Login | None = None,
         certificate: str = "",
-        limit: int = 0,
+        max_reply_bytes: int = 0,
     ) -> None:
-        """``limit``: maximum bytes of the replies to one call, for untrusted servers; 0: no limit."""
         self._reader = reader
         self._writer = writer
         self._parser = hiredis.Reader(replyError=ReplyError)
@@ -70,8 +69,11 @@ class Client:
         #: The last error reply. It may explain why the server closed the connection.
         self.last_error: ReplyError | None = None
         self.closed = False
-        self.limit = limit
-        self._received, self._tail = 0, b"\r\n"
+        #: For untrusted servers: the maximum bytes of all replies to one pipeline. 0 means no limit.
+        self.max_reply_bytes = max_reply_bytes
+        self._received_bytes = 0
+        #: The last bytes received, so that ``_HUGE_ARRAY`` also finds a header that arrives in two parts.
+        self._tail = b"\r\n"
         #: Replies come in the order of the commands, so only one task at a time may use the connection.
         self._lock = asyncio.Lock()
 
@@ -86,11 +88,10 @@ class Client:
         name: str | None = None,
         timeout: float = 5.0,
     ) -> Client:
-        """Connects, with TLS if ``tls`` is given. For ``name``, see ``over_tls``.
+        """Connects, with TLS if ``tls`` is given. Raises ``NodeUnreachable``.
 
-        AUTH is sent together with the first command, which saves a round trip.
-
-        Raises ``NodeUnreachable`` (``where`` is the server's name in errors).
+        ``where`` is the server's name in errors. ``name`` is the host name that the certificate must contain, if
+        ``tls`` checks host names. AUTH is sent later, together with the first command, which saves a round trip.
         """
         certificate = ""
         try:
@@ -115,13 +116,14 @@ class Client:
 
         If authentication fails, closes the connection and raises the error.
         """
-        login, self._login = self._login, None  # the first task to get here also gets the lock first
+        # Only the first task sends AUTH. That task also gets the lock first, so AUTH precedes all other commands.
+        login, self._login = self._login, None
         auth = [("AUTH", login.user, login.password)] if login else []
         locked = False
         try:
             async with self._lock, asyncio.timeout(self.timeout if timeout is None else timeout):
                 locked = True
-                self._received = 0
+                self._received_bytes = 0
                 packed = (hiredis.pack_command(cast(Any, tuple(c))) for c in [*auth, *commands])
                 self._writer.write(b"".join(packed))
                 await self._writer.drain()
@@ -151,7 +153,7 @@ class Client:
     async def send(self, *command: Arg) -> None:
         """Sends a command that has no reply (REPLCONF GETACK)."""
         if self._login is not None:
-            await self.call("PING")
+            await self.call("PING")  # this sends the pending AUTH
         try:
             async with self._lock, asyncio.timeout(self.timeout):
                 self._writer.write(hiredis.pack_command(cast(Any, command)))
@@ -163,12 +165,13 @@ class Client:
     async def _next_reply(self) -> Reply:
         try:
             while (reply := self._parser.gets()) is False:
-                data = await self._reader.read(_CHUNK)
+                data = await self._reader.read(_READ_BYTES)
                 if not data:
                     raise EOFError("connection closed by the server")
-                # The parser allocates an array at its announced length before the elements arrive.
-                self._received += len(data)
-                if self.limit and (self._received > self.limit or _HUGE_ARRAY.search(self._tail + data)):
+                self._received_bytes += len(data)
+                # Check for a huge array, because the parser allocates its announced length before the elements arrive.
+                limit = self.max_reply_bytes
+                if limit and (self._received_bytes > limit or _HUGE_ARRAY.search(self._tail + data)):
                     raise EOFError("the reply is too large")
                 self._tail = data[-16:]
                 self._parser.feed(data)
@@ -195,7 +198,8 @@ class Client:
         Servers close idle connections too: a Sentinel runs CLIENT KILL on each server whose role it changes.
         """
         if not self.closed and not self._lock.locked():
-            with suppress(TimeoutError):  # there is nothing to read, as expected
+            # An idle connection has nothing to read, so the read times out. Any other result makes it unusable.
+            with suppress(TimeoutError):
                 async with self._lock, asyncio.timeout(0):
                     with suppress(OSError, EOFError):
                         await self._reader.read(1)
@@ -205,7 +209,7 @@ class Client:
     @property
     def was_answered(self) -> bool:
         """Whether the last commands got at least a partial reply."""
-        return self._received > 0
+        return self._received_bytes > 0
 
     def close(self) -> None:
         self.closed = True

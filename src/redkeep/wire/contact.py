@@ -1,6 +1,7 @@
 """Probes an address without a password: does it accept connections, does it speak TLS, and what does it reply?
 
-The probe sends only PING and INFO. The connection stays open for a later login, so each node costs one connection.
+The answers are recorded in a ``Visit``. The probe sends only PING and INFO. The connection stays open for a later
+``log_in``, so each node costs one connection.
 """
 
 from __future__ import annotations
@@ -21,7 +22,7 @@ from redkeep.wire.tls import TlsStream, over_tls
 
 #: Maximum bytes of one reply. The replies of a node in a Cluster of a thousand nodes need a tenth of this.
 _MAX_REPLY_BYTES = 32 << 20
-#: A server without TLS reads the handshake as an incomplete command and waits, so the timeout is short.
+#: A server without TLS reads a TLS handshake as an incomplete command and never answers, so this timeout is short.
 _HANDSHAKE_SECONDS = 1.5
 _PROTECTED = "protected mode: only loopback connections are accepted"
 #: Replies to AUTH from a server without a password: the text since Redis 6.0, and the older text.
@@ -36,9 +37,10 @@ class Trust(Value):
 
 
 class ContactResult(Value):
-    """``client`` is open and not authenticated; ``None`` if no Redis or Valkey answers."""
+    """The result of a probe."""
 
     visit: Visit
+    #: an open connection that is not authenticated yet; ``None`` if no Redis or Valkey answers
     client: Client | None = None
 
 
@@ -46,16 +48,17 @@ async def contact(
     opener: Opener, *, where: str, tls_first: bool, trust: Trust | None, timeout: float
 ) -> ContactResult:
     """Tries plain TCP and TLS, in the order that ``tls_first`` sets. Server failures are returned, never raised."""
-    failed: dict[bool, ContactResult] = {}
     for tls in (tls_first, not tls_first):
         result = await _connect_and_ping(opener, where, tls, trust, timeout)
-        if result.client is not None or not result.visit.connects or result.visit.tls:
+        other_protocol_may_work = result.client is None and result.visit.connects and not result.visit.tls
+        if not other_protocol_may_work:
             return result
-        failed[tls] = result
-        if result.visit.detail == SILENT and not tls:
-            break
+        if not tls:
+            plain_result = result
+            if result.visit.detail == SILENT:  # a TLS server would have closed the connection
+                break
     # No Redis or Valkey answers. The result of the plain attempt is more useful than the TLS error.
-    return failed[False]
+    return plain_result
 
 
 async def contact_bus(opener: Opener, *, timeout: float) -> Visit:
@@ -94,7 +97,9 @@ async def _connect_and_ping(
             return ContactResult(Visit("open", f"no TLS: {_describe(error)}"))
         reader = writer = stream
     digest = certificate.sha256 if certificate else ""
-    client = Client(reader, writer, where=where, timeout=timeout, certificate=digest, limit=_MAX_REPLY_BYTES)
+    client = Client(
+        reader, writer, where=where, timeout=timeout, certificate=digest, max_reply_bytes=_MAX_REPLY_BYTES
+    )
     return await _ping(client, Visit("open", tls=tls, certificate=certificate))
 
 
@@ -122,23 +127,26 @@ async def _ping(client: Client, visit: Visit) -> ContactResult:
 
 
 async def log_in(client: Client, login: Login) -> tuple[str, str]:
-    """Authenticates. Returns ``(error, "")`` if refused, otherwise ``("", run ID)``.
+    """Authenticates, and returns the server's error reply (empty on success) and its run ID (empty if unknown).
 
     Omits the user name ``default``, to support servers before 6.0. Succeeds if the server needs no password.
     """
     command = ("AUTH", login.password) if login.user == "default" else ("AUTH", login.user, login.password)
     auth_reply, info = await client.pipeline([command, ("INFO", "server")])
-    if isinstance(auth_reply, ReplyError) and not any(
-        known in auth_reply.what for known in _NO_PASSWORD_REPLIES
-    ):
-        return auth_reply.what, ""
-    return "", replies.info(info).get("run_id", "") if isinstance(info, bytes) else ""
+    error = auth_reply.what if isinstance(auth_reply, ReplyError) else ""
+    if error and not any(text in error for text in _NO_PASSWORD_REPLIES):
+        return error, ""
+    run_id = replies.info(info).get("run_id", "") if isinstance(info, bytes) else ""
+    return "", run_id
 
 
 async def _handshake(
     opener: Opener, reader: Any, writer: Any, trust: Trust | None
 ) -> tuple[TlsStream, Certificate | None]:
-    """Does a verified handshake if ``trust`` is given. Otherwise, or if verification fails, does an unverified one."""
+    """Does a TLS handshake that verifies the certificate against ``trust``.
+
+    If ``trust`` is ``None`` or the verification fails, does a handshake that accepts any certificate instead.
+    """
     if trust is not None:
         try:
             stream = await over_tls(reader, writer, trust.context, trust.name)
@@ -154,7 +162,7 @@ async def _handshake(
 
 
 def _parse_certificate(der: bytes, *, trusted: bool) -> Certificate | None:
-    """Returns ``None`` if the certificate is invalid."""
+    """Returns ``None`` if the certificate cannot be parsed."""
     from cryptography import x509  # slow to import
 
     try:
@@ -172,7 +180,9 @@ def _parse_certificate(der: bytes, *, trusted: bool) -> Certificate | None:
 
 
 def _not_connected(error: BaseException) -> Visit:
-    if isinstance(error, NotForwarded | HostError):  # a problem of the vantage point, not of the server
+    if isinstance(
+        error, NotForwarded | HostError
+    ):  # a problem of the host that we connect from, not of the server
         return Visit("untried", _describe(error))
     if isinstance(error, TimeoutError):
         return Visit("timeout", NO_ANSWER)

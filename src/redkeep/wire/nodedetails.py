@@ -1,4 +1,4 @@
-"""Collects the details that the doctor needs in addition to a server's ``NodeView``. All commands are read-only."""
+"""Collects the details that ``redkeep check`` needs in addition to a server's ``NodeView``. All commands are read-only."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ from redkeep.wire import replies
 from redkeep.wire.client import Client
 
 #: Sentinels find each other through this channel of the servers that they monitor.
-_HELLO = "__sentinel__:hello"
+_HELLO_CHANNEL = "__sentinel__:hello"
 
 #: Commands that can take over or stop a server. Some installations rename them.
 _DANGEROUS_COMMANDS = ("config", "module", "debug", "replicaof", "shutdown")
@@ -37,8 +37,8 @@ _DANGEROUS_COMMANDS = ("config", "module", "debug", "replicaof", "shutdown")
 NEEDED_BY_SENTINELS: dict[str, tuple[str, ...]] = {
     "ping": ("PING",),
     "info": ("INFO",),
-    "publish": ("PUBLISH", _HELLO, "hello"),
-    "subscribe": ("SUBSCRIBE", _HELLO),
+    "publish": ("PUBLISH", _HELLO_CHANNEL, "hello"),
+    "subscribe": ("SUBSCRIBE", _HELLO_CHANNEL),
     "multi": ("MULTI",),
     "slaveof": ("SLAVEOF", "NO", "ONE"),
     "config|rewrite": ("CONFIG", "REWRITE"),
@@ -47,8 +47,7 @@ NEEDED_BY_SENTINELS: dict[str, tuple[str, ...]] = {
 }
 
 _SLOTS, _SENTINEL_ID = ("CLUSTER", "SLOTS"), ("SENTINEL", "MYID")
-#: Commands sent to every server, by their key in ``Details.refused``. The first four are also sent for
-#: the server's ``NodeView``.
+#: The commands that are sent to every server, by their key in ``Details.refused``.
 _QUERIES: dict[str, tuple[str, ...]] = {
     "config": ("CONFIG", "GET", "*"),
     "acl": ("ACL", "LIST"),
@@ -62,6 +61,7 @@ _QUERIES: dict[str, tuple[str, ...]] = {
     "slow": ("SLOWLOG", "GET", "128"),
     "calls": ("INFO", "commandstats"),
 }
+#: The commands to send for ``examine``. The first four queries are left out, because ``nodeview.py`` sends them.
 COMMANDS = (*list(_QUERIES.values())[4:], _SLOTS, _SENTINEL_ID)
 
 #: Keys that the known attacks use (honeypot reports; Redis exploits that write cron and SSH files).
@@ -70,42 +70,46 @@ _ATTACK_KEYS = (
     "trojan4", "1", "x", "xx", "xxx", "ssh_key", "sshkey", "kinsing", "watchdog", "bash1", "bash2", "bash3",
 )  # fmt: skip
 
-#: Number of other keys to sample; size range of values that may hold a cron line or SSH key; bytes read of each.
-_KEYS, _SMALLEST, _LARGEST, _PREFIX = 200, 16, 4096, 1024
+#: The number of other keys in which to look for an attacker's values.
+_SAMPLED_KEYS = 200
+#: Only values in this size range are read, because a cron line or an SSH key has such a size.
+_MIN_VALUE_BYTES, _MAX_VALUE_BYTES = 16, 4096
+#: Only the beginning of each value is read.
+_PREFIX_BYTES = 1024
 
 #: Key patterns of programs that keep jobs in Redis, from their source code.
 QUEUES = {"BullMQ": "bull:*:meta", "Sidekiq": "queue:*", "Celery": "_kombu.binding.*", "RQ": "rq:queue*"}
 #: Keys per SCAN call (a few ms each), and the maximum number of calls.
 _SCAN_COUNT, _SCAN_CALLS = 5_000, 20
-#: The default number of databases.
+#: The maximum number of databases that are searched for job queues, besides database 0.
 _MAX_DATABASES = 16
 
 #: Seconds to listen for hello messages. Each Sentinel sends one every two seconds.
 _HELLO_SECONDS = 2.3
 #: Minimum seconds between the two samples of INFO replication.
-_SAMPLE_INTERVAL = 0.12
+_RESAMPLE_SECONDS = 0.12
 
 
 async def examine(client: Client, view: NodeView, answers: Mapping[tuple[str, ...], Any]) -> Details:
-    """Returns a server's details. ``answers``: its replies to ``COMMANDS``.
+    """Returns a server's details. ``answers`` are its replies from ``observe_with(client, COMMANDS)``.
 
     Raises ``WireError`` only if the connection is lost.
     """
     is_sentinel = view.role == "sentinel"
     results = {name: answers[command] for name, command in _QUERIES.items()}
-    if is_sentinel or view.cluster:
+    if is_sentinel or view.cluster:  # any other server refuses both commands, which is not worth reporting
         results["own"] = answers[_SENTINEL_ID if is_sentinel else _SLOTS]
-    own = results.get("own")
+    id_or_slots = results.get("own")
     refused = {name: a.what for name, a in results.items() if isinstance(a, ReplyError)}
     acl_log = tuple(map(_acl_log_entry, _items(results["refusals"])))
     # Sentinels name their connections like this: sentinel-1a2b3c4d-pubsub
     connected = [c for c in _clients(results["clients"]) if c.get("name", "").startswith("sentinel-")]
     denied = [e for e in acl_log if e.reason == "command" and e.client.startswith("sentinel-")]
     sentinel_users = frozenset([*(c.get("user", "default") for c in connected), *(e.user for e in denied)])
-    samples, refusal = await _samples(client, view) if not is_sentinel else ((), "")
+    samples, read_error = ((), "") if is_sentinel else await _sample_values(client, view)
     flush_count = _flush_count(results["calls"])
     return Details(
-        slot_owners=_slot_owners(own) if view.cluster else (),
+        slot_owners=_slot_owners(id_or_slots) if view.cluster else (),
         modules=_module_names(results["modules"]),
         samples=samples,
         commands=_command_names(results["commands"]),
@@ -117,27 +121,26 @@ async def examine(client: Client, view: NodeView, answers: Mapping[tuple[str, ..
         flush_count=flush_count,
         recent_flushes=_recent_flushes(await client.call("CLIENT", "LIST")) if flush_count else (),
         open_slot_keys=await _open_slot_keys(client, view.cluster) if view.cluster else {},
-        sentinel_id=replies.text(own) if is_sentinel and isinstance(own, bytes) else "",
-        refused=refused | ({"data": refusal} if refusal else {}),
+        sentinel_id=replies.text(id_or_slots) if is_sentinel and isinstance(id_or_slots, bytes) else "",
+        refused=refused | ({"data": read_error} if read_error else {}),
         queues=await _evictable_queues(client, view),
         large_clients=await _large_clients(client, view),
     )
 
 
 def _items(reply: Any) -> list[Any]:
-    """Returns the elements of an array. An error or any other reply has none."""
+    """Returns the elements of an array reply, or an empty list for an error or any other reply."""
     return reply if isinstance(reply, list) else []
 
 
 async def _large_clients(client: Client, view: NodeView) -> tuple[dict[str, str], ...]:
     """Returns the clients, except replicas, whose buffers take more than a tenth of maxmemory."""
-    large = number(view.info.get("maxmemory")) // 10
-    if not 0 < large < number(view.info.get("mem_clients_normal")):
+    threshold = number(view.info.get("maxmemory")) // 10
+    if not 0 < threshold < number(view.info.get("mem_clients_normal")):
         return ()
     (reply,) = await client.pipeline([("CLIENT", "LIST")])
-    clients = [
-        c for c in _clients(reply) if number(c.get("tot-mem")) > large and "S" not in c.get("flags", "")
-    ]
+    not_replicas = [c for c in _clients(reply) if "S" not in c.get("flags", "")]
+    clients = [c for c in not_replicas if number(c.get("tot-mem")) > threshold]
     return tuple(sorted(clients, key=lambda c: -number(c["tot-mem"])))
 
 
@@ -146,8 +149,8 @@ async def _evictable_queues(client: Client, view: NodeView) -> tuple[str, ...]:
     if view.info.get("evicted_keys", "0") == "0":
         return ()
     programs = await job_queues(client)
-    others = [key[2:] for key in view.info if key[:2] == "db" and number(key[2:]) > 0]
-    for database in others[:_MAX_DATABASES]:
+    other_databases = [key[2:] for key in view.info if key[:2] == "db" and number(key[2:]) > 0]
+    for database in other_databases[:_MAX_DATABASES]:
         await client.pipeline([("SELECT", database)])
         programs += await job_queues(client)
         await client.pipeline([("SELECT", "0")])
@@ -189,14 +192,15 @@ def _owner(host: bytes | None, port: int, node_id: bytes) -> SlotOwner:
 
 
 async def _open_slot_keys(client: Client, cluster: ClusterView) -> dict[int, int]:
+    """Returns the number of keys that this node has in each hash slot that it is migrating or importing."""
     slots = sorted({*cluster.me.migrating, *cluster.me.importing})
     counts = await client.pipeline([("CLUSTER", "COUNTKEYSINSLOT", slot) for slot in slots]) if slots else []
     return {slot: count for slot, count in zip(slots, counts, strict=True) if isinstance(count, int)}
 
 
 async def resample_replication(client: Client, details: Details, since: float) -> Details:
-    """Adds a second sample of INFO replication. ``since``: the monotonic time of the first sample."""
-    await asyncio.sleep(max(0.0, _SAMPLE_INTERVAL - (time.monotonic() - since)))
+    """Adds a second sample of INFO replication to ``details``. ``since`` is the monotonic time of the first sample."""
+    await asyncio.sleep(max(0.0, _RESAMPLE_SECONDS - (time.monotonic() - since)))
     seconds = time.monotonic() - since
     try:
         again = replies.info(await client.call("INFO", "replication"))
@@ -214,7 +218,7 @@ def _module_names(reply: Any) -> tuple[str, ...]:
 
 
 def _command_names(reply: Any) -> frozenset[str] | None:
-    """Returns the commands that exist according to COMMAND INFO, or ``None`` if that was refused."""
+    """Returns the commands that exist according to COMMAND INFO, or ``None`` if the server refused COMMAND INFO."""
     if not isinstance(reply, list):
         return None
     return frozenset(replies.text(e[0]).lower() for e in reply if _items(e))
@@ -228,16 +232,23 @@ def _clients(reply: Any) -> list[dict[str, str]]:
 
 
 async def _missing_rights(client: Client, users: frozenset[str]) -> dict[str, tuple[str, ...]]:
-    """Returns user -> the Sentinel permissions that it lacks. Omits a user if ACL DRYRUN is refused."""
+    """Returns user -> the ACL permissions that a Sentinel needs and that this user lacks.
+
+    Omits a user if the server refuses ACL DRYRUN.
+    """
     missing = {}
     for user in users:
         answers = await client.pipeline([("ACL", "DRYRUN", user, *w) for w in NEEDED_BY_SENTINELS.values()])
-        if not any(isinstance(r, ReplyError) and "DRYRUN" in r.what.upper() for r in answers):
-            missing[user] = tuple(
-                f"&{_HELLO}" if "channel" in result else right
-                for right, reply in zip(NEEDED_BY_SENTINELS, answers, strict=True)
-                if (result := replies.text(reply) if isinstance(reply, bytes) else "OK") != "OK"
-            )
+        if any(isinstance(r, ReplyError) and "DRYRUN" in r.what.upper() for r in answers):
+            continue
+        denials = {
+            right: replies.text(reply)
+            for right, reply in zip(NEEDED_BY_SENTINELS, answers, strict=True)
+            if isinstance(reply, bytes) and reply != b"OK"
+        }
+        missing[user] = tuple(
+            f"&{_HELLO_CHANNEL}" if "channel" in why else right for right, why in denials.items()
+        )
     return missing
 
 
@@ -249,13 +260,13 @@ def _acl_log_entry(entry: Any) -> AclLogEntry:
         fields["username"],
         fields["object"],
         client.get("name", ""),
-        _host(client.get("addr", "")),
+        _without_port(client.get("addr", "")),
         replies.integer(fields["count"]),
         float(fields["age-seconds"]),
     )
 
 
-def _host(address: str) -> str:
+def _without_port(address: str) -> str:
     return address.rpartition(":")[0].strip("[]")
 
 
@@ -264,11 +275,12 @@ def _slow_commands(reply: Any) -> Iterator[SlowCommand]:
     for entry in _items(reply):
         match entry:
             case [_, int(at), int(micros), [bytes(name), *_], bytes(address), *_]:
-                command, host = replies.text(name).upper(), _host(replies.text(address))
+                command, host = replies.text(name).upper(), _without_port(replies.text(address))
                 yield SlowCommand(command, host, micros / 1e6, max(0.0, time.time() - at))
 
 
 def _flush_count(reply: Any) -> int:
+    """Returns the number of FLUSHALL and FLUSHDB calls in INFO commandstats."""
     calls = replies.info(reply) if isinstance(reply, bytes) else {}
     matches = (re.match(r"calls=(\d+)", calls.get(f"cmdstat_{name.lower()}", "")) for name in FLUSH)
     return sum(int(match[1]) for match in matches if match)
@@ -277,7 +289,7 @@ def _flush_count(reply: Any) -> int:
 def _recent_flushes(reply: Any) -> tuple[SlowCommand, ...]:
     """Returns the flushes that were a client's last command. The client's idle time gives their age."""
     return tuple(
-        SlowCommand(name, _host(c.get("addr", "")), 0.0, float(c.get("idle", 0)))
+        SlowCommand(name, _without_port(c.get("addr", "")), 0.0, float(c.get("idle", 0)))
         for c in _clients(reply)
         if (name := c.get("cmd", "").upper()) in FLUSH
     )
@@ -288,20 +300,27 @@ def _stalls(reply: Any) -> dict[str, int]:
     return {replies.text(e[0]): e[3] for e in _items(reply) if len(_items(e)) >= 4 and isinstance(e[3], int)}
 
 
-async def _samples(client: Client, view: NodeView) -> tuple[tuple[Sample, ...], str]:
-    """Returns the first bytes of small strings (``_ATTACK_KEYS`` and some others), and the error if reading is denied."""
+async def _sample_values(client: Client, view: NodeView) -> tuple[tuple[Sample, ...], str]:
+    """Reads the first bytes of small strings: those in ``_ATTACK_KEYS``, and those that one SCAN returns.
+
+    Returns the samples, and the server's error reply if it does not allow reading them.
+    """
     if not view.keys:
         return (), ""
     names: list[bytes | str] = list(_ATTACK_KEYS)
-    first = [("READONLY",)] if view.cluster else []
-    scanned = (await client.pipeline([*first, ("SCAN", "0", "COUNT", _KEYS)]))[-1]
+    readonly = (
+        [("READONLY",)] if view.cluster else []
+    )  # a Cluster replica serves reads only after this command
+    scanned = (await client.pipeline([*readonly, ("SCAN", "0", "COUNT", _SAMPLED_KEYS)]))[-1]
     if len(_items(scanned)) == 2:
-        names += [key for key in _items(scanned[1])[:_KEYS] if isinstance(key, bytes)]
+        names += [key for key in _items(scanned[1])[:_SAMPLED_KEYS] if isinstance(key, bytes)]
     sizes = await client.pipeline([("STRLEN", name) for name in names])
     small = [
-        n for n, s in zip(names, sizes, strict=True) if isinstance(s, int) and _SMALLEST <= s <= _LARGEST
+        name
+        for name, size in zip(names, sizes, strict=True)
+        if isinstance(size, int) and _MIN_VALUE_BYTES <= size <= _MAX_VALUE_BYTES
     ]
-    values = await client.pipeline([("GETRANGE", name, 0, _PREFIX) for name in small]) if small else []
+    values = await client.pipeline([("GETRANGE", name, 0, _PREFIX_BYTES) for name in small]) if small else []
     prefixes = {
         replies.text(name): replies.text(value)
         for name, value in zip(small, values, strict=True)
@@ -318,9 +337,9 @@ async def hello_sentinels(client: Client) -> tuple[SentinelHello, ...]:
 
     The connection cannot be used for anything else afterwards.
     """
-    match await client.call("PUBSUB", "NUMSUB", _HELLO):  # each Sentinel also subscribes
+    match await client.call("PUBSUB", "NUMSUB", _HELLO_CHANNEL):  # each Sentinel also subscribes
         case [_, int(count)] if count:
-            await client.call("SUBSCRIBE", _HELLO)
+            await client.call("SUBSCRIBE", _HELLO_CHANNEL)
         case _:
             return ()
     sentinels: dict[str, SentinelHello] = {}
@@ -331,7 +350,8 @@ async def hello_sentinels(client: Client) -> tuple[SentinelHello, ...]:
         except NodeUnreachable:
             break
         if len(_items(message)) == 3:
-            parts = replies.text(message[2]).split(",")
-            if len(parts) >= 8 and parts[1].isascii() and parts[1].isdigit() and len(parts[1]) < 6:
-                sentinels[parts[2]] = SentinelHello(Address(parts[0], int(parts[1])), parts[2])
+            parts = replies.text(message[2]).split(",")  # IP address, port, run ID, and five more fields
+            if len(parts) >= 8 and re.fullmatch("[0-9]{1,5}", parts[1]):
+                ip, port, run_id = parts[:3]
+                sentinels[run_id] = SentinelHello(Address(ip, int(port)), run_id)
     return tuple(sentinels.values())

@@ -1,4 +1,4 @@
-"""Reads the state of one server for plans and rules, in at most two round trips."""
+"""Reads the state of one server or Sentinel into a ``NodeView``, in at most two round trips."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ _VIEW_COMMANDS = (
 
 
 async def observe(client: Client) -> NodeView:
-    """Returns a server's view of itself. Fields that the user may not read stay empty.
+    """Returns what a node reports about itself. A field stays empty if our ACL user may not read it.
 
     Raises ``NodeUnreachable``; ``ReplyError`` if INFO is denied or the server is still loading; ``WireError`` if the
     replies are not those of Redis or Valkey.
@@ -33,10 +33,10 @@ async def observe(client: Client) -> NodeView:
 
 
 async def observe_with(
-    client: Client, more: Sequence[tuple[str, ...]]
+    client: Client, extra_commands: Sequence[tuple[str, ...]]
 ) -> tuple[NodeView, dict[tuple[str, ...], Any]]:
-    """Like ``observe``, but also sends the commands ``more`` in the same round trip, and returns all replies by command."""
-    commands = (*_VIEW_COMMANDS, *more)
+    """Like ``observe``, but also sends ``extra_commands`` in the same round trip, and returns all replies by command."""
+    commands = (*_VIEW_COMMANDS, *extra_commands)
     results = await client.pipeline(commands)
     answers = results[: len(_VIEW_COMMANDS)]
     if isinstance(answers[0], ReplyError):
@@ -54,19 +54,25 @@ async def observe_with(
         ) from error
 
 
-async def _monitored(client: Client, primaries: Any) -> tuple[tuple[SentinelEntry, ...], str, str]:
-    """Returns a Sentinel's primaries and, since 6.2, the digest of its peer password and its announced address."""
+async def _sentinel_state(client: Client, primaries: Any) -> tuple[tuple[SentinelEntry, ...], str, str]:
+    """Takes the reply to SENTINEL MASTERS, and returns three values that are empty if the node is not a Sentinel.
+
+    They are the monitored primaries, the SHA-256 of the setting ``sentinel-pass``, and the setting ``announce-ip``.
+    A Sentinel reports these two settings only since version 6.2.
+    """
     if isinstance(primaries, ReplyError) or not primaries:
         return (), "", ""
     entries = [replies.flat_map(e) for e in primaries]
     queries = [("SENTINEL", kind, e["name"]) for e in entries for kind in ("SLAVES", "SENTINELS")]
-    own = [("SENTINEL", "CONFIG", "GET", name) for name in ("sentinel-pass", "announce-ip")]
-    *answers, secret, address = await client.pipeline([*queries, *own])
+    settings = [("SENTINEL", "CONFIG", "GET", name) for name in ("sentinel-pass", "announce-ip")]
+    *answers, password_reply, announce_reply = await client.pipeline([*queries, *settings])
     monitored = tuple(
-        replies.sentinel_entry(e, answers[2 * i], answers[2 * i + 1]) for i, e in enumerate(entries)
+        replies.sentinel_entry(entry, replicas, sentinels)
+        for entry, replicas, sentinels in zip(entries, answers[::2], answers[1::2], strict=True)
     )
-    password, announce = _settings(secret).get("sentinel-pass"), _settings(address).get("announce-ip", "")
-    return monitored, hashlib.sha256(password.encode()).hexdigest() if password else "", announce
+    password = _settings(password_reply).get("sentinel-pass")
+    password_digest = hashlib.sha256(password.encode()).hexdigest() if password else ""
+    return monitored, password_digest, _settings(announce_reply).get("announce-ip", "")
 
 
 def _settings(reply: Any) -> dict[str, str]:
@@ -74,10 +80,10 @@ def _settings(reply: Any) -> dict[str, str]:
 
 
 async def _view(client: Client, answers: Sequence[Any]) -> NodeView:
-    """``answers``: the replies to ``_VIEW_COMMANDS``."""
+    """Builds the view from the replies to ``_VIEW_COMMANDS``."""
     raw_info, config, acl, nodes, cluster_info, primaries = answers
     info = replies.info(raw_info)
-    monitored, peer_password, announce = await _monitored(client, primaries)
+    monitored, peer_password, announce = await _sentinel_state(client, primaries)
     if "redis_version" not in info and "valkey_version" not in info:
         raise ValueError("INFO has no version")
     is_replica = info.get("role") == "slave"
@@ -107,5 +113,5 @@ async def _view(client: Client, answers: Sequence[Any]) -> NodeView:
 
 
 def unreachable(error: WireError) -> Unreachable:
-    """Converts the error of a failed observation to a value."""
+    """Converts an error from ``observe`` to the value that stands for the node in an observation."""
     return Unreachable(error.what, refused=isinstance(error, NodeUnreachable) and error.refused)

@@ -13,12 +13,12 @@ from redkeep.model.topology import Address, ClusterNode, ClusterView, ReplicaLin
 
 _TOO_LARGE = 1 << 64
 
-#: Maximum number of nodes in one reply. A Cluster has at most a thousand nodes, so a longer reply is invalid.
+#: Maximum number of nodes in one reply. A Cluster is designed for up to 1,000 nodes, so twice as many are implausible.
 _MAX_NODES = 2000
 
 
 def text(value: Any) -> str:
-    """A reply as text; broken UTF-8 stays visible as \\xNN."""
+    """Returns a reply as text. Invalid UTF-8 stays visible as \\xNN."""
     if isinstance(value, bytes):
         return value.decode("utf-8", "backslashreplace")
     return str(value)
@@ -33,7 +33,7 @@ def integer(value: str | int) -> int:
 
 
 def info(reply: Any) -> dict[str, str]:
-    """INFO as one flat mapping; the section headers are dropped."""
+    """Parses INFO into one flat mapping, without the section headers."""
     return dict([line.split(":", 1) for line in text(reply).splitlines() if ":" in line and line[0] != "#"])
 
 
@@ -62,12 +62,12 @@ def flat_map(reply: Any) -> dict[str, str]:
 
 
 def info_fields(value: str) -> dict[str, str]:
-    """``ip=10.0.0.1,port=6379,state=online`` as a mapping."""
+    """Parses a value of INFO that has several fields, such as ``ip=10.0.0.1,port=6379,state=online``."""
     return dict(part.split("=", 1) for part in value.split(",") if "=" in part)
 
 
 def client_fields(line: str) -> dict[str, str]:
-    """``addr=10.0.0.1:4711 name=worker`` as a mapping: a line of CLIENT LIST."""
+    """Parses a line of CLIENT LIST, such as ``addr=10.0.0.1:4711 name=worker``."""
     return dict(part.split("=", 1) for part in line.split() if "=" in part)
 
 
@@ -90,7 +90,7 @@ def _address(entry: Mapping[str, str]) -> Address:
 def cluster_node(line: str) -> ClusterNode:
     """Parses a line of CLUSTER NODES: ``id ip:port@bus[,hostname] flags primary ping pong epoch link slot...``.
 
-    Cached, because N nodes send N lines each and most are identical. The same line returns the same object.
+    The result is cached, because each of N nodes sends N lines, and most lines are the same on all nodes.
     """
     parts = line.split(" ")
     if len(parts) < 8:
@@ -104,8 +104,9 @@ def cluster_node(line: str) -> ClusterNode:
     ranges: list[SlotRange] = []
     for item in parts[8:]:
         if item.startswith("["):
-            if match := re.fullmatch(r"\[(\d+)-([<>])-(\w+)\]", item):
-                (migrating if match[2] == ">" else importing)[integer(match[1])] = match[3]
+            if match := re.fullmatch(r"\[(\d+)-([<>])-(\w+)\]", item):  # [SLOT->-TARGET] or [SLOT-<-SOURCE]
+                slot, direction, other_node = match.groups()
+                (migrating if direction == ">" else importing)[integer(slot)] = other_node
         elif item:
             ranges.append(SlotRange.parse(item))
     return ClusterNode(
@@ -123,7 +124,7 @@ def cluster_node(line: str) -> ClusterNode:
     )
 
 
-#: The PING and PONG timestamps in a line of CLUSTER NODES. They change constantly and are not needed.
+#: The PING and PONG times in a line of CLUSTER NODES. They are replaced with 0, so that ``cluster_node`` can use its cache.
 _TIMES = re.compile(r" \d+ \d+ (?=\d+ (?:dis)?connected)")
 
 

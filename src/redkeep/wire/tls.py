@@ -8,7 +8,7 @@ from typing import Any
 
 from redkeep.errors import UsageError
 
-_CHUNK = 1 << 16
+_READ_BYTES = 1 << 16
 
 
 class TlsStream:
@@ -31,10 +31,10 @@ class TlsStream:
             try:
                 self._tls.do_handshake()
             except ssl.SSLWantReadError:
-                await self._flush()
-                await self._fill()
+                await self._send_pending()
+                await self._receive()
             else:
-                await self._flush()
+                await self._send_pending()
                 return
 
     async def read(self, size: int) -> bytes:
@@ -42,8 +42,8 @@ class TlsStream:
             try:
                 return self._tls.read(size)
             except ssl.SSLWantReadError:
-                await self._flush()  # a key update may need a response
-                if not await self._fill():
+                await self._send_pending()  # a key update may need a response
+                if not await self._receive():
                     return b""
             except ssl.SSLZeroReturnError:
                 return b""
@@ -60,13 +60,14 @@ class TlsStream:
     def close(self) -> None:
         self._writer.close()
 
-    async def _flush(self) -> None:
+    async def _send_pending(self) -> None:
         if self._outgoing.pending:
             self._writer.write(self._outgoing.read())
             await self._writer.drain()
 
-    async def _fill(self) -> bool:
-        data = await self._reader.read(_CHUNK)
+    async def _receive(self) -> bool:
+        """Passes the next encrypted bytes from the connection to TLS. Returns false if the connection has ended."""
+        data = await self._reader.read(_READ_BYTES)
         if data:
             self._incoming.write(data)
         else:
@@ -93,10 +94,10 @@ _ANY_DATE = 0x200000
 
 
 def client_context(trusted: bytes, *, names: bool = False) -> ssl.SSLContext:
-    """Returns a context that trusts these certificates (PEM) and all certificates issued by them. Ignores dates.
+    """Returns a context that trusts these certificates (PEM) and all certificates issued by them.
 
-    An expired certificate or a wrong clock must not prevent a repair. ``names``: also check the host name passed to
-    ``over_tls``.
+    The context ignores validity dates, because an expired certificate or a wrong clock must not keep Redkeep from
+    fixing the deployment. If ``names`` is true, the context also checks the host name that ``over_tls`` gets.
     """
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     context.check_hostname = names

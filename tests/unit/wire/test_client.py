@@ -130,14 +130,14 @@ async def test_incomplete_reply_times_out(answer: bytes) -> None:
 
 async def test_limit_refuses_a_huge_array_before_it_is_allocated() -> None:
     async with client(reply_with(b"*2147483647\r\n+a\r\n"), timeout=10) as connection:
-        connection.limit = 100
+        connection.max_reply_bytes = 100
         with pytest.raises(NodeUnreachable, match="too large"):
             await connection.call("PING")
 
 
 async def test_limit_applies_to_each_of_two_concurrent_calls() -> None:
     async with client(reply_with(b"+PONG\r\n", b"+PONG\r\n"), timeout=10) as connection:
-        connection.limit = 10
+        connection.max_reply_bytes = 10
         assert list(await asyncio.gather(connection.call("PING"), connection.call("PING"))) == [
             b"PONG",
             b"PONG",

@@ -1,1 +1,1 @@
-"""Dumps the MySQL and PostgreSQL databases of a dead server."""
+"""Dumps the MySQL and PostgreSQL databases on the disk of a dead server. Start at ``job.py``."""

@@ -15,30 +15,36 @@ from redkeep.rescue.disk.tree import Skipped, Stat, Tree, data_chunks, error_tex
 from redkeep.run.progress import ProgressMeter
 
 MAX_FILES = 200_000
-#: Limit on file size divided by actual data. A large file with a higher ratio was made to fill disks or stall readers.
+#: A file above 1 GiB is skipped if its size is more than this many times its written data. Such a sparse file was made
+#: to fill disks or to stall readers.
 _MAX_SPARSE_RATIO = 1000
 
 
 @dataclass(frozen=True)
 class DataFile:
-    """A file to copy: ``path`` on the disk, ``name`` below the data directory. ``data_bytes``: its size without holes."""
+    """A file to copy."""
 
+    #: the path on the old disk
     path: bytes
+    #: the path in the copy, relative to the data directory
     name: bytes
     size: int
+    #: the size without the holes of a sparse file
     data_bytes: int
     mtime: int
 
 
 @dataclass
 class DataDirectory:
-    """The files of a data directory. ``description``: its ``rescue inspect`` entry. ``left_out``: the skipped files."""
+    """A database's data directory on the old disk, and the files to copy from it."""
 
     path: bytes
+    #: what ``redkeep rescue inspect`` reports about this directory, such as the version and whether the server crashed
     description: dict[str, Any]
     files: list[DataFile] = field(default_factory=list)
     #: directories to create even if empty
     directories: list[bytes] = field(default_factory=list)
+    #: the files that are not copied, each with the reason
     left_out: list[Skipped] = field(default_factory=list)
     #: path -> number of unreadable bytes, which are zeros in the copy
     unreadable_bytes: Counter[bytes] = field(default_factory=Counter)
@@ -50,8 +56,8 @@ class DataDirectory:
     def select_files(self, tree: Tree, should_copy: Callable[[bytes], bool | str]) -> None:
         """Adds the files to copy.
 
-        ``should_copy`` gets a file name relative to the data directory. It returns whether to copy the file, or a
-        reason for skipping it.
+        ``should_copy`` gets a file name relative to the data directory. It returns True to copy the file, False to
+        ignore it, or a text to list it in ``left_out`` with that reason.
         """
         for path, name, entry in self._walk_with_links(tree, self.path, b""):
             if not (verdict := should_copy(name)):
@@ -66,7 +72,10 @@ class DataDirectory:
                 self.left_out.append(Skipped(path, f"not a file but a {entry.kind}"))
 
     def _walk_with_links(self, tree: Tree, top: bytes, prefix: bytes) -> Iterator[tuple[bytes, bytes, Stat]]:
-        """Yields path, name in the copy, and entry. Follows links, since logs and tablespaces may be elsewhere."""
+        """Yields each entry below ``top``: its path on the disk, its name in the copy, and its metadata.
+
+        Follows symbolic links, because logs and tablespaces may be elsewhere on the disk.
+        """
         for path, entry in walk(tree, top, skipped=self.left_out.append):
             name = prefix + path[len(top) + 1 :]
             if entry.kind != "symlink":
@@ -80,26 +89,30 @@ class DataDirectory:
                 self.left_out.append(Skipped(path, why))
                 continue
             yield real, name, target
-            if target.kind == "directory" and not prefix:
+            if (
+                target.kind == "directory" and not prefix
+            ):  # only one level of linked directories, so loops end
                 yield from self._walk_with_links(tree, real, name + b"/")
 
     def add(self, tree: Tree, path: bytes, name: bytes, entry: Stat) -> None:
+        """Adds one file to ``files``, or to ``left_out`` if it is unreadable or implausibly sparse."""
         try:
             with tree.open(path) as content:
-                data = sum(length for _, length in content.segments())
+                data_bytes = sum(length for _, length in content.segments())
         except OSError as error:
             self.left_out.append(Skipped(path, error_text(error)))
             return
-        if entry.size > max(1 << 30, data * _MAX_SPARSE_RATIO):
-            self.left_out.append(Skipped(path, f"{entry.size:,} bytes, of which only {data:,} are written"))
+        if entry.size > max(1 << 30, data_bytes * _MAX_SPARSE_RATIO):
+            why = f"{entry.size:,} bytes, of which only {data_bytes:,} are written"
+            self.left_out.append(Skipped(path, why))
             return
-        self.files.append(DataFile(path, name, entry.size, data, entry.mtime))
+        self.files.append(DataFile(path, name, entry.size, data_bytes, entry.mtime))
         if len(self.files) > MAX_FILES:
             hint = "choose another directory with --datadir PATH"
             raise UnreadableData(f"more than {MAX_FILES:,} files", where=text_of(self.path), next=hint)
 
     def copy(self, tree: Tree, into: Path, emit: Emit) -> Iterator[tuple[bytes, bytes, int]]:
-        """Creates ``into`` and copies the files. Yields the file name, data and offset of each chunk."""
+        """Copies the files into the new directory ``into``. Yields the file name, data and offset of each chunk."""
         into.mkdir(mode=0o700)
         for name in self.directories:
             (into / os.fsdecode(name)).mkdir(mode=0o700, parents=True, exist_ok=True)

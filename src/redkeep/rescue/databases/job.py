@@ -1,11 +1,14 @@
-"""Finds a data directory on the old disk, and dumps a copy of it with a clean server. Runs in the isolated process.
+"""Finds a data directory on the old disk, starts a temporary database server on a copy of it, and dumps the data.
 
-DIRECTORY/data/SCHEMA.sql         tables that are proven exact
-DIRECTORY/uncertain/SCHEMA.sql    all other tables
-DIRECTORY/code/SCHEMA.sql         views, triggers, routines, events
-DIRECTORY/accounts.sql            accounts, without their passwords
-DIRECTORY/verify.sql, .expected   queries to run after loading the dumps, and their expected output
-DIRECTORY/rescue.json             the --json document, written last
+The job runs in a separate process (``rescue/isolation.py``). It writes these files in the output directory:
+
+    data/SCHEMA.sql        tables that are known to be complete and unchanged ("exact")
+    uncertain/SCHEMA.sql   all other tables
+    code/SCHEMA.sql        views, triggers, routines and events
+    accounts.sql           accounts, without their passwords
+    verify.sql             queries to run after loading the dumps
+    verify.expected        the expected output of those queries
+    rescue.json            the report that --json prints; written last
 """
 
 from __future__ import annotations
@@ -46,24 +49,26 @@ _OUTPUTS = ("data", "uncertain", "code", "work", "accounts.sql", "verify.sql", "
 
 
 class Options(Value):
-    """The arguments of ``rescue mysql`` and ``rescue postgres``.
+    """The options of ``redkeep rescue mysql`` and ``redkeep rescue postgres``."""
 
-    ``kind``: a key of ``KINDS``. ``patience``: seconds without activity after which the server is killed. ``again``:
-    dump even if the output directory already has a result.
-    """
-
+    #: a key of ``KINDS``
     kind: str
     source: str
     partition: str
+    #: the path of the data directory on the old disk; if it is empty, the disk is searched
     datadir: str
+    #: the output directory
     out: str
+    #: the folder of an unpacked database server; if it is empty, the installed server is used
     server: str
+    #: the seconds without activity after which the server is killed
     patience: float
+    #: dump even if the output directory already has a result
     again: bool
 
 
 def job(emit: Emit, **arguments: Any) -> dict[str, Any]:
-    """Takes the fields of ``Options``, and returns the ``--json`` document."""
+    """Takes the fields of ``Options``, and returns the report that ``--json`` prints."""
     began, options = time.monotonic(), Options(**arguments)
     out_dir = Path(options.out).absolute()
     with open_disk(Path(options.source), partition=options.partition) as disk:
@@ -72,6 +77,7 @@ def job(emit: Emit, **arguments: Any) -> dict[str, Any]:
         data = _find_datadir(disk, options.datadir, server_class, emit)
         server_class.select_files(disk.tree, data)
         files = b"".join(b"%d %d %b\0" % (file.size, file.mtime, file.name) for file in data.files)
+        # ``lock_output`` uses this to refuse an output directory that holds the rescue of other data.
         identity = {
             "source": absolute_source(disk.where),
             "datadir": text_of(data.path) or "/",
@@ -88,15 +94,15 @@ def job(emit: Emit, **arguments: Any) -> dict[str, Any]:
                 for name in _OUTPUTS:
                     shutil.rmtree(out_dir / name, ignore_errors=True)
                     (out_dir / name).unlink(missing_ok=True)
-                # A dump is text: numbers and escapes make it larger than tables, indexes make it smaller.
+                # Space for the copy and for the dumps. As text, the rows are larger, but a dump has no indexes.
                 needed = data.size * 2 + (256 << 20)
                 require_space(out_dir, needed, "choose a directory on a larger disk with --out")
-                document = _rescue(options, data, disk, out_dir, emit)
-                document |= {"source": str(disk.where), "datadir": identity["datadir"], "out": str(out_dir)}
-                document |= {"programs": programs, "again": False, "unreplayed_journal": disk.journal}
-                document["seconds"] = round(time.monotonic() - began, 2)
-                write_json(out_dir / RESULT, document)
-                return document
+                report = _rescue(options, data, disk, out_dir, emit)
+                report |= {"source": str(disk.where), "datadir": identity["datadir"], "out": str(out_dir)}
+                report |= {"programs": programs, "again": False, "unreplayed_journal": disk.journal}
+                report["seconds"] = round(time.monotonic() - began, 2)
+                write_json(out_dir / RESULT, report)
+                return report
             except OSError as error:
                 what = f"cannot write: {error.strerror or error}"
                 hint = "free some disk space, then run the command again: it starts from the beginning"
@@ -108,31 +114,36 @@ def job(emit: Emit, **arguments: Any) -> dict[str, Any]:
 def _rescue(
     options: Options, data: DataDirectory, disk: OldDisk, out_dir: Path, emit: Emit
 ) -> dict[str, Any]:
-    """Recovers and dumps the data."""
+    """Runs the server's crash recovery on a copy of the data, dumps the data, and returns most of the report."""
     server_class, dump = KINDS[options.kind]
-    description, server = data.description, options.server
-    if not re.fullmatch(r"\d+(\.\d+)*", description["version"]):  # untrusted, and shown in a command
+    description = data.description
+    if not re.fullmatch(
+        r"\d+(\.\d+)*", description["version"]
+    ):  # the version is untrusted, and shown in a command
         description["version"] = ""
     command = ["redkeep", "rescue", options.kind, options.source, "--out", options.out]
     command += ["--datadir", options.datadir] if options.datadir else []
-    name, install = server_class.install_hint(description)
+    server_folder, install = server_class.install_hint(description)
+    command_line = f"{shlex.join(command + disk.options)} --server {server_folder}"
+    hint = f"use a server of a matching version: {install}{command_line}"
     written_by = f"{description['flavor']} {description['version'] or '(version unknown)'} wrote these files"
-    hint = (
-        f"use a server of a matching version: {install}{shlex.join(command + disk.options)} --server {name}"
-    )
-    if not (folders := server_class.programs(description, server)):
-        what = f"{written_by}, and no server that reads them is {'in this folder' if server else 'installed'}"
-        raise EngineError(what, where=server or text_of(data.path) or "/", next=hint)
-    instance = server_class(out_dir / "work", data, folders, options.patience, emit)
+    folders = server_class.program_folders(description, options.server)
+    if not folders:
+        if options.server:
+            what = f"{written_by}, and no server that reads them is in this folder"
+        else:
+            what = f"{written_by}, and no server that reads them is installed"
+        raise EngineError(what, where=options.server or text_of(data.path) or "/", next=hint)
+    server = server_class(out_dir / "work", data, folders, options.patience, emit)
     result = DumpResult(out_dir, left_out=[(text_of(file.path), file.why) for file in data.left_out])
     try:
-        failed_modes = instance.recover(disk.tree)
-        version = dump(instance, result, emit)
+        failed_modes = server.recover(disk.tree)
+        version = dump(server, result, emit)
     except ServerError as error:
         where = f"{text_of(data.path) or '/'}: {written_by} ({description['state']})"
         raise EngineError(str(error), where=where, next=hint) from None
     finally:
-        instance.stop()
+        server.stop()
     for path, count in data.unreadable_bytes.items():
         why = f"{count:,} bytes of it cannot be read; they are zeros in the copy"
         result.left_out.append((text_of(path), why))
@@ -151,8 +162,8 @@ def _rescue(
         "was": {key: description[key] for key in ("flavor", "version", "state", "why", "bytes")},
         "server": version,
         "refused": failed_modes,
-        "way": instance.mode,
-        "hint": hint if failed_modes and not server and not same_version else "",
+        "way": server.recovery_mode,
+        "hint": hint if failed_modes and not options.server and not same_version else "",
         "complete": not result.left_out and set(states) <= {"exact"} and not disk.journal,
         "tables": {state: states.count(state) for state in dict.fromkeys(["exact", *states])},
         "schemas": [schema.as_json() for schema in result.schemas],
@@ -169,7 +180,8 @@ def _find_datadir(
 ) -> DataDirectory:
     """Returns the requested data directory, or the only one on the disk."""
     where = str(disk.where)
-    path = (b"/" + os.fsencode(requested).strip(b"/")).rstrip(b"/")  # b"": the source is the data directory
+    # Without --datadir, the path is empty. This tests whether the source itself is the data directory.
+    path = (b"/" + os.fsencode(requested).strip(b"/")).rstrip(b"/")
     if description := server_class.describe(DiskScan(disk.tree, Index()), path):
         return DataDirectory(path, description)
     if requested:

@@ -1,4 +1,7 @@
-"""Runs a clean MySQL or MariaDB server on a copy of the old data, without network, accounts, plugins or settings."""
+"""Runs a temporary MySQL or MariaDB server on a copy of the old data, without the old accounts, plugins or settings.
+
+The server runs in a sandbox without network, where ``sandbox_dir`` appears as ``/work`` (see ``server.py``).
+"""
 
 from __future__ import annotations
 
@@ -16,7 +19,14 @@ import pymysql
 
 from redkeep.errors import EngineError
 from redkeep.rescue.databases.datadir import DataDirectory
-from redkeep.rescue.databases.server import DatabaseServer, ServerError, Write, find_program, program_folders
+from redkeep.rescue.databases.server import (
+    DatabaseServer,
+    ServerError,
+    Write,
+    find_program,
+    folders_to_search,
+    page_starts,
+)
 from redkeep.rescue.disk.tree import Tree, is_file, text_of, to_bytes
 from redkeep.rescue.inspection.databases import (
     BINARY_LOG,
@@ -26,7 +36,7 @@ from redkeep.rescue.inspection.databases import (
 )
 from redkeep.rescue.inspection.diskscan import DiskScan
 
-#: Valid for every version: ``loose-`` marks options that some versions lack.
+#: These options work with every version, because a server ignores an unknown option that starts with ``--loose-``.
 _SAFE_OPTIONS = [
     "--no-defaults",
     "--datadir=/work/data",
@@ -62,7 +72,7 @@ IMPORT_HINT = (
     "the rows are still in the .ibd files. On a server of the same version, for each table: CREATE TABLE as it was, "
     "ALTER TABLE ... DISCARD TABLESPACE, copy the .ibd file to its place, ALTER TABLE ... IMPORT TABLESPACE"
 )
-#: These options suppress ``SET`` lines, because ``mysqldump.py`` writes the necessary ones.
+#: Options of the dump program. ``--compact`` suppresses its SET lines, because ``mysqldump.py`` writes the necessary ones.
 _DUMP_OPTIONS = [
     "--no-defaults",
     f"--user={_USER}",
@@ -77,7 +87,7 @@ _DUMP_OPTIONS = [
 ]
 #: The first line of MariaDB's dumps, which MySQL's client mistakes for a command.
 _MARIADB_FIRST_LINE = b"/*M!999999\\- enable the sandbox mode */ \n"
-#: Encoders only, so that values from the server stay bytes.
+#: PyMySQL's converters without the decoders, so that values from the server stay bytes.
 _RAW_CONVERTERS: dict[Any, Any] = dict(pymysql.converters.encoders)
 #: Exceptions caused by a malformed reply.
 _PROTOCOL_ERRORS = (OSError, ValueError, LookupError, TypeError, AssertionError, struct.error)
@@ -90,20 +100,21 @@ _DATA_FILES = re.compile(
 )
 #: A data directory has at least one of these files.
 _MARKER_FILES = (b"/ibdata1", b"/mysql.ibd", b"/mysql/user.frm", b"/mysql/global_priv.frm", b"/mysql/db.frm")
-#: Options that must match the data, with the log pattern that shows the required value.
+#: Options that must match the data. If one does not, the server fails, and this pattern finds the right value in its log.
 _OPTIONS_FROM_LOG = {
     "--lower-case-table-names=": r"data dictionary \('([12])'\)",
     "--innodb-page-size=": r"uses page size (\d+), but",
 }
-#: A range of MySQL versions (the end is excluded) -> the series on conda-forge that reads their data.
-#: MySQL 8.4 and 9 also recover crashed data of earlier versions, except redo logs from before 8.0.30.
+#: Each entry has the first MySQL version of a range, the first version after the range, and the version on conda-forge
+#: that reads the data of that range. MySQL 8.4 and 9 also recover crashed data of earlier versions, except redo logs
+#: from before 8.0.30.
 _CONDA_SERIES = (((5, 7), (5, 8), "5.7"), ((8, 0, 30), (8, 4), "8.4"), ((8, 4), (math.inf,), "9"))
-_PAGE = 16384  # default page size in bytes
+_PAGE_BYTES = 16384  # InnoDB's default
 _BIN_DIRS = [Path(p) for p in ("/usr/sbin", "/usr/bin", "/usr/libexec", "/usr/local/sbin", "/usr/local/bin")]
 
 
 class MySQL(DatabaseServer):
-    MODES = ("", *(f"--innodb-force-recovery={level}" for level in range(1, 7)))
+    RECOVERY_MODES = ("", *(f"--innodb-force-recovery={level}" for level in range(1, 7)))
     LOAD = "mariadb < data/SCHEMA.sql"
     VERIFY = "mariadb --batch --skip-column-names < verify.sql | diff verify.expected - && echo the same"
     _connection: Any = None
@@ -118,8 +129,8 @@ class MySQL(DatabaseServer):
     @staticmethod
     def select_files(tree: Tree, datadir: DataDirectory) -> None:
         datadir.select_files(tree, _should_copy)
-        # Crash recovery needs the last binary logs: a transaction is committed once it is in the binary log, and the
-        # redo log records the commit later (XA recovery).
+        # Crash recovery needs the last binary logs. A transaction is committed as soon as it is in the binary log,
+        # and the redo log records the commit only later (XA recovery).
         logs = [path for path in map(to_bytes, datadir.description["binary_logs"]) if is_file(tree, path)]
         for path in logs[-2:]:
             directory, _, name = path.rpartition(b"/")
@@ -127,8 +138,8 @@ class MySQL(DatabaseServer):
                 datadir.add(tree, path, name, tree.stat(path))
 
     @staticmethod
-    def programs(description: Mapping[str, Any], server: str) -> list[Path]:
-        paths = program_folders(server, _BIN_DIRS)
+    def program_folders(description: Mapping[str, Any], server: str) -> list[Path]:
+        paths = folders_to_search(server, _BIN_DIRS)
         mysqld = find_program(paths, "mariadbd", "mysqld")
         if mysqld is None or find_program(paths, "mariadb-dump", "mysqldump") is None:
             return []
@@ -154,15 +165,15 @@ class MySQL(DatabaseServer):
 
     @staticmethod
     def max_page_lsn(name: bytes, data: bytes, offset: int) -> int:
-        """A page stores its LSN at offset 16, and repeats the lower half at its end (``fil0types.h``)."""
+        """A page has its LSN at offset 16. A valid page repeats the lower half of the LSN at its end (fil0types.h)."""
         if not (name.endswith(b".ibd") or name.startswith((b"ibdata", b"undo"))):
             return 0
-        pages = [data[page : page + _PAGE] for page in range(-offset % _PAGE, len(data) - _PAGE + 1, _PAGE)]
+        pages = [data[start : start + _PAGE_BYTES] for start in page_starts(data, offset, _PAGE_BYTES)]
         return max((int.from_bytes(p[16:24], "big") for p in pages if p[20:24] == p[-4:]), default=0)
 
     @property
     def inconsistent(self) -> bool:
-        """Whether the files were copied at different points in time."""
+        """Whether the files were copied at different times, so that a page is newer than the end of the redo log."""
         log_ends = re.findall(r"scanned up to log sequence number (\d+)", self.recovery_log)
         log_ends = log_ends or re.findall(r"started; log sequence number (\d+)", self.recovery_log)
         log_end = int(log_ends[-1]) if log_ends else self.max_lsn
@@ -181,7 +192,7 @@ class MySQL(DatabaseServer):
     @property
     def recovery_level(self) -> int:
         """The value of ``innodb_force_recovery``."""
-        return int(self.mode[-1:] or 0)
+        return int(self.recovery_mode[-1:] or 0)
 
     @property
     def lacks_ibdata(self) -> bool:
@@ -200,16 +211,15 @@ class MySQL(DatabaseServer):
     def start(self) -> None:
         self._connection = None
         if self.lacks_ibdata:  # reinitialize InnoDB, so that tables of other engines can be read
-            self.client(["/bin/sh", "-c", "rm -f /work/data/ib*"])
+            self.run_client(["/bin/sh", "-c", "rm -f /work/data/ib*"])
         base = self.folders[0].parent
-        argv = [self.tool("mariadbd", "mysqld"), *_SAFE_OPTIONS, *filter(None, [self.mode])]
+        argv = [self.program_path("mariadbd", "mysqld"), *_SAFE_OPTIONS, *filter(None, [self.recovery_mode])]
         argv += _innodb_options(self.datadir)
         argv += [option + value for option, value in self._extra_options.items()]
         argv += [] if base.is_relative_to("/usr") else [f"--basedir={base}"]
-        first_recovery = (
-            self.datadir.description["state"] != "clean" and not self.mode and not self.recovery_log
-        )
-        if self.binlogs and first_recovery:
+        may_have_crashed = self.datadir.description["state"] != "clean"
+        is_first_normal_start = not self.recovery_mode and not self.recovery_log
+        if self.binlogs and may_have_crashed and is_first_normal_start:
             log = self.binlogs[-1].rpartition(".")[0]
             argv += [f"--log-bin=/work/data/{log}", "--log-bin-index=/work/binlog.index", "--server-id=1"]
         else:
@@ -217,6 +227,7 @@ class MySQL(DatabaseServer):
         try:
             self.launch(argv, self._is_ready)
         except ServerError:
+            # Try again if the log asks for an option value that we have not passed yet.
             required = {
                 option: match[1]
                 for option, pattern in _OPTIONS_FROM_LOG.items()
@@ -257,7 +268,7 @@ class MySQL(DatabaseServer):
         for argument in arguments:
             value = to_bytes(argument).hex()
             query = query.replace("%s", f"X'{value}'" if value else "''", 1)
-        with self.reading(), self.watchdog():
+        with self.restart_after_crash(), self.watchdog():
             try:
                 if self._connection is None or not self._connection.open:
                     self._connection = self._connect()
@@ -271,19 +282,22 @@ class MySQL(DatabaseServer):
                 raise ServerError(self.failure_reason(message)) from None
 
     def dump(self, write: Write, *words: str, size: int | None = None) -> None:
-        """Writes rows and definitions as SQL. Raises ``ServerError``, possibly after partial output."""
-        argv = [self.tool("mariadb-dump", "mysqldump"), *_DUMP_OPTIONS, *words]
-        with self.reading():
-            self.client(argv, lambda data: write(data.removeprefix(_MARIADB_FIRST_LINE)), size=size)
+        """Runs the dump program with these arguments. Raises ``ServerError``, possibly after partial output."""
+        argv = [self.program_path("mariadb-dump", "mysqldump"), *_DUMP_OPTIONS, *words]
+        with self.restart_after_crash():
+            self.run_client(argv, lambda data: write(data.removeprefix(_MARIADB_FIRST_LINE)), size=size)
 
     def make_routines_visible(self) -> None:
-        """Makes routines and events visible. MariaDB needs current system tables and active grant tables for that."""
+        """Prepares the server to list its stored routines and events.
+
+        MariaDB lists them only if its system tables have the current format and its grant tables are active.
+        """
         try:
             self.rows("SHOW FUNCTION STATUS")
         except ServerError:
-            argv = [self.tool("mariadb-upgrade", "mysql_upgrade"), "--no-defaults", f"--user={_USER}"]
-            with self.reading():
-                self.client([*argv, "--socket=/work/s", "--upgrade-system-tables", "--force"])
+            argv = [self.program_path("mariadb-upgrade", "mysql_upgrade"), "--no-defaults", f"--user={_USER}"]
+            with self.restart_after_crash():
+                self.run_client([*argv, "--socket=/work/s", "--upgrade-system-tables", "--force"])
         if "MariaDB" in self.rows("SELECT VERSION()")[0][0]:
             self.rows("FLUSH PRIVILEGES")
             self.rows(f"CREATE OR REPLACE USER {_USER}@localhost")

@@ -1,8 +1,8 @@
 """Dumps a rescued MySQL server, and reports for each table whether it is complete.
 
-``data/SCHEMA.sql`` has the tables that are proven exact. ``uncertain/SCHEMA.sql`` has the others, which may lack
-changes or contain uncommitted rows. ``code/SCHEMA.sql`` has views, triggers, routines and events, which may contain
-back doors.
+``data/SCHEMA.sql`` has the "exact" tables, which are known to be complete and unchanged. ``uncertain/SCHEMA.sql`` has
+the other tables, which may lack changes or contain uncommitted rows. ``code/SCHEMA.sql`` has views, triggers, routines
+and events, which may contain an intruder's back doors.
 """
 
 from __future__ import annotations
@@ -42,7 +42,7 @@ _ACCOUNTS_HEADER = (
     "-- Then for each: ALTER USER `name`@`host` IDENTIFIED BY 'new password' ACCOUNT UNLOCK;\n"
 )
 _BUILTIN_USERS = ("root", "mysql.sys", "mysql.session", "mysql.infoschema", "mariadb.sys", "debian-sys-maint")
-#: Tables of ``information_schema`` that list code, and the prefix of their column names.
+#: Each table of ``information_schema`` that lists stored code -> the prefix of its column names.
 _CODE_TABLES = {"views": "table", "triggers": "trigger", "routines": "routine", "events": "event"}
 _WHERE_TABLE = "WHERE table_schema = %s AND table_name = %s"
 
@@ -53,6 +53,7 @@ def dump(server: MySQL, result: DumpResult, emit: Emit) -> str:
     _record_recovery(server, result)
     query = "SELECT schema_name, default_character_set_name, default_collation_name FROM information_schema.schemata"
     schemas = sorted(row for row in server.rows(query) if row[0].lower() not in _SYSTEM_SCHEMAS)
+    # Both are by (schema, table). The key None stands for the files that all tables share.
     sizes: Counter[tuple[str, str] | None] = Counter()
     partly_unreadable = set()
     for file in server.datadir.files:
@@ -69,11 +70,13 @@ def dump(server: MySQL, result: DumpResult, emit: Emit) -> str:
         except ServerError as error:
             result.left_out.append((f"schema {name}", str(error)))
             continue
-        rows.sort(key=lambda row: row[1] != "SEQUENCE")  # column defaults depend on sequences
-        schema.tables = [Table(row[0]) for row in rows if row[1] != "VIEW"]
+        rows.sort(
+            key=lambda row: row[1] != "SEQUENCE"
+        )  # sequences first, because column defaults depend on them
+        schema.tables = [Table(table_name) for table_name, kind, *_ in rows if kind != "VIEW"]
         for table in schema.tables:
             emit(Progress(display_name(f"dumping {name}.{table.name}"), number, len(schemas), "schemas"))
-            if partly_unreadable & {(name, table.name), None}:  # None: a file that all tables share
+            if (name, table.name) in partly_unreadable or None in partly_unreadable:
                 table.add_problem("part of its files cannot be read; the rest appears intact")
             try:
                 definition, options = _check_table(server, name, table, result)
@@ -105,7 +108,7 @@ def _record_recovery(server: MySQL, result: DumpResult) -> None:
             description.update(state="clean", why="it needed no recovery")
     if server.lacks_ibdata and any(file.name.endswith(b".ibd") for file in server.datadir.files):
         result.left_out.append(("tables of InnoDB", f"ibdata1 is missing; {IMPORT_HINT}"))
-    if server.recovery_level >= 3:
+    if server.recovery_level >= 3:  # from this level on, InnoDB skips parts of its crash recovery
         result.left_out.append(("the redo log", "read without it: recent changes may be missing"))
     prepared = re.search(r"Found (\d+) prepared [Tt]ransaction", server.recovery_log)
     if prepared and (server.recovery_level or not server.binlogs):
@@ -114,7 +117,10 @@ def _record_recovery(server: MySQL, result: DumpResult) -> None:
 
 
 def _check_table(server: MySQL, schema: str, table: Table, result: DumpResult) -> tuple[str, list[str]]:
-    """Checks the table and records problems in ``table``. Returns its definition and its dump options."""
+    """Checks the table, records its problems and checksum in ``table``, and adds a verification query to ``result``.
+
+    Returns the CREATE TABLE statement, and the options with which the dump program dumps the table's rows.
+    """
     name = quoted(schema, table.name)
     query = f"SELECT engine, table_type FROM information_schema.tables {_WHERE_TABLE}"  # noqa: S608
     engine, kind = next(iter(server.rows(query, schema, table.name)), ("", ""))
@@ -131,14 +137,15 @@ def _check_table(server: MySQL, schema: str, table: Table, result: DumpResult) -
         elif problems and server.datadir.description["state"] != "clean":
             why = "it was open when the server stopped; it appears intact, but the last writes may be missing"
             table.add_problem(why)
-    definition, options = server.rows(f"SHOW CREATE TABLE {name}")[0][1] + ";\n", ["--no-create-info"]
-    period = ""
+    definition = server.rows(f"SHOW CREATE TABLE {name}")[0][1] + ";\n"
+    options, period = ["--no-create-info"], ""
     if kind == "SEQUENCE":
         definition, options = "", []  # the dump itself has CREATE SEQUENCE and its next value
     elif kind == "SYSTEM VERSIONED":
         ((version,),) = server.rows("SELECT VERSION()")
         dumps_history = tuple(map(int, re.findall(r"\d+", version)[:2])) >= (10, 11)
-        if dumps_history and not re.search(r" bigint.* GENERATED ALWAYS AS ROW START", definition):
+        versioned_by_transaction = re.search(r" bigint.* GENERATED ALWAYS AS ROW START", definition)
+        if dumps_history and not versioned_by_transaction:
             options, period = [*options, "--dump-history"], " FOR SYSTEM_TIME ALL"
         else:  # mariadb-dump cannot dump the history
             table.add_problem("a table with system versioning: its history is not in the dump", "incomplete")
@@ -169,7 +176,7 @@ def _checksum_query(schema: str, table: str, columns: list[tuple[str, ...]]) -> 
     row = "CRC32(CONCAT_WS('/'," + ",".join(f"COALESCE(CRC32({value}),'-')" for value in values) + "))"
     label = "'" + display_name(f"{schema}.{table}").replace("\\", "\\\\").replace("'", "''") + "'"
     sums = f"CONCAT(BIT_XOR({row}),'-',COALESCE(SUM({row}),0))"
-    return f"SELECT {label}, COUNT(*), {sums} FROM {quoted(schema, table)}"  # noqa: S608  all are quoted
+    return f"SELECT {label}, COUNT(*), {sums} FROM {quoted(schema, table)}"  # noqa: S608  all names are quoted
 
 
 def _table_problems(server: MySQL, query: str) -> list[str]:
@@ -189,7 +196,11 @@ def _dump_table(
     options: list[str],
     size: int | None,
 ) -> None:
-    """Dumps a table. If reading fails, its complete rows go to the uncertain dump instead."""
+    """Appends a table to the dump of its schema. ``header`` starts a new dump file; ``size`` is that of the table's files.
+
+    If dumping an exact table fails, the table is removed from that dump and dumped again as an uncertain table.
+    If dumping an uncertain table fails, its complete rows stay in the dump.
+    """
     while True:
         exact = table.state == "exact"
         with open_private(schema.file(exact=exact), "a+b") as out:
@@ -199,8 +210,10 @@ def _dump_table(
 
             def write(data: bytes) -> None:
                 nonlocal last_row_end
-                at = max(data.rfind(b"),\n"), data.rfind(b");\n"))  # a line break in a value is written as \n
-                last_row_end = out.tell() + at + 1 if at >= 0 else last_row_end
+                # Only the end of a row looks like this, because a line break in a value is escaped.
+                at = max(data.rfind(b"),\n"), data.rfind(b");\n"))
+                if at >= 0:
+                    last_row_end = out.tell() + at + 1
                 out.write(data)
 
             words = [*options, "--skip-triggers", "--order-by-primary", "--", schema.name, table.name]
@@ -208,11 +221,12 @@ def _dump_table(
                 server.dump(write, *words, size=size)
                 return
             except ServerError as error:
+                has_rows = last_row_end > rows_begin
                 out.truncate(begin if exact else last_row_end)
-                table.add_problem(str(error), "incomplete" if exact or last_row_end > rows_begin else "lost")
+                table.add_problem(str(error), "incomplete" if exact or has_rows else "lost")
                 table.rows, table.contents = None, ""
                 if not exact:
-                    out.write(b";\n" if last_row_end > rows_begin else b"")
+                    out.write(b";\n" if has_rows else b"")
                     return
 
 
@@ -227,10 +241,10 @@ def _report_unlisted(server: MySQL, result: DumpResult) -> None:
     """Reports tables that have files but that the server did not list."""
     listed = {(schema.name, table.name) for schema in result.schemas for table in schema.tables}
     files = [file.name for file in server.datadir.files if file.name.endswith((b".ibd", b".MYD", b".MAD"))]
-    for schema, name in sorted(set(filter(None, map(_table_of, files))) - listed):
-        if schema not in _SYSTEM_SCHEMAS and not name.lower().startswith(
-            ("#sql", "fts_")
-        ):  # temporary, full-text index
+    with_files = {table for file in files if (table := _table_of(file))}
+    for schema, name in sorted(with_files - listed):
+        is_internal = name.lower().startswith(("#sql", "fts_"))  # a temporary table, or a full-text index
+        if schema not in _SYSTEM_SCHEMAS and not is_internal:
             path = f"{text_of(server.datadir.path)}/{schema}/{name}"
             result.left_out.append((path, "the server does not list this table"))
 
@@ -265,7 +279,10 @@ def _dump_code(server: MySQL, result: DumpResult) -> None:
 
 
 def _dump_accounts(server: MySQL, result: DumpResult) -> None:
-    """Dumps accounts with their schema and table privileges: locked, and without their exposed passwords."""
+    """Dumps the accounts with their privileges on schemas and tables.
+
+    The accounts are locked and have no passwords, because an intruder may know the old passwords.
+    """
 
     def rows(table: str) -> list[dict[str, str]]:
         """Returns the rows of a system table, or [] if this server does not have the table."""
@@ -274,7 +291,7 @@ def _dump_accounts(server: MySQL, result: DumpResult) -> None:
         return [dict(zip(names, row, strict=True)) for row in values]
 
     def account(row: dict[str, str], prefix: str = "") -> str:
-        """``prefix``: the start of the names of the user and host columns."""
+        """Returns the quoted ``user@host`` from the columns PREFIXuser and PREFIXhost, or only the name of a role."""
         user, host = quoted(row[f"{prefix}user"]), row[f"{prefix}host"]
         return user if not host and user in roles else f"{user}@{quoted(host)}"
 
@@ -288,10 +305,13 @@ def _dump_accounts(server: MySQL, result: DumpResult) -> None:
 
     def grant_role(role: str, grantee: str, admin: str) -> None:
         if grantee in accounts:
-            statements.append(f"GRANT {role} TO {grantee}{' WITH ADMIN OPTION' if admin == 'Y' else ''};\n")
+            option = " WITH ADMIN OPTION" if admin == "Y" else ""
+            statements.append(f"GRANT {role} TO {grantee}{option};\n")
 
     users = [row for row in rows("user") if row["user"] not in _BUILTIN_USERS]
-    roles = {quoted(row["user"]) for row in users if row.get("is_role") == "Y"}  # MariaDB; they have no host
+    roles = {
+        quoted(row["user"]) for row in users if row.get("is_role") == "Y"
+    }  # MariaDB's roles have no host
     accounts = [account(row) for row in users]
     statements = []
     for name in accounts:

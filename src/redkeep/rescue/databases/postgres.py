@@ -1,6 +1,7 @@
-"""Runs a clean PostgreSQL server of the same major version on a copy of the old data, without the old settings.
+"""Runs a temporary PostgreSQL server of the same major version on a copy of the old data, without the old settings.
 
-Writes one dump per database, and reports for each table whether it is complete.
+Writes one dump per database, and reports for each table whether it is complete. The server runs in a sandbox without
+network, where ``sandbox_dir`` appears as ``/work`` (see ``server.py``).
 """
 
 from __future__ import annotations
@@ -20,7 +21,8 @@ from redkeep.rescue.databases.server import (
     Write,
     find_program,
     first_error,
-    program_folders,
+    folders_to_search,
+    page_starts,
 )
 from redkeep.rescue.disk.tree import Tree, to_bytes
 from redkeep.rescue.inspection.databases import describe_postgres, postgres_directories
@@ -48,13 +50,14 @@ _SESSION_OPTIONS = (
     "-c session_preload_libraries= -c local_preload_libraries= -c default_transaction_read_only=off "
     "-c statement_timeout=0 -c search_path=pg_catalog"
 )
-_PAGE = 8192  # bytes
+_PAGE_BYTES = 8192
 #: Program directories of Debian's and PostgreSQL's own packages. ``{}`` is the major version.
 _BIN_DIRS = ("/usr/lib/postgresql/{}/bin", "/usr/pgsql-{}/bin", "/usr/local/pgsql-{}/bin")
 #: Substitute for missing locales. Its different collation affects only text indexes, which a dump does not read.
 _LOCALE = Path("/usr/lib/locale/C.utf8")
-#: Not copied: settings, logs and runtime files. Also ``N_init`` files, which make crash recovery empty the unlogged
-#: tables (``reinit.c``). The WAL still has these files for tables created or truncated after the checkpoint.
+#: The files that are not copied: settings, logs and runtime files. The files ``NUMBER_init`` are not copied either,
+#: because they make crash recovery empty the unlogged tables (reinit.c). Recovery still recreates such a file from the
+#: write-ahead log (WAL) if its table was created or truncated after the last checkpoint.
 _EXCLUDED = re.compile(
     rb"(?:postmaster\.(?:pid|opts)|[^/]+\.(?:conf|signal|crt|key|pem)|log/.*|pg_log/.*|pg_stat_tmp/.*|.*/pgsql_tmp/.*)|"
     rb"(?:.*/)?\d+_init(?:\.\d+)?",
@@ -63,13 +66,13 @@ _EXCLUDED = re.compile(
 
 
 class Postgres(DatabaseServer):
-    """``user``: the name of the first superuser, which varies between installations."""
-
-    MODES = ("", "without its write-ahead log")
+    RECOVERY_MODES = ("", "without its write-ahead log")
     LOAD = "psql -f data/NAME.sql postgres"
     VERIFY = "psql -X -A -t -q -f verify.sql postgres | diff verify.expected - && echo the same"
-    user = ""
-    _locales: frozenset[str] = frozenset()
+    #: the name of the first superuser, which varies between installations
+    superuser = ""
+    #: the locales that the data needs and that this machine lacks
+    _missing_locales: frozenset[str] = frozenset()
     find_datadirs = staticmethod(postgres_directories)
     describe = staticmethod(describe_postgres)
 
@@ -78,8 +81,8 @@ class Postgres(DatabaseServer):
         datadir.select_files(tree, lambda name: not _EXCLUDED.fullmatch(name))
 
     @staticmethod
-    def programs(description: Mapping[str, Any], server: str) -> list[Path]:
-        paths = program_folders(server, [Path(place.format(description["version"])) for place in _BIN_DIRS])
+    def program_folders(description: Mapping[str, Any], server: str) -> list[Path]:
+        paths = folders_to_search(server, [Path(place.format(description["version"])) for place in _BIN_DIRS])
         paths = [folder for folder in paths if find_program([folder], "postgres")]
         return paths if description["version"] and find_program(paths, "pg_dumpall") else []
 
@@ -97,7 +100,7 @@ class Postgres(DatabaseServer):
         """
         if not name.startswith((b"base/", b"global/", b"pg_tblspc/")):
             return 0
-        headers = [data[page : page + 20] for page in range(-offset % _PAGE, len(data) - _PAGE + 1, _PAGE)]
+        headers = [data[start : start + 20] for start in page_starts(data, offset, _PAGE_BYTES)]
         lsns = [struct.unpack("<II", header[:8]) for header in headers if header[18:] == b"\x04\x20"]
         return max((high << 32 | low for high, low in lsns), default=0)
 
@@ -110,23 +113,26 @@ class Postgres(DatabaseServer):
         (self.sandbox_dir / "trust").write_text("local all all trust\n")
         (self.sandbox_dir / "empty").touch()
         (self.sandbox_dir / "locale").mkdir()
-        for name in self._locales:
+        for name in self._missing_locales:
             (self.sandbox_dir / "locale" / name).symlink_to(_LOCALE)
 
     def _command(self, name: str, *arguments: str, **variables: str) -> list[str]:
         assignments = [f"{key}={value}" for key, value in variables.items()]
-        return ["env", "LOCPATH=/work/locale", *assignments, self.tool(name), *arguments]
+        return ["env", "LOCPATH=/work/locale", *assignments, self.program_path(name), *arguments]
 
     def start(self) -> None:
-        if self.mode:  # discard the WAL and use the data files as they are
+        if self.recovery_mode:  # discard the WAL and use the data files as they are
             name = "pg_resetwal" if find_program(self.folders, "pg_resetwal") else "pg_resetxlog"
             # A server that panicked leaves this file.
-            self.client(["/bin/rm", "-f", "/work/data/postmaster.pid"])
-            self.client(self._command(name, "-f", "/work/data"))
+            self.run_client(["/bin/rm", "-f", "/work/data/postmaster.pid"])
+            self.run_client(self._command(name, "-f", "/work/data"))
         options = [word for key, value in _SAFE_SETTINGS.items() for word in ("-c", f"{key}={value}")]
         if self.major >= 17:
-            options += ["-c", "event_triggers=off"]  # they run at every login
-        if not self.user:
+            options += [
+                "-c",
+                "event_triggers=off",
+            ]  # since version 17, an event trigger can run at every login
+        if not self.superuser:
             self._recover_single_user(options)
         self.launch(self._command("postgres", "-D", "/work/data", *options), self._is_ready)
 
@@ -134,29 +140,33 @@ class Postgres(DatabaseServer):
         return (self.sandbox_dir / ".s.PGSQL.5432").exists() and "ready to accept connections" in self.log
 
     def _recover_single_user(self, options: list[str]) -> None:
-        """Recovers the data and finds the superuser. Tries again as long as each attempt fails for a new reason."""
+        """Runs crash recovery in single-user mode, and finds the name of the superuser.
+
+        Tries again as long as each attempt reports a new missing locale or a new conflicting file.
+        """
         argv = self._command("postgres", "--single", "-D", "/work/data", *options, "template1")
         query = b"SELECT 'superuser=' || rolname FROM pg_authid WHERE oid = 10\n"
         known_conflicts: set[str] = set()
-        while not self.user:
+        while not self.superuser:
             out, error = bytearray(), ""
             try:
-                self.client(argv, out.extend, query)
+                self.run_client(argv, out.extend, query)
             except ServerError as failed:
                 error = str(failed)
             stderr = self.errors
             locales = set(re.findall(r'LC_\w+ "([A-Za-z][\w.@-]*)", +which is not recognized', stderr))
-            # This recovery has written ``N_init`` from the WAL, so the next attempt removes the conflicting files.
+            # A conflict means that this attempt recreated a NUMBER_init file from the WAL. The next attempt finds that
+            # file, and removes the conflicting files by itself.
             conflicts = set(re.findall(r'could not create file "([^"]+)": File exists', stderr))
             if match := re.search(rb'= "superuser=(.*)"\t\(typeid', out):
-                self.user = match[1].decode("utf-8", "surrogateescape")
-            elif conflicts <= known_conflicts and (locales <= self._locales or not _LOCALE.exists()):
+                self.superuser = match[1].decode("utf-8", "surrogateescape")
+            elif conflicts <= known_conflicts and (locales <= self._missing_locales or not _LOCALE.exists()):
                 raise ServerError(error or first_error(stderr, 0))
             known_conflicts |= conflicts
-            self._locales |= locales
+            self._missing_locales |= locales
             self.new_sandbox()
 
-    def _run_client(
+    def _run_on_database(
         self,
         words: Sequence[str],
         database: str,
@@ -165,14 +175,18 @@ class Postgres(DatabaseServer):
         *,
         ignore_damage: bool = False,
     ) -> None:
-        """Passes the names in environment variables, because a name in an argument could be taken for an option."""
+        """Runs the client program ``words`` with ``text`` as its input.
+
+        The user and the database are passed in environment variables, because a name in an argument could be taken
+        for an option.
+        """
         options = "-c zero_damaged_pages=on -c ignore_checksum_failure=on" if ignore_damage else ""
-        variables = {"PGHOST": "/work", "PGUSER": self.user, "PGDATABASE": database}
+        variables = {"PGHOST": "/work", "PGUSER": self.superuser, "PGDATABASE": database}
         argv = self._command(
             *words, **variables, PGCLIENTENCODING="UTF8", PGOPTIONS=f"{options} {_SESSION_OPTIONS}"
         )
-        with self.reading():
-            self.client(argv, write, to_bytes(text))
+        with self.restart_after_crash():
+            self.run_client(argv, write, to_bytes(text))
 
     def rows(
         self,
@@ -183,27 +197,29 @@ class Postgres(DatabaseServer):
         skip_errors: bool = False,
         ignore_damage: bool = False,
     ) -> list[tuple[str, ...]]:
-        """Returns rows as text. ``skip_errors``: skip failing queries (see ``errors``). Raises ``ServerError``."""
+        """Runs the queries, and returns their rows as text. Each row must have ``columns`` values. Raises ``ServerError``.
+
+        If ``skip_errors`` is true, failing queries are skipped, and their messages are in ``self.errors``.
+        """
         out = bytearray()
         words = ["-X", "-A", "-t", "-q", "-z", "-0", "-v", f"ON_ERROR_STOP={'off' if skip_errors else 'on'}"]
-        self._run_client(["psql", *words], database, out.extend, queries, ignore_damage=ignore_damage)
+        self._run_on_database(["psql", *words], database, out.extend, queries, ignore_damage=ignore_damage)
         values = out.decode("utf-8", "surrogateescape").split("\0")[:-1]
-        return list(zip(*[iter(values)] * columns, strict=True))
+        return list(zip(*[iter(values)] * columns, strict=True))  # group the values into rows
 
     def dump(self, write: Write, database: str, options: Sequence[str], *, ignore_damage: bool) -> None:
         """Dumps one database. Raises ``ServerError``, possibly after partial output."""
-        if (
-            database != "postgres"
-        ):  # every server has this database, and the command in ``LOAD`` connects to it
+        # Every server already has the database "postgres", and the command in ``LOAD`` connects to it.
+        if database != "postgres":
             options = ["--create", *options]
-        self._run_client(
+        self._run_on_database(
             ["pg_dump", "--no-tablespaces", *options], database, write, ignore_damage=ignore_damage
         )
 
     def dump_roles(self) -> bytes:
-        """Leaves out the creation of ``postgres``, which a new server already has."""
+        """Dumps all roles. Leaves out the creation of the role ``postgres``, which a new server already has."""
         out = bytearray()
-        self._run_client(["pg_dumpall", "--roles-only"], "template1", out.extend)
+        self._run_on_database(["pg_dumpall", "--roles-only"], "template1", out.extend)
         return bytes(out).replace(b"\nCREATE ROLE postgres;\n", b"\n")
 
 
@@ -217,7 +233,7 @@ SET datestyle = 'ISO, YMD';
 SET intervalstyle = 'postgres';
 SET bytea_output = 'hex';
 """
-_TABLES = """\
+_FROM_USER_TABLES = """\
 FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace
 WHERE c.relkind = 'r' AND n.nspname !~ '^pg_' AND n.nspname <> 'information_schema'
 ORDER BY n.nspname::text COLLATE "C", c.relname::text COLLATE "C"
@@ -225,13 +241,13 @@ ORDER BY n.nspname::text COLLATE "C", c.relname::text COLLATE "C"
 #: One row per table: its quoted name, and whether it is logged.
 TABLES = f"""\
 SELECT format('%I.%I', n.nspname, c.relname), c.relpersistence = 'p'
-{_TABLES};
+{_FROM_USER_TABLES};
 """
 #: One row per table: its name, row count, and an order-independent checksum.
 CONTENTS = f"""\
 SELECT format('SELECT %L, count(*), coalesce(sum((''x'' || left(md5(t::text), 15))::bit(60)::bigint), 0) FROM ONLY %s t',
   format('%I.%I', n.nspname, c.relname), format('%I.%I', n.nspname, c.relname))
-{_TABLES}\\gexec
+{_FROM_USER_TABLES}\\gexec
 """  # noqa: S608
 #: Finds code an intruder may have left: untrusted functions, file or command access, event triggers.
 SUSPICIOUS_CODE = """\
@@ -247,13 +263,15 @@ WHERE NOT EXISTS (SELECT FROM pg_depend d WHERE d.objid = t.oid AND d.deptype = 
 """
 DATABASES = "SELECT datname FROM pg_database WHERE datname <> 'template0' ORDER BY datname;"
 SUPERUSERS = "SELECT rolname, 'a superuser' FROM pg_roles WHERE rolsuper AND oid <> 10 ORDER BY rolname;"
-#: Run on the copy: removes exposed passwords and allows connections to every database.
+#: Runs on the copy. Removes the passwords, which an intruder may know, and allows connections to every database.
 UNLOCK = """\
 UPDATE pg_authid SET rolpassword = NULL;
 UPDATE pg_database SET datallowconn = true WHERE datname <> 'template0';
 """
-#: The main file of a table. User tables are numbered from 16384 (``transam.h``).
+#: The main file of a table, which is named after a number.
 _TABLE_FILE = re.compile(rb"base/\d+/(\d+)")
+#: Lower numbers belong to system tables (transam.h).
+_FIRST_USER_TABLE = 16384
 
 
 def dump(server: Postgres, result: DumpResult, emit: Emit) -> str:
@@ -277,11 +295,11 @@ def dump(server: Postgres, result: DumpResult, emit: Emit) -> str:
         else:
             schema.file(exact=True).unlink(missing_ok=True)
             schema.file(exact=False).unlink(missing_ok=True)
-    if server.mode:
+    if server.recovery_mode:
         why = "it could not be replayed: recent changes are missing"
         result.left_out.append(("the write-ahead log", why))
     matches = [_TABLE_FILE.fullmatch(file.name) for file in server.datadir.files if file.data_bytes]
-    has_table_files = any(int(match[1]) >= 16384 for match in matches if match)
+    has_table_files = any(int(match[1]) >= _FIRST_USER_TABLE for match in matches if match)
     if has_table_files and not any(schema.tables for schema in result.schemas):
         result.left_out.append(("files of tables below base/", "the server lists no table for these files"))
     with open_private(result.folder / "accounts.sql", "a+b") as out:
@@ -290,8 +308,9 @@ def dump(server: Postgres, result: DumpResult, emit: Emit) -> str:
 
 
 def _dump_database(server: Postgres, name: str, result: DumpResult, *, inconsistent: bool) -> Schema:
+    """Checks each table and dumps the database. ``inconsistent`` means that its files were copied at different times."""
     problem = ""
-    if server.mode:
+    if server.recovery_mode:
         problem = "read without the write-ahead log: recent changes may be missing or partial"
     elif inconsistent:
         problem = INCONSISTENT_COPY

@@ -10,6 +10,8 @@ from typing import Any, Literal
 
 from redkeep.rescue.disk.tree import text_of, to_bytes
 
+#: "exact": the dump is known to have all rows, unchanged. "uncertain": it may lack changes or have uncommitted rows.
+#: "incomplete": it lacks a part of the table. "lost": it has none of the rows.
 TableState = Literal["exact", "uncertain", "incomplete", "lost"]
 INCONSISTENT_COPY = (
     "copied while the server wrote, so tables are from different points in time; use a disk snapshot"
@@ -22,7 +24,7 @@ def display_name(name: str) -> str:
 
 
 def file_name(schema: str) -> str:
-    """Returns a unique file name for the schema that cannot escape its directory."""
+    """Returns a unique file name for the schema. The name is safe: it cannot point outside its directory."""
     name = urllib.parse.quote(to_bytes(schema), safe="")
     name = name.replace(".", "%2E") if name.startswith(".") else name
     if len(name) > 180:
@@ -32,21 +34,25 @@ def file_name(schema: str) -> str:
 
 @dataclass
 class Table:
-    """``contents``: a checksum of all values, independent of row order."""
+    """What the rescue found out about one table."""
 
     name: str
     state: TableState = "exact"
+    #: why the table is not exact
     why: str = ""
     rows: int | None = None
+    #: a checksum of all values, independent of the order of the rows
     contents: str = ""
 
     def add_problem(self, why: str, state: TableState = "uncertain") -> None:
-        self.state, self.why = state, "; ".join(dict.fromkeys(filter(None, (self.why, why))))
+        self.state = state
+        if why and why != self.why:
+            self.why = f"{self.why}; {why}" if self.why else why
 
 
 @dataclass
 class Schema:
-    """A MySQL schema or a PostgreSQL database. ``folder``: the output directory of the rescue."""
+    """A MySQL schema or a PostgreSQL database. ``folder`` is the output directory of the rescue."""
 
     name: str
     folder: Path
@@ -70,14 +76,15 @@ class Schema:
 
 @dataclass
 class DumpResult:
-    """``left_out``: what is missing from the dumps, and why. ``look_at``: objects that an intruder may have planted.
-
-    ``verify``: queries to run after loading the dumps. ``expected``: their expected output.
-    """
+    """Everything that was dumped into the output directory ``folder``."""
 
     folder: Path
     schemas: list[Schema] = field(default_factory=list)
+    #: (what, why) for everything that is missing from the dumps
     left_out: list[tuple[str, str]] = field(default_factory=list)
+    #: (what, why) for everything that the user should review, because an intruder may have created it
     look_at: list[tuple[str, ...]] = field(default_factory=list)
+    #: queries to run after loading the dumps
     verify: str = ""
+    #: the expected output of those queries
     expected: str = ""

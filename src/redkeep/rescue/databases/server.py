@@ -1,7 +1,7 @@
-"""Runs a database server and its clients on a copy of the old server's data, in a sandbox (``sandbox.py``).
+"""Runs a temporary database server and its clients on a copy of the old data, in a sandbox (``rescue/sandbox.py``).
 
-The server is killed after ``patience`` seconds without I/O or output, or when it runs far too long for the amount of
-data. It always exits with this process.
+A watchdog kills the server after ``patience`` seconds without I/O or output, or when the server runs far too long for
+the amount of data. The server never outlives this process. ``mysql.py`` and ``postgres.py`` have the subclasses.
 """
 
 from __future__ import annotations
@@ -26,8 +26,8 @@ from redkeep.rescue.databases.datadir import DataDirectory
 from redkeep.rescue.disk.tree import CHUNK, Tree
 from redkeep.rescue.inspection.diskscan import DiskScan
 
-#: Limit on the size of a dump: a multiple of the file size, plus a margin in bytes. Only a loop in damaged pages or an
-#: attempt to fill our disk produces more.
+#: A dump may be this many times as large as the data files, plus a margin in bytes. Only a loop in damaged pages, or an
+#: attempt to fill our disk, produces more.
 _MAX_DUMP_RATIO, _DUMP_MARGIN = 60, 256 << 20
 #: Receives the output of a client.
 Write = Callable[[bytes], object]
@@ -43,25 +43,32 @@ def find_program(folders: Sequence[Path], *names: str) -> Path | None:
     return next((file for file in candidates if file.is_file() and os.access(file, os.X_OK)), None)
 
 
-def program_folders(server: str, defaults: Sequence[Path]) -> list[Path]:
-    """Returns the folders to search for programs: those below ``--server``, or else ``defaults``."""
+def folders_to_search(server: str, defaults: Sequence[Path]) -> list[Path]:
+    """Returns the folders to search for programs: those below ``server`` (the option --server), or else ``defaults``."""
+    if not server:
+        return list(defaults)
     install_dir = Path(server).resolve()
     install_dir = install_dir.parent if install_dir.name in ("bin", "sbin") else install_dir
-    return [install_dir / "bin", install_dir / "sbin", install_dir / "libexec"] if server else list(defaults)
+    return [install_dir / "bin", install_dir / "sbin", install_dir / "libexec"]
+
+
+def page_starts(chunk: bytes, offset: int, page_bytes: int) -> range:
+    """Returns the positions in a chunk at which complete pages start. ``offset`` is the chunk's offset in its file."""
+    return range(-offset % page_bytes, len(chunk) - page_bytes + 1, page_bytes)
 
 
 class DatabaseServer(ABC):
-    """A database server in a sandbox. ``folders``: the directories of its programs.
+    """A database server in a sandbox. ``folders`` are the folders of its programs.
 
-    The copy of the data is in ``sandbox_dir/data``.
+    Inside the sandbox, ``sandbox_dir`` appears as ``/work``, and the copy of the data is in ``/work/data``.
     """
 
-    #: Recovery modes to try in order: a normal start, then modes that ignore more and more damage.
-    MODES: ClassVar[tuple[str, ...]]
+    #: Recovery modes to try in order. The empty string is a normal start; later modes ignore more and more damage.
+    RECOVERY_MODES: ClassVar[tuple[str, ...]]
     #: Commands for the user to load a dump and to verify it.
     LOAD: ClassVar[str]
     VERIFY: ClassVar[str]
-    #: Returns the possible data directories.
+    #: Returns the paths on the old disk that may be data directories.
     find_datadirs: ClassVar[staticmethod[[DiskScan], list[bytes]]]
 
     def __init__(
@@ -69,15 +76,17 @@ class DatabaseServer(ABC):
     ) -> None:
         if not shutil.which("bwrap"):
             raise EngineError("bubblewrap is not installed", where="bwrap", next="apt-get install bubblewrap")
-        self.datadir, self.folders, self.mode = datadir, folders, self.MODES[0]
+        self.datadir, self.folders, self.recovery_mode = datadir, folders, self.RECOVERY_MODES[0]
         self._work, self._patience, self._emit = work, patience, emit
         self._sandbox_number = 0
         self._process: subprocess.Popen[bytes] | None = None
-        self._output_bytes = 0  # total output of clients
+        self._output_bytes = 0  # the total output of all clients
         self._deadline = 0.0  # in monotonic time
         self._kill_reason = ""  # why the watchdog killed the server
+        #: The log of the first successful start, which shows what crash recovery did.
         self.recovery_log = ""
-        #: The highest LSN of any page. If it is past the end of the log, that page was copied later than the log.
+        #: The highest log sequence number (LSN) of any page. If it is past the end of the redo log or write-ahead log,
+        #: that page was copied later than the log.
         self.max_lsn = 0
         self._restart_error = ""  # why the server could not be restarted
         # These files have no name, because the server could replace named files in the sandbox with links to the
@@ -101,13 +110,16 @@ class DatabaseServer(ABC):
 
     @staticmethod
     @abstractmethod
-    def programs(description: Mapping[str, Any], server: str) -> list[Path]:
-        """Returns the folders with programs for this data, or [] if a program is missing. ``server`` is ``--server``."""
+    def program_folders(description: Mapping[str, Any], server: str) -> list[Path]:
+        """Returns the folders with the programs that read this data, or [] if a program is missing.
+
+        ``description`` is the result of ``describe``, and ``server`` is the value of the option --server.
+        """
 
     @staticmethod
     @abstractmethod
     def install_hint(description: Mapping[str, Any]) -> tuple[str, str]:
-        """Returns the folder name for a matching server, and a command prefix that installs it there."""
+        """Returns a folder name for a matching server, and the start of a hint that says how to install it there."""
 
     @staticmethod
     @abstractmethod
@@ -120,9 +132,9 @@ class DatabaseServer(ABC):
 
     @abstractmethod
     def start(self) -> None:
-        """Starts the server in ``self.mode``. Raises ``ServerError``."""
+        """Starts the server in ``self.recovery_mode``. Raises ``ServerError``."""
 
-    def tool(self, *names: str) -> str:
+    def program_path(self, *names: str) -> str:
         """Returns the path of the first of these programs that exists."""
         path = find_program(self.folders, *names)
         if path is None:
@@ -130,21 +142,27 @@ class DatabaseServer(ABC):
         return str(path)
 
     def recover(self, tree: Tree) -> list[dict[str, str]]:
-        """Starts the server on a copy. Returns the modes that failed, and why. Raises ``ServerError`` if all fail."""
+        """Copies the data, and starts the server on the copy in the first recovery mode that works.
+
+        Returns the modes that failed, each with the reason. Raises ``ServerError`` if all modes fail.
+        """
         self.sandbox_dir.mkdir(mode=0o700, parents=True)
         for name, data, offset in self.datadir.copy(tree, self.sandbox_dir / "data", self._emit):
             self.max_lsn = max(self.max_lsn, self.max_page_lsn(name, data, offset))
         sandbox.chown_to_user(self.sandbox_dir.rglob("*"))
-        self._deadline = time.monotonic() + self._patience * (12 + self.datadir.size / 2**30)
+        allowed_seconds = self._patience * (
+            12 + self.datadir.size / 2**30
+        )  # by default, 1 h plus 5 min per GiB
+        self._deadline = time.monotonic() + allowed_seconds
         failed_modes: list[dict[str, str]] = []
-        for mode in self.MODES:
-            self.mode = mode
-            self._emit(Note(f"starting a server on the copy {self.mode}".rstrip()))
+        for mode in self.RECOVERY_MODES:
+            self.recovery_mode = mode
+            self._emit(Note(f"starting a server on the copy {self.recovery_mode}".rstrip()))
             try:
                 self.restart()
                 return failed_modes
             except ServerError as error:
-                failed_modes.append({"how": self.mode or "as it is", "why": str(error)})
+                failed_modes.append({"how": self.recovery_mode or "as it is", "why": str(error)})
                 self._emit(Note(f"the server does not start: {error}"))
         raise ServerError(f"the server does not start on the copy: {failed_modes[0]['why']}")
 
@@ -165,8 +183,8 @@ class DatabaseServer(ABC):
         sandbox.chown_to_user([self.sandbox_dir, *self.sandbox_dir.iterdir()])
 
     @contextmanager
-    def reading(self) -> Iterator[None]:
-        """Wraps a query, and restarts the server if the query crashed it."""
+    def restart_after_crash(self) -> Iterator[None]:
+        """Wraps a query. If the query crashes the server, restarts the server for the next query."""
         if self._restart_error:
             raise ServerError(self._restart_error)
         try:
@@ -180,7 +198,7 @@ class DatabaseServer(ABC):
             raise
 
     def launch(self, argv: Sequence[str], is_ready: Callable[[], bool]) -> None:
-        """Starts the server and waits until it is ready. Raises ``ServerError``, or ``EngineError`` (sandbox)."""
+        """Starts the server and waits until it is ready. Raises ``ServerError``, or ``EngineError`` if the sandbox fails."""
         self._log = tempfile.TemporaryFile()  # noqa: SIM115
         self._process = process = self._run(argv, subprocess.DEVNULL, self._log, subprocess.STDOUT)
         last_note = time.monotonic()
@@ -196,7 +214,7 @@ class DatabaseServer(ABC):
         raise ServerError(self._kill_reason or first_error(self.log, process.returncode))
 
     def _run(self, argv: Sequence[str], stdin: int, stdout: Any, stderr: Any) -> subprocess.Popen[bytes]:
-        # An unpacked archive has its libraries beside the folder of its programs.
+        # A server from an unpacked archive has its libraries beside its programs, so the sandbox needs the parent folder.
         install_dir = self.folders[0].parent
         program_dirs = [] if install_dir.is_relative_to("/usr") else [install_dir]
         return sandbox.start(self.sandbox_dir, argv, program_dirs, stdin=stdin, stdout=stdout, stderr=stderr)
@@ -211,7 +229,7 @@ class DatabaseServer(ABC):
                 )
             raise EngineError(_last_line(errors), where=program, next=hint)
 
-    def client(
+    def run_client(
         self,
         argv: Sequence[str],
         write: Write = lambda data: None,
@@ -220,7 +238,7 @@ class DatabaseServer(ABC):
     ) -> None:
         """Runs a client with ``text`` as input, and passes its output to ``write``.
 
-        ``size``: the bytes of data that the client reads, which limits its output.
+        ``size`` is the size in bytes of the files that the client dumps; by default, all files. It limits the output.
         Raises ``ServerError``, possibly after partial output.
         """
         remaining = _DUMP_MARGIN + _MAX_DUMP_RATIO * (self.datadir.size if size is None else size)
@@ -259,7 +277,7 @@ class DatabaseServer(ABC):
         return _tail(self._errors)
 
     def failure_reason(self, default: str) -> str:
-        """Returns why a query failed. If the server died, reports that instead of the client's error."""
+        """Returns why a query failed: because the server was killed or died, or else for the reason ``default``."""
         return self._kill_reason or ("the server died while reading it" if self.has_exited() else default)
 
     def has_exited(self) -> bool:
@@ -328,7 +346,7 @@ def _last_line(text: str, default: str = "no reason given") -> str:
 
 
 def first_error(log: str, status: int) -> str:
-    """Returns the first error in a log, without its timestamp."""
+    """Returns the first error in a log, without its timestamp. ``status`` is the exit status of the program."""
     for line in log.splitlines():
         for mark in ("[ERROR]", "PANIC:", "FATAL:", "ERROR:"):
             if mark in line:

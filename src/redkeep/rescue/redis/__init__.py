@@ -1,1 +1,1 @@
-"""Reads an old server's RDB and append-only files, groups them by server, and makes clean copies."""
+"""``redkeep rescue redis``: recovers the keys from an old server's RDB and append-only files. Start at ``rescue.py``."""

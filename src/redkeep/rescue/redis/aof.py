@@ -1,8 +1,7 @@
-"""Reads append-only files without a server, to find keys, flushes and damage. Copies them without damaged parts,
-commands that run code, or anything after an intruder's flush.
+"""Reads append-only files without a server, to count keys and to find flushes and damage. Can also copy the files.
 
-Only write commands are copied, byte for byte. A forged file may contain CONFIG, MODULE, REPLICAOF or DEBUG, and a
-server runs whatever it reads there.
+The copy has only the write commands, byte for byte, and none of the damaged parts. Other commands are left out,
+because a forged file may contain CONFIG, MODULE, REPLICAOF or DEBUG, and a server runs whatever it reads there.
 """
 
 from __future__ import annotations
@@ -20,19 +19,23 @@ from redkeep.rescue.redis.rdb import TOO_LONG, RdbRecord
 from redkeep.rescue.redis.reader import Reader, UnexpectedEnd
 from redkeep.rescue.redis.suspects import Suspect, add_suspect
 
-#: Limit on stored key hashes, at about 100 bytes each. Above this limit, the key count is a lower bound.
+#: Maximum number of key hashes stored per database, at about 100 bytes each. Further keys are not counted.
 _MAX_KEYS = 10_000_000
-_MAX_WORD_BYTES, _MAX_SEARCH_BYTES = 64 << 10, 1 << 30
+#: Only this much of each argument of a command is read into memory.
+_MAX_WORD_BYTES = 64 << 10
+#: How far to search for the next valid command after damage.
+_MAX_SEARCH_BYTES = 1 << 30
+#: Maximum number of flushes, and of damaged ranges, in a summary.
 _MAX_LISTED = 1000
 #: Prefix of the problem text for a file that a crash truncated but that is otherwise intact.
 TRUNCATED = "it ends in the middle of a command"
 
-#: RESP: an array of strings (https://redis.io/docs/latest/develop/reference/protocol-spec/)
+#: The start of an append-only file: a command as a RESP array of strings, or a timestamp.
 _HEADER = re.compile(rb"\*[1-9]\d{0,6}\r\n\$\d{1,9}\r\n|#TS:\d+\r\n")
 #: The start of a command, used to resume after damage.
 _COMMAND_START = re.compile(rb"\r\n(\*[1-9]\d{0,6}\r\n\$\d{1,9}\r\n)")
 
-#: Write commands, plus PFCOUNT, which updates a counter. Migrated hash slots arrive by RESTORE-ASKING.
+#: The commands that are copied. PFCOUNT is among them, because it updates a cached count in the value.
 _WRITE_COMMANDS = {name.partition("|")[0] for name in commands_in("@write")} | {"pfcount"}
 _WRITE_COMMANDS -= {"cluster", "function", "migrate", "pfdebug"}
 SCRIPT_COMMANDS = frozenset({"eval", "evalsha", "script", "function", "fcall"})
@@ -41,14 +44,18 @@ _HARMLESS_COMMANDS = frozenset({"publish", "spublish", "ping", "replconf"})
 
 
 class KeyCounter:
-    """Counts keys across the files of a data set. Ignores expiry, and lists or sets that commands have emptied."""
+    """Estimates the number of keys in the files of a data set.
+
+    Keys that have expired are still counted, and so are lists or sets whose last element was removed.
+    """
 
     def __init__(self) -> None:
         self._keys: dict[int, set[int]] = {}
-        #: by database: keys of an RDB file that are known only by count, not by name
+        #: database -> the number of keys of an RDB file whose names were not read
         self.unnamed: Counter[int] = Counter()
+        #: false if the files may have more keys than were counted
         self.count_complete = True
-        #: the most keys that one flush removed
+        #: the largest number of keys that one flush removed
         self.most_flushed = 0
 
     @property
@@ -56,9 +63,10 @@ class KeyCounter:
         return self.unnamed.total() + sum(map(len, self._keys.values()))
 
     def add_record(self, record: RdbRecord) -> None:
-        """For ``read_rdb(on_record=)``."""
+        """Counts a record of an RDB file, if the record is a key."""
         if record.kind in ("key", "module key"):
-            self._add(record.database, record.name or b"%d" % record.begin)  # long names are not read
+            # A very long key has no name here, so its offset stands for it.
+            self._add(record.database, record.name or b"%d" % record.begin)
 
     def add_command(self, database: int, name: str, words: list[bytes]) -> None:
         """Counts the keys of a write command."""
@@ -85,19 +93,24 @@ class KeyCounter:
 
 @dataclass
 class ParseState:
-    """``problem``: why parsing stopped. ``timestamp``: the last timestamp in seconds since 1970, or 0."""
+    """What ``commands`` reports to its caller besides the commands."""
 
+    #: why parsing stopped before the end of the file
     problem: str = ""
+    #: the last timestamp in the file so far, in seconds since 1970, or 0
     timestamp: int = 0
 
 
 def is_aof(header: bytes) -> bool:
-    """Whether the first 32 bytes begin a command or a timestamp. False for a file with an RDB preamble."""
+    """Whether a file's first 32 bytes start with a command or a timestamp. False for a file with an RDB preamble."""
     return _HEADER.match(header) is not None
 
 
 def commands(content: Content, begin: int, state: ParseState) -> Iterator[tuple[int, int, list[bytes]]]:
-    """Yields offset, end and words of each command; long words are truncated. Sets ``problem`` if parsing fails."""
+    """Yields the start offset, the end offset and the words of each command. Long words are truncated.
+
+    If parsing fails, sets ``state.problem`` and stops.
+    """
     reader = Reader(content, begin)
     while True:
         offset = reader.at
@@ -105,7 +118,7 @@ def commands(content: Content, begin: int, state: ParseState) -> Iterator[tuple[
             line = reader.line()
             if line is None:
                 return
-            if line.startswith(b"#"):  # a time stamp (aof-timestamp-enabled)
+            if line.startswith(b"#"):  # an annotation; aof-timestamp-enabled writes timestamps in this form
                 if line.startswith(b"#TS:") and line[4:].isdigit():
                     state.timestamp = int(line[4:])
                 continue
@@ -138,69 +151,67 @@ def _read_word(reader: Reader) -> bytes:
 
 @dataclass(frozen=True)
 class Flush:
-    """A FLUSHALL or FLUSHDB. ``number`` starts at 1. ``keys``: roughly how many keys it removed.
+    """A FLUSHALL or FLUSHDB in an append-only file."""
 
-    ``commands``, ``copied`` and ``damaged``: the numbers of commands, copied bytes and damaged ranges before the flush.
-    ``at``: the time of the flush in seconds since 1970, or 0 if unknown.
-    """
-
-    number: int
+    number: int  # the first flush has the number 1
     name: str
     file: str
     offset: int
-    commands: int
-    keys: int
-    copied: int
-    damaged: int
-    at: int
+    commands: int  # the number of commands before the flush
+    keys: int  # roughly the number of keys that the flush removed
+    copied: int  # the number of bytes that were copied before the flush
+    damaged: int  # the number of damaged ranges before the flush
+    at: int  # the time of the flush in seconds since 1970, or 0 if unknown
 
 
 @dataclass
 class AofSummary:
-    """Totals for all files of a data set.
-
-    ``left_out``: command name -> number of such commands that were not copied. ``damaged``: the damaged byte ranges.
-    ``cut_tail_bytes``: the size of incomplete commands at the end of files. ``transactions_cut``: the number of
-    transactions without EXEC. ``problem``: a description of the first damage.
-    """
+    """Totals for all files of a data set."""
 
     commands: int = 0
+    #: command name -> the number of such commands that were not copied
     left_out: dict[str, int] = field(default_factory=dict)
+    #: the damaged byte ranges
     damaged: list[dict[str, Any]] = field(default_factory=list)
     damaged_bytes: int = 0
+    #: the size of the incomplete commands at the ends of files
     cut_tail_bytes: int = 0
     flushes: list[Flush] = field(default_factory=list)
+    #: the number of commands that the option --before-flush removed from the copy
     commands_after_the_cut: int = 0
+    #: the number of transactions that have no EXEC, and are therefore not copied
     transactions_cut: int = 0
+    #: the highest selected database, plus one
     databases: int = 0
     scripts_and_functions: int = 0
+    #: a description of the first damage
     problem: str = ""
     suspects: list[Suspect] = field(default_factory=list)
 
 
 @dataclass
 class AofReader:
-    """Reads and optionally copies the files of a data set.
-
-    ``keys``: the count so far. ``write`` writes the copy. ``keep_script`` receives the code of scripts and functions,
-    which are copied only if ``with_scripts`` is true. ``seconds``: time limit per file.
-    """
+    """Reads the files of a data set one after another, and optionally copies them."""
 
     keys: KeyCounter
+    #: writes bytes to the copy; ``None`` if no copy is wanted
     write: Callable[[bytes], object] | None = None
-    keep_script: Callable[[str, bytes], object] = lambda kind, code: None
+    #: receives the code of each script and function, whether or not it is copied
+    save_script: Callable[[str, bytes], object] = lambda kind, code: None
+    #: whether scripts and functions are copied
     with_scripts: bool = False
     on_progress: Callable[[int], object] = lambda done: None
+    #: the time limit for each file
     seconds: float = float("inf")
     summary: AofSummary = field(default_factory=AofSummary)
     _database: int = 0
-    _copied: int = 0
+    _copied_bytes: int = 0
 
     def read(self, content: Content, begin: int, name: str) -> None:
         """Reads one file from offset ``begin``. Raises ``OSError`` if it is unreadable."""
-        self._content, self._name = content, name
+        self._content, self._file_name = content, name
         self._pending_ranges: list[tuple[int, int]] = []  # byte ranges to keep, not written yet
-        self._in_transaction: list[tuple[int, int]] | None = None
+        self._transaction_ranges: list[tuple[int, int]] | None = None  # None outside of MULTI ... EXEC
         at, deadline = begin, time.monotonic() + self.seconds
         while True:
             state = ParseState()
@@ -235,14 +246,23 @@ class AofReader:
         if name in ("flushall", "flushdb"):
             keys = self.keys.flush(name, self._database)
             if len(summary.flushes) < _MAX_LISTED:
-                number = len(summary.flushes) + 1
-                counts = summary.commands - 1, keys, self._copied, len(summary.damaged)
-                summary.flushes.append(Flush(number, name.upper(), self._name, offset, *counts, timestamp))
+                flush = Flush(
+                    number=len(summary.flushes) + 1,
+                    name=name.upper(),
+                    file=self._file_name,
+                    offset=offset,
+                    commands=summary.commands - 1,
+                    keys=keys,
+                    copied=self._copied_bytes,
+                    damaged=len(summary.damaged),
+                    at=timestamp,
+                )
+                summary.flushes.append(flush)
         if name == "multi":
             self._drop_transaction()
-            self._in_transaction = [(offset, end)]
+            self._transaction_ranges = [(offset, end)]
         elif name == "exec":
-            transaction, self._in_transaction = self._in_transaction, None
+            transaction, self._transaction_ranges = self._transaction_ranges, None
             if transaction:  # an EXEC without MULTI results from damage
                 for piece in (*transaction, (offset, end)):
                     self._keep_range(*piece)
@@ -262,9 +282,10 @@ class AofReader:
 
     def _handle_script(self, name: str, words: list[bytes], offset: int, end: int) -> None:
         self.summary.scripts_and_functions += 1
-        code = words[-1] if name in ("script", "function") else words[1] if len(words) > 1 else b""
-        if name in ("eval", "script", "function"):
-            self.keep_script(name, code)
+        if name == "eval":
+            self.save_script(name, words[1] if len(words) > 1 else b"")
+        elif name in ("script", "function"):  # SCRIPT LOAD and FUNCTION LOAD end with the code
+            self.save_script(name, words[-1])
         if self.with_scripts:
             self._keep_range(offset, end)
         else:
@@ -276,8 +297,11 @@ class AofReader:
             counts[name] = counts.get(name, 0) + 1
 
     def _keep_range(self, begin: int, end: int) -> None:
-        ranges = self._pending_ranges if self._in_transaction is None else self._in_transaction
-        self._copied += end - begin if ranges is self._pending_ranges else 0
+        """Marks these bytes for copying. Inside a transaction, they are held back until its EXEC."""
+        ranges = self._transaction_ranges
+        if ranges is None:
+            ranges = self._pending_ranges
+            self._copied_bytes += end - begin
         if ranges and ranges[-1][1] == begin:
             ranges[-1] = (ranges[-1][0], end)
         else:
@@ -287,9 +311,9 @@ class AofReader:
 
     def _drop_transaction(self) -> None:
         """Discards a transaction without EXEC, as a server would."""
-        if self._in_transaction is not None:
+        if self._transaction_ranges is not None:
             self.summary.transactions_cut += 1
-            self._in_transaction = None
+            self._transaction_ranges = None
 
     def _record_damage(self, begin: int, end: int) -> None:
         self.summary.problem = self.summary.problem or f"damaged at {begin}"
@@ -297,7 +321,7 @@ class AofReader:
         if len(self.summary.damaged) < _MAX_LISTED:
             piece = self._content.read(begin, min(end - begin, 1 << 16)).lower()
             self.summary.damaged.append(
-                {"file": self._name, "from": begin, "to": end, "database_unsure": b"select" in piece}
+                {"file": self._file_name, "from": begin, "to": end, "database_unsure": b"select" in piece}
             )
 
     def _write_pending(self) -> None:
@@ -318,11 +342,12 @@ def _next_command(content: Content, after: int) -> int | None:
                 return begin
         if len(piece) < CHUNK:
             return None
-        at += len(piece) - 64
+        at += len(piece) - 64  # overlap, because the start of a command may span two pieces
     return None
 
 
 def _is_command(content: Content, begin: int) -> bool:
+    """Whether a known command starts at this offset, and is followed by another command or by the end of the file."""
     first = next(commands(content, begin, ParseState()), None)
     if first is None:
         return False

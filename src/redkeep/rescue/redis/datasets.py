@@ -1,7 +1,8 @@
 """Groups the Redis files on an old server's disk into data sets, and chooses the one with the owner's data.
 
-The key count decides, not the configuration: an intruder changes ``dir`` and ``dbfilename`` (CONFIG SET and CONFIG
-REWRITE), while the owner's file stays in place. Keys that look like an intruder's are not counted.
+The number of keys decides, not the configuration. An intruder changes the settings ``dir`` and ``dbfilename`` (with
+CONFIG SET and CONFIG REWRITE), while the owner's file stays in place. Keys that an intruder seems to have written are
+not counted.
 """
 
 from __future__ import annotations
@@ -32,25 +33,27 @@ from redkeep.rescue.redis.rdb import is_rdb, read_rdb
 
 @dataclass(frozen=True)
 class DataSet:
-    """An RDB file, or an append-only file with all its parts. ``files`` are in reading order.
-
-    ``whole``: the key count is complete.
-    ``before_flush``: the most keys that one FLUSHALL or FLUSHDB removed. An append-only file still has these keys.
-    ``configuration``: the path of the configuration file that refers to this data.
-    ``strange_place``: the data is at a path where only an intruder makes Redis save, such as a cron directory.
-    ``suspects``: the number of the intruder's keys. ``notes``: messages for the user.
-    """
+    """An RDB file, or an append-only file with all its parts."""
 
     path: str
+    #: "rdb" or "aof"
     kind: str
     keys: int = 0
+    #: false if the data set may have more keys than were counted
     whole: bool = True
+    #: the largest number of keys that one FLUSHALL or FLUSHDB removed; an append-only file still has these keys
     before_flush: int = 0
+    #: the number of keys that an intruder seems to have written
     suspects: int = 0
+    #: the time of the last change in seconds since 1970, or 0 if the files cannot be read
     modified: int = 0
+    #: the path of the configuration file that refers to this data
     configuration: str = ""
+    #: whether the data is at a path where only an intruder makes Redis save, such as a cron directory
     strange_place: bool = False
+    #: the paths of all parts, in the order in which a server reads them
     files: tuple[bytes, ...] = ()
+    #: messages for the user
     notes: tuple[str, ...] = ()
 
     @property
@@ -77,11 +80,12 @@ class DataSet:
 
 
 def choose(datasets: Iterable[DataSet]) -> list[DataSet]:
-    """Returns the data set with the most keys, followed by alternatives that need the user's decision: newer ones
-    with fewer keys, and incompletely counted ones.
+    """Returns the data set with the most keys, followed by the alternatives that the user must decide on.
 
-    If key counts are equal, prefers a data set in a normal directory, then one that a configuration refers to, then the
-    newest.
+    The alternatives are newer data sets with fewer keys, and data sets whose keys could not all be counted.
+
+    Among data sets with the same number of keys, one in a normal directory wins, then one that a configuration file
+    refers to, then the newest.
     """
 
     def rank(data: DataSet) -> tuple[int, ...]:
@@ -95,7 +99,7 @@ def choose(datasets: Iterable[DataSet]) -> list[DataSet]:
 
     best, *others = sorted(datasets, key=rank, reverse=True)
     others = [data for data in others if data.recoverable != best.recoverable and not data.strange_place]
-    # A newer data set with less than half the keys is not offered: it was written after the data was lost.
+    # A newer data set with less than half the keys is not offered, because it was probably written after the data loss.
     newer = [d for d in others if d.modified > best.modified and d.recoverable * 2 >= best.recoverable]
     return [best, *(data for data in others if not data.whole or data in newer)]
 
@@ -106,8 +110,8 @@ def default_dataset(datasets: Sequence[DataSet], where: str) -> DataSet:
         hint = "redkeep rescue inspect shows what is on the disk. To use a specific file: redkeep rescue redis SOURCE /PATH"
         raise UsageError("no data of Redis or Valkey there", where=where, next=hint)
     chosen = choose(datasets)
-    servers = {d.configuration for d in datasets if d.recoverable and not d.strange_place} - {""}
-    if len(servers) > 1:
+    configurations = {d.configuration for d in datasets if d.recoverable and not d.strange_place} - {""}
+    if len(configurations) > 1:  # the disk has the data of several servers
         chosen = [chosen[0], *(d for d in datasets if d.configuration and d is not chosen[0])]
     if len(chosen) > 1:
         titles = ", ".join(d.title for d in chosen[:9])
@@ -119,10 +123,12 @@ def default_dataset(datasets: Sequence[DataSet], where: str) -> DataSet:
     return chosen[0]
 
 
-#: A line of a manifest (Redis 7.0, aof.c): ``file appendonly.aof.1.base.rdb seq 1 type b``. Names have no ``/``.
+#: A line of a manifest (Redis 7.0, aof.c), such as ``file appendonly.aof.1.base.rdb seq 1 type b``. The type is ``b``
+#: for the base file, ``i`` for an increment, and ``h`` for a file that is no longer used.
 _MANIFEST_LINE = re.compile(
     r"file (?P<name>\"(?:[^\"\\]|\\.)*\"|\S+) seq (?P<seq>\d+) type (?P<type>[bhi])\b.*"
 )
+#: The name of one part of an append-only file.
 _PART = re.compile(rb"(?P<stem>.+)\.(?P<seq>\d+)\.(?P<type>base\.rdb|base\.aof|incr\.aof)")
 _MAX_PARTS = 10_000
 
@@ -132,8 +138,8 @@ def unreadable(tree: Tree, path: bytes, error: OSError) -> UnreadableData:
     return UnreadableData(what, where=where, next="repair a copy of the file system")
 
 
-def _dataset(kind: str, where: bytes, files: Iterable[bytes], notes: Iterable[str] = ()) -> DataSet:
-    return DataSet(text_of(where), kind, files=tuple(files), notes=tuple(notes))
+def _dataset(kind: str, path: bytes, files: Iterable[bytes], notes: Iterable[str] = ()) -> DataSet:
+    return DataSet(text_of(path), kind, files=tuple(files), notes=tuple(notes))
 
 
 def is_redis_file(where: Path) -> bool:
@@ -188,12 +194,15 @@ def _is_part(path: bytes) -> bool:
 
 
 def group_files(tree: Tree, paths: Sequence[bytes]) -> Iterator[DataSet]:
-    """Groups files into data sets, since an append-only file may have several parts. ``kind`` is provisional."""
+    """Groups files into data sets, because an append-only file may have several parts.
+
+    The content of a single file is not read here, so it gets the kind "rdb" even if it is an append-only file.
+    """
     ungrouped = dict.fromkeys(path for path in paths if not path.endswith(b".manifest"))
     manifests = [path for path in paths if path.endswith(b".manifest")]
     datasets = []
     for path in manifests:
-        with suppress(UnreadableData):  # none of its files exists
+        with suppress(UnreadableData):  # none of the manifest's files exists
             datasets.append(_from_manifest(tree, path))
     directories = {path.rpartition(b"/")[0] for path in ungrouped if _is_part(path)}
     for directory in sorted(directories - {path.rpartition(b"/")[0] for path in manifests}):
@@ -207,7 +216,7 @@ def group_files(tree: Tree, paths: Sequence[bytes]) -> Iterator[DataSet]:
 
 
 def is_aof_file(content: Content, path: bytes) -> bool:
-    """Whether it is an append-only file. Since Redis 4 it may have an RDB preamble, marked ``aof-preamble``."""
+    """Whether the file is an append-only file. It may start like an RDB file, whose metadata then has ``aof-preamble``."""
     header = content.read(0, 32)
     if path.endswith(b".aof") or is_aof(header):
         return True
@@ -215,12 +224,16 @@ def is_aof_file(content: Content, path: bytes) -> bool:
 
 
 def _from_directory(tree: Tree, directory: bytes) -> Iterator[DataSet]:
-    """Yields the data sets in a server's directory. Skips parts not in the manifest, which a rewrite left behind."""
+    """Yields the data sets in a server's directory.
+
+    Skips parts that the manifest does not list. A rewrite of the append-only file may leave such parts behind.
+    """
     places = [directory.rstrip(b"/"), directory.rstrip(b"/") + b"/appendonlydir"]
     paths = [place + b"/" + name for place in places for name in list_names(tree, place)]
     paths = [p for p in paths if p.endswith((b".manifest", b".aof", b".rdb")) and is_file(tree, p)]
     for data in group_files(tree, [p for p in paths if tree.stat(p).size]):
-        if len(data.files) > 1 or data.path != text_of(data.files[0]):
+        has_parts = len(data.files) > 1 or data.path != text_of(data.files[0])
+        if has_parts:
             yield data
         elif not _is_part(data.files[0]):
             yield dataset_at(tree, data.files[0])

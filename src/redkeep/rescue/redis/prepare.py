@@ -1,7 +1,10 @@
-"""Copies a dead server's data into a form that a clean engine can load, and reports what was left out.
+"""Copies a dead server's data into a form that a temporary server can load safely, and reports what was left out.
 
-WORK/engine/dump.rdb or WORK/engine/appendonly.aof (an RDB preamble, then commands)
-WORK/engine/scripts.jsonl  the code of functions and Lua scripts, one JSON document each; for review, never run
+It writes these files in the working directory:
+
+    engine/dump.rdb         the copy of an RDB file, or
+    engine/appendonly.aof   the copy of all parts of an append-only file: an RDB preamble, then commands
+    engine/scripts.jsonl    the code of functions and Lua scripts, one JSON document each; only for review
 """
 
 from __future__ import annotations
@@ -34,8 +37,9 @@ from redkeep.rescue.redis.reader import DamagedRdb
 from redkeep.run.progress import ProgressMeter
 
 RDB, AOF, SCRIPTS = "engine/dump.rdb", "engine/appendonly.aof", "engine/scripts.jsonl"
-_BLOCK = 4096
-#: Far above real use. The engine allocates memory for each database.
+#: After a read error, the data is read again in blocks of this size, to save as much as possible.
+_BLOCK_BYTES = 4096
+#: Far more databases than any real server has. A server allocates memory for each database, even an empty one.
 _MAX_DATABASES = 1 << 14
 
 
@@ -50,11 +54,11 @@ def job(
     find_attack: bool,
     emit: Emit,
 ) -> dict[str, Any]:
-    """Runs in the isolated process. Writes the copy to ``work`` and returns a description of it.
+    """Writes the copy to the directory ``work`` and returns a description of it. Runs through ``rescue/isolation.py``.
 
-    ``flush``: the number of the FLUSHALL or FLUSHDB before which an append-only file is cut
-    (0: do not cut, -1: the flush that removed the most keys).
-    ``find_attack``: search the disk for files that an intruder made Redis save, even if ``path`` is given.
+    ``path`` is the path of the data on the disk ``source``. If ``path`` is empty, the disk is searched for the data.
+    If ``find_attack`` is true, the disk is searched even so, to find files that an intruder made Redis save.
+    For ``flush``, see ``RescueOptions`` in ``rescue.py``.
 
     Raises ``UsageError`` if the choice of data is ambiguous, ``UnreadableData`` if it is unreadable, and
     ``RefusedError`` if ``work`` is inside the old disk.
@@ -104,7 +108,7 @@ class _ReadablePrefix(Content):
     """A file that appears to end at its first unreadable byte. ``problem`` gives the reason."""
 
     def __init__(self, content: Content) -> None:
-        vars(self).update(vars(content))
+        vars(self).update(vars(content))  # take over the open file
         self.problem = ""
 
     def read(self, offset: int, length: int) -> bytes:
@@ -114,7 +118,7 @@ class _ReadablePrefix(Content):
         except OSError as error:
             data = b""
             with contextlib.suppress(OSError):
-                while block := super().read(offset + len(data), min(_BLOCK, length - len(data))):
+                while block := super().read(offset + len(data), min(_BLOCK_BYTES, length - len(data))):
                     data += block
             self.size, self.problem = offset + len(data), error_text(error)
             return data
@@ -122,16 +126,18 @@ class _ReadablePrefix(Content):
 
 @dataclass
 class _Preparation:
-    """Copies one data set. ``notes``: messages for the user. ``done``: bytes in the files that are already copied."""
+    """Copies one data set."""
 
     tree: Tree
     data: DataSet
     work: Path
     with_scripts: bool
     with_modules: bool
+    #: messages for the user
     notes: list[str]
     keys: KeyCounter = field(default_factory=KeyCounter)
-    done: int = 0
+    #: the total size of the files that are completely copied
+    finished_bytes: int = 0
 
     def run(self, flush: int, emit: Emit) -> dict[str, Any]:
         if flush and self.data.kind == "rdb":
@@ -144,7 +150,7 @@ class _Preparation:
             contents = [(text_of(p), stack.enter_context(self._open(p))) for p in self.data.files]
             total = sum(content.size for _, content in contents)
             self._progress = ProgressMeter("copying", total, emit)
-            # Space for the copy and for the engine's saved file, both compressed like the original.
+            # Space for the copy and for the file that the temporary server saves. Each is about as large as the original.
             needed = total * 2 + (16 << 20)
             require_space(self.work, needed, "choose a directory on a larger disk with --work")
             with open_private(self.work / SCRIPTS) as self._scripts:
@@ -178,8 +184,10 @@ class _Preparation:
                     file.truncate(begin + copied)
         if aof:
             self.notes += _aof_notes(aof, self.with_scripts)
+        # An RDB file in a newer format may only seem damaged. It was copied unchanged, so the server can decide.
         rdb_damaged = rdb is not None and bool(rdb.problem) and (append_only or not rdb.newer_format)
-        databases = max(16, aof.databases if aof else 0, max(rdb.keys, default=0) + 1 if rdb else 0)
+        highest_in_rdb = max(rdb.keys, default=0) if rdb else 0
+        databases = max(16, highest_in_rdb + 1, aof.databases if aof else 0)
         if databases > _MAX_DATABASES:
             raise UnreadableData(
                 f"it uses database {databases - 1}, which is implausibly high",
@@ -206,21 +214,25 @@ class _Preparation:
         except OSError as error:
             raise unreadable(self.tree, path, error) from None
 
-    def _on_progress(self, done: int) -> None:
-        self._progress.add(self.done + done - self._progress.done)
+    def _on_progress(self, offset: int) -> None:
+        """Reports that the current file is copied up to this offset."""
+        self._progress.add(self.finished_bytes + offset - self._progress.done)
 
-    def _keep_script(self, kind: str, code: bytes) -> None:
+    def _save_script(self, kind: str, code: bytes) -> None:
         self._scripts.write(json.dumps({"what": kind, "code": text_of(code)}).encode() + b"\n")
 
     def _copy_rdb(self, path: str, content: Content, file: IO[bytes], dropped: dict[str, int]) -> Rdb:
-        """Copies an RDB file. If parts are damaged or left out (counted in ``dropped``), the copy has no checksum."""
+        """Copies an RDB file, and counts in ``dropped`` the records that are left out.
+
+        If any record is damaged or left out, the copy has no checksum.
+        """
 
         def keep(record: RdbRecord) -> bool:
             if self.data.kind == "aof":
                 self.keys.add_record(record)
             wanted = self.with_modules or record.kind not in ("module", "module key")
             if record.kind in ("function", "script"):
-                self._keep_script(record.kind, record.name)
+                self._save_script(record.kind, record.name)
                 wanted = self.with_scripts
             if not wanted:
                 dropped[f"{record.kind}s"] += 1
@@ -256,23 +268,30 @@ class _Preparation:
         self, contents: Sequence[tuple[str, Content]], rdb: Rdb | None, file: IO[bytes]
     ) -> AofSummary:
         """Copies the commands that follow ``rdb``, the preamble of the first file."""
-        reader = AofReader(self.keys, file.write, self._keep_script, self.with_scripts, self._on_progress)
+        reader = AofReader(self.keys, file.write, self._save_script, self.with_scripts, self._on_progress)
         begin = 0
         if rdb:
             begin = rdb.end if rdb.reached_end else contents[0][1].size
         for path, content in contents:
             reader.read(content, begin, path)
             begin = 0
-            self.done += content.size
+            self.finished_bytes += content.size
         return reader.summary
 
     def _cut_before_flush(self, aof: AofSummary, number: int) -> tuple[int, int]:
-        """Returns the number of the chosen flush, and the number of bytes copied before it."""
+        """Chooses a flush, and updates ``aof`` to describe a copy that ends before that flush.
+
+        A negative ``number`` chooses the flush that removed the most keys. Returns the number of the chosen flush,
+        and the number of bytes that were copied before it.
+        """
         largest = max(aof.flushes, key=lambda f: f.keys, default=None)
         flush = largest if number < 0 else next((f for f in aof.flushes if f.number == number), None)
         if flush is None:
-            wanted = f"flush {number}" if aof.flushes else "FLUSHALL or FLUSHDB"
-            what = f"there is no {wanted} in it"
+            what = (
+                f"there is no flush {number} in it"
+                if aof.flushes
+                else "there is no FLUSHALL or FLUSHDB in it"
+            )
             raise UsageError(what, where=self.data.path, next="remove --before-flush or --flush")
         aof.commands_after_the_cut = aof.commands - flush.commands
         aof.cut_tail_bytes = 0

@@ -1,5 +1,4 @@
-"""Reads the version, origin and key count of RDB files without a server, skipping the values. Copies them without the
-records that an engine must not load.
+"""Reads the version, origin and key count of RDB files without a server. Can also copy a file without some records.
 
 The format follows ``rdb.h`` and ``rdb.c`` of Redis 2.4 to 8 and Valkey 7.2 to 9. Value types from 22 up differ between
 Redis and Valkey. At an unknown type from a later version, counting stops and the count is marked as incomplete.
@@ -27,30 +26,40 @@ _HEADER = re.compile(rb"REDIS(\d{4})|VALKEY(\d{3})")
 #: Values up to this size are checked for suspicious content.
 _MAX_CHECKED_BYTES = 64 << 10
 _MAX_MODULES = 50
+#: The code of a longer script or function is skipped.
 _MAX_SCRIPT_BYTES = 16 << 20
-#: A module ID is nine 6-bit characters and a 10-bit version (module.c).
-_LETTERS = "ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_"
-#: Since Redis 7.4, Redis and Valkey use the higher numbers for different types.
+#: A module ID consists of a name and a 10-bit version. The name has nine characters of 6 bits from this list (module.c).
+_MODULE_NAME_CHARACTERS = "ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_"
+#: The highest value type that means the same in Redis and Valkey.
 _LAST_COMMON_TYPE = 21
 
-#: Type -> layout. ``s``: a string, ``n``: a number, ``8``: eight bytes, ``d``: a number in the old format, ``(...)``:
-#: a count, then that many repetitions.
+#: Value type (RDB_TYPE_* in rdb.h) -> the layout of such a value, which is all that is needed to skip it:
+#:   s      a string
+#:   n      a number in the RDB length encoding
+#:   8      eight bytes
+#:   d      a floating-point number as text
+#:   (...)  a count, followed by that many repetitions of the layout in the parentheses
 _LAYOUTS = dict.fromkeys((0, 9, 10, 11, 12, 13, 16, 17, 20), "s") | {
-    1: "(s)",
-    2: "(s)",
-    3: "(sd)",
-    4: "(ss)",
-    5: "(s8)",
-    14: "(s)",
-    15: "(ss)nnn(snn(888n)(s8(88)))",
-    18: "(ns)",
-    19: "(ss)nnnnnnnn(snnn(888n)(s8(88)))",
-    21: "(ss)nnnnnnnn(snnn(888n)(s88(88)))",
+    1: "(s)",  # list
+    2: "(s)",  # set
+    3: "(sd)",  # sorted set with scores as text
+    4: "(ss)",  # hash
+    5: "(s8)",  # sorted set
+    14: "(s)",  # list of ziplists
+    15: "(ss)nnn(snn(888n)(s8(88)))",  # stream
+    18: "(ns)",  # list of listpacks
+    19: "(ss)nnnnnnnn(snnn(888n)(s8(88)))",  # stream, since Redis 7.0
+    21: "(ss)nnnnnnnn(snnn(888n)(s88(88)))",  # stream, since Redis 7.2
 }
 _VALKEY_LAYOUTS = {22: "(ss8)"}  # 9.0: hashes with expiring fields
 _REDIS_LAYOUTS = {24: "8(nss)", 25: "8s"}  # 7.4: hashes with expiring fields
-_STRING, _MODULE = 0, 7
+_TYPE_STRING, _TYPE_MODULE = 0, 7
+#: A parsed layout. Each element is a function that skips one item, or a nested layout that repeats.
 ValueLayout = tuple[Any, ...]
+
+#: Opcodes (RDB_OPCODE_* in rdb.h). A byte below ``_SLOT_INFO`` in their place is a value type, and starts a key.
+_SLOT_INFO, _FUNCTION, _MODULE_AUX, _IDLE, _FREQUENCY, _AUX = 0xF4, 0xF5, 0xF7, 0xF8, 0xF9, 0xFA
+_RESIZE_DB, _EXPIRY_MS, _EXPIRY_SECONDS, _SELECT_DB, _EOF = 0xFB, 0xFC, 0xFD, 0xFE, 0xFF
 
 #: The latest RDB versions whose types are all supported here.
 _KNOWN_VERSIONS = {"redis": 13, "valkey": 80}
@@ -61,33 +70,36 @@ RecordKind = Literal["key", "module key", "function", "module", "script", "datab
 
 
 class RdbRecord(NamedTuple):
-    """A record's byte range. ``name``: the key, the code of a function or script, or the name of a module."""
+    """One record of an RDB file, from the offset ``begin`` up to the offset ``end``."""
 
     kind: RecordKind
     begin: int
     end: int
     database: int
+    #: the key, the code of a function or script, or the name of a module
     name: bytes
 
 
 @dataclass
 class Rdb:
-    """The summary of an RDB file.
-
-    ``keys``: the number of keys per database. ``end``: the offset at which reading stopped. ``aux``: the file's
-    metadata.
-    """
+    """The summary of an RDB file."""
 
     version: int
     flavor: Literal["redis", "valkey"] = "redis"
+    #: the file's metadata, such as ``redis-ver`` and ``ctime``
     aux: dict[str, str] = field(default_factory=dict)
+    #: database -> the number of keys that were counted
     keys: dict[int, int] = field(default_factory=dict)
+    #: the number of keys that have an expiry
     expiring: int = 0
     functions: int = 0
     reached_end: bool = False
+    #: why reading stopped before the end of the file
     problem: str = ""
     suspects: list[Suspect] = field(default_factory=list)
+    #: database -> the number of keys that the file announces at the start of the database
     declared_keys: dict[int, int] = field(default_factory=dict)
+    #: the offset at which reading stopped
     end: int = 0
     modules: set[str] = field(default_factory=set)
     #: value types that only recent versions of the same flavor (Redis or Valkey) can read
@@ -146,8 +158,9 @@ def read_rdb(
     find_suspects: bool = True,
     on_record: Callable[[RdbRecord], None] | None = None,
 ) -> Rdb:
-    """Raises ``DamagedRdb`` if it is not an RDB file. Later damage sets ``problem`` and keeps the counts so far.
+    """Reads an RDB file for at most ``seconds``. Raises ``DamagedRdb`` if the file has no RDB header.
 
+    Damage after the header is not raised: the result then has a ``problem``, and the counts up to the damage.
     ``on_record`` is called in order with every complete record after the header.
     """
     reader = Reader(content, 0)
@@ -170,18 +183,19 @@ class _BodyParser:
         self._reader, self._rdb, self._on_record = reader, rdb, on_record
         self._database = 0
         self._begin = reader.at  # start of the current record
-        self._steps = {
+        self._skip_functions = {
             "s": reader.skip_string,
             "n": reader.count,
             "8": lambda: reader.skip(8),
-            "d": self._skip_old_double,
+            "d": self._skip_text_double,
         }
         layouts = _LAYOUTS | (_VALKEY_LAYOUTS if rdb.flavor == "valkey" else _REDIS_LAYOUTS)
         self._layouts = {code: self._parse_layout(iter(text)) for code, text in layouts.items()}
 
     def _parse_layout(self, text: Iterator[str]) -> ValueLayout:
+        """Parses the symbols up to the next ``)``, or up to the end of the text."""
         return tuple(
-            self._parse_layout(text) if symbol == "(" else self._steps[symbol]
+            self._parse_layout(text) if symbol == "(" else self._skip_functions[symbol]
             for symbol in iter(lambda: next(text, ")"), ")")
         )
 
@@ -195,24 +209,24 @@ class _BodyParser:
 
     def run(self, deadline: float, find_suspects: bool) -> None:
         reader, rdb = self._reader, self._rdb
-        for steps in itertools.count(1):
-            if steps % 4096 == 0 and time.monotonic() > deadline:
+        for count in itertools.count(1):
+            if count % 4096 == 0 and time.monotonic() > deadline:
                 rdb.problem = TOO_LONG
                 return
             code = reader.byte()
-            if code == 0xFF:
+            if code == _EOF:
                 if rdb.version >= 5:
                     reader.take(8)  # checksum
                 rdb.reached_end = True
                 return
-            if code >= 0xF4:
+            if code >= _SLOT_INFO:
                 self._read_opcode(code)
                 continue
             key = reader.string(1024)
-            if code == _STRING and find_suspects:
+            if code == _TYPE_STRING and find_suspects:
                 if value := reader.string(_MAX_CHECKED_BYTES):
                     add_suspect(rdb.suspects, self._database, key or b"?", value)
-            elif code == _MODULE:
+            elif code == _TYPE_MODULE:
                 self._skip_module_value()
             elif code in self._layouts:
                 self._skip(self._layouts[code])
@@ -222,7 +236,7 @@ class _BodyParser:
             if code > _LAST_COMMON_TYPE:
                 rdb.flavor_types.add(code)
             rdb.keys[self._database] = rdb.keys.get(self._database, 0) + 1
-            self._end_record("module key" if code == _MODULE else "key", key or b"")
+            self._end_record("module key" if code == _TYPE_MODULE else "key", key or b"")
 
     def _end_record(self, kind: RecordKind, name: bytes = b"") -> None:
         begin, self._begin = self._begin, self._reader.at
@@ -230,29 +244,32 @@ class _BodyParser:
             self._on_record(RdbRecord(kind, begin, self._begin, self._database, name))
 
     def _read_opcode(self, code: int) -> None:
-        """Handles an opcode. Expiry, idle time and frequency belong to the next key; others are separate records."""
+        """Reads the data of an opcode. Expiry, idle time and frequency are part of the next key's record."""
         reader = self._reader
-        if code in (0xFC, 0xFD):  # expiry in milliseconds or in seconds
-            reader.skip(8 if code == 0xFC else 4)
+        if code in (_EXPIRY_MS, _EXPIRY_SECONDS):
+            reader.skip(8 if code == _EXPIRY_MS else 4)
             self._rdb.expiring += 1
-        elif code == 0xF9:  # access frequency (LFU)
+        elif code == _FREQUENCY:
             reader.skip(1)
-        elif code == 0xF8:  # idle time
+        elif code == _IDLE:
             reader.count()
-        elif code == 0xFA:
+        elif code == _AUX:
             self._read_aux_field()
-        elif code == 0xFE:
+        elif code == _SELECT_DB:
             self._database = reader.count()
             self._end_record("database")
-        elif code == 0xF7:
+        elif code == _MODULE_AUX:
             self._end_record("module", self._skip_module_value().encode())
-        elif code == 0xF5:
+        elif code == _FUNCTION:
             self._read_script("function")
             self._rdb.functions += 1
-        elif code in (0xFB, 0xF4):  # the size of a database or of a hash slot
-            counts = [reader.count() for _ in range(2 if code == 0xFB else 3)]
-            if code == 0xFB:
-                self._rdb.declared_keys[self._database] = counts[0]
+        elif code == _RESIZE_DB:
+            keys, _expiring = reader.count(), reader.count()
+            self._rdb.declared_keys[self._database] = keys
+            self._end_record("other")
+        elif code == _SLOT_INFO:
+            for _ in range(3):  # the hash slot, and its numbers of keys and of expiring keys
+                reader.count()
             self._end_record("other")
         else:
             raise DamagedRdb(f"an unknown opcode {code:#x}, at {reader.at}")
@@ -270,22 +287,22 @@ class _BodyParser:
             self._rdb.aux[text_of(key)] = text_of(value)
         self._end_record("other")
 
-    def _skip_old_double(self) -> None:
+    def _skip_text_double(self) -> None:
         size = self._reader.byte()
-        if size < 253:
+        if size < 253:  # 253 to 255 stand for NaN and the two infinities, and no text follows
             self._reader.skip(size)
 
     def _skip_module_value(self) -> str:
         """Skips a module value and returns the module's name."""
         reader = self._reader
-        number = reader.count()
-        name = "".join(_LETTERS[number >> shift & 63] for shift in range(58, 9, -6))
+        module_id = reader.count()
+        name = "".join(_MODULE_NAME_CHARACTERS[module_id >> shift & 63] for shift in range(58, 9, -6))
         if len(self._rdb.modules) < _MAX_MODULES:
             self._rdb.modules.add(name)
-        while code := reader.count():
-            if code in (1, 2):
+        while code := reader.count():  # RDB_MODULE_OPCODE_* in rdb.h; 0 ends the value
+            if code in (1, 2):  # a signed or an unsigned integer
                 reader.count()
-            elif code in (3, 4):
+            elif code in (3, 4):  # a float or a double
                 reader.skip(4 if code == 3 else 8)
             elif code == 5:
                 reader.skip_string()
@@ -296,7 +313,7 @@ class _BodyParser:
 
 def select_ranges(content: Content, keep: Callable[[RdbRecord], bool]) -> tuple[Rdb, list[tuple[int, int]]]:
     """Returns the file's summary and the byte ranges to keep. Raises ``DamagedRdb`` if it is not an RDB file."""
-    kept: list[tuple[int, int]] = [(0, 9)]
+    kept: list[tuple[int, int]] = [(0, 9)]  # the header
 
     def on_record(record: RdbRecord) -> None:
         if keep(record):
@@ -316,9 +333,9 @@ def write_ranges(file: IO[bytes], content: Content, rdb: Rdb, kept: Sequence[tup
 
 
 def without_key(work: str, file: str, offset: int, emit: Emit) -> dict[str, Any]:
-    """Rewrites the copy without the key at ``offset``, where the engine failed. Runs in the isolated process.
+    """Removes from the copy the key at ``offset``, which the temporary server failed to load.
 
-    Returns the dropped key, or {} if there is none at that offset.
+    Returns the key and its database, or {} if there is no key at that offset. Runs through ``rescue/isolation.py``.
     """
     path = Path(work) / file
     content = directory_tree(path.parent).open(b"/" + path.name.encode())

@@ -1,10 +1,13 @@
-"""Reads the lines of append-only files, and the lengths and strings of RDB files. All lengths are checked first."""
+"""Reads the lines of append-only files, and the numbers and strings of RDB files.
+
+The files are untrusted, so every length in them is checked before that many bytes are read.
+"""
 
 from __future__ import annotations
 
 from redkeep.rescue.disk.tree import CHUNK, Content
 
-_MAX_LINE = 4096
+_MAX_LINE_BYTES = 4096
 
 
 class DamagedRdb(ValueError):
@@ -21,19 +24,19 @@ class Reader:
     def __init__(self, content: Content, begin: int) -> None:
         self._content = content
         self._buffer = b""
-        self._start = begin  # file offset of the buffer
-        self._position = 0
+        self._buffer_offset = begin  # the offset of the buffer in the file
+        self._position = 0  # the position of the next byte in the buffer
 
     @property
     def at(self) -> int:
         """The file offset of the next byte."""
-        return self._start + self._position
+        return self._buffer_offset + self._position
 
     def _fill(self, begin: int, count: int) -> None:
-        """Refills the buffer from offset ``begin``."""
+        """Moves to the offset ``begin``, and reads at least ``count`` bytes into the buffer."""
         if begin + count > self._content.size:
             raise UnexpectedEnd(f"it ends in the middle, at {self._content.size} bytes")
-        self._start, self._position = begin, 0
+        self._buffer_offset, self._position = begin, 0
         self._buffer = self._content.read(begin, max(count, CHUNK)) if count else b""
         if len(self._buffer) < count:  # the rest cannot be read
             raise UnexpectedEnd(f"it ends in the middle, at {begin + len(self._buffer)} bytes")
@@ -54,13 +57,14 @@ class Reader:
         """Returns the next line without its line ending, or None at the end of the file."""
         end = self._buffer.find(b"\n", self._position)
         if end < 0:
-            remaining = min(self._content.size - self.at, _MAX_LINE)
+            remaining = min(self._content.size - self.at, _MAX_LINE_BYTES)
             if remaining <= 0:
                 return None
             self._fill(self.at, remaining)
             end = self._buffer.find(b"\n")
             if end < 0:
-                raise (UnexpectedEnd if remaining < _MAX_LINE else DamagedRdb)("a line without an end")
+                error_class = UnexpectedEnd if remaining < _MAX_LINE_BYTES else DamagedRdb
+                raise error_class("a line without an end")
         data = self._buffer[self._position : end]
         self._position = end + 1
         return data.rstrip(b"\r")
@@ -72,16 +76,16 @@ class Reader:
         return self.take(1)[0]
 
     def length(self) -> tuple[int, bool]:
-        """Returns a length and False, or the number of a special string encoding and True."""
+        """Reads the RDB length encoding. Returns a length and False, or the number of a string encoding and True."""
         first = self.byte()
-        kind = first >> 6
-        if kind == 0:
-            return first & 0x3F, False
-        if kind == 1:
-            return ((first & 0x3F) << 8) | self.byte(), False
+        kind, low_bits = first >> 6, first & 0x3F
+        if kind == 0:  # a length of 6 bits
+            return low_bits, False
+        if kind == 1:  # a length of 14 bits
+            return (low_bits << 8) | self.byte(), False
         if kind == 3:
-            return first & 0x3F, True
-        if first in (0x80, 0x81):
+            return low_bits, True
+        if first in (0x80, 0x81):  # a length of 32 or 64 bits
             return int.from_bytes(self.take(4 if first == 0x80 else 8), "big"), False
         raise DamagedRdb(f"an invalid length, at {self.at}")
 
@@ -111,22 +115,22 @@ class Reader:
         return lzf_decompress(self.take(packed), unpacked)
 
     def skip_string(self) -> None:
-        self.string(-1)
+        self.string(limit=-1)
 
 
 def lzf_decompress(data: bytes, size: int) -> bytes:
-    """Decompresses LZF (Marc Lehmann's liblzf)."""
+    """Decompresses LZF data (Marc Lehmann's liblzf) whose original has ``size`` bytes."""
     out = bytearray()
     at = 0
     try:
         while at < len(data) and len(out) <= size:
             control = data[at]
             at += 1
-            if control < 32:
+            if control < 32:  # literal bytes follow
                 out += data[at : at + control + 1]
                 at += control + 1
                 continue
-            length = control >> 5
+            length = control >> 5  # otherwise, repeat earlier output
             if length == 7:
                 length += data[at]
                 at += 1

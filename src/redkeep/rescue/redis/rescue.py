@@ -1,4 +1,8 @@
-"""Recovers the Redis data of a dead or compromised server, into a clean RDB file and a running deployment."""
+"""Recovers the Redis data of a dead or compromised server, into a clean RDB file and a running deployment.
+
+``prepare.py`` copies the data from the old disk, without damaged and dangerous parts. A temporary server loads that
+copy and saves it as the clean RDB file. If there is a target deployment, the keys are then copied into it and compared.
+"""
 
 from __future__ import annotations
 
@@ -19,6 +23,7 @@ from redkeep.keys.comparing import Difference, compare
 from redkeep.keys.copying import copy, copy_functions
 from redkeep.keys.primaries import Primaries
 from redkeep.keys.tempserver import (
+    SERVER_TITLE,
     Binary,
     LoadFailed,
     LoadOptions,
@@ -35,9 +40,10 @@ from redkeep.rescue.output import lock_output, open_private, refuse_inside, requ
 from redkeep.rescue.redis.datasets import DataSet, is_redis_file
 from redkeep.rescue.redis.suspects import classify_value
 
-#: Values that the engine rejects are dropped one at a time. Give up on the file after this many values.
+#: Values that the temporary server rejects are dropped one at a time. Give up on the file after this many values.
 _MAX_REFUSED = 32
-_MAX_LISTED, _MAX_DIFFERING = 100, 1000
+#: Maximum lengths of the lists of keys in the report.
+_MAX_LISTED_SUSPECTS, _MAX_LISTED_DIFFERENCES = 100, 1000
 #: Files in the working directory.
 RESULT, REPORT, DATA = "clean.rdb", "report.json", "data.json"
 SCRIPTS, INTRUDERS, CONFLICTS = "scripts.jsonl", "intruders.jsonl", "conflicts.jsonl"
@@ -45,23 +51,26 @@ SCRIPTS, INTRUDERS, CONFLICTS = "scripts.jsonl", "intruders.jsonl", "conflicts.j
 
 @dataclass
 class LoadState:
-    """Load options and the problems so far. ``refused``: keys whose values the engine rejected as damaged."""
+    """The options with which the temporary server loads the copy, and the problems that loading has had so far."""
 
     options: LoadOptions
+    #: the keys whose values the server rejected as damaged
     refused: list[dict[str, Any]] = field(default_factory=list)
+    #: messages for the user
     notes: list[str] = field(default_factory=list)
 
 
 def _plan_load(prepared: dict[str, Any], engine: Engine) -> LoadState:
-    """Chooses load options.
+    """Chooses the load options. ``prepared`` is the description of the copy from ``prepare.job``.
 
-    If the engine cannot read the file, raises ``UnreadableData`` with a hint at a suitable version.
+    Raises ``UnreadableData`` if this server version cannot read the file. The error suggests a suitable version.
     """
     loading = LoadState(LoadOptions(prepared["kind"] == "aof", prepared["databases"]))
     rdb = prepared["rdb"]
     if rdb is None:
         return loading
-    flavor, max_version = rdb["flavor"].capitalize(), engine.reads_rdb_of(Engine(rdb["flavor"], Version(0)))
+    flavor = rdb["flavor"].capitalize()
+    max_version = engine.reads_rdb_of(Engine(rdb["flavor"], Version(0)))  # only the flavor matters here
     if rdb["rdb_version"] <= max_version:
         return loading
     origin = f"RDB version {rdb['rdb_version']}, written by {flavor} {rdb['written_by'] or '(unknown)'}"
@@ -81,7 +90,7 @@ def _plan_load(prepared: dict[str, Any], engine: Engine) -> LoadState:
 async def _load_copy(
     stack: AsyncExitStack, work: Path, binary: Binary, loading: LoadState, emit: Emit
 ) -> TemporaryServer:
-    """Starts an engine on the copy. Values that it rejects are removed from the copy and recorded in ``loading``."""
+    """Starts a temporary server on the copy. Removes the values that the server rejects, and records them in ``loading``."""
     folder = work / "engine"
     while True:
         try:
@@ -89,7 +98,7 @@ async def _load_copy(
                 run_temporary_server(folder, binary, loading.options, emit)
             )
         except LoadFailed as failed:
-            # Since Redis 7.0, a server moves a single append-only file into a folder before reading it.
+            # Since Redis 7.0, a server moves a single append-only file into a folder before reading it. Move it back.
             if (moved := folder / "appendonlydir" / "appendonly.aof").exists():
                 moved.replace(folder / "appendonly.aof")
             shutil.rmtree(folder / "appendonlydir", ignore_errors=True)
@@ -100,7 +109,7 @@ async def _load_copy(
                 )
                 continue
             if "handle rdb format" in failed.reason.lower():
-                what = f"the file is of a later version than the engine reads: {failed.reason}"
+                what = f"the file is of a later version than the temporary server reads: {failed.reason}"
                 hint = "use the server that wrote it, or a later one: --server PATH"
                 raise UnreadableData(what, where=failed.where, next=hint) from None
             if failed.offset is None or len(loading.refused) >= _MAX_REFUSED:
@@ -111,34 +120,35 @@ async def _load_copy(
             if not dropped:
                 raise
             loading.refused.append(dropped | {"why": failed.reason})
-            emit(Note(f"the engine refuses the value of {dropped['key'][:60]!r}; loading without it"))
+            key = dropped["key"][:60]
+            emit(Note(f"the temporary server refuses the value of {key!r}; loading without it"))
 
 
 @dataclass(frozen=True)
 class RescueOptions:
-    """The options of ``rescue redis``.
+    """The options of ``redkeep rescue redis``."""
 
-    ``data``: a path in the source (default: search for it). ``server``: a server program to use instead of the bundled
-    one.
-
-    ``flush``: the number of the FLUSHALL or FLUSHDB before which an append-only file is cut
-    (0: do not cut, -1: the flush that removed the most keys).
-    ``flush_intended``: the user confirms that the application flushed on purpose.
-    ``without_intruders``: leave out the keys that an intruder wrote.
-    ``databases``: the databases to import (default: all). ``replace``: overwrite keys that exist in the target.
-    """
-
+    #: the old disk, or a single Redis file
     source: Path
+    #: the path of the data on that disk; if it is empty, the disk is searched
     data: str
+    #: the working directory, which receives the clean RDB file and the report
     work: Path
+    #: a server binary to use instead of the bundled one
     server: Path | None = None
     partition: str = ""
     mount: bool = False
+    #: Cut an append-only file before the FLUSHALL or FLUSHDB with this number. The first flush has the number 1.
+    #: 0 means no cut, and -1 means the flush that removed the most keys.
     flush: int = 0
+    #: the user confirms that the application flushed on purpose
     flush_intended: bool = False
+    #: leave out the keys that an intruder wrote
     without_intruders: bool = False
     with_functions: bool = False
+    #: the databases to import; empty means all
     databases: tuple[int, ...] = ()
+    #: overwrite keys that exist in the target
     replace: bool = False
 
     @property
@@ -159,10 +169,12 @@ class RescueOptions:
 async def rescue_redis(
     options: RescueOptions, target: contextlib.AbstractAsyncContextManager[Primaries] | None, emit: Emit
 ) -> dict[str, Any]:
-    """Returns the ``--json`` document. Without a target, only writes the file. A rerun copies what the target lacks.
+    """Runs the rescue, and returns the report that ``--json`` prints. Without a ``target``, only writes the RDB file.
 
-    Raises ``UsageError`` if the choice of data is ambiguous, ``UnreadableData`` if it is unreadable, ``RefusedError``
-    (working directory inside the old disk, no space, database missing in a Cluster), and errors from the target.
+    A second run copies the keys that the target still lacks.
+
+    Raises ``UsageError`` if the choice of data is ambiguous, and ``UnreadableData`` if the data is unreadable. Raises
+    ``RefusedError`` if the working directory is inside the old disk or lacks space, or if the target lacks a database.
     """
     began = time.monotonic()
     if not options.source.exists() and not parse_remote(str(options.source)):
@@ -177,21 +189,21 @@ async def rescue_redis(
         primaries = await stack.enter_async_context(target) if target else None
         stack.enter_context(lock_output(options.work, options.identity, "--work"))
         try:
-            document = await _rescue(options, binary, primaries, emit)
-            document["seconds"] = round(time.monotonic() - began, 2)
-            write_atomic(options.work / REPORT, json.dumps(document, indent=1) + "\n")
-        except OSError as error:  # from our own files: only the isolated process reads the old disk
+            report = await _rescue(options, binary, primaries, emit)
+            report["seconds"] = round(time.monotonic() - began, 2)
+            write_atomic(options.work / REPORT, json.dumps(report, indent=1) + "\n")
+        except (
+            OSError
+        ) as error:  # a problem with our own files, because only ``prepare.py`` reads the old disk
             hint = "free some disk space, then run the command again"
-            raise RedkeepError(
-                f"cannot write: {error_text(error)}", where=str(options.work), next=hint
-            ) from None
-        return document
+            raise RedkeepError(f"cannot write: {error_text(error)}", where=str(options.work), next=hint) from None
+        return report
 
 
 async def _rescue(
     options: RescueOptions, binary: Binary, target: Primaries | None, emit: Emit
 ) -> dict[str, Any]:
-    """Writes the clean file from the old disk, then copies from the same engine to the target."""
+    """Writes the clean RDB file from the old disk, then copies the keys from the temporary server to the target."""
     shutil.rmtree(options.work / "engine", ignore_errors=True)
     (options.work / "engine").mkdir(mode=0o700)
     arguments = {
@@ -214,49 +226,52 @@ async def _rescue(
     (options.work / "engine" / SCRIPTS).replace(options.work / SCRIPTS)
     loading = _plan_load(prepared, binary.engine)
     async with contextlib.AsyncExitStack() as stack:
-        engine = await _load_copy(stack, options.work, binary, loading, emit)
-        await stack.enter_async_context(_report_crash(engine))
-        source = await engine.primaries()
+        server = await _load_copy(stack, options.work, binary, loading, emit)
+        await stack.enter_async_context(_report_crash(server))
+        source = await server.primaries()
         info = source.nodes[0].info
         expired = int(info.get("rdb_last_load_keys_expired", 0)) + int(info.get("expired_keys", 0))
         suspects = await _suspicious_keys(options, source, prepared)
         await source.refresh()
-        await engine.save(options.work / RESULT)
-        document = _document(options, binary.engine, prepared, loading, expired, source, suspects)
+        await server.save(options.work / RESULT)
+        report = _build_report(options, binary.engine, prepared, loading, expired, source, suspects)
         if target:
-            document["into"] = await _import_keys(options, source, target, emit)
-        return document
+            report["into"] = await _import_keys(options, source, target, emit)
+        return report
 
 
 @contextlib.asynccontextmanager
-async def _report_crash(engine: TemporaryServer) -> AsyncIterator[None]:
-    """Reports an engine crash as a crash, not as a lost connection."""
+async def _report_crash(server: TemporaryServer) -> AsyncIterator[None]:
+    """If the temporary server crashes, raises an error with the reason from its log instead of a lost connection."""
     try:
         yield
     except WireError as error:
-        if error.where == "the clean engine":
-            await engine.wait_for_exit(5)
-        if engine.process.returncode is not None:
-            raise engine.died() from None
+        if error.where == SERVER_TITLE:
+            await server.wait_for_exit(5)
+        if server.process.returncode is not None:
+            raise server.exit_error() from None
         raise
 
 
 async def _suspicious_keys(
     options: RescueOptions, source: Primaries, prepared: dict[str, Any]
 ) -> list[dict[str, Any]]:
-    """Returns suspicious keys.
+    """Returns the keys whose loaded values are suspicious (``suspects.py``), and writes them to a file.
 
-    ``planted`` marks an intruder's lines for cron or sshd. Those keys are deleted if --without-intruders is given.
+    A key is marked ``planted`` if it has lines for cron or sshd and the disk shows traces of such an attack. With the
+    option --without-intruders, these keys are deleted.
     """
     suspects = []
     for suspect in prepared["suspects"]:
         await source.select(suspect["database"])
         client, key = source.nodes[0].client, base64.b64decode(suspect["key_base64"])
         [value] = await client.pipeline([("GET", key)])  # later commands may have changed the value
-        if not (match := classify_value(value) if isinstance(value, bytes) else None):
+        match = classify_value(value) if isinstance(value, bytes) else None
+        if match is None:
             continue
-        planted = prepared["attacked"] and match[1] == "file to plant"
-        suspects.append(suspect | {"line": match[0], "planted": planted, "value": text_of(value)})
+        line, kind = match
+        planted = prepared["attacked"] and kind == "file to plant"
+        suspects.append(suspect | {"line": line, "planted": planted, "value": text_of(value)})
         if planted and options.without_intruders:
             await client.call("UNLINK", key)
     with open_private(options.work / INTRUDERS) as file:
@@ -267,7 +282,7 @@ async def _suspicious_keys(
 async def _import_keys(
     options: RescueOptions, source: Primaries, target: Primaries, emit: Emit
 ) -> dict[str, Any]:
-    """Copies and verifies the keys, and returns the document's ``into`` part. A rerun resumes after an error."""
+    """Copies the keys to the target and compares them. Returns the part ``into`` of the report."""
     await source.refresh()
     available = sorted(source.databases)
     if missing := sorted(set(options.databases) - set(available)):
@@ -275,10 +290,12 @@ async def _import_keys(
         what = f"no keys in database {missing[0]}"
         raise UsageError(what, where=str(options.source), next=f"there are keys in: {listing}")
     databases = {d: d for d in options.databases or available}
-    if target.cluster and len(options.databases) == 1:
+    if (
+        target.cluster and len(options.databases) == 1
+    ):  # a single chosen database goes into a Cluster's database 0
         databases = {options.databases[0]: 0}
     copied = await copy(source, target, databases=databases, replace=options.replace, emit=emit)
-    # differing: keys that should be equal but are not. conflicts: existing keys with another value, which were kept.
+    # "differing" keys should be equal but are not. "conflicts" are keys that the target already had with another value.
     listed: dict[str, list[dict[str, Any]]] = {"differing": [], "conflicts": []}
     counts = dict.fromkeys(listed, 0)
     with open_private(options.work / CONFLICTS) as file:
@@ -288,7 +305,7 @@ async def _import_keys(
             kind = "differing" if options.replace or what == "missing" else "conflicts"
             entry = {"database": database, "key": text_of(key), "difference": what}
             counts[kind] += 1
-            if counts[kind] <= _MAX_DIFFERING:
+            if counts[kind] <= _MAX_LISTED_DIFFERENCES:
                 listed[kind].append(entry)
             if kind == "conflicts":
                 raw = {"key_base64": base64.b64encode(key).decode()}
@@ -297,7 +314,7 @@ async def _import_keys(
         compared = await compare(source, target, databases=databases, extra=False, each=record, emit=emit)
     if copied.same:
         emit(Note(f"{copied.same:,} keys were there already, with the same value"))
-    document = {
+    report = {
         "target": target.title,
         "engine": ", ".join(sorted({str(n.engine) for n in target.nodes})),
         "nodes": [n.name for n in target.nodes],
@@ -317,11 +334,11 @@ async def _import_keys(
     }
     if options.with_functions:
         functions = await copy_functions(source, target, replace=options.replace)
-        document["functions"] = [{"library": name, "refused": refused} for name, refused in functions.items()]
-    return document
+        report["functions"] = [{"library": name, "refused": refused} for name, refused in functions.items()]
+    return report
 
 
-def _document(
+def _build_report(
     options: RescueOptions,
     engine: Engine,
     prepared: dict[str, Any],
@@ -330,6 +347,7 @@ def _document(
     source: Primaries,
     suspects: list[dict[str, Any]],
 ) -> dict[str, Any]:
+    """Returns the report that ``--json`` prints, without its part about the target."""
     result = options.work / RESULT
     with result.open("rb") as file:
         digest = hashlib.file_digest(file, "sha256").hexdigest()
@@ -382,11 +400,11 @@ def _document(
 
 
 def _list_keys(keys: list[dict[str, Any]]) -> list[dict[str, Any]]:
-    return [{name: key[name] for name in ("database", "key", "line")} for key in keys[:_MAX_LISTED]]
+    return [{name: key[name] for name in ("database", "key", "line")} for key in keys[:_MAX_LISTED_SUSPECTS]]
 
 
 def _missing_key_notes(options: RescueOptions, prepared: dict[str, Any], keys: int) -> Iterator[str]:
-    """Yields a note for each place where the disk has more of the owner's keys than the result."""
+    """Yields a note for each place on the disk that has more keys than the rescue found (``keys``)."""
     flushes = prepared["aof"]["flushes"] if prepared["aof"] else []
     most_flushed = max((flush["keys"] for flush in flushes), default=0)
     if most_flushed > keys and not options.flush and not options.flush_intended:
@@ -394,19 +412,20 @@ def _missing_key_notes(options: RescueOptions, prepared: dict[str, Any], keys: i
             f"a flush removed about {most_flushed:,} keys, and {keys:,} are left. To recover them, add --before-flush "
             "--work NEW-DIRECTORY. If the application flushed on purpose, add --flush 0 --work NEW-DIRECTORY"
         )
-    for data in (DataSet(**document) for document in prepared["other_data"]):
+    for data in (DataSet(**fields) for fields in prepared["other_data"]):
         if data.kind == "rdb" and data.recoverable > keys:
             yield f"the result has {keys:,} keys, and there are more in {data.title}; pass that path to use it"
 
 
 def _compatible_servers(engine: Engine) -> str:
-    """Describes the servers that can load this engine's RDB files."""
-    if engine.rdb_version <= 11:
-        return f"{engine.flavor.capitalize()} {engine.version.major}.{engine.version.minor} and later, Valkey 7.2 and later"
+    """Describes the servers that can load the RDB files of this server version."""
+    flavor = engine.flavor.capitalize()
+    if engine.rdb_version <= 11:  # the last RDB version that Redis and Valkey share
+        return f"{flavor} {engine.version.major}.{engine.version.minor} and later, Valkey 7.2 and later"
     oldest = oldest_that_reads(engine.flavor, engine.rdb_version) or engine.version
-    return f"{engine.flavor.capitalize()} {oldest.major}.{oldest.minor} and later; for others, use --into"
+    return f"{flavor} {oldest.major}.{oldest.minor} and later; for others, use --into"
 
 
 def default_work(source: Path) -> Path:
-    """Returns a path in the current directory, named after the source."""
+    """Returns the default working directory: a path in the current directory, named after the source."""
     return Path(f"rescued-redis-{source.resolve().name or 'root'}")

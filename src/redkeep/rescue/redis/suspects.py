@@ -1,4 +1,7 @@
-"""Recognizes values that an intruder may have written into an open Redis. Applications store such texts as well."""
+"""Recognizes values that an intruder may have written into an unprotected Redis.
+
+A match is only a suspicion, because applications store such texts as well.
+"""
 
 from __future__ import annotations
 
@@ -10,7 +13,7 @@ from redkeep.rescue.disk.tree import text_of
 Kind = Literal["file to plant", "ransom note", "text"]
 
 #: Matches a cron line, a download piped to a shell, a reverse shell, or an SSH key.
-_PAYLOAD = re.compile(
+_ATTACK_LINE = re.compile(
     rb"^[ \t]*+(?:\*/\d++|\*)(?:[ \t]++\S++){4}[ \t]++[^\n]{0,200}(?:curl|wget|bash|/bin/sh|python|base64|lwp-download|cd1)"
     rb"|(?:curl|wget)\b[^\n]{0,200}\|\s*+(?:ba)?sh\b"
     rb"|/dev/tcp/\d"
@@ -22,13 +25,17 @@ _RANSOM_NOTE = re.compile(
     rb"|\b(?:btc|bitcoins?|monero|xmr)\b[^\0]{0,80}?\byour\s++(?:\w++\s++){0,2}(?:data|databases?|db|files|server)\b",
     re.IGNORECASE,
 )
-#: crontab(5), with or without a user; and sshd(8), AUTHORIZED_KEYS FILE FORMAT.
+#: A line of a crontab, with or without a user name (crontab(5)).
 _CRON_LINE = re.compile(
     rb"(?:@[a-z]+|(?:[\d*][\d*/,-]*+[ \t]++){3}(?:[\w*][\w*/,-]*+[ \t]++)[\w*][\w*/,-]*+)[ \t]++\S.*"
 )
-_KEY_LINE = re.compile(rb"(?:\S.*[ \t])?(?:ssh-\w+|ecdsa-sha2-\S+)[ \t]+AAAA[A-Za-z0-9+/=]{20,}(?:[ \t].*)?")
-#: An SSH key of 16,384 bits has 2,800 characters.
+#: A line of an authorized_keys file (sshd(8)).
+_SSH_KEY_LINE = re.compile(
+    rb"(?:\S.*[ \t])?(?:ssh-\w+|ecdsa-sha2-\S+)[ \t]+AAAA[A-Za-z0-9+/=]{20,}(?:[ \t].*)?"
+)
+#: A longer value is not a "file to plant". Even an SSH key of 16,384 bits has only 2,800 characters.
 _MAX_PLANTED_BYTES = 4096
+#: The length of the list of suspects up to which any kind is added, and up to which a "file to plant" is added.
 _MAX_SUSPECTS, _MAX_PLANTED = 50, 1000
 
 
@@ -47,7 +54,7 @@ class Suspect(NamedTuple):
 
 def payload_in(data: bytes) -> str:
     """Returns the suspicious line in the data, or ""."""
-    match = _PAYLOAD.search(data) or _RANSOM_NOTE.search(data)
+    match = _ATTACK_LINE.search(data) or _RANSOM_NOTE.search(data)
     return _first_line(data[match.start() :]) if match else ""
 
 
@@ -56,11 +63,11 @@ def _first_line(data: bytes) -> str:
 
 
 def classify_value(value: bytes, *, string: bool = True) -> tuple[str, Kind] | None:
-    """Returns the suspicious line and its kind.
+    """Returns the suspicious line in a value and the line's kind, or None if the value looks harmless.
 
-    ``string``: ``value`` is the whole value of a string key. Only such a value can have the kind ``file to plant``.
+    ``string`` means that ``value`` is the whole value of a string key. Only such a value can be a "file to plant".
     """
-    if len(value) <= 12:
+    if len(value) <= 12:  # too short for a useful attack
         return None
     if string and _is_file_to_plant(value):
         return _first_line(value.lstrip()), "file to plant"
@@ -70,7 +77,10 @@ def classify_value(value: bytes, *, string: bool = True) -> tuple[str, Kind] | N
 
 
 def _is_file_to_plant(value: bytes) -> bool:
-    """Surrounding line breaks separate the payload from the rest of the RDB file, which cron and sshd skip."""
+    """Whether the value consists of cron lines or SSH keys, with line breaks before and after them.
+
+    An intruder needs these line breaks to separate the lines from the rest of the RDB file, which cron and sshd skip.
+    """
     if len(value) > _MAX_PLANTED_BYTES:
         return False
     lines = value.strip()
@@ -78,7 +88,7 @@ def _is_file_to_plant(value: bytes) -> bool:
     if not lines or b"\n" not in before or b"\n" not in after:
         return False
     stripped = [line.strip() for line in lines.splitlines() if line.strip()]
-    return any(all(pattern.fullmatch(line) for line in stripped) for pattern in (_CRON_LINE, _KEY_LINE))
+    return any(all(pattern.fullmatch(line) for line in stripped) for pattern in (_CRON_LINE, _SSH_KEY_LINE))
 
 
 def add_suspect(
