@@ -38,18 +38,8 @@ _LISTENING = "0A"
 
 #: Name prefixes of the network interfaces that other hosts cannot reach.
 _INTERNAL_INTERFACES = (
-    "lo",
-    "docker",
-    "br-",
-    "virbr",
-    "veth",
-    "cni",
-    "flannel",
-    "cali",
-    "podman",
-    "lxc",
-    "kube",
-)
+    "lo", "docker", "br-", "virbr", "veth", "cni", "flannel", "cali", "podman", "lxc", "kube",
+)  # fmt: skip
 
 #: Package manager -> the IDs in ``/etc/os-release`` of the systems that use it.
 _FAMILIES = {"apt": {"debian", "ubuntu"}, "dnf": {"rhel", "fedora", "centos"}}
@@ -187,9 +177,8 @@ def _facts(parts: Mapping[str, list[str]], *, asked: tuple[float, float]) -> Hos
     now = re.match(r"(\d+)(\.\d+)?", parts["clock"][0])
     if now is None:
         raise ValueError(f"not a time: {parts['clock'][0][:40]!r}")
-    rounding = (
-        0.0 if now[2] else 0.5
-    )  # BusyBox's date prints whole seconds, so assume the middle of that second
+    # BusyBox's date prints whole seconds, so assume the middle of that second.
+    rounding = 0.0 if now[2] else 0.5
     before, after = asked
     route = re.search(r"\bsrc (\S+)", " ".join(parts["route"]))
     libc = "".join(parts["libc"][:1])
@@ -237,9 +226,8 @@ def _kernel_settings(parts: Mapping[str, list[str]]) -> dict[str, str]:
     for line in parts["kernel"]:
         path, _, value = line.partition(":")
         if name := names.get(path):
-            choice = re.search(
-                r"\[(\w+)\]", value
-            )  # the active choice is in brackets: always [madvise] never
+            # The active choice is in brackets: always [madvise] never.
+            choice = re.search(r"\[(\w+)\]", value)
             settings[name] = choice[1] if choice else value.strip()
             if path not in parts["writable"]:
                 settings[f"{name}:read-only"] = "yes"

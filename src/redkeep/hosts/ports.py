@@ -71,8 +71,7 @@ def socket_owners(server: tuple[Any, ...], client: tuple[Any, ...]) -> set[int]:
             header = struct.pack("=IHH8x", 16 + len(request), _SOCK_DIAG_BY_FAMILY, _NLM_F_REQUEST)
             kernel.send(header + request)
             reply = kernel.recv(4096)
-            if (
-                reply[4:6] == header[4:6]
-            ):  # the same message type; another type means that there is no such socket
+            # A reply with another message type than the request is an error: there is no such socket.
+            if reply[4:6] == header[4:6]:
                 user_ids.add(struct.unpack_from("=I", reply, _UID_OFFSET)[0])
     return user_ids

@@ -69,7 +69,6 @@ def key_unusable(host: str, login: str, reason: str) -> HostUnreachable:
 
 
 def connect_failed(host: str, login: str, error: Exception) -> HostUnreachable:
-    """Returns the error for a failed connection attempt."""
     text = str(error).strip() or type(error).__name__
     match error:
         case TimeoutError():

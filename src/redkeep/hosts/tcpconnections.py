@@ -48,7 +48,6 @@ async def connections(host: Host, condition: str, *, owners: bool = False) -> li
 def _split_address(text: str) -> tuple[str, int]:
     address, _, port = text.rpartition(":")
     address = address.partition("%")[0].strip("[]")
-    ipaddress.ip_address(
-        address
-    )  # raises ValueError; the address is untrusted, and is later used in commands
+    # Validate the address (ValueError), because it is untrusted and is later used in commands.
+    ipaddress.ip_address(address)
     return address, int(port)

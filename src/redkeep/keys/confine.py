@@ -44,7 +44,7 @@ def main(parent_pid: int, uid: int, memory_bytes: int, binary_descriptor: int, c
         os.setresuid(uid, uid, uid)
     if linux:
         libc.prctl(_PR_SET_NO_NEW_PRIVS, 1, 0, 0, 0)
-        # This must follow the change of user, which would reset it.
+        # Request this signal after the change of user, because that change would cancel the request.
         libc.prctl(_PR_SET_PDEATHSIG, signal.SIGKILL, 0, 0, 0)
         if os.getppid() != parent_pid:  # the parent has already exited
             return

@@ -1,8 +1,8 @@
 """Copies keys from running servers into a deployment, without losing existing keys or blocking on large ones.
 
 A small value is written with RESTORE if the target accepts its DUMP payload. Other values are built in pieces under a
-temporary name in the same hash slot, and then renamed. Neither step overwrites an existing key, unless the caller asks
-for that: the commands are RESTORE without REPLACE, and RENAMENX.
+temporary name in the same hash slot, and then renamed with RENAMENX. An existing key is overwritten only if the caller
+asks for that.
 """
 
 from __future__ import annotations
@@ -143,7 +143,7 @@ class _Copier:
         self.target, self.replace = target, replace
         self.features = common_features(source, target)
         self.result = CopyResult()
-        #: whether SET has the option PXAT, which came before PEXPIRETIME
+        #: whether SET has the option PXAT; every version with the command PEXPIRETIME has that option
         self.has_pxat = target.supports(Capability.EXPIRETIME)
 
     async def copy(self, node: Primary, keys: Sequence[bytes]) -> None:

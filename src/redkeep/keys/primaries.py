@@ -200,9 +200,8 @@ async def primaries_at_url(
             visit, name = session.visit, str(address)
             if session.client is None:
                 raise WireError(visit.detail, where=name, next="is the server running, and is that its port?")
-            if (
-                visit.login == "withheld"
-            ):  # sending the password was unsafe; the detail says which option allows it
+            # "withheld" means that sending the password was unsafe. The detail says which option allows it anyway.
+            if visit.login == "withheld":
                 hint = "pass that option if you accept the risk"
                 raise RefusedError(visit.login_detail, where=name, next=hint)
             if visit.tls and not (visit.certificate and visit.certificate.trusted):

@@ -180,9 +180,8 @@ def _parse_certificate(der: bytes, *, trusted: bool) -> Certificate | None:
 
 
 def _not_connected(error: BaseException) -> Visit:
-    if isinstance(
-        error, NotForwarded | HostError
-    ):  # a problem of the host that we connect from, not of the server
+    # These are problems of the host that we connect from, not of the server.
+    if isinstance(error, NotForwarded | HostError):
         return Visit("untried", _describe(error))
     if isinstance(error, TimeoutError):
         return Visit("timeout", NO_ANSWER)

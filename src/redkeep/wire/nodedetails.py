@@ -308,9 +308,8 @@ async def _sample_values(client: Client, view: NodeView) -> tuple[tuple[Sample, 
     if not view.keys:
         return (), ""
     names: list[bytes | str] = list(_ATTACK_KEYS)
-    readonly = (
-        [("READONLY",)] if view.cluster else []
-    )  # a Cluster replica serves reads only after this command
+    # A Cluster replica serves reads only after this command.
+    readonly = [("READONLY",)] if view.cluster else []
     scanned = (await client.pipeline([*readonly, ("SCAN", "0", "COUNT", _SAMPLED_KEYS)]))[-1]
     if len(_items(scanned)) == 2:
         names += [key for key in _items(scanned[1])[:_SAMPLED_KEYS] if isinstance(key, bytes)]

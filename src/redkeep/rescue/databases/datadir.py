@@ -89,9 +89,8 @@ class DataDirectory:
                 self.left_out.append(Skipped(path, why))
                 continue
             yield real, name, target
-            if (
-                target.kind == "directory" and not prefix
-            ):  # only one level of linked directories, so loops end
+            # Do not enter a linked directory inside another linked directory, because links may form a loop.
+            if target.kind == "directory" and not prefix:
                 yield from self._walk_with_links(tree, real, name + b"/")
 
     def add(self, tree: Tree, path: bytes, name: bytes, entry: Stat) -> None:

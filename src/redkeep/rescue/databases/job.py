@@ -117,9 +117,8 @@ def _rescue(
     """Runs the server's crash recovery on a copy of the data, dumps the data, and returns most of the report."""
     server_class, dump = KINDS[options.kind]
     description = data.description
-    if not re.fullmatch(
-        r"\d+(\.\d+)*", description["version"]
-    ):  # the version is untrusted, and shown in a command
+    # The version is untrusted, and shown in a command.
+    if not re.fullmatch(r"\d+(\.\d+)*", description["version"]):
         description["version"] = ""
     command = ["redkeep", "rescue", options.kind, options.source, "--out", options.out]
     command += ["--datadir", options.datadir] if options.datadir else []

@@ -53,7 +53,7 @@ def dump(server: MySQL, result: DumpResult, emit: Emit) -> str:
     _record_recovery(server, result)
     query = "SELECT schema_name, default_character_set_name, default_collation_name FROM information_schema.schemata"
     schemas = sorted(row for row in server.rows(query) if row[0].lower() not in _SYSTEM_SCHEMAS)
-    # Both are by (schema, table). The key None stands for the files that all tables share.
+    # The keys of both collections are (schema, table). The key None stands for the files that all tables share.
     sizes: Counter[tuple[str, str] | None] = Counter()
     partly_unreadable = set()
     for file in server.datadir.files:
@@ -70,9 +70,8 @@ def dump(server: MySQL, result: DumpResult, emit: Emit) -> str:
         except ServerError as error:
             result.left_out.append((f"schema {name}", str(error)))
             continue
-        rows.sort(
-            key=lambda row: row[1] != "SEQUENCE"
-        )  # sequences first, because column defaults depend on them
+        # Dump sequences first, because column defaults depend on them.
+        rows.sort(key=lambda row: row[1] != "SEQUENCE")
         schema.tables = [Table(table_name) for table_name, kind, *_ in rows if kind != "VIEW"]
         for table in schema.tables:
             emit(Progress(display_name(f"dumping {name}.{table.name}"), number, len(schemas), "schemas"))
@@ -196,7 +195,9 @@ def _dump_table(
     options: list[str],
     size: int | None,
 ) -> None:
-    """Appends a table to the dump of its schema. ``header`` starts a new dump file; ``size`` is that of the table's files.
+    """Appends a table to the dump of its schema.
+
+    ``header`` is written first if the dump file is new. ``size`` is the size of the table's files in bytes.
 
     If dumping an exact table fails, the table is removed from that dump and dumped again as an uncertain table.
     If dumping an uncertain table fails, its complete rows stay in the dump.
@@ -309,9 +310,8 @@ def _dump_accounts(server: MySQL, result: DumpResult) -> None:
             statements.append(f"GRANT {role} TO {grantee}{option};\n")
 
     users = [row for row in rows("user") if row["user"] not in _BUILTIN_USERS]
-    roles = {
-        quoted(row["user"]) for row in users if row.get("is_role") == "Y"
-    }  # MariaDB's roles have no host
+    # MariaDB's roles have no host.
+    roles = {quoted(row["user"]) for row in users if row.get("is_role") == "Y"}
     accounts = [account(row) for row in users]
     statements = []
     for name in accounts:

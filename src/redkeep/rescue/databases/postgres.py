@@ -128,10 +128,8 @@ class Postgres(DatabaseServer):
             self.run_client(self._command(name, "-f", "/work/data"))
         options = [word for key, value in _SAFE_SETTINGS.items() for word in ("-c", f"{key}={value}")]
         if self.major >= 17:
-            options += [
-                "-c",
-                "event_triggers=off",
-            ]  # since version 17, an event trigger can run at every login
+            # Since version 17, an event trigger can run at every login.
+            options += ["-c", "event_triggers=off"]
         if not self.superuser:
             self._recover_single_user(options)
         self.launch(self._command("postgres", "-D", "/work/data", *options), self._is_ready)

@@ -150,9 +150,8 @@ class DatabaseServer(ABC):
         for name, data, offset in self.datadir.copy(tree, self.sandbox_dir / "data", self._emit):
             self.max_lsn = max(self.max_lsn, self.max_page_lsn(name, data, offset))
         sandbox.chown_to_user(self.sandbox_dir.rglob("*"))
-        allowed_seconds = self._patience * (
-            12 + self.datadir.size / 2**30
-        )  # by default, 1 h plus 5 min per GiB
+        # With the default patience, this is one hour, plus five minutes for each GiB.
+        allowed_seconds = self._patience * (12 + self.datadir.size / 2**30)
         self._deadline = time.monotonic() + allowed_seconds
         failed_modes: list[dict[str, str]] = []
         for mode in self.RECOVERY_MODES:

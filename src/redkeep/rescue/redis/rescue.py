@@ -192,11 +192,12 @@ async def rescue_redis(
             report = await _rescue(options, binary, primaries, emit)
             report["seconds"] = round(time.monotonic() - began, 2)
             write_atomic(options.work / REPORT, json.dumps(report, indent=1) + "\n")
-        except (
-            OSError
-        ) as error:  # a problem with our own files, because only ``prepare.py`` reads the old disk
+        except OSError as error:
+            # This is a problem with our own files, because only ``prepare.py`` reads the old disk.
             hint = "free some disk space, then run the command again"
-            raise RedkeepError(f"cannot write: {error_text(error)}", where=str(options.work), next=hint) from None
+            raise RedkeepError(
+                f"cannot write: {error_text(error)}", where=str(options.work), next=hint
+            ) from None
         return report
 
 
@@ -290,9 +291,8 @@ async def _import_keys(
         what = f"no keys in database {missing[0]}"
         raise UsageError(what, where=str(options.source), next=f"there are keys in: {listing}")
     databases = {d: d for d in options.databases or available}
-    if (
-        target.cluster and len(options.databases) == 1
-    ):  # a single chosen database goes into a Cluster's database 0
+    # A single chosen database goes into a Cluster's database 0.
+    if target.cluster and len(options.databases) == 1:
         databases = {options.databases[0]: 0}
     copied = await copy(source, target, databases=databases, replace=options.replace, emit=emit)
     # "differing" keys should be equal but are not. "conflicts" are keys that the target already had with another value.

@@ -35,7 +35,7 @@ _SSH_KEY_LINE = re.compile(
 )
 #: A longer value is not a "file to plant". Even an SSH key of 16,384 bits has only 2,800 characters.
 _MAX_PLANTED_BYTES = 4096
-#: The length of the list of suspects up to which any kind is added, and up to which a "file to plant" is added.
+#: Once the list has ``_MAX_SUSPECTS`` entries, only the kind "file to plant" is added, up to ``_MAX_PLANTED`` entries.
 _MAX_SUSPECTS, _MAX_PLANTED = 50, 1000
 
 
@@ -94,9 +94,9 @@ def _is_file_to_plant(value: bytes) -> bool:
 def add_suspect(
     suspects: list[Suspect], database: int, key: bytes, value: bytes, string: bool = True
 ) -> None:
-    """Records a suspicious value.
+    """Adds the value to ``suspects`` if the value is suspicious.
 
-    The kind ``file to plant`` has a higher limit, so that values of other kinds cannot fill the list.
+    The kind "file to plant" has a higher limit, so that values of other kinds cannot fill the list.
     """
     match = classify_value(value, string=string) if len(suspects) < _MAX_PLANTED else None
     if match and (match[1] == "file to plant" or len(suspects) < _MAX_SUSPECTS):
