@@ -52,3 +52,17 @@ def test_the_diagram_shows_the_imports(imports: dict[str, set[str]]) -> None:
         for target in arrows[folder] - imported_folders[folder]
     }
     assert not unused, "remove from ARCHITECTURE.md"
+
+
+def test_source_files_named_in_comments_and_documents_exist(root: Path) -> None:
+    """A reference may leave out leading folders: ``steps/cluster.py`` matches ``src/redkeep/run/steps/cluster.py``."""
+    files = [p for folder in ("src", "tests", "docs", "bench") for p in (root / folder).rglob("*")]
+    paths = "\n".join(f"/{p.relative_to(root)}" for p in files) + "\n"
+    texts = [*root.glob("*.md"), *(p for p in files if p.suffix in (".md", ".py", ".sh"))]
+    missing = {
+        f"{text.relative_to(root)}: {name}"
+        for text in texts
+        for name in re.findall(r"`([a-z_][a-z_/]*\.(?:py|sh))`", text.read_text())
+        if f"/{name}\n" not in paths
+    }
+    assert not missing, "\n".join(sorted(missing))
