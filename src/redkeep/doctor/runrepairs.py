@@ -52,7 +52,7 @@ class RepairContext(Value):
     emit: Emit
     limit: float = _EFFECT_TIMEOUT_S
     #: SSH sessions for the logins that the user gave, by name
-    machines: Mapping[str, Host] = field(default_factory=dict)
+    host_sessions: Mapping[str, Host] = field(default_factory=dict)
 
 
 async def repair(context: RepairContext, step: Step) -> None:
@@ -167,7 +167,7 @@ async def repair_host(context: RepairContext, step: Step) -> None:
     """Runs a host repair. Raises ``HostError`` if a command fails."""
     planned = context.repairs[step.id]
     assert isinstance(planned, HostRepair)
-    host = context.machines[planned.login] if planned.login else LocalHost("local")
+    host = context.host_sessions[planned.login] if planned.login else LocalHost("local")
     await host.run(planned.script)
 
 
@@ -206,7 +206,7 @@ def _plan_repairs(
         checkup, checked.report.findings, given, visitor.policy, visitor.named, visitor.own_ca, is_here=here
     )
     plan, by_id = steps(inputs, [*repairs(inputs), *host_repairs(inputs)])
-    return Round(plan, RepairContext(inputs, visitor, by_id, emit, machines=source.points.to_examine))
+    return Round(plan, RepairContext(inputs, visitor, by_id, emit, host_sessions=source.points.to_examine))
 
 
 ShowRepairs = Callable[[Sequence[Repair | HostRepair]], None]

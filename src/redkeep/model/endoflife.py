@@ -43,10 +43,11 @@ _ENDS: dict[Flavor, dict[Line, date | None]] = {
 
 
 class Vulnerability(Value):
-    """A remote vulnerability.
+    """A vulnerability that can be exploited over the network.
 
-    ``fixed``: release line -> the patch release with the fix. Newer lines are not affected; other unlisted lines have no
-    fix. ``tls``: affects only servers with a TLS port. ``pre_auth``: can be exploited without a password.
+    ``fixed`` has the patch release with the fix, for each release line. Newer lines are not affected, and other lines
+    that are not listed have no fix. ``tls`` is true if only servers with a TLS port are affected. ``pre_auth`` is
+    true if an attacker needs no password.
     """
 
     id: str

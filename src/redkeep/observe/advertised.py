@@ -22,9 +22,10 @@ _DOWN = frozenset({"fail", "fail?", "s_down", "o_down"})
 
 
 class AdvertisedAddress(Value):
-    """An address that the nodes in ``advertisers`` advertise to ``audience``. ``source`` is the command that shows it.
+    """An address that the nodes in ``advertisers`` advertise to ``audience``.
 
-    ``identity`` is the run ID, node ID or Sentinel ID expected at the address; empty if unknown.
+    ``source`` is the command that shows the address. ``identity`` is the run ID, node ID or Sentinel ID that is
+    expected at the address; it is empty if unknown. ``sentinel`` is true if a Sentinel is expected there.
     """
 
     address: Address
@@ -41,7 +42,7 @@ def advertised_addresses(checkup: Checkup) -> tuple[AdvertisedAddress, ...]:
 
 
 def live_addresses(checkup: Checkup) -> tuple[AdvertisedAddress, ...]:
-    """Returns the advertised addresses, except those of nodes marked as down. Other checks report such nodes."""
+    """Returns the advertised addresses, except those of nodes marked as down. Other rules report such nodes."""
     return checkup.cached(_live_addresses)
 
 
@@ -76,6 +77,7 @@ def _known_down(node: Node, advertised: AdvertisedAddress) -> bool:
 
 
 def advertised_by(answering: Sequence[tuple[Node, NodeView]]) -> Iterator[AdvertisedAddress]:
+    """Yields the addresses that these nodes advertise. Unlike ``advertised_addresses``, it needs no ``Checkup``."""
     return _advertised_by(answering, group_lines(cluster_members(answering)))
 
 

@@ -1,4 +1,4 @@
-"""Matches additional addresses to known nodes. Behind a NAT, each server has several addresses.
+"""Finds the aliases of nodes: their other addresses. Behind a NAT, each server has several addresses.
 
 Example: a Sentinel lists ``10.0.0.12:6379`` with a run ID, and a server reports the same run ID at its public
 address. Both addresses belong to one server, so ``10.0.0.12:6379`` must not be reported as unreachable.

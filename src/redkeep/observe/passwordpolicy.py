@@ -1,7 +1,7 @@
 """Decides which servers may be sent a password. A foreign node must not get it just because another node lists it.
 
 Addresses that the user gave (``named``) get the password. A discovered node gets it in these cases:
-- a server that got the password lists the node, and the node is on the same machine or in the same private subnet
+- a server that got the password lists the node, and the node is on the same host or in the same private subnet
   as an address that the user gave;
 - its certificate was signed by a CA that the user gave;
 - the user trusts all discovered nodes.

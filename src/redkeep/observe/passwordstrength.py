@@ -1,4 +1,4 @@
-"""Passwords that attackers try first."""
+"""Recognizes passwords that attackers try first. The rule ``weak-password`` (doctor/rules/passwords.py) reports them."""
 
 from __future__ import annotations
 

@@ -18,7 +18,7 @@ from redkeep.model.plan import Plan
 
 def repairs(inputs: RepairInput) -> tuple[Repair, ...]:
     """Returns the server repairs that are possible now. Repairs that depend on them are planned after the next check."""
-    if inputs.checkup.spec is not None:  # in Redkeep deployments, ``redkeep apply`` repairs the servers
+    if inputs.checkup.spec is not None:  # Redkeep manages the servers, so ``redkeep apply`` repairs them
         return ()
     planned = [
         Repair(

@@ -127,7 +127,7 @@ def _find_clusters(checkup: Checkup) -> list[Cluster]:
     """Joins nodes that list each other, with a union-find structure."""
     members = cluster_members(checkup.servers)
     parent = {view.my_id: view.my_id for _, view in members}
-    by_name = {node.name: view.my_id for node, view in members}
+    id_by_name = {node.name: view.my_id for node, view in members}
     components = len(parent)
 
     def root(node_id: str) -> str:
@@ -141,9 +141,9 @@ def _find_clusters(checkup: Checkup) -> list[Cluster]:
             break
         if line.id in parent and "handshake" not in line.flags:
             for node in nodes:
-                known, first = root(line.id), root(by_name[node.name])
-                if known != first:
-                    parent[known] = first
+                listed_root, reporter_root = root(line.id), root(id_by_name[node.name])
+                if listed_root != reporter_root:
+                    parent[listed_root] = reporter_root
                     components -= 1
     parts = by_key((root(view.my_id), (node, view)) for node, view in members)
     reports = [reported_lines(checkup)] if len(parts) == 1 else [group_lines(part) for part in parts.values()]

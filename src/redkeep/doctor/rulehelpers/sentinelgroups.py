@@ -89,9 +89,10 @@ def _split_groups(checkup: Checkup, entries: list[SentinelAndEntry]) -> list[lis
         servers = [checkup.at(address) or address for address in addresses]
         primaries = [p for s in servers if isinstance(s, Node) and (p := checkup.primary_of(s))]
         known, members = {node.name, *map(str, (*others, *servers, *primaries))}, [(node, entry)]
-        for part in [p for p in parts if p[0] & known]:
-            parts.remove(part)
-            known, members = known | part[0], [*part[1], *members]
+        overlapping = [(names, group) for names, group in parts if names & known]
+        for names, group in overlapping:
+            parts.remove((names, group))
+            known, members = known | names, [*group, *members]
         parts.append((known, members))
     return [members for _, members in parts]
 

@@ -28,6 +28,7 @@ def start_risks_data(checkup: Checkup, addresses: Sequence[Address]) -> bool:
         replicas = {entry.name: [checkup.at(a) for a in entry.replicas] for entry in view.monitored}
         all_asked = {name for name, nodes in replicas.items() if all(n and n.live_view for n in nodes)}
         primaries += [address for name, address in view.monitored_addresses.items() if name not in all_asked]
+    # Replicas and Sentinels may use another address for a server than this check does.
     return any((node.address if (node := checkup.at(a)) else a) in addresses for a in primaries)
 
 

@@ -219,12 +219,14 @@ def _move_keys_fix(checkup: Checkup, cluster: Cluster, source: str, target: str)
     """
     advice = "if no move is running, finish it"
     sides = {v.my_id: (n, v.me) for n, v in cluster.members if n.keys}
-    importing = sides[target][1].importing if source in sides and target in sides else {}
-    slots = [str(s) for s in importing if all(m.owners[s] == source for m in cluster.slot_maps)]
+    if source not in sides or target not in sides:  # a key can differ only if both nodes have keys
+        return (f"{advice}:",)
+    owner, _ = sides[source]
+    _, target_line = sides[target]
+    slots = [str(s) for s in target_line.importing if all(m.owners[s] == source for m in cluster.slot_maps)]
     if not slots:
         return (f"{advice}:",)
-    owner = sides[source][0]
-    client, to = cli(checkup, owner), sides[target][1].address
+    client, to = cli(checkup, owner), target_line.address
     migrate = f"MIGRATE {shlex.quote(to.host)} {to.port}"
     auth = f"AUTH2 {shlex.quote(user)}" if (user := user_of_check(checkup, owner)) else "AUTH"
     return (

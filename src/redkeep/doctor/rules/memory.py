@@ -40,7 +40,8 @@ def memory_full(checkup: Checkup) -> Iterator[FindingDraft]:
             databases = [text for name, text in view.info.items() if name.startswith("db")]
             evicts = any("expires=" in text and "expires=0" not in text for text in databases)
             no_ttl = ". This policy evicts only keys with a TTL, and none has one"
-        overhead, fix = _non_key_memory(checkup, node, limit // (2 if evicts else 4))
+        threshold = limit // 2 if evicts else limit // 4
+        overhead, fix = _non_key_memory(checkup, node, threshold)
         if evicts:
             if overhead:
                 why = "Keys are evicted to make room for this. When none is left, writes are refused (OOM)."
@@ -48,9 +49,10 @@ def memory_full(checkup: Checkup) -> Iterator[FindingDraft]:
             continue
         # buffers of the refused writes are free again, so a full server shows a little less than its limit
         full = used >= limit or (used >= limit * _FULL and "errorstat_OOM" in view.info)
+        state = "Memory is full" if full else f"Memory is {used / limit:.0%} full"
         yield FindingDraft(
             node.name,
-            f"Memory is {'full' if full else f'{used / limit:.0%} full'}: {human(used)} of maxmemory {human(limit)}, "
+            f"{state}: {human(used)} of maxmemory {human(limit)}, "
             f"maxmemory-policy {policy} (INFO memory){no_ttl}{overhead}",
             fix or _raise_limit_fix(checkup, node),
             severity=None if full else "warning",

@@ -35,7 +35,7 @@ def no_password(checkup: Checkup) -> Iterator[FindingDraft]:
             evidence = "PING and INFO without a password were answered"
         else:
             evidence = f"{answered[0]} without a password was answered"
-        # in Redkeep deployments, anonymous clients of a Sentinel can only look up the primary
+        # If Redkeep manages a Sentinel, its clients without a password can only look up the primary.
         intended = checkup.spec and checkup.spec.sentinel_auth == "none" and not checkup.spec.adopted
         yield FindingDraft(
             node.name,
