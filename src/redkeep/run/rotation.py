@@ -102,7 +102,8 @@ def _advance_passwords(secrets: SecretsFile) -> SecretsFile:
         for role in accepted:
             passwords[role], previous[role] = previous[role], passwords[role]
         # The application's password now has no phase: its old password stays valid until ``finish_rotation``.
-        phases = {role: USE for role in secrets.phases if role != "app"}
+        phases = {**secrets.phases, **dict.fromkeys(accepted, USE)}
+        phases.pop("app", None)
         return replace(secrets, passwords=passwords, previous=previous, phases=phases)
     if used := {role for role, phase in secrets.phases.items() if phase == USE}:
         return _retire(secrets, used)

@@ -123,3 +123,13 @@ def test_new_ca_is_used_only_after_finish() -> None:
     last = next_phase(last) or START
     assert last.phases == {CA: DONE}
     assert (for_hosts(last).phases, (next_phase(last) or last).phases) == ({}, {})
+
+
+def test_new_rotation_leaves_a_nearly_finished_one_in_its_phase() -> None:
+    """A password from the environment can change while the rotation of another password is interrupted."""
+    contents = replace(START, phases={"admin": END})
+    contents = begin_rotation(contents, new_passwords("app"))
+    while (following := next_phase(contents)) is not None:
+        contents = SecretsFile.from_json(following.to_json(), "secrets.json")
+    assert contents.phases == {}
+    assert waiting_roles(contents) == ("app",)
