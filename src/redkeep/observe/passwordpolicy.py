@@ -21,23 +21,24 @@ _SUBNET_PREFIX = {4: 24, 6: 64}
 
 
 class Peer(Value):
-    """A server that could get a password. ``address`` is an IP address (names are already resolved).
+    """A node that could get a password."""
 
-    ``named``: the user gave this address. ``from_trusted``: a server that got the password lists this peer.
-    ``encrypted``: the peer uses TLS with a verified certificate. ``own_ca``: the certificate was verified against the
-    user's own CA, which signs no foreign servers.
-    """
-
+    #: an IP address; host names are already resolved
     address: str
+    #: true if the user gave this address
     named: bool = False
+    #: true if a node that got the password lists this peer
     from_trusted: bool = False
+    #: true if the peer uses TLS with a verified certificate
     encrypted: bool = False
+    #: true if the certificate was verified against the user's own CA, which signs no foreign servers
     own_ca: bool = False
 
 
 class PasswordPolicy(Value):
-    """Decides which peers get the password. ``named``: the IP addresses that the user gave."""
+    """Decides which peers get the password."""
 
+    #: the IP addresses that the user gave
     named: frozenset[str] = frozenset()
     trust_discovered: bool = False
     allow_clear_text: bool = False

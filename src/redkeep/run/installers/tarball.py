@@ -30,7 +30,7 @@ from redkeep.run.installers.installation import (
 )
 from redkeep.run.installers.toolchain import Toolchain, prepare_toolchain
 
-#: Timeout in seconds for a build, long enough for a small machine.
+#: Timeout in seconds for a build, long enough for a small host.
 _BUILD_LIMIT = 3600.0
 
 #: Messages by the exit status of the build script.
