@@ -23,13 +23,12 @@ from redkeep.planning.placing.placement import PlacedNode, Placement
 
 
 class HostCertificate(Value):
-    """A host's certificate and key, and the CA's certificate, all as PEM. ``digest`` is the SHA-256 of the host's
-    certificate in DER form.
-    """
+    """A host's certificate and key, and the CA's certificate, all as PEM."""
 
     ca: bytes = field(repr=False)
     certificate: bytes = field(repr=False)
     key: bytes = field(repr=False)
+    #: SHA-256 of the host's certificate (DER)
     digest: str
 
 
@@ -199,9 +198,8 @@ def _desired_node(inputs: ComposeInputs, placed: PlacedNode) -> DesiredNode:
         files.append(RemoteFile(paths.acl, acl.aclfile(users).encode(), 0o400, owner))
     if not sentinel:
         files.append(RemoteFile(paths.managed, redisconf.server_file(settings).encode(), 0o400, owner))
-        files.append(
-            RemoteFile(paths.gate_env, gate_env(_gate_settings(inputs, placed, installed)).encode(), 0o600)
-        )
+        hook_settings = gate_env(_gate_settings(inputs, placed, installed))
+        files.append(RemoteFile(paths.gate_env, hook_settings.encode(), 0o600))
     if inputs.systemd:
         kind = "Sentinel" if sentinel else "server"
         title = f"{inputs.expected_engine.flavor.capitalize()} {kind} {placed.name} of {spec.name}"

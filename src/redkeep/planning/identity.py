@@ -1,7 +1,7 @@
-"""The identity: a record on each host of which deployment the host belongs to, and of all its members.
+"""The identity: a record on each host that says which deployment the host belongs to, and lists all members.
 
-The checks at the end compare these records with the deployment file. They refuse folders of other deployments, and
-changes that a running deployment does not support.
+The checks at the end of this file compare these records with the deployment file. They refuse folders of other
+deployments, and changes that a running deployment does not support.
 """
 
 from __future__ import annotations
@@ -91,8 +91,7 @@ class Identity(Value):
     def after(
         self, former: Iterable[Identity], lost: Iterable[str], cleaned: Collection[str] = ()
     ) -> Identity:
-        """Returns this identity as the successor of the ``former`` ones. The serial increases only if something
-        changed.
+        """Returns this identity as the successor of the ``former`` ones, with a higher serial if something changed.
 
         ``lost`` are the hosts that are being removed and are unreachable. ``cleaned`` are the removed hosts whose old
         servers have been stopped.
@@ -184,7 +183,7 @@ def returned_hosts(
 ) -> dict[str, HostFacts]:
     """Returns the hosts that were removed while unreachable and still have their old servers.
 
-    A host that is being removed normally is not included: its primaries do a switchover before they stop.
+    A reachable host that is being removed is not included: its primaries do a switchover before they stop.
     ``former_members`` explains ``confirmed``.
     """
     former = former_members(identities(hosts), confirmed)
@@ -200,14 +199,14 @@ def hosts_with_old_servers(
 
     Skips a machine that is also among the current ``hosts`` under another name, because its servers are in use.
     """
-    machines_in_use = {
-        (f.boot_id, frozenset(f.addresses)) for f in hosts.values() if isinstance(f, HostFacts)
-    }
+
+    def machine(facts: HostFacts) -> tuple[str, frozenset[str]]:
+        return facts.boot_id, frozenset(facts.addresses)
+
+    in_use = {machine(facts) for facts in hosts.values() if isinstance(facts, HostFacts)}
     returned = returned_hosts({**hosts, **former}, confirmed)
     return frozenset(
-        n
-        for n, f in former.items()
-        if n in returned and (f.boot_id, frozenset(f.addresses)) not in machines_in_use
+        name for name, facts in former.items() if name in returned and machine(facts) not in in_use
     )
 
 
@@ -324,8 +323,8 @@ def check_identity(desired: Desired, observed: Observed, wanted: Identity) -> No
 def _unknown_path(desired: Desired, host: str, facts: HostFacts, *, known: bool) -> str:
     """Returns the first path in our folders that this deployment did not create, or an empty string.
 
-    Data in a node's folder that lacks the node's configuration file is never ours. That file itself is ours only if the
-    host is ``known`` to belong to this deployment.
+    If a node's folder has data but no configuration file, that data is not ours. A configuration file is ours only if
+    the host is ``known`` to belong to this deployment.
     """
     nodes = desired.on(host)
     paths = [p for p in facts.unknown_files if p.startswith(tuple(f"{n.paths.data}/" for n in nodes))]

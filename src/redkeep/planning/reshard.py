@@ -193,9 +193,10 @@ def move_steps(desired: Desired, moves: Iterable[SlotMove], *, why: str) -> Iter
 
 
 def settle_steps(desired: Desired, observed: Observed, also: Iterable[int] = ()) -> Iterator[Step]:
-    """Yields one step that repairs all slots whose move was interrupted, if there are any.
+    """Yields one step that repairs ("settles") all slots whose move was interrupted, if there are any.
 
-    ``also`` are further slots to repair: a node that does not own them has keys in them, and no Cluster view shows that.
+    ``also`` are further slots to repair, which have keys on a node that does not own them. Cluster views do not show
+    this.
     """
     slots = sorted({*unsettled_slots(cluster_views(desired, observed)), *also})
     if slots:
@@ -234,10 +235,10 @@ def primary_of_node(name: str, desired: Desired, observed: Observed) -> DesiredN
 
 
 def move_method(observed: Observed, source: str, target: str, max_pause: float | None) -> MoveMethod:
-    """Chooses atomic migration if both nodes support it, and if clients may wait as long as it needs.
+    """Chooses how to move slots: by atomic migration, or key by key with MIGRATE.
 
-    ``max_pause`` is the longest wait in seconds, or ``None`` for no limit. Otherwise keys move with MIGRATE. MIGRATE
-    handles only one database, so ``max_pause`` is ignored if a node has several databases.
+    Atomic migration needs support on both nodes, and it pauses clients. ``max_pause`` is the longest allowed pause in
+    seconds, or ``None`` for no limit. It is ignored if a node has several databases, because MIGRATE handles only one.
     """
     views = [observed.views.get(name) for name in (source, target)]
     supported = any(all(v and v.engine.supports(c) for v in views) for c in _ATOMIC)

@@ -64,6 +64,7 @@ def _switchover_before_restart(
     other_primaries: Sequence[DesiredNode],
 ) -> Step:
     """Returns the switchover before a primary's restart. Ignores replication lag, which the step checks when it runs."""
+    # Only settings that forbid a promotion count here. promotion_obstacles describes them with the words "must not".
     eligible = [
         n
         for n in replicas

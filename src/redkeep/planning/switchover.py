@@ -1,6 +1,6 @@
 """Plans a switchover: chooses the candidate (the replica to promote), or explains why no replica qualifies.
 
-The candidate must be eligible for promotion and nearly caught up. If several replicas are, the one that spreads the
+The candidate must be eligible for promotion and nearly caught up. Among such replicas, the one that spreads the
 primaries best over the hosts is chosen.
 """
 
@@ -236,6 +236,7 @@ def promotion_obstacles(
     if behind > MAX_LAG_BYTES:
         yield f"is {behind / 1024**2:.0f} MiB behind (at most {MAX_LAG_BYTES // 1024**2})"
     priority = view.config.get("replica-priority") or view.info.get("slave_priority")
+    # rollingrestart.py recognizes the next two obstacles by the words "must not".
     if priority == "0" and (desired.spec.mode == "sentinel" or not named):
         yield "must not be promoted (replica-priority 0)"
     if view.config.get("cluster-replica-no-failover") == "yes" and view.cluster and not named:

@@ -128,9 +128,8 @@ def server_users(
     application: Application | None = None,
 ) -> tuple[str, ...]:
     """Returns the lines of a server's aclfile. ``gate_rules`` are the rules of the user ``gate``."""
-    from redkeep.model.deploymentfile.application import (
-        Application,  # imports pydantic, which redkeep watch avoids
-    )
+    # Imported here because it imports pydantic, which redkeep watch avoids.
+    from redkeep.model.deploymentfile.application import Application
 
     rules = (application or Application()).rules(engine)
     app_rules, channels = " ".join(rules), "&*"
@@ -304,10 +303,10 @@ _SENTINEL_CATEGORIES = {
 
 
 def _canonical(line: str, engine: Engine | None = None) -> tuple[tuple[tuple[str, ...], frozenset[str]], ...]:
-    """Returns the rights in an ACL line in a form that can be compared: one entry for the user, and one for each
-    selector.
+    """Returns the rights in an ACL line in a form that can be compared.
 
-    If ``engine`` is given, rules are expanded to the commands that they allow in this engine.
+    The result has one entry for the user, and one for each selector. If ``engine`` is given, rules are expanded to the
+    commands that they allow in this engine.
     """
     parts = (part.rstrip(")").split() for part in " ".join(line.split()[2:]).split(" ("))
     return tuple(_rights(words, engine) for words in parts)

@@ -101,9 +101,8 @@ def _client_sources(spec: Spec, address: str) -> list[tuple[str, str]]:
         return [(source, "applications (allow_from)") for source in merge_cidrs(spec.allow_from)]
     if (private_network := private_range(address)) and spec.clients == "private":
         return [(private_network, "applications; narrow it to their subnet, or set allow_from")]
-    return [
-        (ANYWHERE[1 if ":" in address else 0], "applications, from anywhere; set allow_from to narrow it")
-    ]
+    anywhere = "::/0" if ":" in address else "0.0.0.0/0"
+    return [(anywhere, "applications, from anywhere; set allow_from to narrow it")]
 
 
 def nftables_rules(

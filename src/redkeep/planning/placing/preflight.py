@@ -168,7 +168,8 @@ def _check_disk(
     spec: Spec, host: str, nodes: tuple[PlacedNode, ...], facts: HostFacts, running: Collection[str]
 ) -> Iterator[Finding]:
     """Reports too little disk space. A server writes a new snapshot or append-only file while the old one exists."""
-    copies = 3 if spec.aof else 2 if spec.rdb else 0  # of the data, on disk at the same time
+    # The number of copies of a server's data that can be on the disk at the same time.
+    copies = 3 if spec.aof else 2 if spec.rdb else 0
     servers = [node for node in nodes if node.kind == "server"]
     # A running server already has one copy on the disk.
     started = sum(node.name in running for node in servers) if copies else 0

@@ -152,8 +152,9 @@ def _closed_port_finding(address_plan: AddressPlan, probes: list[Probe]) -> Find
 
 
 def _closed_to_clients_finding(spec: Spec, probes: list[Probe]) -> Finding:
-    """Returns the finding for a port that the operator's computer cannot reach. With ``allow_from``, it is only a
-    warning.
+    """Returns the finding for a port that the operator's computer cannot reach.
+
+    It is only a warning if the deployment file sets ``allow_from``, which may exclude that computer on purpose.
     """
     first = probes[0]
     anywhere = "::/0" if ":" in first.address else "0.0.0.0/0"

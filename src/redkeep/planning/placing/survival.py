@@ -57,7 +57,8 @@ def after_loss(
     spec: Spec, placement: Placement, hosts: tuple[str, ...], roles: Mapping[str, Role] | None = None
 ) -> Survival:
     """Returns the outcome of losing these hosts together."""
-    loss = f"hosts {' + '.join(hosts)}" if len(hosts) > 1 else f"host {''.join(hosts)}"
+    names = " + ".join(hosts)
+    loss = f"hosts {names}" if len(hosts) > 1 else f"host {names}"
     return _LossModel(spec, placement, roles).after(loss, hosts)
 
 
@@ -78,11 +79,10 @@ def _summarize(pairs: list[Survival]) -> list[Survival]:
 
 
 class _ShardRemains(Value):
-    """What is left of a shard. ``hosts`` are the hosts of all its nodes, lost or not. ``replicas`` are the replicas
-    that are left.
-    """
+    """What is left of a shard after a failure."""
 
     number: int
+    #: the hosts of all its nodes, lost or not
     hosts: tuple[str, ...]
     has_primary: bool
     replicas: tuple[str, ...]

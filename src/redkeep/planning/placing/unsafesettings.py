@@ -81,9 +81,8 @@ def check_firewall(
 def _is_exposed(address_plan: AddressPlan, host: str) -> bool:
     """Whether the host's servers are reachable from outside its network."""
     addrs = address_plan[host]
-    return address_plan.address_mode in ("public", "hairpin") or (
-        bool(addrs.public) and addrs.public in addrs.bind
-    )
+    binds_public = bool(addrs.public) and addrs.public in addrs.bind
+    return address_plan.address_mode in ("public", "hairpin") or binds_public
 
 
 def check_passwordless(spec: Spec, address_plan: AddressPlan) -> None:
