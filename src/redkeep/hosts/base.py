@@ -198,11 +198,11 @@ class Host(ABC):
         subject = first_line if len(first_line) <= 100 else first_line[:97] + "..."
         output = result.stderr.strip()[-4000:]
         if result.timed_out:
-            what = f"took longer than {timeout:g} s and was stopped: {subject}"
+            what = f"a command took longer than {timeout:g} s and was stopped: {subject}"
             hint = "find out why the host is slow (top, dmesg), then run the command again"
         else:
             reason = output.splitlines()[-1] if output else "it printed no error"
-            what = f"failed with status {result.status}: {subject}: {reason}"
+            what = f"a command failed with status {result.status}: {subject}: {reason}"
             hint = _next_step(output)
         return CommandFailed(what, where=f"host {self.name}", next=hint, status=result.status, output=output)
 

@@ -30,7 +30,7 @@ def key_unknown(host: str, label: str, offered: str) -> HostUnreachable:
 
 
 def session_lost(host: str, login: str, error: Exception | None) -> HostUnreachable:
-    reason = str(error).strip() if error else "it closed the connection"
+    reason = str(error).strip() if error else "the host closed the connection"
     return HostUnreachable(
         f"the SSH session with {host} was lost: {reason or type(error).__name__}",
         where=f"host {host} ({login})",
@@ -48,7 +48,7 @@ def no_sudo(host: str, user: str, output: str) -> HostUnreachable:
     return HostUnreachable(
         what,
         where=f"host {host}",
-        next=f"log in as root, or allow it in /etc/sudoers.d: {user} ALL=(ALL) NOPASSWD: ALL",
+        next=f"log in as root, or add this line to a file in /etc/sudoers.d: {user} ALL=(ALL) NOPASSWD: ALL",
     )
 
 
@@ -64,7 +64,7 @@ def key_unusable(host: str, login: str, reason: str) -> HostUnreachable:
     return HostUnreachable(
         f"a private key for {host} could not be used: {reason}",
         where=f"host {host} ({login})",
-        next="load it into ssh-agent (ssh-add), which asks for its passphrase",
+        next="load the key with ssh-add, which asks for the key's passphrase",
     )
 
 

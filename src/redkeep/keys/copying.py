@@ -129,8 +129,8 @@ def require_memory(memory: float, target: Primaries, *, emptied: bool = False) -
         free = limit - int(node.info.get("used_memory_startup" if emptied else "used_memory") or 0)
         if limit and per_node > free:
             raise RefusedError(
-                f"the keys take about {per_node / 2**20:.0f} MiB there, but only {max(0, free) / 2**20:.0f} MiB "
-                "are left below maxmemory",
+                f"the keys need about {per_node / 2**20:.0f} MiB on this server, "
+                f"but only {max(0, free) / 2**20:.0f} MiB are left below maxmemory",
                 where=node.name,
                 next="raise maxmemory, or use a deployment with more memory",
             )
@@ -311,15 +311,15 @@ class _Copier:
 
 def _write_error(error: ReplyError, key: bytes) -> RedkeepError:
     hints = {
-        "OOM": "raise maxmemory there, and run it again to resume",
-        "READONLY": "the target is a replica now: specify the primary, and run it again",
+        "OOM": "raise maxmemory on the target, and run the command again to resume",
+        "READONLY": "the target is a replica now: specify the primary, and run the command again",
         "NOPERM": "use an account that may write all keys: --user",
-        "NOREPLICAS": "its replicas are behind (min-replicas-to-write): wait for them, and run it again",
-        "MISCONF": "the target cannot save its data: check its disk, and run it again",
-        "LOADING": "the target is starting: run it again in a moment",
+        "NOREPLICAS": "the target's replicas are behind (min-replicas-to-write): wait, and run the command again",
+        "MISCONF": "the target cannot save its data: check its disk, and run the command again",
+        "LOADING": "the target is starting: run the command again in a moment",
     }
     return WireError(
         f"the target refuses {key[:60]!r}: {error.what}",
         where=error.where or "the target",
-        next=hints.get(error.code, "run it again to resume"),
+        next=hints.get(error.code, "run the command again to resume"),
     )

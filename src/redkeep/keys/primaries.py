@@ -175,7 +175,7 @@ class Primaries:
                 database = seed.database
                 self.nodes, self.slots = await _slot_owners(seed, self.connect_peer, self.nodes)
                 await self.select(database)
-        what = f"its hash slots keep moving: {refused.what}"
+        what = f"the Cluster's hash slots keep moving: {refused.what}"
         raise WireError(what, where=self.title, next="run the command again when no hash slots are moving")
 
 
@@ -205,11 +205,11 @@ async def primaries_at_url(
                 hint = "pass that option if you accept the risk"
                 raise RefusedError(visit.login_detail, where=name, next=hint)
             if visit.tls and not (visit.certificate and visit.certificate.trusted):
-                hint = "give the CA that signed it with --ca FILE"
-                raise RefusedError("its certificate is not trusted", where=name, next=hint)
+                hint = "give the CA that signed the certificate with --ca FILE"
+                raise RefusedError("the server's certificate is not trusted", where=name, next=hint)
             if target.tls and not visit.tls:
                 what = "the URL asks for TLS, but the server does not use it"
-                raise RefusedError(what, where=name, next="write redis://")
+                raise RefusedError(what, where=name, next="write redis:// instead of rediss://")
             if visit.login == "refused":
                 raise _login_error(visit.login_detail, name)
             return await _read_primary(session.client, name)
@@ -299,7 +299,9 @@ async def _primary_of_sentinel(visitor: Visitor, target: Target) -> Address:
                 hint = "add the Sentinels' password: sentinel://:PASSWORD@HOST:PORT/NAME"
             raise WireError(f"the Sentinel says: {error.what}", where=str(target), next=hint) from None
     if not address:
-        raise UsageError(f"no Sentinel watches {target.name}", where=str(target), next="correct the name")
+        raise UsageError(
+            f"no Sentinel watches {target.name}", where=str(target), next="correct the name in the URL"
+        )
     return Address(replies.text(address[0]), int(address[1]))
 
 
@@ -313,7 +315,9 @@ async def _read_primary(client: Client, name: str) -> Primary:
 
 
 def _login_error(what: str, name: str) -> LoginError:
-    hint = "redis://USER:PASSWORD@HOST, the variable REDKEEP_PASSWORD, or --password-file"
+    hint = (
+        "give the password with redis://USER:PASSWORD@HOST, the variable REDKEEP_PASSWORD, or --password-file"
+    )
     if what.startswith("NOPERM"):
         hint = "specify a user that may access all keys and run INFO: --user"
         return LoginError(f"the user lacks a permission: {what}", where=name, next=hint)
@@ -340,7 +344,7 @@ async def _slot_owners(
     missing = SLOTS - sum(r.size for n in owners for r in n.slots)
     if missing or not view.state_ok:
         what = f"{missing} slots have no owner" if missing else "cluster_state is not ok"
-        hint = "redkeep check says what is wrong with it"
+        hint = "run redkeep check to see what is wrong"
         raise WireError(f"the Cluster is not healthy: {what}", where=seed.name, next=hint)
     seed.id = view.my_id
     known = {n.id: n for n in (*connected, seed) if not n.client.closed}

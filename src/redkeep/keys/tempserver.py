@@ -155,7 +155,7 @@ class TemporaryServer:
             info = os.fstat(descriptor)
             if not stat.S_ISREG(info.st_mode) or info.st_nlink != 1:
                 what = "the file that the temporary server saved is a link or a special file"
-                raise UnreadableData(what, where=str(path), next="run it again")
+                raise UnreadableData(what, where=str(path), next="run the command again")
             if os.geteuid() == 0:
                 os.fchown(descriptor, 0, 0)
             os.fchmod(descriptor, 0o600)

@@ -85,7 +85,7 @@ async def write_pieces(
         raise WireError(
             f"the key {info.key[:60]!r} has the type {info.kind}, which the target does not accept",
             where="the target",
-            next="load the same module there, in the same or a newer version",
+            next="load the same module on the target, in the same or a newer version",
         )
     async for piece in pieces(source, info):
         await target.call(*_add_command(info.kind, temporary, piece))

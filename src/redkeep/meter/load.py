@@ -123,7 +123,7 @@ class Load:
                 raise RedkeepError(
                     f"writes to {stream.shard} are not acknowledged from here, so there is nothing to measure",
                     where=stream.errors[-1][1] if stream.errors else "no answer",
-                    next="run it from a machine that can reach the announced addresses; nothing was changed",
+                    next="run the command on a machine that can reach the announced addresses; nothing was changed",
                 )
             await asyncio.sleep(0.05)
 

@@ -144,7 +144,7 @@ def _rescue(
     finally:
         server.stop()
     for path, count in data.unreadable_bytes.items():
-        why = f"{count:,} bytes of it cannot be read; they are zeros in the copy"
+        why = f"{count:,} bytes of this file cannot be read; they are zeros in the copy"
         result.left_out.append((text_of(path), why))
     write_atomic(out_dir / "verify.sql", result.verify)
     write_atomic(out_dir / "verify.expected", result.expected)

@@ -308,9 +308,9 @@ class DatabaseServer(ABC):
             if activity != last_activity:
                 last_activity, idle_since = activity, time.monotonic()
             if time.monotonic() - idle_since > self._patience:
-                self._kill_reason = f"it did nothing for {self._patience:.0f} s and was killed"
+                self._kill_reason = f"the server did nothing for {self._patience:.0f} s and was killed"
             elif time.monotonic() > self._deadline:
-                self._kill_reason = "it ran far too long for this amount of data, and was killed"
+                self._kill_reason = "the server ran far too long for this amount of data, and was killed"
             if self._kill_reason:
                 process.kill()
                 return
@@ -351,5 +351,5 @@ def first_error(log: str, status: int) -> str:
             if mark in line:
                 return " ".join(line.partition(mark)[2].split())[:300]
     if status > 128:  # bubblewrap reports a signal as 128 plus its number
-        return f"it died of {signal.Signals(status - 128).name}"
+        return f"the program died of {signal.Signals(status - 128).name}"
     return _last_line(log)

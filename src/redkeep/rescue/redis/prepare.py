@@ -190,7 +190,7 @@ class _Preparation:
         databases = max(16, highest_in_rdb + 1, aof.databases if aof else 0)
         if databases > _MAX_DATABASES:
             raise UnreadableData(
-                f"it uses database {databases - 1}, which is implausibly high",
+                f"the data uses database {databases - 1}, which is implausibly high",
                 where="the data",
                 next="the file is damaged: try an older copy",
             )
@@ -252,7 +252,7 @@ class _Preparation:
             file.writelines(chunks(content, 0, rdb.end))
         if rdb.problem and not rdb.newer_format:
             declared = sum(rdb.declared_keys.values())
-            of_all = f" of the {declared:,} that it says it had" if declared else ""
+            of_all = f" of the {declared:,} that the file announces" if declared else ""
             self.notes.append(
                 f"{path} is damaged ({rdb.problem}): {sum(rdb.keys.values()):,} keys before that were read{of_all}; "
                 "the rest is lost"
@@ -287,11 +287,7 @@ class _Preparation:
         largest = max(aof.flushes, key=lambda f: f.keys, default=None)
         flush = largest if number < 0 else next((f for f in aof.flushes if f.number == number), None)
         if flush is None:
-            what = (
-                f"there is no flush {number} in it"
-                if aof.flushes
-                else "there is no FLUSHALL or FLUSHDB in it"
-            )
+            what = f"the file has no flush {number}" if aof.flushes else "the file has no FLUSHALL or FLUSHDB"
             raise UsageError(what, where=self.data.path, next="remove --before-flush or --flush")
         aof.commands_after_the_cut = aof.commands - flush.commands
         aof.cut_tail_bytes = 0
