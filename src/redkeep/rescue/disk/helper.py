@@ -1,6 +1,6 @@
 """Mounts and reads a dead server's disks. ``helperhost.py`` sends this program to a helper host as text.
 
-It needs root, Python 3.7 and standard tools. It mounts in a private mount namespace, and loop devices disappear with
+It needs root, Python 3.6 and standard tools. It mounts in a private mount namespace, and loop devices disappear with
 their mounts, so it leaves nothing behind even if killed. It uses chroot to enter the directory of the mounts, so links on a
 disk cannot reach the host's files. It never executes a file from a disk.
 
@@ -8,8 +8,6 @@ It prints the partitions as a JSON line, then serves the requests of ``HelperCon
 ``[function, arguments]``. A reply is a line with its length, then a compressed JSON line and raw bytes. Paths are
 sent as Latin-1, which preserves every byte.
 """
-
-from __future__ import annotations
 
 import errno
 import fcntl
@@ -23,7 +21,7 @@ import sys
 import tempfile
 import zlib
 from contextlib import contextmanager, suppress
-from typing import Any, Callable, Iterator
+from typing import Any, Callable, Dict, Iterator, List, Tuple
 
 #: Exit after this many seconds without a request, because a lost connection may go unnoticed.
 IDLE_TIMEOUT = 3600
@@ -43,6 +41,9 @@ KINDS = {"crypto_LUKS": "luks", "LVM2_member": "lvm", "linux_raid_member": "raid
 #: Program -> the package that installs it.
 PACKAGES = {"qemu-img": "qemu-utils (or qemu-img)", "pvs": "lvm2", "dmsetup": "lvm2"}
 
+#: The result of a request: a value for JSON, and raw bytes.
+Reply = Tuple[Any, bytes]
+
 
 class HelperError(Exception):
     pass
@@ -51,7 +52,9 @@ class HelperError(Exception):
 def run(*command: str, stdin: str = "") -> str:
     program = command[0]
     try:
-        process = subprocess.run(command, input=stdin.encode(), capture_output=True, check=False)
+        process = subprocess.run(
+            command, input=stdin.encode(), stdout=subprocess.PIPE, stderr=subprocess.PIPE
+        )
     except FileNotFoundError:
         raise HelperError(
             f"{program} is missing on that host: install {PACKAGES.get(program, 'it')}"
@@ -67,10 +70,10 @@ class Disks:
 
     def __init__(self, mount_dir: str) -> None:
         self.mount_dir = mount_dir
-        self.partitions: list[dict[str, Any]] = []
-        self.loop_devices: list[str] = []
-        self.mapper_devices: list[str] = []
-        self.physical_volumes: list[str] = []
+        self.partitions: List[Dict[str, Any]] = []
+        self.loop_devices: List[str] = []
+        self.mapper_devices: List[str] = []
+        self.physical_volumes: List[str] = []
 
     def add(self, disk: int, path: str) -> None:
         """Adds a directory, device or image. ``disk``: its index in the source."""
@@ -139,7 +142,7 @@ class Disks:
         self.loop_devices.append(run("losetup", "--find", "--show", *options, path).strip())
         return self.loop_devices[-1]
 
-    def _probe(self, part: dict[str, Any], device: str) -> None:
+    def _probe(self, part: Dict[str, Any], device: str) -> None:
         """Adds a partition, and mounts it if it has a file system."""
         part["size_bytes"] = int(run("blockdev", "--getsize64", device))
         lines = []
@@ -155,7 +158,7 @@ class Disks:
         else:
             self._mount(part, "--types", kind, device)
 
-    def _mount(self, part: dict[str, Any], *source: str) -> None:
+    def _mount(self, part: Dict[str, Any], *source: str) -> None:
         """Mounts a partition read-only. The kernel replays the journal, on a copy if the disk is an image."""
         self.partitions.append(part)
         root = f"/{len(self.partitions)}"  # its path after the chroot
@@ -183,7 +186,7 @@ class Disks:
         fields = "pv_name,pe_start,pvseg_start,pvseg_size,seg_start,segtype"
         fields += ",vg_name,vg_uuid,vg_extent_size,lv_name,lv_uuid,lv_size"
         report = ("--segments", "--reportformat", "json", "--units", "b", "--nosuffix", "--options", fields)
-        volumes: dict[tuple[str, str], list[dict[str, str]]] = {}
+        volumes: Dict[Tuple[str, str], List[Dict[str, str]]] = {}
         for segment in json.loads(run("pvs", "--config", config, *report))["report"][0]["pvseg"]:
             if segment["lv_name"]:
                 volumes.setdefault((segment["vg_name"], segment["lv_name"]), []).append(segment)
@@ -196,7 +199,7 @@ class Disks:
                 size = int(segments[0]["lv_size"])
                 self.partitions.append(dict(part, kind="", size_bytes=size, note=str(error)))
 
-    def _map_volume(self, segments: list[dict[str, str]]) -> str:
+    def _map_volume(self, segments: List[Dict[str, str]]) -> str:
         """Returns a new device for a logical volume."""
         if any(segment["pv_name"] == "[unknown]" for segment in segments):
             raise HelperError("disks of the volume group are missing: list all of them, separated by commas")
@@ -255,12 +258,12 @@ def open_regular(path: str) -> Iterator[int]:
         yield file
 
 
-def list_directories(path: str, root_length: int) -> tuple[Any, bytes]:
+def list_directories(path: str, root_length: int) -> Reply:
     """Lists this directory and the next ones in walk order. Returns path, entries and error (or None) of each.
 
     ``root_length``: length of the mount point's path.
     """
-    listings: list[Any] = []
+    listings: List[Any] = []
     count, pending = 0, [path.encode("latin-1")]
     while pending and count < MAX_ENTRIES:
         directory = pending.pop()
@@ -281,7 +284,7 @@ def list_directories(path: str, root_length: int) -> tuple[Any, bytes]:
     return listings, b""
 
 
-def describe(directory: int, name: bytes, with_header: bool) -> tuple[Any, ...]:
+def describe(directory: int, name: bytes, with_header: bool) -> Tuple[Any, ...]:
     """Returns stat fields, then the link target or the file's first bytes. The mode is 0 if the inode is unreadable."""
     try:
         info = os.stat(name, dir_fd=directory, follow_symlinks=False)
@@ -302,9 +305,9 @@ def describe(directory: int, name: bytes, with_header: bool) -> tuple[Any, ...]:
     return (*numbers, info.st_dev, info.st_ino, link_or_header.decode("latin-1"))
 
 
-def read(ranges: list[tuple[str, int, int]]) -> tuple[Any, bytes]:
+def read(ranges: List[Tuple[str, int, int]]) -> Reply:
     """Reads ranges given as (path, offset, length). Returns the length or the error of each, and all their data."""
-    lengths: list[Any] = []
+    lengths: List[Any] = []
     pieces = []
     for path, offset, length in ranges:
         data = b""
@@ -323,7 +326,7 @@ def read(ranges: list[tuple[str, int, int]]) -> tuple[Any, bytes]:
     return lengths, b"".join(pieces)
 
 
-def data_segments(path: str) -> tuple[Any, bytes]:
+def data_segments(path: str) -> Reply:
     """Returns the offset and length of each data segment of a file."""
     ranges, end = [], 0
     with open_regular(path) as file:
@@ -340,13 +343,13 @@ def data_segments(path: str) -> tuple[Any, bytes]:
     return ranges, b""
 
 
-def inode_flags(path: str) -> tuple[Any, bytes]:
+def inode_flags(path: str) -> Reply:
     """See ioctl_iflags(2)."""
     with open_nofollow(path.encode("latin-1")) as file:
         return struct.unpack("I", fcntl.ioctl(file, FS_IOC_GETFLAGS, bytes(8))[:4])[0], b""
 
 
-FUNCTIONS: dict[str, Callable[..., tuple[Any, bytes]]] = {
+FUNCTIONS: Dict[str, Callable[..., Reply]] = {
     function.__name__: function for function in (list_directories, read, data_segments, inode_flags)
 }
 
@@ -374,7 +377,7 @@ def main(mount_dir: str, *paths: str) -> None:
         for number, path in enumerate(paths):
             disks.add(number, os.path.realpath(path))
         disks.add_logical_volumes()
-        reply: dict[str, Any] = {"partitions": disks.partitions}
+        reply: Dict[str, Any] = {"partitions": disks.partitions}
     except (HelperError, OSError) as error:
         reply = {"error": str(error)}
     finally:

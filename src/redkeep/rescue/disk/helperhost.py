@@ -27,9 +27,11 @@ if TYPE_CHECKING:
 
 #: scp syntax: a host, then devices, images or directories on it.
 _REMOTE = re.compile(r"(?P<login>[^/]+):(?P<paths>/.*)")
-#: The temporary directory only holds mounts, which other processes cannot see.
-_START_SCRIPT = """python=$(command -v python3 || command -v /usr/libexec/platform-python) || {
-  echo '{"error": "no Python on that host", "next": "apt-get install python3"}'; exit; }
+#: Runs ``helper.py``, which needs Python 3.6. Red Hat systems may have only platform-python: that is Python 3.6 in
+#: version 8, but Python 2.7 in version 7. The directory ``$top`` holds only mounts, which other processes cannot see.
+_START_SCRIPT = """python=$(command -v python3 || command -v /usr/libexec/platform-python) &&
+  "$python" -I -c 'import sys; sys.exit(sys.version_info < (3, 6))' 2>/dev/null || {
+  echo '{"error": "that host has no Python 3.6 or later", "next": "install the package python3 there"}'; exit; }
 top=$(mktemp -d) && unshare --mount --propagation private "$python" -I -c %s "$top" %s; rmdir "$top"
 """
 #: Environment variable with the connection's file descriptor, which the isolated process inherits.
