@@ -110,3 +110,12 @@ def test_a_lost_connection_leaves_nothing_mounted_and_extract_resumes(
     assert_unmounted(tmp_path)
     assert run(*arguments, "--json").ok().json["files"] == 100
     assert_unmounted(tmp_path)
+
+
+def test_a_python_that_is_too_old_is_reported(tmp_path: Path) -> None:
+    python = tmp_path / "python3"
+    python.write_text("#!/bin/sh\nexit 1\n")  # fails the version check, as Python 2.7 does
+    python.chmod(0o755)
+    (tmp_path / "disk.raw").write_bytes(bytes(4096))
+    run = Redkeep(tmp_path, environment={"PATH": f"{tmp_path}:{os.environ['PATH']}"})
+    run("rescue", "inspect", "disk.raw", "--mount").fails(1, "no Python 3.6 or later")

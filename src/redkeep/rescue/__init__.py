@@ -1,4 +1,7 @@
-"""Recovers data from the disk of a lost or compromised server. Nothing on that old disk is executed or modified.
+"""Recovers data from the disk of a lost or compromised host. Nothing on that disk is executed or modified.
 
-``open_disk`` in ``disk/source.py`` provides a ``Tree`` for a directory, device or image. All reads go through it.
+This package calls them the *old host* and the *old disk*. The *source* is what the user gives on the command line: a
+directory, device or image with the old disk, or a *bundle* (the files that ``rescue extract`` has copied).
+
+``open_disk`` in ``disk/source.py`` turns a source into a ``Tree``. All reads go through that tree.
 """

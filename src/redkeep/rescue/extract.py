@@ -1,4 +1,4 @@
-"""Extracts files from the old disk into a bundle, and verifies the copies."""
+"""``rescue extract``: copies files from the old disk into a bundle (``disk/bundle.py``), and verifies the copies."""
 
 from __future__ import annotations
 
@@ -35,32 +35,34 @@ from redkeep.rescue.notextracted import EXCLUDED_PATHS, RUNTIME_DIRS, not_extrac
 from redkeep.rescue.output import open_private, refuse_inside, require_space, write_json
 from redkeep.run.progress import ProgressMeter
 
-#: Fatal errors of the bundle's disk. Other errors, such as a path that is too long, skip only that path.
+#: These errors of the bundle's disk end the extraction. After any other error, only the affected path is skipped.
 _FATAL_ERRNOS = (errno.ENOSPC, errno.EDQUOT, errno.EROFS)
+#: Estimated disk space that each path needs in the manifest, the progress log and its directory.
+_BYTES_PER_ENTRY = 600
 
 
 def job(
     source: str, bundle: str, only: list[str], also: list[str], partition: str, emit: Emit
 ) -> dict[str, Any]:
-    """Runs in the isolated process and returns the ``--json`` document.
+    """Runs in the isolated process (``isolation.py``), and returns the ``--json`` document.
 
-    ``only``: extract just these paths (--only). ``also``: extract these paths in addition (--also).
+    If ``only`` has paths, they replace the default selection of files. The paths in ``also`` are always added.
 
     A rerun resumes an interrupted extraction, or verifies a complete one without changing it. Raises ``RefusedError``
     if the bundle is inside the old disk or the bundle's disk is too small. Raises ``RedkeepError`` if the bundle's disk
     fills up.
     """
-    for given in (*only, *also):
-        if not given.startswith("/"):
-            where = "--only" if given in only else "--also"
-            raise UsageError(f"not a path on that disk: {given}", where=where, next="use an absolute path")
+    for wanted in (*only, *also):
+        if not wanted.startswith("/"):
+            where = "--only" if wanted in only else "--also"
+            raise UsageError(f"not a path on that disk: {wanted}", where=where, next="use an absolute path")
     command = ["redkeep", "rescue", "extract", *(absolute_source(Path(place)) for place in (source, bundle))]
-    command += [word for given in only for word in ("--only", given)]
+    command += [word for wanted in only for word in ("--only", wanted)]
     with open_disk(Path(source), partition=partition) as disk:
         refuse_inside(disk.where, Path(bundle), "bundle")
         extractor = _Extractor(disk.tree, Bundle(Path(bundle)), emit)
-        for given in (*only, *also):
-            extractor.add_path(os.fsencode(given), requested=True)
+        for wanted in (*only, *also):
+            extractor.add_path(os.fsencode(wanted), requested=True)
         not_finished = []
         if not only:
             _, scan = inspect_disk(disk, emit)
@@ -75,8 +77,8 @@ def _extract(
 ) -> dict[str, Any]:
     """Copies and verifies the files, and returns the ``--json`` document.
 
-    ``command``: the command line that repeats this extraction. ``not_finished``: files that the inspection skipped
-    because they took too long to read.
+    ``command`` is the command line that repeats this extraction. ``not_finished`` lists the files that the inspection
+    skipped because they took too long to read.
     """
     began, bundle = time.monotonic(), extractor.bundle
     extractor.entries.pop(b"/", None)
@@ -93,19 +95,19 @@ def _extract(
     is_new = not (bundle.directory / MARKER).exists()
     try:
         to_copy = extractor.files_to_copy(bundle.begin(identity))
-        if is_new:  # a resumed run overwrites the files of the interrupted one
+        if is_new:  # a resumed run reuses the space of the files that the interrupted run wrote
             hint = "choose a directory on a larger disk, or extract less with --only"
             require_space(bundle.directory, extractor.bytes_needed(to_copy), hint)
-        copied_now = extractor.copy(to_copy)
+        copied_count = extractor.copy(to_copy)
         bundle.finish(extractor.entries)
-        written = time.monotonic()
+        verify_began = time.monotonic()
         extractor.verify()
         files = extractor.copied_files()
-        skipped = not_extracted(disk, (file.path for file in files)) | {"command": command}
-        write_json(bundle.directory / NOT_TAKEN, skipped)
+        not_taken = not_extracted(disk, (file.path for file in files)) | {"command": command}
+        write_json(bundle.directory / NOT_TAKEN, not_taken)
     except OSError as error:
-        full = error.errno in (errno.ENOSPC, errno.EDQUOT)
-        what = "the disk is full" if full else f"cannot write: {error_text(error)}"
+        is_full = error.errno in (errno.ENOSPC, errno.EDQUOT)
+        what = "the disk is full" if is_full else f"cannot write: {error_text(error)}"
         hint = "free some disk space, then run the command again to resume"
         raise RedkeepError(what, where=str(bundle.directory), next=hint) from None
     return {
@@ -113,20 +115,24 @@ def _extract(
         "bundle": str(bundle.directory),
         "files": len(files),
         "bytes": sum(file.size for file in files),
-        "copied_files": copied_now,
+        "copied_files": copied_count,
         "complete": not (extractor.problems or disk.journal or not_finished),
         "unreplayed_journal": disk.journal,
-        "not_taken": skipped,
+        "not_taken": not_taken,
         "problems": [{"path": text_of(problem.path), "why": problem.why} for problem in extractor.problems],
         "manifest_sha256": hashlib.sha256((bundle.directory / MANIFEST).read_bytes()).hexdigest(),
-        "verify_seconds": round(time.monotonic() - written, 2),
+        "verify_seconds": round(time.monotonic() - verify_began, 2),
         "seconds": round(time.monotonic() - began, 2),
         "not_finished": not_finished,
     }
 
 
 class _Extractor:
-    """``entries``: the paths to extract, with their results. ``problems``: the paths missing from the bundle."""
+    """Copies files into a bundle.
+
+    ``entries`` has the manifest entry of each path to extract. ``problems`` lists the paths that are missing from the
+    bundle or incomplete in it.
+    """
 
     def __init__(self, tree: Tree, bundle: Bundle, emit: Emit) -> None:
         self._tree, self.bundle, self._emit = tree, bundle, emit
@@ -136,7 +142,7 @@ class _Extractor:
     def add_path(self, path: bytes, *, requested: bool = False) -> None:
         """Adds a path and everything below it. Resolves links first, so that no file is added twice.
 
-        ``requested``: the user asked for the path, so program and log directories are included.
+        If the user ``requested`` the path, even ``EXCLUDED_PATHS`` (programs, logs and caches) are added.
         """
         tree = self._tree
         try:
@@ -146,8 +152,9 @@ class _Extractor:
             real = tree.real(path)
             entry = tree.stat(real, follow=False)
         except OSError as error:
-            # Do not report a dangling link, which was added above, or a missing path that only a setting refers to.
-            if (requested or error.errno != errno.ENOENT) and path.rstrip(b"/") not in self.entries:
+            is_added = path.rstrip(b"/") in self.entries  # a link without a target was added above
+            # A missing path is no problem if only a configuration file of the old disk refers to it.
+            if (requested or error.errno != errno.ENOENT) and not is_added:
                 self.problems.append(Skipped(path, error_text(error)))
             return
         self._add(real, entry)
@@ -157,7 +164,7 @@ class _Extractor:
             excluded: frozenset[bytes] = frozenset() if requested else EXCLUDED_PATHS | RUNTIME_DIRS
             children = walk(tree, real, skipped=self.problems.append, enter=lambda p, _: p not in excluded)
             for child_path, child in children:
-                if child.kind == "directory" or child_path not in excluded:  # swap files are excluded, too
+                if child.kind == "directory" or child_path not in excluded:  # an excluded file is a swap file
                     self._add(child_path, child)
 
     def _add(self, path: bytes, entry: Stat) -> None:
@@ -169,9 +176,10 @@ class _Extractor:
         """Returns the files that are missing or outdated in the bundle. Keeps the entries of earlier runs."""
         to_copy = []
         for path, entry in self.entries.items():
-            old = earlier_entries.get(path)
-            if old and old.hash and not old.problem and (old.size, old.mtime) == (entry.size, entry.mtime):
-                self.entries[path] = replace(entry, hash=old.hash)
+            earlier = earlier_entries.get(path)
+            unchanged = earlier and (earlier.size, earlier.mtime) == (entry.size, entry.mtime)
+            if earlier and unchanged and earlier.hash and not earlier.problem:
+                self.entries[path] = replace(entry, hash=earlier.hash)
             elif entry.kind == "file":
                 to_copy.append(entry)
         for path in earlier_entries.keys() - self.entries.keys():
@@ -181,13 +189,14 @@ class _Extractor:
         return to_copy
 
     def bytes_needed(self, files: Sequence[ManifestEntry]) -> int:
-        needed = len(self.entries) * 600  # bytes per entry for the manifest, progress log and directories
+        needed = len(self.entries) * _BYTES_PER_ENTRY
         for file in files:
             if file.size <= 1 << 20:
-                needed += (file.size + 4095) & ~4095  # whole blocks
+                needed += (file.size + 4095) & ~4095  # rounded up to whole blocks of 4 KiB
                 continue
             with suppress(OSError), self._tree.open(file.path) as content:
-                # Overlapping segments on a forged disk count separately, because each is written.
+                # A large file may have holes, so count only its data segments. On a forged disk, segments
+                # may overlap. All of them count, because each segment is written.
                 needed += sum(length for _, length in content.segments())
         return needed
 
@@ -239,7 +248,10 @@ class _Extractor:
         for file in files:
             same = False
             with suppress(OSError), copies.open(file.path) as content:
-                same = content.size == file.size and hash_content(content) == (file.hash, 0)
+                same = content.size == file.size and hash_content(content) == (
+                    file.hash,
+                    0,
+                )  # 0 unreadable bytes
             if not same:
                 differing += 1
                 why = "the copy in the bundle differs from the original; run the command again"
@@ -265,9 +277,9 @@ def _copy_file(tree: Tree, file: ManifestEntry, target: Path) -> ManifestEntry:
             out.seek(offset)
             out.write(data)
 
-        digest, unreadable = hash_content(content, write)
-        if unreadable and unreadable == content.size:
+        digest, unreadable_bytes = hash_content(content, write)
+        if unreadable_bytes and unreadable_bytes == content.size:
             raise OSError(errno.EIO, "nothing of it can be read")
         out.truncate(content.size)
-        problem = f"{unreadable:,} bytes of it cannot be read; they are zeros in the bundle"
-        return replace(file, size=content.size, hash=digest, problem=problem if unreadable else "")
+        problem = f"{unreadable_bytes:,} bytes of it cannot be read; they are zeros in the bundle"
+        return replace(file, size=content.size, hash=digest, problem=problem if unreadable_bytes else "")

@@ -1,4 +1,7 @@
-"""Inspects a whole disk: builds the ``rescue inspect`` report and the list of paths for ``rescue extract``."""
+"""``rescue inspect``: builds the report about the old disk, and collects the paths that ``rescue extract`` copies.
+
+The modules in ``inspection/`` and ``intrusion/`` build the sections of the report.
+"""
 
 from __future__ import annotations
 
@@ -12,17 +15,17 @@ from redkeep.rescue.disk.bundle import NOT_TAKEN, read_json
 from redkeep.rescue.disk.helperhost import absolute_source
 from redkeep.rescue.disk.source import OldDisk, open_disk
 from redkeep.rescue.disk.tree import text_of
-from redkeep.rescue.inspection.applications import applications
-from redkeep.rescue.inspection.databases import databases
+from redkeep.rescue.inspection.applications import describe_applications
+from redkeep.rescue.inspection.databases import describe_databases
 from redkeep.rescue.inspection.diskscan import DiskScan
-from redkeep.rescue.inspection.docker import containers
+from redkeep.rescue.inspection.docker import describe_containers
 from redkeep.rescue.inspection.index import build_index
-from redkeep.rescue.inspection.redis import redis
-from redkeep.rescue.inspection.services import services
-from redkeep.rescue.inspection.sites import apache_sites, sites
-from redkeep.rescue.inspection.system import system
+from redkeep.rescue.inspection.redis import describe_redis
+from redkeep.rescue.inspection.services import describe_services
+from redkeep.rescue.inspection.sites import apache_sites, nginx_sites
+from redkeep.rescue.inspection.system import describe_system
 from redkeep.rescue.inspection.timelimit import TimeLimitExceeded
-from redkeep.rescue.intrusion.checks import signs
+from redkeep.rescue.intrusion.checks import find_signs
 from redkeep.rescue.notextracted import WEB_ROOT, not_extracted
 
 #: A section of the report is abandoned after this many files time out.
@@ -41,32 +44,32 @@ _NO_SYSTEM = {
 def inspect_disk(disk: OldDisk, emit: Emit) -> tuple[dict[str, Any], DiskScan]:
     """Returns the ``inspect --json`` document and the scan that produced it."""
     began = time.monotonic()
-    disk_index = build_index(disk.tree, lambda n: emit(Note(f"looked at {n:,} files")))
+    disk_index = build_index(disk.tree, lambda count: emit(Note(f"looked at {count:,} files")))
     scan = DiskScan(disk.tree, disk_index)
     document: dict[str, Any] = {
         "source": str(disk.where),
         "form": disk.form,
         "notes": disk.notes,
         "unreplayed_journal": disk.journal,
-        "partitions": [p.as_json() for p in disk.partitions],
+        "partitions": [partition.as_json() for partition in disk.partitions],
     }
     scan.mark_to_extract(b"/", *filter(scan.is_directory, [WEB_ROOT]))
     for section, build_section, fallback in (
-        ("system", system, _NO_SYSTEM),
-        ("services", services, []),
-        ("sites", lambda scan: [*sites(scan), *apache_sites(scan)], []),
-        ("applications", applications, []),
-        ("databases", databases, []),
-        ("dumps", dumps, []),
-        ("containers", containers, []),
-        ("redis", redis, _NO_REDIS),
-        ("intrusion", lambda scan: signs(scan, document), []),
+        ("system", describe_system, _NO_SYSTEM),
+        ("services", describe_services, []),
+        ("sites", lambda scan: [*nginx_sites(scan), *apache_sites(scan)], []),
+        ("applications", describe_applications, []),
+        ("databases", describe_databases, []),
+        ("dumps", _database_dumps, []),
+        ("containers", describe_containers, []),
+        ("redis", describe_redis, _NO_REDIS),
+        ("intrusion", lambda scan: find_signs(scan, document), []),
     ):
         document[section] = try_section(scan, section, build_section, fallback)
-    not_looked_at = [f"{text_of(s.path)}: {s.why}" for s in disk_index.skipped] + scan.not_looked_at
+    not_looked_at = [f"{text_of(skip.path)}: {skip.why}" for skip in disk_index.skipped] + scan.not_looked_at
     document["not_looked_at"] = list(dict.fromkeys(not_looked_at))
     document["not_finished"] = scan.not_finished
-    if disk.form == "bundle":  # use the bundle's own record, or ``None`` if it has none
+    if disk.form == "bundle":  # ``extract`` has stored the list in the bundle; None if that file is missing
         document["not_taken"] = read_json(disk.where / NOT_TAKEN)
     else:
         command = ["redkeep", "rescue", "extract", absolute_source(disk.where), "bundle"]
@@ -75,12 +78,13 @@ def inspect_disk(disk: OldDisk, emit: Emit) -> tuple[dict[str, Any], DiskScan]:
     return document, scan
 
 
-def dumps(scan: DiskScan) -> list[dict[str, Any]]:
+def _database_dumps(scan: DiskScan) -> list[dict[str, Any]]:
     """Returns database dumps, largest first. Marks them for extraction even in directories that are usually skipped."""
     scan.mark_to_extract(*(path for path, _ in scan.index.dumps))
     rows = []
     for path, entry in sorted(scan.index.dumps, key=lambda dump: (-dump[1].size, dump[0])):
-        date = time.strftime("%Y-%m-%d", time.gmtime(entry.mtime)) if 0 < entry.mtime < 1 << 33 else "no date"
+        plausible = 0 < entry.mtime < 1 << 33  # between the years 1970 and 2242
+        date = time.strftime("%Y-%m-%d", time.gmtime(entry.mtime)) if plausible else "no date"
         rows.append({"path": text_of(path), "bytes": entry.size, "date": date})
     return rows
 
@@ -95,8 +99,8 @@ def try_section(scan: DiskScan, section: str, build_section: Callable[[DiskScan]
             with scan.time_limit:
                 return build_section(scan)
         except TimeLimitExceeded:
-            scan.not_finished.append(text_of(scan.time_limit.last))
-            scan.time_limit.skip.add(scan.time_limit.last)
+            scan.not_finished.append(text_of(scan.time_limit.current_file))
+            scan.time_limit.slow_files.add(scan.time_limit.current_file)
         except _PARSE_ERRORS as error:
             scan.not_looked_at.append(f"{section}: given up, {type(error).__name__}: {error}")
             return fallback
@@ -105,6 +109,6 @@ def try_section(scan: DiskScan, section: str, build_section: Callable[[DiskScan]
 
 
 def job(source: str, partition: str, emit: Emit) -> dict[str, Any]:
-    """Entry point for the isolated process."""
+    """Runs in the isolated process (``isolation.py``), and returns the ``--json`` document."""
     with open_disk(Path(source), partition=partition) as disk:
         return inspect_disk(disk, emit)[0]

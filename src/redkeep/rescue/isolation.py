@@ -1,6 +1,7 @@
-"""Runs a job that reads a hostile disk in a child process, which has limited memory and exits with its parent.
+"""Reads the old disk in the *isolated process*: a child process that has limited memory and exits with its parent.
 
-The child returns only JSON, never pickled objects, which a compromised child could use to attack the parent.
+An intruder may have prepared the disk to attack the program that reads it. So the child returns only JSON: with pickled
+objects, a compromised child could attack the parent.
 
     result = await run_isolated("redkeep.rescue.inspect:job", {"source": "disk.raw"}, emit)
 """
@@ -25,20 +26,25 @@ from redkeep.hosts.hostkeys import refuse
 from redkeep.model.events import Approve, Emit, Note, Progress
 from redkeep.rescue.disk.helperhost import CONNECTION_VARIABLE, connect_helper, parse_remote
 
-#: Address space limit in bytes. The interpreter and libraries use a tenth of it.
+#: Limit on the address space of the child. Python and its libraries use a tenth of it.
 MEMORY_LIMIT_BYTES = 3 << 30
 #: Far larger than any useful result.
 _MAX_RESULT_BYTES = 512 << 20
+#: The prctl(2) option that sends a signal to a process when its parent dies.
 _PR_SET_PDEATHSIG = 1
 
 
 async def run_isolated(
     job: str, arguments: Mapping[str, Any], emit: Emit, approve: Approve | None = None
 ) -> Any:
-    """Calls ``job`` (``module:function``) with the arguments and ``emit``. Its result must be JSON-serializable.
+    """Calls ``job`` (written as ``module:function``) in the isolated process, with the arguments and ``emit``.
 
-    Re-raises the job's Redkeep errors, and raises ``UnreadableData`` if the process dies. ``approve`` confirms the SSH
-    host key of an unknown helper host (the host that mounts the disk). Without ``approve``, such a host is refused.
+    The job must return a JSON value. Its Redkeep errors are raised again here. If the process dies, raises
+    ``UnreadableData``.
+
+    Two arguments matter here: if ``source`` is on a helper host, or ``mount`` is true, the disk is mounted first (see
+    ``disk/helperhost.py``). ``approve`` asks the user to confirm the SSH key of an unknown helper host. If ``approve``
+    is None, such a host is refused.
     """
     source = str(arguments.get("source", ""))
     mount = arguments.get("mount", False) and not Path(source).is_dir()  # noqa: ASYNC240
@@ -51,16 +57,16 @@ async def run_isolated(
         return await _run_child(job, arguments, emit, connection.fileno())
 
 
-async def _run_child(job: str, arguments: dict[str, Any], emit: Emit, connection: int | None = None) -> Any:
-    """``connection``: the file descriptor of the connection to the helper program."""
+async def _run_child(job: str, arguments: dict[str, Any], emit: Emit, helper_fd: int | None = None) -> Any:
+    """Runs the job. ``helper_fd`` is the file descriptor of the connection to ``disk/helper.py``, if there is one."""
     process = await asyncio.create_subprocess_exec(
         *(sys.executable, "-P", "-m", "redkeep.rescue.isolation", job, str(os.getpid())),
         stdin=asyncio.subprocess.PIPE,
         stdout=asyncio.subprocess.PIPE,
         stderr=asyncio.subprocess.PIPE,
         limit=_MAX_RESULT_BYTES,
-        pass_fds=() if connection is None else (connection,),
-        env=os.environ | ({} if connection is None else {CONNECTION_VARIABLE: str(connection)}),
+        pass_fds=() if helper_fd is None else (helper_fd,),
+        env=os.environ | ({} if helper_fd is None else {CONNECTION_VARIABLE: str(helper_fd)}),
     )
     assert process.stdin is not None
     assert process.stdout is not None
@@ -75,11 +81,11 @@ async def _run_child(job: str, arguments: dict[str, Any], emit: Emit, connection
                 return message["result"]
             if "error" in message:
                 error = message["error"]
-                kind = getattr(errors, error["kind"], RedkeepError)
-                raise kind(error["what"], where=error["where"], next=error["next"])
+                error_class = getattr(errors, error["kind"], RedkeepError)
+                raise error_class(error["what"], where=error["where"], next=error["next"])
             emit(Note(**message) if "text" in message else Progress(**message))
         what = _exit_reason(await process.wait(), (await stderr).decode(errors="replace"))
-        hint = "repair a copy of the disk (e2fsck, xfs_repair), or mount it on a temporary host and use that directory"
+        hint = "repair a copy of the disk (e2fsck, xfs_repair), or mount it on a helper host and use that directory"
         raise UnreadableData(what, where=arguments.get("source", ""), next=hint)
     finally:
         if process.returncode is None:
@@ -91,7 +97,7 @@ async def _run_child(job: str, arguments: dict[str, Any], emit: Emit, connection
 def _exit_reason(status: int, stderr: str) -> str:
     if "MemoryError" in stderr:
         return f"reading the disk needed more than {MEMORY_LIMIT_BYTES >> 30} GiB of memory: it is damaged or hostile"
-    if status == -signal.SIGPROF:
+    if status == -signal.SIGPROF:  # see inspection/timelimit.py
         return "reading the disk timed out at a file that was made to block Redkeep"
     if status < 0:
         return f"reading the disk crashed with {signal.Signals(-status).name}: it is damaged or hostile"
@@ -99,16 +105,16 @@ def _exit_reason(status: int, stderr: str) -> str:
     return f"reading the disk failed: {lines[-1]}"
 
 
-def main(job: str, parent: int) -> None:
+def main(job: str, parent_pid: int) -> None:
     """The child process: reads arguments from standard input, and prints events and the result as JSON lines."""
     if sys.platform.startswith("linux"):
         ctypes.CDLL(None).prctl(_PR_SET_PDEATHSIG, signal.SIGKILL)
-        if os.getppid() != parent:  # the parent died before prctl took effect
+        if os.getppid() != parent_pid:  # the parent died before prctl took effect
             return
     resource.setrlimit(resource.RLIMIT_AS, (MEMORY_LIMIT_BYTES, MEMORY_LIMIT_BYTES))
     resource.setrlimit(resource.RLIMIT_CORE, (0, 0))
     pipe = os.fdopen(os.dup(1), "w", encoding="ascii")
-    os.dup2(2, 1)
+    os.dup2(2, 1)  # anything else that is printed goes to stderr, and cannot mix with the JSON
 
     def send(document: Mapping[str, Any]) -> None:
         pipe.write(json.dumps(document) + "\n")
@@ -116,13 +122,14 @@ def main(job: str, parent: int) -> None:
 
     arguments = json.loads(sys.stdin.buffer.read())
     try:
-        send({"result": pkgutil.resolve_name(job)(**arguments, emit=lambda event: send(vars(event)))})
+        function = pkgutil.resolve_name(job)
+        send({"result": function(**arguments, emit=lambda event: send(vars(event)))})
     except BrokenPipeError:  # the parent stopped reading
         os._exit(1)
     except MemoryError:
         raise
     except Exception as error:
-        # Report unexpected errors without a traceback, which could contain the old server's data.
+        # Report unexpected errors without a traceback, which could contain the old host's data.
         if not isinstance(error, RedkeepError):
             what = f"{type(error).__name__}: {' '.join(str(error).split())[:300]}"
             hint = "this is a Redkeep bug, or an unknown kind of disk damage"

@@ -13,7 +13,8 @@ from typing import IO, Any
 
 from redkeep.errors import LockedError, RedkeepError, RefusedError, UsageError
 
-_STATE = "state.json"
+#: Records which rescue an output directory belongs to.
+_IDENTITY_FILE = "state.json"
 
 
 def open_private(file: Path, mode: str = "wb") -> IO[bytes]:
@@ -41,35 +42,33 @@ def write_json(file: Path, document: Mapping[str, Any]) -> None:
 
 
 @contextmanager
-def lock_output(folder: Path, identity: Mapping[str, Any], option: str) -> Iterator[None]:
-    """Creates or reuses the directory, and locks it.
+def lock_output(directory: Path, identity: Mapping[str, Any], option: str) -> Iterator[None]:
+    """Creates or reuses an output directory, and locks it.
 
-    ``identity``: the source and options of this rescue. A directory from a rescue with other values is never
-    overwritten.
-
-    ``option``: the command-line option to suggest in errors. Raises ``RefusedError`` for an unrelated directory, and
-    ``LockedError`` while another command uses it.
+    ``identity`` has the source and the options of this rescue. If the directory has other files, or belongs to a rescue
+    with another identity, raises ``RefusedError``. While another command uses the directory, raises ``LockedError``.
+    Both errors suggest the command-line ``option`` that selects another directory.
     """
     hint = f"{option} NEW-DIRECTORY"
     try:
-        folder.mkdir(mode=0o700, parents=True, exist_ok=True)
-        names = {path.name for path in folder.iterdir()} - {f"{_STATE}.new"}
-        descriptor = os.open(folder, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
+        directory.mkdir(mode=0o700, parents=True, exist_ok=True)
+        names = {path.name for path in directory.iterdir()} - {f"{_IDENTITY_FILE}.new"}
+        descriptor = os.open(directory, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
     except OSError as error:
-        what = f"cannot be written to: {error.strerror}"
-        raise RedkeepError(what, where=str(folder), next=hint) from None
+        what = f"the directory cannot be written to: {error.strerror}"
+        raise RedkeepError(what, where=str(directory), next=hint) from None
     try:
         try:
             fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
         except BlockingIOError:
             what = "another rescue is using this directory"
-            raise LockedError(what, where=str(folder), next=f"wait for it, or {hint}") from None
-        if names and _STATE not in names:
+            raise LockedError(what, where=str(directory), next=f"wait for it, or {hint}") from None
+        if names and _IDENTITY_FILE not in names:
             what = "the directory is not empty, and was not created by a rescue"
-            raise RefusedError(what, where=str(folder), next=hint)
+            raise RefusedError(what, where=str(directory), next=hint)
         if names:
-            require_same(folder / _STATE, identity, hint)
-        write_json(folder / _STATE, identity)
+            require_same(directory / _IDENTITY_FILE, identity, hint)
+        write_json(directory / _IDENTITY_FILE, identity)
         yield
     finally:
         os.close(descriptor)
@@ -81,32 +80,36 @@ def require_same(file: Path, identity: Mapping[str, Any], hint: str) -> None:
         stored = json.loads(file.read_bytes())
         differing_keys = sorted(key for key in identity if stored.get(key) != identity[key])
     except (OSError, ValueError, AttributeError):
-        raise RefusedError("its state cannot be read", where=str(file), next=hint) from None
+        raise RefusedError(
+            "the state file of the earlier rescue cannot be read", where=str(file), next=hint
+        ) from None
     if differing_keys:
         what = f"the directory belongs to another rescue ({', '.join(differing_keys)})"
-        raise RefusedError(what, where=str(file.parent), next=f"{hint}, or remove that one")
+        raise RefusedError(what, where=str(file.parent), next=f"{hint}, or remove this directory")
 
 
-def refuse_inside(source: Path, output: Path, what: str) -> None:
+def refuse_inside(source: Path, output: Path, output_name: str) -> None:
     """Raises ``RefusedError`` if the output is inside the old disk, and ``UsageError`` if it is not a directory.
 
-    ``what``: the name of the output in error messages, such as "bundle".
+    ``output_name`` is the name of the output in error messages, such as "bundle".
     """
     if source.is_dir() and is_inside(output, source):
         hint = "choose a directory on another disk"
         raise RefusedError(
-            f"the {what} would be on the disk that is being rescued", where=str(output), next=hint
+            f"the {output_name} would be on the disk that is being rescued", where=str(output), next=hint
         )
     if output.exists() and not output.is_dir():
-        raise UsageError(f"the {what} is not a directory", where=str(output), next="choose a new directory")
+        raise UsageError(
+            f"the {output_name} is not a directory", where=str(output), next="choose a new directory"
+        )
 
 
-def require_space(where: Path, needed: int, hint: str) -> None:
-    """Raises ``RefusedError`` if fewer than ``needed`` bytes are free."""
-    free = shutil.disk_usage(where).free
-    if needed > free:
-        what = f"not enough disk space: it needs {(needed >> 20) + 1} MiB, and {free >> 20} MiB are free"
-        raise RefusedError(what, where=str(where), next=hint)
+def require_space(directory: Path, needed_bytes: int, hint: str) -> None:
+    """Raises ``RefusedError`` if fewer than ``needed_bytes`` are free on the disk of the directory."""
+    free_bytes = shutil.disk_usage(directory).free
+    if needed_bytes > free_bytes:
+        what = f"not enough disk space: it needs {(needed_bytes >> 20) + 1} MiB, and {free_bytes >> 20} MiB are free"
+        raise RefusedError(what, where=str(directory), next=hint)
 
 
 def is_inside(inner: Path, outer: Path) -> bool:

@@ -1,8 +1,12 @@
-"""Step-by-step rescue instructions for a cloud, from taking a snapshot to deleting billed resources.
+"""``rescue runbook``: step-by-step instructions for a cloud, from taking a snapshot to deleting billed resources.
 
-``runbooks/<language>.md`` holds the translatable text, and ``runbooks/<cloud>.toml`` the commands. A page consists of
-steps (``## id: title``) made of paragraphs. ``$ name`` inserts the commands of that name, and a following ``= text``
-describes their expected output. A paragraph that starts with ``[cloud]`` applies to that cloud only.
+``runbooks/<language>.md`` has the text, and ``runbooks/<cloud>.toml`` has the commands. The text consists of paragraphs
+with this syntax:
+
+    ## id: title      begins a step
+    $ name            inserts the commands that have this name in the TOML file
+    = text            on the line after ``$ name``: describes the expected output
+    [cloud] ...       the paragraph applies only to that cloud
 """
 
 from __future__ import annotations
@@ -20,8 +24,9 @@ CLOUDS: Final = {
     "tencent": {"en": "Tencent Cloud", "zh": "腾讯云"},
     "alibaba": {"en": "Alibaba Cloud", "zh": "阿里云"},
 }
+#: File names of the scripts that create a security group.
 SECURITY_GROUPS = [f"security-group-{cloud}.sh" for cloud in CLOUDS]
-_ID = re.compile(r"[a-z][a-z0-9-]{1,60}", re.ASCII)
+_RESOURCE_ID = re.compile(r"[a-z][a-z0-9-]{1,60}", re.ASCII)
 
 
 class RunbookPart(Value):
@@ -40,7 +45,7 @@ class RunbookStep(Value):
 
 
 class Runbook(Value):
-    """The first step has no title: it is the introduction. ``shows``: the label for expected output."""
+    """The first of the ``steps`` is the introduction, and has no title. ``shows`` is the label before expected output."""
 
     cloud: str
     lang: str
@@ -52,17 +57,17 @@ class Runbook(Value):
 def runbook(cloud: str, lang: str, **ids: str) -> Runbook:
     """Returns the instructions for one cloud in one language.
 
-    ``ids``: the cloud's IDs for region, zone, instance and disk. The commands look up any IDs that are empty.
+    ``ids`` are the cloud's IDs of the region, zone, instance and disk. The commands look up any IDs that are empty.
     """
     if cloud not in CLOUDS:
         hint = f"one of {', '.join(CLOUDS)}"
         raise UsageError(f"no runbook for {cloud[:60]!r}", where="--cloud", next=hint)
     for name, value in ids.items():
-        if value and not _ID.fullmatch(value):
+        if value and not _RESOURCE_ID.fullmatch(value):
             hint = "lower-case letters, digits and hyphens, as the console shows it"
             raise UsageError(f"invalid {name}: {value[:60]}", where=f"--{name}", next=hint)
     commands: dict[str, str] = tomllib.loads(_read_runbook_file(f"{cloud}.toml"))
-    values = {name: value or commands[f"{name}-default"] for name, value in ids.items()}
+    placeholders = {name: value or commands[f"{name}-default"] for name, value in ids.items()}
     header, *paragraphs = re.split(r"\n{2,}", _read_runbook_file(f"{lang}.md").strip())
     title, _, shows = header.removeprefix("# ").partition("\nshows: ")
     steps = [RunbookStep("", "")]
@@ -77,7 +82,9 @@ def runbook(cloud: str, lang: str, **ids: str) -> Runbook:
         elif text.startswith("$ "):
             name, _, expected = text.removeprefix("$ ").partition("\n= ")
             # Replace only known names, since commands contain many other braces.
-            run = re.sub(r"\{(\w+)\}", lambda m: values.get(m[1], m[0]), commands[name].strip("\n"))
+            run = re.sub(
+                r"\{(\w+)\}", lambda match: placeholders.get(match[1], match[0]), commands[name].strip("\n")
+            )
             steps[-1].parts.append(RunbookPart(name=name, run=run, shows=expected))
         else:
             steps[-1].parts.append(RunbookPart(text))
@@ -85,9 +92,9 @@ def runbook(cloud: str, lang: str, **ids: str) -> Runbook:
 
 
 def security_group(name: str, address: str) -> str:
-    """Returns the script that creates the security group.
+    """Returns the script that creates the security group. ``name`` is one of ``SECURITY_GROUPS``.
 
-    ``address``: the address that may connect by SSH. If it is empty, the script asks for the address.
+    Only ``address`` may connect by SSH. If the address is empty, the script asks for it.
     """
     text = _read_runbook_file(name)
     return text.replace("set -eu\n", f"set -eu\nSSH_FROM={address}\n", 1) if address else text

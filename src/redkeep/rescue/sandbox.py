@@ -1,8 +1,8 @@
-"""Runs a program on the old server's data in a sandbox (package ``bubblewrap``).
+"""Runs a program on the old host's data in a sandbox (package ``bubblewrap``).
 
-The program has no network and few system calls (``keys/syscalls.py``). It sees no host processes, and no host files
-except programs and libraries (read-only). The directory ``work_dir`` is mounted as ``/work``. The program exits with its
-parent, and Linux kills it first if memory runs out.
+The program has no network, and may use only the system calls that ``keys/syscalls.py`` allows. It sees no other
+processes. It sees only the programs and libraries of this computer (read-only), and one work directory as ``/work``.
+The program exits with its parent, and Linux kills it first if memory runs out.
 """
 
 from __future__ import annotations
@@ -19,14 +19,16 @@ from redkeep.rescue.isolation import MEMORY_LIMIT_BYTES
 _SYSTEM_DIRS = ("/usr", "/bin", "/sbin", "/lib", "/lib64", "/lib32", "/libx32")
 #: Limit on processes and threads. Linux counts them per user, so the limit is set only if the sandbox has its own user.
 _MAX_TASKS = 1000
+#: systemd's DynamicUser range is 61184 to 65519 (systemd.exec(5)).
+_FIRST_DYNAMIC_UID = 61184
 
 
 def user() -> int:
     """Returns the sandbox's UID.
 
-    If Redkeep runs as root, uses a UID from systemd's DynamicUser range (systemd.exec(5)). Such UIDs own no files.
+    If Redkeep runs as root, uses a UID from systemd's DynamicUser range, because such UIDs own no files.
     """
-    return 61184 + os.getpid() % 4000 if os.geteuid() == 0 else os.geteuid()
+    return _FIRST_DYNAMIC_UID + os.getpid() % 4000 if os.geteuid() == 0 else os.geteuid()
 
 
 def chown_to_user(paths: Iterable[Path]) -> None:
@@ -40,14 +42,15 @@ def start(
 ) -> subprocess.Popen[bytes]:
     """Starts ``argv`` in the sandbox.
 
-    ``program_dirs``: extra program directories to mount. ``streams``: stdin, stdout and stderr for ``Popen``.
+    ``program_dirs`` are mounted read-only, like the system's directories. ``streams`` are stdin, stdout and stderr.
     """
     reader, writer = os.pipe()
     try:
-        size = os.write(writer, syscalls.program())  # fits into the pipe buffer
+        filter_bytes = os.write(writer, syscalls.program())  # cannot block: the filter fits into the pipe
         os.close(writer)
-        words = _command(work_dir, argv, program_dirs, ["--seccomp", str(reader)] if size else [])
-        return subprocess.Popen(words, pass_fds=(reader,), start_new_session=True, **streams)
+        seccomp_options = ["--seccomp", str(reader)] if filter_bytes else []
+        command = _command(work_dir, argv, program_dirs, seccomp_options)
+        return subprocess.Popen(command, pass_fds=(reader,), start_new_session=True, **streams)
     finally:
         os.close(reader)
 
@@ -56,32 +59,34 @@ def _command(
     work_dir: Path, argv: Sequence[str], program_dirs: Iterable[Path], seccomp_options: list[str]
 ) -> list[str]:
     is_root = os.geteuid() == 0
-    # Unpacked programs find their libraries by $ORIGIN. Without /proc, that needs LD_ORIGIN_PATH (ld.so).
-    # In ``argv``, the command ``env`` and its variables may come before the program.
+    # A program from an unpacked archive finds its libraries relative to its own directory ($ORIGIN in ld.so(8)).
+    # The sandbox has no /proc, so LD_ORIGIN_PATH must give that directory. The program is the first absolute path
+    # in ``argv``, which may begin with the command ``env`` and variables.
     program = next((word for word in argv if word.startswith("/")), "/usr/bin/env")
-    words = "env -i PATH=/usr/sbin:/usr/bin:/sbin:/bin LC_ALL=C HOME=/work TMPDIR=/work TZ=UTC".split()  # noqa: SIM905
-    words += [f"LD_ORIGIN_PATH={Path(program).parent}", "choom", "-n", "1000", "--"]
-    words += [
+    command = "env -i PATH=/usr/sbin:/usr/bin:/sbin:/bin LC_ALL=C HOME=/work TMPDIR=/work TZ=UTC".split()  # noqa: SIM905
+    command += [f"LD_ORIGIN_PATH={Path(program).parent}"]
+    command += ["choom", "-n", "1000", "--"]  # the highest score for Linux's out-of-memory killer
+    command += [
         "prlimit",
         "--core=0",
         f"--as={MEMORY_LIMIT_BYTES}",
         *([f"--nproc={_MAX_TASKS}"] if is_root else []),
     ]
-    words += ["bwrap", "--die-with-parent", "--new-session", *seccomp_options]
-    words += ["--unshare-pid", "--unshare-net", "--unshare-ipc", "--unshare-uts"]
+    command += ["bwrap", "--die-with-parent", "--new-session", *seccomp_options]
+    command += ["--unshare-pid", "--unshare-net", "--unshare-ipc", "--unshare-uts"]
     for path in dict.fromkeys([*map(Path, _SYSTEM_DIRS), *program_dirs, Path("/etc/ld.so.cache")]):
         if path.is_symlink():
-            words += ["--symlink", str(path.readlink()), str(path)]
+            command += ["--symlink", str(path.readlink()), str(path)]
             continue
         for parent in reversed(path.parents[:-1]):  # bubblewrap would create them accessible only to root
-            words += ["--dir", str(parent)]
-        words += ["--ro-bind-try", str(path), str(path)]
-    words += ["--symlink", "/work/passwd", "/etc/passwd"]  # PostgreSQL looks up its user name
-    words += ["--dev", "/dev", "--bind", str(work_dir), "/work", "--chdir", "/work", "--remount-ro", "/"]
-    if is_root:  # bubblewrap itself would map the user to UID 0 on the host
-        words += ["--cap-drop", "ALL"]
+            command += ["--dir", str(parent)]
+        command += ["--ro-bind-try", str(path), str(path)]
+    command += ["--symlink", "/work/passwd", "/etc/passwd"]  # PostgreSQL looks up its user name
+    command += ["--dev", "/dev", "--bind", str(work_dir), "/work", "--chdir", "/work", "--remount-ro", "/"]
+    if is_root:  # change the user with setpriv: a user that bubblewrap sets is still root outside the sandbox
+        command += ["--cap-drop", "ALL"]
         for capability in ("SETUID", "SETGID", "DAC_READ_SEARCH"):  # dropped when setpriv changes the user
-            words += ["--cap-add", f"CAP_{capability}"]
-        words += ["--", "setpriv", f"--reuid={user()}", f"--regid={user()}"]
-        words += ["--clear-groups", "--no-new-privs"]
-    return [*words, "--", *argv]
+            command += ["--cap-add", f"CAP_{capability}"]
+        command += ["--", "setpriv", f"--reuid={user()}", f"--regid={user()}"]
+        command += ["--clear-groups", "--no-new-privs"]
+    return [*command, "--", *argv]

@@ -1,4 +1,4 @@
-"""Writes files of a bundle as a tar archive, with their original links, modes and owners."""
+"""``rescue tar``: writes files of a bundle as a tar archive, with their original links, modes and owners."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ from redkeep.rescue.disk.tree import (
 
 
 def write_tar(bundle: Path, paths: Sequence[str], out: IO[bytes]) -> list[str]:
-    """Archives the paths recursively. Returns what was skipped, and why.
+    """Archives the paths recursively. Returns a line with the reason for each path that was skipped.
 
     A link that points outside these paths is skipped unless the link itself is in ``paths``. On a new host, an
     intruder's link could make the web server publish any file. Raises ``UsageError`` and ``UnreadableData``.
@@ -38,7 +38,7 @@ def write_tar(bundle: Path, paths: Sequence[str], out: IO[bytes]) -> list[str]:
     tree = bundle_tree(bundle)
     roots = list(dict.fromkeys(normpath(os.fsencode(path)) for path in paths))
     entries: dict[bytes, Stat] = {}
-    left_out: list[Skipped] = []
+    skipped: list[Skipped] = []
     for root in roots:
         where = text_of(root)
         if not root.startswith(b"/") or root == b"/":
@@ -55,7 +55,7 @@ def write_tar(bundle: Path, paths: Sequence[str], out: IO[bytes]) -> list[str]:
             hint = f"copy it there with redkeep rescue extract ... --also {where}"
             raise UsageError(f"not in the bundle: {error_text(error)}", where=where, next=hint) from None
         if entries[root].kind == "directory":
-            entries.update(walk(tree, root, skipped=left_out.append))
+            entries.update(walk(tree, root, skipped=skipped.append))
     users, groups = dict(_ids_and_names(tree, b"/etc/passwd")), dict(_ids_and_names(tree, b"/etc/group"))
     # Links come last, so that no file is written through one.
     ordered = sorted(entries, key=lambda path: (entries[path].kind == "symlink", path))
@@ -67,34 +67,34 @@ def write_tar(bundle: Path, paths: Sequence[str], out: IO[bytes]) -> list[str]:
             info.uname, info.gname = users.get(entry.uid, ""), groups.get(entry.gid, "")
             info.mode = entry.mode & 0o777  # drop setuid and setgid
             if entry.kind == "directory":
-                info.type, info.mode = tarfile.DIRTYPE, entry.mode & 0o3777
+                info.type, info.mode = tarfile.DIRTYPE, entry.mode & 0o3777  # keep setgid and the sticky bit
                 archive.addfile(info)
             elif entry.kind == "symlink":
                 target = tree.target(path)
                 if path not in roots and not _points_inside(path, target, roots):
                     why = f"a link to {text_of(target)}, which is outside the given paths"
-                    left_out.append(Skipped(path, why))
+                    skipped.append(Skipped(path, why))
                     continue
                 info.type, info.linkname = tarfile.SYMTYPE, os.fsdecode(target)
                 archive.addfile(info)
             elif entry.kind == "file":
                 with tree.open(path) as content:
                     _add_file(archive, info, content)
-    return [f"{text_of(skipped.path)}: {skipped.why}" for skipped in left_out]
+    return [f"{text_of(skip.path)}: {skip.why}" for skip in skipped]
 
 
 def _add_file(archive: tarfile.TarFile, info: tarfile.TarInfo, content: Content) -> None:
-    """Adds a file without its holes, which may be larger than any disk.
+    """Adds a file without its holes, because the holes of a sparse file may be larger than any disk.
 
-    Uses GNU tar's sparse format 1.0 in PAX headers: a decimal map of the segments precedes the data.
+    Uses GNU tar's sparse format 1.0: the offset and length of each data segment are written as text before the data.
     https://www.gnu.org/software/tar/manual/html_node/PAX-1.html
     """
     segments = list(content.segments())
-    header, data_bytes = b"", sum(length for _, length in segments)
+    segment_map, data_bytes = b"", sum(length for _, length in segments)
     if data_bytes != content.size:
         segments.append((content.size, 0))  # the end of the file may be a hole
-        header = "".join(f"{number}\n" for number in (len(segments), *chain(*segments))).encode()
-        header += bytes(-len(header) % tarfile.BLOCKSIZE)
+        segment_map = "".join(f"{number}\n" for number in (len(segments), *chain(*segments))).encode()
+        segment_map += bytes(-len(segment_map) % tarfile.BLOCKSIZE)  # pad to a whole block
         info.pax_headers = {
             "GNU.sparse.major": "1",
             "GNU.sparse.minor": "0",
@@ -102,9 +102,9 @@ def _add_file(archive: tarfile.TarFile, info: tarfile.TarInfo, content: Content)
             "GNU.sparse.realsize": str(content.size),
         }
         archive.format = tarfile.PAX_FORMAT
-    info.size = len(header) + data_bytes
+    info.size = len(segment_map) + data_bytes
     data = chain.from_iterable(chunks(content, offset, offset + length) for offset, length in segments)
-    archive.addfile(info, cast("IO[bytes]", _ChunkReader(header, data)))
+    archive.addfile(info, cast("IO[bytes]", _ChunkReader(segment_map, data)))
     archive.format = tarfile.GNU_FORMAT
 
 
@@ -123,14 +123,16 @@ class _ChunkReader:
 
 
 def _points_inside(link: bytes, target: bytes, roots: Iterable[bytes]) -> bool:
-    """Whether a link points inside one of ``roots``. Rejects ``..`` after a name, since that name may be a link."""
+    """Whether a link points inside one of ``roots``.
+
+    A target such as ``a/../b`` never counts as inside: ``a`` may be another link, and then ``..`` could lead anywhere.
+    """
     names = target.split(b"/")
     while names and names[0] == b"..":
         names.pop(0)
     destination = normpath(join(dirname(link), target))
-    return b".." not in names and any(
-        destination == root or destination.startswith(root + b"/") for root in roots
-    )
+    is_inside = any(destination == root or destination.startswith(root + b"/") for root in roots)
+    return is_inside and b".." not in names
 
 
 def _ids_and_names(tree: Tree, file: bytes) -> Iterator[tuple[int, str]]:

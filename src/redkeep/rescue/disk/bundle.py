@@ -4,7 +4,7 @@ BUNDLE/bundle.json      identifies the source
 BUNDLE/files/...        the files under their original paths; mode 0600, no links, no devices
 BUNDLE/manifest.jsonl   one line per path, sorted: size, mode, owner, time, hash
 BUNDLE/not-taken.json   what was not extracted
-BUNDLE/progress.jsonl   the finished files, during extraction
+BUNDLE/progress.jsonl   the files that are already copied; exists only until the extraction ends
 """
 
 from __future__ import annotations
@@ -32,7 +32,11 @@ MARKER, MANIFEST, NOT_TAKEN, PROGRESS = "bundle.json", "manifest.jsonl", "not-ta
 
 @dataclass(frozen=True, slots=True)
 class ManifestEntry:
-    """``hash``: from ``digest_of``. ``target``: for links. ``problem``: why the copy is incomplete."""
+    """One path in a bundle.
+
+    ``hash`` is from ``hash_content``, and is empty unless the entry is a file that was copied. ``target`` is the target
+    of a link. ``problem`` says why the copy is incomplete.
+    """
 
     path: bytes
     kind: str
@@ -47,12 +51,12 @@ class ManifestEntry:
 
     def as_json(self) -> dict[str, Any]:
         document: dict[str, Any] = {"path": text_of(self.path)}
-        if document["path"].encode() != self.path:
+        if document["path"].encode() != self.path:  # the path is not valid UTF-8
             document["path_base64"] = base64.b64encode(self.path).decode()
         document |= {"kind": self.kind, "size": self.size, "mode": f"{self.mode:04o}"}
         document |= {"uid": self.uid, "gid": self.gid, "mtime": self.mtime}
-        more = {"hash": self.hash, "target": self.target, "problem": self.problem}
-        return document | {key: value for key, value in more.items() if value}
+        optional = {"hash": self.hash, "target": self.target, "problem": self.problem}
+        return document | {key: value for key, value in optional.items() if value}
 
 
 def _parse_entry(line: str) -> ManifestEntry:
@@ -108,7 +112,7 @@ class Bundle:
 
 
 def _read_entries(path: Path) -> dict[bytes, ManifestEntry]:
-    """Skips incomplete lines. A missing file has no entries."""
+    """Reads a manifest or a progress log, and skips incomplete lines. A missing file has no entries."""
     entries = {}
     with suppress(FileNotFoundError), path.open(encoding="ascii", errors="replace") as lines:
         for line in lines:
@@ -126,22 +130,23 @@ def read_json(path: Path) -> Any:
         return None
 
 
-#: Names allowed in a bundle's directory. An intruder may make a server's root directory look like a bundle, but that
-#: directory contains other names too.
+#: Names allowed in a bundle's directory. An intruder may make a host's root directory look like a bundle, but that
+#: directory contains other names too. ``write_atomic`` may leave a file with the suffix ".new".
 _ALLOWED_NAMES = {
     PROGRESS,
     "files",
-    *(name + new for name in (MARKER, MANIFEST, NOT_TAKEN) for new in ("", ".new")),
+    *(name + suffix for name in (MARKER, MANIFEST, NOT_TAKEN) for suffix in ("", ".new")),
 }
 _MAX_MARKER_BYTES = 1 << 20
 
 
-def is_bundle(where: Path) -> bool:
+def is_bundle(directory: Path) -> bool:
     """Whether the directory was made by ``extract``, and holds nothing else. Links are not followed."""
     try:
-        if not {MARKER, "files"} <= {path.name for path in where.iterdir()} <= _ALLOWED_NAMES:
+        names = {path.name for path in directory.iterdir()}
+        if not {MARKER, "files"} <= names <= _ALLOWED_NAMES:
             return False
-        files, marker = (where / "files").lstat(), (where / MARKER).lstat()
+        files, marker = (directory / "files").lstat(), (directory / MARKER).lstat()
     except OSError:
         return False
     if (
@@ -150,66 +155,73 @@ def is_bundle(where: Path) -> bool:
         or marker.st_size > _MAX_MARKER_BYTES
     ):
         return False
-    document = read_json(where / MARKER)
+    document = read_json(directory / MARKER)
     return isinstance(document, dict) and document.get("format") == FORMAT
 
 
-def journal_of(where: Path) -> dict[str, Any] | None:
+def bundle_journal(bundle: Path) -> dict[str, Any] | None:
     """Returns the warning about an unreplayed journal, if ``extract`` recorded one."""
-    names = read_json(where / MARKER).get("unreplayed_journal")
-    if not isinstance(names, list):
+    partitions = read_json(bundle / MARKER).get("unreplayed_journal")
+    if not isinstance(partitions, list):
         return None
-    return journal_warning([str(name)[:200] for name in names[:100]])
+    return journal_warning([str(name)[:200] for name in partitions[:100]])
 
 
-def bundle_tree(where: Path) -> Tree:
+def bundle_tree(bundle: Path) -> Tree:
     """Returns the bundle as a tree like the original disk, with links, modes, owners and times from the manifest.
 
     Raises ``UnreadableData`` if the bundle is unfinished.
     """
     hint = "run redkeep rescue extract again"
     try:
-        with (where / MANIFEST).open(encoding="ascii") as lines:
-            items = {item.path: item for item in map(_parse_entry, lines) if item.hash or item.kind != "file"}
+        with (bundle / MANIFEST).open(encoding="ascii") as lines:
+            # A file without a hash was not copied.
+            manifest = {
+                entry.path: entry for entry in map(_parse_entry, lines) if entry.hash or entry.kind != "file"
+            }
     except FileNotFoundError:
-        raise UnreadableData("the bundle was never finished", where=str(where), next=hint) from None
+        raise UnreadableData("the bundle was never finished", where=str(bundle), next=hint) from None
     except (OSError, ValueError, KeyError, TypeError) as error:
-        what = f"its manifest cannot be read: {type(error).__name__}"
-        raise UnreadableData(what, where=str(where / MANIFEST), next=hint) from None
-    links: dict[bytes, list[ManifestEntry]] = {}
-    for item in items.values():
-        if item.kind == "symlink":
-            links.setdefault(item.path.rpartition(b"/")[0], []).append(item)
-    root = os.fsencode((where / "files").resolve())
+        what = f"the bundle's manifest cannot be read: {type(error).__name__}"
+        raise UnreadableData(what, where=str(bundle / MANIFEST), next=hint) from None
+    links_by_directory: dict[bytes, list[ManifestEntry]] = {}
+    for entry in manifest.values():
+        if entry.kind == "symlink":
+            links_by_directory.setdefault(entry.path.rpartition(b"/")[0], []).append(entry)
+    root = os.fsencode((bundle / "files").resolve())
 
     def call_helper(name: str, *arguments: Any) -> tuple[Any, bytes]:
         """Reads the bundle, and applies the manifest to directory listings."""
         reply, data = call_local(name, *arguments)
         if name == "list_directories":
-            for listing in reply:
-                directory = listing[0].encode("latin-1")[len(root) :]
-                listing[1] = _apply_manifest(directory, listing[1], items, links.get(directory, []))
+            for latin1_path, listing, _ in reply:
+                directory = latin1_path.encode("latin-1")[len(root) :]
+                listing[:] = _apply_manifest(
+                    directory, listing, manifest, links_by_directory.get(directory, [])
+                )
         return reply, data
 
-    return Tree(str(where), MountedFiles(call_helper, root), root)
+    return Tree(str(bundle), MountedFiles(call_helper, root), root)
 
 
 def _apply_manifest(
-    directory: bytes, entries: list[Any], items: dict[bytes, ManifestEntry], links: list[ManifestEntry]
+    directory: bytes, listing: list[Any], manifest: dict[bytes, ManifestEntry], links: list[ManifestEntry]
 ) -> list[Any]:
-    """Applies the manifest to entries from ``helper.list_directories``.
+    """Returns a listing from ``helper.list_directories`` with the original modes, owners, times and ``links``.
 
-    Parent directories may be missing from the manifest.
+    A file that is not in the manifest is omitted. Such a directory is kept, because it may be the parent of an
+    extracted path.
     """
     merged = []
-    for name, mode, uid, gid, size, mtime, *more in entries:
-        item = items.get(directory + b"/" + name.encode("latin-1"))
-        if item:
-            mode, uid, gid, mtime = stat.S_IFMT(mode) | item.mode & 0o7777, item.uid, item.gid, item.mtime
-        if item or stat.S_ISDIR(mode):
+    for name, mode, uid, gid, size, mtime, *more in listing:
+        entry = manifest.get(directory + b"/" + name.encode("latin-1"))
+        if entry:
+            mode = stat.S_IFMT(mode) | (entry.mode & 0o7777)
+            uid, gid, mtime = entry.uid, entry.gid, entry.mtime
+        if entry or stat.S_ISDIR(mode):
             merged.append([name, mode, uid, gid, size, mtime, *more])
-    for item in links:
-        name = item.path.rpartition(b"/")[2].decode("latin-1")
-        target = os.fsencode(item.target).decode("latin-1")
-        merged.append([name, stat.S_IFLNK | 0o777, item.uid, item.gid, 0, item.mtime, 0, 0, target])
+    for entry in links:
+        name = entry.path.rpartition(b"/")[2].decode("latin-1")
+        target = os.fsencode(entry.target).decode("latin-1")
+        merged.append([name, stat.S_IFLNK | 0o777, entry.uid, entry.gid, 0, entry.mtime, 0, 0, target])
     return merged

@@ -1,12 +1,16 @@
-"""Mounts and reads a dead server's disks. ``helperhost.py`` sends this program to a helper host as text.
+"""The helper program: mounts and reads the old host's disks. ``helperhost.py`` sends it to a helper host as text.
 
-It needs root, Python 3.6 and standard tools. It mounts in a private mount namespace, and loop devices disappear with
-their mounts, so it leaves nothing behind even if killed. It uses chroot to enter the directory of the mounts, so links on a
-disk cannot reach the host's files. It never executes a file from a disk.
+The program needs root, standard tools, and Python 3.6 (as in CentOS 8), so do not use newer syntax here.
 
-It prints the partitions as a JSON line, then serves the requests of ``HelperConnection``. A request is a JSON line
-``[function, arguments]``. A reply is a line with its length, then a compressed JSON line and raw bytes. Paths are
-sent as Latin-1, which preserves every byte.
+It mounts the disks in a private mount namespace, and loop devices disappear with their mounts. So it leaves nothing
+behind, even if it is killed. It enters the directory of the mounts with chroot, so links on a disk cannot reach the
+helper host's files. It never executes a file from a disk.
+
+The program prints the partitions as a JSON line, then serves the requests of ``HelperConnection``:
+- A request is a JSON line ``[function, arguments]``.
+- A reply is a line with a length, followed by that number of compressed bytes. These bytes contain a JSON line and then
+  raw data.
+- Paths are sent as Latin-1, which preserves every byte.
 """
 
 import errno
@@ -24,20 +28,22 @@ from contextlib import contextmanager, suppress
 from typing import Any, Callable, Dict, Iterator, List, Tuple
 
 #: Exit after this many seconds without a request, because a lost connection may go unnoticed.
-IDLE_TIMEOUT = 3600
-#: Directory entries per reply.
+IDLE_SECONDS = 3600
+#: A reply gets no more directories once it has this number of directory entries.
 MAX_ENTRIES = 20_000
-#: Magic bytes -> qemu-img format.
-FORMATS = {b"QFI\xfb": "qcow2", b"KDMV": "vmdk", b"vhdxfile": "vhdx", b"conectix": "vpc"}
+#: The first bytes of a disk image -> the name of its format in qemu-img.
+IMAGE_FORMATS = {b"QFI\xfb": "qcow2", b"KDMV": "vmdk", b"vhdxfile": "vhdx", b"conectix": "vpc"}
 #: A listing includes the first bytes of each file, which show its type, except for files in these directories.
 PROGRAM_DIRS = tuple(b"/usr/lib /usr/share /usr/src /snap/ /var/lib/docker/overlay2/ /proc/ /sys/".split())
 HEADER_BYTES = 32
+SECTOR_BYTES = 512
 #: Flags for traversing a directory. O_PATH and O_NOATIME are missing on macOS, where Redkeep reads bundles.
-DIRECTORY = os.O_DIRECTORY | os.O_NOFOLLOW | getattr(os, "O_PATH", os.O_RDONLY)
+DIRECTORY_FLAGS = os.O_DIRECTORY | os.O_NOFOLLOW | getattr(os, "O_PATH", os.O_RDONLY)
 NOATIME = getattr(os, "O_NOATIME", 0)
+#: The request that reads an inode's flags (ioctl_iflags(2)).
 FS_IOC_GETFLAGS = 0x80086601
-#: blkid type -> our name, for partitions that the kernel cannot mount directly.
-KINDS = {"crypto_LUKS": "luks", "LVM2_member": "lvm", "linux_raid_member": "raid"}
+#: Partitions that the kernel cannot mount directly: the type that blkid reports -> the kind in Redkeep's reports.
+UNMOUNTABLE_KINDS = {"crypto_LUKS": "luks", "LVM2_member": "lvm", "linux_raid_member": "raid"}
 #: Program -> the package that installs it.
 PACKAGES = {"qemu-img": "qemu-utils (or qemu-img)", "pvs": "lvm2", "dmsetup": "lvm2"}
 
@@ -66,7 +72,7 @@ def run(*command: str, stdin: str = "") -> str:
 
 
 class Disks:
-    """Finds and mounts partitions. The keys of a partition are the fields of ``Partition`` in ``source.py``."""
+    """Finds and mounts partitions. Each partition is a dictionary with the fields of ``Partition`` in ``source.py``."""
 
     def __init__(self, mount_dir: str) -> None:
         self.mount_dir = mount_dir
@@ -75,56 +81,60 @@ class Disks:
         self.mapper_devices: List[str] = []
         self.physical_volumes: List[str] = []
 
-    def add(self, disk: int, path: str) -> None:
-        """Adds a directory, device or image. ``disk``: its index in the source."""
+    def add(self, disk_index: int, path: str) -> None:
+        """Adds a directory, device or image. ``disk_index`` is its position in the user's list, from 0."""
         if os.path.isdir(path):
-            self._mount({"name": str(disk), "kind": "directory"}, "--rbind", path)
+            self._mount({"name": str(disk_index), "kind": "directory"}, "--rbind", path)
             return
         if stat.S_ISBLK(os.stat(path).st_mode):
             device = path
-            in_use_at = run("lsblk", "--noheadings", "--output", "MOUNTPOINT", path).split()
-            if in_use_at:
+            mount_points = run("lsblk", "--noheadings", "--output", "MOUNTPOINT", path).split()
+            if mount_points:
                 raise HelperError(
-                    f"{path} is in use on that host: use its mount point instead, {in_use_at[0]}"
+                    f"{path} is in use on that host: use its mount point instead, {mount_points[0]}"
                 )
         else:
             device = self._attach_image(path)
-        prefix = "" if disk == 0 else os.path.basename(path) + "-"
-        table = ""
+        prefix = "" if disk_index == 0 else os.path.basename(path) + "-"
+        partition_table = ""
         with suppress(HelperError):
-            table = run("partx", "--raw", "--noheadings", "--output", "NR,START,SECTORS", device)
-        for line in table.splitlines():
+            partition_table = run("partx", "--raw", "--noheadings", "--output", "NR,START,SECTORS", device)
+        for line in partition_table.splitlines():
             number, first_sector, sectors = map(int, line.split())
             if sectors > 2:  # a smaller one is an extended partition, which has no file system
-                begin = first_sector * 512
+                begin = first_sector * SECTOR_BYTES
                 part = {
                     "name": f"{prefix}{number}",
                     "begin_bytes": begin,
-                    "disk": disk,
+                    "disk": disk_index,
                     "number": str(number),
                 }
-                self._probe(part, self._attach_loop(device, begin, sectors * 512))
-        if not table:
-            self._probe({"name": prefix.rstrip("-") or "disk", "disk": disk}, device)
+                self._probe(part, self._attach_loop(device, begin, sectors * SECTOR_BYTES))
+        if not partition_table:
+            self._probe({"name": prefix.rstrip("-") or "disk", "disk": disk_index}, device)
 
     def _attach_image(self, path: str) -> str:
         """Returns a loop device for an image. Formats other than raw are converted first."""
         with open(path, "rb") as file:
             header = file.read(8)
-        for magic, image_format in FORMATS.items():
+        for magic, image_format in IMAGE_FORMATS.items():
             if not header.startswith(magic):
                 continue
             info = json.loads(run("qemu-img", "info", "-f", image_format, "--output=json", path))
             data = info.get("format-specific", {}).get("data", {})
             other_files = any(extent.get("filename") != path for extent in data.get("extents", ()))
-            # A virtual machine can write such a header to its raw disk to gain access to a file of the host.
+            # Refuse an image that refers to other files. An intruder can write such a header to a raw disk, to make
+            # qemu-img read a file of the helper host.
             if info.get("backing-filename") or data.get("data-file") or other_files:
                 raise HelperError(f"{path} has a backing file: merge both first, with qemu-img convert")
             return self._attach_copy("qemu-img", "convert", "-f", image_format, "-O", "raw", path)
         return self._attach_loop(path, read_only=True)
 
     def _attach_copy(self, *command: str) -> str:
-        """Returns a loop device for the file that ``command`` writes. The unlinked file disappears with the device."""
+        """Runs ``command`` with a temporary file as its last argument, and returns a loop device for that file.
+
+        The file is unlinked at once, so it disappears with the device.
+        """
         descriptor, copy = tempfile.mkstemp(prefix="redkeep-rescue-", dir="/var/tmp")
         os.close(descriptor)
         try:
@@ -134,7 +144,7 @@ class Disks:
             os.unlink(copy)
 
     def _attach_loop(self, path: str, begin: int = 0, size: int = 0, read_only: bool = False) -> str:
-        """Returns a new loop device for a byte range. Size 0 means up to the end."""
+        """Returns a new loop device for a byte range. If ``size`` is 0, the range extends to the end."""
         if stat.S_ISBLK(os.stat(path).st_mode) and run("blockdev", "--getro", path).strip() == "1":
             read_only = True
         options = ["--read-only"] if read_only else []
@@ -150,20 +160,26 @@ class Disks:
             lines = run("blkid", "--probe", "--output", "export", device).splitlines()
         info = dict(line.replace("\\", "").split("=", 1) for line in lines if "=" in line)
         kind = info.get("TYPE", "")
-        part.update(kind=KINDS.get(kind, kind), uuid=info.get("UUID", ""), label=info.get("LABEL", ""))
+        part.update(
+            kind=UNMOUNTABLE_KINDS.get(kind, kind), uuid=info.get("UUID", ""), label=info.get("LABEL", "")
+        )
         if part["kind"] == "lvm":
             self.physical_volumes.append(device)
-        if kind in ("", "swap", *KINDS):
+        if kind in ("", "swap", *UNMOUNTABLE_KINDS):
             self.partitions.append(part)
         else:
             self._mount(part, "--types", kind, device)
 
     def _mount(self, part: Dict[str, Any], *source: str) -> None:
-        """Mounts a partition read-only. The kernel replays the journal, on a copy if the disk is an image."""
+        """Mounts a partition read-only. ``source`` are arguments for mount(8), of which the last is the device.
+
+        The kernel must write to the device to replay a journal. If the device is read-only, a copy is mounted instead.
+        """
         self.partitions.append(part)
         root = f"/{len(self.partitions)}"  # its path after the chroot
         mount_point = self.mount_dir + root
         os.mkdir(mount_point)
+        # XFS refuses a second file system with the same UUID, and the helper host may come from the same image.
         options = "ro,noexec,nodev,nosuid" + (",nouuid" if part["kind"] == "xfs" else "")
         try:
             try:
@@ -178,16 +194,29 @@ class Disks:
             part["note"] = str(error)
 
     def add_logical_volumes(self) -> None:
-        """Maps logical volumes by physical extents, since the helper host may have a volume group of the same name."""
+        """Adds the LVM volumes of all disks.
+
+        The volume group is not activated, because the helper host may have a group of the same name. Instead, each
+        volume gets a device that is built from its ranges on the physical volumes.
+        """
         if not self.physical_volumes:
             return
         filters = [f"a|^{device}$|" for device in self.physical_volumes] + ["r|.*|"]
         config = "devices { use_devicesfile=0 filter=" + json.dumps(filters) + " }"
         fields = "pv_name,pe_start,pvseg_start,pvseg_size,seg_start,segtype"
         fields += ",vg_name,vg_uuid,vg_extent_size,lv_name,lv_uuid,lv_size"
-        report = ("--segments", "--reportformat", "json", "--units", "b", "--nosuffix", "--options", fields)
+        report_options = (
+            "--segments",
+            "--reportformat",
+            "json",
+            "--units",
+            "b",
+            "--nosuffix",
+            "--options",
+            fields,
+        )
         volumes: Dict[Tuple[str, str], List[Dict[str, str]]] = {}
-        for segment in json.loads(run("pvs", "--config", config, *report))["report"][0]["pvseg"]:
+        for segment in json.loads(run("pvs", "--config", config, *report_options))["report"][0]["pvseg"]:
             if segment["lv_name"]:
                 volumes.setdefault((segment["vg_name"], segment["lv_name"]), []).append(segment)
         for (group, name), segments in volumes.items():
@@ -208,12 +237,13 @@ class Disks:
             raise HelperError(f"{kind} volume: on that host, {command}, then use the volume's device")
         table = ""
         for segment in sorted(segments, key=lambda segment: int(segment["seg_start"])):
-            extent = int(segment["vg_extent_size"])
-            begin = int(segment["pe_start"]) + int(segment["pvseg_start"]) * extent
-            size, device = int(segment["pvseg_size"]) * extent, segment["pv_name"]
+            extent_bytes = int(segment["vg_extent_size"])
+            begin = int(segment["pe_start"]) + int(segment["pvseg_start"]) * extent_bytes
+            size, device = int(segment["pvseg_size"]) * extent_bytes, segment["pv_name"]
             if len(segments) == 1:
                 return self._attach_loop(device, begin, size)
-            table += f"{int(segment['seg_start']) // 512} {size // 512} linear {device} {begin // 512}\n"
+            first_sector = int(segment["seg_start"]) // SECTOR_BYTES
+            table += f"{first_sector} {size // SECTOR_BYTES} linear {device} {begin // SECTOR_BYTES}\n"
         name = f"redkeep-rescue-{os.getpid()}-{len(self.mapper_devices)}"
         self.mapper_devices.append(name)
         run("dmsetup", "create", name, stdin=table)
@@ -229,15 +259,15 @@ class Disks:
 
 @contextmanager
 def open_nofollow(path: bytes) -> Iterator[int]:
-    """Opens a path without following any link. A forged directory can list one name as both folder and link."""
+    """Opens a path without following any link. A forged directory can list one name as both a directory and a link."""
     *parents, last = path.strip(b"/").split(b"/")
     flags = os.O_RDONLY | os.O_NONBLOCK | os.O_NOFOLLOW | os.O_NOCTTY
-    directory = os.open("/", DIRECTORY)
+    directory = os.open("/", DIRECTORY_FLAGS)
     try:
         for name in parents:
-            below = os.open(name, DIRECTORY, dir_fd=directory)
+            subdirectory = os.open(name, DIRECTORY_FLAGS, dir_fd=directory)
             os.close(directory)
-            directory = below
+            directory = subdirectory
         try:
             file = os.open(last or b".", flags | NOATIME, dir_fd=directory)
         except PermissionError:  # only the owner may use O_NOATIME
@@ -259,33 +289,38 @@ def open_regular(path: str) -> Iterator[int]:
 
 
 def list_directories(path: str, root_length: int) -> Reply:
-    """Lists this directory and the next ones in walk order. Returns path, entries and error (or None) of each.
+    """Lists a directory, and as many directories below it as fit into one reply, depth first.
 
-    ``root_length``: length of the mount point's path.
+    Returns ``[path, entries, error or None]`` for each directory. The first ``root_length`` bytes of ``path`` are the
+    mount point of the file system.
     """
     listings: List[Any] = []
-    count, pending = 0, [path.encode("latin-1")]
-    while pending and count < MAX_ENTRIES:
+    entry_count, pending = 0, [path.encode("latin-1")]
+    while pending and entry_count < MAX_ENTRIES:
         directory = pending.pop()
-        entries, below, failure = [], [], None
+        entries, subdirectories, failure = [], [], None
         try:
             with open_nofollow(directory) as descriptor:
                 for name in map(os.fsencode, os.listdir(descriptor)):
-                    old_path = directory[root_length:] + b"/" + name
-                    mode, *details = describe(descriptor, name, not old_path.startswith(PROGRAM_DIRS))
+                    path_on_disk = directory[root_length:] + b"/" + name
+                    with_header = not path_on_disk.startswith(PROGRAM_DIRS)
+                    mode, *details = describe_entry(descriptor, name, with_header)
                     entries.append([name.decode("latin-1"), mode, *details])
-                    if stat.S_ISDIR(mode) and old_path not in (b"/proc", b"/sys"):
-                        below.append(directory + b"/" + name)
+                    if stat.S_ISDIR(mode) and path_on_disk not in (b"/proc", b"/sys"):
+                        subdirectories.append(directory + b"/" + name)
         except OSError as error:
             failure = [error.errno, error.strerror]
         listings.append([directory.decode("latin-1"), entries, failure])
-        count += len(entries) + 1
-        pending += sorted(below, reverse=True)
+        entry_count += len(entries) + 1
+        pending += sorted(subdirectories, reverse=True)
     return listings, b""
 
 
-def describe(directory: int, name: bytes, with_header: bool) -> Tuple[Any, ...]:
-    """Returns stat fields, then the link target or the file's first bytes. The mode is 0 if the inode is unreadable."""
+def describe_entry(directory: int, name: bytes, with_header: bool) -> Tuple[Any, ...]:
+    """Returns the mode, UID, GID, size, mtime, device and inode, then the link's target or the file's first bytes.
+
+    The mode is 0 if the inode is unreadable.
+    """
     try:
         info = os.stat(name, dir_fd=directory, follow_symlinks=False)
     except OSError:
@@ -344,7 +379,7 @@ def data_segments(path: str) -> Reply:
 
 
 def inode_flags(path: str) -> Reply:
-    """See ioctl_iflags(2)."""
+    """Returns the bits of a file's flags, such as the flag for immutable files."""
     with open_nofollow(path.encode("latin-1")) as file:
         return struct.unpack("I", fcntl.ioctl(file, FS_IOC_GETFLAGS, bytes(8))[:4])[0], b""
 
@@ -356,7 +391,7 @@ FUNCTIONS: Dict[str, Callable[..., Reply]] = {
 
 def serve() -> None:
     while True:
-        signal.alarm(IDLE_TIMEOUT)
+        signal.alarm(IDLE_SECONDS)
         line = sys.stdin.buffer.readline()
         if not line:
             return

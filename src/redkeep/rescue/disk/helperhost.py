@@ -1,6 +1,8 @@
-"""Starts ``helper.py``, the program that mounts and reads disks: on a helper host over SSH, or here as root.
+"""Starts ``helper.py``, the program that mounts and reads disks, and talks to it.
 
-The main process opens the connection (``connect_helper``). The isolated process uses it (``HelperConnection``).
+The program runs on a *helper host* (a temporary host to which the old disk is attached), or on this computer as root.
+The main process opens the connection (``connect_helper``). The isolated process of ``isolation.py`` uses it
+(``HelperConnection``).
 """
 
 from __future__ import annotations
@@ -25,8 +27,8 @@ from redkeep.hosts.local import LocalHost
 if TYPE_CHECKING:
     from redkeep.hosts.base import Host
 
-#: scp syntax: a host, then devices, images or directories on it.
-_REMOTE = re.compile(r"(?P<login>[^/]+):(?P<paths>/.*)")
+#: A source on a helper host is written as for scp: the login, a colon, then devices, images or directories.
+_REMOTE_SOURCE = re.compile(r"(?P<login>[^/]+):(?P<paths>/.*)")
 #: Runs ``helper.py``, which needs Python 3.6. Red Hat systems may have only platform-python: that is Python 3.6 in
 #: version 8, but Python 2.7 in version 7. The directory ``$top`` holds only mounts, which other processes cannot see.
 _START_SCRIPT = """python=$(command -v python3 || command -v /usr/libexec/platform-python) &&
@@ -36,13 +38,13 @@ top=$(mktemp -d) && unshare --mount --propagation private "$python" -I -c %s "$t
 """
 #: Environment variable with the connection's file descriptor, which the isolated process inherits.
 CONNECTION_VARIABLE = "REDKEEP_HELPER"
-#: Timeouts in seconds for a reply and for mounting, which may copy a disk.
-_TIMEOUT, _MOUNT_TIMEOUT = 600.0, 4 * 3600.0
+#: Timeouts for one reply, and for mounting. Mounting can take hours, because it may copy a whole disk.
+_REPLY_SECONDS, _MOUNT_SECONDS = 600.0, 4 * 3600.0
 
 
 def parse_remote(source: str) -> tuple[str, list[str]] | None:
-    """Returns login and paths of a remote source such as ``root@203.0.113.9:/dev/vdb,/dev/vdc``, else None."""
-    match = _REMOTE.fullmatch(source)
+    """Returns the login and paths of a source such as ``root@203.0.113.9:/dev/vdb,/dev/vdc``, or None for a local one."""
+    match = _REMOTE_SOURCE.fullmatch(source)
     if not match or Path(source).exists():
         return None
     return match["login"], match["paths"].split(",")
@@ -62,8 +64,8 @@ def _host_and_paths(source: str, accept: Accept) -> tuple[Host, list[str]]:
     from redkeep.hosts.ssh import SshHost
 
     login, paths = remote
-    state = Path(os.environ.get("XDG_STATE_HOME") or "~/.local/state").expanduser()
-    host_keys = HostKeys(state / "redkeep" / "known_hosts", accept)
+    state_home = Path(os.environ.get("XDG_STATE_HOME") or "~/.local/state").expanduser()
+    host_keys = HostKeys(state_home / "redkeep" / "known_hosts", accept)
     return SshHost(login.rpartition("@")[2], login, host_keys), paths
 
 
@@ -71,29 +73,32 @@ def _host_and_paths(source: str, accept: Accept) -> tuple[Host, list[str]]:
 async def connect_helper(source: str, accept: Accept) -> AsyncIterator[socket.socket]:
     """Yields a socket to the helper program. The program exits when the socket closes.
 
-    Raises ``HostError`` and ``RefusedError``.
+    ``accept`` decides whether an unknown SSH host key is trusted. Raises ``HostError`` and ``RefusedError``.
     """
     host, paths = _host_and_paths(source, accept)
     program = (files("redkeep.rescue.disk") / "helper.py").read_text()
-    pumps = []
+    forwarders = []
     try:
         session = await host.start(_START_SCRIPT % (quote(program), " ".join(map(quote, paths))))
         parent_end, child_end = socket.socketpair()
         replies, requests = session.streams
         reader, writer = await asyncio.open_connection(sock=parent_end)
-        pumps = [asyncio.create_task(_pump(replies, writer)), asyncio.create_task(_pump(reader, requests))]
+        forwarders = [
+            asyncio.create_task(_forward(replies, writer)),
+            asyncio.create_task(_forward(reader, requests)),
+        ]
         try:
             with child_end:
                 yield child_end
         finally:
             await session.close()
     finally:
-        for pump in pumps:
-            pump.cancel()
+        for forwarder in forwarders:
+            forwarder.cancel()
         await host.close()
 
 
-async def _pump(source: Any, sink: Any) -> None:
+async def _forward(source: Any, sink: Any) -> None:
     with closing(sink), suppress(Exception):  # if the connection is lost, the other side gets EOF
         while data := await source.read(1 << 18):
             sink.write(data)
@@ -106,7 +111,7 @@ class HelperConnection:
     def __init__(self, where: str) -> None:
         self._where = where
         self._socket = socket.socket(fileno=os.dup(int(os.environ[CONNECTION_VARIABLE])))
-        self._socket.settimeout(_MOUNT_TIMEOUT)
+        self._socket.settimeout(_MOUNT_SECONDS)
         self._replies = self._socket.makefile("rb")
         greeting = json.loads(self._read_line())
         if "error" in greeting:
@@ -114,7 +119,7 @@ class HelperConnection:
             hint = greeting.get("next", "fix this on the helper host, then run the command again")
             raise UnreadableData(greeting["error"], where=where, next=hint)
         self.partitions: list[dict[str, Any]] = greeting["partitions"]
-        self._socket.settimeout(_TIMEOUT)
+        self._socket.settimeout(_REPLY_SECONDS)
 
     def close(self) -> None:
         """Closes the connection, which ends the helper and its mounts."""
@@ -122,7 +127,10 @@ class HelperConnection:
         self._socket.close()
 
     def call_helper(self, name: str, *arguments: object) -> tuple[Any, bytes]:
-        """Calls a helper function. Raises ``OSError`` if the helper cannot read the path."""
+        """Calls one of ``helper.FUNCTIONS``, and returns its JSON value and raw bytes.
+
+        Raises ``OSError`` if the helper program cannot read the path.
+        """
         try:
             self._socket.sendall(json.dumps([name, arguments]).encode() + b"\n")
         except OSError:
@@ -133,7 +141,7 @@ class HelperConnection:
             raise self._connection_lost()
         line, _, data = zlib.decompress(reply).partition(b"\n")
         document = json.loads(line)
-        if isinstance(document, dict):
+        if isinstance(document, dict):  # only errors are JSON objects
             raise OSError(document["errno"], document["reason"])
         return document, data
 

@@ -9,7 +9,7 @@ from typing import Any
 
 
 def journal_warning(partitions: Sequence[str]) -> dict[str, Any]:
-    """Returns the ``unreplayed_journal`` warning for JSON documents."""
+    """Returns the warning that JSON documents have under the key ``unreplayed_journal``."""
     return {
         "partitions": list(partitions),
         "what": f"The journal of {', '.join(partitions)} was not replayed: this is a snapshot of a running server, or a "
@@ -24,30 +24,32 @@ def directory_journal(directory: Path) -> dict[str, Any] | None:
 
     Checks the disk that holds ``directory``, and all disks that are mounted below it.
     """
-    mounts = Path("/proc/self/mountinfo")
-    if not mounts.exists():  # macOS
+    mountinfo = Path("/proc/self/mountinfo")
+    if not mountinfo.exists():  # macOS
         return None
-    top = directory.resolve()
-    top_device = f"{os.major(top.stat().st_dev)}:{os.minor(top.stat().st_dev)}"
-    dirty = []
-    for line in mounts.read_text("utf-8", "surrogateescape").splitlines():
-        before, _, after = line.partition(" - ")
-        device, _, escaped_path = before.split()[2:5]
-        kind, source, options = after.split(maxsplit=2)
-        mount_point = Path(escaped_path.replace("\\040", " "))  # proc(5)
-        relevant = top in mount_point.parents or (device == top_device and top.is_relative_to(mount_point))
-        if relevant and "norecovery" in options.split(",") and _needs_replay(source, kind):
-            dirty.append(str(mount_point))
-    return journal_warning(dirty) if dirty else None
+    real_path = directory.resolve()
+    own_device = f"{os.major(real_path.stat().st_dev)}:{os.minor(real_path.stat().st_dev)}"
+    unreplayed = []
+    for line in mountinfo.read_text("utf-8", "surrogateescape").splitlines():
+        mount_fields, _, file_system_fields = line.partition(" - ")
+        device, _, escaped_path = mount_fields.split()[2:5]
+        kind, source, options = file_system_fields.split(maxsplit=2)
+        mount_point = Path(escaped_path.replace("\\040", " "))  # proc(5) escapes spaces
+        is_below = real_path in mount_point.parents
+        holds_directory = device == own_device and real_path.is_relative_to(mount_point)
+        replay_disabled = "norecovery" in options.split(",")  # the kernel also shows noload under this name
+        if (is_below or holds_directory) and replay_disabled and _needs_replay(source, kind):
+            unreplayed.append(str(mount_point))
+    return journal_warning(unreplayed) if unreplayed else None
 
 
 def _needs_replay(device: str, kind: str) -> bool:
-    """Reads EXT4_FEATURE_INCOMPAT_RECOVER in the superblock. Returns True if the state is unknown."""
+    """Whether the ext4 superblock has the flag EXT4_FEATURE_INCOMPAT_RECOVER. Returns True if the state is unknown."""
     if not kind.startswith("ext"):
         return True
     try:
         with Path(device).open("rb") as disk:
-            disk.seek(1024 + 96)
+            disk.seek(1024 + 96)  # the offset of the superblock, plus that of its field s_feature_incompat
             return bool(disk.read(1)[0] & 0x4)
     except (OSError, IndexError):
         return True

@@ -1,5 +1,7 @@
-"""Cached access to files through ``helper.py``. Paths here are "mounted paths": the root of a mounted file system,
-followed by a path without links. ``tree.py`` converts the old server's paths to mounted paths.
+"""Reads files through the functions of ``helper.py``, and caches the results.
+
+All paths here are *mounted paths*: the directory where a file system of the old disk is mounted now, followed by a path
+without links. ``tree.py`` converts the old host's paths to mounted paths.
 
 SSH round trips are slow, so many directories are listed at once, and small files are read ahead.
 """
@@ -16,15 +18,16 @@ from redkeep.rescue.disk import helper
 
 Kind = Literal["file", "directory", "symlink", "device", "fifo", "socket", "unknown"]
 
+#: Number of bytes that callers read and process at a time.
 CHUNK = 1 << 20
 #: Files up to this size are read as a whole.
-SMALL_FILE = 256 << 10
+_SMALL_FILE_BYTES = 256 << 10
 #: Initial and maximum read-ahead in bytes, for small files that are read in sequence.
-READ_AHEAD, MAX_READ_AHEAD = 32 << 10, 8 << 20
-#: Bytes per read of a large file.
-LARGE_READ = 4 << 20
-#: Cache limits: bytes of small files, and directory entries.
-_MAX_BYTES, _MAX_ENTRIES = 64 << 20, 2_000_000
+_MIN_READ_AHEAD, _MAX_READ_AHEAD = 32 << 10, 8 << 20
+#: A large file that is read in sequence is requested in pieces of this size.
+_LARGE_READ_BYTES = 4 << 20
+#: The cache of small files and the cache of directory entries are emptied when they exceed these limits.
+_MAX_CACHED_BYTES, _MAX_CACHED_ENTRIES = 64 << 20, 2_000_000
 _FLAGS = {"immutable": 0x10, "append-only": 0x20}  # ioctl_iflags(2)
 _KINDS: dict[int, Kind] = {
     stat.S_IFREG: "file",
@@ -39,7 +42,7 @@ _KINDS: dict[int, Kind] = {
 
 @dataclass(frozen=True, slots=True)
 class Stat:
-    """One inode. ``size`` is in bytes, ``mtime`` in seconds since 1970. ``identity`` is unique to the inode."""
+    """One inode. ``size`` is in bytes, ``mtime`` in seconds since 1970."""
 
     kind: Kind
     mode: int
@@ -47,27 +50,32 @@ class Stat:
     gid: int
     size: int
     mtime: int
-    identity: tuple[int, int]
+    device: int
+    inode: int
 
 
 class Content:
     """An open regular file. ``size`` is its size when opened; reads may end early if the file changes."""
 
     def __init__(self, files: MountedFiles, path: bytes, size: int, header: bytes) -> None:
-        """``header``: the first bytes, from the directory listing."""
+        """``header`` has the first bytes of the file, which came with the directory listing."""
         self._files, self._path, self.size = files, path, size
-        self._offset, self._data = 0, header
+        #: the part of the file that was read last, and its offset
+        self._buffer, self._buffer_offset = header, 0
 
     def read(self, offset: int, length: int) -> bytes:
-        """At most ``length`` bytes, fewer only at the end. Holes read as zeros."""
+        """Returns ``length`` bytes, or fewer at the end of the file. Holes are read as zeros."""
         length = max(0, min(length, self.size - offset))
-        if not self._offset <= offset <= offset + length <= self._offset + len(self._data):
-            sequential = offset == self._offset + len(self._data)
-            self._offset, self._data = self._files.read_range(self._path, offset, length, sequential)
-        return self._data[offset - self._offset : offset - self._offset + length]
+        buffer_end = self._buffer_offset + len(self._buffer)
+        if offset < self._buffer_offset or offset + length > buffer_end:
+            self._buffer_offset, self._buffer = self._files.read_range(
+                self._path, offset, length, sequential=offset == buffer_end
+            )
+        begin = offset - self._buffer_offset
+        return self._buffer[begin : begin + length]
 
     def segments(self) -> Iterator[tuple[int, int]]:
-        """Yields the offset and length of each data segment, in order. The rest are holes."""
+        """Yields the offset and length of each data segment, in order. The other parts of the file are holes."""
         if self.size > CHUNK:
             yield from self._files.segments(self._path)
         elif self.size:
@@ -77,7 +85,7 @@ class Content:
         return self
 
     def __exit__(self, *error: object) -> None:
-        self._data = b""
+        self._buffer = b""
 
 
 def call_local(name: str, *arguments: Any) -> tuple[Any, bytes]:
@@ -87,19 +95,26 @@ def call_local(name: str, *arguments: Any) -> tuple[Any, bytes]:
 
 class MountedFiles:
     def __init__(self, call_helper: Callable[..., tuple[Any, bytes]], *roots: bytes) -> None:
-        """``call_helper``: like ``call_local``. ``roots``: the root directories of the file systems."""
+        """``call_helper`` calls a function of ``helper.py``: over a connection, or with ``call_local``.
+
+        ``roots`` are the mounted paths of the root directories of the file systems.
+        """
         self._call_helper = call_helper
-        self._roots = {root: Stat("directory", 0o755, 0, 0, 0, 0, (hash(root), 0)) for root in roots}
+        self._roots = {
+            root: Stat("directory", 0o755, 0, 0, 0, 0, device=hash(root), inode=0) for root in roots
+        }
         self._listings: dict[bytes, dict[bytes, Stat] | OSError] = {}
         self._entry_count = 0
-        #: targets of links and first bytes of files
+        #: path -> the target of a link, or the first bytes of a file
         self._link_or_header: dict[bytes, bytes] = {}
-        #: small files in walk order, and the index of each
+        #: the small files in the order in which they were listed, and the index of each path in that list
         self._small_paths: list[bytes] = []
         self._small_index: dict[bytes, int] = {}
         self._small_data: dict[bytes, bytes | OSError] = {}
         self._cached_bytes = 0
-        self._read_ahead, self._next_index = READ_AHEAD, 0
+        self._read_ahead = _MIN_READ_AHEAD
+        #: the index of the first small file after the last read-ahead
+        self._next_index = 0
 
     def stat(self, path: bytes) -> Stat:
         if path in self._roots:
@@ -110,14 +125,14 @@ class MountedFiles:
     def children(self, path: bytes) -> dict[bytes, Stat]:
         """Returns a directory's entries, sorted by name."""
         if path not in self._listings:
-            if self._entry_count > _MAX_ENTRIES:
+            if self._entry_count > _MAX_CACHED_ENTRIES:
                 for cache in (self._listings, self._link_or_header, self._small_paths, self._small_index):
                     cache.clear()
                 self._entry_count = 0
             root_length = max(len(root) for root in self._roots if path.startswith(root))
             listings, _ = self._call_helper("list_directories", path.decode("latin-1"), root_length)
-            for text, entries, error in listings:
-                directory = text.encode("latin-1")
+            for latin1_path, entries, error in listings:
+                directory = latin1_path.encode("latin-1")
                 self._listings[directory] = (
                     OSError(*error) if error else self._cache_listing(directory, entries)
                 )
@@ -128,17 +143,17 @@ class MountedFiles:
 
     def _cache_listing(self, directory: bytes, entries: Any) -> dict[bytes, Stat]:
         children = {}
-        for text, mode, uid, gid, size, mtime, device, inode, link_or_header in sorted(entries):
-            name = text.encode("latin-1")
+        for latin1_name, mode, uid, gid, size, mtime, device, inode, link_or_header in sorted(entries):
+            name = latin1_name.encode("latin-1")
             if name in (b"", b".", b"..") or b"/" in name or b"\0" in name:  # a damaged or forged directory
                 continue
             path = directory + b"/" + name
             kind = _KINDS.get(stat.S_IFMT(mode), "unknown")
             size = size if kind == "file" else 0
-            children[name] = Stat(kind, mode & 0o7777, uid, gid, size, mtime, (device, inode))
+            children[name] = Stat(kind, mode & 0o7777, uid, gid, size, mtime, device, inode)
             if link_or_header:
                 self._link_or_header[path] = link_or_header.encode("latin-1")
-            if 0 < size <= SMALL_FILE:
+            if 0 < size <= _SMALL_FILE_BYTES:
                 self._small_index[path] = len(self._small_paths)
                 self._small_paths.append(path)
         self._entry_count += len(children)
@@ -156,11 +171,14 @@ class MountedFiles:
         return Content(self, path, self.stat(path).size, self._link_or_header.get(path, b""))
 
     def read_range(self, path: bytes, offset: int, length: int, sequential: bool) -> tuple[int, bytes]:
-        """Returns offset and data of a range that covers the request. ``sequential``: also read ahead."""
-        if self.stat(path).size <= SMALL_FILE:
-            with suppress(OSError):  # on failure, try just the requested range
+        """Returns the offset and data of a range that includes the requested range.
+
+        If the caller reads the file in sequence (``sequential``), also reads ahead.
+        """
+        if self.stat(path).size <= _SMALL_FILE_BYTES:
+            with suppress(OSError):  # if the whole file is unreadable, try only the requested range
                 return 0, self._read_small_file(path)
-        [data] = self._read([(path, offset, max(length, LARGE_READ if sequential else 0))])
+        [data] = self._read([(path, offset, max(length, _LARGE_READ_BYTES if sequential else 0))])
         if isinstance(data, OSError) and sequential:  # the error may be in the read-ahead only
             [data] = self._read([(path, offset, length)])
         if isinstance(data, OSError):
@@ -170,30 +188,31 @@ class MountedFiles:
     def _read_small_file(self, path: bytes) -> bytes:
         """Reads a small file and the next ones. The read-ahead doubles while access stays sequential."""
         if path not in self._small_data:
-            begin = self._small_index.get(path, 0)
-            sequential = self._next_index <= begin <= self._next_index + 100
-            self._read_ahead = min(2 * self._read_ahead, MAX_READ_AHEAD) if sequential else READ_AHEAD
-            paths, size = [path], self.stat(path).size
-            self._next_index = begin + 1
-            while self._next_index < len(self._small_paths) and size < self._read_ahead:
+            index = self._small_index.get(path, 0)
+            # Access still counts as sequential if the caller skips up to 100 files.
+            sequential = self._next_index <= index <= self._next_index + 100
+            self._read_ahead = min(2 * self._read_ahead, _MAX_READ_AHEAD) if sequential else _MIN_READ_AHEAD
+            paths, total_bytes = [path], self.stat(path).size
+            self._next_index = index + 1
+            while self._next_index < len(self._small_paths) and total_bytes < self._read_ahead:
                 file = self._small_paths[self._next_index]
                 if file not in self._small_data:
                     paths.append(file)
-                    size += self.stat(file).size
+                    total_bytes += self.stat(file).size
                 self._next_index += 1
-            if self._cached_bytes > _MAX_BYTES:
+            if self._cached_bytes > _MAX_CACHED_BYTES:
                 self._small_data.clear()
                 self._cached_bytes = 0
-            read = self._read([(file, 0, self.stat(file).size) for file in paths])
-            self._small_data.update(zip(paths, read, strict=True))
-            self._cached_bytes += size
+            contents = self._read([(file, 0, self.stat(file).size) for file in paths])
+            self._small_data.update(zip(paths, contents, strict=True))
+            self._cached_bytes += total_bytes
         data = self._small_data[path]
         if isinstance(data, OSError):
             raise data
         return data
 
     def _read(self, ranges: list[tuple[bytes, int, int]]) -> Iterator[bytes | OSError]:
-        """Reads ranges given as (path, offset, length)."""
+        """Reads ranges that are given as (path, offset, length). Yields the data or the error of each range."""
         request = [(path.decode("latin-1"), offset, length) for path, offset, length in ranges]
         lengths, data = self._call_helper("read", request)
         begin = 0

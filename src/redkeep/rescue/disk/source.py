@@ -16,18 +16,18 @@ from typing import Any
 
 from redkeep.errors import EngineError, RefusedError, UnreadableData, UsageError
 from redkeep.model.values import Value
-from redkeep.rescue.disk.bundle import bundle_tree, is_bundle, journal_of
+from redkeep.rescue.disk.bundle import bundle_journal, bundle_tree, is_bundle
 from redkeep.rescue.disk.helperhost import CONNECTION_VARIABLE, HelperConnection, parse_remote
 from redkeep.rescue.disk.journal import directory_journal
 from redkeep.rescue.disk.mountedfiles import MountedFiles
 from redkeep.rescue.disk.tree import Tree, directory_tree, read_text, text_of, to_bytes
 
-#: Device names of virtual disks and their partitions.
-_DEVICE = re.compile(r"/dev/(?:[vsxh]+d([a-z])|nvme(\d)n1p?|mmcblk(\d)p?)(\d*)$")
+#: Device names such as /dev/vdb1 and /dev/nvme0n1p2. The groups are the disk's letter or number, and the partition.
+_DEVICE_NAME = re.compile(r"/dev/(?:[vsxh]+d([a-z])|nvme(\d)n1p?|mmcblk(\d)p?)(\d*)$")
 #: Prefix that Ubuntu's installer uses for LVM volumes.
 _LVM_ID_PREFIX = "/dev/disk/by-id/dm-uuid-LVM-"
 #: Hints for partitions that the kernel cannot mount directly.
-_UNMOUNTABLE = {
+_UNMOUNTABLE_HINTS = {
     "luks": "it is encrypted: on that host, cryptsetup open DEVICE old, then use /dev/mapper/old",
     "raid": "it is part of a RAID: on that host, mdadm --assemble /dev/md9 DEVICES, then use /dev/md9",
 }
@@ -36,7 +36,10 @@ _SUBVOLUME_INODE = 256
 
 
 class Partition(Value):
-    """``name``: the partition number, ``group/volume``, or ``disk`` if there is no partition table."""
+    """A partition, logical volume or Btrfs subvolume of the old disk.
+
+    ``name`` is the partition number, or ``group/volume`` for LVM, or ``disk`` if there is no partition table.
+    """
 
     name: str
     kind: str
@@ -44,11 +47,14 @@ class Partition(Value):
     size_bytes: int = 0
     label: str = ""
     uuid: str = ""
+    #: its mount point on the old host
     mounted_at: str = ""
+    #: why the helper program could not mount it
     note: str = ""
-    #: its root path in ``Files``; empty if not mounted
+    #: the directory where the helper program has mounted it; empty if it is not mounted
     root: bytes = b""
-    #: for matching fstab entries: LVM volume ID, disk index (from 0), partition number, Btrfs subvolume
+    #: The remaining fields are compared with fstab entries: the ID of the LVM volume, the index of the disk
+    #: (from 0), the partition number, and the name of the Btrfs subvolume.
     volume: str = ""
     disk: int = 0
     number: str = ""
@@ -61,7 +67,7 @@ class Partition(Value):
 
 
 def fstab_entries(tree: Tree) -> Iterator[tuple[str, bytes, str, str]]:
-    """Yields device, mount point, type and options of each fstab entry below the root."""
+    """Yields the device, mount point, type and options of each fstab entry, except for the root file system."""
     try:
         lines = read_text(tree, b"/etc/fstab").splitlines()
     except OSError:
@@ -72,44 +78,45 @@ def fstab_entries(tree: Tree) -> Iterator[tuple[str, bytes, str, str]]:
             yield device, to_bytes(mount_point.replace("\\040", " ").rstrip("/")), kind, options
 
 
-def _mounts(root: Tree, others: Sequence[Partition]) -> dict[bytes, Partition]:
-    """Returns mount point -> partition, for the fstab entries whose partition is present."""
+def _fstab_mounts(root: Tree, others: Sequence[Partition]) -> dict[bytes, Partition]:
+    """Returns the partition for each mount point in the fstab of ``root``, if that partition is among ``others``."""
     mounted: dict[bytes, Partition] = {}
     for device, mount_point, _, options in fstab_entries(root):
-        subvolume = re.search(r"\bsubvol=/?([^,]*)", options)
+        subvolume_option = re.search(r"\bsubvol=/?([^,]*)", options)
+        subvolume = subvolume_option[1] if subvolume_option else ""
         for partition in others:
-            same = partition.subvolume == (subvolume[1] if subvolume else "") and _matches(device, partition)
-            if same and partition not in mounted.values():
+            matches = partition.subvolume == subvolume and _refers_to(device, partition)
+            if matches and partition not in mounted.values():
                 mounted[mount_point] = partition
     return mounted
 
 
-def _matches(spec: str, partition: Partition) -> bool:
-    """Whether ``spec``, the first field of an fstab entry, refers to this partition."""
-    kind, _, value = spec.partition("=")
-    for name, folder in (("UUID", "/dev/disk/by-uuid/"), ("LABEL", "/dev/disk/by-label/")):
-        if spec.startswith(folder):
-            kind, value = name, spec.removeprefix(folder)
+def _refers_to(device: str, partition: Partition) -> bool:
+    """Whether ``device``, the first field of an fstab entry, refers to this partition."""
+    kind, _, value = device.partition("=")
+    for name, directory in (("UUID", "/dev/disk/by-uuid/"), ("LABEL", "/dev/disk/by-label/")):
+        if device.startswith(directory):
+            kind, value = name, device.removeprefix(directory)
     value = value.strip("\"'")
     if kind == "UUID":
         return bool(value) and value.lower() == partition.uuid.lower()
     if kind == "LABEL":
         return bool(value) and value == partition.label
-    if spec.startswith(_LVM_ID_PREFIX):
-        return bool(partition.volume) and spec.removeprefix(_LVM_ID_PREFIX) == partition.volume
+    if device.startswith(_LVM_ID_PREFIX):
+        return bool(partition.volume) and device.removeprefix(_LVM_ID_PREFIX) == partition.volume
     if partition.volume:
         group, _, volume = partition.name.partition("/")
-        mapped = "-".join(part.replace("-", "--") for part in (group, volume))
-        return spec in (f"/dev/mapper/{mapped}", f"/dev/{partition.name}")
-    device = _DEVICE.match(spec)
-    if not device:
+        mapper_name = "-".join(part.replace("-", "--") for part in (group, volume))
+        return device in (f"/dev/mapper/{mapper_name}", f"/dev/{partition.name}")
+    match = _DEVICE_NAME.match(device)
+    if not match:
         return False
-    disk = ord(device[1]) - ord("a") if device[1] else int(device[2] or device[3])
-    return (disk, device[4]) == (partition.disk, partition.number)
+    disk = ord(match[1]) - ord("a") if match[1] else int(match[2] or match[3])
+    return (disk, match[4]) == (partition.disk, partition.number)
 
 
 class OldDisk(Value):
-    """The files of the lost server. ``where``: the source, as the user gave it."""
+    """The files of the old host. ``where`` is the source, as the user gave it."""
 
     where: Path
     #: ``directory``, ``bundle`` or ``mounted``
@@ -133,12 +140,12 @@ class OldDisk(Value):
 
 @contextmanager
 def open_disk(where: Path, *, partition: str = "") -> Iterator[OldDisk]:
-    """Opens the source. ``partition`` selects the root partition if that is ambiguous.
+    """Opens the source. ``partition`` is the name of the root partition. If it is empty, the root partition is detected.
 
     Raises ``UsageError``, ``RefusedError`` and ``UnreadableData``.
     """
     options = ["--partition", partition] if partition else []
-    if CONNECTION_VARIABLE in os.environ:
+    if CONNECTION_VARIABLE in os.environ:  # the parent process has started the helper program (isolation.py)
         options += [] if parse_remote(str(where)) else ["--mount"]
         with closing(HelperConnection(str(where))) as connection:
             tree, partitions = _combine_partitions(where, connection, partition)
@@ -146,13 +153,13 @@ def open_disk(where: Path, *, partition: str = "") -> Iterator[OldDisk]:
     elif where.is_dir():
         try:
             if is_bundle(where):
-                form, tree, journal = "bundle", bundle_tree(where), journal_of(where)
+                form, tree, journal = "bundle", bundle_tree(where), bundle_journal(where)
             else:
                 form, tree, journal = "directory", directory_tree(where), directory_journal(where)
         except OSError as error:
             hint = "run the same command with sudo"
             raise UsageError(f"cannot be read: {error.strerror}", where=str(where), next=hint) from None
-        with _journal_in_errors(where, journal):
+        with _mention_journal_in_errors(where, journal):
             yield OldDisk(where, form, tree, options, journal=journal)
     elif not where.exists():
         raise UsageError("no such file or directory", where=str(where), next="check the path")
@@ -166,8 +173,8 @@ def open_disk(where: Path, *, partition: str = "") -> Iterator[OldDisk]:
 
 
 @contextmanager
-def _journal_in_errors(where: Path, journal: dict[str, Any] | None) -> Iterator[None]:
-    """Adds a note to errors: a missing or unreadable file may be intact once the journal is replayed."""
+def _mention_journal_in_errors(where: Path, journal: dict[str, Any] | None) -> Iterator[None]:
+    """If the journal was not replayed, adds that to errors: a missing or unreadable file may be intact after a replay."""
     try:
         yield
     except (UsageError, UnreadableData, EngineError) as error:
@@ -181,7 +188,7 @@ def _journal_in_errors(where: Path, journal: dict[str, Any] | None) -> Iterator[
 def _combine_partitions(
     where: Path, connection: HelperConnection, root_name: str
 ) -> tuple[Tree, tuple[Partition, ...]]:
-    """Returns the old server's tree, and all partitions with their mount points."""
+    """Returns the old host's tree, and all partitions with their mount points."""
     reported = [
         Partition(**part | {"root": to_bytes(part.get("root", ""))}) for part in connection.partitions
     ]
@@ -189,20 +196,22 @@ def _combine_partitions(
     partitions: list[Partition] = []
     for part in reported:
         subvolumes = list(_subvolumes(files, part)) if part.root and part.kind == "btrfs" else []
+        # The subvolumes replace their partition, unless the partition itself looks like a root file system.
         if not subvolumes or _root_score(files, part):
             partitions.append(part)
         partitions += subvolumes
     root_partition = _root_partition(where, partitions, files, root_name)
     others = [part for part in partitions if part.root and part is not root_partition]
-    mounts = _mounts(Tree(str(where), files, root_partition.root), others)
+    mounts = _fstab_mounts(Tree(str(where), files, root_partition.root), others)
     tree = Tree(str(where), files, root_partition.root, {path: part.root for path, part in mounts.items()})
     mount_points = {part.name: text_of(path) for path, part in mounts.items()} | {root_partition.name: "/"}
     return tree, tuple(replace(part, mounted_at=mount_points.get(part.name, "")) for part in partitions)
 
 
 def _subvolumes(files: MountedFiles, partition: Partition) -> Iterator[Partition]:
+    """Yields the Btrfs subvolumes in the top directory of a partition."""
     for name, entry in files.children(partition.root).items():
-        if entry.identity[1] == _SUBVOLUME_INODE:
+        if entry.inode == _SUBVOLUME_INODE:
             root, subvolume = partition.root + b"/" + name, text_of(name)
             yield replace(partition, name=f"{partition.name}/{subvolume}", root=root, subvolume=subvolume)
 
@@ -210,6 +219,7 @@ def _subvolumes(files: MountedFiles, partition: Partition) -> Iterator[Partition
 def _root_partition(
     where: Path, partitions: Sequence[Partition], files: MountedFiles, requested: str
 ) -> Partition:
+    """Returns the partition with the ``requested`` name, or else the one that looks most like a root file system."""
     readable = {part.name: part for part in partitions if part.root}
     names = ", ".join(readable)
     if requested:
@@ -221,10 +231,10 @@ def _root_partition(
     if best and _root_score(files, best):
         return best
     for part in partitions:  # an unreadable partition may be the root
-        if part.kind in _UNMOUNTABLE or part.note:
+        if part.kind in _UNMOUNTABLE_HINTS or part.note:
             what = part.note or f"{part.kind.upper()} cannot be mounted as it is"
             hint = "check that the copy is complete. On that host, try mount -o ro, or fsck on the copy"
-            hint = _UNMOUNTABLE.get(part.kind, hint)
+            hint = _UNMOUNTABLE_HINTS.get(part.kind, hint)
             hint += f". What can be read: --partition {names}" if names else ""
             raise UnreadableData(what, where=f"{where}, {part.name}", next=hint)
     if not best:

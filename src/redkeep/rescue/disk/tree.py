@@ -1,7 +1,7 @@
-"""A read-only tree of the old server's files, and functions to read them.
+"""A read-only tree of the old host's files, and functions to read them.
 
 Paths are absolute bytes (``b"/etc/passwd"``); names may contain any byte except ``/`` and NUL. Symbolic links always
-resolve inside the old server's root, or raise ``OSError``. An ``OSError`` (``FileNotFoundError``, ``NotADirectoryError``,
+resolve inside the old host's root, or raise ``OSError``. An ``OSError`` (``FileNotFoundError``, ``NotADirectoryError``,
 ``ELOOP``, ``EIO`` for damage) concerns one file only: the rest of the tree stays readable.
 """
 
@@ -23,24 +23,31 @@ from redkeep.rescue.disk.mountedfiles import Kind, MountedFiles, call_local
 from redkeep.rescue.disk.mountedfiles import Stat as Stat
 
 #: Maximum number of links in one path. As in Linux, more links count as a loop (path_resolution(7)).
-MAX_LINKS = 40
-#: Limit on unresolved path components, since links can keep adding more.
-MAX_PENDING = 4096
+_MAX_LINKS = 40
+#: Maximum number of names in a path that are still to be resolved. Each link can add more names.
+_MAX_PENDING_NAMES = 4096
 #: Deeper directories are reported and skipped.
-MAX_DEPTH = 128
-#: Size limit in bytes for configuration files.
-MAX_TEXT = 4 << 20
+_MAX_DEPTH = 128
+#: Size limit for configuration files.
+MAX_TEXT_BYTES = 4 << 20
 
 
 class Tree:
-    """The old server's file systems as one tree. ``where`` is the source's display name."""
+    """The old host's file systems as one tree. ``where`` is the name of the source in messages.
+
+    The tree converts each path of the old host to a *mounted path*, which ``MountedFiles`` can read. For example,
+    ``/data/a`` becomes ``/2/a`` if the old host had mounted the second partition at /data.
+    """
 
     def __init__(
         self, where: str, files: MountedFiles, root: bytes, mounts: Mapping[bytes, bytes] | None = None
     ) -> None:
-        """``mounts``: mount point in this tree -> root of that file system in ``files``."""
+        """``root`` is the mounted path of the root file system.
+
+        ``mounts`` maps each mount point of the old host to the mounted path of the file system that belongs there.
+        """
         self.where = where
-        #: called with the path before a file is opened, and with b"" before a directory is read; see ``TimeLimit``
+        #: ``TimeLimit`` sets this callback. It gets the path before a file is opened, and b"" before a directory is read.
         self.on_access: Callable[[bytes], object] = lambda path: None
         self._files, self._root = files, root
         self._directory_cache: dict[bytes, bytes] = {}
@@ -76,7 +83,7 @@ class Tree:
         return self._files.open(mounted_path)
 
     def real(self, path: bytes) -> bytes:
-        """The path without symbolic links."""
+        """Returns the path with all symbolic links resolved."""
         return b"/" + b"/".join(self._resolve(path)[1])
 
     def flags(self, path: bytes) -> frozenset[str]:
@@ -87,7 +94,7 @@ class Tree:
             return frozenset()
 
     def _mounted_path(self, path: bytes, *, follow: bool = True) -> bytes:
-        """Returns the path in ``Files``. Directories are cached, since the old disk does not change."""
+        """Returns the mounted path. The results for directories are cached, since the old disk does not change."""
         parent, _, name = path.rpartition(b"/")
         if not name or name in (b".", b".."):
             return self._resolve(path, follow=follow)[0]
@@ -103,42 +110,43 @@ class Tree:
 
     def _resolve(self, path: bytes, *, follow: bool = True) -> tuple[bytes, list[bytes]]:
         """Returns the mounted path, and the components of the real path."""
-        stack = [self._root]
-        names: list[bytes] = []
-        pending = _components(path)[::-1]
-        links = 0
-        while pending:
-            name = pending.pop()
+        mounted_paths = [self._root]  # the root, then the mounted path for each of the real names
+        real_names: list[bytes] = []
+        pending_names = _components(path)[::-1]  # reversed, so that pop() returns the next name
+        link_count = 0
+        while pending_names:
+            name = pending_names.pop()
             if name == b"..":
-                if names:
-                    names.pop()
-                    stack.pop()
+                if real_names:
+                    real_names.pop()
+                    mounted_paths.pop()
                 continue
-            mounted_path = self._child(stack[-1], name, path)
-            if (follow or pending) and self._files.stat(mounted_path).kind == "symlink":
-                links += 1
+            mounted_path = self._child(mounted_paths[-1], name, path)
+            if (follow or pending_names) and self._files.stat(mounted_path).kind == "symlink":
+                link_count += 1
                 target = self._files.target(mounted_path)
-                if links > MAX_LINKS or len(pending) > MAX_PENDING or not target:
+                if link_count > _MAX_LINKS or len(pending_names) > _MAX_PENDING_NAMES or not target:
                     raise OSError(errno.ELOOP, "too many links", os.fsdecode(path))
                 if target.startswith(b"/"):
-                    del stack[1:], names[:]
-                pending += _components(target)[::-1]
+                    del mounted_paths[1:], real_names[:]  # start again at the root
+                pending_names += _components(target)[::-1]
                 continue
-            stack.append(mounted_path)
-            names.append(name)
-        return stack[-1], names
+            mounted_paths.append(mounted_path)
+            real_names.append(name)
+        return mounted_paths[-1], real_names
 
-    def _child(self, mounted_path: bytes, name: bytes, path: bytes) -> bytes:
-        if self._files.stat(mounted_path).kind != "directory":
+    def _child(self, directory: bytes, name: bytes, path: bytes) -> bytes:
+        """Returns the mounted path of a name in a directory, and crosses mount points. ``path`` is only for errors."""
+        if self._files.stat(directory).kind != "directory":
             raise NotADirectoryError(errno.ENOTDIR, "not a directory", os.fsdecode(path))
-        if name not in self._files.children(mounted_path):
+        if name not in self._files.children(directory):
             raise FileNotFoundError(errno.ENOENT, "no such file", os.fsdecode(path))
-        inner = mounted_path + b"/" + name
-        return self._mounts.get(inner, inner)
+        child = directory + b"/" + name
+        return self._mounts.get(child, child)
 
 
 def directory_tree(directory: Path) -> Tree:
-    """Returns a local directory as the old server's root. Raises ``OSError`` if it is unreadable."""
+    """Returns a local directory as the old host's root. Raises ``OSError`` if it is unreadable."""
     root = os.fsencode(directory.resolve()).rstrip(b"/")
     files = MountedFiles(call_local, root)
     files.children(root)
@@ -163,12 +171,12 @@ def walk(
     """Yields everything below ``top`` without following links.
 
     Enters each directory once, even if a damaged disk has a directory loop. ``skipped`` is called for each path that
-    cannot be read or followed. ``enter`` returns whether to enter a directory.
+    cannot be read or entered. ``enter`` returns whether to enter a directory.
     """
     visited: set[tuple[int, int]] = set()
     pending = [(top.rstrip(b"/"), 0)]
     while pending:
-        directory, level = pending.pop()
+        directory, depth = pending.pop()
         subdirectories: list[tuple[bytes, int]] = []
         try:
             for name, entry in tree.entries(directory or b"/"):
@@ -178,19 +186,19 @@ def walk(
                     skipped(Skipped(path, "its inode cannot be read"))
                 if entry.kind != "directory" or not enter(path, entry):
                     continue
-                if entry.identity in visited:
+                if (entry.device, entry.inode) in visited:
                     skipped(Skipped(path, "a directory that was already visited"))
-                elif level >= MAX_DEPTH:
-                    skipped(Skipped(path, f"more than {MAX_DEPTH} directories deep"))
+                elif depth >= _MAX_DEPTH:
+                    skipped(Skipped(path, f"more than {_MAX_DEPTH} directories deep"))
                 else:
-                    visited.add(entry.identity)
-                    subdirectories.append((path, level + 1))
+                    visited.add((entry.device, entry.inode))
+                    subdirectories.append((path, depth + 1))
         except OSError as error:
             skipped(Skipped(directory, error_text(error)))
         pending += reversed(subdirectories)
 
 
-def read_all(tree: Tree, path: bytes, limit: int = MAX_TEXT) -> bytes:
+def read_all(tree: Tree, path: bytes, limit: int = MAX_TEXT_BYTES) -> bytes:
     """Reads a whole file. Raises ``OSError`` (EFBIG) if it is larger than ``limit``."""
     with tree.open(path) as content:
         if content.size > limit:
@@ -198,7 +206,7 @@ def read_all(tree: Tree, path: bytes, limit: int = MAX_TEXT) -> bytes:
         return content.read(0, limit)
 
 
-def read_text(tree: Tree, path: bytes, limit: int = MAX_TEXT) -> str:
+def read_text(tree: Tree, path: bytes, limit: int = MAX_TEXT_BYTES) -> str:
     """Reads a small file as text. Invalid UTF-8 becomes ``\\xNN``, and a byte order mark is removed."""
     return text_of(read_all(tree, path, limit)).removeprefix("\ufeff")
 
@@ -263,7 +271,7 @@ def _components(path: bytes) -> list[bytes]:
 
 
 def chunks(content: Content, begin: int, end: int) -> Iterator[bytes]:
-    """Yields a byte range in pieces of at most ``CHUNK``. Raises ``UnreadableData`` if the file ends early."""
+    """Yields a byte range in pieces of at most ``CHUNK`` bytes. Raises ``UnreadableData`` if the file ends early."""
     while begin < end:
         data = content.read(begin, min(CHUNK, end - begin))
         if not data:
@@ -273,10 +281,10 @@ def chunks(content: Content, begin: int, end: int) -> Iterator[bytes]:
         begin += len(data)
 
 
-#: If holes exceed this many bytes, only non-zero blocks are hashed, because hashing the zeros takes hours.
+#: If the holes of a sparse file are larger than this, only its non-zero blocks are hashed. The zeros could take hours.
 MAX_HOLE_BYTES = 1 << 30
-_BLOCK = 4096
-_ZEROS = bytes(_BLOCK)
+_BLOCK_BYTES = 4096
+_ZEROS = bytes(_BLOCK_BYTES)
 
 
 def hash_content(
@@ -284,18 +292,21 @@ def hash_content(
 ) -> tuple[str, int]:
     """Returns the file's hash and the number of unreadable bytes, which are hashed as zeros.
 
-    The hash is ``sha256:`` of the content, with holes as zeros. For very sparse files it is ``sha256-blocks:`` of all
-    non-zero 4096-byte blocks, each prefixed with its offset (8 bytes, big-endian).
-    ``on_chunk`` is called in order with the offset and data of every piece.
+    Usually the hash begins with ``sha256:`` and covers the whole content, with holes as zeros. If the holes exceed
+    ``MAX_HOLE_BYTES``, the hash begins with ``sha256-blocks:`` and covers only the non-zero blocks of 4096 bytes, each
+    after its offset (8 bytes, big-endian).
+
+    ``on_chunk`` is called with the offset and data of every chunk, in order.
     """
-    sparse = content.size - sum(length for _, length in content.segments()) > MAX_HOLE_BYTES
+    hole_bytes = content.size - sum(length for _, length in content.segments())
+    sparse = hole_bytes > MAX_HOLE_BYTES
     digest, end, unreadable_total = hashlib.sha256(), 0, 0
-    # Aligned non-zero blocks are the same on every file system, however it reports holes.
-    for offset, data, unreadable in data_chunks(content, _BLOCK if sparse else 1):
+    # File systems report holes differently. With aligned blocks, the hash is the same on all of them.
+    for offset, data, unreadable in data_chunks(content, _BLOCK_BYTES if sparse else 1):
         on_chunk(offset, data)
         if sparse:
-            for begin in range(0, len(data), _BLOCK):
-                block = data[begin : begin + _BLOCK]
+            for begin in range(0, len(data), _BLOCK_BYTES):
+                block = data[begin : begin + _BLOCK_BYTES]
                 if block != _ZEROS[: len(block)]:
                     digest.update((offset + begin).to_bytes(8, "big") + block)
         else:
@@ -309,28 +320,32 @@ def hash_content(
     return "sha256:" + digest.hexdigest(), unreadable_total
 
 
-def data_chunks(content: Content, block: int = 1) -> Iterator[tuple[int, bytes, int]]:
-    """Yields offset, data and number of unreadable bytes for each piece of data, extended to whole blocks."""
-    at = 0
+def data_chunks(content: Content, block_bytes: int = 1) -> Iterator[tuple[int, bytes, int]]:
+    """Reads a file without its holes. Yields the offset, the data and the number of unreadable bytes of each chunk.
+
+    Each data segment of the file is extended to whole blocks of ``block_bytes``.
+    """
+    position = 0
     for offset, length in content.segments():
-        at = max(at, offset // block * block)
-        end = min(content.size, -(-(offset + length) // block) * block)
-        while at < end:
-            data, unreadable = _read_past_errors(content, at, min(CHUNK, end - at))
-            yield at, data, unreadable
-            at += len(data)
+        position = max(position, offset // block_bytes * block_bytes)
+        end_block = (offset + length + block_bytes - 1) // block_bytes
+        end = min(content.size, end_block * block_bytes)
+        while position < end:
+            data, unreadable = _read_past_errors(content, position, min(CHUNK, end - position))
+            yield position, data, unreadable
+            position += len(data)
 
 
-def _read_past_errors(content: Content, at: int, length: int) -> tuple[bytes, int]:
+def _read_past_errors(content: Content, offset: int, length: int) -> tuple[bytes, int]:
     """Returns the data, with zeros for unreadable blocks, and the number of unreadable bytes."""
     with suppress(OSError):
-        if len(data := content.read(at, length)) == length:
+        if len(data := content.read(offset, length)) == length:
             return data, 0
     buffer, unreadable = bytearray(length), 0
-    for begin in range(0, length, _BLOCK):
-        size = min(_BLOCK, length - begin)
+    for begin in range(0, length, _BLOCK_BYTES):
+        size = min(_BLOCK_BYTES, length - begin)
         try:
-            block = content.read(at + begin, size)
+            block = content.read(offset + begin, size)
         except OSError:
             block = b""
         buffer[begin : begin + len(block)] = block
@@ -338,7 +353,7 @@ def _read_past_errors(content: Content, at: int, length: int) -> tuple[bytes, in
     return bytes(buffer), unreadable
 
 
-def _hash_zeros(into: Any, count: int) -> None:
+def _hash_zeros(digest: Any, count: int) -> None:
     while count > 0:
-        into.update(bytes(min(count, CHUNK)))
+        digest.update(bytes(min(count, CHUNK)))
         count -= CHUNK

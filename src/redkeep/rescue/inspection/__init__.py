@@ -1,1 +1,1 @@
-"""Finds out what was on an old server's disk. Each module covers one topic."""
+"""Finds out what was on the old disk. Each module covers one topic."""

@@ -1,10 +1,6 @@
-"""Finds database data directories anywhere on the disk, with product, version, and how to open them.
+"""Finds the data directories of databases anywhere on the disk, and reports their product and version.
 
-For MySQL and MariaDB, also lists tables and signs of a crash. Offsets used:
-- ``MYSQL_VERSION_ID``: 0x33 in a .frm (MySQL Internals, "The .FRM file").
-- Flushed LSN: 26 in ibdata1. Checkpoints: 512 + 8 and 1536 + 8 in ib_logfile0
-  (``fil0fil.h`` and ``log0log.h``, MySQL 5.1 to 5.7 and MariaDB up to 10.4).
-- Server version: 8 in a tablespace, since MySQL 8.0 (``FIL_PAGE_SRV_VERSION``).
+For MySQL and MariaDB, also lists the tables and looks for signs of a crash.
 """
 
 from __future__ import annotations
@@ -26,9 +22,9 @@ from redkeep.rescue.disk.tree import (
     walk,
 )
 from redkeep.rescue.inspection.diskscan import DiskScan
-from redkeep.rescue.inspection.settings import from_lines, masked_setting
+from redkeep.rescue.inspection.settings import masked_setting, parse_key_values
 
-_CONFIGS = (
+_MYSQL_CONFIG_PATHS = (
     b"/etc/my.cnf",
     b"/etc/mysql/my.cnf",
     b"/etc/my.cnf.d",
@@ -37,12 +33,25 @@ _CONFIGS = (
     b"/etc/mysql/mariadb.conf.d",
 )
 _MAX_TABLES = 5_000
-#: Engine numbers in a .frm (``handler.h``, legacy_db_type), needed because partition files are named differently.
+#: Byte offsets of the MySQL version: in a table's .frm file (MySQL Internals, "The .FRM file"), and since MySQL 8.0
+#: in a tablespace (``FIL_PAGE_SRV_VERSION``).
+_FRM_VERSION_OFFSET, _TABLESPACE_VERSION_OFFSET = 0x33, 8
+#: Byte offsets of log sequence numbers (LSNs): the flushed LSN in ibdata1, and the two checkpoints in ib_logfile0.
+#: See ``fil0fil.h`` and ``log0log.h`` in MySQL 5.1 to 5.7, and in MariaDB up to 10.4.
+_FLUSHED_LSN_OFFSET, _CHECKPOINT_OFFSETS = 26, (512 + 8, 1536 + 8)
+#: Storage engines by their number in a .frm file (``legacy_db_type`` in ``handler.h``). The number is used if no data
+#: file has the table's name, as with partitioned tables.
 _FRM_ENGINES = {6: "MEMORY", 9: "MyISAM", 12: "InnoDB", 20: "CSV", 42: "Aria"}
-#: Binary logs are named after ``log_bin``. Relay logs are excluded: they only repeat another server's log.
+#: The name of a binary log is any prefix and a number. Relay logs do not match: they only repeat another server's log.
 BINARY_LOG = re.compile(rb"(?!.*relay|aria_log)[^/]+\.\d{6,}", re.DOTALL)
 #: Data file suffix -> storage engine.
-_ENGINES = {b".ibd": "InnoDB", b".MYD": "MyISAM", b".MAD": "Aria", b".CSV": "CSV", b".ARZ": "ARCHIVE"}
+_ENGINES_BY_SUFFIX = {
+    b".ibd": "InnoDB",
+    b".MYD": "MyISAM",
+    b".MAD": "Aria",
+    b".CSV": "CSV",
+    b".ARZ": "ARCHIVE",
+}
 
 
 def mysql_directories(scan: DiskScan) -> list[bytes]:
@@ -59,7 +68,7 @@ def mysql_directories(scan: DiskScan) -> list[bytes]:
 
 
 def decode_name(name: bytes) -> str:
-    """Decodes a MySQL table's file name (``@0024`` is ``$``). MySQL's short codes are left unchanged."""
+    """Decodes the file name of a MySQL table (``@0024`` is ``$``). Two-character codes such as ``@0p`` are not decoded."""
     encoded = name.decode("utf-8", "surrogateescape")
     return re.sub("@([0-9a-f]{4})", lambda match: chr(int(match[1], 16)), encoded)
 
@@ -77,22 +86,23 @@ def describe_mysql(scan: DiskScan, directory: bytes) -> dict[str, Any]:
     for name in list_names(tree, directory):
         path = directory + b"/" + name
         if is_directory(tree, path) and not name.startswith(b"#"):
-            schema = _schema(tree, path, tables_left, frm_versions)
+            schema = _describe_schema(tree, path, tables_left, frm_versions)
             tables_left -= len(schema["tables"])
             schemas.append(schema)
     state, why = _mysql_state(tree, directory)
     version, flavor = _mysql_version(scan, directory, frm_versions)
-    shared_files = [
-        n for n in list_names(tree, directory) if n.startswith((b"ib", b"undo", b"aria_log", b"mysql.ibd"))
-    ]
+    shared_bytes = sum(
+        _size(tree, directory + b"/" + name)
+        for name in list_names(tree, directory)
+        if name.startswith((b"ib", b"undo", b"aria_log", b"mysql.ibd"))  # files that belong to no schema
+    )
     return {
         "path": text_of(directory),
         "flavor": flavor,
         "version": version,
         "state": state,
         "why": why,
-        "bytes": sum(_size(tree, directory + b"/" + n) for n in shared_files)
-        + sum(s["bytes"] for s in schemas),
+        "bytes": shared_bytes + sum(schema["bytes"] for schema in schemas),
         "schemas": schemas,
         "settings": _mysql_settings(scan),
         "binary_logs": [text_of(path) for path in _binary_logs(scan, directory)],
@@ -100,40 +110,53 @@ def describe_mysql(scan: DiskScan, directory: bytes) -> dict[str, Any]:
 
 
 def _binary_logs(scan: DiskScan, directory: bytes) -> list[bytes]:
-    """Returns the binary logs, oldest first, from the data directory and the ``log_bin`` directory."""
-    log_bin = [s.get("value", "") for s in _mysql_settings(scan) if re.search(r"\.log[-_]bin$", s["key"])]
-    places = [directory, *(to_bytes(value).rpartition(b"/")[0] for value in log_bin if value.startswith("/"))]
+    """Returns the binary logs, oldest first, from the data directory and the directory in the setting ``log_bin``."""
+    prefixes = [
+        setting.get("value", "")
+        for setting in _mysql_settings(scan)
+        if re.search(r"\.log[-_]bin$", setting["key"])
+    ]
+    log_dirs = [
+        directory,
+        *(to_bytes(prefix).rpartition(b"/")[0] for prefix in prefixes if prefix.startswith("/")),
+    ]
     return [
-        place + b"/" + name
-        for place in dict.fromkeys(places)
-        for name in list_names(scan.tree, place)
-        if BINARY_LOG.fullmatch(name) and is_file(scan.tree, place + b"/" + name)
+        log_dir + b"/" + name
+        for log_dir in dict.fromkeys(log_dirs)
+        for name in list_names(scan.tree, log_dir)
+        if BINARY_LOG.fullmatch(name) and is_file(scan.tree, log_dir + b"/" + name)
     ]
 
 
-def binlog_command(logs: list[str], top: str) -> str:
-    """Returns a command that prints the binary logs, or "" if there are none. ``top``: the local path of the old root."""
-    series = dict.fromkeys(path.rpartition(".")[0] for path in logs if path.isprintable())
-    files = " ".join(f"{quote(top + path)}.[0-9]*" for path in series)
+def binlog_command(logs: list[str], root_dir: str) -> str:
+    """Returns a command that prints the binary logs, or "" if there are none.
+
+    ``root_dir`` is the directory on this computer that has the files of the old host.
+    """
+    prefixes = dict.fromkeys(path.rpartition(".")[0] for path in logs if path.isprintable())
+    files = " ".join(f"{quote(root_dir + path)}.[0-9]*" for path in prefixes)
     return f"mariadb-binlog --verbose {files} | less" if files else ""
 
 
-def _schema(tree: Tree, path: bytes, max_tables: int, frm_versions: set[int]) -> dict[str, Any]:
+def _describe_schema(tree: Tree, path: bytes, max_tables: int, frm_versions: set[int]) -> dict[str, Any]:
+    """Describes the directory of one schema. Adds the MySQL version of each .frm file to ``frm_versions``."""
     tables: dict[bytes, dict[str, Any]] = {}
     for name in list_names(tree, path):
         base, dot, extension = name.rpartition(b".")
         suffix = dot + extension
-        if base not in tables and (suffix not in (b".frm", *_ENGINES) or len(tables) >= max_tables):
+        if base not in tables and (suffix not in (b".frm", *_ENGINES_BY_SUFFIX) or len(tables) >= max_tables):
             continue
         table = tables.setdefault(
             base, {"name": text_of(to_bytes(decode_name(base))), "engine": "", "bytes": 0}
         )
         table["bytes"] += _size(tree, path + b"/" + name)
-        table["engine"] = _ENGINES.get(suffix, table["engine"])
+        table["engine"] = _ENGINES_BY_SUFFIX.get(suffix, table["engine"])
         if suffix == b".frm":
             header = first_bytes(tree, path + b"/" + name, 64)
-            if header[:2] == b"\xfe\x01":
-                frm_versions.add(int.from_bytes(header[0x33:0x37], "little"))
+            if header[:2] == b"\xfe\x01":  # the signature of a table definition
+                frm_versions.add(
+                    int.from_bytes(header[_FRM_VERSION_OFFSET : _FRM_VERSION_OFFSET + 4], "little")
+                )
                 table["engine"] = table["engine"] or _FRM_ENGINES.get(header[3], "")
             elif header[:9] == b"TYPE=VIEW":
                 table["engine"] = "view"
@@ -149,33 +172,39 @@ def _mysql_state(tree: Tree, directory: bytes) -> tuple[str, str]:
 
     Equal LSNs (log sequence numbers) do not prove a clean shutdown: the redo log may continue after its checkpoint.
     """
-    if pid := next((n for n in list_names(tree, directory) if n.endswith(b".pid")), b""):
-        return "crashed", f"{text_of(pid)} still exists: the server was not shut down"
+    if pid_file := next((name for name in list_names(tree, directory) if name.endswith(b".pid")), b""):
+        return "crashed", f"{text_of(pid_file)} still exists: the server was not shut down"
     ibdata = first_bytes(tree, directory + b"/ibdata1", 64)
     log = first_bytes(tree, directory + b"/ib_logfile0", 2048)
-    if len(ibdata) == 64 and len(log) == 2048 and log[:4] < b"\0\0\0\x67":
-        flushed = struct.unpack_from(">Q", ibdata, 26)[0]
-        checkpoint = max(struct.unpack_from(">Q", log, at)[0] for at in (512 + 8, 1536 + 8))
+    is_known_format = log[:4] < b"\0\0\0\x67"  # the redo log begins with the number of its format
+    if len(ibdata) == 64 and len(log) == 2048 and is_known_format:
+        flushed = struct.unpack_from(">Q", ibdata, _FLUSHED_LSN_OFFSET)[0]
+        checkpoint = max(struct.unpack_from(">Q", log, offset)[0] for offset in _CHECKPOINT_OFFSETS)
         if flushed != checkpoint:
             return "crashed", f"the redo log continues after LSN {flushed}, where the data files end"
     return "unknown", "redkeep rescue mysql finds out whether it crashed"
 
 
 def _mysql_version(scan: DiskScan, directory: bytes, frm_versions: set[int]) -> tuple[str, str]:
+    """Returns the version ("" if it is unknown) and the product: "MySQL" or "MariaDB"."""
     for name in (b"mariadb_upgrade_info", b"mysql_upgrade_info"):
         text = scan.text(directory + b"/" + name, 4096).strip("\0\n ")
         if text:
             return text.split("-")[0], "MariaDB" if "mariadb" in text.lower() else "MySQL"
     flavor = "MariaDB" if is_file(scan.tree, directory + b"/aria_log_control") else "MySQL"
     header = first_bytes(scan.tree, directory + b"/mysql.ibd", 16)
-    number = int.from_bytes(header[8:12], "big") if len(header) == 16 else max(frm_versions, default=0)
-    version = f"{number // 10000}.{number // 100 % 100}.{number % 100}"
-    return version if 30000 <= number < 200000 else "", flavor
+    if len(header) == 16:
+        number = struct.unpack_from(">I", header, _TABLESPACE_VERSION_OFFSET)[0]
+    else:
+        number = max(frm_versions, default=0)
+    version = f"{number // 10000}.{number // 100 % 100}.{number % 100}"  # 50744 is 5.7.44
+    plausible = 30000 <= number < 200000
+    return (version if plausible else ""), flavor
 
 
 def mysql_config_files(tree: Tree) -> Iterator[bytes]:
     """Yields the MySQL configuration files in the order in which they are read."""
-    for path in _CONFIGS:
+    for path in _MYSQL_CONFIG_PATHS:
         if is_directory(tree, path):
             yield from (path + b"/" + name for name in list_names(tree, path) if name.endswith(b".cnf"))
         elif is_file(tree, path):
@@ -186,7 +215,7 @@ def _mysql_settings(scan: DiskScan) -> list[dict[str, Any]]:
     return [
         masked_setting(key, value)
         for path in mysql_config_files(scan.tree)
-        for key, value in from_lines(scan.text(path)).items()
+        for key, value in parse_key_values(scan.text(path)).items()
         if key.startswith(("mysqld.", "server.", "mariadb."))
     ][:100]
 
@@ -198,18 +227,19 @@ def _size(tree: Tree, path: bytes) -> int:
         return 0
 
 
-#: Marker file -> product, its official image, and the data path in that image.
-_MARKER_FILES = {
+#: A file that marks a data directory -> the product, its official Docker image, and the data path in that image.
+_OTHER_PRODUCTS = {
     b"WiredTiger": ("MongoDB", "mongo", "/data/db"),
     b"node.lock": ("Elasticsearch", "elasticsearch", "/usr/share/elasticsearch/data"),
     b"influxd.bolt": ("InfluxDB", "influxdb", "/var/lib/influxdb2"),
     b"neostore": ("Neo4j", "neo4j", "/data"),
 }
 #: ``DBState`` values in pg_control (``pg_control.h``) for a clean shutdown of a primary or a standby.
-_CLEAN_STATES = (1, 2)
+_POSTGRES_CLEAN_STATES = (1, 2)
 
 
-def databases(scan: DiskScan) -> list[dict[str, Any]]:
+def describe_databases(scan: DiskScan) -> list[dict[str, Any]]:
+    """Returns the section ``databases`` of the report."""
     mysql = mysql_directories(scan)
     logs = [log for path in mysql for log in _binary_logs(scan, path)]
     scan.mark_to_extract(*mysql, *mysql_config_files(scan.tree), *logs)
@@ -225,31 +255,34 @@ def describe_postgres(scan: DiskScan, directory: bytes) -> dict[str, Any] | None
     """Describes a PostgreSQL data directory, or returns None. ``version`` is the major version that a server needs."""
     try:
         with scan.tree.open(directory + b"/global/pg_control") as control:
-            state = int.from_bytes(control.read(16, 4), "little")
+            state = int.from_bytes(control.read(16, 4), "little")  # the field ``state`` of ControlFileData
     except OSError:
         return None
-    clean = state in _CLEAN_STATES
+    clean = state in _POSTGRES_CLEAN_STATES
     why = "it had been shut down" if clean else "it was running: its log has the latest changes"
     version = scan.text(directory + b"/PG_VERSION", 100).strip()
-    return _describe(scan, directory, "PostgreSQL", version, "clean" if clean else "crashed", why)
+    return _describe_without_tables(
+        scan, directory, "PostgreSQL", version, "clean" if clean else "crashed", why
+    )
 
 
 def _other_databases(scan: DiskScan) -> Iterator[dict[str, Any]]:
     for path, _ in scan.index.databases:
         directory, _, name = path.rpartition(b"/")
-        if name not in _MARKER_FILES:
+        if name not in _OTHER_PRODUCTS:
             continue
-        flavor, image, place = _MARKER_FILES[name]
+        flavor, image, data_path = _OTHER_PRODUCTS[name]
         version = _other_version(scan, flavor, directory)
-        why = f"start the image {image}:{version or 'VERSION'} on a copy, mounted at {place}"
-        yield _describe(scan, directory, flavor, version, "taken as files", why)
+        why = f"start the image {image}:{version or 'VERSION'} on a copy, mounted at {data_path}"
+        yield _describe_without_tables(scan, directory, flavor, version, "taken as files", why)
 
 
-def _describe(
+def _describe_without_tables(
     scan: DiskScan, directory: bytes, flavor: str, version: str, state: str, why: str
 ) -> dict[str, Any]:
+    """Describes a data directory of another product than MySQL, and marks it for extraction."""
     scan.mark_to_extract(directory)
-    size = sum(e.size for _, e in walk(scan.tree, directory) if e.kind == "file")
+    size = sum(file.size for _, file in walk(scan.tree, directory) if file.kind == "file")
     entry = {"path": text_of(directory), "flavor": flavor, "version": version, "state": state, "why": why}
     return entry | {"bytes": size, "schemas": [], "settings": [], "binary_logs": []}
 

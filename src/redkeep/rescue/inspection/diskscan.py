@@ -1,4 +1,4 @@
-"""Shared by all inspection modules: an index built in one walk of the disk, the scan state, and a time limit."""
+"""``DiskScan``: the state that all inspection modules share, and their methods to read the old disk."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from fnmatch import fnmatchcase
 
 from redkeep.model.sizes import human
 from redkeep.rescue.disk.tree import (
-    MAX_TEXT,
+    MAX_TEXT_BYTES,
     Stat,
     Tree,
     data_chunks,
@@ -24,22 +24,23 @@ from redkeep.rescue.disk.tree import (
 from redkeep.rescue.inspection.index import Index
 from redkeep.rescue.inspection.timelimit import TimeLimit
 
-#: In bytes. Normal crontabs, authorized_keys and profiles are shorter.
-LONG_FILE = 1 << 20
+#: Normal crontabs, authorized_keys files and shell profiles are shorter than this.
+_LONG_FILE_BYTES = 1 << 20
 #: Maximum number of files for one ``include`` pattern.
-_MAX_FILES = 2_000
+_MAX_MATCHES = 2_000
 
 
 @dataclass
 class DiskScan:
-    """The state of an inspection. ``to_extract``: paths for ``extract``. ``not_looked_at``: what was skipped, and why.
-    ``not_finished``: files that took too long to read.
-    """
+    """One inspection of the old disk."""
 
     tree: Tree
     index: Index
+    #: the paths that ``rescue extract`` copies
     to_extract: list[bytes] = field(default_factory=list)
+    #: lines for the user about what was not examined, and why
     not_looked_at: list[str] = field(default_factory=list)
+    #: the files that took too long to read
     not_finished: list[str] = field(default_factory=list)
 
     def __post_init__(self) -> None:
@@ -51,7 +52,7 @@ class DiskScan:
     def note_unread(self, path: bytes, why: str | OSError) -> None:
         self.not_looked_at.append(f"{text_of(path)}: {error_text(why) if isinstance(why, OSError) else why}")
 
-    def text(self, path: bytes, limit: int = MAX_TEXT) -> str:
+    def text(self, path: bytes, limit: int = MAX_TEXT_BYTES) -> str:
         """Returns a file's text, or "" if it is missing or unreadable. Unreadable files are added to ``not_looked_at``."""
         try:
             return read_text(self.tree, path, limit)
@@ -63,17 +64,18 @@ class DiskScan:
             return ""
 
     def lines(self, path: bytes) -> list[str]:
-        """Returns a file's lines. An intruder may pad a file to hide lines, so both the first data and the end of a
-        long file are read.
+        """Returns a file's lines, or [] if it is missing or unreadable.
+
+        An intruder may pad a file to hide lines at its end. So the start and the end of a long file are both read.
         """
         try:
             with self.tree.open(path) as content:
-                if content.size <= LONG_FILE:
-                    return text_of(content.read(0, LONG_FILE)).splitlines()
-                chunks = [content.read(content.size - LONG_FILE, LONG_FILE)]
+                if content.size <= _LONG_FILE_BYTES:
+                    return text_of(content.read(0, _LONG_FILE_BYTES)).splitlines()
+                chunks = [content.read(content.size - _LONG_FILE_BYTES, _LONG_FILE_BYTES)]
                 for _, data, _ in data_chunks(content):
-                    chunks.insert(-1, data)
-                    if sum(map(len, chunks)) >= 2 * LONG_FILE:
+                    chunks.insert(-1, data)  # before the end of the file, which was read first
+                    if sum(map(len, chunks)) >= 2 * _LONG_FILE_BYTES:
                         self.note_unread(path, f"read only the start and the end of {human(content.size)}")
                         break
                 return list(dict.fromkeys(text_of(b"\n".join(chunks)).splitlines()))
@@ -83,7 +85,7 @@ class DiskScan:
             return []
 
     def files(self, directory: bytes) -> Iterator[bytes]:
-        """Yields the files in a directory, sorted. Follows links inside the old server's root."""
+        """Yields the files in a directory, sorted. Follows links inside the old host's root."""
         for name in list_names(self.tree, directory):
             path = directory.rstrip(b"/") + b"/" + name
             if is_file(self.tree, path):
@@ -100,19 +102,20 @@ class DiskScan:
                     for name in list_names(self.tree, parent or b"/")
                     if fnmatchcase(name.decode("latin-1"), part.decode("latin-1"))
                     and (part.startswith(b".") or not name.startswith(b"."))
-                ][:_MAX_FILES]
+                ][:_MAX_MATCHES]
             else:
                 paths = [parent + b"/" + part for parent in paths]
         return [path for path in paths if is_file(self.tree, path)]
 
-    def configurations(self, entries: list[tuple[bytes, Stat]]) -> dict[bytes, bytes]:
-        """Maps real paths to the paths that servers read.
+    def by_real_path(self, entries: list[tuple[bytes, Stat]]) -> dict[bytes, bytes]:
+        """Maps the real path of each configuration file in ``entries`` to the path that its program probably opens.
 
-        Prefers the path of a link, because a server resolves relative paths from the link's directory.
+        If a link leads to the file, the link's path is preferred, because a program resolves relative paths from the
+        link's directory.
         """
         links_first = sorted(entries, key=lambda entry: entry[1].kind == "file")
         paths = [path for path, _ in links_first if is_file(self.tree, path)]
-        return {self.tree.real(path): path for path in reversed(paths)}
+        return {self.tree.real(path): path for path in reversed(paths)}  # the first path wins
 
     def is_directory(self, path: bytes) -> bool:
         return is_directory(self.tree, path)

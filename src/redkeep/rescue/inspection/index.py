@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import heapq
 import re
+import stat
 from collections.abc import Callable
 from dataclasses import dataclass, field
 
@@ -17,27 +18,28 @@ from redkeep.rescue.disk.tree import (
 from redkeep.rescue.redis.aof import is_aof
 from redkeep.rescue.redis.rdb import is_rdb
 
-#: Maximum number of paths kept per category. Counting continues beyond it.
-MAX_PATHS = 2_000
-#: Kernel interfaces and other runtime-only directories.
-_NOT_ENTERED = {b"/proc", b"/sys", b"/dev/pts", b"/dev/mqueue"}
+#: Maximum number of paths in each list of the index. The totals still count all files.
+_MAX_PATHS = 2_000
+#: The kernel provides the content of these directories, so they are not entered.
+_KERNEL_DIRS = {b"/proc", b"/sys", b"/dev/pts", b"/dev/mqueue"}
 _LIBRARY_DIRS = re.compile(rb"/(?:node_modules|vendor|site-packages|dist-packages)/")
 #: Where programs keep their own test data and documentation.
 _PACKAGE_DIRS = (b"/usr/share/", b"/usr/lib/", b"/usr/src/", b"/snap/", b"/var/lib/docker/overlay2/")
 #: The default web root of nginx on CentOS.
 _WEB_ROOT = b"/usr/share/nginx/html/"
 
-#: Files that mark a data directory.
+#: A file with one of these names marks the data directory of a database.
 _DATABASE_MARKERS = frozenset(
     b"ibdata1 user.frm mysql.ibd PG_VERSION WiredTiger node.lock influxd.bolt neostore".split()
 )
 #: Usual file names of database dumps.
-_DUMP = re.compile(rb".+\.(?:sql|dump|bson)(?:\.(?:gz|bz2|xz|zst|zip))?$", re.DOTALL | re.IGNORECASE)
+_DUMP_NAME = re.compile(rb".+\.(?:sql|dump|bson)(?:\.(?:gz|bz2|xz|zst|zip))?$", re.DOTALL | re.IGNORECASE)
 
 #: Minimum size in bytes of an RDB or append-only file with one key.
 _MIN_REDIS_BYTES = 16
 
-_SETTINGS = re.compile(
+#: Usual file names of application settings.
+_SETTINGS_NAME = re.compile(
     rb"(?:\.env(?:\.\w+)?|(?:application|bootstrap)[\w.-]*\.(?:ya?ml|properties)|wp-config\.php|config\.inc\.php|"
     rb"\.env\.php|env\.php|config_(?:global|ucenter)\.php|configuration\.php|settings\.php|LocalSettings\.php|database\.php|"
     rb"(?:docker-)?compose(?:[.-][\w-]+)?\.ya?ml|app\.ini|config\.php|parameters\.ya?ml|ecosystem\.config\.js(?:on)?|(?:local_)?settings\.py)$"
@@ -46,57 +48,63 @@ _SETTINGS = re.compile(
 
 @dataclass
 class Index:
-    """Paths of interest, and totals. ``size`` is the apparent size of all files in bytes."""
+    """The paths of interest on the disk, and totals. ``size`` is the sum of all file sizes in bytes, including holes."""
 
     files: int = 0
     directories: int = 0
     size: int = 0
     jars: list[tuple[bytes, Stat]] = field(default_factory=list)
-    #: heap of (rank, path) of Redis files; keeps the largest if there are too many
+    #: Redis data files, as a heap of (rank, path). If there are too many, the smallest files are dropped.
     redis: list[tuple[int, bytes]] = field(default_factory=list)
     redis_conf: list[tuple[bytes, Stat]] = field(default_factory=list)
     nginx_conf: list[tuple[bytes, Stat]] = field(default_factory=list)
     settings: list[tuple[bytes, Stat]] = field(default_factory=list)
     package_jsons: list[tuple[bytes, Stat]] = field(default_factory=list)
+    #: files with a name in ``_DATABASE_MARKERS``
     databases: list[tuple[bytes, Stat]] = field(default_factory=list)
     dumps: list[tuple[bytes, Stat]] = field(default_factory=list)
+    #: programs with the setuid or setgid bit
     suid: list[tuple[bytes, Stat]] = field(default_factory=list)
     #: shell scripts and Git configurations, which may contain passwords
     scripts: list[tuple[bytes, Stat]] = field(default_factory=list)
+    #: executable files in directories for temporary files
     temp_programs: list[tuple[bytes, Stat]] = field(default_factory=list)
     skipped: list[Skipped] = field(default_factory=list)
 
 
 def build_index(tree: Tree, on_progress: Callable[[int], None]) -> Index:
     """Walks the whole disk. Calls ``on_progress`` from time to time with the number of files so far."""
-    result = Index()
+    index = Index()
 
-    def skip(what: Skipped) -> None:
-        if len(result.skipped) < MAX_PATHS:
-            result.skipped.append(what)
+    def skip(skipped_path: Skipped) -> None:
+        if len(index.skipped) < _MAX_PATHS:
+            index.skipped.append(skipped_path)
 
-    for path, entry in walk(tree, b"/", skipped=skip, enter=lambda p, e: p not in _NOT_ENTERED):
+    for path, entry in walk(
+        tree, b"/", skipped=skip, enter=lambda directory, _: directory not in _KERNEL_DIRS
+    ):
         name = path[path.rindex(b"/") + 1 :]
         if entry.kind == "directory":
-            result.directories += 1
+            index.directories += 1
             continue
         if entry.kind == "symlink" and name in (b"nginx.conf", b"redis.conf"):
-            _classify(result, path, name, entry)
+            _add_by_name(index, path, name, entry)
         if entry.kind != "file":
             continue
-        result.files += 1
-        result.size += entry.size
-        if result.files % 20_000 == 0:
-            on_progress(result.files)
-        if entry.mode & 0o6000 and entry.mode & 0o111:
-            _append_limited(result.suid, path, entry)
-        _classify(result, path, name, entry)
+        index.files += 1
+        index.size += entry.size
+        if index.files % 20_000 == 0:
+            on_progress(index.files)
+        if entry.mode & (stat.S_ISUID | stat.S_ISGID) and entry.mode & 0o111:
+            _append_limited(index.suid, path, entry)
+        _add_by_name(index, path, name, entry)
         if name.endswith((b".rdb", b".aof", b".aof.manifest")) or _has_redis_header(tree, path, entry):
-            manifest = name.endswith(b".manifest")  # small, but lists the other files
-            heapq.heappush(result.redis, (entry.size + (manifest << 62), path))
-            if len(result.redis) > MAX_PATHS:
-                heapq.heappop(result.redis)
-    return result
+            # A manifest is small, but it lists the other files. So it ranks above all of them.
+            rank = entry.size + (1 << 62 if name.endswith(b".manifest") else 0)
+            heapq.heappush(index.redis, (rank, path))
+            if len(index.redis) > _MAX_PATHS:
+                heapq.heappop(index.redis)
+    return index
 
 
 def _has_redis_header(tree: Tree, path: bytes, entry: Stat) -> bool:
@@ -107,29 +115,29 @@ def _has_redis_header(tree: Tree, path: bytes, entry: Stat) -> bool:
     return is_rdb(header) or is_aof(header)
 
 
-def _classify(result: Index, path: bytes, name: bytes, entry: Stat) -> None:
+def _add_by_name(index: Index, path: bytes, name: bytes, entry: Stat) -> None:
     if name in _DATABASE_MARKERS:
-        _append_limited(result.databases, path, entry)
+        _append_limited(index.databases, path, entry)
     if path.startswith(_PACKAGE_DIRS) and not path.startswith(_WEB_ROOT):
         return
     if name.endswith((b".jar", b".war")):
-        _append_limited(result.jars, path, entry)
+        _append_limited(index.jars, path, entry)
     elif name == b"nginx.conf":
-        _append_limited(result.nginx_conf, path, entry)
+        _append_limited(index.nginx_conf, path, entry)
     elif name == b"package.json" and b"/node_modules/" not in path:
-        _append_limited(result.package_jsons, path, entry)
+        _append_limited(index.package_jsons, path, entry)
     elif name.endswith(b".conf") and re.search(rb"redis|valkey|sentinel|^\d+\.conf$", name):
-        _append_limited(result.redis_conf, path, entry)
-    elif _SETTINGS.fullmatch(name) and not _LIBRARY_DIRS.search(path):
-        _append_limited(result.settings, path, entry)
+        _append_limited(index.redis_conf, path, entry)
+    elif _SETTINGS_NAME.fullmatch(name) and not _LIBRARY_DIRS.search(path):
+        _append_limited(index.settings, path, entry)
     if name.endswith(b".sh") or path.endswith(b"/.git/config"):
-        _append_limited(result.scripts, path, entry)
-    if _DUMP.match(name) and entry.size >= 1 << 10:
-        _append_limited(result.dumps, path, entry)
+        _append_limited(index.scripts, path, entry)
+    if _DUMP_NAME.match(name) and entry.size >= 1 << 10:
+        _append_limited(index.dumps, path, entry)
     if path.startswith((b"/tmp/", b"/var/tmp/", b"/dev/shm/")) and entry.mode & 0o111 and entry.size:
-        _append_limited(result.temp_programs, path, entry)
+        _append_limited(index.temp_programs, path, entry)
 
 
-def _append_limited(into: list[tuple[bytes, Stat]], path: bytes, entry: Stat) -> None:
-    if len(into) < MAX_PATHS:
-        into.append((path, entry))
+def _append_limited(files: list[tuple[bytes, Stat]], path: bytes, entry: Stat) -> None:
+    if len(files) < _MAX_PATHS:
+        files.append((path, entry))

@@ -18,7 +18,7 @@ from redkeep.rescue.redis.rdb import is_rdb, read_rdb
 from redkeep.rescue.redis.reader import DamagedRdb
 from redkeep.rescue.redis.suspects import Suspect
 
-#: Only an intruder makes Redis save here: cron directories, SSH keys, startup scripts, pages that a web server runs.
+#: Only an intruder makes Redis save here: among cron jobs, SSH keys or startup scripts, or as a PHP or JSP page.
 #: A web root alone does not show an attack: a Redis that was started in an application's directory saves there.
 _SUSPICIOUS_DIRS = re.compile(
     rb"^/(?:var/spool/cron|etc/cron|etc/init\.d|etc/profile\.d|root/\.ssh|home/[^/]+/\.ssh|.*\.(?:php|jsp)$)"
@@ -40,17 +40,21 @@ _REPORTED_SETTINGS = tuple(
     "daemonize enable-protected-configs enable-module-command loadmodule unixsocket appendfsync cluster-node-timeout "
     "databases hz maxclients notify-keyspace-events tcp-keepalive timeout".split()
 )
-_MAX_FILES = 500
+_MAX_DATA_FILES = 500
 #: Limits for a configuration with its includes. A real one has about 2,000 lines.
-_MAX_DEPTH, _MAX_INCLUDES, _MAX_LINES, _MAX_BYTES = 16, 100, 20_000, 1 << 20
+_MAX_INCLUDE_DEPTH, _MAX_INCLUDES, _MAX_LINES, _MAX_FILE_BYTES = 16, 100, 20_000, 1 << 20
 _MAX_CONFIGURATIONS = 200
 
 
-def redis(scan: DiskScan) -> dict[str, Any]:
-    configs, files, data = redis_data(scan)
+def describe_redis(scan: DiskScan) -> dict[str, Any]:
+    """Returns the section ``redis`` of the report."""
+    configs, files, datasets = redis_data(scan)
     for config in configs:
         scan.mark_to_extract(*(to_bytes(path) for path in (config["path"], *config["includes"])))
-    ranked = [d.as_json() for d in sorted(data, key=lambda d: d.recoverable, reverse=True)]
+    ranked = [
+        dataset.as_json()
+        for dataset in sorted(datasets, key=lambda dataset: dataset.recoverable, reverse=True)
+    ]
     sentinels = [
         {"path": text_of(path), "name": monitor[1], "port": monitor[2]}
         for path in sentinel_files(scan)
@@ -65,107 +69,117 @@ def sentinel_files(scan: DiskScan) -> list[bytes]:
 
 
 def redis_data(scan: DiskScan) -> tuple[list[dict[str, Any]], list[dict[str, Any]], list[DataSet]]:
-    """Returns configurations, data files and data sets, regardless of their location and names."""
-    configs = _configurations(scan)
-    configured_by: dict[bytes, str] = {}  # data file -> configuration
+    """Returns the descriptions of all configurations and data files, and the data sets (``redis/datasets.py``).
+
+    Data files are found even if they were moved or renamed.
+    """
+    configs = _find_configs(scan)
+    configured_by: dict[bytes, str] = {}  # path of a data file -> path of its configuration
     for config in configs:
-        for path in _data_files(scan, config):
+        for path in _configured_data_files(scan, config):
             configured_by.setdefault(scan.tree.real(path), config["path"])
     largest_first = [path for _, path in sorted(scan.index.redis, reverse=True)]
     paths = list(dict.fromkeys([*configured_by, *largest_first]))
-    if len(paths) > _MAX_FILES:
-        what = f"{len(paths) - _MAX_FILES} smaller files of Redis: there are more than {_MAX_FILES}"
+    if len(paths) > _MAX_DATA_FILES:
+        what = f"{len(paths) - _MAX_DATA_FILES} smaller files of Redis: there are more than {_MAX_DATA_FILES}"
         scan.not_looked_at.append(what)
 
     def location_fields(path: bytes) -> dict[str, Any]:
         return {"configuration": configured_by.get(path, ""), "strange_place": in_suspicious_dir(path)}
 
     attacked = attacked_through_redis(configs, paths)
-    files, data = [], []
-    for dataset in group_files(scan.tree, paths[:_MAX_FILES]):
+    files, datasets = [], []
+    for dataset in group_files(scan.tree, paths[:_MAX_DATA_FILES]):
         keys = KeyCounter()
-        documents = [
-            document | location_fields(path)
+        descriptions = [
+            description | location_fields(path)
             for path in dataset.files
-            if (document := _describe_file(scan, path, keys, multipart=len(dataset.files) > 1))
+            if (description := _describe_file(scan, path, keys, multipart=len(dataset.files) > 1))
         ]
-        files += documents
-        if any(document["keys"] is not None for document in documents):
-            data.append(_with_key_counts(dataset, documents, keys, attacked))
+        files += descriptions
+        if any(description["keys"] is not None for description in descriptions):
+            datasets.append(_with_key_counts(dataset, descriptions, keys, attacked))
         elif not keys.count_complete:  # unreadable, but it could still be the best data set
-            data.append(replace(dataset, kind="rdb", whole=False, **location_fields(dataset.files[0])))
-        if documents or not keys.count_complete:
+            datasets.append(replace(dataset, kind="rdb", whole=False, **location_fields(dataset.files[0])))
+        if descriptions or not keys.count_complete:
             scan.mark_to_extract(*dataset.files, to_bytes(dataset.path))
-    return configs, files, data
+    return configs, files, datasets
 
 
 def _with_key_counts(
-    dataset: DataSet, documents: list[dict[str, Any]], keys: KeyCounter, attacked: bool
+    dataset: DataSet, descriptions: list[dict[str, Any]], keys: KeyCounter, attacked: bool
 ) -> DataSet:
-    """Returns the data set with its key counts.
+    """Returns the data set with its key counts. ``descriptions`` are the results of ``_describe_file`` for its files.
 
-    ``attacked``: the disk shows an attack through Redis. Then keys whose values are cron or sshd lines (the kind ``file
-    to plant``) count as the intruder's.
+    If the host was ``attacked`` through Redis, a key whose value is a cron line or an SSH key counts as the intruder's.
+    ``redis/payloads.py`` calls such a value a "file to plant".
     """
-    suspects = {
+    intruder_keys = {
         suspect["key"]
-        for document in documents
-        for suspect in document.get("suspects", [])
+        for file in descriptions
+        for suspect in file.get("suspects", [])
         if attacked and suspect["kind"] == "file to plant"
     }
     return replace(
         dataset,
-        kind="rdb" if [document["kind"] for document in documents] == ["rdb"] else "aof",
-        keys=max(0, keys.count - len(suspects)),
+        kind="rdb" if [file["kind"] for file in descriptions] == ["rdb"] else "aof",
+        keys=max(0, keys.count - len(intruder_keys)),
         whole=keys.count_complete,
         before_flush=keys.most_flushed,
-        suspects=len(suspects),
-        modified=max(document["modified"] for document in documents),
-        configuration=next((d["configuration"] for d in documents if d["configuration"]), ""),
-        strange_place=any(document["strange_place"] for document in documents),
+        suspects=len(intruder_keys),
+        modified=max(file["modified"] for file in descriptions),
+        configuration=next((file["configuration"] for file in descriptions if file["configuration"]), ""),
+        strange_place=any(file["strange_place"] for file in descriptions),
     )
 
 
-def _configurations(scan: DiskScan) -> list[dict[str, Any]]:
+def _find_configs(scan: DiskScan) -> list[dict[str, Any]]:
     configs = []
-    paths = sorted(path for path in scan.configurations(scan.index.redis_conf) if b"sentinel" not in path)
+    paths = sorted(path for path in scan.by_real_path(scan.index.redis_conf) if b"sentinel" not in path)
     if len(paths) > _MAX_CONFIGURATIONS:
         scan.not_looked_at.append(f"{len(paths) - _MAX_CONFIGURATIONS} more configurations of Redis")
     for path in paths[:_MAX_CONFIGURATIONS]:
-        settings, files = _read_configuration(scan, path)
+        settings, files = _read_config(scan, path)
         if settings.keys() & {"port", "dir", "bind", "save", "appendonly", "dbfilename"}:
-            configs.append(_configuration(text_of(path), settings, files))
-    in_containers = list(filter(None, (_container_config(scan, c) for c in docker.all_containers(scan))))
+            configs.append(_describe_config(text_of(path), settings, files))
+    in_containers = [
+        config for container in docker.all_containers(scan) if (config := _container_config(scan, container))
+    ]
     included = {file for config in (*configs, *in_containers) for file in config["includes"]}
     return [config for config in configs if config["path"] not in included] + in_containers
 
 
 def _container_config(scan: DiskScan, container: docker.Container) -> dict[str, Any] | None:
-    """Returns the configuration of a server in a container, from its file (if any) and its command line."""
+    """Returns the configuration of a server in a container, from its file (if any) and its command line.
+
+    Returns None if the container runs neither Redis nor Valkey, or runs a Sentinel.
+    """
     image = container.image.rpartition("/")[2].partition(":")[0]
-    server, _, words = f" {container.command}".rpartition("-server ")
-    if not re.search("(?:redis|valkey)(?:-stack(?:-server)?)?$", server or image) or "--sentinel" in words:
+    # The command is "redis-server FILE --name value ...", or only the arguments for the image's default program.
+    program, _, arguments = f" {container.command}".rpartition("-server ")
+    is_server = re.search("(?:redis|valkey)(?:-stack(?:-server)?)?$", program or image)
+    if not is_server or "--sentinel" in arguments:
         return None
-    file, *options = re.split(r"\s--(?=[a-z])", f" {words}")
-    mounts = {f"{at}/": f"{place}/" for at, place in container.volumes.items()}
+    file, *options = re.split(r"\s--(?=[a-z])", f" {arguments}")
+    # Find the file on the old disk. Every path ends in a slash here, so that only whole names match.
     container_path = f"{file.split()[0]}/" if file.strip() else ""
-    on_disk = (
-        place + container_path.removeprefix(at)
-        for at, place in mounts.items()
-        if container_path.startswith(at)
+    paths_on_disk = (
+        f"{host_path}/" + container_path.removeprefix(f"{mount_point}/")
+        for mount_point, host_path in container.volumes.items()
+        if container_path.startswith(f"{mount_point}/")
     )
-    path = to_bytes(next(on_disk, "").rstrip("/"))
-    settings, files = _read_configuration(scan, path) if path else ({}, [])
+    path = to_bytes(next(paths_on_disk, "").rstrip("/"))
+    settings, files = _read_config(scan, path) if path else ({}, [])
     for option in options:
         name, _, value = option.partition(" ")
         settings.setdefault(name, []).append(value.strip(" \"'"))
     port = settings.get("port", ["6379"])[-1]
-    # The images turn protected-mode off. Only published ports are reachable from outside.
+    # The official images turn the setting protected-mode off. Only published ports are reachable from outside.
     address, _, host_port = container.published.get(port, f"127.0.0.1:{port}").rpartition(":")
     settings |= {"protected-mode": ["no"], "bind": [address or "0.0.0.0"], "port": [host_port]}
     directory = settings.get("dir", ["/data"])[-1]
     settings["dir"] = [container.volumes.get(directory.rstrip("/"), directory)]
-    return _configuration(container.title, settings, [path, *files] if path else []) | {"container": True}
+    return _describe_config(container.title, settings, [path, *files] if path else []) | {"container": True}
 
 
 def _directives(text: str) -> Iterator[tuple[str, str]]:
@@ -176,7 +190,7 @@ def _directives(text: str) -> Iterator[tuple[str, str]]:
             yield name.lower(), without_quotes(value.strip())
 
 
-def _read_configuration(scan: DiskScan, path: bytes) -> tuple[dict[str, list[str]], list[bytes]]:
+def _read_config(scan: DiskScan, path: bytes) -> tuple[dict[str, list[str]], list[bytes]]:
     """Returns the settings and the extra files that were read: included files, and the ACL file with its users.
 
     A repeated directive keeps all its values.
@@ -186,19 +200,21 @@ def _read_configuration(scan: DiskScan, path: bytes) -> tuple[dict[str, list[str
     lines_left = _MAX_LINES
 
     def matching(pattern: str) -> list[bytes]:
-        """The server's start directory is unknown, so this tries the configuration's directory, then the root."""
+        """The server's working directory is unknown, so a relative path is tried beside the configuration, then in /."""
         paths = scan.matching(pattern, path.rpartition(b"/")[0]) or scan.matching(pattern, b"")
         return list(map(scan.tree.real, paths))
 
     def read(include_chain: tuple[bytes, ...]) -> None:
         nonlocal lines_left
-        for name, value in _directives(scan.text(include_chain[-1], _MAX_BYTES)):
+        for name, value in _directives(scan.text(include_chain[-1], _MAX_FILE_BYTES)):
             lines_left -= 1
             if lines_left < 0:
                 return
             settings.setdefault(name, []).append(value)
             for file in matching(value) if name == "include" else ():
-                over_limit = len(include_chain) > _MAX_DEPTH or len(files) >= _MAX_INCLUDES or lines_left < 0
+                over_limit = (
+                    len(include_chain) > _MAX_INCLUDE_DEPTH or len(files) >= _MAX_INCLUDES or lines_left < 0
+                )
                 if file not in include_chain and not over_limit:
                     files.append(file)
                     read((*include_chain, file))
@@ -206,78 +222,94 @@ def _read_configuration(scan: DiskScan, path: bytes) -> tuple[dict[str, list[str
     read((path,))
     for file in matching(settings["aclfile"][-1]) if "aclfile" in settings else ():
         files.append(file)
-        users = [value for name, value in _directives(scan.text(file, _MAX_BYTES)) if name == "user"]
+        users = [value for name, value in _directives(scan.text(file, _MAX_FILE_BYTES)) if name == "user"]
         settings.setdefault("user", []).extend(users)
     return settings, files
 
 
-def _configuration(path: str, settings: dict[str, list[str]], includes: list[bytes]) -> dict[str, Any]:
-    last = {key: values[-1] for key, values in settings.items()}
-    documents = []
+def _describe_config(path: str, settings: dict[str, list[str]], includes: list[bytes]) -> dict[str, Any]:
+    last_values = {key: values[-1] for key, values in settings.items()}
+    reported = []
     for key in _REPORTED_SETTINGS:
         for value in settings.get(key, []):
-            if key == "user":
-                value = re.sub(r"(?<!\S)([><#!])(\S+)", lambda m: f"{m[1]}({len(m[2])} characters)", value)
-            documents.append(masked_setting(key, value))
+            if key == "user":  # hide the passwords and hashes in ACL rules
+                value = re.sub(
+                    r"(?<!\S)([><#!])(\S+)", lambda match: f"{match[1]}({len(match[2])} characters)", value
+                )
+            reported.append(masked_setting(key, value))
     return {
         "path": path,
-        "port": last.get("port", "6379"),
-        "dir": last.get("dir", "./"),
-        "dbfilename": last.get("dbfilename", "dump.rdb"),
-        "appendonly": last.get("appendonly", "no"),
-        "appendfilename": last.get("appendfilename", "appendonly.aof"),
-        "appenddirname": last.get("appenddirname", "appendonlydir"),
-        "open": _open_reason(last, settings.get("user", [])),
-        "settings": documents,
+        "port": last_values.get("port", "6379"),
+        "dir": last_values.get("dir", "./"),
+        "dbfilename": last_values.get("dbfilename", "dump.rdb"),
+        "appendonly": last_values.get("appendonly", "no"),
+        "appendfilename": last_values.get("appendfilename", "appendonly.aof"),
+        "appenddirname": last_values.get("appenddirname", "appendonlydir"),
+        "open": _open_reason(last_values, settings.get("user", [])),
+        "settings": reported,
         "includes": list(map(text_of, includes)),
     }
 
 
 def _open_reason(settings: dict[str, str], users: list[str]) -> str:
-    """Returns why the server was open to anyone, or "". Without the setting ``bind``, a server listens on all addresses."""
-    addresses = [a.lstrip("-") for a in settings.get("bind", "*").split()]
-    reachable = [a for a in addresses if not a.startswith("127.") and a not in ("::1", "localhost")]
-    default_user = [user.split() for user in users if user.split()[:1] == ["default"]]
+    """Returns why anybody could connect to the server, or "". ``users`` are the values of its ``user`` directives.
+
+    If the setting ``bind`` is missing, a server listens on all addresses.
+    """
+    addresses = [address.lstrip("-") for address in settings.get("bind", "*").split()]
+    reachable = [ip for ip in addresses if not ip.startswith("127.") and ip not in ("::1", "localhost")]
+    default_user_rules = [user.split() for user in users if user.split()[:1] == ["default"]]
     password = settings.get("requirepass", "")
-    needs_password = "nopass" not in default_user[-1] if default_user else bool(password)
+    needs_password = "nopass" not in default_user_rules[-1] if default_user_rules else bool(password)
     if not reachable or settings.get("port") == "0":
         return ""
     if not needs_password and settings.get("protected-mode", "yes") == "no":
         return f"no password, protected-mode no, listening on {', '.join(reachable)}"
     if not needs_password and "bind" in settings and set(reachable) & {"0.0.0.0", "*", "::"}:
         return f"no password, listening on {', '.join(reachable)}"
-    if password and len(password) < 10 and "$" not in password:
+    if (
+        password and len(password) < 10 and "$" not in password
+    ):  # "$" marks a variable, whose value is unknown
         return f"a password of {len(password)} characters, listening on {', '.join(reachable)}"
     return ""
 
 
-def _data_files(scan: DiskScan, config: dict[str, Any]) -> list[bytes]:
+def _configured_data_files(scan: DiskScan, config: dict[str, Any]) -> list[bytes]:
     directory = to_bytes(config["dir"])
     if not directory.startswith(b"/"):
         directory = b"/" + to_bytes(config["path"]).rpartition(b"/")[0].lstrip(b"/")
     paths = [directory + b"/" + to_bytes(config[key]) for key in ("dbfilename", "appendfilename")]
-    parts = directory + b"/" + to_bytes(config["appenddirname"])
-    paths += [parts + b"/" + n for n in list_names(scan.tree, parts)]
+    aof_directory = directory + b"/" + to_bytes(config["appenddirname"])
+    paths += [aof_directory + b"/" + name for name in list_names(scan.tree, aof_directory)]
     return [path for path in paths if is_file(scan.tree, path)]
 
 
 def _describe_file(scan: DiskScan, path: bytes, keys: KeyCounter, multipart: bool) -> dict[str, Any] | None:
     """Describes a Redis file, or returns None if it is unreadable or is not a Redis file.
 
-    ``keys`` accumulates over the files of a data set; ``multipart``: the data set has more than one file.
+    The file's keys are added to ``keys``, the counter of its data set. ``multipart`` is true if that data set has more
+    than one file. Then the keys are counted by name, because a later file may change or delete them.
     """
     try:
         with scan.tree.open(path) as content:
-            document = {"path": text_of(path), "bytes": content.size, "modified": scan.tree.stat(path).mtime}
+            description = {
+                "path": text_of(path),
+                "bytes": content.size,
+                "modified": scan.tree.stat(path).mtime,
+            }
             header = content.read(0, 32)
             if is_aof_file(content, path):
-                return document | {"kind": "aof"} | _describe_aof(content, keys)
+                return description | {"kind": "aof"} | _describe_aof(content, keys)
             if is_rdb(header):
                 rdb = read_rdb(content, on_record=keys.add_record if multipart else None)
                 keys.unnamed += rdb.uncounted_keys if multipart else rdb.uncounted_keys + Counter(rdb.keys)
                 keys.count_complete = keys.count_complete and not rdb.may_have_more_keys
-                return document | {"kind": "rdb", "suspects": _suspects(rdb.suspects)} | rdb.as_json()
-            return document | {"kind": "unknown", "keys": None} if path.endswith(b".rdb") else None
+                return (
+                    description
+                    | {"kind": "rdb", "suspects": _describe_suspects(rdb.suspects)}
+                    | rdb.as_json()
+                )
+            return description | {"kind": "unknown", "keys": None} if path.endswith(b".rdb") else None
     except (OSError, DamagedRdb, OverflowError) as error:
         scan.note_unread(path, error if isinstance(error, OSError) else str(error))
         keys.count_complete = False
@@ -302,13 +334,17 @@ def _describe_aof(content: Content, keys: KeyCounter) -> dict[str, Any]:
         "keys": keys.count,
         "keys_exact": False,
         "flushes": [
-            {"offset": f.offset, "command": f.commands + 1, "name": f.name} for f in summary.flushes[:50]
+            {"offset": flush.offset, "command": flush.commands + 1, "name": flush.name}
+            for flush in summary.flushes[:50]
         ],
         "problem": problem,
-        "suspects": _suspects([*(preamble.suspects if preamble else ()), *summary.suspects]),
+        "suspects": _describe_suspects([*(preamble.suspects if preamble else ()), *summary.suspects]),
     }
 
 
-def _suspects(suspects: list[Suspect]) -> list[dict[str, str]]:
-    ranked = sorted(suspects, key=lambda s: s.kind != "file to plant")
-    return [{"key": text_of(s.key), "value": s.line, "kind": s.kind} for s in ranked[:20]]
+def _describe_suspects(suspects: list[Suspect]) -> list[dict[str, str]]:
+    """Describes up to 20 keys that an intruder may have written. Keys with cron lines or SSH keys come first."""
+    ranked = sorted(suspects, key=lambda suspect: suspect.kind != "file to plant")
+    return [
+        {"key": text_of(suspect.key), "value": suspect.line, "kind": suspect.kind} for suspect in ranked[:20]
+    ]

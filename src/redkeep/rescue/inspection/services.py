@@ -1,4 +1,4 @@
-"""Finds what the old server started automatically: services, timers and cron jobs."""
+"""Finds what the old host started automatically: services, timers and cron jobs."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from typing import Any
 
 from redkeep.rescue.disk.tree import list_names, text_of, to_bytes
 from redkeep.rescue.inspection.diskscan import DiskScan
-from redkeep.rescue.inspection.settings import from_lines, masked_command
+from redkeep.rescue.inspection.settings import masked_command, parse_key_values
 from redkeep.rescue.inspection.system import accounts
 
 _UNIT_DIRS = (
@@ -18,14 +18,14 @@ _UNIT_DIRS = (
     b"/lib/systemd/system",
     b"/run/systemd/system",
 )
-#: Where Debian, CentOS and the BT panel configure Supervisor.
+#: Where Debian, CentOS and the control panel BT (aaPanel) configure the process manager Supervisor.
 _SUPERVISOR_DIRS = (
     b"/etc/supervisor/conf.d",
     b"/etc/supervisord.d",
     b"/www/server/panel/plugin/supervisor/profile",
 )
 _CRON_FILES = (b"/etc/crontab", b"/etc/anacrontab")
-_CRON_DIRECTORIES = (
+_CRON_DIRS = (
     b"/etc/cron.d",
     b"/etc/cron.hourly",
     b"/etc/cron.daily",
@@ -36,20 +36,28 @@ _CRON_DIRECTORIES = (
 )
 
 
-def services(scan: DiskScan) -> list[dict[str, Any]]:
+def describe_services(scan: DiskScan) -> list[dict[str, Any]]:
     """Returns enabled or locally created systemd units, pm2 and Supervisor programs, cron jobs and SysV scripts."""
-    result = [*_units(scan), *_pm2_processes(scan), *_supervisor_programs(scan)]
-    result += [_service(text_of(path), "cron", line, True, path) for path, line in cron_lines(scan)]
+    services = [*_systemd_units(scan), *_pm2_processes(scan), *_supervisor_programs(scan)]
+    services += [
+        _service(text_of(path), "cron", line, enabled=True, file=path) for path, line in cron_lines(scan)
+    ]
     for name in list_names(scan.tree, b"/etc/init.d"):
         if name not in (b"functions", b"netconsole", b"network", b"README", b"skeleton"):
             path = b"/etc/init.d/" + name
-            result.append(_service(text_of(name), "sysv", text_of(path), None, path))
-    return result
+            services.append(_service(text_of(name), "sysv", text_of(path), enabled=None, file=path))
+    return services
 
 
-def _service(name: str, kind: str, runs: str, enabled: bool | None, file: bytes) -> dict[str, Any]:
-    about = {"name": name, "kind": kind, "runs": masked_command(runs)}
-    return about | {"enabled": enabled, "file": text_of(file)}
+def _service(name: str, kind: str, command: str, enabled: bool | None, file: bytes) -> dict[str, Any]:
+    """Returns an entry for the report. ``enabled`` is None if it is unknown."""
+    return {
+        "name": name,
+        "kind": kind,
+        "runs": masked_command(command),
+        "enabled": enabled,
+        "file": text_of(file),
+    }
 
 
 def _pm2_processes(scan: DiskScan) -> Iterator[dict[str, Any]]:
@@ -59,20 +67,20 @@ def _pm2_processes(scan: DiskScan) -> Iterator[dict[str, Any]]:
         try:
             for process in json.loads(scan.text(file) or "[]"):
                 words = [str(process["pm_exec_path"]), *map(str, process.get("args") or [])]
-                yield _service(str(process["name"]), "pm2", " ".join(words)[:500], True, file)
+                yield _service(str(process["name"]), "pm2", " ".join(words)[:500], enabled=True, file=file)
         except (ValueError, KeyError, TypeError, AttributeError, RecursionError):
             continue
 
 
 def _supervisor_programs(scan: DiskScan) -> Iterator[dict[str, Any]]:
-    for place in _SUPERVISOR_DIRS:
-        for path in scan.files(place):
-            for key, value in from_lines(scan.text(path)).items():
+    for directory in _SUPERVISOR_DIRS:
+        for path in scan.files(directory):
+            for key, value in parse_key_values(scan.text(path)).items():
                 if program := re.fullmatch(r"program:(.+)\.command", key):
-                    yield _service(program[1], "supervisor", value, True, path)
+                    yield _service(program[1], "supervisor", value, enabled=True, file=path)
 
 
-def _units(scan: DiskScan) -> Iterator[dict[str, Any]]:
+def _systemd_units(scan: DiskScan) -> Iterator[dict[str, Any]]:
     local_dir = b"/etc/systemd/system"
     wants_dirs = [
         name for name in list_names(scan.tree, local_dir) if name.endswith((b".wants", b".requires"))
@@ -82,7 +90,8 @@ def _units(scan: DiskScan) -> Iterator[dict[str, Any]]:
     for directory in _UNIT_DIRS:
         for name in list_names(scan.tree, directory):
             is_unit = name.endswith((b".service", b".timer", b".path", b".socket"))
-            if name in listed or not is_unit or not (directory == local_dir or name in enabled):
+            is_local_or_enabled = directory == local_dir or name in enabled
+            if name in listed or not is_unit or not is_local_or_enabled:
                 continue
             listed.add(name)
             path = directory + b"/" + name
@@ -101,15 +110,19 @@ def _units(scan: DiskScan) -> Iterator[dict[str, Any]]:
 
 
 def _unit_setting(text: str, key: str) -> str:
+    """Returns the first value of a setting in a systemd unit, with continued lines joined. Returns "" if there is none."""
     match = re.search(rf"^[ \t]*+{key}[ \t]*+=[ \t]*+((?:\\[\s\S]|[^\\\n])++)$", text, re.MULTILINE)
     return re.sub(r"\\\n\s*", "", match[1]).strip()[:500] if match else ""
 
 
 def cron_lines(scan: DiskScan) -> Iterator[tuple[bytes, str]]:
-    """Yields each cron line with its file. For scripts in cron.daily and the like, the line is the script's path."""
+    """Yields the file and the line of each cron job.
+
+    For a script in a directory such as /etc/cron.daily, the line is the script's path.
+    """
     for path in _CRON_FILES:
         yield from _crontab_lines(scan, path)
-    for directory in _CRON_DIRECTORIES:
+    for directory in _CRON_DIRS:
         for path in scan.files(directory):
             if b".placeholder" in path:
                 continue
@@ -124,7 +137,7 @@ _SCHEDULE = re.compile(r"(?:@\w+|(?:[\w*/,~?-]+\s+){4}[\w*/,~?-]+|\d+\s+\d+\s+[\
 
 
 def _crontab_lines(scan: DiskScan, path: bytes) -> Iterator[tuple[bytes, str]]:
-    """Yields valid lines only, as cron does. This skips the rest of an RDB file that a worm made Redis save here."""
+    """Yields valid lines only, as cron does. If an intruder made Redis save here, the binary data is skipped."""
     for line in scan.lines(path):
         if _SCHEDULE.match(stripped := line.strip()):
             yield path, stripped[:500]

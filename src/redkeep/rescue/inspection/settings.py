@@ -1,6 +1,7 @@
-"""Parses application settings (YAML, properties, .env, PHP, JSON) into flat strings, without type conversion.
+"""Parses application settings (YAML, properties, .env, PHP, JSON), and hides the secrets in them for reports.
 
-A password ``0123`` stays ``0123``, and placeholders such as ``@name@`` or ``${NAME}`` are not expanded.
+The result is a flat dictionary of strings. A password ``0123`` stays ``0123``, and placeholders such as ``@name@`` or
+``${NAME}`` are not expanded.
 """
 
 from __future__ import annotations
@@ -14,28 +15,30 @@ from typing import Any
 import yaml
 
 #: Anything above these limits is data or an attack, not a settings file.
-MAX_KEYS = 5_000
-MAX_BYTES = 1 << 20
-MAX_DEPTH = 60
+_MAX_KEYS = 5_000
+_MAX_BYTES = 1 << 20
+_MAX_DEPTH = 60
 
-_SECRET = re.compile(
+#: The key of a setting whose value is probably a secret.
+_SECRET_KEY = re.compile(
     r"(?:pass(?:wd|word|phrase)?|pwd|secret|token|credential|access[-_.]?key(?:[-_.]?id)?|api[-_.]?key|private[-_.]?key|"
     r"secret[-_.]?(?:key|id)|auth|key[-_.]?base|(?:encrypt(?:ion)?|sign(?:ing)?|jwt)[-_.]?key)(?:e?s)?(?:[-_.]?\d+)?$|"
     r"(?<![a-z])(?:db|user|root)?_?pw$|requirepass|masterauth|primaryauth|(?<!primary)(?<!foreign)(?<!public)[-_.]key$|_(?:SALT|SK|AK)$",
     re.IGNORECASE,
 )
-#: Suffix of a key: its list index or its profile.
+#: The suffixes that this module adds to a key: a list index as in ``key[0]``, or a Spring profile as in ``key (prod)``.
 _KEY_SUFFIX = re.compile(r"(?:\[\d*\]|\s+\([^)]*\))+$")
 #: Cloud account access keys, recognized by the prefixes in each cloud's documentation.
-CLOUD_KEYS = {
+_CLOUD_KEYS = {
     "Alibaba Cloud": re.compile(r"\bLTAI[A-Za-z0-9]{12,30}\b"),
     "Tencent Cloud": re.compile(r"\bAKID[A-Za-z0-9]{13,40}\b"),
     "AWS": re.compile(r"\b(?:AKIA|ASIA)[A-Z0-9]{16}\b"),
 }
-_WITHIN_URL = re.compile(
+#: In this and the following patterns, the group ``secret`` is hidden, and the group ``before`` is kept.
+_URL_PASSWORD = re.compile(
     r"(?P<before>(?<=[a-z0-9+.-])://[^\s:/@]*+:)(?P<secret>[^\s@/]++)(?=@)", re.IGNORECASE
 )
-_PARAMETER = re.compile(
+_URL_PARAMETER = re.compile(
     r"(?P<before>(?:^|[?&;])(?:password|pwd|token|secret)=)(?!\(\d+ characters\))(?P<secret>[^&;\s]+)",
     re.IGNORECASE,
 )
@@ -43,81 +46,85 @@ _PARAMETER = re.compile(
 _PASSWORD_ONLY_URL = re.compile(
     r"(?P<before>rediss?(?:-[a-z]+)?://)(?P<secret>[^\s:/@]++)(?=@)", re.IGNORECASE
 )
-#: A placeholder with a default. The default is treated as the value.
-_WITH_DEFAULT = re.compile(r"\$\{[^}:]*:-?(?P<default>[^}]+)\}")
+#: A placeholder such as ``${NAME:default}``. The default is treated as the value.
+_PLACEHOLDER_WITH_DEFAULT = re.compile(r"\$\{[^}:]*:-?(?P<default>[^}]+)\}")
 _PLACEHOLDER = re.compile(r"null|\$\{[^}]*\}|@[\w.-]+@|%\w+%|<[^>]+>")
 
 
 def masked_setting(key: str, value: str) -> dict[str, Any]:
     """Returns a setting for a report, with secrets replaced by their length. Placeholders are not secrets."""
     cloud = cloud_of(value)
-    default = _WITH_DEFAULT.fullmatch(value)
+    default = _PLACEHOLDER_WITH_DEFAULT.fullmatch(value)
     effective = default["default"] if default else value
     if value and (cloud or is_secret(key)) and not _PLACEHOLDER.fullmatch(effective):
-        document: dict[str, Any] = {"key": key, "secret": True, "characters": len(effective)}
-        return document | ({"cloud": cloud} if cloud else {})
+        setting: dict[str, Any] = {"key": key, "secret": True, "characters": len(effective)}
+        return setting | ({"cloud": cloud} if cloud else {})
     return {"key": key, "value": masked_command(_masked_urls(value))}
 
 
 def is_secret(key: str) -> bool:
     """Whether the name of a setting suggests a secret."""
-    return bool(_SECRET.search(_KEY_SUFFIX.sub("", key)))
+    return bool(_SECRET_KEY.search(_KEY_SUFFIX.sub("", key)))
 
 
 def cloud_of(text: str) -> str:
     """Returns the cloud whose access key appears in the text, or ""."""
-    return next((cloud for cloud, pattern in CLOUD_KEYS.items() if pattern.search(text)), "")
+    return next((cloud for cloud, pattern in _CLOUD_KEYS.items() if pattern.search(text)), "")
 
 
 def _masked_urls(text: str) -> str:
     """Replaces secrets in URLs and URL parameters with their length."""
-    for pattern in (_WITHIN_URL, _PARAMETER, _PASSWORD_ONLY_URL):
+    for pattern in (_URL_PASSWORD, _URL_PARAMETER, _PASSWORD_ONLY_URL):
         text = pattern.sub(lambda m: f"{m['before']}({len(m['secret'])} characters)", text)
     return text
 
 
-_WORD = r"""(?P<secret>"[^"\n]*"|'[^'\n]*'|[^\s"'|;&)]+)"""
-_SECRET_NAME = (
+_SECRET_VALUE = r"""(?P<secret>"[^"\n]*"|'[^'\n]*'|[^\s"'|;&)]+)"""
+_SECRET_OPTION = (
     r"[\w.-]*(?:pass(?:wd|word|phrase)?|pwd|secret|token|credentials?|requirepass|masterauth|"
     r"(?:api|access|secret)[-_.]?key)"
 )
 #: Secrets in commands: NAME=value, --NAME value, and the password options of specific programs.
-_IN_COMMANDS = (
-    re.compile(rf"(?P<before>(?<![\w.-]){_SECRET_NAME}=)(?![$(]){_WORD}", re.IGNORECASE),
-    re.compile(rf"(?P<before>(?<!\S)--?{_SECRET_NAME}\s+)(?![$(-]){_WORD}", re.IGNORECASE),
-    re.compile(rf"(?P<before>\b(?:mysql\w*|mariadb[\w-]*|mongo\w*)\b[^|;&\n]*?\s-p)(?![$(]){_WORD}"),
-    re.compile(rf"(?P<before>\b(?:redis-cli|valkey-cli)\b[^|;&\n]*?\s-a\s+)(?![$(]){_WORD}"),
-    re.compile(rf"(?P<before>\bsshpass\s+-p\s*)(?![$(]){_WORD}"),
-    re.compile(rf"(?P<before>\b(?:curl|wget)\b[^|;&\n]*?\s(?:-u|--user)[\s=]*[^\s:]+:)(?![$(]){_WORD}"),
+_SECRETS_IN_COMMANDS = (
+    re.compile(rf"(?P<before>(?<![\w.-]){_SECRET_OPTION}=)(?![$(]){_SECRET_VALUE}", re.IGNORECASE),
+    re.compile(rf"(?P<before>(?<!\S)--?{_SECRET_OPTION}\s+)(?![$(-]){_SECRET_VALUE}", re.IGNORECASE),
+    re.compile(rf"(?P<before>\b(?:mysql\w*|mariadb[\w-]*|mongo\w*)\b[^|;&\n]*?\s-p)(?![$(]){_SECRET_VALUE}"),
+    re.compile(rf"(?P<before>\b(?:redis-cli|valkey-cli)\b[^|;&\n]*?\s-a\s+)(?![$(]){_SECRET_VALUE}"),
+    re.compile(rf"(?P<before>\bsshpass\s+-p\s*)(?![$(]){_SECRET_VALUE}"),
+    re.compile(
+        rf"(?P<before>\b(?:curl|wget)\b[^|;&\n]*?\s(?:-u|--user)[\s=]*[^\s:]+:)(?![$(]){_SECRET_VALUE}"
+    ),
 )
 _QUOTES = "\"'"
 
 
 def masked_command(text: str) -> str:
     """Replaces the secrets in a command line with their length."""
-    for pattern in _IN_COMMANDS:
+    for pattern in _SECRETS_IN_COMMANDS:
         text = pattern.sub(lambda m: f"{m['before']}({len(m['secret'].strip(_QUOTES))} characters)", text)
     return _masked_urls(text)
 
 
 def read_settings(name: str, text: str) -> dict[str, str]:
-    """Parses by file extension, falling back to ``key=value`` lines. Never raises."""
-    text = text[:MAX_BYTES]
+    """Parses a settings file in the format that its name suggests. If that fails, reads ``key=value`` lines.
+
+    Never raises an error.
+    """
+    text = text[:_MAX_BYTES]
     name = name.lower()
     try:
         if name.endswith((".yml", ".yaml")):
-            return from_yaml(text)
+            return parse_yaml(text)
         if name.endswith(".json"):
-            return dict(_leaves(json.loads(text), "", count(1)))
+            return dict(_flatten(json.loads(text), "", count(1)))
         if name.endswith((".php", ".py", ".js", ".cjs", ".mjs", ".ts")):
-            return _from_code(text)
+            return _parse_code(text)
     except (yaml.YAMLError, ValueError, RecursionError, TypeError):
         pass
     if name.endswith(".properties"):
-        return {
-            k: _ESCAPED.sub(_unescaped, v) for k, v in from_lines(_LINE_CONTINUATION.sub(r"\1", text)).items()
-        }
-    return from_lines(text)
+        settings = parse_key_values(_LINE_CONTINUATION.sub(r"\1", text))
+        return {key: _ESCAPED.sub(_unescaped, value) for key, value in settings.items()}
+    return parse_key_values(text)
 
 
 #: Line continuations and escapes of java.util.Properties.
@@ -130,21 +137,25 @@ def _unescaped(match: re.Match[str]) -> str:
     return chr(int(match[1], 16)) if match[1] else controls.get(match[2], match[2])
 
 
+#: One of these keys gives the Spring profile that a YAML document belongs to.
 _PROFILE_KEYS = ("spring.profiles", "spring.config.activate.on-profile")
 #: YAML forbids a value that starts with ``@`` or a backquote, but Maven placeholders start with ``@``.
+#: ``parse_yaml`` puts such values in quotes. The groups are the text before the value, the value, and a comment.
 _RESERVED_START = re.compile(
     r"^( *+(?:- ++)?(?:[^\s:#\"'][^:#\n]*+: ++)?)([@`](?:[^ \n]++| ++(?!#))*+)( ++#[^\n]*+)?$", re.MULTILINE
 )
 
 
-def from_yaml(text: str) -> dict[str, str]:
-    """Merges all documents. A key repeated in a profile becomes ``key (profile)``. Raises ``YAMLError``."""
-    quoted = _RESERVED_START.sub(
-        lambda m: m[1] + "'" + m[2].replace("'", "''") + "'", text.replace("\t", "  ")
-    )
+def parse_yaml(text: str) -> dict[str, str]:
+    """Returns the settings of all YAML documents in the text. Raises ``YAMLError``.
+
+    If the document of a Spring profile repeats a key, that key becomes ``key (profile)``.
+    """
+    text = text.replace("\t", "  ")
+    quoted = _RESERVED_START.sub(lambda match: match[1] + "'" + match[2].replace("'", "''") + "'", text)
     settings: dict[str, str] = {}
     for document in yaml.load_all(quoted, Loader=_BoundedLoader):
-        flat = dict(_leaves(document, "", count(1)))
+        flat = dict(_flatten(document, "", count(1)))
         profile = next((flat[key] for key in flat if key in _PROFILE_KEYS), "")
         for key, value in flat.items():
             settings[f"{key} ({profile})" if profile and key in settings else key] = value
@@ -161,7 +172,7 @@ class _BoundedLoader(yaml.BaseLoader):
             self._aliases += 1
         self._depth += 1
         self._nodes += 1
-        if self._depth > MAX_DEPTH or self._aliases > 1000 or self._nodes > 4 * MAX_KEYS:
+        if self._depth > _MAX_DEPTH or self._aliases > 1000 or self._nodes > 4 * _MAX_KEYS:
             raise yaml.YAMLError("nested too deeply, or too much for settings")
         try:
             return super().compose_node(parent, index)
@@ -169,36 +180,43 @@ class _BoundedLoader(yaml.BaseLoader):
             self._depth -= 1
 
 
-def _leaves(value: Any, key: str, counter: Iterator[int], depth: int = 0) -> Iterator[tuple[str, str]]:
-    """Yields keys such as ``a.b[0].c`` with their text. Stops silently at the limits."""
-    if next(counter) > MAX_KEYS or depth > MAX_DEPTH:
+def _flatten(value: Any, key: str, counter: Iterator[int], depth: int = 0) -> Iterator[tuple[str, str]]:
+    """Yields each scalar value as text, with a key such as ``a.b[0].c``.
+
+    ``counter`` counts the values that were visited. Values beyond the limits are silently omitted.
+    """
+    if next(counter) > _MAX_KEYS or depth > _MAX_DEPTH:
         return
     if isinstance(value, Mapping):
         for name, child in value.items():
-            yield from _leaves(child, f"{key}.{name}" if key else str(name), counter, depth + 1)
+            yield from _flatten(child, f"{key}.{name}" if key else str(name), counter, depth + 1)
     elif isinstance(value, list):
         for i, child in enumerate(value):
-            yield from _leaves(child, f"{key}[{i}]", counter, depth + 1)
+            yield from _flatten(child, f"{key}[{i}]", counter, depth + 1)
+    elif key and value is None:
+        yield key, ""
     elif key:
-        yield key, "" if value is None else value if isinstance(value, str) else json.dumps(value)
+        yield key, value if isinstance(value, str) else json.dumps(value)
 
 
-#: A quoted value followed by a comment.
-_QUOTED = re.compile(r"""("[^"]*+"|'[^']*+')\s++#""")
-_LINE = re.compile(r"\s*+(?:export\s++)?([A-Za-z_][\w.\[\]-]*+)\s*+[=:](.*)")
+_QUOTED_BEFORE_COMMENT = re.compile(r"""("[^"]*+"|'[^']*+')\s++#""")
+_KEY_VALUE_LINE = re.compile(r"\s*+(?:export\s++)?([A-Za-z_][\w.\[\]-]*+)\s*+[=:](.*)")
 
 
-def from_lines(text: str) -> dict[str, str]:
-    """Parses ``key=value`` and ``key: value`` lines, as in .properties, .env and .ini files."""
+def parse_key_values(text: str) -> dict[str, str]:
+    """Parses ``key=value`` and ``key: value`` lines, as in .properties, .env and .ini files.
+
+    A key below the line ``[section]`` becomes ``section.key``.
+    """
     settings: dict[str, str] = {}
     section = ""
     for line in text.splitlines():
         stripped = line.strip()
         if stripped.startswith("[") and stripped.endswith("]"):
             section = stripped[1:-1] + "."
-        if len(settings) < MAX_KEYS and (match := _LINE.match(line)):
+        if len(settings) < _MAX_KEYS and (match := _KEY_VALUE_LINE.match(line)):
             value = match[2].strip()
-            quoted = _QUOTED.match(value)
+            quoted = _QUOTED_BEFORE_COMMENT.match(value)
             settings[section + match[1]] = without_quotes(quoted[1] if quoted else value)
     return settings
 
@@ -213,11 +231,11 @@ _ASSIGNMENT = re.compile(
 )
 
 
-def _from_code(text: str) -> dict[str, str]:
+def _parse_code(text: str) -> dict[str, str]:
     """Extracts literals from PHP, Python and JavaScript. The code is not run, so computed values are missed."""
     settings: dict[str, str] = {}
     for name, value, number in _ASSIGNMENT.findall(text):
-        if len(settings) < MAX_KEYS:
+        if len(settings) < _MAX_KEYS:
             settings.setdefault(name, value or number)
     return settings
 
@@ -231,5 +249,10 @@ _RELEVANT_KEY = re.compile(
 
 
 def relevant_settings(settings: Mapping[str, str]) -> list[dict[str, Any]]:
-    chosen = [(k, v) for k, v in settings.items() if _RELEVANT_KEY.search(k) or is_secret(k) or cloud_of(v)]
-    return [masked_setting(k, v) for k, v in chosen[:200]]
+    """Returns up to 200 settings for the report, with their secrets hidden."""
+    chosen = [
+        (key, value)
+        for key, value in settings.items()
+        if _RELEVANT_KEY.search(key) or is_secret(key) or cloud_of(value)
+    ]
+    return [masked_setting(key, value) for key, value in chosen[:200]]

@@ -11,49 +11,52 @@ from typing import Any
 from redkeep.rescue.disk.tree import is_file, text_of, to_bytes
 from redkeep.rescue.inspection.diskscan import DiskScan
 
+#: Limits against a hostile disk. Real configurations are much smaller.
 _MAX_CONFIGURATIONS = 100
-_MAX_FILES = 2_000
-_MAX_BYTES = 1 << 20
+_MAX_INCLUDES = 2_000
+_MAX_FILE_BYTES = 1 << 20
 _MAX_DIRECTIVES = 500_000
 _MAX_SITES = 2_000
-#: Directives that a server inherits from the enclosing block, unless it sets them.
+_MAX_DEPTH = 20
+#: A ``server`` block inherits these directives from the enclosing block, unless it sets them itself.
 _INHERITED = {"root", "index", "ssl_certificate", "ssl_certificate_key", "proxy_set_header"}
 
+#: An nginx directive as the parser crossplane returns it: ``directive`` (the name), ``args``, ``line`` and ``block``.
 Directive = dict[str, Any]
 
 
-def _guess_prefix(scan: DiskScan, main: bytes) -> bytes:
+def _guess_prefix(scan: DiskScan, main_file: bytes) -> bytes:
     """Guesses nginx's build-time ``--prefix`` from common layouts, since no configuration file records it."""
-    directory = main.rpartition(b"/")[0]
-    parent, _, last = directory.rpartition(b"/")
-    if last == b"conf":
+    directory = main_file.rpartition(b"/")[0]
+    parent, _, directory_name = directory.rpartition(b"/")
+    if directory_name == b"conf":
         return parent
     default_prefix = b"/usr/share/nginx"
     has_html = scan.is_directory(directory + b"/html")
     return default_prefix if not has_html and scan.is_directory(default_prefix + b"/html") else directory
 
 
-def sites(scan: DiskScan) -> list[dict[str, Any]]:
-    result: list[dict[str, Any]] = []
-    for config in configurations(scan):
-        result += [_site(server, config) for server in config.servers[: _MAX_SITES - len(result)]]
+def nginx_sites(scan: DiskScan) -> list[dict[str, Any]]:
+    sites: list[dict[str, Any]] = []
+    for config in nginx_configurations(scan):
+        sites += [_describe_site(block, config) for block in config.server_blocks[: _MAX_SITES - len(sites)]]
         scan.mark_to_extract(*(path for path in config.files if is_file(scan.tree, path)))
-    for site in result:
-        for path in filter(None, [*site["roots"], *(a["path"] for a in site["aliases"])]):
-            if scan.is_directory(to_bytes(path)) and path.count("/") > 1:
+    for site in sites:
+        for path in filter(None, [*site["roots"], *(alias["path"] for alias in site["aliases"])]):
+            if scan.is_directory(to_bytes(path)) and path.count("/") > 1:  # not a top-level directory
                 scan.mark_to_extract(to_bytes(path))
         scan.mark_to_extract(*map(to_bytes, (*site["certificates"], *site["keys"])))
-    return result
+    return sites
 
 
-def configurations(scan: DiskScan) -> list[NginxConfig]:
+def nginx_configurations(scan: DiskScan) -> list[NginxConfig]:
     """Parses each nginx.conf on the disk."""
     try:
         import crossplane
     except ImportError:
         scan.not_looked_at.append("nginx: crossplane is not installed (pip install 'redkeep[rescue]')")
         return []
-    main_files = sorted(scan.configurations(scan.index.nginx_conf).values())[:_MAX_CONFIGURATIONS]
+    main_files = sorted(scan.by_real_path(scan.index.nginx_conf).values())[:_MAX_CONFIGURATIONS]
     configs = [NginxConfig(scan, main, crossplane.parse) for main in main_files]
     for config in configs:
         if config.over_limit:
@@ -62,33 +65,37 @@ def configurations(scan: DiskScan) -> list[NginxConfig]:
 
 
 class NginxConfig:
-    """An nginx.conf with its includes expanded. Each file is parsed separately, so the parser never opens another.
+    """An nginx.conf with its includes expanded.
 
-    ``parsed``: the directives, each with ``file`` and ``line``. ``files``: each file's own directives. Roots and
-    aliases are relative to ``prefix``; includes, certificates and keys are relative to ``directory``.
+    The parser gets a copy of one file at a time, so it cannot follow an ``include`` to a file of this computer.
     """
 
     def __init__(self, scan: DiskScan, main: bytes, parse: Callable[..., Any]) -> None:
         self._scan, self._parse = scan, parse
-        self.main, self.directory = main, main.rpartition(b"/")[0]
+        self.main = main
+        #: relative paths of includes, certificates and keys start here
+        self.directory = main.rpartition(b"/")[0]
+        #: relative paths in ``root`` and ``alias`` directives start here
         self.prefix = _guess_prefix(scan, main)
+        #: path -> the directives of that file, with includes not expanded
         self.files: dict[bytes, list[Directive]] = {}
         self._include_chain: list[bytes] = []
-        self._includes = self._directives = 0
+        self._include_count = self._directive_count = 0
+        #: the directives with includes expanded; each has the additional key ``file``
         self.parsed = self._read_file(main, 0)
-        self.servers = list(_servers(self.parsed))
+        self.server_blocks = list(_server_blocks(self.parsed))
 
     @property
     def over_limit(self) -> bool:
-        return self._includes > _MAX_FILES or self._directives > _MAX_DIRECTIVES
+        return self._include_count > _MAX_INCLUDES or self._directive_count > _MAX_DIRECTIVES
 
     def _read_file(self, path: bytes, depth: int) -> list[Directive]:
         """Returns a file's directives. A file may be included several times, but not recursively."""
-        self._includes += 1
-        if depth > 20 or self._includes > _MAX_FILES or path in self._include_chain:
+        self._include_count += 1
+        if depth > _MAX_DEPTH or self._include_count > _MAX_INCLUDES or path in self._include_chain:
             return []
         if path not in self.files:
-            text = self._scan.text(path, _MAX_BYTES)
+            text = self._scan.text(path, _MAX_FILE_BYTES)
             self.files[path] = self._parse_text(path, text) if text else []
         self._include_chain.append(path)
         directives = self._expand(self.files[path], depth)
@@ -109,19 +116,20 @@ class NginxConfig:
         if errors:
             message = str(errors[0]["error"]).replace(str(copy), "").strip()
             self._scan.note_unread(path, f"nginx configuration with an error: {message}")
-        for directive in flatten(parsed):
+        for directive in all_directives(parsed):
             directive["file"] = text_of(path)
         return parsed
 
     def _expand(self, block: list[Directive], depth: int) -> list[Directive]:
         expanded: list[Directive] = []
         for directive in block:
-            self._directives += 1
-            if self._directives > _MAX_DIRECTIVES:
+            self._directive_count += 1
+            if self._directive_count > _MAX_DIRECTIVES:
                 break
             if directive["directive"] == "include" and directive["args"]:
                 pattern = directive["args"][0]
-                # A path inside a container does not exist here, so also look next to the main file.
+                # If nginx ran in a container, the path does not exist on the disk. Then try the last two names of
+                # the path, relative to the directory of nginx.conf.
                 relative_pattern = "/".join(pattern.split("/")[-2:])
                 matches = self._scan.matching(pattern, self.directory)
                 for path in matches or self._scan.matching(relative_pattern, self.directory):
@@ -133,26 +141,30 @@ class NginxConfig:
         return expanded
 
 
-def flatten(block: list[Directive]) -> Iterator[Directive]:
+def all_directives(block: list[Directive]) -> Iterator[Directive]:
     for directive in block:
         yield directive
-        yield from flatten(directive.get("block") or [])
+        yield from all_directives(directive.get("block") or [])
 
 
-def _servers(block: list[Directive], upstreams: dict[str, list[str]] | None = None) -> Iterator[Directive]:
-    """Yields the server blocks of ``http`` and ``stream``, with their upstreams."""
+def _server_blocks(
+    block: list[Directive], upstreams: dict[str, list[str]] | None = None
+) -> Iterator[Directive]:
+    """Yields the ``server`` blocks inside ``http`` and ``stream``, with the directives that they inherit.
+
+    Each block gets the key ``upstreams``, which maps the name of each upstream to its addresses.
+    """
     for directive in block:
         if directive["directive"] in ("http", "stream"):
             inner = directive.get("block", [])
-            upstream_servers = {
-                d["args"][0]: [
-                    s["args"][0] for s in d.get("block", []) if s["directive"] == "server" and s["args"]
+            addresses = {
+                upstream["args"][0]: [
+                    server["args"][0] for server in _named(upstream.get("block", []), "server")
                 ]
-                for d in inner
-                if d["directive"] == "upstream" and d["args"]
+                for upstream in _named(inner, "upstream")
             }
             inheritable = [d for d in inner if d["directive"] in _INHERITED]
-            for server in _servers(inner, upstream_servers):
+            for server in _server_blocks(inner, addresses):
                 overridden = {d["directive"] for d in server["block"]}
                 inherited = [d for d in inheritable if d["directive"] not in overridden]
                 yield server | {"block": inherited + server["block"]}
@@ -160,17 +172,22 @@ def _servers(block: list[Directive], upstreams: dict[str, list[str]] | None = No
             yield directive | {"upstreams": upstreams or {}}
 
 
+def _named(block: list[Directive], name: str) -> list[Directive]:
+    """Returns the directives directly in the block that have this name and at least one argument."""
+    return [directive for directive in block if directive["directive"] == name and directive["args"]]
+
+
 def _find_all(block: list[Directive], name: str) -> Iterator[tuple[Directive, list[str]]]:
-    """Yields the directives with this name at any depth, each with its location."""
+    """Yields the directives with this name at any depth, each with the arguments of its enclosing ``location`` blocks."""
     for directive in block:
         if directive["directive"] == name:
             yield directive, []
-        for match, where in _find_all(directive.get("block") or [], name):
+        for match, inner_locations in _find_all(directive.get("block") or [], name):
             location = directive["args"] if directive["directive"] == "location" else []
-            yield match, [*location, *where]
+            yield match, [*location, *inner_locations]
 
 
-def _site(server: Directive, config: NginxConfig) -> dict[str, Any]:
+def _describe_site(server: Directive, config: NginxConfig) -> dict[str, Any]:
     block = server["block"]
 
     def absolute(path: str, base_dir: bytes) -> str:
@@ -181,19 +198,23 @@ def _site(server: Directive, config: NginxConfig) -> dict[str, Any]:
         return [absolute(path, base_dir) for path in unique]
 
     aliases = [
-        {"location": " ".join(where), "path": absolute(d["args"][0], config.prefix)}
-        for d, where in _find_all(block, "alias")
+        {"location": " ".join(location), "path": absolute(d["args"][0], config.prefix)}
+        for d, location in _find_all(block, "alias")
         if d["args"]
     ]
     proxies = [
-        {"location": " ".join(where), "to": d["args"][0], "servers": _upstream_servers(server, d["args"][0])}
+        {
+            "location": " ".join(location),
+            "to": d["args"][0],
+            "servers": _upstream_servers(server, d["args"][0]),
+        }
         for name in ("proxy_pass", "fastcgi_pass", "uwsgi_pass")
-        for d, where in _find_all(block, name)
+        for d, location in _find_all(block, name)
         if d["args"]
     ]
     return {
         "server": "nginx",
-        "names": [n for d, _ in _find_all(block, "server_name") for n in d["args"]],
+        "names": [server_name for d, _ in _find_all(block, "server_name") for server_name in d["args"]],
         "listens": [" ".join(d["args"]) for d, _ in _find_all(block, "listen")],
         "roots": paths("root", config.prefix),
         "aliases": aliases,
@@ -204,8 +225,11 @@ def _site(server: Directive, config: NginxConfig) -> dict[str, Any]:
     }
 
 
-def _upstream_servers(server: Directive, to: str) -> list[str]:
-    host = re.sub(r"^\w+://", "", to)
+def _upstream_servers(server: Directive, target: str) -> list[str]:
+    """Returns the addresses behind the target of a ``proxy_pass`` directive: an upstream's addresses, or the target's
+    own.
+    """
+    host = re.sub(r"^\w+://", "", target)
     host = host if host.startswith("unix:") else host.split("/")[0]
     return list(server["upstreams"].get(host, [])) or [host]
 
@@ -221,13 +245,15 @@ _VIRTUAL_HOST = re.compile(r"<VirtualHost\s([^>\n]*)>(.*?)</VirtualHost>", re.DO
 
 
 def apache_sites(scan: DiskScan) -> Iterator[dict[str, Any]]:
-    for path in (file for place in _APACHE_DIRS for file in scan.files(place)):
+    for path in (file for directory in _APACHE_DIRS for file in scan.files(directory)):
         for listens, block in _VIRTUAL_HOST.findall(scan.text(path, 1 << 20)):
-            words = re.findall(r"^[ \t]*+(\w+)[ \t]++(\S[^\n]*)", block, re.MULTILINE)
-            values = {name.lower(): value.strip().strip('"') for name, value in words}
+            directives = re.findall(r"^[ \t]*+(\w+)[ \t]++(\S[^\n]*)", block, re.MULTILINE)
+            values = {name.lower(): value.strip().strip('"') for name, value in directives}
             names = f"{values.get('servername', '')} {values.get('serveralias', '')}".split()
-            files = [values[key] for key in ("sslcertificatefile", "sslcertificatekeyfile") if key in values]
-            scan.mark_to_extract(path, *(to_bytes(file) for file in files))
+            tls_files = [
+                values[key] for key in ("sslcertificatefile", "sslcertificatekeyfile") if key in values
+            ]
+            scan.mark_to_extract(path, *(to_bytes(file) for file in tls_files))
             yield {
                 "server": "apache",
                 "names": names,
@@ -235,7 +261,7 @@ def apache_sites(scan: DiskScan) -> Iterator[dict[str, Any]]:
                 "roots": [values["documentroot"]] if "documentroot" in values else [],
                 "aliases": [],
                 "proxies": [],
-                "certificates": files[:1],
-                "keys": files[1:],
+                "certificates": tls_files[:1],
+                "keys": tls_files[1:],
                 "file": text_of(scan.tree.real(path)),
             }

@@ -17,22 +17,26 @@ from redkeep.rescue import sandbox
 from redkeep.rescue.disk.tree import Tree, is_file, list_names, read_all, text_of, to_bytes, walk
 from redkeep.rescue.inspection.diskscan import DiskScan
 
-#: Program directories, used by packages and administrators. /bin may be a link to /usr/bin.
+#: Both packages and administrators install programs in these directories. /bin may be a link to /usr/bin.
 _PROGRAM_DIRS = (b"/bin", b"/sbin", b"/usr/bin", b"/usr/sbin", b"/usr/src")
-_PROGRAMS = re.compile(rb"(?:/usr)?(/s?bin/.+|/src/.+)", re.DOTALL)
+#: A path in one of these directories. The group is the path without the prefix /usr.
+_PROGRAM_PATH = re.compile(rb"(?:/usr)?(/s?bin/.+|/src/.+)", re.DOTALL)
 _RPM_DATABASES = (b"/var/lib/rpm", b"/usr/lib/sysimage/rpm")
 _ALWAYS_EXTRACTED = (b"/etc", b"/var/spool/cron", b"/var/lib/dpkg/status", *_RPM_DATABASES)
+#: A line of an authorized_keys file. The groups are the key's type, the key, and the comment.
 _SSH_KEY = re.compile(r"\b(ssh-\w+|(?:ecdsa|sk)-[\w@.-]{1,60})\s++([A-Za-z0-9+/=]{40,})\s*(.*)$")
+#: Makes rpm print a line for each package, followed by an indented line for each of its files.
 _RPM_QUERY = r"%{NAME} %{VERSION}-%{RELEASE}\n[ %{FILENAMES}\n]"
-#: Limits for running rpm.
-_RPM_SECONDS, _MAX_BYTES = 300, 256 << 20
+#: Limits for the run time of rpm, and for the size of its output and of each database file.
+_RPM_SECONDS, _RPM_MAX_BYTES = 300, 256 << 20
 
 
 @dataclass(frozen=True)
 class Packages:
-    """The installed packages. ``programs``: the paths of their programs, without the prefix ``/usr``.
+    """The installed packages.
 
-    ``note``: why the lists could not be read.
+    ``programs`` has the paths of their programs, without the prefix /usr. ``note`` says why the packages could not be
+    listed.
     """
 
     manager: str = ""
@@ -43,7 +47,7 @@ class Packages:
 
 def _packages(tree: Tree) -> Packages:
     if list_names(tree, b"/var/lib/dpkg"):
-        return Packages("dpkg", tuple(sorted(_dpkg_packages(tree))), _programs(_dpkg_files(tree)))
+        return Packages("dpkg", tuple(sorted(_dpkg_packages(tree))), _program_paths(_dpkg_files(tree)))
     for directory in _RPM_DATABASES:
         if any(is_file(tree, directory + b"/" + name) for name in list_names(tree, directory)):
             return _rpm_packages(tree, directory)
@@ -52,17 +56,19 @@ def _packages(tree: Tree) -> Packages:
 
 def _unpackaged_programs(tree: Tree, packaged: frozenset[bytes]) -> Iterator[bytes]:
     """Yields the programs that no package installed, or nothing if the package lists are unreadable."""
-    for directory in _PROGRAM_DIRS if packaged else ():
+    if not packaged:
+        return
+    for directory in _PROGRAM_DIRS:
         with suppress(OSError):
-            if tree.real(directory) != directory:
+            if tree.real(directory) != directory:  # a link, such as /bin to /usr/bin
                 continue
             for path, entry in walk(tree, directory):
                 if entry.kind == "file" and path.removeprefix(b"/usr") not in packaged:
                     yield path
 
 
-def _programs(files: Iterable[bytes]) -> frozenset[bytes]:
-    return frozenset(match[1] for path in files if (match := _PROGRAMS.fullmatch(path)))
+def _program_paths(files: Iterable[bytes]) -> frozenset[bytes]:
+    return frozenset(match[1] for path in files if (match := _PROGRAM_PATH.fullmatch(path)))
 
 
 def _dpkg_packages(tree: Tree) -> Iterator[str]:
@@ -81,7 +87,7 @@ def _dpkg_files(tree: Tree) -> Iterator[bytes]:
 
 
 def _rpm_packages(tree: Tree, directory: bytes) -> Packages:
-    """Lists packages by running the local rpm on a copy of the database."""
+    """Lists packages by running this computer's rpm, in the sandbox, on a copy of the old host's package database."""
     rpm = shutil.which("rpm")
     if not rpm or not shutil.which("bwrap"):
         note = "unpackaged programs cannot be identified: install rpm and bubblewrap on this computer"
@@ -91,38 +97,31 @@ def _rpm_packages(tree: Tree, directory: bytes) -> Packages:
         for name in list_names(tree, directory):
             with suppress(OSError):
                 (work_dir / os.fsdecode(name)).write_bytes(
-                    read_all(tree, directory + b"/" + name, _MAX_BYTES)
+                    read_all(tree, directory + b"/" + name, _RPM_MAX_BYTES)
                 )
         sandbox.chown_to_user([work_dir, *work_dir.iterdir()])
-        argv = [
-            "timeout",
-            "-s",
-            "KILL",
-            str(_RPM_SECONDS),
-            rpm,
-            "--dbpath",
-            "/work",
-            "-qa",
-            "--qf",
-            _RPM_QUERY,
-        ]
+        argv = ["timeout", "-s", "KILL", str(_RPM_SECONDS)]
+        argv += [rpm, "--dbpath", "/work", "-qa", "--qf", _RPM_QUERY]
         with sandbox.start(work_dir, argv, stdout=subprocess.PIPE, stderr=subprocess.DEVNULL) as process:
             assert process.stdout is not None
-            lines = process.stdout.read(_MAX_BYTES).splitlines()
+            lines = process.stdout.read(_RPM_MAX_BYTES).splitlines()
             process.kill()
     installed = sorted(text_of(line) for line in lines if not line.startswith(b" "))
-    programs = _programs(line[1:] for line in lines if line.startswith(b" "))
+    programs = _program_paths(line[1:] for line in lines if line.startswith(b" "))
     note = "rpm cannot read the list of packages: unpackaged programs cannot be identified"
     return Packages("rpm", tuple(installed), programs, "" if installed else note)
 
 
-def system(scan: DiskScan) -> dict[str, Any]:
+def describe_system(scan: DiskScan) -> dict[str, Any]:
+    """Returns the section ``system`` of the report. Its list ``packages.own`` has the programs that no package
+    installed.
+    """
     release = _os_release(scan)
-    users, shadow = accounts(scan), _password_states(scan)
+    users, password_states = accounts(scan), _password_states(scan)
     for user in users:
-        user["password"] = shadow.get(user["name"], "none" if shadow else "unknown")
+        user["password"] = password_states.get(user["name"], "none" if password_states else "unknown")
         skipped_before = len(scan.not_looked_at)
-        user["keys"] = [key["comment"] or key["kind"] for key in keys_of(scan, user["home"])]
+        user["keys"] = [key["comment"] or key["kind"] for key in authorized_keys(scan, user["home"])]
         if len(scan.not_looked_at) > skipped_before:
             user["keys"].append("perhaps more, in a file that was not read in full")
         for name in (b"authorized_keys", b"authorized_keys2"):
@@ -145,7 +144,9 @@ def system(scan: DiskScan) -> dict[str, Any]:
         "version": release.get("VERSION_ID", ""),
         "hostname": scan.text(b"/etc/hostname").strip(),
         "timezone": timezone,
-        "kernels": [text_of(n) for n in list_names(scan.tree, b"/boot") if n.startswith(b"vmlinuz-")],
+        "kernels": [
+            text_of(file) for file in list_names(scan.tree, b"/boot") if file.startswith(b"vmlinuz-")
+        ],
         "files": scan.index.files,
         "directories": scan.index.directories,
         "bytes": scan.index.size,
@@ -171,7 +172,7 @@ def _os_release(scan: DiskScan) -> dict[str, str]:
 
 
 def accounts(scan: DiskScan) -> list[dict[str, Any]]:
-    """Returns the accounts in passwd(5). ``logs_in``: the account has a login shell."""
+    """Returns the accounts in passwd(5). The key ``logs_in`` is true if the account has a login shell."""
     users: list[dict[str, Any]] = []
     for line in scan.text(b"/etc/passwd").splitlines():
         name, _, uid, gid, _, home, shell, *_ = [*line.split(":"), *[""] * 6]
@@ -183,16 +184,21 @@ def accounts(scan: DiskScan) -> list[dict[str, Any]]:
 
 
 def _password_states(scan: DiskScan) -> dict[str, str]:
-    """Returns user -> ``set``, ``locked`` or ``empty`` from shadow(5), never hashes. Empty if it is unreadable."""
+    """Returns the state of each user's password in shadow(5): ``set``, ``locked`` or ``empty``. Never returns a hash.
+
+    The result is empty if the file is unreadable.
+    """
     states = {}
     for line in scan.text(b"/etc/shadow").splitlines():
         name, _, rest = line.partition(":")
-        value = rest.split(":")[0]
-        states[name] = "empty" if not value else "locked" if value[0] in "!*" else "set"
+        if password_hash := rest.split(":")[0]:
+            states[name] = "locked" if password_hash[0] in "!*" else "set"
+        else:
+            states[name] = "empty"
     return states
 
 
-def keys_of(scan: DiskScan, home: str) -> Iterator[dict[str, str]]:
+def authorized_keys(scan: DiskScan, home: str) -> Iterator[dict[str, str]]:
     """Yields a user's authorized SSH keys, as sshd(8) reads them."""
     for name in ("authorized_keys", "authorized_keys2"):
         path = f"{home.rstrip('/')}/.ssh/{name}"

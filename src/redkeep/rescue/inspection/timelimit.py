@@ -8,12 +8,13 @@ from redkeep.rescue.disk.tree import (
     Tree,
 )
 
-#: CPU seconds for one file. After ``SKIP_SECONDS`` the file is skipped. After ``KILL_SECONDS`` the process is killed.
+#: CPU time for one file. After ``SKIP_SECONDS``, the file is skipped. If the parser cannot be interrupted, the kernel
+#: kills the process after ``KILL_SECONDS``.
 SKIP_SECONDS, KILL_SECONDS = 60, 240
 
 
 class TimeLimitExceeded(BaseException):
-    """Not an ``Exception``, because parsers catch ``Exception`` to handle damaged files."""
+    """This class does not derive from ``Exception``, so that a parser cannot mistake it for a damaged file."""
 
 
 def _raise_time_limit(number: int, frame: object) -> None:
@@ -21,24 +22,28 @@ def _raise_time_limit(number: int, frame: object) -> None:
 
 
 class TimeLimit:
-    """Limits CPU time per file in a ``with`` block. ``last``: the file opened last. ``skip``: files to skip."""
+    """Inside a ``with`` block, raises ``TimeLimitExceeded`` if one file takes too long. Each access restarts the
+    timers.
+
+    ``current_file`` is the file that was opened last. Opening one of the ``slow_files`` raises ``TimeoutError``.
+    """
 
     def __init__(self, tree: Tree) -> None:
-        self.last = b""
-        self.skip: set[bytes] = set()
+        self.current_file = b""
+        self.slow_files: set[bytes] = set()
         self._active = False
         tree.on_access = self._on_access
 
     def _on_access(self, path: bytes) -> None:
-        if path in self.skip:
+        if path in self.slow_files:
             raise TimeoutError(0, f"not read: it took longer than {SKIP_SECONDS} seconds")
-        self.last = path or self.last
+        self.current_file = path or self.current_file
         if self._active:
             self._set_timers(SKIP_SECONDS, KILL_SECONDS)
 
     def _set_timers(self, skip_after: float, kill_after: float) -> None:
-        signal.setitimer(signal.ITIMER_VIRTUAL, skip_after)
-        signal.setitimer(signal.ITIMER_PROF, kill_after)
+        signal.setitimer(signal.ITIMER_VIRTUAL, skip_after)  # sends SIGVTALRM
+        signal.setitimer(signal.ITIMER_PROF, kill_after)  # sends SIGPROF, which has no handler
 
     def __enter__(self) -> None:
         signal.signal(signal.SIGVTALRM, _raise_time_limit)

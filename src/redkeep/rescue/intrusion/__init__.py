@@ -1,1 +1,1 @@
-"""Finds signs of intrusion on an old server's disk, and reports each with a confidence level and a source."""
+"""Finds signs of intrusion on the old disk, and reports each with a confidence level and a source."""

@@ -1,4 +1,4 @@
-"""Finds how an intruder keeps access to a server: preloaded libraries, cron jobs, services, and boot or login scripts."""
+"""Finds how an intruder keeps access to a host: preloaded libraries, cron jobs, services, and boot or login scripts."""
 
 from __future__ import annotations
 
@@ -37,32 +37,33 @@ _RUNS_REMOTE_CODE = re.compile(
     r"\bcd\s+/(?:tmp|var/tmp|dev/shm)\b[^;&|]*(?:&&|;)\s*\./",
     re.IGNORECASE,
 )
-#: A download to a file. The file on the disk, or a later command, shows whether it is a program.
+#: A command that saves a download to a file. The group is the file's path.
 _SAVES_DOWNLOAD = re.compile(
     r"(?:curl|wget|lwp-download|cd1)\b[^\n;|]*?\s(?:-\w*[oO]|--output(?:-document)?|>)[\s=]*+[\"']?(/[^\s;&|\"']+)"
 )
 #: ``/etc`` contains no programs (Filesystem Hierarchy Standard, 3.7.2), except the legacy rc.local.
-_IN_ETC = re.compile(r"/etc/(?!rc\.local$)[^/]+")
+_DIRECTLY_IN_ETC = re.compile(r"/etc/(?!rc\.local$)[^/]+")
 _LIBRARY = re.compile(r"/(?!ld[-.])[^/]+\.so(?:\.\d+)*$")
-#: Copying a library to run it as a program, or aliasing a program that asks for passwords.
+#: A command that copies a library to run it as a program, or sets an alias for a program that asks for passwords.
 _REPLACES_PROGRAM = re.compile(
     r"\bcp\s+(?:-\S+\s+)*/(?:usr/)?lib\S*\.so\S*\s+/(?:usr/)?(?:lib|s?bin)|\balias\s+(?:sudo|su|ssh)=[\"']?/"
 )
-#: The start of a command in a udev(7) rule.
-_UDEV = re.compile(r"^.*\bRUN(?:\{\w+\})?\+?=\"")
-#: Packages do not put programs in subdirectories of bin, and normal drivers are among the kernel's own modules.
+#: The text before the command in a udev(7) rule.
+_UDEV_PREFIX = re.compile(r"^.*\bRUN(?:\{\w+\})?\+?=\"")
+#: Packages do not put programs in subdirectories of /bin or /sbin.
 _BIN_SUBDIR = re.compile(r"/(?:usr/)?s?bin/(?!X11/|\w+_perl/)[^/]+/")
+#: A command that loads a kernel module by its path. Normal drivers are loaded by name, with modprobe.
 _LOADS_MODULE = re.compile(r"\binsmod\s+\S*/")
 #: Cloud agents and server control panels, whose scripts legitimately download updates.
 _AGENT_DIRS = re.compile(
     r"/usr/local/(?:qcloud|aegis|cloudmonitor|share/(?:aliyun|assist))|/www/server/panel/"
 )
-_SCRIPT_BYTES = 64 << 10
+_MAX_SCRIPT_BYTES = 64 << 10
 _PRELOADED = re.compile(r"^[^#\n]*\bLD_PRELOAD=[\"']?([^\s\"':;]+)", re.MULTILINE)
 #: The command of an Exec line in a systemd unit.
-_EXEC = re.compile(r"^[ \t]*+Exec\w++[ \t]*+=[ \t]*+[-@:+!|]*+((?:\\[\s\S]|[^\\\n])*+)$", re.MULTILINE)
+_EXEC_LINE = re.compile(r"^[ \t]*+Exec\w++[ \t]*+=[ \t]*+[-@:+!|]*+((?:\\[\s\S]|[^\\\n])*+)$", re.MULTILINE)
 #: Only this many characters of a line are searched, because the patterns are slow.
-_MAX_LINE = 4000
+_MAX_LINE_LENGTH = 4000
 _STARTUP_FILES = (
     b"/etc/rc.local",
     b"/etc/rc.d/rc.local",
@@ -89,11 +90,14 @@ _SHELL_PROFILES = (
 )
 
 
-#: Security agents of Tencent Cloud and Alibaba Cloud, a logger of commands, and memory allocators.
+#: Libraries that owners preload: the security agents of Tencent Cloud and Alibaba Cloud, the command logger Snoopy,
+#: and memory allocators.
 _GOOD_LIBRARIES = ("*libonion.so*", "*/libhook_*aegis*", "*libsnoopy.so*", "*libjemalloc*", "*libtcmalloc*")
 
 
-def preload(scan: DiskScan, services: list[dict[str, Any]], users: list[dict[str, Any]]) -> Iterator[Sign]:
+def preloaded_libraries(
+    scan: DiskScan, services: list[dict[str, Any]], users: list[dict[str, Any]]
+) -> Iterator[Sign]:
     """Checks ld.so.preload, and LD_PRELOAD in profiles and services."""
     preloads = [
         (b"/etc/ld.so.preload", word) for line in scan.lines(b"/etc/ld.so.preload") for word in line.split()
@@ -105,30 +109,40 @@ def preload(scan: DiskScan, services: list[dict[str, Any]], users: list[dict[str
             yield Sign("preload", path, f"preloads {library}")
 
 
-def commands(scan: DiskScan, services: list[dict[str, Any]], users: list[dict[str, Any]]) -> Iterator[Sign]:
+def suspicious_commands(
+    scan: DiskScan, services: list[dict[str, Any]], users: list[dict[str, Any]]
+) -> Iterator[Sign]:
     """Yields the most suspicious command, if any, of each cron, service, boot or login file."""
-    files: dict[tuple[str, bytes], list[str]] = {}
+    commands: dict[tuple[str, bytes], list[str]] = {}  # (rule, path) -> the commands in that file
     for path, line in cron_lines(scan):
-        # The fields before the command are the schedule and, in the system's files, the user (crontab(5), anacrontab(5)).
-        fields = 1 if line.startswith("@") else 3 if path.endswith(b"anacrontab") else 5
-        fields += path.startswith((b"/etc/crontab", b"/etc/cron.d/"))
-        is_script = line == text_of(path)
+        # Count the fields before the command: the schedule and, in the system's files, the user.
+        if line.startswith("@"):
+            fields = 1
+        elif path.endswith(b"anacrontab"):
+            fields = 3
+        else:
+            fields = 5
+        if path.startswith((b"/etc/crontab", b"/etc/cron.d/")):
+            fields += 1
+        is_script = line == text_of(path)  # a script in a directory such as /etc/cron.daily
         lines = scan.lines(path) if is_script else line.split(maxsplit=fields)[-1:]
-        files.setdefault(("cron", path), []).extend(lines)
+        commands.setdefault(("cron", path), []).extend(lines)
     for path in _unit_files(scan, services, users):
-        files["service", path] = _EXEC.findall("\n".join(scan.lines(path)))
+        commands["service", path] = _EXEC_LINE.findall("\n".join(scan.lines(path)))
     for service in services:
         if service["kind"] in ("pm2", "supervisor"):
-            files.setdefault(("service", to_bytes(service["file"])), []).append(service["runs"])
+            commands.setdefault(("service", to_bytes(service["file"])), []).append(service["runs"])
     for path in _startup_files(scan, users):
-        files["startup", path] = scan.lines(path)
-    for (rule, path), lines in files.items():
-        by_level = {_risk_level(scan, line): masked_command(line.strip()[:200]) for line in reversed(lines)}
-        if "high" in by_level:
-            yield Sign(rule, path, by_level["high"])
-        elif "medium" in by_level:
+        commands["startup", path] = scan.lines(path)
+    for (rule, path), lines in commands.items():
+        first_by_risk = {
+            _risk_level(scan, line): masked_command(line.strip()[:200]) for line in reversed(lines)
+        }
+        if "high" in first_by_risk:
+            yield Sign(rule, path, first_by_risk["high"])
+        elif "medium" in first_by_risk:
             why = "It starts a program from an unusual place, or loads a kernel module. Check that you set this up."
-            yield Sign(rule, path, by_level["medium"], "warning", why)
+            yield Sign(rule, path, first_by_risk["medium"], "warning", why)
 
 
 #: A program in a system directory, other than an interpreter or launcher.
@@ -137,10 +151,10 @@ _SYSTEM_PROGRAM = re.compile(
 )
 
 
-def own_services(scan: DiskScan, services: list[dict[str, Any]]) -> Iterator[Sign]:
+def local_services(scan: DiskScan, services: list[dict[str, Any]]) -> Iterator[Sign]:
     """Yields locally created services that start a program from a system directory.
 
-    Called only if other signs show an intrusion.
+    ``checks.py`` calls this function only if other signs show an intrusion.
     """
     for service in services:
         path = to_bytes(service["file"])
@@ -150,17 +164,19 @@ def own_services(scan: DiskScan, services: list[dict[str, Any]]) -> Iterator[Sig
             yield Sign("own-service", path, service["runs"][:200])
 
 
-def fetches_and_runs(line: str) -> bool:
-    return bool(_RUNS_REMOTE_CODE.search(line[:_MAX_LINE]))
+def runs_remote_code(line: str) -> bool:
+    return bool(_RUNS_REMOTE_CODE.search(line[:_MAX_LINE_LENGTH]))
 
 
 def _risk_level(scan: DiskScan, line: str) -> str:
-    """Rates a command line.
+    """Returns how suspicious a command line is.
 
-    ``high``: it runs a download, a hidden file, a file in a world-writable directory, or a library.
-    ``medium``: it runs a program from an unusual place, or loads a kernel module. Otherwise returns "".
+    - "high": the line runs a download, a hidden file, a file in a world-writable directory, a library, or a binary
+      directly in /etc.
+    - "medium": the line runs a program from an unusual place, or loads a kernel module.
+    - "": the line is not suspicious.
     """
-    line = _UDEV.sub("", line[:_MAX_LINE])
+    line = _UDEV_PREFIX.sub("", line[:_MAX_LINE_LENGTH])
     if line.lstrip().startswith("#"):
         return ""
     if _RUNS_REMOTE_CODE.search(line) or _REPLACES_PROGRAM.search(line):
@@ -171,15 +187,12 @@ def _risk_level(scan: DiskScan, line: str) -> str:
         hidden_file = program.rpartition("/")[2].startswith(".")
         if hidden_file or _WORLD_WRITABLE.match(program) or _LIBRARY.search(program):
             return "high"
-        if _IN_ETC.fullmatch(program):
+        if _DIRECTLY_IN_ETC.fullmatch(program):
             level = "medium"
-            if _is_program(scan, program):
+            if _is_binary(scan, program):
                 return "high"
-        if (
-            not _TOOL_DIRS.search(program)
-            and not _AGENT_DIRS.match(program)
-            and _is_downloader(scan, program)
-        ):
+        is_known_tool = _TOOL_DIRS.search(program) or _AGENT_DIRS.match(program)
+        if not is_known_tool and _is_downloader(scan, program):
             return "high"
         in_hidden_dir = "/." in program and "/.." not in program and not _TOOL_DIRS.search(program)
         if in_hidden_dir or _BIN_SUBDIR.match(program):
@@ -187,7 +200,7 @@ def _risk_level(scan: DiskScan, line: str) -> str:
     return level
 
 
-def _is_program(scan: DiskScan, path: str) -> bool:
+def _is_binary(scan: DiskScan, path: str) -> bool:
     return first_bytes(scan.tree, to_bytes(path))[:4] == b"\x7fELF"
 
 
@@ -195,7 +208,9 @@ def _is_downloader(scan: DiskScan, path: str) -> bool:
     """Whether the script runs a download, or downloads a program to a suspicious place."""
     if first_bytes(scan.tree, to_bytes(path))[:2] != b"#!":
         return False
-    lines = [line.strip()[:_MAX_LINE] for line in scan.text(to_bytes(path), _SCRIPT_BYTES).splitlines()]
+    lines = [
+        line.strip()[:_MAX_LINE_LENGTH] for line in scan.text(to_bytes(path), _MAX_SCRIPT_BYTES).splitlines()
+    ]
     programs_run = {match[1] for line in lines for match in _PROGRAM_PATH.finditer(line)}
     for line in lines:
         if line.startswith("#"):
@@ -204,15 +219,19 @@ def _is_downloader(scan: DiskScan, path: str) -> bool:
             line = re.sub(r"'[^']*'|\"[^\"]*\"", "", line)
         if _RUNS_REMOTE_CODE.search(line):
             return True
-        for saved in _SAVES_DOWNLOAD.findall(line):
-            suspicious = _IN_ETC.fullmatch(saved) or _WORLD_WRITABLE.match(saved) or "/." in saved
-            if suspicious and (saved in programs_run or _is_program(scan, saved)):
+        for saved_file in _SAVES_DOWNLOAD.findall(line):
+            suspicious = (
+                _DIRECTLY_IN_ETC.fullmatch(saved_file)
+                or _WORLD_WRITABLE.match(saved_file)
+                or "/." in saved_file
+            )
+            if suspicious and (saved_file in programs_run or _is_binary(scan, saved_file)):
                 return True
     return False
 
 
 def _unit_files(scan: DiskScan, services: list[dict[str, Any]], users: list[dict[str, Any]]) -> list[bytes]:
-    files = [to_bytes(str(s["file"])) for s in services if s["kind"] == "service"]
+    files = [to_bytes(service["file"]) for service in services if service["kind"] == "service"]
     for user in users:
         user_unit_dir = to_bytes(f"{str(user['home']).rstrip('/')}/.config/systemd/user")
         files += [
@@ -223,5 +242,5 @@ def _unit_files(scan: DiskScan, services: list[dict[str, Any]], users: list[dict
 
 def _startup_files(scan: DiskScan, users: list[dict[str, Any]]) -> list[bytes]:
     paths = [*_STARTUP_FILES, *(path for directory in _STARTUP_DIRS for path in scan.files(directory))]
-    homes = {"/root", "/etc/skel", *(str(u["home"]).rstrip("/") for u in users if u["logs_in"])}
+    homes = {"/root", "/etc/skel", *(str(user["home"]).rstrip("/") for user in users if user["logs_in"])}
     return paths + [to_bytes(home) + b"/" + name for home in sorted(homes) for name in _SHELL_PROFILES]

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from typing import Any
 
+from redkeep.rescue.disk.tree import text_of
 from redkeep.rescue.inspection.diskscan import DiskScan
 from redkeep.rescue.intrusion import autostart, openports, traces
-from redkeep.rescue.intrusion.rules import RULES
 
 _NOT_CHECKED = (
     "memory and running processes: they were lost when the host stopped",
@@ -18,33 +18,38 @@ _NOT_CHECKED = (
 )
 
 
-def signs(scan: DiskScan, document: dict[str, Any]) -> list[dict[str, Any]]:
-    """Returns the signs of intrusion for the ``inspect`` document, most severe first."""
+def find_signs(scan: DiskScan, document: dict[str, Any]) -> list[dict[str, Any]]:
+    """Returns the section ``intrusion`` of the report, most severe sign first. ``document`` has the other sections."""
     users, services = document["system"]["users"], document["services"]
-    detected = [
-        *autostart.preload(scan, services, users),
-        *autostart.commands(scan, services, users),
-        *traces.accounts(scan, users),
-        *traces.suid(scan),
-        *traces.in_tmp(scan, document["containers"]),
-        *openports.redis_files(document["redis"]["files"], document["redis"]["configurations"]),
-        *openports.containers(document["containers"]),
-        *openports.redis_configurations(document["redis"]["configurations"]),
+    redis_configs = document["redis"]["configurations"]
+    signs = [
+        *autostart.preloaded_libraries(scan, services, users),
+        *autostart.suspicious_commands(scan, services, users),
+        *traces.suspicious_accounts(scan, users),
+        *traces.setuid_programs(scan),
+        *traces.programs_in_tmp(scan, document["containers"]),
+        *openports.redis_files(document["redis"]["files"], redis_configs),
+        *openports.containers_with_host_access(document["containers"]),
+        *openports.redis_configurations(redis_configs),
         *traces.ransom_notes(scan, document["databases"]),
         *traces.wiped_logs(scan, users),
     ]
-    detected += traces.immutable(scan, users, [s.path for s in detected])
-    broken_into = any((s.severity or RULES[s.rule][0]) == "error" for s in detected)
-    if any(s.rule != "redis-text" for s in detected):
-        detected += traces.ssh_keys(scan, users)
+    signs += traces.immutable_files(scan, users, [sign.path for sign in signs])
+    broken_into = any(sign.effective_severity == "error" for sign in signs)
+    # The owner's SSH keys and services are normal, so they are listed for review only if there are other signs.
+    # A sign of the rule "redis-text" is too weak for that.
+    if any(sign.rule != "redis-text" for sign in signs):
+        signs += traces.ssh_keys(scan, users)
     if broken_into:
-        detected += autostart.own_services(scan, services)
-    detected += openports.open_redis(document["redis"]["configurations"], broken_into)
-    detected += openports.open_docker(scan, services, broken_into)
-    detected += traces.system_settings(scan)
+        signs += autostart.local_services(scan, services)
+    signs += openports.open_redis(redis_configs, broken_into)
+    signs += openports.open_docker(scan, services, broken_into)
+    signs += traces.system_settings(scan)
     scan.not_looked_at += _NOT_CHECKED
-    scan.mark_to_extract(*dict.fromkeys(s.path for s in detected))
+    scan.mark_to_extract(*dict.fromkeys(sign.path for sign in signs))
     # Remove duplicates, since two accounts may share a home directory.
-    unique = {(s["rule"], s["subject"], s["evidence"]): s for s in (sign.as_json() for sign in detected)}
+    unique = {(sign.rule, text_of(sign.path), sign.evidence): sign.as_json() for sign in signs}
     order = ("error", "warning", "info")
-    return sorted(unique.values(), key=lambda s: (order.index(s["severity"]), s["rule"], s["subject"]))
+    return sorted(
+        unique.values(), key=lambda sign: (order.index(sign["severity"]), sign["rule"], sign["subject"])
+    )

@@ -1,4 +1,8 @@
-"""Finds signs of an attack through an open Redis or Docker API, and whether that was the entry point."""
+"""Finds signs of an attack through an open Redis port or Docker API.
+
+An open port alone is a warning. If other signs show an intrusion (``broken_into``), it is an error: the intruder
+probably came in there.
+"""
 
 from __future__ import annotations
 
@@ -12,7 +16,7 @@ from redkeep.model.privateranges import is_public
 from redkeep.rescue.disk.tree import to_bytes
 from redkeep.rescue.inspection.diskscan import DiskScan
 from redkeep.rescue.inspection.redis import attacked_through_redis, in_suspicious_dir
-from redkeep.rescue.intrusion.autostart import fetches_and_runs
+from redkeep.rescue.intrusion.autostart import runs_remote_code
 from redkeep.rescue.intrusion.rules import RULES, Sign
 
 _DAEMON_JSON = b"/etc/docker/daemon.json"
@@ -20,32 +24,31 @@ _ENTERS_HOST = re.compile(r"\b(?:chroot|nsenter)\b")
 _REMOTE_LISTENER = re.compile(r"tcp://(?!127\.|localhost\b|\[::1\])[^\s\"',]*")
 
 
-def containers(entries: list[dict[str, Any]]) -> Iterator[Sign]:
-    for container in entries:
+def containers_with_host_access(containers: list[dict[str, Any]]) -> Iterator[Sign]:
+    for container in containers:
         host_root_mount = next((mount["at"] for mount in container["mounts"] if mount["from"] == "/"), "")
-        if host_root_mount and (
-            _ENTERS_HOST.search(container["command"]) or fetches_and_runs(container["command"])
-        ):
-            what = f"{container['name']} has the host's disk in {host_root_mount} and runs {container['command'][:200]}"
+        command = container["command"]
+        if host_root_mount and (_ENTERS_HOST.search(command) or runs_remote_code(command)):
+            what = f"{container['name']} has the host's disk in {host_root_mount} and runs {command[:200]}"
             yield Sign("container", to_bytes(container["configuration"]), what)
 
 
 def open_docker(scan: DiskScan, services: list[dict[str, Any]], broken_into: bool) -> Iterator[Sign]:
-    """Reports a Docker API without TLS, set by ``hosts`` in daemon.json or ``-H`` in a service."""
-    sources = []
+    """Reports a Docker API without TLS. Checks the key ``hosts`` in daemon.json, and dockerd's option ``-H``."""
+    settings = []  # the path of a file, and a text from it that may contain the address
     try:
         daemon = json.loads(scan.text(_DAEMON_JSON) or "{}")
         if not daemon.get("tlsverify"):
-            sources = [(_DAEMON_JSON, str(host)) for host in daemon.get("hosts", [])]
+            settings = [(_DAEMON_JSON, str(host)) for host in daemon.get("hosts", [])]
     except (ValueError, TypeError, AttributeError, RecursionError):
         scan.note_unread(_DAEMON_JSON, "not JSON")
     for service in services:
         if "dockerd" in service["runs"] and "--tlsverify" not in service["runs"]:
-            sources.append((to_bytes(service["file"]), service["runs"]))
-    for path, text in sources:
-        if host := _REMOTE_LISTENER.search(text):
+            settings.append((to_bytes(service["file"]), service["runs"]))
+    for path, text in settings:
+        if address := _REMOTE_LISTENER.search(text):
             why = f"This is a likely way in. {RULES['docker-api'][1]}"
-            sign = Sign("docker-api", path, f"the Docker API listens on {host[0]} without TLS")
+            sign = Sign("docker-api", path, f"the Docker API listens on {address[0]} without TLS")
             yield replace(sign, severity="error", why=why) if broken_into else sign
 
 
@@ -53,21 +56,25 @@ def open_docker(scan: DiskScan, services: list[dict[str, Any]], broken_into: boo
 _MODULE_DIRS = ("/usr/", "/opt/", "/snap/", "/www/server/")
 
 
-def redis_files(files: list[dict[str, Any]], redis_configurations: list[dict[str, Any]]) -> Iterator[Sign]:
-    attacked = attacked_through_redis(redis_configurations, [to_bytes(file["path"]) for file in files])
+def redis_files(files: list[dict[str, Any]], configs: list[dict[str, Any]]) -> Iterator[Sign]:
+    """Reports data files in suspicious directories, keys that an intruder may have written, and flushes.
+
+    ``files`` and ``configs`` come from ``inspection/redis.py``.
+    """
+    attacked = attacked_through_redis(configs, [to_bytes(file["path"]) for file in files])
     for file in files:
         path = to_bytes(file["path"])
         if file["strange_place"]:
             what = f"a file of Redis among cron jobs, SSH keys, start scripts or web pages ({file['bytes']} bytes)"
             yield Sign("redis-file", path, what)
         suspects = file.get("suspects", [])
-        emptied = (file["keys"] or 0) <= len(suspects)
+        emptied = (file["keys"] or 0) <= len(suspects)  # only suspicious keys are left
         for suspect in suspects:
             what = f"the key {suspect['key']} holds {suspect['value'][:120]}"
-            planted = suspect["kind"] == "file to plant"
-            if (planted and attacked) or (suspect["kind"] == "ransom note" and emptied):
+            is_cron_or_ssh_line = suspect["kind"] == "file to plant"
+            if (is_cron_or_ssh_line and attacked) or (suspect["kind"] == "ransom note" and emptied):
                 yield Sign("redis-data", path, what)
-            elif planted:
+            elif is_cron_or_ssh_line:
                 yield Sign("redis-data", path, what, "warning")
             else:
                 yield Sign("redis-text", path, what)
@@ -83,10 +90,10 @@ def redis_configurations(configs: list[dict[str, Any]]) -> Iterator[Sign]:
             yield Sign("redis-dir", path, f"dir {config['dir']}")
         for setting in config["settings"]:
             key, value = setting["key"], str(setting.get("value", ""))
-            word = value.partition(" ")[0]
-            if key == "loadmodule" and not word.startswith(_MODULE_DIRS):
+            first_argument = value.partition(" ")[0]
+            if key == "loadmodule" and not first_argument.startswith(_MODULE_DIRS):
                 yield Sign("redis-module", path, f"loadmodule {value}")
-            elif key in ("replicaof", "slaveof") and is_public(word):
+            elif key in ("replicaof", "slaveof") and is_public(first_argument):
                 yield Sign("redis-primary", path, f"{key} {value}")
 
 

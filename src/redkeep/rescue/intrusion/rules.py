@@ -1,4 +1,6 @@
-"""The kinds of signs of intrusion, with their severity and explanation."""
+"""``Sign`` is one sign of an intrusion on the old disk. ``RULES`` has the severity and explanation for each kind of
+sign.
+"""
 
 from __future__ import annotations
 
@@ -9,11 +11,11 @@ from redkeep.model.finding import Severity
 from redkeep.rescue.disk.tree import text_of
 
 _REINSTALL = "do not repair this system: copy the data (redkeep rescue extract), and install a new system"
-_KNOWN_ATTACKS = "published droppers through Redis"
+_REDIS_MALWARE = "known malware that spreads through Redis"
 _RANSOM = "An intruder deleted or copied the data and demands money. Paying rarely helps; look for dumps and snapshots."
 _ANTIREZ = "antirez, A few things about Redis security (2015)"
 
-#: Rule -> severity, explanation, source.
+#: The name of a rule -> its severity, its explanation, and the document or evidence that it is based on.
 RULES: dict[str, tuple[Severity, str, str]] = {
     "cron": (
         "error",
@@ -34,7 +36,7 @@ RULES: dict[str, tuple[Severity, str, str]] = {
     "immutable": (
         "warning",
         "Intruders set this flag to protect their files from removal. Some hardening guides also set it.",
-        f"chattr(1); {_KNOWN_ATTACKS} lock crontabs and authorized_keys",
+        f"chattr(1); {_REDIS_MALWARE} locks crontabs and authorized_keys",
     ),
     "kernel-module": (
         "info",
@@ -70,7 +72,7 @@ RULES: dict[str, tuple[Severity, str, str]] = {
     "program-in-tmp": (
         "warning",
         "Malware puts its programs there. Some installers do, too.",
-        f"{_KNOWN_ATTACKS} unpack to /tmp and /var/tmp",
+        f"{_REDIS_MALWARE} unpacks to /tmp and /var/tmp",
     ),
     "ransom": ("error", _RANSOM, "published attacks on open databases"),
     "redis-data": (
@@ -86,7 +88,7 @@ RULES: dict[str, tuple[Severity, str, str]] = {
     "redis-dir": (
         "error",
         "Redis saves its data there, so cron or sshd reads the values as commands or SSH keys.",
-        _KNOWN_ATTACKS,
+        _REDIS_MALWARE,
     ),
     "redis-file": (
         "error",
@@ -96,17 +98,17 @@ RULES: dict[str, tuple[Severity, str, str]] = {
     "redis-flush": (
         "warning",
         "Worms flush before they write their keys, but applications also flush. The earlier data is still in the file.",
-        _KNOWN_ATTACKS,
+        _REDIS_MALWARE,
     ),
     "redis-module": (
         "error",
         "Redis loads this module. Intruders send modules through replication, and use them to run commands.",
-        _KNOWN_ATTACKS,
+        _REDIS_MALWARE,
     ),
     "redis-primary": (
         "warning",
         "Redis replicates from a server on the internet, and loads whatever it sends. Check that this server is yours.",
-        _KNOWN_ATTACKS,
+        _REDIS_MALWARE,
     ),
     "root-user": ("error", "A second user with UID 0 is root under another name.", "passwd(5)"),
     "own-service": (
@@ -132,20 +134,24 @@ RULES: dict[str, tuple[Severity, str, str]] = {
     "suid": (
         "error",
         "Any local user can use it to become root.",
-        "GTFOBins; no distribution sets this mode",
+        "the list GTFOBins; no distribution sets this mode",
     ),
     "wiped-log": (
         "error",
         "An intruder removed the records of logins and commands.",
-        f"{_KNOWN_ATTACKS} empty these",
+        f"{_REDIS_MALWARE} empties these files",
     ),
 }
+#: Severity -> how sure it is that an intruder caused the sign.
 _CONFIDENCE = {"error": "high", "warning": "medium", "info": "low"}
 
 
 @dataclass(frozen=True)
 class Sign:
-    """``rule``: a key of ``RULES``, which supplies the default severity and explanation. ``path``: the affected file."""
+    """``rule`` is a key of ``RULES``, and ``path`` is the affected file.
+
+    If ``severity`` or ``why`` is set, it replaces the severity or the explanation of the rule.
+    """
 
     rule: str
     path: bytes
@@ -153,15 +159,19 @@ class Sign:
     severity: Severity | None = None
     why: str = ""
 
+    @property
+    def effective_severity(self) -> Severity:
+        return self.severity or RULES[self.rule][0]
+
     def as_json(self) -> dict[str, Any]:
-        severity, why, source = RULES[self.rule]
+        _, why, source = RULES[self.rule]
         return {
             "rule": f"intrusion-{self.rule}",
-            "severity": self.severity or severity,
+            "severity": self.effective_severity,
             "subject": text_of(self.path),
             "evidence": self.evidence,
             "why": self.why or why,
             "fix": _REINSTALL,
-            "confidence": _CONFIDENCE[self.severity or severity],
+            "confidence": _CONFIDENCE[self.effective_severity],
             "source": source,
         }

@@ -1,4 +1,4 @@
-"""Finds traces of intruders: back door programs, accounts and settings, ransom notes, wiped logs, immutable files.
+"""Finds signs that an intruder left: programs, accounts, settings, ransom notes, wiped logs and immutable files.
 
 Accounts and settings that the owner may have created are reported as ``info``, with the file's date.
 """
@@ -6,6 +6,7 @@ Accounts and settings that the owner may have created are reported as ``info``, 
 from __future__ import annotations
 
 import re
+import stat
 import time
 from collections.abc import Iterator
 from contextlib import suppress
@@ -13,15 +14,17 @@ from typing import Any
 
 from redkeep.rescue.disk.tree import first_bytes, is_file, list_names, text_of, to_bytes, walk
 from redkeep.rescue.inspection.diskscan import DiskScan
-from redkeep.rescue.inspection.system import keys_of
+from redkeep.rescue.inspection.system import authorized_keys
 from redkeep.rescue.intrusion.rules import Sign
 from redkeep.rescue.redis.rdb import is_rdb
 from redkeep.rescue.redis.suspects import payload_in
 
-_SHELLS = re.compile(
+#: Shells, interpreters, and tools that can run commands or write files. If one is setuid root, any user can become root.
+_POWERFUL_TOOLS = re.compile(
     rb"/(?:(?:ba|da|z|k|c|tc)?sh|python[\d.]*|perl[\d.]*|ruby[\d.]*|php[\d.]*|lua[\d.]*|node|find|vi|vim[\w.]*|nano|less|more|"
     rb"awk|gawk|mawk|sed|env|cp|mv|dd|tee|nmap|gdb|tar|zip|curl|wget|socat|nc|busybox|xxd|base64|cat)$"
 )
+#: Packages install no setuid programs in these directories.
 _USER_DIRS = (b"/tmp/", b"/var/tmp/", b"/dev/shm/", b"/home/", b"/root/", b"/var/www/", b"/srv/")
 #: Harmless files left in /tmp by Java libraries, ``go build``, ``go run`` and PyInstaller programs.
 _HARMLESS_IN_TMP = re.compile(
@@ -31,26 +34,28 @@ _HARMLESS_IN_TMP = re.compile(
 )
 
 
-#: Miner names from published attacks on Redis and Docker.
+#: Names of cryptocurrency miners, from published attacks on Redis and Docker.
 _MINERS = re.compile(rb"/\.?(?:kinsing\d*|kdevtmpfsi\d*|xmrig|xmr-stak|minerd|kworkerds|kthreaddk)$")
 
 
-def suid(scan: DiskScan) -> Iterator[Sign]:
+def setuid_programs(scan: DiskScan) -> Iterator[Sign]:
     for path, entry in scan.index.suid:
-        shell = _SHELLS.search(path) and not path.startswith((b"/usr/lib/", b"/usr/share/"))
-        if entry.mode & 0o4000 and entry.uid == 0 and (shell or path.startswith(_USER_DIRS)):
-            what = "an interpreter or tool" if shell else "a program"
+        is_tool = _POWERFUL_TOOLS.search(path) and not path.startswith((b"/usr/lib/", b"/usr/share/"))
+        runs_as_root = entry.mode & stat.S_ISUID and entry.uid == 0
+        if runs_as_root and (is_tool or path.startswith(_USER_DIRS)):
+            what = "an interpreter or tool" if is_tool else "a program"
             yield Sign("suid", path, f"{what} that runs as root for everybody (mode {entry.mode:04o})")
 
 
-def in_tmp(scan: DiskScan, containers: list[dict[str, Any]]) -> Iterator[Sign]:
+def programs_in_tmp(scan: DiskScan, containers: list[dict[str, Any]]) -> Iterator[Sign]:
     """Reports programs in the temporary directories of the system and of each container."""
+    # Each file has its path on the old disk, and its path as the host or the container saw it.
     files = [(path, path, entry) for path, entry in scan.index.temp_programs]
-    for root_dir in filter(None, (to_bytes(c["files"]) for c in containers)):
-        for place in (b"/tmp", b"/var/tmp"):
-            for path, entry in walk(scan.tree, root_dir + place):
+    for layer in filter(None, (to_bytes(container["files"]) for container in containers)):
+        for directory in (b"/tmp", b"/var/tmp"):
+            for path, entry in walk(scan.tree, layer + directory):
                 if entry.kind == "file" and entry.mode & 0o111:
-                    files.append((path, path.removeprefix(root_dir), entry))
+                    files.append((path, path.removeprefix(layer), entry))
     for path, inner_path, entry in files:
         if not _HARMLESS_IN_TMP.fullmatch(inner_path) and first_bytes(scan.tree, path)[:4] == b"\x7fELF":
             what = f"a program of {entry.size} bytes in a directory that all users can write to"
@@ -73,7 +78,7 @@ _REPORTED_LINES = {
 }
 
 
-def accounts(scan: DiskScan, users: list[dict[str, Any]]) -> Iterator[Sign]:
+def suspicious_accounts(scan: DiskScan, users: list[dict[str, Any]]) -> Iterator[Sign]:
     for user in users:
         if user["uid"] == 0 and user["name"] != "root":
             yield Sign("root-user", b"/etc/passwd", f"{user['name']} has uid 0")
@@ -87,18 +92,19 @@ def accounts(scan: DiskScan, users: list[dict[str, Any]]) -> Iterator[Sign]:
 
 
 def ssh_keys(scan: DiskScan, users: list[dict[str, Any]]) -> Iterator[Sign]:
-    """Reports every authorized SSH key. Called only if there are other signs of intrusion."""
+    """Reports every authorized SSH key. ``checks.py`` calls this function only if there are other signs of intrusion."""
     for user in users:
-        for key in keys_of(scan, str(user["home"])):
+        for key in authorized_keys(scan, str(user["home"])):
             path = to_bytes(key["file"])
             what = f"{user['name']} logs in with the key {key['comment'][:80] or key['kind']}"
             yield Sign("key", path, _with_date(scan, path, what))
 
 
 def system_settings(scan: DiskScan) -> Iterator[Sign]:
-    for rule, (pattern, *places) in _REPORTED_LINES.items():
-        for place in places:
-            for path in scan.files(place) if scan.is_directory(place) else [place]:
+    """Reports the lines that match ``_REPORTED_LINES``. An intruder or the owner may have written them."""
+    for rule, (pattern, *locations) in _REPORTED_LINES.items():
+        for location in locations:
+            for path in scan.files(location) if scan.is_directory(location) else [location]:
                 for line in scan.lines(path):
                     if re.match(pattern, line, re.IGNORECASE):
                         yield Sign(rule, path, _with_date(scan, path, line.strip()[:200]))
@@ -112,8 +118,9 @@ def _with_date(scan: DiskScan, path: bytes, what: str) -> str:
 
 
 #: Tables with such names are searched for a ransom note.
-_SUSPICIOUS_NAME = re.compile(rb"read_?me|recover|restore|warning|ransom|hacked|btc|bitcoin", re.IGNORECASE)
-_NOTE_BYTES = 1 << 20
+_SUSPICIOUS_TABLE = re.compile(rb"read_?me|recover|restore|warning|ransom|hacked|btc|bitcoin", re.IGNORECASE)
+#: Only the start of a table's file is searched.
+_SEARCHED_BYTES = 1 << 20
 #: Typical ransom note names for tables, schemas and collections. Does not match ``unread_messages``.
 NOTE_NAME = re.compile(
     rb"[\w.-]*(?:(?<![a-z])read_+me(?![a-z])|readme_to|recover_your|how_to_recover|ransom)[\w.-]*",
@@ -136,14 +143,20 @@ _OFTEN_IMMUTABLE = (
 _LOGS = (b"wtmp", b"btmp", b"lastlog", b"secure", b"auth.log", b"messages", b"syslog")
 
 
-def immutable(scan: DiskScan, users: list[dict[str, Any]], suspects: list[bytes]) -> Iterator[Sign]:
-    """Reports immutable and append-only files. ``suspects``: files from other signs, which are also checked."""
-    paths = [*_OFTEN_IMMUTABLE, *_CRON_DIRS, *(path for place in _CRON_DIRS for path in scan.files(place))]
+def immutable_files(
+    scan: DiskScan, users: list[dict[str, Any]], reported_paths: list[bytes]
+) -> Iterator[Sign]:
+    """Reports immutable and append-only files. Checks the usual targets, and the ``reported_paths`` of other signs."""
+    paths = [
+        *_OFTEN_IMMUTABLE,
+        *_CRON_DIRS,
+        *(path for cron_dir in _CRON_DIRS for path in scan.files(cron_dir)),
+    ]
     for user in users:
         if user["logs_in"]:
             directory = to_bytes(f"{str(user['home']).rstrip('/')}/.ssh")
             paths += [directory, *scan.files(directory)]
-    for path in dict.fromkeys([*paths, *filter(None, suspects)]):
+    for path in dict.fromkeys([*paths, *filter(None, reported_paths)]):
         if flags := scan.tree.flags(path):
             yield Sign("immutable", path, f"it is {' and '.join(sorted(flags))}")
 
@@ -155,33 +168,36 @@ def wiped_logs(scan: DiskScan, users: list[dict[str, Any]]) -> Iterator[Sign]:
         with suppress(OSError):
             if scan.tree.target(path) == b"/dev/null":
                 yield Sign("wiped-log", path, "it leads to /dev/null")
-    empty = [path for path in logs if is_file(scan.tree, path) and not scan.tree.stat(path).size]
+    empty_logs = [path for path in logs if is_file(scan.tree, path) and not scan.tree.stat(path).size]
     uses_rsyslog = scan.text(b"/etc/rsyslog.conf") and not list_names(scan.tree, b"/var/log/journal")
-    empty_login_logs = {b"/var/log/secure", b"/var/log/auth.log"} & set(empty)
-    if uses_rsyslog and len(empty) >= 3 and b"/var/log/wtmp" in empty and empty_login_logs:
-        listing = ", ".join(text_of(p) for p in empty)
+    empty_login_logs = {b"/var/log/secure", b"/var/log/auth.log"} & set(empty_logs)
+    # One empty log is normal after log rotation. Several empty logs that include the login records are not.
+    if uses_rsyslog and len(empty_logs) >= 3 and b"/var/log/wtmp" in empty_logs and empty_login_logs:
+        listing = ", ".join(text_of(log) for log in empty_logs)
         yield Sign("wiped-log", b"/var/log", f"empty: {listing}", "warning")
 
 
 def ransom_notes(scan: DiskScan, databases: list[dict[str, Any]]) -> Iterator[Sign]:
-    """Reports tables named like a ransom note or containing a demand for money. For MongoDB, checks only names."""
+    """Reports tables that have the name of a ransom note, or contain a demand for money.
+
+    For MongoDB, only the names of the collections are checked.
+    """
     for database in databases:
-        root_dir = to_bytes(database["path"])
+        data_dir = to_bytes(database["path"])
         if database["flavor"] == "MongoDB":
-            if note := NOTE_NAME.search(_read_start(scan, root_dir + b"/_mdb_catalog.wt")):
-                yield Sign("ransom", root_dir + b"/_mdb_catalog.wt", f"a collection {text_of(note[0][:80])}")
+            if note := NOTE_NAME.search(_read_start(scan, data_dir + b"/_mdb_catalog.wt")):
+                yield Sign("ransom", data_dir + b"/_mdb_catalog.wt", f"a collection {text_of(note[0][:80])}")
             continue
-        for schema in list_names(scan.tree, root_dir):
-            for name in list_names(scan.tree, root_dir + b"/" + schema):
-                path = root_dir + b"/" + schema + b"/" + name
-                if not name.endswith((b".ibd", b".MYD", b".MAD")) or not _SUSPICIOUS_NAME.search(
-                    schema + b"/" + name
-                ):
+        for schema in list_names(scan.tree, data_dir):
+            for name in list_names(scan.tree, data_dir + b"/" + schema):
+                path = data_dir + b"/" + schema + b"/" + name
+                is_table = name.endswith((b".ibd", b".MYD", b".MAD"))
+                if not is_table or not _SUSPICIOUS_TABLE.search(schema + b"/" + name):
                     continue
-                # After a crash, the text may be in the redo log alone.
                 if line := payload_in(_read_start(scan, path)):
                     yield Sign("ransom", path, line)
                 elif NOTE_NAME.search(schema + b"/" + name):
+                    # After a crash, the note's text may be only in the redo log, so the name alone is reported.
                     what = "its name looks like a ransom note; redkeep rescue mysql reads it"
                     yield Sign("ransom", path, what)
 
@@ -189,7 +205,7 @@ def ransom_notes(scan: DiskScan, databases: list[dict[str, Any]]) -> Iterator[Si
 def _read_start(scan: DiskScan, path: bytes) -> bytes:
     try:
         with scan.tree.open(path) as content:
-            return content.read(0, _NOTE_BYTES)
+            return content.read(0, _SEARCHED_BYTES)
     except OSError as error:
         scan.note_unread(path, error)
         return b""

@@ -1,1 +1,3 @@
-"""Builds the rebuild plan. The disk is read in the isolated process, which passes on only values and text."""
+"""Builds the files of ``rescue plan``. ``facts.py`` reads the old disk. ``deployments.py`` and ``instructions.py`` turn
+those facts into deployment files and REBUILD.md.
+"""

@@ -1,4 +1,4 @@
-"""Generates a deployment file for each Redis on the disk, with the same topology and limits but secured access."""
+"""Generates a deployment file for each Redis on the old disk. It keeps the topology and limits, and secures the access."""
 
 from __future__ import annotations
 
@@ -15,12 +15,13 @@ from redkeep.model.sizes import format_size, parse_size
 from redkeep.rescue.redis.datasets import DataSet, choose
 from redkeep.usecases.init import host_lines, one_line, scalar
 
+#: The configuration of an old server, as ``inspection/redis.py`` describes it.
 Configuration = Mapping[str, Any]
 
-_NAME = re.compile(r"[a-z][a-z0-9-]{0,24}", re.ASCII)
+_DEPLOYMENT_NAME = re.compile(r"[a-z][a-z0-9-]{0,24}", re.ASCII)
 _MAX_DEPLOYMENTS = 20
-#: Accepted range for maxmemory. A value outside it was not meant as a real limit.
-_MIN_BYTES, _MAX_BYTES = 1 << 20, 1 << 50
+#: Accepted range for the setting ``maxmemory``, in bytes. A value outside it was not meant as a real limit.
+_MIN_MAXMEMORY, _MAX_MAXMEMORY = 1 << 20, 1 << 50
 #: Settings that affect applications and are safe to carry over.
 _KEPT_SETTINGS = ("databases", "hz", "maxclients", "notify-keyspace-events", "tcp-keepalive", "timeout")
 _NO_CONFIGURATION: Configuration = {"path": "", "open": "", "settings": []}
@@ -28,36 +29,35 @@ _NO_CONFIGURATION: Configuration = {"path": "", "open": "", "settings": []}
 
 @dataclass
 class RescuedDeployment:
-    """A deployment that replaces an old Redis.
-
-    ``configurations``: the old Redis configurations, as ``rescue inspect`` reports them. ``changes`` and ``notes``:
-    text for the user. ``data``: each server's data set with the most keys. ``undecided``: data sets that the user must
-    choose from.
-    """
+    """A deployment that replaces an old Redis."""
 
     mode: str
     configurations: Sequence[Configuration]
     replicas: int = 0
     name: str = ""
+    #: lines for the user: things to know, and what changes for applications
     notes: list[str] = field(default_factory=list)
     changes: list[str] = field(default_factory=list)
+    #: for each old server, the data set with the most keys
     data: list[DataSet] = field(default_factory=list)
+    #: data sets that the user must choose from
     undecided: list[DataSet] = field(default_factory=list)
+    #: the name and the content of the deployment file
     file: str = ""
     text: str = ""
     #: set if another deployment already uses the original port
     new_port: int = 0
 
     @property
-    def first(self) -> Configuration:
+    def main_config(self) -> Configuration:
         return self.configurations[0] if self.configurations else _NO_CONFIGURATION
 
     @property
     def port(self) -> int:
-        return self.new_port or _port(self.first)
+        return self.new_port or _port(self.main_config)
 
     @property
-    def sources(self) -> list[str]:
+    def config_paths(self) -> list[str]:
         return [configuration["path"] for configuration in self.configurations]
 
     def as_json(self) -> dict[str, Any]:
@@ -65,7 +65,7 @@ class RescuedDeployment:
             "file": self.file,
             "mode": self.mode,
             "port": self.port,
-            "sources": self.sources,
+            "sources": self.config_paths,
             "data": [data.path for data in self.data],
             "undecided": [data.path for data in self.undecided],
             "changes": self.changes,
@@ -73,126 +73,153 @@ class RescuedDeployment:
         }
 
 
-def deployments(facts: dict[str, Any], hosts: Sequence[dict[str, str]]) -> list[RescuedDeployment]:
+def plan_deployments(facts: dict[str, Any], hosts: Sequence[dict[str, str]]) -> list[RescuedDeployment]:
     """Returns a deployment for each Redis on the disk.
 
-    ``hosts`` come from ``init.parse_host``. If there are no hosts, the files contain placeholders. Raises
-    ``UsageError`` if the hosts do not suit a deployment.
+    ``facts`` come from ``facts.py``, and ``hosts`` from ``init.parse_host``. If there are no hosts, the files contain
+    placeholders. Raises ``UsageError`` if the hosts do not suit a deployment.
     """
     redis = facts["inspect"]["redis"]
-    data = [DataSet(**document) for document in redis["data"]]
-    size: Counter[str] = Counter()
+    datasets = [DataSet(**document) for document in redis["data"]]
+    bytes_by_config: Counter[str] = Counter()
     for file in redis["files"]:
-        size[file["configuration"]] += file["bytes"]
+        bytes_by_config[file["configuration"]] += file["bytes"]
 
-    def bytes_of(deployment: RescuedDeployment) -> int:
-        return sum(size[path] for path in deployment.sources)
+    def data_bytes(deployment: RescuedDeployment) -> int:
+        return sum(bytes_by_config[path] for path in deployment.config_paths)
 
+    # The deployment with the most data comes first. With equal sizes, Sentinel and Cluster come before standalone.
     planned = sorted(
-        _group_configs(redis),
-        key=lambda deployment: -bytes_of(deployment) - (deployment.mode != "standalone"),
+        _group_configurations(redis),
+        key=lambda deployment: -data_bytes(deployment) - (deployment.mode != "standalone"),
     )
-    planned = _assign_ports(planned, bytes_of)[:_MAX_DEPLOYMENTS]
-    if not planned and data:  # started without a configuration file, as is usual in containers
+    planned = _assign_ports(planned, data_bytes)[:_MAX_DEPLOYMENTS]
+    if not planned and datasets:  # started without a configuration file, as is usual in containers
         planned = [RescuedDeployment("standalone", [])]
     hostname = str(facts["inspect"]["system"].get("hostname", "")).lower()
     for number, deployment in enumerate(planned, start=1):
         suffix = "" if number == 1 else f"-{number}"
-        base = deployment.name or hostname
-        deployment.name = (base if _NAME.fullmatch(base) else "rescued") + suffix
+        name = deployment.name or hostname
+        deployment.name = (name if _DEPLOYMENT_NAME.fullmatch(name) else "rescued") + suffix
         deployment.file = f"redkeep{suffix}.yaml"
         has_aof = any(
-            d.kind == "aof" and (d.configuration in deployment.sources or not deployment.sources)
-            for d in data
+            dataset.kind == "aof"
+            and (dataset.configuration in deployment.config_paths or not deployment.config_paths)
+            for dataset in datasets
         )
         deployment.text = "\n".join([*_file_lines(deployment, hosts, has_aof=has_aof), ""])
         _add_notes(
-            deployment, [file for file in redis["files"] if file["configuration"] in deployment.sources]
+            deployment, [file for file in redis["files"] if file["configuration"] in deployment.config_paths]
         )
         try:
             load(deployment.text, deployment.file)
         except SpecError as error:  # only the option --host can cause this
             what = f"{deployment.file}, mode {deployment.mode}: {error.what}"
             raise UsageError(what, where="--host", next=error.next.split("\n")[0]) from None
-    _assign_data(data, planned)
+    _assign_data(datasets, planned)
     return planned
 
 
 def _assign_ports(
-    planned: Sequence[RescuedDeployment], bytes_of: Callable[[RescuedDeployment], int]
+    planned: Sequence[RescuedDeployment], data_bytes: Callable[[RescuedDeployment], int]
 ) -> list[RescuedDeployment]:
-    """Gives each deployment a unique port. A configuration with a duplicate port and no data was not in use and is
-    dropped, unless it is a container's, since containers have their own ports.
+    """Gives each deployment a unique port, and returns the deployments that remain.
+
+    If a configuration has no data and its port is already taken, it was not in use, and is dropped. A container's
+    configuration is kept, because each container has its own ports.
     """
-    ports: dict[int, RescuedDeployment] = {}
-    for deployment in sorted(planned, key=lambda deployment: not deployment.port):
-        path, other = one_line(deployment.first["path"]), ports.get(deployment.port)
+    by_port: dict[int, RescuedDeployment] = {}
+    for deployment in sorted(
+        planned, key=lambda deployment: not deployment.port
+    ):  # those without a port last
+        path, other = one_line(deployment.main_config["path"]), by_port.get(deployment.port)
         if deployment.port and not other:
-            ports[deployment.port] = deployment
+            by_port[deployment.port] = deployment
             continue
-        if other and not bytes_of(deployment) and not deployment.first.get("container"):
+        if other and not data_bytes(deployment) and not deployment.main_config.get("container"):
             other.notes.append(f"{path} also uses port {deployment.port}, and has no data: it is left out")
             continue
         if other:
-            other_path = one_line(other.first["path"])
+            other_path = one_line(other.main_config["path"])
             deployment.notes.append(
                 f"{path} gets a new port, because {other_path} also uses {deployment.port}: change it in applications"
             )
         deployment.new_port = next(
-            port for port in range(deployment.port or 6379, 1 << 16) if port not in ports
+            port for port in range(deployment.port or 6379, 1 << 16) if port not in by_port
         )
-        ports[deployment.new_port] = deployment
-    return list(ports.values())
+        by_port[deployment.new_port] = deployment
+    return list(by_port.values())
 
 
-def _assign_data(data: Sequence[DataSet], planned: Sequence[RescuedDeployment]) -> None:
-    """Assigns each server its data set with the most keys. If there is only one server, all data sets are candidates,
-    because an intruder may have changed the configured path.
+def _assign_data(datasets: Sequence[DataSet], planned: Sequence[RescuedDeployment]) -> None:
+    """Assigns each old server its data set with the most keys.
+
+    If there is only one server, all data sets are candidates, because an intruder may have changed the configured path.
     """
-    servers = [
-        (deployment, paths)
-        for deployment in planned
-        for paths in (
-            [[p] for p in deployment.sources] if deployment.mode == "cluster" else [deployment.sources]
-        )
+    # An old server is its deployment and the paths of its configurations. Only a Cluster has several servers here,
+    # because each of its shards has other keys.
+    servers: list[tuple[RescuedDeployment, list[str]]] = []
+    for deployment in planned:
+        if deployment.mode == "cluster":
+            servers += [(deployment, [path]) for path in deployment.config_paths]
+        else:
+            servers.append((deployment, deployment.config_paths))
+    candidates_by_server = [
+        [data for data in datasets if len(servers) == 1 or data.configuration in paths]
+        for _, paths in servers
     ]
-    per_server = [[d for d in data if len(servers) == 1 or d.configuration in paths] for _, paths in servers]
-    unassigned = [d for d in data if not any(d in sets for sets in per_server)]
-    max_keys = max((d.recoverable for sets in per_server for d in sets), default=0)
-    # Servers without usable data of their own: an intruder may have changed where they save.
+    unassigned = [
+        data for data in datasets if not any(data in candidates for candidates in candidates_by_server)
+    ]
+    max_keys = max(
+        (data.recoverable for candidates in candidates_by_server for data in candidates), default=0
+    )
+    # A server has no usable data of its own if an intruder changed where it saves. If exactly one server is in this
+    # state, the unassigned data sets are probably its original data.
     redirected = [
-        sets for sets in per_server if sets and not any(d.recoverable and not d.strange_place for d in sets)
+        candidates
+        for candidates in candidates_by_server
+        if candidates and not any(data.recoverable and not data.strange_place for data in candidates)
     ]
     if len(redirected) == 1:
         redirected[0] += unassigned
         unassigned = []
-    for (deployment, _), sets in zip(servers, per_server, strict=True):
-        chosen = choose(sets) if sets else []
+    for (deployment, _), candidates in zip(servers, candidates_by_server, strict=True):
+        chosen = choose(candidates) if candidates else []
         if len(chosen) > 1:
             deployment.undecided += chosen
         else:
             deployment.data += chosen
-    if unassigned and choose(unassigned)[0].recoverable > max_keys:  # the largest data set has no clear owner
-        planned[0].undecided += [*planned[0].data, *(d for d in unassigned if d.recoverable > max_keys)]
+    if unassigned and choose(unassigned)[0].recoverable > max_keys:
+        # The largest data set belongs to no known server, so the user must choose.
+        planned[0].undecided += [
+            *planned[0].data,
+            *(data for data in unassigned if data.recoverable > max_keys),
+        ]
         planned[0].data = []
 
 
-def _group_configs(redis: Mapping[str, Any]) -> Iterator[RescuedDeployment]:
+def _group_configurations(redis: Mapping[str, Any]) -> Iterator[RescuedDeployment]:
     """Groups the configurations into deployments."""
-    rest = list(redis["configurations"])
-    if members := [config for config in rest if _last_value(config, "cluster-enabled") == "yes"]:
+    ungrouped = list(redis["configurations"])
+    if members := [config for config in ungrouped if _last_value(config, "cluster-enabled") == "yes"]:
         notes = [
             "3 shards with one replica each are a guess: the old nodes.conf lists the real members",
             "one disk of a Cluster holds a part of the keys: rescue the disks of all its primaries",
         ]
         yield RescuedDeployment("cluster", members, replicas=1, notes=notes)
-    rest = [config for config in rest if config not in members]
+    ungrouped = [config for config in ungrouped if config not in members]
     for sentinel in redis["sentinels"]:
-        monitored = [c for c in rest if sentinel["port"] in (str(_port(c)), _primary_address(c)[1])]
-        rest = [config for config in rest if config not in monitored]
+        # A server is monitored if it listens on the monitored port, or replicates from that port.
+        monitored = [
+            config
+            for config in ungrouped
+            if sentinel["port"] in (str(_port(config)), _primary_address(config)[1])
+        ]
+        ungrouped = [config for config in ungrouped if config not in monitored]
         notes = [f"{one_line(sentinel['path'])} watched it: a replica and 3 Sentinels are planned"]
         yield RescuedDeployment("sentinel", monitored, replicas=1, name=sentinel["name"], notes=notes)
-    for config in rest:
+    for config in ungrouped:
         host, port = _primary_address(config)
         note = f"this server was a replica of {host} {port}: if it still runs, it has newer data and was exposed too"
         notes = [note] if host else []
@@ -200,8 +227,12 @@ def _group_configs(redis: Mapping[str, Any]) -> Iterator[RescuedDeployment]:
 
 
 def _setting_values(config: Configuration, key: str) -> list[str]:
-    """Returns the values of a setting, except those with unsafe characters."""
-    values = [str(setting.get("value", "\n")) for setting in config["settings"] if setting["key"] == key]
+    """Returns the values of a setting, except secrets and values with unsafe characters."""
+    values = [
+        str(setting["value"])
+        for setting in config["settings"]
+        if setting["key"] == key and "value" in setting
+    ]
     return [value for value in values if re.fullmatch(r"[\w .:/%+-]{0,200}", value, re.ASCII)]
 
 
@@ -209,21 +240,17 @@ def _last_value(config: Configuration, key: str) -> str:
     return (_setting_values(config, key) or [""])[-1]
 
 
-def _numeric_value(config: Configuration, key: str) -> str:
-    """Returns the setting, or "0" if it is not a number."""
-    return _last_value(config, key) if re.fullmatch(r"\d{1,9}", _last_value(config, key)) else "0"
+def _number(config: Configuration, key: str) -> int:
+    """Returns the value of a setting, or 0 if it is not a number."""
+    value = _last_value(config, key)
+    return int(value) if re.fullmatch(r"\d{1,9}", value) else 0
 
 
 def _port(config: Configuration) -> int:
     """Returns the port, or 0 if the server listened only on a Unix socket."""
-    only_socket = _last_value(config, "port") == "0" and any(
-        s["key"] == "unixsocket" for s in config["settings"]
-    )
-    return (
-        int(_numeric_value(config, "port"))
-        or int(_numeric_value(config, "tls-port"))
-        or (0 if only_socket else 6379)
-    )
+    has_socket = any(setting["key"] == "unixsocket" for setting in config["settings"])
+    only_socket = has_socket and _last_value(config, "port") == "0"
+    return _number(config, "port") or _number(config, "tls-port") or (0 if only_socket else 6379)
 
 
 def _primary_address(config: Configuration) -> tuple[str, str]:
@@ -233,30 +260,34 @@ def _primary_address(config: Configuration) -> tuple[str, str]:
 
 
 def _maxmemory(config: Configuration) -> int:
+    """Returns the memory limit in bytes, or 0 if there is no valid limit."""
     try:
         size = parse_size(_last_value(config, "maxmemory"))
     except ValueError:
         return 0
-    return size if _MIN_BYTES <= size <= _MAX_BYTES else 0
+    return size if _MIN_MAXMEMORY <= size <= _MAX_MAXMEMORY else 0
 
 
 def _persistence(config: Configuration, *, has_aof: bool = False) -> str:
     """Returns the persistence mode. Without a ``save`` line, every Redis version writes RDB snapshots by default.
 
-    ``has_aof``: an append-only file exists, so AOF was enabled on the command line if the configuration omits it.
+    ``has_aof`` is true if an append-only file exists. If the configuration then has no ``appendonly`` line, AOF was
+    enabled on the command line.
     """
     saves = _setting_values(config, "save")
     rdb = not saves or any(value.strip() for value in saves)
     aof = (_last_value(config, "appendonly") or ("yes" if has_aof else "no")) == "yes"
-    return "+".join(["rdb"] * rdb + ["aof"] * aof) or "none"
+    if rdb:
+        return "rdb+aof" if aof else "rdb"
+    return "aof" if aof else "none"
 
 
 def _file_lines(
     deployment: RescuedDeployment, hosts: Sequence[dict[str, str]], *, has_aof: bool
 ) -> Iterator[str]:
     """Yields the lines of the deployment file."""
-    first, port = deployment.first, deployment.port
-    sources = ", ".join(deployment.sources)
+    config, port = deployment.main_config, deployment.port
+    sources = ", ".join(deployment.config_paths)
     if not sources and deployment.mode == "sentinel":
         sources = "a Sentinel's configuration"
     elif not sources:
@@ -266,31 +297,36 @@ def _file_lines(
     yield f"\nname: {scalar(deployment.name)}"
     yield f"mode: {deployment.mode}"
     if [host.get("ssh") for host in hosts] != ["local"]:
-        yield f"engine: {{flavor: {'valkey' if 'valkey' in first['path'] else 'redis'}, source: package}}"
+        flavor = "valkey" if "valkey" in config["path"] else "redis"
+        yield f"engine: {{flavor: {flavor}, source: package}}"
     if deployment.mode == "cluster":
         yield "shards: 3"
     if deployment.replicas or deployment.mode != "standalone":
         yield f"replicas: {deployment.replicas}"
-    if memory := _maxmemory(first):
-        yield f"maxmemory: {format_size(memory)}"
+    if maxmemory := _maxmemory(config):
+        yield f"maxmemory: {format_size(maxmemory)}"
     else:
         yield "# maxmemory: 2GiB           # the old server had no limit: set one"
-    if (eviction := _last_value(first, "maxmemory-policy")) in get_args(Eviction):
+    if (eviction := _last_value(config, "maxmemory-policy")) in get_args(Eviction):
         yield f"eviction: {eviction}"
-    yield f"persistence: {_persistence(first, has_aof=has_aof)}"
-    if _last_value(first, "appendfsync") in ("always", "no"):
-        yield f"appendfsync: {scalar(_last_value(first, 'appendfsync'))}"
-    if 1024 <= port <= 55535:
+    yield f"persistence: {_persistence(config, has_aof=has_aof)}"
+    if _last_value(config, "appendfsync") in ("always", "no"):
+        yield f"appendfsync: {scalar(_last_value(config, 'appendfsync'))}"
+    if 1024 <= port <= 55535:  # the Cluster bus uses the port plus 10000
         yield f"port: {port}"
     else:
         yield f"# port: {port} is not allowed here; applications must use 6379"
     yield _SECURE_SETTINGS
-    settings = {key: _last_value(first, key) for key in _KEPT_SETTINGS if _last_value(first, key)}
+    settings = {key: _last_value(config, key) for key in _KEPT_SETTINGS if _last_value(config, key)}
     if deployment.mode == "cluster":
         settings.pop("databases", None)
-    saves = " ".join(_setting_values(first, "save")).split()
-    if saves and len(saves) % 2 == 0 and all(re.fullmatch(r"\d{1,9}", word) for word in saves):
-        settings["save"] = " ".join(saves)
+    save_numbers = " ".join(_setting_values(config, "save")).split()
+    if (
+        save_numbers
+        and len(save_numbers) % 2 == 0
+        and all(re.fullmatch(r"\d{1,9}", word) for word in save_numbers)
+    ):
+        settings["save"] = " ".join(save_numbers)
     if settings:
         yield "settings:"
         for key, value in settings.items():
@@ -311,8 +347,8 @@ clients: private              # or `public`, if applications connect over the in
 tls: auto
 """
 
-#: Settings that are not carried over, and the effect on applications.
-_CHANGES = {
+#: Settings that are not carried over (several are separated by spaces) -> the effect on applications.
+_DROPPED_SETTINGS = {
     "requirepass": "its password was exposed: applications get a new one",
     "aclfile user": "its users are not carried over: applications authenticate as the user `default`, with only a password",
     "rename-command": "renamed commands have their own names again; applications may use them if their ACL allows it",
@@ -329,7 +365,9 @@ def _add_notes(deployment: RescuedDeployment, files: Sequence[Mapping[str, Any]]
         if reason:
             changes.append(f"{where} was open ({reason}): every connection now needs a password")
         present = {setting["key"] for setting in configuration["settings"]}
-        changes += [f"{where}: {text}" for keys, text in _CHANGES.items() if present & set(keys.split())]
+        changes += [
+            f"{where}: {text}" for keys, text in _DROPPED_SETTINGS.items() if present & set(keys.split())
+        ]
         if _persistence(configuration) == "none":
             notes.append("it did not save its data to disk: set `persistence: rdb` unless it is only a cache")
         if not _maxmemory(configuration):

@@ -1,7 +1,7 @@
-"""Renders REBUILD.md from the template of the same name in this folder.
+"""Renders REBUILD.md, the instructions for a new host, from the template of the same name in this folder.
 
-Names from the disk are untrusted. Each name becomes inline code with a fence longer than any run of backticks in it.
-Commands are indented, and omit names that cannot be printed on one line.
+Names from the old disk are untrusted, and must not be able to add Markdown. So each name is written as inline code.
+Commands are indented code blocks, and omit any name that cannot be printed on one line.
 """
 
 from __future__ import annotations
@@ -28,8 +28,8 @@ from redkeep.rescue.rebuild.deployments import RescuedDeployment
 from redkeep.rescue.rebuild.nginx import module_file
 from redkeep.usecases.init import one_line
 
-#: How to replace each kind of secret, most urgent first.
-_ROTATION: dict[str, str] = {
+#: How to replace each kind of secret that ``exposedsecrets.py`` finds, most urgent first.
+_ADVICE_BY_KIND: dict[str, str] = {
     "cloud key": "It gives access to the whole account: disable it in the console now (CAM, RAM, IAM), and check\n"
     "in the audit log what it was used for. Create the new key for a user with few rights.",
     "account elsewhere": "Revoke it where it is used (Git host, registry, cluster), and check the latest logins there.",
@@ -45,8 +45,8 @@ _ROTATION: dict[str, str] = {
     "password of another service": "Change it in that service. Also check whether the service is open to the internet.",
     "application secret": "Change it. Until then, an intruder can forge sessions, tokens and signed links.",
 }
-#: Secrets that give access beyond the old server.
-_URGENT = ("cloud key", "account elsewhere", "SSH key", "VPN key")
+#: Secrets that give access beyond the old host.
+_URGENT_KINDS = ("cloud key", "account elsewhere", "SSH key", "VPN key")
 #: Maximum number of lines per list. The rest are only counted.
 _MAX_LINES = 40
 #: Cron jobs of Debian, Ubuntu and CentOS packages, which a new system already has.
@@ -59,7 +59,7 @@ _PACKAGE_JOBS = re.compile(
 
 @dataclass(frozen=True)
 class RebuildPaths:
-    """``source``: the old disk or its bundle. ``out``: the plan's directory. Both are absolute."""
+    """``source`` is the old disk or its bundle, and ``out`` is the plan's directory. Both paths are absolute."""
 
     source: str
     out: str
@@ -67,6 +67,7 @@ class RebuildPaths:
 
     @property
     def bundle(self) -> str:
+        """The source if it is a bundle. Otherwise the bundle that the user is told to create beside the plan."""
         return self.source if self.is_bundle else f"{self.out.rpartition('/')[0]}/bundle"
 
     @property
@@ -74,63 +75,69 @@ class RebuildPaths:
         """The bundle's path, quoted for a shell."""
         return quote(one_line(self.bundle))
 
-    def file(self, path: str) -> str:
+    def in_bundle(self, path: str) -> str:
         """Returns the path of an old file inside the bundle, as inline code."""
         return _inline_code(f"{self.bundle}/files{path}")
 
 
-def rebuild(facts: dict[str, Any], planned: Sequence[RescuedDeployment], paths: RebuildPaths) -> str:
-    """Returns the text of REBUILD.md."""
-    inspected, exposed, published = facts["inspect"], facts["exposed"], facts["published"]
-    system = inspected["system"]
-    signs = [sign for sign in inspected["intrusion"] if sign["severity"] == "error"]
-    journal = inspected["unreplayed_journal"] or {"what": "", "next": ""}
-    linked = " ".join(map(quote, published["linked"]))
-    programs = "-type f -iregex '.*\\.\\(php[0-9]*\\|phtml\\|phar\\|jsp\\|sh\\|py\\|pl\\)'"
+def render_instructions(
+    facts: dict[str, Any], planned: Sequence[RescuedDeployment], paths: RebuildPaths
+) -> str:
+    """Returns the text of REBUILD.md. ``facts`` come from ``facts.py``."""
+    inspection, exposed, site_dirs = facts["inspect"], facts["exposed"], facts["published"]
+    system = inspection["system"]
+    signs = [sign for sign in inspection["intrusion"] if sign["severity"] == "error"]
+    journal = inspection["unreplayed_journal"] or {"what": "", "next": ""}
+    quoted_site_dirs = " ".join(map(quote, site_dirs["linked"]))
+    script_filter = "-type f -iregex '.*\\.\\(php[0-9]*\\|phtml\\|phar\\|jsp\\|sh\\|py\\|pl\\)'"
     values = {
-        "hostname": _inline_code(str(system.get("hostname") or "the server")),
+        "hostname": _inline_code(str(system.get("hostname") or "the old host")),
         "source": _inline_code(paths.source),
         "system": _inline_code(str(system.get("name") or "no known system")),
         "signs": [
-            f"{_inline_code(s['subject'])}: {_escaped(s['evidence'][:200])}" for s in signs[:_MAX_LINES]
+            f"{_inline_code(sign['subject'])}: {_escaped(sign['evidence'][:200])}"
+            for sign in signs[:_MAX_LINES]
         ],
         "more_signs": max(0, len(signs) - _MAX_LINES),
         "journal": _escaped(journal["what"]),
         "journal_next": _escaped(journal["next"]),
-        "missing": list(map(_escaped, missing_data(inspected["not_taken"]))),
-        "name_all_disks": _escaped(ALL_DISKS_HINT),
+        "missing": list(map(_escaped, missing_data(inspection["not_taken"]))),
+        "all_disks_hint": _escaped(ALL_DISKS_HINT),
         "bundle": paths.quoted_bundle,
         "bundle_name": _inline_code(paths.bundle),
-        "extract": "" if paths.is_bundle else quote(one_line(paths.source)),
-        "urgent": [f"{s['kind']}: {_secret_location(s)}" for s in exposed if s["kind"] in _URGENT][:50],
-        "deployments": [_deployment(deployment, len(planned), paths) for deployment in planned],
+        "source_to_extract": "" if paths.is_bundle else quote(one_line(paths.source)),
+        "urgent": [
+            f"{secret['kind']}: {_secret_location(secret)}"
+            for secret in exposed
+            if secret["kind"] in _URGENT_KINDS
+        ][:50],
+        "deployments": [_deployment_values(deployment, len(planned), paths) for deployment in planned],
         "users": list(map(_on_new_host, _create_user_commands(facts["owners"]))),
-        "not_copied": list(map(_inline_code, published["not_copied"])),
-        "published": _copy_command(published["linked"], paths) if linked else "",
-        "find_programs": _on_new_host(f"find {linked} {programs}"),
-        "other": "other " if published["not_copied"] else "",
+        "not_copied": list(map(_inline_code, site_dirs["not_copied"])),
+        "copy_sites": _copy_command(site_dirs["linked"], paths) if quoted_site_dirs else "",
+        "find_programs": _on_new_host(f"find {quoted_site_dirs} {script_filter}"),
         "programs": list(map(_inline_code, system["packages"]["own"][:_MAX_LINES])),
         "applications": [
             f"{_inline_code(app['path'])}: {', '.join(map(_inline_code, app['settings'][:12]))}"
-            for app in redis_settings(facts)
+            for app in application_redis_settings(facts)
         ],
-        "jobs": list(_jobs(inspected["services"])),
+        "jobs": list(_job_lines(inspection["services"])),
         "exposed": [
-            {"kind": kind, "count": len(places), "how": how, "places": places}
-            for kind, how in _ROTATION.items()
+            {"kind": kind, "count": len(places), "how": advice, "places": places}
+            for kind, advice in _ADVICE_BY_KIND.items()
             if (places := [_secret_location(secret) for secret in exposed if secret["kind"] == kind])
         ],
         "not_looked_at": list(map(_escaped, facts["not_looked_at"][:100])),
-        **_databases(inspected, paths),
-        **_sites(facts["nginx"], inspected["sites"], paths),
-        **_not_extracted(inspected["not_taken"], paths),
+        **_database_values(inspection, paths),
+        **_site_values(facts["nginx"], inspection["sites"], paths),
+        **_not_extracted_values(inspection["not_taken"], paths),
     }
     template = files("redkeep.rescue.rebuild").joinpath("REBUILD.md").read_text(encoding="utf-8")
     return render(template, values).rstrip("\n") + "\n"
 
 
 def _inline_code(text: str) -> str:
-    """Returns the text as literal inline code (CommonMark, code spans)."""
+    """Returns the text as inline code. Its fence is longer than any run of backticks in it (CommonMark, code spans)."""
     shown = one_line(text) or " "
     fence = "`" * (max((len(run) for run in re.findall("`+", shown)), default=0) + 1)
     pad = " " if shown.startswith("`") or shown.endswith("`") or not shown.strip() else ""
@@ -146,63 +153,78 @@ def _secret_location(secret: dict[str, str]) -> str:
     return _inline_code(secret["where"]) + (f": {_inline_code(secret['what'])}" if secret["what"] else "")
 
 
-def _deployment(deployment: RescuedDeployment, count: int, paths: RebuildPaths) -> dict[str, Any]:
-    imports = []
+def _deployment_values(
+    deployment: RescuedDeployment, deployment_count: int, paths: RebuildPaths
+) -> dict[str, Any]:
+    """Returns the template's values for one deployment."""
+    import_commands = []
     for number, data in enumerate(deployment.data, start=1):
-        # Omit an unprintable path: rescue redis finds the same data by itself.
-        plain = data.path.isprintable() and "\\x" not in data.path
-        words = ["redkeep rescue redis", paths.quoted_bundle, *([quote(data.path)] if plain else [])]
+        # Omit an unprintable path. The command ``rescue redis`` then finds the same data by itself.
+        is_printable = data.path.isprintable() and "\\x" not in data.path
+        words = ["redkeep rescue redis", paths.quoted_bundle, *([quote(data.path)] if is_printable else [])]
         words += ["--before-flush"] if data.flushed else []
         words += ["--without-intruders"] if data.suspects else []
         words += [f"--work rescued-redis-{number}"] if len(deployment.data) > 1 else []
-        imports.append(" ".join([*words, f"--into {deployment.file}"]))
+        import_commands.append(" ".join([*words, f"--into {deployment.file}"]))
     return {
-        "heading": f"{deployment.file}: {deployment.mode}, port {deployment.port}" if count > 1 else "",
+        "heading": f"{deployment.file}: {deployment.mode}, port {deployment.port}"
+        if deployment_count > 1
+        else "",
         "file": deployment.file,
-        "option": "" if deployment.file == "redkeep.yaml" else f" -f {deployment.file}",
-        "imports": imports,
+        "file_option": "" if deployment.file == "redkeep.yaml" else f" -f {deployment.file}",
+        "imports": import_commands,
         "undecided": [_inline_code(data.title) for data in deployment.undecided],
         "data": [_inline_code(data.title) for data in deployment.data],
         "notes": list(map(_escaped, deployment.changes + deployment.notes)),
     }
 
 
-def _databases(inspected: dict[str, Any], paths: RebuildPaths) -> dict[str, Any]:
+def _database_values(inspection: dict[str, Any], paths: RebuildPaths) -> dict[str, Any]:
     databases, containers = [], []
-    for number, database in enumerate(inspected["databases"], start=1):
+    for number, database in enumerate(inspection["databases"], start=1):
         path, flavor = database["path"], database["flavor"]
-        about = " ".join(map(_escaped, filter(None, [flavor, database["version"]])))
-        kind = {"MySQL": "mysql", "MariaDB": "mysql", "PostgreSQL": "postgres"}.get(flavor)
-        dump = f"{kind} {paths.quoted_bundle} --datadir {quote(path)} --out dumps-{number}"
-        changes = binlog_command(database["binary_logs"], f"{one_line(paths.bundle)}/files") if kind else ""
-        replay = changes.replace("--verbose", "--stop-datetime='DATE TIME'").replace("| less", "| mariadb")
+        product = " ".join(map(_escaped, filter(None, [flavor, database["version"]])))
+        subcommand = {"MySQL": "mysql", "MariaDB": "mysql", "PostgreSQL": "postgres"}.get(flavor)
+        # Only MySQL and PostgreSQL can be dumped. For other products, the template shows where the files are.
+        dump = f"{subcommand} {paths.quoted_bundle} --datadir {quote(path)} --out dumps-{number}"
+        list_changes = (
+            binlog_command(database["binary_logs"], f"{one_line(paths.bundle)}/files") if subcommand else ""
+        )
+        replay_changes = list_changes.replace("--verbose", "--stop-datetime='DATE TIME'").replace(
+            "| less", "| mariadb"
+        )
         databases.append(
             {
                 "path": _inline_code(path),
-                "about": about + (", which had crashed" if kind and database["state"] == "crashed" else ""),
-                "files": "" if kind else paths.file(path),
+                "about": product
+                + (", which had crashed" if subcommand and database["state"] == "crashed" else ""),
+                "files": "" if subcommand else paths.in_bundle(path),
                 "why": _escaped(database["why"]),
-                "dump": dump if kind and path.isprintable() else "",
-                "changes": changes,
-                "repeat": replay,
+                "dump": dump if subcommand and path.isprintable() else "",
+                "list_changes": list_changes,
+                "replay_changes": replay_changes,
             }
         )
-    for container in inspected["containers"][:50]:
+    for container in inspection["containers"][:50]:
         line = f"{_inline_code(container['name'])}: {_inline_code(container['image'])}"
         line += "".join(
-            f", {_inline_code(m['at'])} is {_inline_code(m['from'])}" for m in container["mounts"][:20]
+            f", {_inline_code(mount['at'])} is {_inline_code(mount['from'])}"
+            for mount in container["mounts"][:20]
         )
         if container["files"]:
-            line += f"; files that it wrote elsewhere are in {paths.file(container['files'])}"
+            line += f"; files that it wrote elsewhere are in {paths.in_bundle(container['files'])}"
         containers.append(line)
-    compose = dict.fromkeys(c["compose"] for c in inspected["containers"] if c["compose"])
+    compose_files = dict.fromkeys(
+        container["compose"] for container in inspection["containers"] if container["compose"]
+    )
     return {
         "databases": databases,
         "dumps": [
-            f"{_inline_code(d['path'])}: {human(d['bytes'])}, {d['date']}" for d in inspected["dumps"][:20]
+            f"{_inline_code(file['path'])}: {human(file['bytes'])}, {file['date']}"
+            for file in inspection["dumps"][:20]
         ],
         "containers": containers,
-        "compose": list(map(paths.file, list(compose)[:20])),
+        "compose": list(map(paths.in_bundle, list(compose_files)[:20])),
     }
 
 
@@ -223,60 +245,68 @@ def _copy_command(sources: Iterable[str], paths: RebuildPaths) -> str:
 
 
 def _on_new_host(command: str) -> str:
-    """Wraps a command in ssh, to run it on the new host."""
-    plain = "'" in command and not re.search(r'[$`"!]|\\\\', command)  # easier to read than quotes in quotes
-    return f'ssh "$NEW" "{command}"' if plain else f'ssh "$NEW" {quote(command)}'
+    """Wraps a command in ssh, to run it on the new host. REBUILD.md tells the user to set the variable NEW."""
+    # Double quotes are easier to read than escaped single quotes. They are safe if the shell expands nothing inside.
+    use_double_quotes = "'" in command and not re.search(r'[$`"!]|\\\\', command)
+    return f'ssh "$NEW" "{command}"' if use_double_quotes else f'ssh "$NEW" {quote(command)}'
 
 
-def redis_settings(facts: dict[str, Any]) -> list[dict[str, Any]]:
+def application_redis_settings(facts: dict[str, Any]) -> list[dict[str, Any]]:
     """Returns the names of each application's Redis settings."""
     result = []
     for app in facts["inspect"]["applications"]:
-        names = sorted({value["key"] for part in app["settings"] for value in part["values"]})
+        names = sorted({setting["key"] for file in app["settings"] for setting in file["values"]})
         if redis_names := [name for name in names if re.search("(?i)redis|valkey|jedis|lettuce", name)]:
             result.append({"path": app["path"], "settings": redis_names[:100]})
     return result
 
 
-def _jobs(services: Iterable[dict[str, Any]]) -> Iterator[str]:
+def _job_lines(services: Iterable[dict[str, Any]]) -> Iterator[str]:
     """Yields cron jobs and locally created services, grouped by file."""
     jobs: dict[str, list[str]] = {}
     for service in services:
         file, command = service["file"], service["runs"]
-        own = service["kind"] in ("cron", "pm2", "supervisor") or file.startswith("/etc/systemd/system/")
-        if own and not re.search(r"\brun-parts\b", command) and not _PACKAGE_JOBS.fullmatch(file):
+        is_local = service["kind"] in ("cron", "pm2", "supervisor") or file.startswith("/etc/systemd/system/")
+        if is_local and not re.search(r"\brun-parts\b", command) and not _PACKAGE_JOBS.fullmatch(file):
             jobs.setdefault(file, []).append(_inline_code(shorten(command)))
-    for file, runs in jobs.items():
-        yield f"{_inline_code(file)}: {', '.join(runs[:10])}"
+    for file, commands in jobs.items():
+        yield f"{_inline_code(file)}: {', '.join(commands[:10])}"
 
 
-def _sites(nginx: dict[str, Any], sites: Sequence[dict[str, Any]], paths: RebuildPaths) -> dict[str, Any]:
-    apache = list(dict.fromkeys(site["file"] for site in sites if site["server"] == "apache"))
+def _site_values(
+    nginx: dict[str, Any], sites: Sequence[dict[str, Any]], paths: RebuildPaths
+) -> dict[str, Any]:
+    apache_files = list(dict.fromkeys(site["file"] for site in sites if site["server"] == "apache"))
     names = dict.fromkeys(name for site in sites if site["certificates"] for name in site["names"])
-    hosts = [quote(name) for name in names if re.fullmatch(r"[\w.-]*\w\.\w[\w.-]*", name)]
-    certbot = _on_new_host(" ".join(["certbot --nginx", *(f"-d {name}" for name in hosts[:50])]))
-    look_at, modules, shown = [], [], []
+    domains = [quote(name) for name in names if re.fullmatch(r"[\w.-]*\w\.\w[\w.-]*", name)]
+    certbot = _on_new_host(" ".join(["certbot --nginx", *(f"-d {name}" for name in domains[:50])]))
+    review_lines, module_commands, site_lines = [], [], []
     for note in nginx["look_at"]:
         line = f" line {note['line']}" if note["line"] else ""
         directive = f": {_inline_code(note['directive'])}" if note["directive"] else ""
-        look_at.append(f"{_inline_code(note['file'])}{line}{directive}: {_escaped(note['why'])}")
+        review_lines.append(f"{_inline_code(note['file'])}{line}{directive}: {_escaped(note['why'])}")
     if nginx["modules"]:
         packages = " ".join(f"libnginx-mod-{name}" for name in nginx["modules"])
-        modules.append(_on_new_host(f"apt-get install -y nginx {packages}"))
-        main = quote(f"nginx{nginx['directory']}/nginx.conf")
-        modules += [f"sed -i '1i load_module modules/{module_file(m)};' {main}" for m in nginx["modules"]]
+        module_commands.append(_on_new_host(f"apt-get install -y nginx {packages}"))
+        main_file = quote(f"nginx{nginx['directory']}/nginx.conf")
+        module_commands += [
+            f"sed -i '1i load_module modules/{module_file(module)};' {main_file}"
+            for module in nginx["modules"]
+        ]
     for site in sites:
         title, ports = (", ".join(map(_inline_code, site[key][:10])) for key in ("names", "listens"))
         backends = dict.fromkeys(server for proxy in site["proxies"] for server in proxy["servers"])
-        to = f", in front of {', '.join(map(_inline_code, list(backends)[:20]))}" if backends else ""
-        shown.append(f"{title or 'no name'} on {ports or '80'}{to}; defined in {_inline_code(site['file'])}")
+        proxies_to = f", in front of {', '.join(map(_inline_code, list(backends)[:20]))}" if backends else ""
+        site_lines.append(
+            f"{title or 'no name'} on {ports or '80'}{proxies_to}; defined in {_inline_code(site['file'])}"
+        )
     return {
-        "apache": _copy_command(apache, paths) if apache else "",
+        "apache": _copy_command(apache_files, paths) if apache_files else "",
         "nginx": list(_nginx_install_commands(nginx, paths)) if nginx["files"] else [],
-        "look_at": look_at,
-        "modules": modules,
-        "certbot": certbot.replace("ssh", "ssh -t", 1) if nginx["files"] and hosts else "",
-        "sites": shown,
+        "look_at": review_lines,
+        "modules": module_commands,
+        "certbot": certbot.replace("ssh", "ssh -t", 1) if nginx["files"] and domains else "",
+        "sites": site_lines,
     }
 
 
@@ -292,20 +322,24 @@ def _nginx_install_commands(nginx: dict[str, Any], paths: RebuildPaths) -> Itera
     yield _on_new_host("nginx -t && systemctl reload nginx")
 
 
-def _not_extracted(not_taken: dict[str, Any] | None, paths: RebuildPaths) -> dict[str, list[str]]:
-    """Returns what would be lost with the disk, largest first, and the command that extracts it."""
+def _not_extracted_values(not_taken: dict[str, Any] | None, paths: RebuildPaths) -> dict[str, list[str]]:
+    """Returns the template's values about the files that are not in the bundle.
+
+    ``not_extracted`` is a checklist of what would be lost with the old disk, largest first. ``extract_more`` has the
+    lines of the command that extracts the largest items.
+    """
     if not_taken is None:
         what = "Everything that is not in the bundle. Its list is missing: run `extract` again."
-        return {"left": [what], "take": []}
-    shown, count, rest_bytes = largest_entries(not_taken, _MAX_LINES)
+        return {"not_extracted": [what], "extract_more": []}
+    shown, rest_count, rest_bytes = largest_entries(not_taken, _MAX_LINES)
     checklist = []
     for entry in shown:
-        about = filter(None, [human(entry["bytes"]) if entry["bytes"] else "", _escaped(entry["what"])])
-        checklist.append(f"{_inline_code(entry['path'])}: {', '.join(about)}")
-    if count:
+        details = filter(None, [human(entry["bytes"]) if entry["bytes"] else "", _escaped(entry["what"])])
+        checklist.append(f"{_inline_code(entry['path'])}: {', '.join(details)}")
+    if rest_count:
         where = "`not-taken.json` of the bundle" if paths.is_bundle else "`redkeep rescue inspect --json`"
-        checklist.append(f"{count:,} more, {human(rest_bytes)} in all: listed in {where}")
+        checklist.append(f"{rest_count:,} more, {human(rest_bytes)} in all: listed in {where}")
     if not_taken["installed"]:
         what = "Programs, logs, caches, temporary files and container images"
         checklist.append(f"{what}: {_escaped(excluded_summary(not_taken))}")
-    return {"left": checklist, "take": extract_command(not_taken)}
+    return {"not_extracted": checklist, "extract_more": extract_command(not_taken)}
