@@ -246,12 +246,9 @@ class _Extractor:
         copies = directory_tree(self.bundle.files)
         differing = 0
         for file in files:
-            same = False
+            same = False  # an intact copy has the same size and hash, and 0 unreadable bytes
             with suppress(OSError), copies.open(file.path) as content:
-                same = content.size == file.size and hash_content(content) == (
-                    file.hash,
-                    0,
-                )  # 0 unreadable bytes
+                same = content.size == file.size and hash_content(content) == (file.hash, 0)
             if not same:
                 differing += 1
                 why = "the copy in the bundle differs from the original; run the command again"

@@ -41,24 +41,13 @@ WEB_ROOT = b"/usr/share/nginx/html"
 #: Maximum number of entries listed in JSON. The rest are only counted.
 _MAX_ENTRIES = 1_000
 #: File systems without data to rescue (fstab(5)). vfat is used for the boot loader's partition.
-_FILE_SYSTEMS_WITHOUT_DATA = (
-    "swap",
-    "tmpfs",
-    "proc",
-    "sysfs",
-    "devpts",
-    "devtmpfs",
-    "cgroup",
-    "hugetlbfs",
-    "debugfs",
-    "vfat",
-)
+_NO_DATA_FS_TYPES = frozenset("swap tmpfs proc sysfs devpts devtmpfs cgroup hugetlbfs debugfs vfat".split())  # noqa: SIM905
 #: File systems whose data, if any, is not lost with the host.
-_EXTERNAL_FILE_SYSTEMS = ("nfs", "nfs4", "cifs", "iso9660", "udf", "udf,iso9660", "auto")
+_EXTERNAL_FS_TYPES = ("nfs", "nfs4", "cifs", "iso9660", "udf", "udf,iso9660", "auto")
 _DATA_DIRECTORY_SETTING = re.compile(
     r"^[ \t]*+(?:datadir|data_directory|dbPath)[ \t]*+[=:][ \t]*+[\"']?(/[^\"'\s#]++)", re.MULTILINE
 )
-ALL_DISKS_HINT = "Attach that disk, too, and list all disks of the server: root@HOST:/dev/vdb,/dev/vdc"
+ALL_DISKS_HINT = "Attach that disk, too, and list all disks of the old host: root@HOST:/dev/vdb,/dev/vdc"
 
 
 def not_extracted(disk: OldDisk, extracted_paths: Iterable[bytes] | None) -> dict[str, Any]:
@@ -141,7 +130,7 @@ def _group_finder(extracted: frozenset[bytes]) -> Callable[[bytes], bytes]:
 
 @cache
 def _excluded_parent(directory: bytes) -> bytes:
-    """Returns the one of ``EXCLUDED_PATHS`` that is this directory or contains it. Returns b"" if there is none."""
+    """Returns the excluded path that is equal to this directory or contains it, or b"" if there is none."""
     if directory in (b"", WEB_ROOT):
         return b""
     return directory if directory in EXCLUDED_PATHS else _excluded_parent(directory.rpartition(b"/")[0])
@@ -155,7 +144,7 @@ def _missing_disks(disk: OldDisk) -> Iterator[dict[str, Any]]:
     """Yields the disks in fstab(5) that are not mounted here. Their size is unknown."""
     tree = disk.tree
     for device, path, kind, options in fstab_entries(tree):
-        if not kind or kind in _FILE_SYSTEMS_WITHOUT_DATA:
+        if not kind or kind in _NO_DATA_FS_TYPES:
             continue
         empty = _is_empty(tree, path)
         # A mount point that has files but is on the root file system may also belong to a missing disk. A bundle is
@@ -164,7 +153,7 @@ def _missing_disks(disk: OldDisk) -> Iterator[dict[str, Any]]:
         if empty or (disk.form != "bundle" and tree.stat(path).device == tree.stat(b"/etc").device):
             what = "a disk that is not here" if empty else "perhaps a disk that is not here"
             optional = (
-                kind in _EXTERNAL_FILE_SYSTEMS or "noauto" in options.split(",") or path.startswith(b"/boot")
+                kind in _EXTERNAL_FS_TYPES or "noauto" in options.split(",") or path.startswith(b"/boot")
             )
             entry = _entry(text_of(path), f"{what}: {device[:100]} in /etc/fstab")
             yield entry | {"missing": empty and not optional}
@@ -218,5 +207,5 @@ def extract_command(not_taken: Mapping[str, Any]) -> list[str]:
 
 
 def excluded_summary(not_taken: Mapping[str, Any]) -> str:
-    """Lists all excluded paths, largest first. None is omitted, because even a small one may hold the owner's program."""
+    """Lists all excluded paths, largest first. Even a small directory may hold one of the owner's programs."""
     return ", ".join(f"{entry['path']} {human(entry['bytes'])}" for entry in not_taken["installed"])

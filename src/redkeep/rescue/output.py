@@ -80,9 +80,8 @@ def require_same(file: Path, identity: Mapping[str, Any], hint: str) -> None:
         stored = json.loads(file.read_bytes())
         differing_keys = sorted(key for key in identity if stored.get(key) != identity[key])
     except (OSError, ValueError, AttributeError):
-        raise RefusedError(
-            "the state file of the earlier rescue cannot be read", where=str(file), next=hint
-        ) from None
+        what = "the state file of the earlier rescue cannot be read"
+        raise RefusedError(what, where=str(file), next=hint) from None
     if differing_keys:
         what = f"the directory belongs to another rescue ({', '.join(differing_keys)})"
         raise RefusedError(what, where=str(file.parent), next=f"{hint}, or remove this directory")

@@ -82,9 +82,8 @@ def runbook(cloud: str, lang: str, **ids: str) -> Runbook:
         elif text.startswith("$ "):
             name, _, expected = text.removeprefix("$ ").partition("\n= ")
             # Replace only known names, since commands contain many other braces.
-            run = re.sub(
-                r"\{(\w+)\}", lambda match: placeholders.get(match[1], match[0]), commands[name].strip("\n")
-            )
+            template = commands[name].strip("\n")
+            run = re.sub(r"\{(\w+)\}", lambda match: placeholders.get(match[1], match[0]), template)
             steps[-1].parts.append(RunbookPart(name=name, run=run, shows=expected))
         else:
             steps[-1].parts.append(RunbookPart(text))

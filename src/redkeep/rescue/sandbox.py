@@ -1,8 +1,8 @@
 """Runs a program on the old host's data in a sandbox (package ``bubblewrap``).
 
 The program has no network, and may use only the system calls that ``keys/syscalls.py`` allows. It sees no other
-processes. It sees only the programs and libraries of this computer (read-only), and one work directory as ``/work``.
-The program exits with its parent, and Linux kills it first if memory runs out.
+processes. Of the files on the operator's computer, it sees only programs and libraries (read-only), and one work
+directory as ``/work``. The program exits with its parent, and Linux kills it first if memory runs out.
 """
 
 from __future__ import annotations
@@ -66,12 +66,8 @@ def _command(
     command = "env -i PATH=/usr/sbin:/usr/bin:/sbin:/bin LC_ALL=C HOME=/work TMPDIR=/work TZ=UTC".split()  # noqa: SIM905
     command += [f"LD_ORIGIN_PATH={Path(program).parent}"]
     command += ["choom", "-n", "1000", "--"]  # the highest score for Linux's out-of-memory killer
-    command += [
-        "prlimit",
-        "--core=0",
-        f"--as={MEMORY_LIMIT_BYTES}",
-        *([f"--nproc={_MAX_TASKS}"] if is_root else []),
-    ]
+    command += ["prlimit", "--core=0", f"--as={MEMORY_LIMIT_BYTES}"]
+    command += [f"--nproc={_MAX_TASKS}"] if is_root else []
     command += ["bwrap", "--die-with-parent", "--new-session", *seccomp_options]
     command += ["--unshare-pid", "--unshare-net", "--unshare-ipc", "--unshare-uts"]
     for path in dict.fromkeys([*map(Path, _SYSTEM_DIRS), *program_dirs, Path("/etc/ld.so.cache")]):

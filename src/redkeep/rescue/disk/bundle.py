@@ -196,9 +196,8 @@ def bundle_tree(bundle: Path) -> Tree:
         if name == "list_directories":
             for latin1_path, listing, _ in reply:
                 directory = latin1_path.encode("latin-1")[len(root) :]
-                listing[:] = _apply_manifest(
-                    directory, listing, manifest, links_by_directory.get(directory, [])
-                )
+                links = links_by_directory.get(directory, [])
+                listing[:] = _apply_manifest(directory, listing, manifest, links)
         return reply, data
 
     return Tree(str(bundle), MountedFiles(call_helper, root), root)
@@ -209,8 +208,8 @@ def _apply_manifest(
 ) -> list[Any]:
     """Returns a listing from ``helper.list_directories`` with the original modes, owners, times and ``links``.
 
-    A file that is not in the manifest is omitted. Such a directory is kept, because it may be the parent of an
-    extracted path.
+    Files that are not in the manifest are omitted. Directories are always kept, because the manifest may lack the
+    parents of an extracted path.
     """
     merged = []
     for name, mode, uid, gid, size, mtime, *more in listing:

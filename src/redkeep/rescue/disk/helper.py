@@ -29,7 +29,7 @@ from typing import Any, Callable, Dict, Iterator, List, Tuple
 
 #: Exit after this many seconds without a request, because a lost connection may go unnoticed.
 IDLE_SECONDS = 3600
-#: A reply gets no more directories once it has this number of directory entries.
+#: ``list_directories`` adds no more directories to a reply that already has this number of entries.
 MAX_ENTRIES = 20_000
 #: The first bytes of a disk image -> the name of its format in qemu-img.
 IMAGE_FORMATS = {b"QFI\xfb": "qcow2", b"KDMV": "vmdk", b"vhdxfile": "vhdx", b"conectix": "vpc"}
@@ -133,7 +133,7 @@ class Disks:
     def _attach_copy(self, *command: str) -> str:
         """Runs ``command`` with a temporary file as its last argument, and returns a loop device for that file.
 
-        The file is unlinked at once, so it disappears with the device.
+        The file is then unlinked, so it disappears with the device.
         """
         descriptor, copy = tempfile.mkstemp(prefix="redkeep-rescue-", dir="/var/tmp")
         os.close(descriptor)
@@ -179,7 +179,7 @@ class Disks:
         root = f"/{len(self.partitions)}"  # its path after the chroot
         mount_point = self.mount_dir + root
         os.mkdir(mount_point)
-        # XFS refuses a second file system with the same UUID, and the helper host may come from the same image.
+        # XFS refuses a second file system with the same UUID, and the helper host may use the same cloud image.
         options = "ro,noexec,nodev,nosuid" + (",nouuid" if part["kind"] == "xfs" else "")
         try:
             try:
@@ -205,18 +205,10 @@ class Disks:
         config = "devices { use_devicesfile=0 filter=" + json.dumps(filters) + " }"
         fields = "pv_name,pe_start,pvseg_start,pvseg_size,seg_start,segtype"
         fields += ",vg_name,vg_uuid,vg_extent_size,lv_name,lv_uuid,lv_size"
-        report_options = (
-            "--segments",
-            "--reportformat",
-            "json",
-            "--units",
-            "b",
-            "--nosuffix",
-            "--options",
-            fields,
-        )
+        pvs = ["pvs", "--config", config, "--segments", "--reportformat", "json"]
+        report = json.loads(run(*pvs, "--units", "b", "--nosuffix", "--options", fields))
         volumes: Dict[Tuple[str, str], List[Dict[str, str]]] = {}
-        for segment in json.loads(run("pvs", "--config", config, *report_options))["report"][0]["pvseg"]:
+        for segment in report["report"][0]["pvseg"]:
             if segment["lv_name"]:
                 volumes.setdefault((segment["vg_name"], segment["lv_name"]), []).append(segment)
         for (group, name), segments in volumes.items():

@@ -1,8 +1,8 @@
 """Starts ``helper.py``, the program that mounts and reads disks, and talks to it.
 
-The program runs on a *helper host* (a temporary host to which the old disk is attached), or on this computer as root.
-The main process opens the connection (``connect_helper``). The isolated process of ``isolation.py`` uses it
-(``HelperConnection``).
+The program runs on a *helper host* (a temporary host to which the old disk is attached), or as root on the operator's
+computer. The main process opens the connection (``connect_helper``). The isolated process of ``isolation.py`` uses that
+connection (``HelperConnection``).
 """
 
 from __future__ import annotations

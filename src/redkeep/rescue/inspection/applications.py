@@ -76,21 +76,9 @@ def _describe_jar(scan: DiskScan, path: bytes) -> dict[str, Any] | None:
     if not settings_files and not main_class and not problem:
         return None
     scan.mark_to_extract(path)
-    return _application_entry(
-        path, "jar", main_class, manifest.get("Implementation-Title", ""), settings_files, problem
-    )
-
-
-def _application_entry(
-    path: bytes,
-    kind: str,
-    main_class: str,
-    title: str,
-    settings_files: list[dict[str, Any]],
-    problem: str = "",
-) -> dict[str, Any]:
-    entry = {"path": text_of(path), "kind": kind, "main": main_class, "title": title}
-    return entry | {"settings": settings_files, "problem": problem}
+    title = manifest.get("Implementation-Title", "")
+    app = {"path": text_of(path), "kind": "jar", "main": main_class, "title": title}
+    return app | {"settings": settings_files, "problem": problem}
 
 
 def _settings_entry(name: str, text: str) -> dict[str, Any]:
@@ -120,9 +108,8 @@ class _JarReader:
                 raise _ZipBomb(f"{len(entries)} entries: more than any application")
             for entry in entries:
                 name = entry.filename
-                is_own_jar = name.endswith((".jar", ".war")) and not _LIBRARY_JAR.match(
-                    name.rpartition("/")[2]
-                )
+                is_library = _LIBRARY_JAR.match(name.rpartition("/")[2])
+                is_own_jar = name.endswith((".jar", ".war")) and not is_library
                 nested = is_own_jar and depth < _MAX_DEPTH and entry.file_size <= _MAX_NESTED_BYTES
                 if not nested and not _FILE_TO_READ.search(name):
                     continue
@@ -182,4 +169,5 @@ def _describe_directory(scan: DiskScan, directory: bytes, paths: list[bytes]) ->
     # Extract an application's whole directory, unless that directory also holds unrelated things.
     shared = directory.count(b"/") < 2 or directory in (b"/usr/local", b"/var/lib", b"/var/www")
     scan.mark_to_extract(*([directory] if is_app and not shared else paths))
-    return _application_entry(directory, kind, "", title, settings_files)
+    app = {"path": text_of(directory), "kind": kind, "main": "", "title": title}
+    return app | {"settings": settings_files, "problem": ""}

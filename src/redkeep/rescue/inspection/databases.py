@@ -131,7 +131,7 @@ def _binary_logs(scan: DiskScan, directory: bytes) -> list[bytes]:
 def binlog_command(logs: list[str], root_dir: str) -> str:
     """Returns a command that prints the binary logs, or "" if there are none.
 
-    ``root_dir`` is the directory on this computer that has the files of the old host.
+    ``root_dir`` is the directory on the operator's computer that has the files of the old host.
     """
     prefixes = dict.fromkeys(path.rpartition(".")[0] for path in logs if path.isprintable())
     files = " ".join(f"{quote(root_dir + path)}.[0-9]*" for path in prefixes)
@@ -144,7 +144,8 @@ def _describe_schema(tree: Tree, path: bytes, max_tables: int, frm_versions: set
     for name in list_names(tree, path):
         base, dot, extension = name.rpartition(b".")
         suffix = dot + extension
-        if base not in tables and (suffix not in (b".frm", *_ENGINES_BY_SUFFIX) or len(tables) >= max_tables):
+        is_table_file = suffix == b".frm" or suffix in _ENGINES_BY_SUFFIX
+        if base not in tables and (not is_table_file or len(tables) >= max_tables):
             continue
         table = tables.setdefault(
             base, {"name": text_of(to_bytes(decode_name(base))), "engine": "", "bytes": 0}
@@ -154,9 +155,8 @@ def _describe_schema(tree: Tree, path: bytes, max_tables: int, frm_versions: set
         if suffix == b".frm":
             header = first_bytes(tree, path + b"/" + name, 64)
             if header[:2] == b"\xfe\x01":  # the signature of a table definition
-                frm_versions.add(
-                    int.from_bytes(header[_FRM_VERSION_OFFSET : _FRM_VERSION_OFFSET + 4], "little")
-                )
+                version = header[_FRM_VERSION_OFFSET : _FRM_VERSION_OFFSET + 4]
+                frm_versions.add(int.from_bytes(version, "little"))
                 table["engine"] = table["engine"] or _FRM_ENGINES.get(header[3], "")
             elif header[:9] == b"TYPE=VIEW":
                 table["engine"] = "view"
@@ -280,7 +280,7 @@ def _other_databases(scan: DiskScan) -> Iterator[dict[str, Any]]:
 def _describe_without_tables(
     scan: DiskScan, directory: bytes, flavor: str, version: str, state: str, why: str
 ) -> dict[str, Any]:
-    """Describes a data directory of another product than MySQL, and marks it for extraction."""
+    """Describes a data directory of a product other than MySQL, and marks it for extraction."""
     scan.mark_to_extract(directory)
     size = sum(file.size for _, file in walk(scan.tree, directory) if file.kind == "file")
     entry = {"path": text_of(directory), "flavor": flavor, "version": version, "state": state, "why": why}

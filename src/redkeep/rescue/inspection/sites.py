@@ -67,7 +67,7 @@ def nginx_configurations(scan: DiskScan) -> list[NginxConfig]:
 class NginxConfig:
     """An nginx.conf with its includes expanded.
 
-    The parser gets a copy of one file at a time, so it cannot follow an ``include`` to a file of this computer.
+    The parser gets a copy of one file at a time, so it cannot follow an ``include`` to a file of the operator's computer.
     """
 
     def __init__(self, scan: DiskScan, main: bytes, parse: Callable[..., Any]) -> None:
@@ -178,9 +178,12 @@ def _named(block: list[Directive], name: str) -> list[Directive]:
 
 
 def _find_all(block: list[Directive], name: str) -> Iterator[tuple[Directive, list[str]]]:
-    """Yields the directives with this name at any depth, each with the arguments of its enclosing ``location`` blocks."""
+    """Yields the directives that have this name and at least one argument, at any depth.
+
+    Each directive comes with the arguments of its enclosing ``location`` blocks.
+    """
     for directive in block:
-        if directive["directive"] == name:
+        if directive["directive"] == name and directive["args"]:
             yield directive, []
         for match, inner_locations in _find_all(directive.get("block") or [], name):
             location = directive["args"] if directive["directive"] == "location" else []
@@ -194,13 +197,12 @@ def _describe_site(server: Directive, config: NginxConfig) -> dict[str, Any]:
         return path if path.startswith("/") else f"{text_of(base_dir)}/{path}"
 
     def paths(name: str, base_dir: bytes) -> list[str]:
-        unique = dict.fromkeys(d["args"][0] for d, _ in _find_all(block, name) if d["args"])
+        unique = dict.fromkeys(d["args"][0] for d, _ in _find_all(block, name))
         return [absolute(path, base_dir) for path in unique]
 
     aliases = [
         {"location": " ".join(location), "path": absolute(d["args"][0], config.prefix)}
         for d, location in _find_all(block, "alias")
-        if d["args"]
     ]
     proxies = [
         {
@@ -210,7 +212,6 @@ def _describe_site(server: Directive, config: NginxConfig) -> dict[str, Any]:
         }
         for name in ("proxy_pass", "fastcgi_pass", "uwsgi_pass")
         for d, location in _find_all(block, name)
-        if d["args"]
     ]
     return {
         "server": "nginx",
@@ -226,9 +227,7 @@ def _describe_site(server: Directive, config: NginxConfig) -> dict[str, Any]:
 
 
 def _upstream_servers(server: Directive, target: str) -> list[str]:
-    """Returns the addresses behind the target of a ``proxy_pass`` directive: an upstream's addresses, or the target's
-    own.
-    """
+    """Returns the addresses of the upstream in the target of a ``proxy_pass``, or else the address in the target."""
     host = re.sub(r"^\w+://", "", target)
     host = host if host.startswith("unix:") else host.split("/")[0]
     return list(server["upstreams"].get(host, [])) or [host]

@@ -87,7 +87,7 @@ def _dpkg_files(tree: Tree) -> Iterator[bytes]:
 
 
 def _rpm_packages(tree: Tree, directory: bytes) -> Packages:
-    """Lists packages by running this computer's rpm, in the sandbox, on a copy of the old host's package database."""
+    """Lists packages by running the operator's rpm in the sandbox, on a copy of the old host's package database."""
     rpm = shutil.which("rpm")
     if not rpm or not shutil.which("bwrap"):
         note = "unpackaged programs cannot be identified: install rpm and bubblewrap on this computer"
@@ -113,9 +113,7 @@ def _rpm_packages(tree: Tree, directory: bytes) -> Packages:
 
 
 def describe_system(scan: DiskScan) -> dict[str, Any]:
-    """Returns the section ``system`` of the report. Its list ``packages.own`` has the programs that no package
-    installed.
-    """
+    """Returns the section ``system`` of the report."""
     release = _os_release(scan)
     users, password_states = accounts(scan), _password_states(scan)
     for user in users:
@@ -156,7 +154,7 @@ def describe_system(scan: DiskScan) -> dict[str, Any]:
             "count": len(packages.installed),
             "installed": packages.installed,
             "note": packages.note,
-            "own": [text_of(path) for path in unpackaged],
+            "own": [text_of(path) for path in unpackaged],  # the programs that no package installed
         },
     }
 

@@ -1,4 +1,4 @@
-"""Generates a deployment file for each Redis on the old disk. It keeps the topology and limits, and secures the access."""
+"""Generates a deployment file for each Redis on the old disk: the same topology and limits, but with secure access."""
 
 from __future__ import annotations
 
@@ -35,8 +35,9 @@ class RescuedDeployment:
     configurations: Sequence[Configuration]
     replicas: int = 0
     name: str = ""
-    #: lines for the user: things to know, and what changes for applications
+    #: remarks for the user
     notes: list[str] = field(default_factory=list)
+    #: lines for the user about what changes for applications
     changes: list[str] = field(default_factory=list)
     #: for each old server, the data set with the most keys
     data: list[DataSet] = field(default_factory=list)
@@ -129,9 +130,8 @@ def _assign_ports(
     configuration is kept, because each container has its own ports.
     """
     by_port: dict[int, RescuedDeployment] = {}
-    for deployment in sorted(
-        planned, key=lambda deployment: not deployment.port
-    ):  # those without a port last
+    # The deployments that have a port come first, so that they can keep it.
+    for deployment in sorted(planned, key=lambda deployment: not deployment.port):
         path, other = one_line(deployment.main_config["path"]), by_port.get(deployment.port)
         if deployment.port and not other:
             by_port[deployment.port] = deployment
@@ -156,8 +156,8 @@ def _assign_data(datasets: Sequence[DataSet], planned: Sequence[RescuedDeploymen
 
     If there is only one server, all data sets are candidates, because an intruder may have changed the configured path.
     """
-    # An old server is its deployment and the paths of its configurations. Only a Cluster has several servers here,
-    # because each of its shards has other keys.
+    # Each item has a deployment and configuration paths. The servers of a Cluster hold different keys, so each gets
+    # its own item. The servers of other deployments hold the same keys, and share one item.
     servers: list[tuple[RescuedDeployment, list[str]]] = []
     for deployment in planned:
         if deployment.mode == "cluster":
@@ -321,11 +321,8 @@ def _file_lines(
     if deployment.mode == "cluster":
         settings.pop("databases", None)
     save_numbers = " ".join(_setting_values(config, "save")).split()
-    if (
-        save_numbers
-        and len(save_numbers) % 2 == 0
-        and all(re.fullmatch(r"\d{1,9}", word) for word in save_numbers)
-    ):
+    all_numeric = all(re.fullmatch(r"\d{1,9}", word) for word in save_numbers)
+    if save_numbers and all_numeric and len(save_numbers) % 2 == 0:  # pairs of seconds and changes
         settings["save"] = " ".join(save_numbers)
     if settings:
         yield "settings:"

@@ -67,7 +67,7 @@ class RebuildPaths:
 
     @property
     def bundle(self) -> str:
-        """The source if it is a bundle. Otherwise the bundle that the user is told to create beside the plan."""
+        """The source, if it is a bundle. Otherwise, the path where REBUILD.md tells the user to create the bundle."""
         return self.source if self.is_bundle else f"{self.out.rpartition('/')[0]}/bundle"
 
     @property
@@ -166,10 +166,9 @@ def _deployment_values(
         words += ["--without-intruders"] if data.suspects else []
         words += [f"--work rescued-redis-{number}"] if len(deployment.data) > 1 else []
         import_commands.append(" ".join([*words, f"--into {deployment.file}"]))
+    heading = f"{deployment.file}: {deployment.mode}, port {deployment.port}"
     return {
-        "heading": f"{deployment.file}: {deployment.mode}, port {deployment.port}"
-        if deployment_count > 1
-        else "",
+        "heading": heading if deployment_count > 1 else "",
         "file": deployment.file,
         "file_option": "" if deployment.file == "redkeep.yaml" else f" -f {deployment.file}",
         "imports": import_commands,
@@ -190,14 +189,13 @@ def _database_values(inspection: dict[str, Any], paths: RebuildPaths) -> dict[st
         list_changes = (
             binlog_command(database["binary_logs"], f"{one_line(paths.bundle)}/files") if subcommand else ""
         )
-        replay_changes = list_changes.replace("--verbose", "--stop-datetime='DATE TIME'").replace(
-            "| less", "| mariadb"
-        )
+        replay_changes = list_changes.replace("--verbose", "--stop-datetime='DATE TIME'")
+        replay_changes = replay_changes.replace("| less", "| mariadb")
+        crashed = subcommand and database["state"] == "crashed"
         databases.append(
             {
                 "path": _inline_code(path),
-                "about": product
-                + (", which had crashed" if subcommand and database["state"] == "crashed" else ""),
+                "about": f"{product}, which had crashed" if crashed else product,
                 "files": "" if subcommand else paths.in_bundle(path),
                 "why": _escaped(database["why"]),
                 "dump": dump if subcommand and path.isprintable() else "",
