@@ -118,5 +118,4 @@ def test_a_python_that_is_too_old_is_reported(tmp_path: Path) -> None:
     python.chmod(0o755)
     (tmp_path / "disk.raw").write_bytes(bytes(4096))
     run = Redkeep(tmp_path, environment={"PATH": f"{tmp_path}:{os.environ['PATH']}"})
-    result = run("rescue", "inspect", "disk.raw", "--mount", "--json")
-    assert "no Python 3.6 or later" in str(result.json["error"])
+    run("rescue", "inspect", "disk.raw", "--mount").error(1, "no Python 3.6 or later")
