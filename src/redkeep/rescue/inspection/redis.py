@@ -112,7 +112,7 @@ def _with_key_counts(
     """Returns the data set with its key counts. ``descriptions`` are the results of ``_describe_file`` for its files.
 
     If the host was ``attacked`` through Redis, a key whose value is a cron line or an SSH key counts as the intruder's.
-    ``redis/payloads.py`` calls such a value a "file to plant".
+    ``redis/suspects.py`` calls such a value a "file to plant".
     """
     intruder_keys = {
         suspect["key"]
