@@ -124,9 +124,12 @@ def test_sentinels_keep_the_only_replica_while_the_primary_is_down(
     """The primary and two of three Sentinels are down. When the Sentinels return, they promote the replica."""
     with sentinel_deployment(any_binary, tmp_path) as ((primary, replica), (first, *others)):
         client = first.client()
-        kill(primary)
         for other in others:
+            # Only the first Sentinel may lead the failover. The others notice the failure 30 s late (TILT mode), so
+            # they would reject the replica, whose link is down for much longer. With this quorum, they only vote.
+            other.client().sentinel_set("shop", "quorum", 4)
             other.process.send_signal(signal.SIGSTOP)
+        kill(primary)
         try:
             until(lambda: client.sentinel_master("shop")["is_sdown"], seconds=30)
             until(lambda: all(s["is_sdown"] for s in client.sentinel_sentinels("shop")), seconds=30)
