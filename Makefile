@@ -52,13 +52,10 @@ check: install
 # (START_FIRST in tests/conftest.py), and the quick unit tests start last.
 PYTEST_ALL = $(BIN)/pytest -n 6 --dist loadfile --no-loadscope-reorder --durations=30
 
-# With RETRY=yes, tests that failed run once more, alone, and must pass then. The output shows both results.
-FAILED_AGAIN = $(BIN)/pytest --exitfirst --last-failed --last-failed-no-failures none -m "not long"
-
 # Collects once before the workers start. Otherwise each worker would compile all test files.
 test: install packages
 	@$(BIN)/pytest --collect-only -qq >/dev/null & $(MAKE) --no-print-directory check; status=$$?; wait; exit $$status
-	$(PYTEST_ALL) -m "not long" || { [ $$? = 1 ] && [ -n "$(RETRY)" ] && $(FAILED_AGAIN); }
+	$(PYTEST_ALL) -m "not long"
 
 # Also the long ones: whole changes of size, versions and hosts under load.
 test-all: install packages check
