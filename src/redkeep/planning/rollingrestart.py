@@ -18,8 +18,8 @@ from redkeep.planning.removal import switchover_candidates
 from redkeep.planning.switchover import (
     count_nearby_primaries,
     is_primary,
-    promotion_obstacles,
     replicas_of,
+    setting_against_promotion,
     switchover_step,
 )
 
@@ -64,14 +64,10 @@ def _switchover_before_restart(
     other_primaries: Sequence[DesiredNode],
 ) -> Step:
     """Returns the switchover before a primary's restart. Ignores replication lag, which the step checks when it runs."""
-    # Only settings that forbid a promotion count here. promotion_obstacles describes them with the words "must not".
     eligible = [
         n
         for n in replicas
-        if not any(
-            "must not" in obstacle
-            for obstacle in promotion_obstacles(desired, observed, primary, n, one_way=True)
-        )
+        if n.name not in observed.views or not setting_against_promotion(desired, observed.views[n.name])
     ]
     candidate = min(
         eligible or replicas, key=lambda n: (count_nearby_primaries(desired, n, other_primaries), n.name)

@@ -235,12 +235,8 @@ def promotion_obstacles(
     behind = primary_view.offset - view.offset
     if behind > MAX_LAG_BYTES:
         yield f"is {behind / 1024**2:.0f} MiB behind (at most {MAX_LAG_BYTES // 1024**2})"
-    priority = view.config.get("replica-priority") or view.info.get("slave_priority")
-    # rollingrestart.py recognizes the next two obstacles by the words "must not".
-    if priority == "0" and (desired.spec.mode == "sentinel" or not named):
-        yield "must not be promoted (replica-priority 0)"
-    if view.config.get("cluster-replica-no-failover") == "yes" and view.cluster and not named:
-        yield "must not be promoted (cluster-replica-no-failover)"
+    if setting := setting_against_promotion(desired, view, named=named):
+        yield f"must not be promoted ({setting})"
     if not one_way and not primary_view.engine.loads_from(view.engine):
         yield f"runs {view.engine}, and {primary_view.engine} cannot load its data afterwards"
     if view.cluster is not None:
@@ -249,6 +245,19 @@ def promotion_obstacles(
         up = [n for n in voters if n.id == old_primary or (n.link_up and not n.flags & {"fail", "fail?"})]
         if len(up) < majority(len(voters)):
             yield f"sees {len(up)} of {len(voters)} primaries, and a majority has to vote"
+
+
+def setting_against_promotion(desired: Desired, replica: NodeView, *, named: bool = False) -> str:
+    """Returns the setting that forbids promoting the replica, or an empty string.
+
+    ``named`` is true if the user asked for this replica. Sentinels respect ``replica-priority 0`` even then.
+    """
+    priority = replica.config.get("replica-priority") or replica.info.get("slave_priority")
+    if priority == "0" and (desired.spec.mode == "sentinel" or not named):
+        return "replica-priority 0"
+    if replica.config.get("cluster-replica-no-failover") == "yes" and replica.cluster and not named:
+        return "cluster-replica-no-failover"
+    return ""
 
 
 def _shard_obstacles(desired: Desired, observed: Observed, primary: DesiredNode) -> Iterator[str]:
