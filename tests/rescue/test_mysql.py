@@ -115,7 +115,7 @@ def test_a_crashed_directory_is_called_partial(run: Redkeep, crashed: Path, tmp_
         "m": "uncertain",
         "t": "incomplete",
     }
-    assert "without the redo log" in by_name["c"]["why"]
+    assert "without a full crash recovery" in by_name["c"]["why"]
     assert "corrupt" in by_name["t"]["why"]
     dump = tmp_path / "dump"
     assert not (dump / "data").exists()

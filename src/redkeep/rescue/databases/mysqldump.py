@@ -108,7 +108,7 @@ def _record_recovery(server: MySQL, result: DumpResult) -> None:
     if server.lacks_ibdata and any(file.name.endswith(b".ibd") for file in server.datadir.files):
         result.left_out.append(("tables of InnoDB", f"ibdata1 is missing; {IMPORT_HINT}"))
     if server.recovery_level >= 3:  # from this level on, InnoDB skips parts of its crash recovery
-        result.left_out.append(("the redo log", "read without it: recent changes may be missing"))
+        result.left_out.append(("InnoDB's crash recovery", "partly skipped: recent changes may be missing"))
     prepared = re.search(r"Found (\d+) prepared [Tt]ransaction", server.recovery_log)
     if prepared and (server.recovery_level or not server.binlogs):
         why = "only the binary log shows whether they were committed, and it is missing"
@@ -126,7 +126,7 @@ def _check_table(server: MySQL, schema: str, table: Table, result: DumpResult) -
     if server.inconsistent:
         table.add_problem(INCONSISTENT_COPY)
     if server.recovery_level >= 3 and engine not in _CHECKED_ENGINES:
-        table.add_problem("read without the redo log: recent changes may be missing or partial")
+        table.add_problem("read without a full crash recovery: recent changes may be missing or partial")
     elif server.recovery_level or engine in _CHECKED_ENGINES:
         problems = _table_problems(server, f"CHECK TABLE {name}")
         if any(_NOT_CLOSED not in problem for problem in problems):

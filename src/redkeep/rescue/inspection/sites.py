@@ -249,10 +249,9 @@ def apache_sites(scan: DiskScan) -> Iterator[dict[str, Any]]:
             directives = re.findall(r"^[ \t]*+(\w+)[ \t]++(\S[^\n]*)", block, re.MULTILINE)
             values = {name.lower(): value.strip().strip('"') for name, value in directives}
             names = f"{values.get('servername', '')} {values.get('serveralias', '')}".split()
-            tls_files = [
-                values[key] for key in ("sslcertificatefile", "sslcertificatekeyfile") if key in values
-            ]
-            scan.mark_to_extract(path, *(to_bytes(file) for file in tls_files))
+            certificates = [values["sslcertificatefile"]] if "sslcertificatefile" in values else []
+            keys = [values["sslcertificatekeyfile"]] if "sslcertificatekeyfile" in values else []
+            scan.mark_to_extract(path, *(to_bytes(file) for file in certificates + keys))
             yield {
                 "server": "apache",
                 "names": names,
@@ -260,7 +259,7 @@ def apache_sites(scan: DiskScan) -> Iterator[dict[str, Any]]:
                 "roots": [values["documentroot"]] if "documentroot" in values else [],
                 "aliases": [],
                 "proxies": [],
-                "certificates": tls_files[:1],
-                "keys": tls_files[1:],
+                "certificates": certificates,
+                "keys": keys,
                 "file": text_of(scan.tree.real(path)),
             }
