@@ -276,6 +276,9 @@ def test_harmful_settings_triggers_and_links_are_ignored(tmp_path: Path, version
             + "DELETE FROM t WHERE x = 2; ALTER DATABASE postgres SET session_preload_libraries = 'evil';"
             "ALTER ROLE shop SET default_transaction_read_only = on; ALTER DATABASE postgres SET statement_timeout = 1;"
             "UPDATE pg_database SET datallowconn = false WHERE datname = 'postgres';"
+            "\n\\connect template1\nSET default_transaction_read_only = off; SET allow_system_table_mods = on;"
+            "CREATE FUNCTION refuse() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN RAISE 'refused'; END $$;"
+            "CREATE TRIGGER refuse BEFORE UPDATE ON pg_authid EXECUTE FUNCTION refuse();"
         )
         server.kill()
         data = tmp_path / "disk"

@@ -46,9 +46,10 @@ _SAFE_SETTINGS = {
     "logging_collector": "off",
 }
 #: Overrides settings of databases and roles (ALTER DATABASE ... SET) that could load libraries or block the dump.
+#: ``session_replication_role=replica`` disables ordinary triggers, which an intruder can also put on system tables.
 _SESSION_OPTIONS = (
     "-c session_preload_libraries= -c local_preload_libraries= -c default_transaction_read_only=off "
-    "-c statement_timeout=0 -c search_path=pg_catalog"
+    "-c statement_timeout=0 -c search_path=pg_catalog -c session_replication_role=replica"
 )
 _PAGE_BYTES = 8192
 #: Program directories of Debian's and PostgreSQL's own packages. ``{}`` is the major version.
