@@ -367,7 +367,7 @@ def test_full_disks_are_reported_and_apply_resumes(site: Site) -> None:
     assert_untouched(lab)
 
     lab.disk.shrink("a11", "/opt", "1M")
-    advice = "free space on the host's disk, then run the command again"
+    advice = "free up space on the host's disk, then run the command again"
     site.run("apply", "--yes").error(1, "No space left on device", "host a11", advice)
     assert lab.exec("a11", "find /opt -type f").stdout == ""
     lab.exec("a11", "umount /opt")

@@ -74,7 +74,7 @@ def test_truncated_rdb_file_gives_the_keys_before_the_cut(run: Redkeep, tmp_path
     result = rescue(run, "dump.rdb", "--json")
     assert result.status == 1, result.transcript
     assert 25 <= result.json["contents"]["keys"] <= 30
-    assert any("of the 60 that the file announces" in n for n in result.json["notes"])
+    assert any("of 60 keys were read" in n for n in result.json["notes"])
 
 
 def test_a_damaged_value_is_left_out_and_named(run: Redkeep, tmp_path: Path) -> None:

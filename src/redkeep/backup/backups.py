@@ -52,7 +52,7 @@ class Chain(Value):
         stored_until = max([self.verified_until, *(until for _, until in self.pieces)])
         return min(self.clock_valid_until, stored_until)
 
-    def until_byte(self, size: int) -> int:
+    def time_at_byte(self, size: int) -> int:
         """The second up to which the first ``size`` bytes of commands have every write."""
         return max((until for end, until in self.pieces if end <= size), default=0)
 

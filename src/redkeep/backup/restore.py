@@ -76,23 +76,21 @@ class RestoreOptions(Value):
 
 
 class Restored(Value):
-    """The result of a restore."""
-
     backup: Backup
     #: The number of keys that were compared with the backup afterwards, and the number of those that differed.
     keys: int
     different: int
     #: The ID of the backup, or the RDB file, that has the replaced keys. Empty if no keys were replaced.
-    kept: str
+    replaced_keys_copy: str
     seconds: float
-    #: The server program that wrote the RDB files; ``None`` for the bundled Valkey.
+    #: The local server program that loaded the backup; ``None`` for the bundled Valkey.
     server: Path | None
 
     def as_json(self) -> dict[str, Any]:
         about = {
             "id": self.backup.id,
             "time": self.backup.time,
-            "kept": self.kept or None,
+            "kept": self.replaced_keys_copy or None,
             "compared": self.keys,
         }
         return about | self.as_dict("keys", "different", "seconds")
@@ -101,7 +99,7 @@ class Restored(Value):
 async def restore(
     spec: Spec, file: Path, options: RestoreOptions, *, approve: Approve, emit: Emit
 ) -> Restored:
-    """Saves the current keys, then replaces all of them. If ``options.match`` is set, deletes nothing.
+    """Saves the current keys, then replaces all of them. With ``options.match``, overwrites only the matching keys.
 
     Nothing is deleted until a temporary server on the operator's computer has loaded every snapshot. That server's
     engine may differ from the engine on the hosts.
@@ -113,13 +111,13 @@ async def restore(
         chosen = await _choose_backup(origin, state, options, emit)
         # The backup comes from ``origin``, and the keys go into ``deployment``.
         deployment = origin
-        arguments = chosen.id  # a restore with the same arguments continues an interrupted one
+        resume_key = chosen.id  # a restore with the same arguments continues an interrupted one
         if options.into:
             deployment = await enter(open_deployment(*options.into, save_state=True, approve=approve))
-            arguments += " " + shlex.join(["-f", str(file), "--into", str(deployment.file)])
+            resume_key += " " + shlex.join(["-f", str(file), "--into", str(deployment.file)])
         if not options.out:
             target = await enter(primaries_of_file(deployment.spec, deployment.file, approve))
-            resumed = await _earlier_saved_keys(deployment, arguments) is not None
+            resumed = await _earlier_copy_location(deployment, resume_key) is not None
             await _confirm(deployment.spec.name, target, chosen, options, approve, resumed=resumed)
         await enter(deployment.locked("restore"))
         folders = stack.enter_context(_temporary_folders(deployment, chosen, pattern_slot(options.match)))
@@ -135,24 +133,24 @@ async def restore(
         needs_redis = any(map(_needs_redis, folders.values()))
         binary = await binary_at(options.server, emit, "redis" if needs_redis else "valkey")
         if options.out:
-            engine = await enter(_empty_server(deployment, binary, emit))
-            target = await engine.primaries()
+            temporary_server = await enter(_empty_server(deployment, binary, emit))
+            target = await temporary_server.primaries()
         running_servers, memory = await _load_all(stack, folders, binary, target, emit)
 
         await target.refresh()
-        kept = ""
+        replaced_keys_copy = ""
         replaces_all = not (options.match or options.out)
         if replaces_all:
             require_memory(memory, target, emptied=True)
-            saved_earlier = await _earlier_saved_keys(deployment, arguments)
+            saved_earlier = await _earlier_copy_location(deployment, resume_key)
             if saved_earlier is None:
-                kept = await _save_current_keys(deployment, target, binary, emit)
+                replaced_keys_copy = await _save_current_keys(deployment, target, binary, emit)
             else:
-                kept = saved_earlier
-            await deployment.unfinished.put(_REQUEST_KEY, {"id": arguments, "kept": kept})
+                replaced_keys_copy = saved_earlier
+            await deployment.unfinished.put(_REQUEST_KEY, {"id": resume_key, "kept": replaced_keys_copy})
             await _flush_all(target)
         elif not options.out:
-            kept = await _save_to_file(deployment, target, binary, options.pattern, emit)
+            replaced_keys_copy = await _save_to_file(deployment, target, binary, options.pattern, emit)
 
         nodes = [node for source in running_servers.values() for node in source.nodes]
         counts = [await _copy_and_compare(Primaries("the backup", nodes), target, options, emit)]
@@ -164,11 +162,11 @@ async def restore(
         if replaces_all:
             await deployment.unfinished.put(_REQUEST_KEY, None)
         elif options.out and (keys or not options.match):
-            saved = engine.folder.with_suffix(".rdb")
-            await engine.save(saved)
+            saved = temporary_server.folder.with_suffix(".rdb")
+            await temporary_server.save(saved)
             shutil.move(saved, options.out)  # a rename would fail if the file is on another file system
     server = binary.path if needs_redis or options.server else None
-    return Restored(chosen, keys, different, kept, time.monotonic() - started, server)
+    return Restored(chosen, keys, different, replaced_keys_copy, time.monotonic() - started, server)
 
 
 def _needs_redis(folder: Path) -> bool:
@@ -181,7 +179,7 @@ async def _choose_backup(deployment: Deployment, state: State, options: RestoreO
     """Returns the backup to restore. Raises ``RefusedError`` if it is not verified.
 
     The default is the newest verified backup. But if the hosts that took that backup were all lost, the default is the
-    last second for which they stored their writes.
+    latest time that the writes in their chains cover (a chain is a snapshot and the writes after it).
     """
     if options.second is not None:
         return await _backup_at(deployment, state, options.second, emit)
@@ -205,7 +203,7 @@ async def _choose_backup(deployment: Deployment, state: State, options: RestoreO
             emit(Note(f"warning  writes after this snapshot are left out. To include them: {option}"))
     if chosen.has_duplicate_slots:
         raise RefusedError(
-            "two nodes stored the same hash slots: one of them had been cut off, and has old values",
+            "two nodes stored the same hash slots: one of them was disconnected, and has old values",
             where=f"backup {chosen.id}: {', '.join(snapshot.name for snapshot in chosen.snapshots)}",
             next="redkeep backup list, and restore another backup",
         )
@@ -223,7 +221,7 @@ async def _read_chains(deployment: Deployment, state: State) -> list[Chain]:
 
 
 async def _backup_at(deployment: Deployment, state: State, second: int, emit: Emit) -> Backup:
-    """Returns the backup at a Unix time. If the store lacks that second, makes the hosts upload their writes now."""
+    """Returns the backup at a Unix time. If the store has no data for that time yet, makes the hosts upload it."""
     for _ in range(2):  # after a failover, a server uploads nothing on the first call
         with contextlib.suppress(UsageError):
             return backup_at(await _read_chains(deployment, state), second)
@@ -246,18 +244,21 @@ async def _confirm(
         "The current keys and functions are backed up first. Stop your applications until the restore ends."
     )
     if options.match:
-        renamed = f", as {options.prefix}{options.match}" if options.prefix else ""
-        text = f"restore the keys {options.match} of {when} into {name}{renamed}?"
+        renamed = f", and add the prefix {options.prefix}" if options.prefix else ""
+        text = f"restore the keys that match {options.match} from {when} into {name}{renamed}?"
         detail = "Keys that this overwrites are saved to a file first."
     elif resumed:
         detail = "This continues an interrupted restore. Keys that were written since then are not backed up."
     await confirm(approve, question(text, detail), next="redkeep backup list")
 
 
-async def _earlier_saved_keys(deployment: Deployment, arguments: str) -> str | None:
-    """Returns where an interrupted run saved the keys ("" if there were none), or ``None`` if no such copy exists."""
+async def _earlier_copy_location(deployment: Deployment, resume_key: str) -> str | None:
+    """Returns the backup ID or RDB path in which an interrupted restore saved the keys that it replaced.
+
+    Returns "" if that restore had no keys to save, and ``None`` if there was no such restore or its copy is gone.
+    """
     request = deployment.unfinished.requests.get(_REQUEST_KEY) or {}
-    if request.get("id") != arguments:
+    if request.get("id") != resume_key:
         return None
     copies = ["", *map(str, deployment.local_state.folder.glob("replaced-*.rdb"))]
     if deployment.spec.backup:
@@ -280,8 +281,8 @@ async def _load_all(
     memory = 0
     unloaded_bytes = {f: sum(p.stat().st_size for p in f.rglob("*.*")) for f in folders.values()}
     for snapshot, folder in folders.items():
-        async with contextlib.AsyncExitStack() as engine:
-            source = await engine.enter_async_context(_load_snapshot(folder, binary, snapshot, emit))
+        async with contextlib.AsyncExitStack() as server_stack:
+            source = await server_stack.enter_async_context(_load_snapshot(folder, binary, snapshot, emit))
             try:
                 await map_databases(source, target, None)
             except RefusedError as error:
@@ -292,10 +293,10 @@ async def _load_all(
             memory += source.memory
             del unloaded_bytes[folder]
             # Keep the server running only if enough memory remains. The other snapshots need up to three times their
-            # file size. The backup of the current keys may also be verified on this computer.
+            # file size. Verifying the backup of the current keys might need ``memory`` bytes here too.
             if free_memory() > 3 * sum(unloaded_bytes.values()) + memory:
                 sources[folder] = source
-                stack.push_async_exit(engine.pop_all())
+                stack.push_async_exit(server_stack.pop_all())
     return sources, memory
 
 
@@ -372,13 +373,13 @@ async def _save_to_file(
     Returns the path, or an empty string if there is nothing to save.
     """
     path = deployment.local_state.folder / f"replaced-{datetime.now(UTC):%Y%m%d-%H%M%S}.rdb"
-    async with _empty_server(deployment, binary, emit) as engine:
-        saved = await engine.primaries()
+    async with _empty_server(deployment, binary, emit) as temporary_server:
+        saved = await temporary_server.primaries()
         libraries = {} if match else await copy_functions(target, saved, replace=True)
         copied = await copy(target, saved, match=match or "*", emit=emit)
         if not copied.written and not libraries:
             return ""
-        await engine.save(path)
+        await temporary_server.save(path)
     return str(path)
 
 
@@ -414,7 +415,7 @@ async def _download_snapshot(
         await download(aof_folder / "commands.aof", "appended", chain)
         size = (aof_folder / "commands.aof").stat().st_size
         expected_size, _ = snapshot.chain.pieces[-1]
-        intact_until = snapshot.chain.until_byte(size)
+        intact_until = snapshot.chain.time_at_byte(size)
         if size < expected_size and second > intact_until:
             last_good = iso_time(max(intact_until, snapshot.chain.since))
             raise RedkeepError(
@@ -469,12 +470,12 @@ async def _load_snapshot(
 ) -> AsyncIterator[Primaries]:
     """Loads one snapshot into a temporary server."""
     options = LoadOptions(aof=bool(snapshot.chain), databases=_DATABASES)
-    async with run_temporary_server(folder, binary, options, emit) as engine:
-        yield await engine.primaries()
+    async with run_temporary_server(folder, binary, options, emit) as temporary_server:
+        yield await temporary_server.primaries()
 
 
 async def _add_prefix(source: Primaries, options: RestoreOptions) -> None:
-    """Renames the matching keys in the temporary servers. Afterwards, only these keys match ``options.pattern``."""
+    """Renames the matching keys in the temporary servers. First deletes other keys that match ``options.pattern``."""
     prefix = options.prefix.encode()
     for database in source.databases:
         await source.select(database)

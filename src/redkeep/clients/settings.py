@@ -1,7 +1,7 @@
 """Generates the settings files with which a client library connects to a deployment.
 
-The files are in ``templates/``, and ``ConnectionDetails`` has their values. ``tests/clients`` runs the files with the
-real libraries (see ``tested_with`` in ``libraries.toml``).
+Each file is rendered from ``templates/`` with the values of ``ConnectionDetails``. ``tests/clients`` runs the files with
+the real libraries (see ``tested_with`` in ``libraries.toml``).
 """
 
 from __future__ import annotations
@@ -81,7 +81,7 @@ def _values(library: Library, details: ConnectionDetails) -> dict[str, Any]:
                 next=f"leave out --reveal, and set the environment variable {PASSWORD_VARIABLE}",
             )
         password = quoted(details.password, library)
-    untested = "NOT TESTED: it cannot run where Redkeep is tested."
+    untested = "NOT TESTED: this library cannot run in Redkeep's test environment."
     password_in_variable = details.needs_password and details.password is None
     return {
         "deployment": details.deployment,

@@ -30,8 +30,6 @@ _STATUS_NO_FILE = 66
 
 
 class Result(Value):
-    """A command's exit status, and its standard output and standard error as bytes."""
-
     status: int
     output: bytes = b""
     errors: bytes = b""
@@ -210,7 +208,7 @@ class Host(ABC):
 def _next_step(output: str) -> str:
     """Returns what the user should do about a command's error output."""
     if "No space left on device" in output or "Disk quota exceeded" in output:
-        return "free space on the host's disk, then run the command again to continue"
+        return "free up space on the host's disk, then run the command again to continue"
     if "Read-only file system" in output:
         return "the host's disk is mounted read-only: look for disk errors with dmesg"
     if match := re.search(r"^(/.*) does not belong to root$", output, re.MULTILINE):

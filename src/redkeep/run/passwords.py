@@ -51,7 +51,7 @@ def with_external_passwords(
 def with_backup_key(secrets_file: SecretsFile) -> SecretsFile:
     """Adds the key that encrypts backups. The key is never replaced, because older backups need it.
 
-    To read the backups of a lost deployment, a new deployment can take its key from the environment variable.
+    To read the backups of a lost deployment, set REDKEEP_BACKUP_KEY to the old key when you create the new deployment.
     """
     stored, external = secrets_file.passwords.get(BACKUP), os.environ.get(BACKUP_KEY_VARIABLE)
     if stored and external and external != stored:
@@ -70,7 +70,7 @@ def secrets_of(secrets_file: SecretsFile, *, auth: bool = True) -> Secrets:
     ``auth`` is false if the deployment file has ``auth: none``. Applications then need no password.
     """
     app = secrets_file.passwords["app"] if auth else None
-    # a user added by a newer Redkeep version gets its password at the next apply
+    # A role that a newer Redkeep version added has an empty password until the next apply.
     others = {role: secrets_file.passwords.get(role, "") for role in ROLES[1:]}
     return Secrets(app, **others, previous=secrets_file.previous)
 

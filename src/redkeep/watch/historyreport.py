@@ -63,7 +63,9 @@ def history_text(
             ]
     missed = gaps(watched, now() - days * 86400)
     if watched:
-        lines.append(f"\nWatched since {_date(watched[0][0])}" + (", but not:" if missed else "."))
+        lines.append(
+            f"\nWatched since {_date(watched[0][0])}" + (", except in these periods:" if missed else ".")
+        )
     for start, end in missed:
         lines.append(
             f"  since {_date(start)}" if end > watched[-1][1] else f"  {_date(start)} to {_date(end)}"

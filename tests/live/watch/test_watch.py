@@ -337,6 +337,8 @@ def test_history_fills_a_gap_from_the_logs(site: WatchedSite) -> None:
             database.execute("update watched set began = began - 61, ended = ended - 61")
         site.run("switchover", "--yes").ok()
         assert f"local:{site.primary()}" in {e["subject"] for e in site.events() if e["kind"] == "log"}
-        assert "redkeep: switchover" in site.run("history").ok().stdout.partition("but not:")[2]
+        assert (
+            "redkeep: switchover" in site.run("history").ok().stdout.partition("except in these periods:")[2]
+        )
     finally:
         site.start("Writes work.")

@@ -24,8 +24,8 @@ def apply(
         None,
         "--remove",
         metavar="HOST",
-        help="Confirm that this host's servers may be removed. Redkeep asks for this option if another computer added "
-        "the host, and your deployment file does not list it. Repeatable.",
+        help="Confirm that this host's servers may be removed. You need this option if a colleague added the host "
+        "from another computer, and your deployment file does not list the host. Repeatable.",
     ),
     lost: list[str] | None = typer.Option(
         None,

@@ -41,8 +41,8 @@ def drill(
         None,
         "--hold",
         metavar="SECONDS",
-        help="Duration of the fault. The faults named *-kill have no duration. Default: three times the time that the "
-        "deployment needs to detect a failure, plus 5 seconds.",
+        help="Duration of the fault. The faults named *-kill have no duration. Default: 3 x the failure "
+        "detection time + 5 seconds.",
         min=1,
         max=600,
     ),

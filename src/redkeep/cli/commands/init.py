@@ -59,7 +59,7 @@ def init(
     flavor: str | None = typer.Option(
         None,
         metavar="<redis|valkey>",
-        help="Server software. Default: valkey if the source is 'bundled', otherwise redis.",
+        help="Server software. Default: redis. With --source bundled: valkey.",
     ),
     source: str | None = typer.Option(
         None,

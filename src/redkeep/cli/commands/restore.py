@@ -65,8 +65,9 @@ def restore(
     copies the keys into the deployment, and compares every key. The backup may come from a deployment with another
     mode or number of shards.
 
-    Scheduled backups also store the writes between two backups. Use --at to restore these writes. After you have lost
-    all hosts, a restore without an ID includes them automatically.
+    If the deployment file has a backup schedule (the key 'every'), Redkeep also stores the writes between two backups.
+    Use --at to restore the data of a given time. Without --at, these writes are restored only if all hosts were lost
+    and you give no ID.
     """
     spec = load_spec(file)
     from redkeep.backup.backups import local_time
@@ -108,11 +109,14 @@ def restore(
         out(
             f"To load them: redkeep rescue redis {quote(str(output))} --into {quote(str(file))}{server_option}"
         )
-    if result.kept:  # the keys from before the restore: the ID of a backup, or the path of an RDB file
+    if (
+        result.replaced_keys_copy
+    ):  # the keys from before the restore: the ID of a backup, or the path of an RDB file
         changed = quote(str(into or file))
-        undo = f"restore {result.kept} -f {changed}"
-        if result.kept.endswith(".rdb"):
-            undo = f"rescue redis {quote(os.path.relpath(result.kept))} --into {changed} --replace{server_option}"
+        undo = f"restore {result.replaced_keys_copy} -f {changed}"
+        if result.replaced_keys_copy.endswith(".rdb"):
+            rdb_file = quote(os.path.relpath(result.replaced_keys_copy))
+            undo = f"rescue redis {rdb_file} --into {changed} --replace{server_option}"
             undo += "" if keys else " --with-functions"
         out(f"To get the keys back that were there before: redkeep {undo}")
     return status

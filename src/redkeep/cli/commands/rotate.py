@@ -25,7 +25,7 @@ def rotate(
         "- replication: the password that replicas use\n"
         "- sentinel: the password that Sentinels use\n"
         "- watch: the password for monitoring\n"
-        "- gate: the password of the script that runs before each server start\n"
+        "- gate: the password with which a server's start script logs in to the other servers\n"
         "- ca: the certificate authority (CA) and the TLS certificates\n"
         "- all: all of these; use it after a break-in",
     ),

@@ -53,8 +53,8 @@ def switchover(
 
     In the example, sz-2 is the name of a host in the deployment file.
 
-    After an interruption, run the command again to finish. With a node or host, it is always safe to repeat the
-    command. With a shard number, repeating a finished command starts a new switchover.
+    After an interruption, run the command again to finish. If you name a node or a host, repeating a finished
+    switchover changes nothing. If you name a shard number, the primary changes again.
     """
     if restore and (target or to):
         raise UsageError(

@@ -121,7 +121,7 @@ def describe_system(scan: DiskScan) -> dict[str, Any]:
         skipped_before = len(scan.not_looked_at)
         user["keys"] = [key["comment"] or key["kind"] for key in authorized_keys(scan, user["home"])]
         if len(scan.not_looked_at) > skipped_before:
-            user["keys"].append("perhaps more, in a file that was not read in full")
+            user["keys"].append("perhaps more keys: a file could not be read completely")
         for name in (b"authorized_keys", b"authorized_keys2"):
             path = to_bytes(user["home"]) + b"/.ssh/" + name
             if list_names(scan.tree, path.rpartition(b"/")[0]) and scan.text(path):

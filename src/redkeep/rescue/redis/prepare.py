@@ -43,7 +43,7 @@ _BLOCK_BYTES = 4096
 _MAX_DATABASES = 1 << 14
 
 
-def job(
+def prepare_copy(
     source: str,
     path: str,
     work: str,
@@ -57,7 +57,7 @@ def job(
     """Writes the copy to the directory ``work`` and returns a description of it. Runs through ``rescue/isolation.py``.
 
     ``path`` is the path of the data on the disk ``source``. If ``path`` is empty, the disk is searched for the data.
-    If ``find_attack`` is true, the disk is searched even so, to find files that an intruder made Redis save.
+    If ``find_attack`` is true, the disk is always searched, to find files that an intruder wrote through Redis.
     For ``flush``, see ``RescueOptions`` in ``rescue.py``.
 
     Raises ``UsageError`` if the choice of data is ambiguous, ``UnreadableData`` if it is unreadable, and
@@ -252,10 +252,10 @@ class _Preparation:
             file.writelines(chunks(content, 0, rdb.end))
         if rdb.problem and not rdb.newer_format:
             declared = sum(rdb.declared_keys.values())
-            of_all = f" of the {declared:,} that the file announces" if declared else ""
+            of_all = f" of {declared:,}" if declared else ""
             self.notes.append(
-                f"{path} is damaged ({rdb.problem}): {sum(rdb.keys.values()):,} keys before that were read{of_all}; "
-                "the rest is lost"
+                f"{path} is damaged ({rdb.problem}): {sum(rdb.keys.values()):,}{of_all} keys were read before "
+                "the damaged part; the rest is lost"
             )
         if dropped["module keys"]:
             self.notes.append(
@@ -317,7 +317,7 @@ def _aof_notes(aof: AofSummary, with_scripts: bool) -> Iterator[str]:
             at = f" at {time.strftime('%Y-%m-%d %H:%M:%S', time.gmtime(f.at))} UTC" if f.at else ""
             flushes.append(f"number {f.number}, {f.name}{at}, about {f.keys:,} keys")
         listing = "; ".join(flushes)
-        yield f"the data was flushed: {listing}. --before-flush cuts at the flush that removed the most keys"
+        yield f"the data was flushed: {listing}. --before-flush undoes the flush that removed the most keys"
     unexpected = [
         f"{re.sub(r'[^a-z0-9_.|-]', '?', name).upper()} {count:,}"
         for name, count in aof.left_out.items()

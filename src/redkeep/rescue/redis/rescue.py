@@ -61,7 +61,7 @@ class LoadState:
 
 
 def _plan_load(prepared: dict[str, Any], engine: Engine) -> LoadState:
-    """Chooses the load options. ``prepared`` is the description of the copy from ``prepare.job``.
+    """Chooses the load options. ``prepared`` is the description of the copy from ``prepare.py``.
 
     Raises ``UnreadableData`` if this server version cannot read the file. The error suggests a suitable version.
     """
@@ -218,7 +218,7 @@ async def _rescue(
         "flush": options.flush,
         "find_attack": options.without_intruders,
     }
-    prepared = await run_isolated("redkeep.rescue.redis.prepare:job", arguments, emit)
+    prepared = await run_isolated("redkeep.rescue.redis.prepare:prepare_copy", arguments, emit)
     data = {"files": prepared["files"], "written": (prepared["rdb"] or {}).get("written_at")}
     # A different disk may reuse an earlier path. Do not overwrite what may be the only copy of the earlier data.
     if (options.work / RESULT).exists():

@@ -34,7 +34,8 @@ def command(kind: str, name: str) -> Callable[..., int]:
             "",
             "--server",
             metavar="FOLDER",
-            help="Folder of an unpacked database server. Default: the installed server.",
+            help="Folder with the database's programs, such as an unpacked download. Default: the programs "
+            "that are installed on this computer.",
         ),
         patience: float = typer.Option(
             300,

@@ -71,7 +71,7 @@ def extract(
     That folder is called a bundle. It has the copied files and their checksums. Run the
     command again to resume the copy or to verify the bundle.
 
-    The exit status is 3 if the old host had another disk that was not found, so that its data is missing.
+    The exit status is 3 if data is missing because Redkeep did not find one of the old host's disks.
     """
     from redkeep.cli.commands.rescue.report import extracted_text
     from redkeep.rescue.notextracted import missing_data

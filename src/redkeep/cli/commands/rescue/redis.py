@@ -71,7 +71,7 @@ def redis(
         "--flush",
         metavar="N",
         help="Recover the data as it was before flush number N. Run without this option to see the numbered "
-        "FLUSHALL and FLUSHDB commands. With 0, no flush is undone.",
+        "FLUSHALL and FLUSHDB commands. Use 0 to confirm that the flushes were intended.",
         min=0,
     ),
     without_intruders: bool = typer.Option(
@@ -160,7 +160,7 @@ def _text(document: dict[str, Any]) -> str:
 
     file = document["result"]
     result = f"{clean(file['rdb'])}: {human(file['bytes'])}, sha256 {file['sha256']}"
-    result += f"\n  loads on {file['loads_on']} (with appendonly no)"
+    result += f"\n  can be loaded by {file['loads_on']} (with appendonly no)"
     parts = [_heading(document), _contents(document), _losses(document), _intruders(document)]
     return paragraphs([missing_data_text(document), *parts, result, _copy_result(document)])
 
@@ -233,14 +233,18 @@ def _copy_result(document: dict[str, Any]) -> str:
     ]
     lines += [f"  {note.format(into[key])}" for key, note in _COPY_NOTES.items() if into[key]]
     for function in into.get("functions", []):
-        lines.append(f"  functions {clean(function['library'])}: {clean(function['refused']) or 'loaded'}")
+        lines.append(
+            f"  function library {clean(function['library'])}: {clean(function['refused']) or 'loaded'}"
+        )
     if count := into["conflict_count"]:
         lines.append(
             f"NOT COPIED: {count:,} keys already exist with a different value (conflicts.jsonl; --replace replaces them):"
         )
         lines += [f"  {_key_text(entry, 80)}" for entry in into["conflicts"][:_MAX_LINES]]
     if count := into["differing_count"]:
-        lines.append(f"DIFFERENT: {count:,} keys; is an application already writing to the target?")
+        lines.append(
+            f"DIFFERENT after copying: {count:,} keys; is an application already writing to the target?"
+        )
         lines += [
             f"  {_key_text(entry, 80)}: {entry['difference']}" for entry in into["differing"][:_MAX_LINES]
         ]
