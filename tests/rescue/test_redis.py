@@ -300,7 +300,7 @@ def test_another_disk_at_the_same_path_replaces_no_result(run: Redkeep, tmp_path
     ]
     before = [file.read_bytes() for file in results]
     (tmp_path / "old.aof").write_bytes(log_of(5))
-    rescue(run, "old.aof").error(4, "belongs to another rescue (files)", "--work NEW-DIRECTORY")
+    rescue(run, "old.aof").error(4, "belongs to another rescue (different files)", "--work NEW-DIRECTORY")
     assert [file.read_bytes() for file in results] == before
 
 

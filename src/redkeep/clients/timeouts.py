@@ -15,12 +15,11 @@ from redkeep.model.timing import Timing
 _MIN_REPLY_MS, _MAX_REPLY_MS = 1_000, 3_000
 #: Time for election, promotion and notification after the detection. Measured: 1-2 s with every timing profile.
 _ELECTION_MS = 3_000
-#: Maximum reply timeout for a client that the Sentinels notify of a failover. Such a client may wait for a reply until
-#: the failover ends.
+#: Maximum reply timeout for a client that the Sentinels notify of a failover, and that can wait until it ends.
 _MAX_REPLY_DURING_FAILOVER_MS = 10_000
 #: Delay between retries.
 _PAUSE_MS = 250
-#: Time for which a starting application retries to connect: longer than a failover, and well below systemd's start
+#: How long an application tries to connect when it starts: longer than a failover, and well below systemd's start
 #: timeout of 90 s (DefaultTimeoutStartSec).
 _START_MS = 30_000
 #: TCP keepalive idle time. The unit is seconds, because all systems accept only whole seconds.
@@ -28,7 +27,7 @@ _KEEPALIVE_S = 15
 
 
 def client_timeouts(timing: Timing) -> dict[str, float]:
-    """Returns the timeout and retry variables of the templates.
+    """Returns the timeout and retry variables for the code templates of ``redkeep client``.
 
     The reply timeout is half of the detection time. Commands are retried until a failover has certainly ended.
     """

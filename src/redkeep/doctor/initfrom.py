@@ -30,7 +30,7 @@ _USUAL_SETTINGS = {
     "save": SAVE_POINTS,
     "client-output-buffer-limit": "normal 0 0 0 slave 268435456 67108864 60 pubsub 33554432 8388608 60",
 }
-_UNREADABLE = "could not be read. Write it here before redkeep apply, or the default replaces it"
+_UNREADABLE = "could not be read. Write the value here, or redkeep apply sets the default"
 #: A valid name of a deployment.
 _DEPLOYMENT_NAME = re.compile(r"[a-z][a-z0-9-]{0,30}", re.ASCII)
 _COMMENT_COLUMN = 32
@@ -109,7 +109,7 @@ _HEADER = """\
 
 #: This text must be a single line, because ``redkeep apply`` removes that line from the file.
 _ADOPTED_LINE = (
-    "adopted: true    # Redkeep did not make it. redkeep plan shows what apply would do to take it over\n"
+    "adopted: true    # not deployed by Redkeep. redkeep plan shows how apply would take the servers over\n"
 )
 
 
@@ -130,11 +130,11 @@ def _topology_lines(checkup: Checkup, mode: str) -> Iterable[str]:
         yield _line("sentinels", str(max((len(g.voters) for g in groups), default=0)))
         yield _port_line("sentinel_port", [n.address.port for n, _ in checkup.sentinels])
         if any(needs_no_password(APP, v.acl) for _, v in checkup.sentinels):
-            yield _line("sentinel_auth", "none", "applications send them no password")
+            yield _line("sentinel_auth", "none", "applications send no password to the Sentinels")
 
 
 def _replica_count(checkup: Checkup, node: Node, view: NodeView) -> int:
-    """Counts the replicas. The primary may list one twice, under its old and its new announced address."""
+    """Counts the replicas. The primary might list one twice, under its old and its new announced address."""
     listed = {(checkup.at(line.address) or line).address for line in view.replicas}
     return max(len(list(checkup.replicas_of(node))), len(listed))
 
@@ -153,12 +153,12 @@ def _engine_line(checkup: Checkup) -> str:
     others = ", ".join(f"{f} {v}" for f, v in engines if (f, v) != (flavor, version))
     package = next((n.process.package for n, _ in nodes if n.process and n.process.package), None)
     program = next((v.info.get("executable", "") for _, v in nodes if v.info.get("executable")), "")
-    more = f"; also {others}" if others else ""
+    other_engines = f"; some servers run {others}" if others else ""
     if package is None and program.startswith("/") and not program.startswith("/usr/bin/"):
         value = f"{{flavor: {flavor}, source: binary, version: {scalar(version)}, path: {scalar(program)}}}"
-        return _line("engine", value, f"the binary that the servers report{more}")
+        return _line("engine", value, f"the binary that the servers report{other_engines}")
     label = f"{package.name} {package.version}" if package else version
-    return _line("engine", f"{{flavor: {flavor}, source: package}}", f"{label}{more}")
+    return _line("engine", f"{{flavor: {flavor}, source: package}}", f"{label}{other_engines}")
 
 
 def _setting_lines(checkup: Checkup) -> Iterable[str]:
@@ -197,7 +197,7 @@ def _why_unset(checkup: Checkup, setting: str, otherwise: str) -> str:
     settings = {n.setting(setting) for n, _ in checkup.servers}
     values = sorted(value for value in settings if value is not None)
     if len(values) > 1:
-        return f"it differs: {', '.join(values[:4])}"
+        return f"differs between the servers: {', '.join(values[:4])}"
     return _UNREADABLE if None in settings or not settings else otherwise
 
 
@@ -243,14 +243,14 @@ def _host_lines(checkup: Checkup) -> Iterable[str]:
         if isinstance(node.view, Unreachable):
             visit = checkup.visit(node)
             reason = (visit.login_detail if visit else "") or node.view.reason
-            yield f"  # {one_line(node.name)} was not asked: {one_line(reason)}"
+            yield f"  # {one_line(node.name)} could not be examined: {one_line(reason)}"
     unreachable: dict[str, dict[str, None]] = {}  # host -> its unreachable other addresses, as an ordered set
     for alias, name in checkup.aliases.items():
         node, visit = next(n for n in checkup.nodes if n.name == name), checkup.visits.get(alias)
         if not (visit and visit.connects):
             unreachable.setdefault(node.host, {})[alias.host] = None
     for host, announced in unreachable.items():
-        text = f"{host} also announces {' and '.join(announced)}: check this; it cannot be reached from here"
+        text = f"{host} also announces {' and '.join(announced)} (not reachable from here; check the address)"
         yield f"  # {one_line(text)}"
 
 

@@ -22,13 +22,13 @@ from redkeep.model.drill import ClientImpact
 from redkeep.model.values import Value
 from redkeep.wire.client import Client
 
-#: The time span of one counter in a program's output.
+#: A test program reports its number of operations for each interval of this length.
 BUCKET_MS = 10
 #: A pause of this length counts as an outage. The program normally writes to each hash tag every 10 ms.
 OUTAGE_MS = 250
 #: How long to wait for a program's first writes.
 START_S = 120.0
-#: How long to wait for its writes to resume after all nodes are healthy again.
+#: How long to wait for a program's writes to resume after all nodes are healthy again.
 RESUME_S = 30.0
 WRITERS_PER_SHARD = 2
 
@@ -86,7 +86,7 @@ class RunningClient:
         return any(t >= at for t in list(self.ok.get(tag, ())))
 
     def is_healthy(self, tags: tuple[str, ...], since: int) -> bool:
-        """Whether every tag had writes and no errors in each of the last two seconds, and both are after ``since``."""
+        """Whether each of the last two seconds is after ``since``, and had writes and no errors for every hash tag."""
         latest = self.reported_until
         if latest - 2000 < since:
             return False
@@ -99,7 +99,7 @@ class RunningClient:
         return True
 
     def outage(self, affected_tags: tuple[str, ...], fault_time: int) -> ClientOutage:
-        """Returns the outage that a fault caused. ``affected_tags`` are the hash tags of the primaries that it hit."""
+        """Returns the outage that a fault caused. ``affected_tags`` are the hash tags of the failed primaries."""
         longest = 0
         resumed_ms: int | None = 0
         for tag in affected_tags:
@@ -175,7 +175,6 @@ async def client_load(
 
 
 async def remove_keys(clients: dict[str, Client], streams: Sequence[WriteStream]) -> None:
-    """Removes the keys that the program wrote."""
     for stream in streams:
         for client in [clients[stream.shard]] if stream.shard in clients else clients.values():
             await client.call(

@@ -45,7 +45,7 @@ from redkeep.usecases import client as client_settings
 
 #: Seconds of undisturbed load before the fault and after the recovery.
 BASELINE_S = 1.5
-#: Seconds between reads of a shard's last acknowledged write.
+#: Seconds between the reads that check whether a shard returns its last acknowledged write.
 READ_INTERVAL_S = 0.02
 
 
@@ -54,7 +54,7 @@ class DrillOptions(Value):
     #: the node, host or shard to break; by default the first suitable one
     target: str | None = None
     runs: int = 1
-    #: the duration of the fault in seconds
+    #: seconds until the fault is undone
     hold: float | None = None
     #: writes per second to each shard
     rate: int = 500
@@ -101,20 +101,20 @@ async def drill(
                     target = _target(deployment, current, kind, options)
                     run = await _run_once(deployment, current, target, options, emit, client)
                     runs.append(run)
-                    summary = f"{kind} of {run.subject}: {run.window_ms:.0f} ms, {run.lost} lost"
+                    summary = f"{kind} of {run.subject}: {run.window_ms:.0f} ms, {run.lost} writes lost"
                     deployment.journal("drill").note(summary)
         except BaseException:
             if runs:
                 saved = _save_record(deployment, state, options, runs, began)
-                emit(Note(f"stopped early; the results of {len(runs)} of the runs are in {saved.report}"))
+                emit(Note(f"stopped early; the results of {len(runs)} finished run(s) are in {saved.report}"))
             raise
         return _save_record(deployment, state, options, runs, began)
 
 
 async def _wait_for_next_run(deployment: Deployment, state: State) -> State:
     await measure.wait_until(partial(measure.is_healthy, deployment, state), "the deployment is not healthy")
-    # A primary votes only once in two node timeouts for the same lost primary (clusterSendFailoverAuthIfNeeded in
-    # cluster_legacy.c), and Sentinels also wait between failovers. Without a pause, the next run would measure that wait.
+    # After a vote, a primary waits two node timeouts before it votes for that shard again (see
+    # clusterSendFailoverAuthIfNeeded). Sentinels also wait. Without a pause, the next run would measure that wait.
     timing = deployment.spec.timing
     pause_ms = 2 * timing.detection_ms if deployment.spec.mode == "cluster" else timing.failover_timeout_ms
     await asyncio.sleep(pause_ms / 1000 + 1.0)
@@ -180,12 +180,12 @@ async def _build_client(
         return
     library = find(name)
     program = clientprograms.require_program(library.name)
-    printed = await client_settings.client(spec, file, library, approve=approve)
+    settings = await client_settings.client(spec, file, library, approve=approve)
     with tempfile.TemporaryDirectory(prefix="redkeep-client-") as folder:
         emit(Note(f"building a program with {library.title}; the first build downloads it"))
-        texts = {f.name: f.text for f in printed.files}
-        command = await asyncio.to_thread(program.build, texts, Path(folder) / "program")
-        yield replace(command, library=program.version or library.tested_with)
+        texts = {f.name: f.text for f in settings.files}
+        built = await asyncio.to_thread(program.build, texts, Path(folder) / "program")
+        yield replace(built, library=program.version or library.tested_with)
 
 
 async def _run_once(

@@ -58,20 +58,19 @@ class Migration(Value):
     node: str
     user: str = ""
     password: str = field(default="", repr=False)
-    #: whether the user allowed sending the password without encryption
+    #: whether the user allowed sending the old server's password without encryption
     clear_text: bool = False
     sentinel_password: str = field(default="", repr=False)
     #: "following": the old server is the primary. "moved": the new server is the primary.
     #: "cut-over" and "back": the two servers are swapping roles, for --cut-over or for --back.
     phase: str = "following"
-    #: the old server's original settings
+    #: the old server's settings from before the migration changed them
     settings: Mapping[str, str] = field(default_factory=dict, repr=False)
     #: address of each old Sentinel -> its original ``down-after-milliseconds`` and quorum
     sentinels: Mapping[str, str] = field(default_factory=dict)
     #: the contents of the TLS files for the old server
     certificates: Mapping[str, str] = field(default_factory=dict, repr=False)
-    #: The old server's direct URL. It is set while the old Sentinels may point to the new server
-    #: (``oldsentinels.py``).
+    #: the old server's own URL; set while the old Sentinels might report the new server instead (``oldsentinels.py``)
     primary: str = ""
     #: whether keys are copied instead of replicated (``bycopy.py``)
     copied: bool = False
@@ -80,7 +79,7 @@ class Migration(Value):
 
     @property
     def url(self) -> str:
-        """The source URL, with the Sentinels' password if they have their own."""
+        """``source``, including ``sentinel_password`` if that is set."""
         login = f"://:{quote(self.sentinel_password, safe='')}@" if self.sentinel_password else "://"
         return self.source.replace("://", login, 1)
 
@@ -100,7 +99,7 @@ class Sides:
     resumed: bool
     #: the old server, or all old primaries if the old deployment is a Cluster
     old_primaries: Primaries
-    #: only the new server, also while it is a replica
+    #: the new server alone; it is listed here even while it is a replica
     new_primaries: Primaries
     approve: Approve
     emit: Emit
@@ -196,9 +195,9 @@ class Sides:
         self.new_primaries = await primaries_of_client(self.new_node.name, client)
 
     def route(self, ip: str, port: int) -> Opener:
-        """Connects to an old server through the new server's host.
+        """Returns a function that connects to an old server through the new server's host.
 
-        The old server may have a private address, which the operator's computer cannot reach.
+        The old server might have a private address, which the operator's computer cannot reach.
         """
         host = self.new_host
         if host.is_local:
@@ -234,7 +233,7 @@ async def open_sides(
 
     ``url`` and ``access`` begin a migration, or renew the credentials of the current one.
 
-    If ``ending`` is true, the old server may be unreachable. Then ``old_primaries`` is empty.
+    With ``ending`` (--finish, --cancel), an unreachable old server is no error. Then ``old_primaries`` is empty.
     If ``start`` is false, a new server that is down is not started. Then ``new_primaries`` is empty.
     """
     async with open_deployment(spec, file, save_state=True, approve=approve) as deployment:
@@ -272,7 +271,7 @@ async def open_sides(
                     primaries_at_url(migration.primary or migration.url, access, route=sides.route)
                 )
             except WireError as error:
-                # A server that refuses the password may still accept writes, so do not treat it as down.
+                # A server that refuses the password might still accept writes, so do not treat it as down.
                 if not ending or (isinstance(error, LoginError) and migration.phase != "moved"):
                     raise
             running = node.name in state.observed.views
@@ -324,7 +323,7 @@ async def _new_server(
     if ending:
         await deployment.unfinished.put(MIGRATE, None)
         hint = "the migration has ended; if the old server refuses writes, send it this command: REPLICAOF NO ONE"
-    what = f"{stored.node}, which had the copy, is not in the deployment file any more"
+    what = f"{stored.node}, the target of the migration, is not in the deployment file any more"
     raise RefusedError(what, where=where, next=hint)
 
 
@@ -384,7 +383,7 @@ def _stored_access(migration: Migration, folder: Path) -> Access:
 
 
 async def replication_info(node: Primary) -> dict[str, str]:
-    """Returns INFO replication. A Cluster primary whose writes ``cutover.sh`` has blocked counts as a replica."""
+    """Returns INFO replication, but with the role "slave" for a Cluster primary whose writes ``cutover.sh`` blocked."""
     info = replies.info(await node.client.call("INFO", "replication"))
     if node.info.get("cluster_enabled") == "1" and info["role"] == "master":
         config = await config_get(node.client, ["min-replicas-to-write"])

@@ -48,7 +48,7 @@ class Finding(Value):
 
 
 def fix_lines(parts: Iterable[str]) -> str:
-    """Joins sentences and commands into a fix. Escapes line feeds, because the parts may contain server replies."""
+    """Joins sentences and commands into a fix. Escapes line feeds, because the parts might contain server replies."""
     return "\n".join(
         ("  " if isinstance(p, Command) else "") + p.replace("\n", "\\x0a").strip() for p in parts
     )
@@ -79,7 +79,6 @@ Item = TypeVar("Item")
 
 
 def by_key(pairs: Iterable[tuple[Key, Item]]) -> dict[Key, list[Item]]:
-    """Groups the values by key."""
     groups: dict[Key, list[Item]] = {}
     for key, value in pairs:
         groups.setdefault(key, []).append(value)

@@ -1,4 +1,4 @@
-"""Tells private, public and loopback IP addresses apart."""
+"""Classifies IP addresses as private, public or loopback."""
 
 from __future__ import annotations
 
@@ -36,7 +36,7 @@ def is_public(address: str) -> bool:
 
 @lru_cache(maxsize=4096)
 def is_loopback(address: str) -> bool:
-    """Whether the address is loopback, unspecified or empty, and so useless to other machines."""
+    """Whether the address is loopback, unspecified (0.0.0.0) or empty, and so useless to other machines."""
     try:
         parsed = ipaddress.ip_address(address)
     except ValueError:

@@ -1,6 +1,6 @@
 """``Value``: a base class for frozen dataclasses that are fast to import.
 
-``dataclass`` compiles six functions for each class, which takes 1 ms at startup. But a command uses only a third of the
+``dataclass`` compiles six functions for each class, which takes 1 ms per class. A Redkeep command uses only a third of the
 classes that it imports. So ``Value`` sets up a class on its first instantiation, and compiles only ``__init__``.
 """
 
@@ -11,7 +11,7 @@ from dataclasses import MISSING, Field, FrozenInstanceError, dataclass, field, f
 from operator import attrgetter
 from typing import Any, ClassVar, dataclass_transform
 
-#: Two threads may create the first instance of a class at the same time, for example while they import modules.
+#: Two threads might create the first instance of a class at the same time, for example while they import modules.
 _SETUP_LOCK = threading.RLock()
 
 

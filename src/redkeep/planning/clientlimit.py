@@ -20,7 +20,7 @@ _NEARLY_FULL = 0.9
 
 
 def client_counts(node: DesiredNode, reason: str, addresses: Iterable[str]) -> tuple[tuple[str, int], ...]:
-    """Returns client addresses with their connection counts, highest first. Empty if the node is not full.
+    """Returns client addresses with their connection counts, highest first. Empty if the node is below ``maxclients``.
 
     ``reason`` says why the node is unreachable. ``addresses`` has the client address of each connection.
     """
@@ -42,7 +42,7 @@ def full_servers(nodes: Mapping[str, object]) -> Iterator[tuple[str, Unreachable
 
 
 def close_connection_steps(desired: Desired, observed: Observed) -> Iterator[Step]:
-    """Plans closing the connections of the address that has the most, except those of the deployment's own servers."""
+    """Yields steps that disconnect the client address with the most connections. Our own servers stay connected."""
     for name, view in full_servers(observed.nodes):
-        why = f"it accepts no new client: {describe_top_client(view)}. Redkeep closes them, and the application reconnects"
+        why = f"it accepts no new client: {describe_top_client(view)}. Redkeep closes its connections; it can reconnect"
         yield desired.node(name).step("clients", "close-connections", why, address=view.client_counts[0][0])

@@ -28,7 +28,7 @@ _FILE_DESCRIPTIONS = {
     "90-redkeep.conf": "kernel settings",
     "firewall.nft": "the firewall",
 }
-#: Unit states in which a start would do nothing: the server runs, or gate.sh is waiting for its peers.
+#: Unit states in which a start would do nothing: the server runs, or its start script (gate.sh) waits for other nodes.
 _STARTED_STATES = frozenset({"active", "activating", "reloading"})
 
 
@@ -37,7 +37,7 @@ def provision_steps(desired: Desired, observed: Observed) -> Iterator[Step]:
     for host in desired.hosts.values():
         facts = observed.facts.get(host.name)
         if not desired.on(host.name):
-            # A host with only leaving nodes must accept connections from new nodes until its own nodes are removed.
+            # All nodes of this host are being removed. Until they are gone, new nodes must be able to connect to them.
             rules = tuple(f for f in host.files if f.path == host.layout.firewall)
             if facts and facts.identity and changed_files(rules, facts):
                 yield Step("host", "prepare-host", host.name, why="the firewall lets new nodes in")
@@ -89,7 +89,7 @@ def is_started(node: DesiredNode, host: DesiredHost, facts: HostFacts) -> bool:
 def changed_files(
     files: tuple[RemoteFile, ...], facts: HostFacts | None, final_files: tuple[RemoteFile, ...] = ()
 ) -> tuple[RemoteFile, ...]:
-    """Returns the files that differ or are missing on the host. A file that matches ``final_files`` counts as unchanged."""
+    """Returns the files that differ or are missing on the host. Skips those that already match ``final_files``."""
     final = {f.path: f.digest for f in final_files}
     return tuple(
         f
@@ -127,7 +127,7 @@ def _host_reasons(
     if changed := changed_files(host.files, facts, final_files):
         reasons.append(_describe_update(changed))
     if any(n.paths.data not in facts.existing_paths for n in nodes):
-        reasons.append("folders of new nodes")
+        reasons.append("create node folders")
     if host.systemd:
         reasons += kernel_reasons(facts)
     firewall_wanted = host.layout.firewall in {f.path for f in host.files}

@@ -18,7 +18,7 @@ _IDENTITY_FILE = "state.json"
 
 
 def open_private(file: Path, mode: str = "wb") -> IO[bytes]:
-    """Opens a file with permissions 0600, without following a link."""
+    """Opens a file with permissions 0600, without following a symbolic link. Creates missing directories."""
 
     def opener(path: str, flags: int) -> int:
         return os.open(path, flags | os.O_NOFOLLOW, 0o600)
@@ -83,7 +83,7 @@ def require_same(file: Path, identity: Mapping[str, Any], hint: str) -> None:
         what = "the state file of the earlier rescue cannot be read"
         raise RefusedError(what, where=str(file), next=hint) from None
     if differing_keys:
-        what = f"the directory belongs to another rescue ({', '.join(differing_keys)})"
+        what = f"the directory belongs to another rescue (different {', '.join(differing_keys)})"
         raise RefusedError(what, where=str(file.parent), next=f"{hint}, or remove this directory")
 
 
@@ -107,7 +107,7 @@ def require_space(directory: Path, needed_bytes: int, hint: str) -> None:
     """Raises ``RefusedError`` if fewer than ``needed_bytes`` are free on the disk of the directory."""
     free_bytes = shutil.disk_usage(directory).free
     if needed_bytes > free_bytes:
-        what = f"not enough disk space: it needs {(needed_bytes >> 20) + 1} MiB, and {free_bytes >> 20} MiB are free"
+        what = f"not enough disk space: {(needed_bytes >> 20) + 1} MiB are needed, and {free_bytes >> 20} MiB are free"
         raise RefusedError(what, where=str(directory), next=hint)
 
 
@@ -116,6 +116,6 @@ def is_inside(inner: Path, outer: Path) -> bool:
     inner, outer = inner.resolve(), outer.resolve()
     for parent in (inner, *inner.parents):
         with suppress(OSError):
-            if parent == outer or parent.samefile(outer):  # the same directory may be mounted twice
+            if parent == outer or parent.samefile(outer):  # the same directory might be mounted twice
                 return True
     return False

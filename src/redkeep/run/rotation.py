@@ -33,7 +33,7 @@ from redkeep.run.secretsfile import ACCEPT, CA, DONE, END, USE, WAIT, SecretsFil
 
 
 def begin_rotation(secrets: SecretsFile, new: Mapping[str, str], where: str = "") -> SecretsFile:
-    """Starts a rotation to the new passwords (role -> password). Skips those already in use.
+    """Starts a rotation to the new passwords (role -> password). Skips a role that already uses its new password.
 
     Raises ``RefusedError`` if a role's previous password still works: servers would have to accept three.
     """
@@ -71,15 +71,15 @@ def rotating_roles(secrets: SecretsFile) -> tuple[str, ...]:
     return tuple(role for role, phase in secrets.phases.items() if phase != WAIT)
 
 
-def describe_roles(roles: Sequence[str], age: str = "") -> str:
-    """Returns a text such as ``the old passwords of app, admin and the old CA``. ``age`` is "old ", "new " or empty."""
+def describe_roles(roles: Sequence[str], adjective: str = "") -> str:
+    """Returns a text such as ``the old passwords of app, admin and the old CA``. ``adjective``: "old ", "new " or ""."""
     passwords = [role for role in roles if role != CA]
     parts = []
     if passwords:
         noun = "passwords" if len(passwords) > 1 else "password"
-        parts.append(f"the {age}{noun} of {', '.join(passwords)}")
+        parts.append(f"the {adjective}{noun} of {', '.join(passwords)}")
     if CA in roles:
-        parts.append(f"the {age}CA")
+        parts.append(f"the {adjective}CA")
     return " and ".join(parts)
 
 
@@ -111,7 +111,7 @@ def _advance_passwords(secrets: SecretsFile) -> SecretsFile:
 
 
 def finish_rotation(secrets: SecretsFile, roles: Sequence[str] = (*ROLES, CA)) -> SecretsFile:
-    """Retires the old passwords and CA that were kept for applications. Other rotations continue."""
+    """Continues the rotations that wait for ``redkeep rotate --finish``. Leaves other rotations unchanged."""
     ended = _retire(secrets, {r for r in roles if r in secrets.previous and r not in secrets.phases})
     if CA in roles and secrets.phases.get(CA) == WAIT:
         return replace(ended, phases={**ended.phases, CA: USE})
@@ -127,7 +127,7 @@ def _retire(secrets: SecretsFile, roles: set[str]) -> SecretsFile:
 
 
 def for_hosts(secrets: SecretsFile) -> SecretsFile:
-    """Returns the secrets as the hosts store them: without finished rotations."""
+    """Returns the secrets as the hosts store them: without the phase "done"."""
     return replace(secrets, phases={r: p for r, p in secrets.phases.items() if p != DONE})
 
 

@@ -52,13 +52,13 @@ async def measure_deployment(url: str, access: Access, binary: Binary, emit: Emi
         _warn_of_databases(source, emit)
         candidates, mean_bytes, largest_slot = await _scan_keys(source, total, emit)
         candidates.sort(key=lambda k: k.info.memory)
-        # Two keys are needed for the two samples, even if they are large.
+        # Keep the two smallest keys even if they are large: each of the two samples needs a key.
         small = candidates[:2] + [k for k in candidates[2:] if k.info.memory <= _LARGE_BYTES]
         keys_per_sample = min(sample_size(total, fmean(k.info.memory for k in small)), len(small) // 2)
         chosen = [
             small[int((i + 0.5) * len(small) / (2 * keys_per_sample))] for i in range(2 * keys_per_sample)
         ]
-        # ``fit_model`` loads two samples. Each is stored here under the number of its first key.
+        # ``fit_model`` loads two samples. It asks ``fill`` for each by the index of the sample's first key.
         samples = {0: chosen[::2], keys_per_sample: chosen[1::2]}
         async with empty_engine(binary, emit) as engine:
             target = await engine.primaries()
@@ -79,7 +79,7 @@ async def measure_deployment(url: str, access: Access, binary: Binary, emit: Emi
 
 
 async def _scan_keys(source: Primaries, total: int, emit: Emit) -> tuple[list[_Key], float, int]:
-    """Returns random keys (SCAN yields them in hash order), the mean bytes per key, and the bytes of the fullest slot."""
+    """Returns random keys (SCAN yields them in hash order), the mean bytes per key, and the bytes of the largest slot."""
     candidates, count, bytes_by_slot = [], 0, Counter[int]()
     for database in source.databases:
         await source.select(database)
@@ -101,7 +101,7 @@ async def _scan_keys(source: Primaries, total: int, emit: Emit) -> tuple[list[_K
     mean, largest_slot = bytes_by_slot.total() / count, max(bytes_by_slot.values())
     if total <= _MAX_SCANNED:
         return candidates, mean, largest_slot
-    # The scan may have missed a giant key, or met one by chance. The memory totals from INFO limit both errors.
+    # The partial scan might miss a huge key, or give one too much weight. The totals from INFO limit both errors.
     lower_bound, upper_bound = (
         sum(int(node.info.get(field, 0)) for node in source.nodes) / total
         for field in ("used_memory_dataset", "used_memory")
@@ -120,7 +120,7 @@ async def measure_rdb(file: Path, binary: Binary, emit: Emit) -> tuple[int, Memo
             shutil.copyfile(file, Path(folder) / "dump.rdb")
         except OSError as error:
             raise UsageError(
-                f"cannot read it: {error.strerror}", where=str(file), next="check the path"
+                f"cannot read this file: {error.strerror}", where=str(file), next="check the path"
             ) from None
         async with run_temporary_server(Path(folder), binary, LoadOptions(), emit) as engine:
             loaded = await engine.primaries()

@@ -60,7 +60,7 @@ class Incident:
     outages: list[Outage] = field(default_factory=list)
     #: shards that had no replica in sync for a while
     without_replica: list[int] = field(default_factory=list)
-    #: whether none of the hosts answered; then most likely the network of the watching machine failed
+    #: whether none of the hosts answered; then most likely the network failed where ``redkeep watch`` runs
     unreachable: bool = False
     #: whether a replica can be promoted automatically
     failover_possible: bool = False
@@ -68,13 +68,13 @@ class Incident:
     missing: int = 0
     #: the Redkeep command that was changing the deployment during the incident, and the user who ran it
     planned: str = ""
-    #: a command that stopped before it finished; such an incident has no outages
+    #: a Redkeep command that stopped before it finished; such an incident has no outages
     interrupted: str = ""
-    #: events for which a message was due
+    #: events that required a message, whether or not it was delivered
     announced: list[IncidentEvent] = field(default_factory=list)
-    #: recipient's environment variable -> number of delivered messages
+    #: recipient (named by its environment variable) -> number of delivered messages
     delivered: dict[str, int] = field(default_factory=dict)
-    #: recipient's environment variable -> the event whose message is still to be sent
+    #: recipient -> the event whose message is still to be sent
     unsent: dict[str, IncidentEvent] = field(default_factory=dict)
     #: server log events: (time, subject, text)
     log: list[tuple[float, str, str]] = field(default_factory=list)
@@ -91,7 +91,7 @@ class Incident:
         return [o for o in self.outages if o.ended is None]
 
     def without_writes(self, now: float) -> dict[int, float]:
-        """Returns shard -> seconds without writes."""
+        """Returns shard -> total seconds of its outages."""
         totals: dict[int, float] = {}
         for outage in self.outages:
             totals[outage.shard] = totals.get(outage.shard, 0.0) + outage.seconds(now)
@@ -108,7 +108,7 @@ class IncidentTracker:
         self._ends: list[float] = []
 
     def resume(self, incident: Incident, stopped: float) -> None:
-        """Resumes an open incident of an earlier watch, which ran until the time ``stopped``."""
+        """Resumes an open incident of an earlier ``redkeep watch``, which ran until the time ``stopped``."""
         self.current, self._last_fault = incident, stopped
 
     def update(
@@ -120,9 +120,9 @@ class IncidentTracker:
         *,
         maybe_planned: bool = False,
     ) -> list[tuple[Incident, IncidentEvent]]:
-        """Adds the faults to the current incident, and returns the events that are due.
+        """Adds the faults to the current incident, and returns the resulting events.
 
-        ``new_outages`` began since the last call. ``no_replica_since`` has a time for each shard without a replica in
+        ``new_outages`` began since the last call. ``no_replica_since`` says since when a shard has had no replica in
         sync. ``planned`` is the Redkeep command that explains the faults. ``maybe_planned`` is true if it is not known
         yet whether such a command ran.
         """
@@ -160,10 +160,10 @@ class IncidentTracker:
                     incident = self.current = Incident(incident.ended or now, outages=down)
                 event = "no writes"
         elif no_replica_since:
-            writes_since = max((o.ended or now for o in incident.outages), default=now)
+            writes_resumed_at = max((o.ended or now for o in incident.outages), default=now)
             if not sent and now - min(no_replica_since.values()) >= NO_REPLICA_ALERT_S * factor:
                 event = "no replica"
-            elif sent == ["no writes"] and now - writes_since >= PARTIAL_RECOVERY_S:
+            elif sent == ["no writes"] and now - writes_resumed_at >= PARTIAL_RECOVERY_S:
                 event = "writes again"
         else:
             ended = max([self._last_fault, *(o.ended or now for o in incident.outages)])

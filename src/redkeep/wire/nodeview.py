@@ -23,7 +23,7 @@ _VIEW_COMMANDS = (
 
 
 async def observe(client: Client) -> NodeView:
-    """Returns what a node reports about itself. A field stays empty if our ACL user may not read it.
+    """Returns what a node reports about itself. A field stays empty if our ACL user is not allowed to read it.
 
     Raises ``NodeUnreachable``; ``ReplyError`` if INFO is denied or the server is still loading; ``WireError`` if the
     replies are not those of Redis or Valkey.
@@ -83,7 +83,7 @@ async def _view(client: Client, answers: Sequence[Any]) -> NodeView:
     """Builds the view from the replies to ``_VIEW_COMMANDS``."""
     raw_info, config, acl, nodes, cluster_info, primaries = answers
     info = replies.info(raw_info)
-    monitored, peer_password, announce = await _sentinel_state(client, primaries)
+    monitored, password_digest, announce = await _sentinel_state(client, primaries)
     if "redis_version" not in info and "valkey_version" not in info:
         raise ValueError("INFO has no version")
     is_replica = info.get("role") == "slave"
@@ -107,11 +107,11 @@ async def _view(client: Client, answers: Sequence[Any]) -> NodeView:
         acl=() if isinstance(acl, ReplyError) else tuple(replies.text(line) for line in acl),
         keys=sum(replies.integer(database.get("keys", 0)) for database in databases),
         certificate=client.certificate,
-        peer_password=peer_password,
+        peer_password=password_digest,
         announce=announce,
     )
 
 
 def unreachable(error: WireError) -> Unreachable:
-    """Converts an error from ``observe`` to the value that stands for the node in an observation."""
+    """Returns what is recorded instead of a ``NodeView`` when ``observe`` raises this error."""
     return Unreachable(error.what, refused=isinstance(error, NodeUnreachable) and error.refused)

@@ -156,7 +156,7 @@ def test_wrong_and_unknown_values_are_reported(binary: Binary, tmp_path: Path) -
                 run("init", f"--from={PUBLIC}:{primary.port}", f"--from={ALSO_PUBLIC}:{replica.port}").ok()
         file_text = (tmp_path / "redkeep.yaml").read_text()
         assert read_spec(tmp_path).replicas == 1
-        assert f"{ALSO_PUBLIC} also announces 10.99.0.12: check this" in file_text
+        assert f"{ALSO_PUBLIC} also announces 10.99.0.12 (not reachable" in file_text
         for key in ("maxmemory", "eviction", "persistence"):
             assert f"# {key}: could not be read" in file_text
 

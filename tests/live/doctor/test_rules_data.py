@@ -207,7 +207,7 @@ def test_persistence_failing_on_a_full_disk(tmp_path: Path) -> None:
             for key in range(60):
                 server.client().set(key, os.urandom(10_000))
             server.client().bgsave()
-            until(lambda: "free space in" in str(doctor(server).of("persistence-failing")))
+            until(lambda: "make room in" in str(doctor(server).of("persistence-failing")))
             with pytest.raises(redis.ResponseError, match="MISCONF"):
                 server.client().set("k", "v")
             run_fix(doctor(server).only("persistence-failing"))

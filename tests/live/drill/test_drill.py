@@ -154,7 +154,7 @@ def test_interrupted_drill_keeps_its_results(sentinel: DrillSite) -> None:
             if line.startswith("run 2 of 2"):
                 process.send_signal(signal.SIGINT)
         assert process.wait(60) == 130, stderr
-    assert "the results of 1 of the runs are in" in stderr
+    assert "the results of 1 finished run(s) are in" in stderr
     assert len(_history(sentinel)) == before + 1
     until(lambda: _is_healthy(sentinel), seconds=60)
 

@@ -87,7 +87,7 @@ LAYOUT = DESIRED.hosts["h1"].layout
         ),
         ({"digests": {**DIGESTS, LAYOUT.gate: OTHER_DIGEST}}, ["prepare-host:h1"], "update scripts"),
         ({"digests": {**DIGESTS, "/somebody/else": OTHER_DIGEST}}, [], ""),
-        ({"existing_paths": PRESENT - {NODE.paths.data}}, ["prepare-host:h1"], "folders of new nodes"),
+        ({"existing_paths": PRESENT - {NODE.paths.data}}, ["prepare-host:h1"], "create node folders"),
         ({"existing_paths": PRESENT - {NODE.paths.own_config}}, ["write-files:h1:6379"], "the node is new"),
         ({"services": {**SERVICES, NODE.paths.unit: "inactive"}}, ["start:h1:6379"], "is not running"),
         ({"services": {**SERVICES, NODE.paths.unit: "failed"}}, ["start:h1:6379"], "is not running"),

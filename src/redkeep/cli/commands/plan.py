@@ -49,16 +49,16 @@ _MAX_RESTART_LINES = 12
 def plan_text(planned: PlanReport, *, before_question: bool = True, everything: bool = False) -> str:
     """Formats a plan, with all details if ``everything`` is true.
 
-    The text ends with the commands to run next, unless it is printed before the question whether to run the plan.
+    ``before_question`` means that a confirmation prompt follows. Then the text does not suggest the next commands.
     """
     steps = list(planned.plan)
     is_new = planned.is_new
     has_work = bool(steps or planned.hosts_with_old_servers)
-    taken_over = any(s.action == "take-over" for s in steps)
+    is_takeover = any(s.action == "take-over" for s in steps)
     heading = f"{planned.spec.name}: {planned.spec.mode}"
     if not steps and any(f.rule == "plan-silent" for f in planned.problems):
         heading = f"{planned.spec.name}: nothing to do on the nodes that answer"
-    elif taken_over:
+    elif is_takeover:
         heading += ", Redkeep takes over the running servers"
     elif is_new:
         heading += ", a new deployment"
@@ -66,7 +66,7 @@ def plan_text(planned: PlanReport, *, before_question: bool = True, everything: 
         heading += ", nothing to do"
     parts = [heading]
     if planned.applications:
-        title = "What applications notice" if taken_over else "Applications must be changed"
+        title = "What applications notice" if is_takeover else "Applications must be changed"
         parts.append(f"\n{title}:\n" + bullets(planned.applications))
     if is_new:
         rows = [[primary, ", ".join(replicas) or "none"] for primary, *replicas in planned.shards]
@@ -133,7 +133,7 @@ def _step_rows(steps: Sequence[Step]) -> list[list[str]]:
     for (action, why), group in itertools.groupby(restarts, lambda s: (s.action, s.why)):
         rows.append([action, f"{why}: {', '.join(s.node for s in group)}"])
     if len(rows) > limit + 1:
-        rows = [*rows[:limit], ["...", f"{len(restarts)} such steps in all, one after the other"]]
+        rows = [*rows[:limit], ["...", f"{len(restarts)} steps in total for the restarts, one at a time"]]
     return rows
 
 

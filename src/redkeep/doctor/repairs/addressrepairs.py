@@ -1,6 +1,6 @@
 """Repairs that make a server or Sentinel announce the address at which it answered this check.
 
-A finding reports one wrong address, such as 127.0.0.1. Several nodes may announce that address, and other nodes pass
+A finding reports one wrong address, such as 127.0.0.1. Several nodes might announce that address, and other nodes pass
 it on. So these repairs examine all nodes, not only the node in the finding.
 """
 
@@ -31,7 +31,7 @@ _RECONNECT: ServerCommand = ("CLIENT", "KILL", "TYPE", "master")
 
 
 def repair_replicas(inputs: RepairInput) -> Repairs:
-    """Repairs replica-announce-ip outside a Cluster. Includes primaries, which use it after a failover."""
+    """Repairs replica-announce-ip outside a Cluster. Primaries need it too: a failover makes them replicas."""
     for node, view in inputs.checkup.servers:
         if view.cluster is None and (ip := reachable_address(inputs.checkup, node)):
             yield from _repair_replica(inputs.checkup, node, view, ip)
@@ -75,7 +75,7 @@ def _repair_replica(checkup: Checkup, node: Node, view: NodeView, ip: str) -> Re
         if wanted not in [replica.address for replica in primary.live_view.replicas]:
             why, how_saved = (
                 f"reconnect to {primary.name} and announce {configured}",
-                "the setting is already in place",
+                "no setting changes",
             )
             confirmation = LinkUp(node.name, primary.name, wanted)
             yield Repair(
@@ -110,8 +110,8 @@ def repair_sentinels(inputs: RepairInput) -> Repairs:
 def repair_cluster_nodes(inputs: RepairInput) -> Repairs:
     """Repairs the addresses of Cluster nodes, but only if every node answered. That proves that the new addresses work."""
     for cluster in clusters(inputs.checkup):
-        real_ids = {line.id for line in cluster.distinct_lines if not line.flags & {"noaddr", "handshake"}}
-        if real_ids - cluster.members_by_id.keys():
+        member_ids = {line.id for line in cluster.distinct_lines if not line.flags & {"noaddr", "handshake"}}
+        if member_ids - cluster.members_by_id.keys():
             continue
         for node_id, nodes in cluster.members_by_id.items():
             if len(nodes) == 1 and (ip := reachable_address(inputs.checkup, nodes[0])):
@@ -143,7 +143,7 @@ def _repair_cluster_node(checkup: Checkup, cluster: Cluster, node_id: str, ip: s
     yield Repair(
         rule_for_address(unusable),
         node.name,
-        f"advertise {ip} instead of {unusable.host}, which clients cannot use",
+        f"announce {ip} instead of {unusable.host}, which clients cannot use",
         commands,
         how_saved,
         stage="settings" if client_only else "in-turn",
@@ -155,7 +155,7 @@ def _repair_cluster_node(checkup: Checkup, cluster: Cluster, node_id: str, ip: s
 
 
 def is_unusable(checkup: Checkup, address: Address, owner: Node) -> bool:
-    """Whether the address fails to reach the node ``owner`` from one of the hosts that tested it (vantage points)."""
+    """Whether a host that tested the address (a vantage point) could not reach the node ``owner`` there."""
     if is_loopback(address.host):
         return serves_other_hosts(checkup)
     for vantage in checkup.vantages.values():

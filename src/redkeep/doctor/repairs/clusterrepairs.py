@@ -1,4 +1,4 @@
-"""Repairs in a Cluster: open slots, and entries of nodes that are gone."""
+"""Repairs in a Cluster: open slots (their move was interrupted), and entries of nodes that are gone."""
 
 from __future__ import annotations
 
@@ -47,8 +47,8 @@ def forget_node(cluster: Cluster, node_id: str, inputs: RepairInput) -> Repairs:
     A node is gone if it has no address. It is also gone if it is marked as failed and only some nodes still list it.
     """
     # a running node that this check cannot reach would spread the entry again by gossip
-    unasked = [line for line in cluster.distinct_lines if line.id not in cluster.members_by_id]
-    if not all(line.flags & {"handshake", "noaddr", "fail"} for line in unasked):
+    not_examined = [line for line in cluster.distinct_lines if line.id not in cluster.members_by_id]
+    if not all(line.flags & {"handshake", "noaddr", "fail"} for line in not_examined):
         return
     lines = cluster.lines_by_id[node_id]
     flags_of_gone_node = {"noaddr", "fail"} if len(lines) < len(cluster.members) else {"noaddr"}

@@ -34,7 +34,7 @@ def persistence_failing(checkup: Checkup) -> Iterator[FindingDraft]:
         refusing = view.info.get("aof_last_write_status") == "err" or (
             node.setting("save") != "" and node.setting("stop-writes-on-bgsave-error") != "no"
         )
-        consequence = "No application notices it before the next restart."
+        consequence = "Applications notice nothing until the next restart."
         if refusing:
             consequence = "Writes are refused until saving works again (MISCONF)."
         if not _full_disk(node) and (reason := _failure_reason(node)):
@@ -56,9 +56,9 @@ def _failover_fix(checkup: Checkup, node: Node, view: NodeView) -> tuple[str, ..
     if not (view.cluster and healthy and all(healthy) and (promote := replace_primary_fix(checkup, node))):
         return ()
     return (
-        "the Cluster starts no failover for this. Promote the replica:",
+        "the Cluster does not replace a primary that cannot save. Promote the replica:",
         *promote,
-        f"then check again, to repair {node}. It stops if it cannot write its nodes.conf",
+        f"then check again for advice on {node}. That server exits if it cannot write its nodes.conf",
     )
 
 
@@ -126,7 +126,7 @@ def _restart_with_data_commands(
 
 def _persistence_fix(checkup: Checkup, node: Node) -> Fix:
     if any(signs_in_settings(node)):
-        return "do not let the server write there: see signs-of-intrusion first"
+        return "do not let the server save to its current path: see signs-of-intrusion first"
     # a server cannot report a ``dir`` that was removed, so fall back to the last ``dir`` line in its file
     folder = node.setting("dir") or ("its dir", *node.file_values("dir"))[-1]
     reason = _failure_reason(node)
@@ -150,7 +150,7 @@ def _persistence_fix(checkup: Checkup, node: Node) -> Fix:
         return _new_folder_fix(checkup, node, removed, owner)
     if reason == "Read-only file system" and unit:
         return (
-            f"{unit} may not write to {folder} (ProtectSystem). Allow it, and restart the server with its current data:",
+            f"systemd forbids {unit} to write to {folder} (ProtectSystem). Allow it, and restart with the current data:",
             *_restart_with_data_commands(checkup, node, unit, folder, allow_write_command(unit, folder)),
         )
     if reason in ("Is a directory", "File exists", "Directory not empty"):
@@ -164,7 +164,7 @@ def _persistence_fix(checkup: Checkup, node: Node) -> Fix:
         advice = "allow the fork that a snapshot needs:"
         command = "sysctl -w vm.overcommit_memory=1 | tee /etc/sysctl.d/90-redis-overcommit.conf"
     elif reason == "No space left on device":
-        advice = f"free space in {folder}. This deletes leftovers of interrupted saves and lists the largest files:"
+        advice = f"make room in {folder}. This deletes the leftovers of interrupted saves and lists the largest files:"
         command = f'find {path} -name "temp-*.rdb" -mmin +60 -delete; du -xah {path} | sort -h | tail'
     else:
         return _unknown_reason_fix(checkup, node, folder, save)
@@ -175,7 +175,7 @@ def _unknown_reason_fix(checkup: Checkup, node: Node, folder: str, save: Command
     log = node.setting("logfile") or "the server's log"
     accept_writes = (
         f"{log} shows the reason: no space in {folder} (df {folder}), no permission there, or no memory for a fork "
-        "(vm.overcommit_memory). To accept writes until it is fixed, in memory only:",
+        "(vm.overcommit_memory). Until it is fixed, you can accept writes without saving them:",
         set_now(checkup, node, "stop-writes-on-bgsave-error", "no"),
     )
     if node.info.get("aof_last_write_status") != "err":
@@ -188,7 +188,7 @@ def _new_folder_fix(checkup: Checkup, node: Node, removed: str, owner: str) -> t
     """Returns the fix that saves the data in a new folder, which the server uses from its next start on.
 
     ``removed`` is the server's former folder if that was removed, and otherwise empty. ``owner`` is the argument for
-    chown. The commands stop if the new folder has files, because those may be the data of another server.
+    chown. The commands stop if the new folder has files, because those might be the data of another server.
     """
     folder = removed or f"{DEFAULT_DATA_DIR}-{node.address.port}"
     path, file = shlex.quote(folder), _snapshot_path(node, folder)

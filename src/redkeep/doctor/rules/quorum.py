@@ -35,7 +35,7 @@ def _wrong_quorums(
     groups = by_key(
         ((quorum, len(group.voters)), (group, nodes))
         for group in sentinel_groups(checkup)
-        # with several primaries, some of these Sentinels may belong to another deployment
+        # with several primaries, some of these Sentinels might belong to another deployment
         if len(monitored_primaries(checkup, group)) < 2
         for quorum, nodes in by_key((entry.quorum, node) for node, entry in group.entries).items()
         if is_wrong(quorum, group.majority)
@@ -63,7 +63,7 @@ def quorum_unreachable(checkup: Checkup) -> Iterator[FindingDraft]:
         commands = [line for node in clones[1:] for line in _new_id_fix(checkup, node)]
         yield FindingDraft(
             listed(clones),
-            "these Sentinels have the same ID (SENTINEL MYID): their file was copied, including the sentinel myid line",
+            "these Sentinels have the same ID (SENTINEL MYID): sentinel.conf was copied with its sentinel myid line",
             ("give all but one Sentinel a new ID:", *commands),
             about=clones,
             why="Each Sentinel mistakes the others for itself, so there is never a majority, and no failover can happen.",
@@ -72,7 +72,7 @@ def quorum_unreachable(checkup: Checkup) -> Iterator[FindingDraft]:
         if {n.name for n in nodes} <= {n.name for n in clones}:
             continue
         by_hand = (
-            "start the missing Sentinels and open their port between their hosts. Replace any that is gone for good, "
+            "start the missing Sentinels and open the Sentinel port between the hosts. Replace any that is lost forever, "
             "using the same sentinel monitor line. Then check whether a failover is possible:",
             cli(checkup, nodes[0], "SENTINEL", "CKQUORUM", name),
         )

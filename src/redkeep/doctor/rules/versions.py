@@ -40,9 +40,9 @@ def version_end_of_life(checkup: Checkup) -> Iterator[FindingDraft]:
 def _problems(checkup: Checkup, node: Node, view: NodeView) -> dict[str, str]:
     """Returns the version's problems: description -> CVE number (empty for end of life)."""
     problems: dict[str, str] = {}
-    ended = end_of_fixes(view.engine)
-    if ended and ended <= checkup.time.date():
-        problems[f"no security fixes since {ended}"] = ""
+    end_of_life = end_of_fixes(view.engine)
+    if end_of_life and end_of_life <= checkup.time.date():
+        problems[f"no security fixes since {end_of_life}"] = ""
     visit = checkup.visit(node)
     has_tls = (node.setting("tls-port") or "0") != "0" or (visit is not None and visit.tls)
     for vulnerability in VULNERABILITIES:
@@ -56,7 +56,7 @@ def _problems(checkup: Checkup, node: Node, view: NodeView) -> dict[str, str]:
 def _problems_after_backports(
     checkup: Checkup, node: Node, package: Package, problems: dict[str, str]
 ) -> tuple[list[str], str]:
-    """Returns the problems that remain in a distribution's package, and the reason to accept them, if any."""
+    """Returns the problems that remain in a distribution's package, and why they are harmless (or "")."""
     facts, name = checkup.facts_of(node), f"{package.name} {package.version}"
     ended = end_of_distribution(facts.system, facts.system_version) if facts else None
     if facts and ended and ended <= checkup.time.date():
@@ -65,7 +65,7 @@ def _problems_after_backports(
     if package.fixes is None:
         return list(problems), f"{name} comes from the distribution, which backports security fixes"
     if unfixed := [text for text, cve in problems.items() if cve and cve not in package.fixes]:
-        return [f"{text}, but is not in the changelog of {name}" for text in unfixed], ""
+        return [f"{text}; the changelog of {name} does not list this fix" for text in unfixed], ""
     fixed = [cve for cve in problems.values() if cve]
     proof = f", and its changelog lists {listed(fixed)}" if fixed else ""
     return list(problems), f"{name} comes from the distribution, which provides fixes{proof}"

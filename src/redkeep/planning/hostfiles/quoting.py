@@ -59,7 +59,7 @@ _QUOTED = tuple(
 def acl_word(value: str) -> str:
     """Validates one word of an aclfile (a user name or rule). The format cannot quote a space."""
     if not value or _NOT_AN_ACL_WORD.search(value):
-        raise UsageError(f"not a word of an ACL rule: {value!r}", next="remove spaces and control characters")
+        raise UsageError(f"invalid word for an ACL: {value!r}", next="remove spaces and control characters")
     return value
 
 

@@ -52,7 +52,7 @@ class NetworkDecisions(Value):
 
 
 class AddressPlan(Value):
-    """The addresses of all hosts."""
+    """The addresses that each host binds and announces, with explanations for the user."""
 
     hosts: Mapping[str, HostAddresses]
     address_mode: AddressMode
@@ -69,7 +69,7 @@ class AddressPlan(Value):
         return self.hosts[host]
 
     def source_addresses(self, source: str, target: str) -> tuple[str, ...]:
-        """Returns the source addresses that ``target`` may see when ``source`` connects to its announced address.
+        """Returns the source addresses that ``target`` might see when ``source`` connects to its announced address.
 
         Through a hairpin NAT this is the private or the public address, depending on the cloud.
         """
@@ -100,9 +100,9 @@ def plan_addresses(
     engine: Engine | None = None,
     decided: NetworkDecisions | None = None,
 ) -> AddressPlan:
-    """Chooses the addresses of all hosts. Without ``engine``, assumes no support for a separate client address.
+    """Chooses the addresses of all hosts. Without ``engine``, assumes that a server can announce only one address.
 
-    ``decided`` has the decisions of an existing deployment. A Cluster keeps announcing public addresses even after an
+    ``decided`` is ``None`` for a new deployment. A Cluster that announces public addresses keeps them even after an
     upgrade to a version that supports a separate client address. Otherwise, during the rolling restart, old nodes would
     give clients the private addresses of upgraded nodes (measured: such a client could not write for 16 s).
 
@@ -127,7 +127,7 @@ def plan_addresses(
     }
     new_hosts = [host for host in detected if host in reachable and host not in announced_before]
     if any(not detected[host].public for host in new_hosts):
-        decided = None  # a new host has no public address, so the others may have to announce private ones
+        decided = None  # a new host has no public address, so the others might have to announce private ones
     mode, why = _choose_mode(spec, detected, engine, decided)
     # The addresses of an unreachable host cannot be detected now.
     _require_addresses(
@@ -162,10 +162,7 @@ def removed_host_addresses(entries: Mapping[str, Mapping[str, Any]]) -> dict[str
 def decide_tls(
     spec: Spec, address_plan: AddressPlan, engine: Engine, decided: NetworkDecisions | None = None
 ) -> TlsDecision:
-    """Turns TLS on for all traffic or for none, because a mix would hide what is encrypted.
-
-    ``decided`` has the decisions of an existing deployment.
-    """
+    """Turns TLS on for all traffic or for none, because a mix would make it unclear what is encrypted."""
     public_traffic = address_plan.public_traffic
     if spec.tls is True and not engine.tls:
         raise SpecError(
@@ -189,7 +186,6 @@ def decide_tls(
 
 
 def _hosts_per_network(hosts: Mapping[str, HostAddresses]) -> Counter[str]:
-    """Counts the hosts in each network. Ignores hosts whose network is unknown."""
     return Counter(host.network for host in hosts.values() if host.network)
 
 
@@ -275,7 +271,7 @@ def _require_addresses(spec: Spec, detected: Mapping[str, HostAddresses], mode: 
 
 
 def _choose_addresses(detected: HostAddresses, mode: AddressMode, announced_before: str) -> HostAddresses:
-    """Adds the addresses to announce and to bind.
+    """Returns ``detected`` with the addresses to announce and to bind filled in.
 
     Loopback is always bound, because Redkeep connects to it through SSH. A public address behind a NAT cannot be bound.
     """

@@ -1,4 +1,4 @@
-"""Walks the old disk once, and collects the paths of the files that the other inspection modules read."""
+"""Walks the disk that is being rescued once, and collects the paths of the files that the other inspection modules read."""
 
 from __future__ import annotations
 
@@ -48,7 +48,7 @@ _SETTINGS_NAME = re.compile(
 
 @dataclass
 class Index:
-    """The paths of interest on the disk, and totals. ``size`` is the sum of all file sizes in bytes, including holes."""
+    """The paths to inspect, and totals. ``size`` is the sum of all file sizes in bytes, sparse areas included."""
 
     files: int = 0
     directories: int = 0
@@ -65,7 +65,7 @@ class Index:
     dumps: list[tuple[bytes, Stat]] = field(default_factory=list)
     #: programs with the setuid or setgid bit
     suid: list[tuple[bytes, Stat]] = field(default_factory=list)
-    #: shell scripts and Git configurations, which may contain passwords
+    #: shell scripts and Git configurations, which might contain passwords
     scripts: list[tuple[bytes, Stat]] = field(default_factory=list)
     #: executable files in directories for temporary files
     temp_programs: list[tuple[bytes, Stat]] = field(default_factory=list)
@@ -108,7 +108,7 @@ def build_index(tree: Tree, on_progress: Callable[[int], None]) -> Index:
 
 
 def _has_redis_header(tree: Tree, path: bytes, entry: Stat) -> bool:
-    """Detects a Redis file by its content, since an intruder or a backup may have renamed it."""
+    """Detects a Redis file by its content, since an intruder or a backup might have renamed it."""
     if entry.size < _MIN_REDIS_BYTES or path.startswith(_PACKAGE_DIRS) or _LIBRARY_DIRS.search(path):
         return False
     header = first_bytes(tree, path, 32)

@@ -19,8 +19,7 @@ from redkeep.run.tasks import becomes_true
 #: replica. It covers two INFO periods (``sentinelCheckSubjectivelyDown``) and two elections.
 ELECTION_MS = 60_000
 
-#: Seconds to wait until a new replica has synchronized.
-SYNC_LIMIT = 3600.0
+SYNC_TIMEOUT_S = 3600.0
 
 
 async def replicate(context: Context, step: Step) -> None:
@@ -36,9 +35,9 @@ async def replicate(context: Context, step: Step) -> None:
         role = await role_of(context, node)
         return role[:1] == [b"slave"] and role[3:4] == [b"connected"]
 
-    if not await becomes_true(linked, within=SYNC_LIMIT):
+    if not await becomes_true(linked, within=SYNC_TIMEOUT_S):
         raise EngineError(
-            f"{node.name} has no copy of {primary.name} yet",
+            f"{node.name} has not finished synchronizing with {primary.name}",
             where=f"{node.host} to {primary.announced}",
             next="check that the replica can reach that address, then run redkeep apply again",
         )
@@ -64,7 +63,7 @@ async def promote(context: Context, step: Step) -> None:
             return
         if not await _is_only_candidate(context, node):
             raise EngineError(
-                "no server accepts writes, and the Sentinels promote no replica",
+                "no server accepts writes, and the Sentinels did not promote a replica",
                 where="SENTINEL FAILOVER",
                 next="run redkeep check to find the reason, then run redkeep apply again",
             )
@@ -76,7 +75,7 @@ async def promote(context: Context, step: Step) -> None:
         await client.call("FAILOVER", "ABORT")
     await client.all([("MULTI",), ("REPLICAOF", "NO", "ONE"), ("CONFIG", "REWRITE"), ("EXEC",)])
     if not context.desired.sentinels:
-        # A former primary may come back. The host's script keeps it from accepting writes (``fence_others`` in gate.sh).
+        # A former primary might come back. ``fence_others`` in gate.sh keeps it from accepting writes.
         await spawn_gate(context, node, "--fence")
 
 
@@ -103,7 +102,7 @@ async def start_anyway(context: Context, step: Step) -> None:
     await context.run_as_server_user(node, f"touch {file}")
     try:
         await wait_until_ready(context, node)
-    finally:  # the gate may have ended before it saw the file
+    finally:  # gate.sh might have ended before it saw the file
         await context.run_as_server_user(node, f"rm -f {file}")
 
 

@@ -1,8 +1,8 @@
 #!/usr/bin/env bash
-# crashed N: runs when the server of node folder N has died (crash, kill -9, out of memory) and its host is still up.
+# crashed N: runs when the server in the node folder N has died (crash, kill -9, out of memory) and its host is still up.
 # To skip the failure detection delay, it asks the replica with the highest offset for a failover at once. The
 # majority of primaries must vote for it (CLUSTER FAILOVER FORCE; never TAKEOVER). A failed vote does no harm: the
-# server is restarted in any case, as soon as gate.sh finds that safe.
+# server is restarted in any case, as soon as its start script (gate.sh) finds that safe.
 #
 # SENTINEL FAILOVER has no vote: one Sentinel decides. So it is used only if the deployment file sets
 # `crash_failover: true`, and only on a Sentinel that has a quorum now (SENTINEL CKQUORUM).
@@ -42,7 +42,7 @@ fast_query_all() {
     local target fd i fds=() pids=() text
     REPLIES=()
     if [ ${#TARGETS[@]} = 1 ] && [ -z "$TLS_CA" ]; then
-        # No other server can take over, so this call may block until the watchdog (below) ends the script.
+        # No other server can take over, so it is fine if this call blocks until the watchdog (below) ends the script.
         REPLY=
         raw_query "${TARGETS[0]%,*}" "${TARGETS[0]##*,}" "$@" 2>/dev/null
         REPLIES=("$REPLY")
@@ -96,7 +96,7 @@ promoted_recently() {
     # 1234:M 24 Nov 2026 21:02:19.123 * ...
     read -r _ day month year clock _ <<<"$line"
     when=$(date -d "$day $month $year ${clock%.*}" +%s 2>/dev/null) || return 0
-    [ "$when" -le $((now + 60)) ] || return 1 # a time in the future: an application may have forged this log line
+    [ "$when" -le $((now + 60)) ] || return 1 # a time in the future: an application might have forged this log line
     [ $((now - when)) -lt 600 ]
 }
 
@@ -164,7 +164,7 @@ crashed_cluster() {
     [ ${#TARGETS[@]} -gt 0 ] || skip_failover "it has no replica that may be promoted"
     best_replica
     ! promoted_recently || skip_failover "this node was promoted by force less than ten minutes ago"
-    [ -n "$BEST" ] || skip_failover "no replica had a link until the crash"
+    [ -n "$BEST" ] || skip_failover "no replica was connected at the time of the crash"
     send "$BEST" CLUSTER FAILOVER FORCE
     TARGETS=("$BEST")
     log "asked ${BEST/,/:} to start an election"
@@ -194,7 +194,7 @@ crashed_sentinel() {
     skip_failover "no Sentinel has a quorum"
 }
 
-# reports_self_as_primary TEXT: true if this reply to SENTINEL MASTER reports this node as the primary.
+# reports_self_as_primary TEXT: true if this reply to SENTINEL MASTER names the crashed server as the primary.
 reports_self_as_primary() {
     local line lines=() i host='' port='' protocol='^([$*][0-9]+$|[-+][A-Z]|AUTH failed)'
     while IFS= read -r line; do [[ $line =~ $protocol ]] || lines+=("$line"); done <<<"$1"
