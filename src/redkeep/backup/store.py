@@ -9,9 +9,9 @@ _PROVIDERS = {"myqcloud.com": "TencentCOS", "aliyuncs.com": "Alibaba", "amazonaw
 
 
 def remotes(store_address: str, deployment_name: str) -> dict[str, str]:
-    """Returns environment variables that define two rclone remotes: ``store``, and its encrypted folder ``backup``.
+    """Returns environment variables that define two rclone remotes: ``store``, and ``backup``, an encrypted folder in it.
 
-    File names are not encrypted: otherwise, with a wrong key, rclone would list no files.
+    File names are not encrypted. If they were, a wrong encryption key would make the store look empty.
     """
     if store_address.startswith("/"):
         store, path = {"TYPE": "local"}, store_address

@@ -1,4 +1,4 @@
-"""Renders a drill as an HTML page, from the template ``reports/drill.html``.
+"""Renders a drill (a test with a deliberate fault) as an HTML page, from the template ``reports/drill.html``.
 
 A ``record`` is a drill in its JSON form (``model/drill.py``). Its *window* is the time during which no write succeeded.
 """
@@ -19,21 +19,21 @@ _HEIGHT, _MIDDLE = 120, 70
 
 
 def report(record: dict[str, Any], earlier_drills: Sequence[dict[str, Any]]) -> str:
-    """Returns the page for a drill's ``record``. ``earlier_drills`` are the records before it, oldest first."""
+    """Returns the HTML page. ``earlier_drills`` are the records before it, oldest first."""
     runs, lost = record["runs"], record["lost"]
-    stale = sum(run["stale_reads"] for run in runs)
-    spread = "affected shard"
+    stale_reads = sum(run["stale_reads"] for run in runs)
+    window_note = "affected shard"
     if len(runs) > 1:
         shortest, longest = (_duration(record[f"{which}_window_ms"]) for which in ("shortest", "longest"))
-        spread = f"median of {len(runs)}, {shortest} to {longest}"
+        window_note = f"median of {len(runs)}, {shortest} to {longest}"
     tiles = [  # the large numbers at the top of the page: (CSS class, value, label)
-        ("", _duration(record["median_window_ms"]), f"without writes ({spread})"),
+        ("", _duration(record["median_window_ms"]), f"without writes ({window_note})"),
         (
             "bad" if lost else "good",
             f"{lost:,}",
             f"of {sum(r['acknowledged'] for r in runs):,} acknowledged writes lost",
         ),
-        ("bad" if stale else "good", f"{stale:,}", "stale reads"),
+        ("bad" if stale_reads else "good", f"{stale_reads:,}", "stale reads"),
         (
             "",
             _duration(max((r["redundant_again_ms"] for r in runs), default=0.0)),
@@ -59,12 +59,12 @@ def _comparison_rows(
 ) -> list[dict[str, str]]:
     """Compares this drill with the previous drill of the same fault, and with a server that has default settings."""
     drills = [("this drill", record)]
-    earlier = [
+    comparable = [
         r for r in earlier_drills if r.get("fault") == record["fault"] and r.get("mode") == record["mode"]
     ]
-    if earlier:
-        began = str(earlier[-1]["began"]).replace("T", " ").removesuffix("Z")
-        drills.append((f"previous drill, {began}", earlier[-1]))
+    if comparable:
+        began = str(comparable[-1]["began"]).replace("T", " ").removesuffix("Z")
+        drills.append((f"previous drill, {began}", comparable[-1]))
     rows = [
         (
             what,
@@ -88,7 +88,7 @@ def _comparison_rows(
 
 
 def _library_values(number: int, run: dict[str, Any]) -> dict[str, Any]:
-    """Compares the user's client library with Redkeep's own writer."""
+    """Compares the user's client library with the test client that is built into Redkeep."""
     client = run["client"]
     return {
         "run": number,
@@ -110,7 +110,7 @@ def _run_values(number: int, run: dict[str, Any], slice_ms: float) -> dict[str, 
         f"No writes for {_duration(run['window_ms'])}{promotion}; {run['lost']:,} of {run['acknowledged']:,} "
         f"acknowledged writes lost; {run['errors']:,} errors; {run['stale_reads']:,} of {run['reads']:,} reads stale."
     )
-    # A sample describes one slice of time: (milliseconds since the fault, writes, highest latency, errors).
+    # A sample covers ``slice_ms`` milliseconds: (milliseconds since the fault, writes, highest latency, errors).
     samples = [s for shard in run["shards"] for s in shard["series"]] or [[0.0, 0, 0.0, 0]]
     times, writes, latencies, _ = zip(*samples, strict=True)
     first, last = min(times), max(times) + slice_ms
@@ -151,7 +151,7 @@ def _chart(
 ) -> Html:
     """Draws acknowledged writes above the middle line, latency below it, and errors on it. The outage is shaded.
 
-    ``span`` is the first and last time in milliseconds. ``maxima`` are the writes and the latency of a full-height bar.
+    ``span`` is the first and last time in milliseconds. ``maxima`` are the writes and latency at full bar height.
     """
     (first, last), (max_writes, max_latency) = span, maxima
     scale = 1000 / (last - first)

@@ -32,7 +32,6 @@ from redkeep.wire.replies import text
 
 #: Maximum time for a repair to take effect.
 _EFFECT_TIMEOUT_S = 45.0
-#: Time between two checks for that effect.
 _POLL_INTERVAL_S = 0.25
 
 #: For CLUSTER FORGET and SENTINEL REMOVE: the error which means that there is nothing left to remove.
@@ -40,18 +39,14 @@ _ALREADY_DONE = {"FORGET": "unknown node", "REMOVE": "no such master"}
 
 
 class RepairContext(Value):
-    """What the steps of ``check --fix`` need.
-
-    ``visitor`` connects and logs in to nodes. ``repairs`` has the repair for each step ID. ``limit`` is the maximum
-    time in seconds for a repair to take effect.
-    """
+    """``visitor`` connects and logs in to nodes. ``repairs`` has the repair for each step ID."""
 
     inputs: RepairInput
     visitor: Visitor
     repairs: Mapping[str, Repair | HostRepair]
     emit: Emit
-    limit: float = _EFFECT_TIMEOUT_S
-    #: SSH sessions for the logins that the user gave, by name
+    timeout_s: float = _EFFECT_TIMEOUT_S
+    #: host name -> SSH session, for the hosts that the check examined
     host_sessions: Mapping[str, Host] = field(default_factory=dict)
 
 
@@ -65,7 +60,7 @@ async def repair(context: RepairContext, step: Step) -> None:
     node = context.inputs.checkup.by_name[planned.node]
     if planned.contains_password and not context.inputs.trusts(node):
         raise RefusedError(
-            "this node is not trusted with a password", where=node.name, next="name it as a target"
+            "this node is not trusted with a password", where=node.name, next="pass its URL to redkeep check"
         )
     async with _connect(context, node) as client:
         for command, answer in planned.preconditions:
@@ -132,7 +127,8 @@ async def _wait_for_effect(context: RepairContext, node: Node, planned: Repair) 
     """If the repair has no effect in time, restores the old state where possible, and raises ``EngineError``."""
     if planned.confirmation is None:
         return
-    names, timeout = planned.confirmation.nodes, min(context.limit, planned.timeout_s or context.limit)
+    names, limit = planned.confirmation.nodes, context.timeout_s
+    timeout = min(limit, planned.timeout_s or limit)
     deadline = time.monotonic() + timeout
     while True:
         answers = await asyncio.gather(
@@ -164,7 +160,7 @@ async def _view(context: RepairContext, node: Node) -> NodeView | None:
 
 
 async def repair_host(context: RepairContext, step: Step) -> None:
-    """Runs a host repair. Raises ``HostError`` if a command fails."""
+    """Runs a repair's shell script on a host, or on this computer. Raises ``HostError`` if a command fails."""
     planned = context.repairs[step.id]
     assert isinstance(planned, HostRepair)
     host = context.host_sessions[planned.login] if planned.login else LocalHost("local")
@@ -197,13 +193,13 @@ class FixResult(Value):
 def _plan_repairs(
     checked: CheckResult, checkup: Checkup, visitor: Visitor, source: CheckSource, emit: Emit
 ) -> Round[RepairContext]:
-    login, given = visitor.logins.get(None), None
+    login, replica_login = visitor.logins.get(None), None
     # If the user gave several logins, it is not known which one is valid for a discovered node.
     if login is not None and login.password and len(set(visitor.logins.values())) == 1:
-        given = ReplicaLogin("" if login.user == "default" else login.user, login.password)
-    here = source.spec is not None and source.spec.is_local
+        replica_login = ReplicaLogin("" if login.user == "default" else login.user, login.password)
+    local, findings = source.spec is not None and source.spec.is_local, checked.report.findings
     inputs = RepairInput(
-        checkup, checked.report.findings, given, visitor.policy, visitor.named, visitor.own_ca, is_here=here
+        checkup, findings, replica_login, visitor.policy, visitor.named, visitor.own_ca, is_here=local
     )
     plan, by_id = steps(inputs, [*repairs(inputs), *host_repairs(inputs)])
     return Round(plan, RepairContext(inputs, visitor, by_id, emit, host_sessions=source.points.to_examine))
@@ -231,14 +227,14 @@ async def fix(
     async def replan(_: str = "") -> Round[RepairContext]:
         """Checks and plans again. A repair can enable further repairs, which also need approval."""
         nonlocal checked
-        checked, checkup, visitor = await opened.check()
-        current = _plan_repairs(checked, checkup, visitor, opened, emit)
+        checked, checkup, visitor = await check_source.check()
+        current = _plan_repairs(checked, checkup, visitor, check_source, emit)
         if unapproved := current.plan.ids - approved:
             show([current.context.repairs[step.id] for step in current.plan if step.id in unapproved])
             question = f"carry out {len(unapproved)} repair{'s' * (len(unapproved) != 1)}?"
             if not await approve(Approval("ordinary", question)):
                 what = (
-                    "the rest was not approved"
+                    "the remaining repairs were not approved"
                     if approved
                     else "nothing was done: the repairs were not approved"
                 )
@@ -247,13 +243,11 @@ async def fix(
         return current
 
     done: list[StepResult] = []
-    async with source as opened:
+    async with source as check_source:
         initial = await replan()
         try:
             await converge(initial, replan, emit=emit, journal=Journal(None), done=done, actions=ACTIONS)
         except StuckError as error:  # its usual hint refers to the journal, but repairs write no journal
-            error.next = (
-                "another program undoes or ignores the repair: fix the problem by hand, as redkeep check says"
-            )
+            error.next = "another program undoes or ignores the repair: fix the problem by hand, as redkeep check advises"
             raise
     return FixResult(checked, tuple(done), initial.context.inputs.checkup.spec is not None)

@@ -13,12 +13,12 @@ from importlib.resources import files
 
 from redkeep.model.values import Value
 
-#: Seconds between the planned end of a fault and the host's undo timer.
+#: The undo timer on the host fires this number of seconds after the planned end of the fault.
 GRACE_S = 15
 
 
 class FaultScripts(Value):
-    """The script ``cause`` fails if it has no effect. The script ``undo`` is empty if there is nothing to undo."""
+    """Two scripts. ``cause`` exits with an error if it cannot cause the fault. ``undo`` is empty if none is needed."""
 
     cause: str
     undo: str = ""
@@ -46,8 +46,8 @@ def cause_script(fault: FaultScripts, *, name: str, seconds: float, systemd: boo
 def undo_script(fault: FaultScripts, *, name: str, systemd: bool, folder: str, finished: bool = True) -> str:
     """Returns a script that undoes the fault and cancels the timer. The script is idempotent.
 
-    ``finished`` is false if the script that causes the fault may still be running. Then the timer is not cancelled, so
-    it undoes the fault again later.
+    If ``finished`` is false, the script ``cause`` might still be running. Then the timer stays, and undoes the fault
+    again later.
     """
     if not finished:
         return fault.undo
@@ -77,7 +77,6 @@ class Process(Value):
 
 
 def kill(processes: Sequence[Process]) -> FaultScripts:
-    """Sends SIGKILL to all processes at once."""
     checks = "\n".join(p.identity_test for p in processes)
     return FaultScripts(f"{checks}\nkill -KILL {' '.join(str(p.pid) for p in processes)}")
 
@@ -88,13 +87,13 @@ def hang(process: Process) -> FaultScripts:
 
 
 def _call(*words: object) -> str:
-    """Returns a script that calls a function of ``faults.sh``."""
+    """Returns a script that calls a function of ``faults.sh``. ``words`` are the function's name and arguments."""
     script = files("redkeep.drill").joinpath("faults.sh").read_text(encoding="utf-8")
     return f"{script}\n{shlex.join(map(str, words))}"
 
 
 def host_loss(processes: Sequence[Process], *, name: str, ssh_port: int) -> FaultScripts:
-    """Simulates a lost host: blocks all traffic except SSH, then kills the servers, so no peer sees a TCP reset."""
+    """Simulates a lost host: blocks all traffic except SSH, then kills the servers. Peers see no TCP reset."""
     table = name.replace("-", "_")
     return FaultScripts(f"{_call('cut_off', table, ssh_port)}\n{kill(processes).cause}", _delete_table(table))
 
@@ -143,7 +142,7 @@ done"""
 
 
 def slow_disk(processes: Sequence[Process], units: Sequence[str], folder: str, *, name: str) -> FaultScripts:
-    """Limits the servers' disk writes. ``units`` are their systemd units, if the host has systemd."""
+    """Slows down the disk writes of the servers. ``units`` are their systemd units, if the host has systemd."""
     pids = " ".join(str(p.pid) for p in processes)
     slow = _call("slow_disk", name, SLOW_WRITES_PER_SECOND, folder, pids, " ".join(units))
     undo = _UNDO_SLOW_DISK.format(name=name, units=" ".join(map(shlex.quote, units)))

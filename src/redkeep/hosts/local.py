@@ -1,4 +1,4 @@
-"""This machine as a host. Commands run as child processes, without SSH, and with or without root."""
+"""This computer as a host. Commands run as child processes, without SSH, and with or without root."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ from redkeep.hosts.shell import GRACE_SECONDS, TIMEOUT_STATUS, timed_out, with_t
 class LocalHost(Host):
     """Runs each command in its own process group, so that the command's children can be terminated with it.
 
-    A command with ``root=True`` uses sudo only if we are not root and sudo needs no password. If ``sudo`` is false,
+    A command with ``root=True`` uses sudo only if Redkeep is not root and sudo needs no password. If ``sudo`` is false,
     everything runs as the current user: a local deployment needs no root, and its servers must be able to read the
     files that Redkeep writes.
 
@@ -60,13 +60,13 @@ class LocalHost(Host):
         return RunningCommand(await _start_process([*sudo, "sh", "-c", script], stdin=PIPE, stderr=DEVNULL))
 
     async def close(self) -> None:
-        """Does nothing: there is no connection to this machine."""
+        """Does nothing: there is no connection to close."""
 
     async def _execute(self, script: str, *, stdin: bytes | Path, timeout: float, root: bool) -> Result:
         if root and self._sudo is None:
             self._sudo = (await _run_process(["sudo", "-n", "true"], stdin=b"", timeout=10.0)).status == 0
         if root and self._sudo:
-            # We cannot kill root's processes, so the timeout must run under sudo too.
+            # This user cannot kill root's processes, so the program ``timeout`` must run under sudo too.
             started = time.monotonic()
             command = ["sudo", "-n", *with_timeout(script, timeout)]
             result = await _run_process(command, stdin=stdin, timeout=timeout + 2 * GRACE_SECONDS)
@@ -113,7 +113,7 @@ async def _start_process(command: Sequence[str], *, stdin: IO[bytes] | int, stde
 
 
 async def _terminate(child: Process) -> None:
-    """Sends SIGTERM and then SIGKILL to the process group. Drains the output, so that the pipes close."""
+    """Sends SIGTERM and then SIGKILL to the process group. Reads the remaining output, so that the pipes close."""
     with suppress(ProcessLookupError, PermissionError):
         os.killpg(child.pid, signal.SIGTERM)
         with suppress(TimeoutError):

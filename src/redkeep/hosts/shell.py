@@ -35,9 +35,9 @@ folder() {
 """
 
 
-def fill_script(script: str, **words: str) -> str:
-    """Returns the script with its upper-case placeholders replaced."""
-    return re.sub("|".join(words), lambda word: words[word[0]], script)
+def fill_script(script: str, **values: str) -> str:
+    """Replaces placeholders in the script: ``UNITS="a b"`` replaces each ``UNITS``. Does not quote the values."""
+    return re.sub("|".join(values), lambda match: values[match[0]], script)
 
 
 def sections(output: str, script: str) -> dict[str, list[str]]:
@@ -64,7 +64,7 @@ def split_at_marks(text: str, mark: str) -> list[tuple[str, list[str]]]:
 
 
 def systemd_units(lines: Sequence[str]) -> Iterator[dict[str, str]]:
-    """Yields the properties of each unit in ``systemctl show``. Joins the values of a repeated property with newlines."""
+    """Parses ``systemctl show``: yields the properties of each unit. Repeated properties are joined with newlines."""
     for block in "\n".join(lines).split("\n\n"):
         unit: dict[str, str] = {}
         for name, value in (line.split("=", 1) for line in block.splitlines() if "=" in line):
@@ -81,7 +81,7 @@ def with_timeout(script: str, timeout: float) -> list[str]:
 def as_user(user: str) -> str:
     """Returns the prefix with which root runs a command as ``user``; empty if ``user`` is empty.
 
-    Use the prefix for all access to folders that ``user`` can write to, even for reading. Such folders may contain
+    Use the prefix for all access to folders that ``user`` can write to, even to read a file. Such folders might contain
     links to root's files.
     """
     if not user:

@@ -1,7 +1,7 @@
 """Builds the errors that ``ssh.py`` raises, each with advice for the user.
 
 In all functions, ``host`` is the host's name in the deployment file, ``login`` is its SSH destination, and ``label``
-is its name in ``known_hosts``.
+is the host's name in ``known_hosts``.
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ def key_changed(host: str, label: str, known: set[str], offered: set[str]) -> Ho
     return HostUnreachable(
         f"the SSH host key of {host} has changed: the machine was reinstalled, or this is an attack",
         where=f"{label}: expected {' or '.join(sorted(known))}, offered {' and '.join(sorted(offered))}",
-        next=f"compare with the cloud console. If the new key is right, correct the fingerprint in the deployment "
+        next=f"compare the key in the cloud console. If the new key is right, correct the fingerprint in the deployment "
         f"file, or forget the old key with: ssh-keygen -R '{label}' (also with -f .redkeep/known_hosts)",
     )
 
@@ -79,7 +79,7 @@ def connect_failed(host: str, login: str, error: Exception) -> HostUnreachable:
             advice = "check the ssh address in the deployment file, or the alias in ~/.ssh/config"
         case _ if isinstance(error, ConnectionRefusedError) or "refused" in text.lower():
             what = f"{host} refuses SSH connections: nothing listens on that port"
-            advice = "check the port, and that sshd runs there"
+            advice = "check the SSH port, and that sshd runs on the host"
         case OSError():
             what = f"cannot reach {host}: {os.strerror(error.errno) if error.errno else text}"
             advice = "check the address, and your own network"

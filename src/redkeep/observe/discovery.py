@@ -27,12 +27,12 @@ from redkeep.planning.placing.probes import HERE
 from redkeep.wire.contact import contact_bus
 from redkeep.wire.nodedetails import hello_sentinels
 
-#: Maximum number of addresses to query. A broken or hostile server may report any number of invented nodes.
+#: Maximum number of addresses to query. A broken or hostile server might report any number of invented nodes.
 _MAX_NODES = 2000
 
 
 #: Address -> whether a trusted node announced it. A node is trusted if Redkeep was allowed to send it the password.
-Announced = dict[Address, bool]
+TrustByAddress = dict[Address, bool]
 
 
 @dataclass
@@ -47,7 +47,9 @@ class _Discovery:
     visits: dict[Address, Visit] = field(default_factory=dict)
     guesses: Guesses = field(default_factory=Guesses)
 
-    async def query(self, pending: Announced, *, seed: bool = False, guessed: bool = False) -> Announced:
+    async def query(
+        self, pending: TrustByAddress, *, seed: bool = False, guessed: bool = False
+    ) -> TrustByAddress:
         """Queries the addresses and adds their nodes. Returns the addresses that these nodes announce.
 
         If the addresses are ``guessed`` (see ``guesses.py``), adds only the nodes that belong to the deployment.
@@ -73,12 +75,12 @@ class _Discovery:
 
     def _node(self, address: Address, report: NodeReport) -> Node:
         view = report.view
-        if isinstance(view, NodeView):  # a Sentinel may monitor several deployments
+        if isinstance(view, NodeView):  # keep only the wanted primaries: a Sentinel might monitor others
             wanted = tuple(e for e in view.monitored if e.name in self.primary_names)
             view = replace(view, monitored=wanted) if wanted else view
         return Node(str(address), address, address.host, view, report.details)
 
-    async def next_round(self, announced: Announced) -> Announced:
+    async def next_round(self, announced: TrustByAddress) -> TrustByAddress:
         """Returns the announced addresses that are still to be queried.
 
         If there are none, queries the guessed addresses, and returns what the nodes at those addresses announce.
@@ -90,15 +92,15 @@ class _Discovery:
             announced |= await self.query(guesses, guessed=True)
         return self._unvisited(announced)
 
-    def _unvisited(self, announced: Announced) -> Announced:
+    def _unvisited(self, announced: TrustByAddress) -> TrustByAddress:
         return {
             a: trusted
             for a, trusted in announced.items()
             if a not in self.visits and _is_usable(a, self.allow_loopback)
         }
 
-    async def find_sentinels(self) -> Announced:
-        """If no Sentinel is known yet, finds them by their hello messages on a primary, or else on a replica."""
+    async def find_sentinels(self) -> TrustByAddress:
+        """If no Sentinel is known yet, finds Sentinels by the Pub/Sub messages that they publish on the servers."""
         views = [(n, n.view) for n in self.nodes.values() if isinstance(n.view, NodeView)]
         if any(v.role == "sentinel" or v.cluster for _, v in views):
             return {}
@@ -117,7 +119,7 @@ async def explore(
     primary_names: frozenset[str] = frozenset(),
     vantages: Sequence[str] = (),
 ) -> Checkup:
-    """Returns all nodes that can be discovered from ``seeds``.
+    """Returns all nodes that can be discovered from ``seeds``. ``target`` is only a label for the result.
 
     If the Sentinels monitor several primaries, ``primary_names`` selects some of them by name. ``vantages`` lists the
     vantage points from which reachability is tested (default: this computer).
@@ -129,18 +131,18 @@ async def explore(
         remaining = _MAX_NODES - len(state.visits)
         unqueried += max(0, len(pending) - remaining)
         announced = await state.query(dict(islice(pending.items(), remaining)), seed=first_round)
-        if first_round:  # a host name may resolve to loopback
+        if first_round:  # a host name might resolve to loopback
             state.allow_loopback |= any(v.ip and is_loopback(v.ip) for v in state.visits.values())
         pending, first_round = await state.next_round(announced), False
         if not pending and not sentinels_tried:
             sentinels_tried = True
             pending = await state.next_round(await state.find_sentinels())
-    nodes = tuple(_with_real_host(n, state.visits, visitors) for n in state.nodes.values())
+    nodes = tuple(_without_loopback_host(n, state.visits, visitors) for n in state.nodes.values())
     checkup = Checkup(target, datetime.now(UTC), nodes, state.visits, unqueried=unqueried + len(pending))
     checkup = merge_aliases(checkup, visitors.here.named)
     by_vantage = {HERE: visitors.here, **visitors.others}
     names = vantages or (HERE,)
-    buses = await asyncio.gather(*(_probe_buses(checkup, by_vantage[name]) for name in names))
+    buses = await asyncio.gather(*(_try_bus_ports(checkup, by_vantage[name]) for name in names))
     visits = [visitors.visits[name] if vantages else state.visits for name in names]
     return replace(checkup, by_vantage=dict(zip(names, map(Vantage, visits, buses), strict=True)))
 
@@ -158,10 +160,10 @@ async def _hellos(address: Address, visitor: Visitor) -> tuple[SentinelHello, ..
     return ()
 
 
-def _with_real_host(node: Node, visits: Mapping[Address, Visit], visitors: Visitors) -> Node:
+def _without_loopback_host(node: Node, visits: Mapping[Address, Visit], visitors: Visitors) -> Node:
     """If the node's host is a loopback address, replaces it with a name that identifies the host.
 
-    That is another address of the same process or, if there is none, the host through which the node was reached.
+    The new name is another address of the same process or, if there is none, the host through which the node was reached.
     """
     if not is_loopback(node.host) or node.live_view is None:
         return node
@@ -171,7 +173,7 @@ def _with_real_host(node: Node, visits: Mapping[Address, Visit], visitors: Visit
 
 
 async def visit_from_all(checkup: Checkup, visitors: Mapping[str, Visitor]) -> dict[str, Vantage]:
-    """Tries the announced addresses of a known deployment from each vantage point."""
+    """Tries to connect to every announced address of the deployment from each vantage point."""
     vantages = await asyncio.gather(*(_visit_from(checkup, visitor) for visitor in visitors.values()))
     return dict(zip(visitors, vantages, strict=True))
 
@@ -183,11 +185,11 @@ async def _visit_from(checkup: Checkup, visitor: Visitor) -> Vantage:
     local = checkup.spec is not None and checkup.spec.is_local
     usable = {address: trusted for address, trusted in wanted.items() if _is_usable(address, local)}
     visits = asyncio.gather(*(visitor.visit(a, from_trusted=trusted) for a, trusted in usable.items()))
-    answers, buses = await asyncio.gather(visits, _probe_buses(checkup, visitor))
+    answers, buses = await asyncio.gather(visits, _try_bus_ports(checkup, visitor))
     return Vantage(dict(zip(usable, answers, strict=True)), buses)
 
 
-async def _probe_buses(checkup: Checkup, visitor: Visitor) -> dict[Address, Visit]:
+async def _try_bus_ports(checkup: Checkup, visitor: Visitor) -> dict[Address, Visit]:
     """Tries the cluster bus ports at public addresses, which an attacker could reach."""
     wanted: dict[Address, None] = {}
     for node, view in checkup.servers:

@@ -32,7 +32,6 @@ async def local_facts() -> HostFacts | Unreachable:
 
 
 async def facts_of(host: Host, *, root: bool = True) -> HostFacts | Unreachable:
-    """Returns the host facts that ``redkeep check`` needs."""
     try:
         return await gather_facts(host, FactsQuery("/"), root=root)
     except HostError as error:
@@ -66,9 +65,9 @@ async def with_processes(checkup: Checkup, hosts: Mapping[str, Host], *, root: b
         with contextlib.suppress(HostError):
             by_node.update(await _processes(host, nodes, (), root=root))
             # These nodes run in a container, or this user cannot read their configuration.
-            hidden = [(n, v) for n, v in nodes if n.name not in by_node or by_node[n.name].settings is None]
-            if hidden:
-                by_node.update(await _processes(host, hidden, await listeners(host), root=True))
+            unread = [(n, v) for n, v in nodes if n.name not in by_node or by_node[n.name].settings is None]
+            if unread:
+                by_node.update(await _processes(host, unread, await listeners(host), root=True))
 
     await asyncio.gather(*(read_processes(name, host) for name, host in hosts.items()))
     nodes = tuple(replace(n, process=by_node[n.name]) if n.name in by_node else n for n in checkup.nodes)
@@ -76,12 +75,12 @@ async def with_processes(checkup: Checkup, hosts: Mapping[str, Host], *, root: b
 
 
 async def _with_logs(checkup: Checkup, hosts: Mapping[str, Host]) -> Checkup:
-    """Adds the logs of servers that do not run, or whose INFO shows a failure that only the log explains."""
+    """Adds the log of each server that is stopped, or whose INFO shows a failure that only the log explains."""
     by_node: dict[str, ServerLog] = {}
 
     async def read_logs(host: Host) -> None:
         nodes = [n for n in checkup.nodes if hosts.get(n.host) is host]
-        files = {n.name: file for n in nodes if (file := _relevant_log(checkup, n))}
+        files = {n.name: file for n in nodes if (file := _relevant_log_path(checkup, n))}
         with contextlib.suppress(HostError):
             if files:
                 logs = await running_logs(host, list(files.values()))
@@ -101,7 +100,7 @@ async def _with_logs(checkup: Checkup, hosts: Mapping[str, Host]) -> Checkup:
 
 
 def units_by_port(units: Iterable[ServerLog], spec: Spec | None) -> dict[str, ServerLog]:
-    """Returns port -> the systemd unit of the server that should listen there.
+    """Returns port -> the log of the systemd unit whose server should listen there.
 
     If ``spec`` is given, only the deployment's own units count, because the distribution's unit for the same port is
     stopped on purpose.
@@ -125,15 +124,15 @@ def _port(log: ServerLog) -> str:
     return log.settings.get("port", "26379" if "sentinel" in log.unit else "6379")
 
 
-def _relevant_log(checkup: Checkup, node: Node) -> str:
-    """Returns the path of the log if it may explain a failed sync or disk write, else an empty string."""
+def _relevant_log_path(checkup: Checkup, node: Node) -> str:
+    """Returns the path of the log if it might explain a failed sync or disk write, else an empty string."""
     view, file = node.live_view, node.setting("logfile") or ""
     if view is None or not file:
         return ""
     failed = any(k.endswith("_status") and v == "err" for k, v in view.info.items())
-    unlinked = not view.link_up or any(not v.link_up for _, v in checkup.replicas_of(node))
+    link_down = not view.link_up or any(not v.link_up for _, v in checkup.replicas_of(node))
     resynced = view.role == "primary" and number(view.info.get("sync_full")) > len(view.replicas)
-    return str(PurePosixPath(node.setting("dir") or "/") / file) if failed or unlinked or resynced else ""
+    return str(PurePosixPath(node.setting("dir") or "/") / file) if failed or link_down or resynced else ""
 
 
 async def _processes(
@@ -148,7 +147,7 @@ async def _processes(
         if (pid := pid or number(view.info.get("process_id"))) <= 0:
             continue
         file = view.info.get("config_file", "")
-        # Redkeep's own nodes have a second configuration file
+        # a node that Redkeep created also includes managed.conf
         managed = str(PurePosixPath(file).parent.parent / "conf/managed.conf")
         included_files = (managed,) if file.endswith("/data/node.conf") else ()
         executable, folder = view.info.get("executable", ""), node.setting("dir") or ""

@@ -1,6 +1,6 @@
 """Connects to addresses and examines the nodes there. Sends the password only where ``PasswordPolicy`` allows it.
 
-A visit is one attempt to connect to an address. A vantage point is the host, or this computer, that it starts from.
+A visit is one attempt to connect to an address. Its vantage point is where it starts: a host, or this computer.
 """
 
 from __future__ import annotations
@@ -33,8 +33,7 @@ from redkeep.wire.tls import tls_context
 #: Timeout in seconds for connecting to a node, and for each of its answers.
 TIMEOUT = 3.0
 
-#: Maximum number of concurrent connections.
-MAX_CONNECTIONS = 48
+MAX_CONNECTIONS = 48  # at the same time, for each visitor
 
 #: How to connect to an address from the vantage point.
 Route = Callable[[str, int], Opener]
@@ -44,7 +43,7 @@ Resolve = Callable[[str], Awaitable[list[str]]]
 
 
 async def resolve_host(host: str) -> list[str]:
-    """Returns the IP addresses of a name. Callers connect to these, so the password policy checks the real address."""
+    """Returns the IP addresses of a name. Connect to these, so that the password policy checks the real address."""
     with contextlib.suppress(ValueError):
         return [str(ipaddress.ip_address(host))]
     try:
@@ -61,7 +60,7 @@ class NodeReport(Value):
     details: Details = field(default_factory=Details)
 
 
-#: The report is ``None`` if the server was already examined at another address.
+#: The result of ``Visitor.examine``. The report is ``None`` if the server was already examined at another address.
 Answer = tuple[Visit, NodeReport | None]
 
 
@@ -71,7 +70,7 @@ class Visitor:
 
     policy: PasswordPolicy
     #: Address -> its login. The key ``None`` holds the default login. If a node rejects the default login, the other
-    #: logins are tried, because Sentinels may have their own password.
+    #: logins are tried, because Sentinels might have their own password.
     logins: dict[Address | None, Login] = field(default_factory=dict)
     #: the addresses that the user gave
     named: frozenset[Address] = frozenset()
@@ -89,27 +88,27 @@ class Visitor:
     #: the only loopback addresses of a remote vantage point that may get the password
     trusted_loopback: set[Address] = field(default_factory=set)
     _semaphore: asyncio.Semaphore = field(default_factory=lambda: asyncio.Semaphore(MAX_CONNECTIONS))
-    _run_ids: set[str] = field(default_factory=set)
+    _examined_run_ids: set[str] = field(default_factory=set)
 
     async def visit(self, address: Address, *, from_trusted: bool) -> Visit:
-        """Connects and identifies the server."""
+        """Tests whether the address is reachable, and which server answers there."""
         async with self._semaphore, self.connect(address, from_trusted) as conn:
             return conn.visit
 
     async def examine(self, address: Address, *, from_trusted: bool) -> Answer:
-        """Connects and examines the server."""
+        """Reads the node's state, unless this visitor has already read it at another address."""
         async with self._semaphore, self.connect(address, from_trusted) as conn:
             visit = conn.visit
             if conn.client is None:
                 return visit, NodeReport(Unreachable(visit.detail, refused=visit.outcome == "refused"))
-            if visit.run_id and visit.run_id in self._run_ids:
+            if visit.run_id and visit.run_id in self._examined_run_ids:
                 return visit, None
-            self._run_ids.add(visit.run_id)
+            self._examined_run_ids.add(visit.run_id)
             report = await examine_node(conn.client)
             if isinstance(report.view, NodeView):
                 run_id = report.view.run_id  # empty for some managed services
-                already_examined = bool(run_id) and not visit.run_id and run_id in self._run_ids
-                self._run_ids.add(run_id)
+                already_examined = bool(run_id) and not visit.run_id and run_id in self._examined_run_ids
+                self._examined_run_ids.add(run_id)
                 return replace(visit, run_id=run_id), None if already_examined else report
             return visit, report
 
@@ -142,8 +141,9 @@ class Visitor:
         self, conn: ContactResult, address: Address, ip: str, from_trusted: bool
     ) -> ContactResult:
         # Try the login for this address or, if there is none, the default login and then all others.
-        own = self.logins.get(address)
-        candidates = [own] if own else [*filter(None, [self.logins.get(None)]), *self.logins.values()]
+        address_login = self.logins.get(address)
+        fallbacks = [*filter(None, [self.logins.get(None)]), *self.logins.values()]
+        candidates = [address_login] if address_login else fallbacks
         logins = [login for login in dict.fromkeys(candidates) if login.password]
         needs_login = not conn.visit.anonymous_info or any(login.user != "default" for login in logins)
         if conn.client is None or not needs_login:
@@ -167,7 +167,7 @@ class Visitor:
         return ContactResult(replace(conn.visit, login="refused", login_detail=first_refusal), conn.client)
 
     def _reason_to_withhold(self, visit: Visit, address: Address, ip: str, from_trusted: bool) -> str:
-        """Returns why the password must not be sent, or an empty string."""
+        """Returns why the password must not be sent. Returns an empty string if it may be sent."""
         if self.remote and is_loopback(ip) and address not in self.trusted_loopback:
             return "the password was not sent: this is a loopback address on a remote host"
         all_tls = bool(self.tls_by_address) and all(self.tls_by_address.values())
@@ -176,11 +176,11 @@ class Visitor:
                 "the password was not sent: you asked for TLS, but this node has none (use redis:// or "
                 "--allow-clear-text)"
             )
-        encrypted = bool(visit.certificate and visit.certificate.trusted)
-        if visit.tls and not encrypted:
+        verified = bool(visit.certificate and visit.certificate.trusted)
+        if visit.tls and not verified:
             return "the password was not sent: the server's certificate is not trusted (give its CA with --ca FILE)"
         named = address in self.named
-        peer = Peer(ip, named=named, from_trusted=from_trusted, encrypted=encrypted, own_ca=self.own_ca)
+        peer = Peer(ip, named=named, from_trusted=from_trusted, encrypted=verified, own_ca=self.own_ca)
         return self.policy.withheld(peer)
 
 

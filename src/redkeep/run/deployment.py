@@ -1,4 +1,4 @@
-"""An open deployment: its file, secrets and hosts. Produces the observation that plans are made from."""
+"""An open deployment: the deployment file, secrets and hosts. Observes the state that planning starts from."""
 
 from __future__ import annotations
 
@@ -81,13 +81,13 @@ class Deployment:
     unfinished: Unfinished
     #: true for the demo, which must leave no files behind: the bundled server runs from the download cache
     temporary: bool = False
-    #: node -> the run ID of the process that is to be restarted
+    #: node -> run ID of its process; the node is restarted if it still has this run ID
     to_restart: Mapping[str, str] = field(default_factory=dict)
     #: hosts that are not in the deployment file, and whose removal the operator confirmed (--remove HOST)
     confirmed_removals: frozenset[str] = frozenset()
     #: hosts that the operator declared permanently lost
     lost_hosts: frozenset[str] = frozenset()
-    #: hosts known only from other hosts' records; Redkeep does not connect to them
+    #: removed hosts that only the records on other hosts list; Redkeep does not connect to them
     unconfirmed_hosts: set[str] = field(default_factory=set)
     #: removed hosts that are back with their old servers; planning ignores those servers
     returned_hosts: dict[str, HostFacts] = field(default_factory=dict)
@@ -97,8 +97,8 @@ class Deployment:
     takes_over: bool = False
     _facts: dict[str, HostFacts | Unreachable] = field(default_factory=dict)
     _installed: dict[str, Installed] = field(default_factory=dict)
-    _primary: tuple[str, int] | None = None
-    _roles: dict[str, ObservedRole] = field(default_factory=dict)
+    _primary_address: tuple[str, int] | None = None
+    _observed_roles: dict[str, ObservedRole] = field(default_factory=dict)
     _pki: Any = None
     _expected_engine: Engine = field(default_factory=lambda: Engine("redis", Version(7, 0)))
 
@@ -139,7 +139,7 @@ class Deployment:
     def save_secrets(self) -> None:
         """Saves the passwords, and sets ``save_state``, so that new certificates are saved too.
 
-        Raises ``RefusedError`` if another command has already saved the secrets of a different deployment there.
+        Raises ``RefusedError`` if another command has already saved a different deployment's secrets to the local state.
         """
         if not self.save_state or self.local_state.load_secrets() != self.secrets_file:
             self.local_state.save(self.secrets_file)
@@ -151,7 +151,7 @@ class Deployment:
 
     @property
     def rotating(self) -> bool:
-        """Whether a rotation of passwords or the CA is in progress and is not waiting for applications."""
+        """Whether a rotation of passwords or the CA is in progress, and needs no action from applications now."""
         return bool(rotating_roles(self.secrets_file))
 
     def advance_rotation(self) -> bool:
@@ -180,7 +180,7 @@ class Deployment:
     async def locked(self, command: str, hosts: Collection[str] | None = None) -> AsyncIterator[None]:
         """Locks these hosts (default: all reachable hosts in the deployment file).
 
-        Then reads the record of unfinished commands again, because another command may have changed it.
+        Then reads the record of unfinished commands again, because another command might have changed it.
         """
         wanted = self.fleet.reachable_hosts if hosts is None else hosts
         names = [h.name for h in self.spec.hosts if h.name in wanted]
@@ -192,7 +192,7 @@ class Deployment:
         return Journal(self.local_state.folder / "journal.jsonl" if self.save_state else None, command)
 
     async def observe(self, *, hosts: bool = True, engine: bool = True) -> State:
-        """Observes all nodes and, unless ``hosts`` is false, all hosts.
+        """Observes all nodes and, unless ``hosts`` is false, all hosts. With ``save_state``, saves new certificates.
 
         If ``engine`` is true, also checks which version of Redis or Valkey is installed on the hosts.
         Raises ``HostUnreachable`` if the address of an unreachable host cannot be determined.
@@ -201,44 +201,44 @@ class Deployment:
             await oldnodes.wait_for_replacements(self.fleet.reachable_hosts, self.spec.name)
         if hosts or not self._facts:
             await self._observe_hosts(engine=engine or not self._installed)
-        else:  # drop the cached roles: servers can rewrite their files at any time
+        else:  # forget which primaries the configuration files name: servers can rewrite these files at any time
             self._facts = {
                 name: replace(f, saved_primaries={}) if isinstance(f, HostFacts) else f
                 for name, f in self._facts.items()
             }
         await self._update_membership()
         address_plan = self._plan_addresses()
-        decided = stored_decisions(self._facts)
-        wanted_tls = decide_tls(self.spec, address_plan, self.expected_engine, decided)
+        stored = stored_decisions(self._facts)
+        wanted_tls = decide_tls(self.spec, address_plan, self.expected_engine, stored)
         # keep the current TLS mode: apply refuses a deployment file that changes it
-        tls = replace(wanted_tls, on=decided.tls) if decided else wanted_tls
+        tls = replace(wanted_tls, on=stored.tls) if stored else wanted_tls
         certificates = self._certificates(address_plan) if tls.on else {}
         self._set_credentials(certificates, tls=tls.on)
         inputs = self._compose_inputs(address_plan, wanted_tls, certificates, tls=tls.on)
         desired = compose(inputs)
         views = await self._observe_nodes(desired)
         removed = {n.name for n in desired.leaving if is_removed(n, Observed(self._facts, {}))}
-        self._roles = observed_roles(self.membership, views, removed)
+        self._observed_roles = observed_roles(self.membership, views, removed)
         if await self._update_membership():  # which nodes leave depends on their roles
             inputs = self._compose_inputs(address_plan, wanted_tls, certificates, tls=tls.on)
             desired = compose(inputs)
         not_started = Unreachable("not started", refused=True)
         services = await oldnodes.old_services(
-            self.fleet.hosts, {n: views[n] for n in self._old_nodes if n in views}
+            self.fleet.hosts, {n: views[n] for n in self._hand_built_nodes if n in views}
         )
         all_views = {n.name: views.get(n.name, not_started) for n in desired.all_nodes}
         observed = Observed(self._facts, all_views, services)
-        # Include the modes that the hosts have stored, because the user may have edited the mode in the deployment file.
+        # The user might have changed ``mode`` in the deployment file, so also use the mode that each host has stored.
         modes = {self.spec.mode, *(i.mode for i in identities(self._facts).values())}
         if "cluster" not in modes and any(isinstance(v, NodeView) for v in views.values()):
             # If there are two primaries, the planner refuses later. Do not fail here: `redkeep status` must show them.
             with suppress(RefusedError):
-                self._primary = current_primary(desired, observed).announced
-        running = retained_engines(self.engine_request, self._installed, observed)
+                self._primary_address = current_primary(desired, observed).announced
+        engines = retained_engines(self.engine_request, self._installed, observed)
         updated = replace(
             inputs,
-            primary=self._primary,
-            retained_engines={n: e for n, e in running.items() if n not in self.to_restart},
+            primary=self._primary_address,
+            retained_engines={n: e for n, e in engines.items() if n not in self.to_restart},
             unmanaged_users=users_to_keep(desired.all_nodes, self._facts, views),
         )
         if updated != inputs:
@@ -247,7 +247,7 @@ class Deployment:
 
     async def _observe_nodes(self, desired: Desired) -> dict[str, NodeView | Unreachable]:
         """Queries the nodes. Skips nodes that were never started: another program on their port would get the password."""
-        old_nodes = self._old_nodes
+        old_nodes = self._hand_built_nodes
         self.fleet.logins = dict.fromkeys(old_nodes, self.app_login)
         views = await self.fleet.views(
             node
@@ -267,15 +267,15 @@ class Deployment:
         # ignore the records of hosts that were removed from the deployment file
         facts = {h.name: self._facts[h.name] for h in self.spec.hosts}
         stored = stored_membership(facts) or (
-            existing_members(self.spec, facts, self._roles) if self.takes_over else None
+            existing_members(self.spec, facts, self._observed_roles) if self.takes_over else None
         )
-        updated = plan_membership(with_network_zones(self.spec, self._facts), stored, self._roles)
+        updated = plan_membership(with_network_zones(self.spec, self._facts), stored, self._observed_roles)
         if updated == self.membership:
             return False
         self.membership = updated
         unknown = {h: e for h, e in updated.removed_hosts.items() if h not in self.fleet.hosts}
         recorded = members.read(self.local_state).hosts if unknown else {}
-        # The SSH address of a removed host comes from the other hosts, which may be compromised. Use it only if this
+        # The SSH address of a removed host comes from the other hosts, which might be compromised. Connect only if this
         # computer has recorded the same address, or if the operator confirmed the removal of a host that is not lost.
         confirmed = self.confirmed_removals - self.lost_hosts
         trusted = {
@@ -295,8 +295,8 @@ class Deployment:
         return True
 
     @property
-    def _old_nodes(self) -> frozenset[str]:
-        """Nodes that still run as they were set up by hand."""
+    def _hand_built_nodes(self) -> frozenset[str]:
+        """During a takeover: the nodes that were set up by hand, and that Redkeep has not replaced yet."""
         if not self.takes_over:
             return frozenset()
         return oldnodes.old_nodes(self.membership, self.layout, self._facts)
@@ -378,10 +378,10 @@ class Deployment:
         layout = self.layout
         nodes = [layout.node(n.port, sentinel=n.kind == "sentinel") for n in self.membership.on(host)]
         files = [*layout.files, *(file for node in nodes for file in node.files)]
-        present = [p for n in nodes for p in (n.data, n.own_config, n.nodes_conf)]
+        paths = [p for n in nodes for p in (n.data, n.own_config, n.nodes_conf)]
         units = [n.unit for n in nodes] + [layout.firewall_unit]
         folders = [n.folder for n in nodes]
-        return FactsQuery(layout.base, files, present, units, folders, self.systemd, user=layout.user)
+        return FactsQuery(layout.base, files, paths, units, folders, self.systemd, user=layout.user)
 
     def _certificates(self, plan: AddressPlan) -> dict[str, HostCertificate]:
         if not self.save_state and not (
@@ -406,7 +406,7 @@ class Deployment:
     def _set_credentials(self, certificates: Mapping[str, HostCertificate], *, tls: bool) -> None:
         """Sets the admin login and TLS contexts.
 
-        Each server is verified with the certificates that were read from its host over SSH. A server that still uses
+        Each server is verified with the certificate files on its host, read over SSH. A server that still uses
         its previous certificate also passes, because that certificate has the same CA and the same host name.
         """
         self.fleet.login = Login(ADMIN, self.secrets.admin)
@@ -431,7 +431,7 @@ class Deployment:
     ) -> ComposeInputs:
         """Returns the inputs of ``compose`` that are known before the nodes are queried."""
         reachable = {name: facts for name, facts in self._facts.items() if isinstance(facts, HostFacts)}
-        old_hosts = set(map(host_of, self._old_nodes))
+        hand_built_hosts = set(map(host_of, self._hand_built_nodes))
         identity = Identity.of(
             self.spec, self.membership, self.secrets_file.deployment_id, plan, tls=wanted_tls.on
         )
@@ -453,13 +453,13 @@ class Deployment:
             installed=self._installed,
             certificates=certificates,
             systemd=self.systemd,
-            primary=self._primary,
+            primary=self._primary_address,
             secrets_file=HostRecord.of(self.local_state, self.secrets_file).to_json(),
             to_restart=self.to_restart,
             lost_hosts=self.lost_hosts,
             somaxconn={name: int(f.kernel.get("net.core.somaxconn", "0")) for name, f in reachable.items()},
             # Servers that are not yet taken over run as another user, so Redkeep's firewall would block their replies.
             nft_hosts=frozenset(
-                name for name, f in reachable.items() if "nft" in f.tools and name not in old_hosts
+                name for name, f in reachable.items() if "nft" in f.tools and name not in hand_built_hosts
             ),
         )

@@ -22,16 +22,16 @@ class Journal(Value):
     command: str = ""
 
     def started(self, step: Step) -> None:
-        self._add("started", step=step.id, host=step.host, why=step.why)
+        self._append("started", step=step.id, host=step.host, why=step.why)
 
     def ended(self, step: Step, status: str, seconds: float, error: BaseException | None) -> None:
         reason = {"error": error.what if isinstance(error, RedkeepError) else repr(error)} if error else {}
-        self._add(status, step=step.id, host=step.host, seconds=round(seconds, 3), **reason)
+        self._append(status, step=step.id, host=step.host, seconds=round(seconds, 3), **reason)
 
     def note(self, text: str) -> None:
-        self._add("note", text=text)
+        self._append("note", text=text)
 
-    def _add(self, event: str, **details: Any) -> None:
+    def _append(self, event: str, **details: Any) -> None:
         if self.path is None:
             return
         entry = {
@@ -45,7 +45,7 @@ class Journal(Value):
         descriptor = os.open(self.path, os.O_RDWR | os.O_APPEND | os.O_CREAT, 0o600)
         try:
             size = os.fstat(descriptor).st_size
-            # A full disk may have cut off the previous line. The new entry must then start on its own line.
+            # The previous line is incomplete if the disk was full. The new entry must then start on its own line.
             truncated = size > 0 and os.pread(descriptor, 1, size - 1) != b"\n"
             os.write(descriptor, b"\n" + line if truncated else line)
         except OSError as error:

@@ -1,5 +1,5 @@
-"""Checks hosts that were unreachable when they were removed from the deployment file. Their servers may still run,
-and clients with old addresses may write to them.
+"""Checks hosts that were unreachable when they were removed from the deployment file. Their servers might still run,
+and clients with old addresses might write to them.
 """
 
 from __future__ import annotations
@@ -18,8 +18,8 @@ from redkeep.planning.identity import hosts_with_old_servers
 from redkeep.run import members
 from redkeep.run.deployment import Deployment, State
 
-#: Seconds to wait for a removed host. The limit is short, because most of these hosts never answer.
-ANSWER_LIMIT = 5.0
+#: The timeout is short, because most removed hosts never answer.
+_CONNECT_TIMEOUT_S = 5.0
 
 #: Host name -> the session with that host, and its facts.
 ReachedHosts = Mapping[str, tuple[Host, HostFacts]]
@@ -27,16 +27,16 @@ ReachedHosts = Mapping[str, tuple[Host, HostFacts]]
 
 @dataclass
 class RemovedHosts:
-    """The removed hosts. Redkeep tries to connect to them while it observes the other hosts."""
+    """Connection attempts to the removed hosts. They run while Redkeep observes the other hosts."""
 
     names: frozenset[str]
     #: the hosts that were removed by a command on this computer
     _removed_here: frozenset[str]
-    _results: asyncio.Future[list[tuple[str, Host, HostFacts] | None]] = field(repr=False)
+    _attempts: asyncio.Future[list[tuple[str, Host, HostFacts] | None]] = field(repr=False)
 
     async def reachable(self) -> ReachedHosts:
         """Waits for all connection attempts, and returns the removed hosts that answered."""
-        return {name: (host, facts) for name, host, facts in filter(None, await self._results)}
+        return {name: (host, facts) for name, host, facts in filter(None, await self._attempts)}
 
     async def with_old_servers(self, state: State) -> ReachedHosts:
         """Returns the removed hosts that are reachable again and still have their old servers."""
@@ -57,7 +57,7 @@ async def contact_removed(deployment: Deployment) -> AsyncIterator[RemovedHosts]
 
     async def contact(name: str) -> tuple[str, Host, HostFacts] | None:
         with contextlib.suppress(TimeoutError, RedkeepError):
-            async with asyncio.timeout(ANSWER_LIMIT):
+            async with asyncio.timeout(_CONNECT_TIMEOUT_S):
                 sessions = await connect_removed(
                     {name: {"entry": entries[name]}}, deployment.local_state.root
                 )

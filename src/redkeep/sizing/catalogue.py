@@ -1,6 +1,6 @@
 """The types of cloud hosts (instance types), from ``types.csv`` and the user's files.
 
-An empty value in these files is unknown, and is never guessed.
+An empty value in these files means "unknown". Redkeep never guesses it.
 """
 
 from __future__ import annotations
@@ -59,7 +59,7 @@ def catalogue(files: Iterable[Path]) -> list[HostType]:
 
 
 def _read_rows(file: Path) -> Iterator[tuple[int, dict[str, str]]]:
-    """Yields the number of each line or JSON entry that is not empty, and its values."""
+    """Yields (line or entry number, values) for each CSV line or JSON entry that is not empty."""
     text = _decode(file.read_bytes())
     if text.lstrip().startswith(("{", "[")):
         numbered = enumerate(response_rows(json.loads(text), file.stem), 1)
@@ -68,7 +68,7 @@ def _read_rows(file: Path) -> Iterator[tuple[int, dict[str, str]]]:
         numbered = enumerate(csv.DictReader(text.splitlines(), delimiter=delimiter, restkey=""), 2)
     for number, row in numbered:
         if any(row.pop("", "") or ""):  # the CSV reader puts surplus values under the key ""
-            raise ValueError(f"line {number} has more values than the first line has names")
+            raise ValueError(f"line {number} has more columns than the header line")
         cells = {k.strip().lower(): str(v).strip() for k, v in row.items() if v and str(v).strip()}
         if not "".join(cells.values()).isprintable():
             raise ValueError(f"entry {number} contains control characters")
@@ -77,7 +77,7 @@ def _read_rows(file: Path) -> Iterator[tuple[int, dict[str, str]]]:
 
 
 def _decode(data: bytes) -> str:
-    """Also accepts UTF-16, which PowerShell writes, and GBK, which Excel writes on Chinese Windows."""
+    """Decodes UTF-8, UTF-16, which PowerShell writes, and GBK, which Excel writes on Chinese Windows."""
     if data.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)):
         return data.decode("utf-16")
     try:
@@ -107,8 +107,8 @@ def _parse_row(row: Mapping[str, str], where: str) -> HostType:
             _parse_number(row.get("operations_per_second", "0")),
         )
     except KeyError as error:
-        hint = "needed for a new type: provider,type,vcpu,memory_gib"
-        raise UsageError(f"no {error.args[0]} for this type", where=where, next=hint) from None
+        hint = "a new type needs these columns: provider,type,vcpu,memory_gib"
+        raise UsageError(f"this type has no {error.args[0]} value", where=where, next=hint) from None
     except ValueError as error:
         raise UsageError(
             f"not a number: {error}", where=where, next="write it like 1500 or 1.5, or leave it empty"

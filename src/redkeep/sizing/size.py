@@ -1,4 +1,4 @@
-"""``redkeep size``: measures the data, and finds the number and type of hosts that it needs."""
+"""``redkeep size``: measures the data, and finds the number and type of hosts that the data needs."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ _JSON_NAMES = {"CPU core": "server thread"}
 
 class SizingResult(Value):
     engine: Engine
-    #: whether the data was measured in the bundled Valkey, and not in a server program of the user
+    #: whether the data was measured in the Valkey that Redkeep downloads, and not in the user's own server program
     bundled: bool
     demand: Demand
     #: the best layout comes first
@@ -59,20 +59,22 @@ class SizingResult(Value):
                     "data_bytes_per_node": o.data,
                     "memory_bytes_per_server": o.memory,
                     "grows": {
-                        _JSON_NAMES.get(name, name): round(times, 2)
-                        for name, times in o.limits
-                        if times < math.inf
+                        _JSON_NAMES.get(name, name): round(factor, 2)
+                        for name, factor in o.limits
+                        if factor < math.inf
                     },
                 }
                 for o in self.options
             ],
         }
 
-    def file(self) -> str:
-        """Returns a deployment file, with placeholder addresses, for the first layout."""
+    def deployment_file(self) -> str:
+        """Returns a deployment file, with placeholder addresses, for the best layout."""
         best = self.options[0]
         if not best.fits:
-            hint = "redkeep size without --write shows what is missing; --import FILE adds larger servers"
+            hint = (
+                "redkeep size without --write shows what is missing; --import FILE adds larger server types"
+            )
             raise RefusedError(
                 f"no server type is enough for mode {best.mode}, so no file was written",
                 where="redkeep size",
@@ -91,13 +93,13 @@ class SizingResult(Value):
 
 
 def explain_layout(option: HostLayout) -> str:
-    """Describes in one sentence how much data a layout has, and how far it is from its limits."""
-    (resource, times), (next_resource, next_times) = option.limits[:2]
+    """Describes how much data each primary holds, and how much growth the two tightest limits allow."""
+    (resource, factor), (next_resource, next_factor) = option.limits[:2]
     data = f"{human(option.data)} of data in each primary, maxmemory {human(option.maxmemory)}"
     if not option.fits:
-        return f"{data}; the {resource} limit allows only {times:.0%} of what is needed"
-    text = f"{data}; the {resource} limit allows {times:.1f} times as much"
-    return f"{text}, the {next_resource} limit {next_times:.1f} times" if next_times < math.inf else text
+        return f"{data}; the {resource} limit allows only {factor:.0%} of what is needed"
+    text = f"{data}; the {resource} limit allows {factor:.1f} times as much"
+    return f"{text}, the {next_resource} limit {next_factor:.1f} times" if next_factor < math.inf else text
 
 
 async def size(
@@ -115,7 +117,7 @@ async def size(
 ) -> SizingResult:
     """Measures the data, and finds hosts for it.
 
-    The data is described by ``shapes``. If there are none, it is read from ``source``: a URL or an RDB file.
+    ``shapes`` describe groups of similar keys. Without them, the data is read from ``source``: a URL or an RDB file.
     ``server`` is the server program to measure with, and ``types`` are files with more host types.
     """
     host_types = catalogue(types)

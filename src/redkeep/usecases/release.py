@@ -1,4 +1,4 @@
-"""Converts a deployment to plain services and configuration files that work without Redkeep. No server restarts."""
+"""Converts a deployment to plain services and configuration files that work without Redkeep. Restarts nothing."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from redkeep.model.events import Approval, Approve, confirm
 from redkeep.model.files import RemoteFile
 from redkeep.planning.desired import DesiredHost, DesiredNode
 from redkeep.planning.hostfiles.units import released_unit
-from redkeep.planning.planner import plan as whole_plan
+from redkeep.planning.planner import plan as plan_apply
 from redkeep.run.deployment import Deployment, State
 from redkeep.run.opening import open_deployment
 from redkeep.run.preconditions import observe_for_change
@@ -35,7 +35,7 @@ async def release(spec: Spec, file: Path, *, approve: Approve) -> tuple[str, ...
         state = await deployment.observe()
         if not _was_interrupted(state):
             state = await observe_for_change(deployment)
-            plan = whole_plan(state.desired, state.observed)
+            plan = plan_apply(state.desired, state.observed)
             if plan or deployment.rotating or deployment.unfinished.requests:
                 raise RefusedError(
                     "the deployment differs from its file; nothing was changed",
@@ -45,8 +45,8 @@ async def release(spec: Spec, file: Path, *, approve: Approve) -> tuple[str, ...
         approval = Approval(
             "ordinary",
             f"stop managing {spec.name} with Redkeep?",
-            "The servers keep running, and applications notice nothing. Without Redkeep's scripts, a server that is stopped "
-            "does not switch over first, and a former primary does not check for a newer primary before it starts",
+            "The servers keep running, and applications notice nothing. But Redkeep's scripts are removed: a primary "
+            "no longer switches over before it stops, and a former primary no longer checks for a new one before it starts",
         )
         await confirm(approve, approval, where=str(file), next="run redkeep release again")
         async with deployment.locked("release"):
@@ -60,7 +60,7 @@ async def release(spec: Spec, file: Path, *, approve: Approve) -> tuple[str, ...
 
 
 def _was_interrupted(state: State) -> bool:
-    """Whether an earlier release was interrupted. Such a run has deleted ``gate.env``, which a start script reads."""
+    """Whether an interrupted release has already deleted a server's ``gate.env`` (settings of its start script)."""
     return any(
         n.paths.gate_env not in facts.digests
         for n in state.desired.servers
@@ -73,8 +73,8 @@ async def _install_plain_units(
 ) -> None:
     """Replaces the host's systemd units with units that use none of Redkeep's scripts and settings files."""
     spec, user = deployment.spec, host.layout.user
-    needs_delay = spec.mode != "standalone" and spec.replicas and not spec.aof
-    seconds = _RESTART_DELAY_SECONDS if needs_delay else 1
+    needs_restart_delay = spec.mode != "standalone" and spec.replicas and not spec.aof
+    seconds = _RESTART_DELAY_SECONDS if needs_restart_delay else 1
     session = deployment.fleet.hosts[host.name]
     units = []
     for node in nodes:

@@ -1,6 +1,6 @@
 """A planned change of primary, without losing a write.
 
-A request such as "shard 2" is first resolved to changes. Each ``PrimaryChange`` is a primary and the replica that
+A request such as "shard 2" becomes a list of changes. Each ``PrimaryChange`` is a primary and the replica that
 replaces it. The changes are stored on the hosts until they are done (``run/unfinished.py``). After an interruption, the
 next run continues with them.
 
@@ -44,7 +44,6 @@ from redkeep.run.opening import open_deployment
 from redkeep.run.preconditions import require_majority
 from redkeep.run.steps import ACTIONS, Context
 
-#: The place that errors about the option ``--to`` show.
 _TO_OPTION = "redkeep switchover --to"
 
 
@@ -62,7 +61,7 @@ class SwitchoverRequest(Value):
 
 
 class ShardResult(Value):
-    """One finished switchover, which took ``seconds``. ``probed`` is ``None`` without ``--probe``."""
+    """One finished switchover, which took ``seconds``. ``probed`` is what ``--probe`` measured, if it was given."""
 
     change: PrimaryChange
     seconds: float
@@ -82,9 +81,8 @@ class ShardResult(Value):
 
 
 class SwitchoverResult(Value):
-    """The finished switchovers. If there are none, ``reason`` explains why."""
-
     shards: tuple[ShardResult, ...]
+    #: why there was no switchover, if ``shards`` is empty
     reason: str = ""
 
     @property
@@ -92,7 +90,7 @@ class SwitchoverResult(Value):
         return not any(shard.probed and shard.probed.audit.lost for shard in self.shards)
 
     def as_json(self) -> dict[str, Any]:
-        """If there was exactly one switchover, its keys are repeated at the top level. Otherwise those keys are null."""
+        """If there was exactly one switchover, its JSON fields are repeated at the top level. Otherwise they are null."""
         keys = ("shard", "from", "to", "window_ms", "acknowledged", "lost")
         first = self.shards[0].as_json() if len(self.shards) == 1 else dict.fromkeys(keys)
         return {
@@ -112,7 +110,7 @@ async def switchover(
     async with open_deployment(spec, file, save_state=True, approve=approve) as deployment:
         state = await deployment.observe(engine=True)
         require_majority(deployment, state)
-        _require_running(deployment, state)
+        _require_primary(deployment, state)
         changes, unfinished = _changes_to_run(deployment, state, request, emit)
         if not changes:
             if deployment.unfinished.switchover:  # delete the stored request, or ``apply`` would resume it
@@ -123,10 +121,10 @@ async def switchover(
         if {c.shard for c in changes} - {c.shard for c in unfinished}:
             await _confirm(state.desired, changes, approve)
         async with deployment.locked("switchover"):
-            return await _converge(deployment, request, changes, unfinished, approve, emit)
+            return await _run_switchovers(deployment, request, changes, unfinished, approve, emit)
 
 
-def _require_running(deployment: Deployment, state: State) -> None:
+def _require_primary(deployment: Deployment, state: State) -> None:
     if replica_to_promote(state.desired, state.observed):
         raise RefusedError(
             "no server accepts writes",
@@ -157,17 +155,17 @@ def _changes_to_run(
     for change in unfinished:
         if is_primary(state.observed, state.desired.node(change.replica)):
             text = (
-                f"an earlier switchover was interrupted after {change.replica} became the primary. It is finished, and "
-                f"nothing else moves. To switch over again: redkeep switchover {change.replica}"
+                f"an earlier switchover was interrupted after {change.replica} became the primary. This run only "
+                f"completes that switchover. To switch over again: redkeep switchover {change.replica}"
             )
         else:
             text = f"a switchover is unfinished: {change}"
         emit(Note(text))
     if request.resume:
         return unfinished, unfinished
-    busy_shards = {c.shard for c in unfinished}
+    resumed_shards = {c.shard for c in unfinished}
     try:
-        wanted = _requested_changes(state, request, busy_shards)
+        wanted = _requested_changes(state, request, resumed_shards)
     except RefusedError:
         if not unfinished:
             raise
@@ -176,7 +174,7 @@ def _changes_to_run(
         if not unfinished or request.target or request.to:
             raise
         wanted = ()  # no arguments: only finish the interrupted switchover
-    return (*unfinished, *(c for c in wanted if c.shard not in busy_shards)), unfinished
+    return (*unfinished, *(c for c in wanted if c.shard not in resumed_shards)), unfinished
 
 
 def _resumed_change(state: State, request: SwitchoverRequest, change: PrimaryChange) -> PrimaryChange | None:
@@ -191,22 +189,22 @@ def _resumed_change(state: State, request: SwitchoverRequest, change: PrimaryCha
     updated = (
         change if primary is None or primary.name == change.replica else replace(change, primary=primary.name)
     )
-    # ``allowed`` are the servers that the request accepts as the new primary
+    # find the servers that the request accepts as the new primary
     if request.restore:
-        allowed = {n.name for n in servers if n.initial_role == "primary"}
+        accepted = {n.name for n in servers if n.initial_role == "primary"}
     elif request.to is not None and (node := desired.server(request.to, _TO_OPTION)) in servers:
-        allowed = {node.name}
+        accepted = {node.name}
     elif any(request.target in (n.name, n.host) for n in servers):
-        allowed = {n.name for n in servers if request.target not in (n.name, n.host)}
+        accepted = {n.name for n in servers if request.target not in (n.name, n.host)}
     else:
         return updated
-    if primary is not None and primary.name in allowed:
+    if primary is not None and primary.name in accepted:
         return None if primary.name == change.primary else replace(change, replica=primary.name)
-    return updated if change.replica in allowed else None
+    return updated if change.replica in accepted else None
 
 
 def _requested_changes(
-    state: State, request: SwitchoverRequest, busy_shards: set[int]
+    state: State, request: SwitchoverRequest, resumed_shards: set[int]
 ) -> tuple[PrimaryChange, ...]:
     desired, observed = state.desired, state.observed
     if request.restore:
@@ -228,7 +226,7 @@ def _requested_changes(
     return tuple(
         PrimaryChange(p.shard, p.name, choose_candidate(desired, observed, p, elsewhere=elsewhere).name)
         for p in _select_primaries(state, request.target)
-        if p.shard not in busy_shards
+        if p.shard not in resumed_shards
     )
 
 
@@ -243,7 +241,6 @@ def _select_primaries(state: State, target: str) -> list[DesiredNode]:
 
 
 def _select_shards(state: State, target: str) -> set[int]:
-    """Returns the shards that ``target`` selects."""
     servers = state.desired.servers
     shards = {n.shard for n in servers}
     if matching := {n.shard for n in servers if target in (n.name, n.host)}:
@@ -283,7 +280,7 @@ def _no_change_reason(request: SwitchoverRequest) -> str:
 
 async def _confirm(desired: Desired, changes: Sequence[PrimaryChange], approve: Approve) -> None:
     text = "; ".join(map(str, changes))
-    detail = "Writes pause for a moment, and none is lost"
+    detail = "Writes pause for a moment, and no write is lost"
     applications = [line for c in changes for line in change_of_primary(desired, c.primary, c.replica)]
     if not applications:
         detail += ". Clients find the new primary by themselves"
@@ -291,7 +288,7 @@ async def _confirm(desired: Desired, changes: Sequence[PrimaryChange], approve: 
     await confirm(approve, approval, next="run redkeep switchover again")
 
 
-async def _converge(
+async def _run_switchovers(
     deployment: Deployment,
     request: SwitchoverRequest,
     changes: tuple[PrimaryChange, ...],
@@ -305,7 +302,7 @@ async def _converge(
     done: list[StepResult] = []
     state: State
 
-    async def observe(after: str) -> Round[Context]:
+    async def replan(after: str) -> Round[Context]:
         nonlocal state
         state = await deployment.observe(hosts=False)
         promoted = {d.step.args["to"] for d in done if d.status == "done"}
@@ -318,7 +315,7 @@ async def _converge(
         plan = Plan.of(switchover_step(state.desired, c.primary, c.replica, "requested") for c in remaining)
         return Round(plan, Context(deployment.fleet, state.desired, state.observed, approve, emit))
 
-    async def switch(context: Context, step: Step) -> None:
+    async def timed_switchover(context: Context, step: Step) -> None:
         change = next(c for c in remaining if c.replica == step.args["to"])
         name = shard_name(change.shard)
         slots = {}
@@ -331,9 +328,9 @@ async def _converge(
             seconds = time.monotonic() - started
         results.append(ShardResult(change, seconds, probed))
 
-    journal, actions = deployment.journal("switchover"), {**ACTIONS, "switchover": switch}
+    journal, actions = deployment.journal("switchover"), {**ACTIONS, "switchover": timed_switchover}
     try:
-        await converge(await observe(""), observe, emit=emit, journal=journal, done=done, actions=actions)
+        await converge(await replan(""), replan, emit=emit, journal=journal, done=done, actions=actions)
     except RefusedError:
         await deployment.unfinished.put_switchover(())  # nothing was changed: the next request is a new one
         raise

@@ -1,4 +1,4 @@
-"""Connects the probes (``probe.py``) to the servers of a deployment, and finds out when the deployment changes.
+"""Connects the probes (``probe.py``: test writes to one shard) to the servers, and detects changes to the deployment.
 
 The servers of a managed deployment, which Redkeep created, are reached through their hosts. Those of an external
 deployment are reached by URL.
@@ -43,7 +43,7 @@ if TYPE_CHECKING:
 
 #: The line that ``run/lock.py`` writes into the lock file.
 _LOCK_HOLDER = re.compile(r"(?P<user>\S+) since (?P<since>[-0-9]+ [:0-9]+) UTC \((?P<command>.*)\)")
-#: If there are more shards than this, each is probed less often, so that there are 40 writes a second in total. But
+#: If there are more shards than this, each is probed less often, to keep the total at 40 writes a second. But
 #: each shard is still probed at least once a second.
 _FULL_RATE_SHARDS = 4
 #: Seconds after which a command that stopped before its end counts as interrupted.
@@ -53,23 +53,22 @@ _INTERRUPTED_AFTER_S = 30.0
 class Changes(Value):
     """What other Redkeep commands did to the deployment."""
 
-    #: the last command that changed the deployment, and the user who ran it
-    planned: str = ""
+    #: the last command that changed the deployment, such as "redkeep apply by anna@laptop"
+    command: str = ""
     #: start and end of that command, in Unix time; the end is infinity while it runs
     since: float = inf
     until: float = 0.0
-    #: whether the nodes or passwords may differ from those that the probes use
+    #: whether the nodes or passwords might differ from those that the probes use
     changed: bool = False
     #: the name of an interrupted command; empty if there is none, ``None`` if that is not known yet
     interrupted: str | None = None
-    #: A digest of the files unfinished.json and secrets.json on a host. A new digest means that the deployment
-    #: changed.
+    #: digest of unfinished.json and secrets.json on a host, or "running"; a new digest means that the deployment changed
     version: str = ""
 
 
 @dataclass
 class DeploymentInfo:
-    """What the watch can find out about the deployment, apart from the results of the probes."""
+    """What ``redkeep watch`` can find out about the deployment, apart from the results of the probes."""
 
     engine: str
     mode: str
@@ -93,16 +92,16 @@ def run_probes(
 async def _probe_managed(
     deployment: WatchedDeployment, probes: dict[int, Probe]
 ) -> AsyncIterator[DeploymentInfo]:
-    hosts, described = _ManagedHosts(deployment), deployment.description
+    hosts, description = _ManagedHosts(deployment), deployment.description
     info = DeploymentInfo(
-        described["engine"], described["mode"], hosts.changes, described["sentinels"], hosts.free_disk
+        description["engine"], description["mode"], hosts.changes, description["sentinels"], hosts.free_disk
     )
     sessions = hosts.sessions.values()
     try:
         with suppress(TimeoutError):  # the probes report unreachable hosts
             async with asyncio.timeout(FIRST_WRITE_TIMEOUT_S):
                 await asyncio.gather(*(s.host.open() for s in sessions), return_exceptions=True)
-        async with _probing(probes, [list(shard) for shard in described["shards"]], info, hosts.connect):
+        async with _probing(probes, [list(shard) for shard in description["shards"]], info, hosts.connect):
             yield info
     finally:
         await asyncio.gather(*(s.host.close() for s in sessions), return_exceptions=True)
@@ -124,27 +123,27 @@ async def _probe_external(
     async def changes() -> Changes:
         current = await discover(visitor_for(targets, access))
         shards = _shards(current)
-        # A server that does not answer may still belong to the deployment. A new server may be the next primary.
+        # A server that does not answer might still belong to the deployment. A new server might be the next primary.
         all_answer = len(current.answering) == len(current.nodes)
-        new_servers = set(chain(*shards)) - set(chain(*initial))
-        return Changes(changed=bool(new_servers) or (all_answer and shards != initial))
+        new_servers = set(chain(*shards)) - set(chain(*initial_shards))
+        return Changes(changed=bool(new_servers) or (all_answer and shards != initial_shards))
 
     visitor = visitor_for(targets, access)
     checkup = await discover(visitor)
     if not checkup.servers:
         errors = [v.login_detail or v.detail or v.ping for v in checkup.visits.values()]
         raise WireError(
-            f"no server can be asked: {next(filter(None, errors), 'no answer')}",
+            f"cannot query any server: {next(filter(None, errors), 'no answer')}",
             where=str(targets[0]),
             next=f"redkeep check {targets[0]}",
         )
     if len(checkup.primaries) > 1 and not checkup.servers[0][1].cluster:
         raise UsageError(
-            "these are several primaries without a Cluster",
+            "found several primaries that are not part of a Cluster",
             where=str(targets[0]),
             next="choose the primary to watch: sentinel://HOST:PORT/NAME",
         )
-    initial = _shards(checkup)
+    initial_shards = _shards(checkup)
     # A visit is the result of one attempt to connect and log in to a server (``observe/visits.py``).
     visits = {str(address): visit for address, visit in checkup.visits.items()}
 
@@ -167,7 +166,7 @@ async def _probe_external(
     view = checkup.servers[0][1]
     mode = "cluster" if view.cluster else "sentinel" if checkup.sentinels else "standalone"
     info = DeploymentInfo(str(view.engine), mode, changes)
-    async with _probing(probes, initial, info, connect):
+    async with _probing(probes, initial_shards, info, connect):
         yield info
 
 
@@ -217,19 +216,20 @@ class _ManagedHosts:
     """Connects to the servers through their hosts, and asks the hosts about changes and free disk space."""
 
     def __init__(self, deployment: WatchedDeployment) -> None:
-        described = self._described = deployment.description
-        layout, ca = Layout(**described["layout"]), described["ca"]
-        self._base, self._host_names = layout.base, list(described["hosts"])
-        self._nodes = {name: address for shard in described["shards"] for name, address in shard.items()}
+        description = self._description = deployment.description
+        layout, ca = Layout(**description["layout"]), description["ca"]
+        self._base, self._host_names = layout.base, list(description["hosts"])
+        self._nodes = {name: address for shard in description["shards"] for name, address in shard.items()}
         # As in run/deployment.py: trust the certificates stored on each host, or else the deployment's CA.
         self._host_tls = {
-            h: client_context((ca + pem).encode(), names=True) for h, pem in described["certificates"].items()
+            h: client_context((ca + pem).encode(), names=True)
+            for h, pem in description["certificates"].items()
         }
         self._tls = client_context(ca.encode()) if ca else None
         self._keys = HostKeys(LocalState(deployment.file, deployment.name).root / "known_hosts")
         self._bastions: dict[str, Any] = {}
         self._local = LocalHost(sudo=False, server_user=layout.user)
-        remote = [name for name, (ssh, _) in described["hosts"].items() if ssh != "local"]
+        remote = [name for name, (ssh, _) in description["hosts"].items() if ssh != "local"]
         self.sessions = {name: ReconnectingSession(partial(self._ssh_host, name)) for name in remote}
         self._version = deployment.version
         #: an unfinished command that is not running, and the time at which that was first seen
@@ -247,7 +247,7 @@ echo "$age|$(cat {lock})|$request|$(cat {quote(layout.unfinished)} {quote(layout
     def _ssh_host(self, name: str) -> SshHost:
         from redkeep.hosts.ssh import SshHost  # imported late, because it needs 14 MB of memory
 
-        destination, fingerprint = self._described["hosts"][name]
+        destination, fingerprint = self._description["hosts"][name]
         return SshHost(name, destination, self._keys, fingerprint=fingerprint, bastions=self._bastions)
 
     async def _run(self, name: str, script: str) -> str:
@@ -260,30 +260,30 @@ echo "$age|$(cat {lock})|$request|$(cat {quote(layout.unfinished)} {quote(layout
             opener = partial(self.sessions[name].connect, port)
         else:
             opener = partial(self._local.connect, "127.0.0.1", port, timeout=FIRST_WRITE_TIMEOUT_S)
-        login, tls = Login(WATCH, self._described["password"]), self._host_tls.get(name, self._tls)
+        login, tls = Login(WATCH, self._description["password"]), self._host_tls.get(name, self._tls)
         return await Client.open(opener, where=node, login=login, tls=tls, name=name)
 
     async def changes(self) -> Changes:
         """Asks the first host that answers what other Redkeep commands did."""
         for name in list(self._host_names):
             try:
-                age, holder, request, digest = (await self._run(name, self._script)).split("|", 3)
+                age, holder, unfinished, digest = (await self._run(name, self._script)).split("|", 3)
                 running = float(age) < 0
                 version = "running" if running else digest
                 self._version = self._version or version
-                pending = self._described["unfinished"] if request and not running else ""
+                pending = self._description["unfinished"] if unfinished and not running else ""
                 if pending != self._pending:
                     self._pending, self._pending_since = pending, clock.now()
-                known = not running and (
+                is_certain = not running and (
                     not pending or clock.now() - self._pending_since > _INTERRUPTED_AFTER_S
                 )
                 match = _LOCK_HOLDER.fullmatch(holder)
                 return Changes(
-                    planned=f"redkeep {match['command']} by {match['user']}" if match else "",
+                    command=f"redkeep {match['command']} by {match['user']}" if match else "",
                     since=datetime.fromisoformat(f"{match['since']}+00:00").timestamp() if match else inf,
                     until=inf if running else clock.now() - float(age),
                     changed=version != self._version and not running,
-                    interrupted=pending if known else None,
+                    interrupted=pending if is_certain else None,
                     version=version,
                 )
             except (RedkeepError, ValueError):  # ask this host last from now on

@@ -174,7 +174,7 @@ class Watch:
                 reread.result()
                 return
             if self.page:
-                running = changes.planned if changes.until > now else ""
+                running = changes.command if changes.until > now else ""
                 self.page.show(self._probes.values(), current, info.engine, self._interrupted, running)
             if now // 60 != self._minute:  # also after the machine's clock was set back
                 self._minute = int(now // 60)
@@ -201,7 +201,7 @@ class Watch:
         # A command explains the faults if all of them began while it ran. Allow 2 s of error, because the command's
         # start time is in whole seconds and comes from another machine's clock.
         explained = changes.since - 2 <= first_fault and last_fault <= min(changes_as_of, changes.until)
-        planned = changes.planned if explained else ""
+        planned = changes.command if explained else ""
         maybe_planned = (
             self._managed and changes_as_of < last_fault and now - last_fault < _MAX_MESSAGE_DELAY_S
         )

@@ -43,7 +43,7 @@ def run_repair(
         plan, by_id = steps(repair_input, [wanted])
         before()
         for step in plan:
-            await repair(RepairContext(repair_input, visitor, by_id, events.append, limit=0.5), step)
+            await repair(RepairContext(repair_input, visitor, by_id, events.append, timeout_s=0.5), step)
         return events
 
     return asyncio.run(body())

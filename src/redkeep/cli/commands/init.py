@@ -25,7 +25,7 @@ if TYPE_CHECKING:
     from redkeep.model.targets import Access
 
 _MODES = {
-    "standalone": "one server. If it fails, Redis is down until it is back",
+    "standalone": "one server. If it fails, Redis is down until the server is back",
     "sentinel": "replicas with automatic failover; at least 3 hosts",
     "cluster": "for data too large for one server; at least 3 hosts, and\n"
     "              client libraries that support Redis Cluster",
@@ -124,7 +124,7 @@ def _show_result(spec: Spec, file: Path, *, json: bool, next: str) -> None:
 
 
 def _ask_missing(mode: str | None, host: list[str] | None, clients: str) -> tuple[str, list[str], str]:
-    """Returns the values of ``--mode``, ``--host`` and ``--clients``. Asks the user for those that are missing."""
+    """Asks for a missing ``--mode`` or ``--host``, and where the applications run. Returns (mode, hosts, clients)."""
     if not sys.stdin.isatty():
         missing = " and ".join(o for o, given in (("--host", host), ("--mode", mode)) if not given)
         raise UsageError(

@@ -107,7 +107,7 @@ def size(
     if write:
         from redkeep.usecases.init import write as write_file
 
-        write_file(result.file(), write, force=force)
+        write_file(result.deployment_file(), write, force=force)
     show(result, json, _text)
     if write and not json:
         hint = f"Wrote {write}. Put the addresses of your servers into it, then run: redkeep plan -f {write}"

@@ -1,6 +1,6 @@
 """Compares the CLUSTER NODES output of all nodes of a Cluster. The output of one node is its *view*.
 
-200 nodes report 40,000 lines, so each view is read once, and equal lines are merged.
+A *line* of a view describes one node. 200 nodes report 40,000 lines, so each view is read once, and equal lines are merged.
 """
 
 from __future__ import annotations
@@ -23,17 +23,17 @@ _MAX_RANGES = 8
 
 
 class SlotMap(Value):
-    """The node ID of each slot's owner (empty if none), as the nodes in ``reporters`` report it."""
+    """``owners[slot]`` is the node ID of the slot's owner (empty if none), in the views of the ``reporters``."""
 
     owners: tuple[str, ...]
     reporters: tuple[Node, ...]
 
 
 class Cluster(Value):
-    """Nodes that list each other, in at least one direction.
+    """A group of connected nodes. Two nodes are connected if the view of one of them lists the other.
 
-    ``members`` has the nodes that answered. ``reports_by_id`` has every node ID that a member lists, with the
-    different lines about that ID. Each line comes with the members that report it.
+    ``members`` has the nodes that answered. ``reports_by_id`` maps each listed node ID to the distinct lines about
+    that node, each with the members that report the line.
     """
 
     members: tuple[Member, ...]
@@ -41,7 +41,7 @@ class Cluster(Value):
 
     @property
     def first_node(self) -> Node:
-        """The node to use if any node of the Cluster will do."""
+        """For callers that need one node of the Cluster, no matter which."""
         return self.members[0][0]
 
     @cached_property
@@ -124,7 +124,7 @@ def clusters(checkup: Checkup) -> list[Cluster]:
 
 
 def _find_clusters(checkup: Checkup) -> list[Cluster]:
-    """Joins nodes that list each other, with a union-find structure."""
+    """Groups the connected nodes with the union-find algorithm."""
     members = cluster_members(checkup.servers)
     parent = {view.my_id: view.my_id for _, view in members}
     id_by_name = {node.name: view.my_id for node, view in members}

@@ -9,7 +9,7 @@ from redkeep.model.checkup import Checkup, Node, number
 
 
 def required_replicas(node: Node) -> int:
-    """Returns the value of min-replicas-to-write. If CONFIG GET is refused, returns 1 if INFO shows that it is set."""
+    """Returns min-replicas-to-write. Without CONFIG GET, guesses 1 if INFO shows that the setting is on, else 0."""
     is_set = "min_slaves_good_slaves" in node.info
     return number(node.setting("min-replicas-to-write") or node.setting("min-slaves-to-write"), int(is_set))
 
@@ -21,7 +21,7 @@ def lacks_replicas(node: Node) -> bool:
 
 
 def fewer_replicas_fix(checkup: Checkup, nodes: Sequence[Node], count: int) -> tuple[str, ...]:
-    """Returns commands that lower min-replicas-to-write. If Redkeep manages the nodes, the next apply restores it."""
+    """Returns commands that lower min-replicas-to-write. On nodes that Redkeep manages, the next apply undoes them."""
     if checkup.spec:
         return tuple(set_now(checkup, n, "min-replicas-to-write", str(count)) for n in nodes)
     return set_on_each(checkup, nodes, "min-replicas-to-write", str(count))

@@ -1,4 +1,4 @@
-"""Computes which failures a deployment survives, and refuses placements that an ordinary failure would stop.
+"""Computes which failures a deployment survives, and refuses placements that cannot survive the loss of one host.
 
 All hosts of a failure are assumed to go down at once, with no repair in between. The data on the disk of a lost host
 does not count. Neither do replicas that a Cluster would later move to a primary without replicas.
@@ -21,8 +21,6 @@ _MAX_HOSTS_TO_LIST_PAIRS = 12
 
 
 class Survival(Value):
-    """The outcome of a failure."""
-
     #: what is lost, such as ``host a``
     loss: str
     #: whether every shard accepts writes again without an operator's help
@@ -42,14 +40,14 @@ def failure_outcomes(
     """
     model = _LossModel(spec, placement, roles)
     hosts = [host.name for host in spec.hosts]
-    outcomes = [model.after(f"host {host}", (host,)) for host in hosts]
+    outcomes = [model.outcome(f"host {host}", (host,)) for host in hosts]
     zones = sorted({host.zone for host in spec.hosts if host.zone})
     clouds = sorted({zone.partition("/")[0] for zone in zones if "/" in zone})
     for kind, names in (("zone", zones), ("cloud", clouds if 1 < len(clouds) < len(zones) else [])):
         for name in names:
             members = tuple(h.name for h in spec.hosts if h.zone and f"{h.zone}/".startswith(f"{name}/"))
-            outcomes.append(model.after(f"{kind} {name}", members))
-    pairs = [model.after(f"hosts {a} + {b}", (a, b)) for a, b in combinations(hosts, 2)]
+            outcomes.append(model.outcome(f"{kind} {name}", members))
+    pairs = [model.outcome(f"hosts {a} + {b}", (a, b)) for a, b in combinations(hosts, 2)]
     return (*outcomes, *(pairs if len(hosts) <= _MAX_HOSTS_TO_LIST_PAIRS else _summarize(pairs)))
 
 
@@ -59,7 +57,7 @@ def after_loss(
     """Returns the outcome of losing these hosts together."""
     names = " + ".join(hosts)
     loss = f"hosts {names}" if len(hosts) > 1 else f"host {names}"
-    return _LossModel(spec, placement, roles).after(loss, hosts)
+    return _LossModel(spec, placement, roles).outcome(loss, hosts)
 
 
 def _summarize(pairs: list[Survival]) -> list[Survival]:
@@ -69,12 +67,12 @@ def _summarize(pairs: list[Survival]) -> list[Survival]:
         groups[pair.writes, pair.data].append(pair)
     summary = []
     for (writes, data), members in sorted(groups.items(), reverse=True):
-        which = (
+        loss = (
             "any two hosts"
             if len(members) == len(pairs)
             else f"two hosts, {len(members)} of {len(pairs)} pairs"
         )
-        summary.append(Survival(which, writes, data, f"for example {members[0].loss}: {members[0].why}"))
+        summary.append(Survival(loss, writes, data, f"for example {members[0].loss}: {members[0].why}"))
     return summary
 
 
@@ -95,30 +93,30 @@ class _LossModel:
         self.mode = spec.mode
         self.roles = {n.name: n.initial_role for n in placement.nodes} if roles is None else roles
         self.shards = {shard[0].shard: shard for shard in placement.shards}
-        self.voters = len(placement.sentinels if spec.mode == "sentinel" else self.shards)
+        self.voter_count = len(placement.sentinels if spec.mode == "sentinel" else self.shards)
         self.sentinels = [n for n in placement.sentinels if n.name in self.roles]
         self.nodes_on = {host: placement.on(host) for host in {n.host for n in placement.nodes}}
-        self.intact = {number: self._shard_after_loss(shard, ()) for number, shard in self.shards.items()}
+        self.initial = {number: self._shard_after_loss(shard, ()) for number, shard in self.shards.items()}
 
-    def after(self, loss: str, hosts: tuple[str, ...]) -> Survival:
+    def outcome(self, loss: str, hosts: tuple[str, ...]) -> Survival:
         lost_nodes = [node for host in hosts for node in self.nodes_on.get(host, ())]
-        if not lost_nodes and all(s.has_primary for s in self.intact.values()):
+        if not lost_nodes and all(s.has_primary for s in self.initial.values()):
             return Survival(loss, True, True, "nothing of this deployment runs there")
         affected = {
             n.shard: self._shard_after_loss(self.shards[n.shard], hosts)
             for n in lost_nodes
             if n.kind == "server"
         }
-        shards = (self.intact | affected).values()
+        shards = (self.initial | affected).values()
         if offline := [s for s in shards if not s.has_primary and not s.replicas]:
-            why = f"no copy of {self._names(offline)} is left until {' or '.join(offline[0].hosts)} is back"
+            why = f"no copy of {self._shards_text(offline)} is left until {' or '.join(offline[0].hosts)} is back"
             return Survival(loss, False, False, why)
 
         if self.mode == "sentinel":
             voters_left = sum(n.host not in hosts for n in self.sentinels)
         else:
             voters_left = sum(s.has_primary for s in shards)
-        has_majority = self.mode == "standalone" or voters_left >= majority(self.voters)
+        has_majority = self.mode == "standalone" or voters_left >= majority(self.voter_count)
         until_back = f"until {' or '.join(hosts)} is back"
         need_failover = [s for s in shards if not s.has_primary]
         if not need_failover:
@@ -135,14 +133,14 @@ class _LossModel:
         if self.mode == "standalone":
             why = f"standalone has no automatic failover: {replicas[0]} has the data, no writes {until_back}"
             return Survival(loss, False, True, why)
-        which = self._names(need_failover) if self.mode == "cluster" else "the primary"
+        subject = self._shards_text(need_failover) if self.mode == "cluster" else "the primary"
         voters = "Sentinels" if self.mode == "sentinel" else "primaries"
-        votes = f"{voters_left} of {self.voters} {voters} are left"
+        votes = f"{voters_left} of {self.voter_count} {voters} are left"
         if not has_majority:
-            why = f"{which} cannot fail over: {votes}, {majority(self.voters)} must agree; no writes {until_back}"
+            why = f"{subject} cannot fail over: {votes}, {majority(self.voter_count)} must agree; no writes {until_back}"
             return Survival(loss, False, True, why)
-        successors = f" to {' or '.join(replicas[:2])}" if len(need_failover) == 1 else ""
-        return Survival(loss, True, True, f"failover of {which}{successors}: {votes} to vote")
+        to_replicas = f" to {' or '.join(replicas[:2])}" if len(need_failover) == 1 else ""
+        return Survival(loss, True, True, f"failover of {subject}{to_replicas}: {votes} to vote")
 
     def _shard_after_loss(self, shard: tuple[PlacedNode, ...], lost_hosts: tuple[str, ...]) -> _ShardRemains:
         alive = [n.name for n in shard if n.host not in lost_hosts and n.name in self.roles]
@@ -150,7 +148,7 @@ class _LossModel:
         hosts = tuple(dict.fromkeys(n.host for n in shard))
         return _ShardRemains(shard[0].shard or 0, hosts, len(alive) > len(replicas), replicas)
 
-    def _names(self, shards: list[_ShardRemains]) -> str:
+    def _shards_text(self, shards: list[_ShardRemains]) -> str:
         if self.mode != "cluster":
             return "the data"
         numbers = ", ".join(str(s.number + 1) for s in shards[:4]) + (", ..." if len(shards) > 4 else "")
@@ -158,7 +156,7 @@ class _LossModel:
 
 
 def placement_risk(spec: Spec, placement: Placement) -> RefusedError | None:
-    """Returns an error if an ordinary failure would stop the deployment, otherwise ``None``.
+    """Returns an error if the loss of one host could prevent a failover, otherwise ``None``.
 
     Local deployments, which are for development, and deployment files with ``accept_risk: true`` are never refused.
     """
@@ -186,7 +184,7 @@ def _cluster_risk(placement: Placement) -> RefusedError | None:
         return None
     what = f"without {host} the Cluster cannot vote: {left} of {total} primaries are left, {majority(total)} must agree"
     where = f"host {host}: {on_host} {'primary' if on_host == 1 else 'primaries'}"
-    return RefusedError(what, where=where, next="add a host, or write an odd number of shards")
+    return RefusedError(what, where=where, next="add a host, or set shards to an odd number")
 
 
 def _sentinel_risk(placement: Placement) -> RefusedError | None:
@@ -195,11 +193,11 @@ def _sentinel_risk(placement: Placement) -> RefusedError | None:
     where = f"Sentinels on: {', '.join(sorted(per_host))}"
     if len(sentinels) < 3:
         what = f"{_count(len(sentinels), 'Sentinel')}: when a host is lost, no majority may be left to promote a replica"
-        return RefusedError(what, where=where, next="write sentinels: 3, and at least three hosts")
+        return RefusedError(what, where=where, next="write sentinels: 3, and list at least three hosts")
     if len(per_host) < 3 or len(sentinels) - max(per_host.values()) < majority(len(sentinels)):
         hosts = _count(len(per_host), "host")
         what = f"{len(sentinels)} Sentinels on {hosts}: when one is lost, too few may be left to agree"
-        return RefusedError(what, where=where, next="add hosts, so that each Sentinel has its own")
+        return RefusedError(what, where=where, next="add hosts, so that each Sentinel has its own host")
     return None
 
 

@@ -1,8 +1,8 @@
-"""Downloads and verifies a program's packages, and extracts the needed files.
+"""Downloads and verifies the conda-forge packages of a program, and extracts the needed files.
 
-Its arguments are the target folder, the packages as JSON, and the program's name for messages.
+The arguments of this script are the target folder, the packages as JSON, and the program's name for messages.
 
-It runs as a separate process, because the conda library (py-rattler 0.28) may crash Python at exit. If several of these
+It runs as a separate process, because the conda library (py-rattler 0.28) might crash Python at exit. If several such
 processes run at once, one downloads and the others wait. Progress goes to standard output, errors to standard error.
 """
 
@@ -21,11 +21,10 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import Any
 
-#: Seconds to download one package over a slow connection.
-_DOWNLOAD_LIMIT = 1800
-#: Replaces the installation path that is compiled into the packages, which is in the home folder of the user "conda".
-#: libcrypto reads a configuration file in the subfolder ``ssl``, and that file can load code. So only root must be able
-#: to create this path.
+#: Timeout for one package; long enough for a slow connection.
+_DOWNLOAD_TIMEOUT_S = 1800
+#: Replaces the installation path that is compiled into the packages (in the home folder of the user "conda").
+#: Only root must be able to create it: libcrypto reads a configuration file below it, which can load code.
 _PREFIX = b"/opt/redkeep"
 
 
@@ -37,7 +36,7 @@ async def _download(package: dict[str, Any], folder: Path) -> Path:
     mirror = os.environ.get("REDKEEP_MIRROR") or Channel("conda-forge").base_url
     url = f"{mirror.rstrip('/')}/{package['path']}"
     file = folder / Path(package["path"]).name
-    await download_to_path(Client.default_client(timeout=_DOWNLOAD_LIMIT), url, file)
+    await download_to_path(Client.default_client(timeout=_DOWNLOAD_TIMEOUT_S), url, file)
     # Check the digest here, because rattler's download_and_extract ignores the digest that it is given.
     with file.open("rb") as stream:
         digest = hashlib.file_digest(stream, "sha256").hexdigest()
@@ -48,12 +47,12 @@ async def _download(package: dict[str, Any], folder: Path) -> Path:
     return unpacked
 
 
-def _copy_files(package: dict[str, Any], source: Path, into: Path) -> None:
+def _copy_files(package: dict[str, Any], source: Path, program_folder: Path) -> None:
     """Copies the needed files, preserving symlinks between them."""
     entries = json.loads((source / "info/paths.json").read_text(encoding="utf-8"))["paths"]
     placeholders = {entry["_path"]: entry.get("prefix_placeholder", "") for entry in entries}
     for name in package["files"]:
-        file, target = source / name, into / name
+        file, target = source / name, program_folder / name
         target.parent.mkdir(parents=True, exist_ok=True)
         if file.is_symlink() and f"bin/{file.readlink()}" in package["files"]:
             target.symlink_to(file.readlink())
@@ -78,15 +77,15 @@ def main(folder: Path, packages: Sequence[dict[str, Any]], name: str) -> None:
         print(f"downloading {name} ({size:.0f} MB, once)", flush=True)  # noqa: T201
         work = folder.parent / f".{folder.name}"
         shutil.rmtree(work, ignore_errors=True)  # left by an interrupted download
-        into = work / "program"
-        into.mkdir(parents=True)
+        program_folder = work / "program"
+        program_folder.mkdir(parents=True)
         for package in packages:
-            _copy_files(package, asyncio.run(_download(package, work)), into)
-        with tarfile.open(into / "packed.tar.gz", "w:gz", compresslevel=4) as archive:
+            _copy_files(package, asyncio.run(_download(package, work)), program_folder)
+        with tarfile.open(program_folder / "packed.tar.gz", "w:gz", compresslevel=4) as archive:
             for part in ("bin", "lib"):
-                if (into / part).exists():
-                    archive.add(into / part, part)
-        into.rename(folder)
+                if (program_folder / part).exists():
+                    archive.add(program_folder / part, part)
+        program_folder.rename(folder)
         shutil.rmtree(work)
 
 

@@ -1,4 +1,4 @@
-"""Scripts for Red Hat and its derivatives. Written from dnf's documentation; not yet tested on a real host."""
+"""Installs packages on Red Hat and its derivatives. Based on dnf's documentation; not yet tested on a real host."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from collections.abc import Sequence
 from redkeep.hosts.shell import fill_script
 from redkeep.model.values import Value
 
-#: Fedora neither starts nor enables a newly installed server, but a derived distribution may do so.
+#: Fedora neither starts nor enables a newly installed server, but a derived distribution might do so.
 #: So new units are disabled afterwards.
 _INSTALL = """\
 set -eu
@@ -24,7 +24,7 @@ for unit in $fresh; do systemctl disable --now "$unit" >/dev/null 2>&1 || true; 
 
 
 class Dnf(Value):
-    """Has the same methods as ``Apt``, where they are documented."""
+    """See ``Apt`` for the documentation of these methods."""
 
     #: ``dnf``, or ``yum`` on hosts without dnf
     tool: str
@@ -49,8 +49,8 @@ class Dnf(Value):
         return fill_script(_INSTALL, PACKAGES=shlex.join(wanted), UNITS=shlex.join(units), TOOL=self.tool)
 
     def packages_for_tools(self, names: Sequence[str]) -> tuple[str, ...]:
-        known = {"cc": "gcc", "c++": "gcc-c++", "make": "make", "openssl": "openssl-devel"}
-        return tuple(dict.fromkeys(known[name] for name in names))
+        package_by_tool = {"cc": "gcc", "c++": "gcc-c++", "make": "make", "openssl": "openssl-devel"}
+        return tuple(dict.fromkeys(package_by_tool[name] for name in names))
 
     def install_command(self, packages: Sequence[str]) -> str:
         return f"{self.tool} install -y {' '.join(packages)}"

@@ -41,18 +41,18 @@ class Toolchain(Value):
     tls: bool
 
 
-async def prepare_toolchain(job: Installation, archive: SourceArchive) -> Toolchain:
+async def prepare_toolchain(installation: Installation, archive: SourceArchive) -> Toolchain:
     """Installs missing tools if the operator approves. Raises ``EngineError`` if a required tool is still missing."""
-    detected, missing = await _detect(job, archive)
-    tool = package_manager(job.facts)
-    packages = tool.packages_for_tools([*missing, "openssl"]) if tool else ()
-    command = tool.install_command(packages) if tool else "the distribution's package manager"
-    if tool and job.ask and job.facts.root and (missing or not detected.get("openssl")):
+    detected, missing = await _detect(installation, archive)
+    host, manager = installation.host.name, package_manager(installation.facts)
+    packages = manager.packages_for_tools([*missing, "openssl"]) if manager else ()
+    command = manager.install_command(packages) if manager else "the distribution's package manager"
+    if manager and installation.ask and installation.facts.root and (missing or not detected.get("openssl")):
         what = ", ".join([*missing, "openssl"])
-        if await job.ask(f"{job.host.name} lacks {what} to build {archive.engine}: {command}?"):
-            job.note(f"installing {' '.join(packages)}")
-            await install_build_tools(job, tool, packages)
-            detected, missing = await _detect(job, archive)
+        if await installation.ask(f"{host} needs {what} to build {archive.engine}. Run {command}?"):
+            installation.note(f"installing {' '.join(packages)}")
+            await install_build_tools(installation, manager, packages)
+            detected, missing = await _detect(installation, archive)
     if missing:
         names = {"cc": "a C compiler", "c++": "a C++ compiler"}
         what = " and ".join(names.get(name, name) for name in missing)
@@ -60,27 +60,27 @@ async def prepare_toolchain(job: Installation, archive: SourceArchive) -> Toolch
             reason = detected.get("error", "it cannot compile C11")
             what = f"a working C compiler ({detected['cc']}: {reason})"
         raise EngineError(
-            f"{archive.engine} cannot be built there: {what} is missing",
-            where=job.where,
+            f"{archive.engine} cannot be built on this host: {what} is missing",
+            where=installation.where,
             next=f"install it: {command}; or use `source: package` or `source: bundled`, which need no compiler",
         )
     if not detected.get("openssl"):
-        job.note(f"{job.host.name} has no OpenSSL headers: {archive.engine} is built without TLS")
+        installation.note(f"{host} has no OpenSSL headers: {archive.engine} is built without TLS")
     return Toolchain(detected["cc"], tls=bool(detected.get("openssl")))
 
 
-async def _detect(job: Installation, archive: SourceArchive) -> tuple[dict[str, str], list[str]]:
+async def _detect(installation: Installation, archive: SourceArchive) -> tuple[dict[str, str], list[str]]:
     """Returns the output of ``_SCRIPT`` as a dictionary, and the names of the missing tools.
 
     Raises ``EngineError`` if the compiler is too old.
     """
-    result = await job.host.run(_SCRIPT, check=False)
+    result = await installation.host.run(_SCRIPT, check=False)
     detected = dict(line.split("=", 1) for line in result.stdout.splitlines() if "=" in line)
     version = re.search(r"(?i)\b(?:gcc|cc)\b.*?(\d+)\.(\d+)", detected.get("version", ""))
     if version and (int(version[1]), int(version[2])) < _OLDEST_GCC:
         raise EngineError(
             f"the compiler is too old for {archive.engine}: {detected['version']}; it needs C11 atomics, gcc 4.9 or later",
-            where=job.where,
+            where=installation.where,
             next="install gcc 5 or later as cc; or use `source: package` or `source: bundled`, which need no compiler",
         )
     # a compiler without the C library's headers also fails the C11 test
