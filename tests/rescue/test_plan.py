@@ -194,7 +194,7 @@ def test_every_secret_is_named_and_none_is_shown(run: Redkeep, root: Path) -> No
     assert kinds[("/srv/php/.env", "REDIS_URL")] == "Redis password"
     assert kinds[("/etc/redis.conf", "requirepass")] == "Redis password"
     assert kinds[("/root/.aliyun/config.json", "")] == "cloud key"
-    assert kinds[("/root/.ssh/id_rsa", "a private key of its user")] == "SSH key"
+    assert kinds[("/root/.ssh/id_rsa", "a user's private key")] == "SSH key"
     assert kinds[("/etc/nginx/ssl/shop.key", "shop.example, www.shop.example")] == "TLS key"
     assert kinds[("/etc/shadow", "the account root")] == "account password"
     written = all_text(run.folder / "rebuild") + result.stdout + result.stderr

@@ -11,8 +11,7 @@ from typing import TYPE_CHECKING, Any
 if TYPE_CHECKING:
     from redkeep.hosts.base import Host
 
-#: Duration of each tool's test, in seconds.
-_SECONDS = 2
+_TEST_SECONDS = 2
 #: Prints six lines: the CPU model, the number of vCPUs, the threads of the first core, the memory in KiB, the clock
 #: source, and the CPU time counters.
 _FACTS_SCRIPT = r"""sys=/sys/devices/system
@@ -26,8 +25,8 @@ head -n 1 /proc/stat
 #: Tool -> its shell command. Each command runs in an empty folder of its own.
 _TOOLS = {
     "fio": "fio --name=f --rw=write --bs=4k --size=64m --fdatasync=1 --time_based --output-format=json "
-    f"--runtime={_SECONDS}",
-    "sysbench": f"sysbench cpu --threads=1 --time={_SECONDS} run; sysbench memory --threads=1 --time={_SECONDS} "
+    f"--runtime={_TEST_SECONDS}",
+    "sysbench": f"sysbench cpu --threads=1 --time={_TEST_SECONDS} run; sysbench memory --threads=1 --time={_TEST_SECONDS} "
     "--memory-block-size=1K --memory-access-mode=rnd --memory-total-size=1T run",
 }
 
@@ -48,7 +47,7 @@ async def measure_host(host: Host, cli: str) -> dict[str, Any]:
     }
     # valkey-cli prints "Max latency so far: N microseconds."
     pauses_us = re.findall(
-        r"far: (\d+)", await _run(host, f"{shlex.quote(cli)} --intrinsic-latency {_SECONDS}")
+        r"far: (\d+)", await _run(host, f"{shlex.quote(cli)} --intrinsic-latency {_TEST_SECONDS}")
     )
     if pauses_us:
         metrics["longest_pause_ms"] = int(pauses_us[-1]) / 1000
@@ -76,7 +75,7 @@ async def measure_network(source: Host, host: Host, address: str, port: int) -> 
     In the result, ``missing_between`` lists the network tools that are not installed on ``source``.
     """
     metrics: dict[str, Any] = {}
-    client_options = f"-c {address} -p {port} -t {_SECONDS}"
+    client_options = f"-c {address} -p {port} -t {_TEST_SECONDS}"
     session = await host.start(f"""
 iperf3 -s -p {port} >/dev/null 2>&1 & first=$!
 sockperf server --tcp -i {address} -p {port + 1} >/dev/null 2>&1 & trap "kill $first $!" EXIT
@@ -84,7 +83,7 @@ trap exit HUP INT TERM; sleep 1; echo started; cat""")
     await session.line(timeout=20)
     commands = {
         "iperf3": f"iperf3 -J {client_options}; iperf3 -J -u -b 0 -l 64 {client_options}",
-        "sockperf": f"sockperf ping-pong --tcp --full-rtt -i {address} -p {port + 1} -t {_SECONDS}",
+        "sockperf": f"sockperf ping-pong --tcp --full-rtt -i {address} -p {port + 1} -t {_TEST_SECONDS}",
     }
     try:
         outputs, metrics["missing_between"] = await _run_tools(source, commands)
@@ -102,7 +101,7 @@ trap exit HUP INT TERM; sleep 1; echo started; cat""")
 
 
 async def _run_tools(host: Host, commands: dict[str, str]) -> tuple[dict[str, str], list[str]]:
-    """Returns the output of each tool, and the tools that are not installed."""
+    """Returns each tool's output, and the missing tools. A tool that prints nothing counts as missing."""
     outputs, missing = {}, []
     for tool, command in commands.items():
         script = f"""command -v {tool} >/dev/null || exit 127

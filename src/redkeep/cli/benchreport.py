@@ -2,9 +2,9 @@
 
 Each ``result`` is the document that ``--json`` prints. The load rises in steps, and these keys describe one server:
 
-- ``engine``: one measurement for each step of the load
+- ``engine``: a list of the server's measurements, one for each step
 - ``knee``: the last step with low latency, if there is one
-- ``most``: the measurement at unlimited load
+- ``most``: the measurement of the maximum throughput, without a rate limit
 """
 
 from __future__ import annotations
@@ -20,13 +20,13 @@ from redkeep.model.sizes import human
 
 _METRICS = {
     "throughput": "operations a second",
-    "cpu_us": "CPU time for an operation, µs",
+    "cpu_us": "CPU time per operation, µs",
     "p50_ms": "median latency, ms",
-    "p99_ms": "99th percentile of latency, ms",
+    "p99_ms": "99th percentile latency, ms",
 }
 #: Latency percentile -> CSS variable with its color in the plot.
 _LATENCIES = {"p50_ms": "--good", "p99_ms": "--ack", "p999_ms": "--bad"}
-#: Size of a plot in SVG units. The other numbers in the plotting code are margins in the same units.
+#: Size of a plot in SVG units. The bare numbers in the plotting code are margins in these units.
 _WIDTH, _HEIGHT = 1000, 300
 #: Key of a measurement of the host -> (label, format of the value).
 _HOST_METRICS = {
@@ -62,7 +62,7 @@ def measured_text(result: dict[str, Any]) -> str:
     for step in result["engine"]:
         lines.append(f"{step['load']:>12,}" + "".join(f"{step[name]:>9,.2f} ms" for name in _LATENCIES))
     if maximum["server_busy"] < 0.8:
-        text = f"The server was busy only {maximum['server_busy']:.0%} of the time, so something else sets the limit: "
+        text = f"The server was busy only {maximum['server_busy']:.0%} of the time, so something else is the bottleneck: "
         text += "other programs, the network, or the computer that generates the load (change it with --from HOST)."
         lines += ["", wrapped(text)]
     if send_delay_ms > 1:
@@ -85,7 +85,7 @@ def _host_rows(host: dict[str, Any]) -> list[tuple[str, str]]:
 
 
 def _install_hint(*hosts: dict[str, Any]) -> list[str]:
-    # "missing" lists the tools that the tests of the host lack, and "missing_between" those of the network test.
+    # "missing" lists the tools that are not installed for the host tests, "missing_between" for the network test.
     tools = {t for host in hosts for key in ("missing", "missing_between") for t in host.get(key, ())}
     text = f"For more measurements, run on the tested host: apt-get install {' '.join(sorted(tools))}"
     return ["", wrapped(text)] if tools else []
@@ -140,12 +140,12 @@ def compared_page(result: dict[str, Any]) -> str:
     for name, title in _METRICS.items():
         low, high = result["figures"][name]["interval_percent"]
         rows = [[r[name] for r in result["rounds"] if r["of"] == side] for side in "ab"]
-        figures.append({"what": title, "plot": _points(rows), "better": f"{low:+.1f} to {high:+.1f} %"})
+        figures.append({"what": title, "plot": _dot_plot(rows), "better": f"{low:+.1f} to {high:+.1f} %"})
     values = {"measured": False, "figures": figures} | _host_table(result["hosts"], ["A", "B"])
     return page("bench.html", "redkeep bench compare", result | values)
 
 
-def _points(rows: Sequence[Sequence[float]]) -> Html:
+def _dot_plot(rows: Sequence[Sequence[float]]) -> Html:
     """Plots one row of points per server, with a line at their median. Both rows have the same scale, from 0."""
     maximum = max(max(row) for row in rows) * 1.02 or 1
     shapes = []

@@ -34,9 +34,9 @@ def free_block(count: int) -> int:
 
 
 def is_free(port: int) -> bool:
-    with socket.socket() as probe:
+    with socket.socket() as sock:
         try:
-            probe.bind(("127.0.0.1", port))
+            sock.bind(("127.0.0.1", port))
         except OSError:
             return False
         return True
@@ -46,7 +46,7 @@ def socket_owners(server: tuple[Any, ...], client: tuple[Any, ...]) -> set[int]:
     """Returns the user IDs that own the server's listening socket and the server's end of a connection.
 
     ``server`` and ``client`` are the socket addresses of the connection's two ends. The server's end alone is not
-    enough, because it can show user 0 until the server accepts the connection.
+    enough, because the kernel can report root as its owner until the server accepts the connection.
 
     This function asks the kernel for these two sockets (sock_diag), because /proc/net/tcp lists all sockets and is
     slow. It returns an empty set if the kernel does not have sock_diag.
@@ -71,7 +71,7 @@ def socket_owners(server: tuple[Any, ...], client: tuple[Any, ...]) -> set[int]:
             header = struct.pack("=IHH8x", 16 + len(request), _SOCK_DIAG_BY_FAMILY, _NLM_F_REQUEST)
             kernel.send(header + request)
             reply = kernel.recv(4096)
-            # A reply with another message type than the request is an error: there is no such socket.
+            # If there is no such socket, the reply is an error, and its message type differs from the request's.
             if reply[4:6] == header[4:6]:
                 user_ids.add(struct.unpack_from("=I", reply, _UID_OFFSET)[0])
     return user_ids

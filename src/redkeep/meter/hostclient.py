@@ -25,26 +25,26 @@ class HostClient:
     def __init__(self, client: Client, connect: Callable[[str, int], Awaitable[Client]]) -> None:
         self._client = client
         self._connect = connect
-        self._redirects: dict[tuple[str, int], Client] = {}
+        self._ask_clients: dict[tuple[str, int], Client] = {}
 
     async def set(self, key: str, value: str, *, ex: int) -> None:
         command = ("SET", key, value, "EX", ex)
         try:
             await self._client.call(*command)
         except ReplyError as error:
-            if error.code != "ASK":  # after MOVED, the next connection is made to the new owner
+            if error.code != "ASK":  # after MOVED, Load creates a new client for the new owner
                 raise
             host, _, port = error.what.split(" ")[2].rpartition(":")
             address = host, int(port)
-            if address not in self._redirects:
-                self._redirects[address] = await self._connect(*address)
-            await self._redirects[address].all([("ASKING",), command])
+            if address not in self._ask_clients:
+                self._ask_clients[address] = await self._connect(*address)
+            await self._ask_clients[address].all([("ASKING",), command])
 
     async def mget(self, keys: Sequence[str]) -> list[Any]:
         return list(await self._client.call("MGET", *keys))
 
     async def aclose(self) -> None:
-        for client in (self._client, *self._redirects.values()):
+        for client in (self._client, *self._ask_clients.values()):
             client.close()
 
 

@@ -25,10 +25,10 @@ class LogEvent(NamedTuple):
 
 #: A line of a server's log: process ID, role, local time, level, text.
 _LINE = re.compile(r"\d+:[A-Z] (\d+ \w{3} \d{4} \d\d:\d\d:\d\d\.\d{3}) \S (.*)", re.ASCII)
-#: A line of the journal with ``-o short-unix``: seconds since 1970, host, program and its process ID, text.
+#: A line of the systemd journal with ``-o short-unix``: seconds since 1970, host, program and its process ID, text.
 _JOURNAL = re.compile(r"(\d+\.\d+) \S+ [^:]+: (?:\S+-(sentinel-)?(\d+)\.service: )?(.*)", re.ASCII)
 
-#: Log pattern -> event text, in which the pattern's groups replace ``{}``. Redis writes "master", Valkey "primary".
+#: Log pattern -> event text, in which the pattern's groups replace ``{}``. ``watch/chineselog.py`` translates the texts.
 _SERVER_MESSAGES = {
     r"(?:Redis|Valkey) version=([\d.]+).* just started": "started (version {})",
     r"User requested shutdown|Received SIGTERM scheduling": "is stopped on request",
@@ -45,7 +45,7 @@ _SERVER_MESSAGES = {
     r"Cluster state changed: ok": "serves requests again: the Cluster is up",
     r"Can't save in background: (.*)|Background saving error|Write error saving DB on disk: (.*)": "cannot save its data {}",
     r"Error writing to the AOF file: (.*)|.*short write while writing to the AOF": "cannot write its append-only file {}",
-    r"\+switch-master \S+ (\S+) (\S+) (\S+) (\S+)": "its Sentinel learned of a failover from {0}:{1} to {2}:{3}",
+    r"\+switch-master \S+ (\S+) (\S+) (\S+) (\S+)": "this host's Sentinel learned of a failover from {0}:{1} to {2}:{3}",
     r"\+odown master \S+ (\S+) (\S+)": "Sentinels agree that the primary {}:{} is down",
     r"Marking node ([0-9a-f]{8})\S* .*as failing": "most primaries agree that the node {} is down",
     r"-failover-abort-(\S+)": "a failover was aborted: {}",
@@ -57,10 +57,10 @@ _UNIT_MESSAGES = {
     r"Main process exited, code=killed, status=9": "was killed (SIGKILL)",
     r"Main process exited, code=dumped|Main process exited, code=killed, status=(?:6|11)/": "crashed",
     r"killed by the OOM killer|Failed with result 'oom-kill'": "was killed: the host had no memory left",
-    r"Start request repeated too quickly": "does not start any more: it failed too often",
+    r"Start request repeated too quickly": "is no longer restarted: it failed too often",
 }
 
-#: Filter for ``grep -E`` on the host, to transfer fewer irrelevant lines.
+#: Filter for ``grep -E`` on the host, to transfer less. It must match the lines that ``_SERVER_MESSAGES`` describes.
 GREP_PATTERN = (
     "just started|shutdown|BUG REPORT|MODE enabled|Failover|OF .* enabled|Reconfiguring|timeout|lost|sync: Finished|"
     "resynchronization|state changed|[Ss]av(e|ing)|AOF|switch-master|odown|failover-abort|as failing|directive|FATAL|Fatal|"
@@ -68,22 +68,22 @@ GREP_PATTERN = (
 )
 
 
-def server_events(subject: str, text: str, offset: str) -> Iterator[LogEvent]:
-    """Yields the events in a server's log. Servers log local time; ``offset`` is the host's ``date +%z``."""
+def server_events(subject: str, text: str, utc_offset: str) -> Iterator[LogEvent]:
+    """Yields the events in a server's log. Servers log local time; ``utc_offset`` is the host's ``date +%z``."""
     was_running = False
     for line in text.splitlines():
         if not (match := _LINE.match(line)):
             continue
         message = match[2]
-        for pattern, meaning in _SERVER_MESSAGES.items():
+        for pattern, template in _SERVER_MESSAGES.items():
             if hit := re.search(pattern, message):
                 groups = [g for g in hit.groups() if g]
                 try:
-                    summary = meaning.format(*groups, line=message)
+                    summary = template.format(*groups, line=message)
                 except IndexError:  # the alternative that matched has no group
-                    summary = meaning.partition("{")[0]
+                    summary = template.partition("{")[0]
                 try:
-                    time = datetime.strptime(f"{match[1]} {offset}", "%d %b %Y %H:%M:%S.%f %z")
+                    time = datetime.strptime(f"{match[1]} {utc_offset}", "%d %b %Y %H:%M:%S.%f %z")
                 except ValueError:  # invalid time or time zone
                     break
                 if summary.startswith("started") and was_running:
@@ -100,8 +100,8 @@ def unit_events(host: str, text: str) -> Iterator[LogEvent]:
             seconds, _, port, message = match.groups()
             for event in server_events(host, message, "+0000"):
                 yield event._replace(time=datetime.fromtimestamp(float(seconds), UTC))
-            for pattern, meaning in _UNIT_MESSAGES.items():
+            for pattern, template in _UNIT_MESSAGES.items():
                 if re.search(pattern, message):
                     subject = f"{host}:{port}" if port else host
-                    yield LogEvent(datetime.fromtimestamp(float(seconds), UTC), subject, meaning)
+                    yield LogEvent(datetime.fromtimestamp(float(seconds), UTC), subject, template)
                     break

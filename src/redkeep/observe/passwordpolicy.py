@@ -1,4 +1,4 @@
-"""Decides which servers may be sent a password. A foreign node must not get it just because another node lists it.
+"""Decides which servers may be sent a password. An unknown node must not get it just because another node lists it.
 
 Addresses that the user gave (``named``) get the password. A discovered node gets it in these cases:
 - a server that got the password lists the node, and the node is on the same host or in the same private subnet
@@ -31,20 +31,18 @@ class Peer(Value):
     from_trusted: bool = False
     #: true if the peer uses TLS with a verified certificate
     encrypted: bool = False
-    #: true if the certificate was verified against the user's own CA, which signs no foreign servers
+    #: true if the certificate was verified against the user's own CA, which signs only the user's servers
     own_ca: bool = False
 
 
 class PasswordPolicy(Value):
-    """Decides which peers get the password."""
-
     #: the IP addresses that the user gave
     named: frozenset[str] = frozenset()
     trust_discovered: bool = False
     allow_clear_text: bool = False
 
     def withheld(self, peer: Peer) -> str:
-        """Returns why this peer must not get the password. Empty if it may."""
+        """Returns the reason why this peer must not get the password, or "" if the password may be sent."""
         trusted = peer.named or self.trust_discovered or (peer.own_ca and peer.encrypted)
         if not trusted and not (
             peer.from_trusted and (peer.address in self.named or _same_subnet(peer.address, self.named))

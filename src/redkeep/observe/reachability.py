@@ -1,6 +1,6 @@
 """Tests the connections that a deployment will need: between hosts, and from this computer.
 
-No listener is needed: a refused connection means that the port is reachable, a timeout that it is filtered.
+No listener is needed: a refused connection means that the port is reachable. A timeout means that a firewall blocks it.
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ from redkeep.hosts.base import Host
 from redkeep.model.checkup import Outcome
 from redkeep.planning.placing.probes import HERE, Probe
 
-#: Seconds until a port counts as filtered; long enough for one retransmission of a lost packet.
+#: Seconds until a port counts as blocked; long enough for one retransmission of a lost packet.
 TIMEOUT_SECONDS = 3
 #: Maximum number of concurrent connections from this computer.
 _MAX_CONNECTIONS = 64
@@ -80,7 +80,7 @@ async def _from_host(host: Host, wanted: list[Probe]) -> list[Probe]:
 
 
 def outcome(status: int, message: str) -> Outcome:
-    """Interprets bash's exit status and message. ``timeout`` exits with 124."""
+    """Interprets a probe's exit status and message. 124 is the status of the ``timeout`` program after a timeout."""
     if status == 0:
         return "open"
     if status == 124:

@@ -18,14 +18,12 @@ from redkeep.planning.hostfiles.redisconf import NodeNetwork
 
 
 class DesiredNode(Value):
-    """One server or Sentinel."""
-
     name: str
     host: str
     port: int
     sentinel: bool
     shard: int
-    #: the role at its first start; a failover or switchover may have changed it since
+    #: the role at its first start; a failover or switchover might have changed it since
     initial_role: Role
     paths: NodePaths
     network: NodeNetwork
@@ -35,9 +33,9 @@ class DesiredNode(Value):
     files: tuple[RemoteFile, ...]
     #: the configuration file that the node rewrites itself; Redkeep writes it only before the first start
     initial_config: RemoteFile
-    #: the lines of its aclfile
+    #: the lines of the node's ACL file
     acl: tuple[str, ...]
-    #: the command line that starts it
+    #: the command line that starts the node
     command: tuple[str, ...]
     #: SHA-256 of the password that a Sentinel sends to servers and to other Sentinels
     peer_password: str = ""
@@ -65,8 +63,8 @@ class DesiredHost(Value):
 class Desired(Value):
     """The desired state of the whole deployment. Node names are unique, and nodes are in placement order.
 
-    While nodes leave or shards join, ``final`` is the state after that change, in which no file mentions a removed
-    node. A file on a host is up to date if it matches either state.
+    While nodes are being removed or shards added, ``final`` is the state after that change: its files mention no
+    removed node. A file on a host is up to date if it matches this state or ``final``.
     """
 
     spec: Spec
@@ -106,20 +104,20 @@ class Desired(Value):
     def server(self, name: str, where: str) -> DesiredNode:
         """Returns the server with this name, or the only server on the host with this name.
 
-        Raises ``UsageError`` otherwise. ``where`` is the command to show in that error.
+        Raises ``UsageError`` if there is no such server, or more than one. ``where`` is the command to show in that error.
         """
         matches = [n for n in self.servers if name in (n.name, n.host)]
         if len(matches) == 1:
             return matches[0]
         names = ", ".join(n.name for n in (matches or self.servers)[:6])
         what = f"{name} has {len(matches)} servers" if matches else f"no such node: {name}"
-        raise UsageError(what, where=where, next=f"name one: {names}")
+        raise UsageError(what, where=where, next=f"choose one of: {names}")
 
     def on(self, host: str) -> tuple[DesiredNode, ...]:
         return tuple(n for n in self.nodes if n.host == host)
 
     def at(self, address: Address | None) -> DesiredNode | None:
-        """Returns the node that announces this address to peers or clients. Leaving nodes count too."""
+        """Returns the node that announces this address to peers or clients. Includes nodes that are being removed."""
         if address is None:
             return None
         host, port = address
@@ -135,7 +133,7 @@ class Desired(Value):
         return [(n, view) for n in self.all_servers if (view := observed.views.get(n.name))]
 
     def sentinel_entries(self, views: Mapping[str, NodeView | Unreachable]) -> dict[str, SentinelEntry]:
-        """Returns Sentinel name -> its entry for this deployment. Omits leaving and unreachable Sentinels."""
+        """Maps each Sentinel to its SENTINEL MASTERS entry for this deployment. Omits removed and unreachable ones."""
         return {
             node.name: entry
             for node in self.sentinels

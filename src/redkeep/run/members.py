@@ -1,7 +1,7 @@
 """``.redkeep/NAME/members.json``: the nodes and hosts that have appeared in deployment files on this computer.
 
-These are the members of the deployment. The hosts also store a list of members, but a host may be compromised, and
-the deployment file may be outdated. So Redkeep does not connect to a host that appears only in other hosts' records,
+These are the members of the deployment. The hosts also store a list of members, but a host might be compromised, and
+the deployment file might be outdated. So Redkeep does not connect to a host that appears only in other hosts' records,
 and it does not remove servers that were added from another computer. The operator can allow both for one host with
 ``redkeep apply --remove HOST``.
 """
@@ -36,10 +36,10 @@ def read(local_state: LocalState) -> Members:
 def save(
     local_state: LocalState, identity: Identity, *, done: bool, unreachable: Collection[str] = ()
 ) -> None:
-    """Saves the members that ``identity`` lists.
+    """Saves the members from ``identity``, the record of the deployment that each host stores.
 
     Removed members stay in the file until the change is ``done``. Removed hosts that are ``unreachable`` stay even
-    then, because their servers may still run (``removedhosts.py``).
+    then, because their servers might still run (``removedhosts.py``).
     """
     before = read(local_state)
     nodes = frozenset(identity.nodes) | (frozenset() if done else before.nodes)
@@ -47,7 +47,7 @@ def save(
     entries = {
         name: entry["entry"]
         for name, entry in identity.hosts.items()
-        # the entry of a leaving host comes from other hosts, and must not replace the one from the deployment file
+        # for a host that is being removed, keep the saved entry: the one in ``identity`` comes from other hosts
         if entry.get("entry") and (name in staying or name not in before.hosts)
     }
     hosts = {**{n: e for n, e in before.hosts.items() if not done or n in unreachable}, **entries}

@@ -41,21 +41,21 @@ from redkeep.planning.compose import HostCertificate
 from redkeep.run.localstate import LocalState
 from redkeep.run.secretsfile import ACCEPT, END, USE
 
-#: How long a certificate is valid, and how long before its end ``apply`` renews it. Years may pass between two runs.
+#: How long a certificate is valid, and how long before expiry ``apply`` renews it. Years can pass between two runs.
 VALID, RENEW_BEFORE = timedelta(days=30 * 365), timedelta(days=10 * 365)
-#: Start of validity. It is early, for hosts whose clock was reset by a power cut. It is also before July 2019: Apple's
+#: Start of validity. It is early, for hosts whose clock was reset by a power failure. It is also before July 2019: Apple's
 #: TLS library rejects server certificates that start later and are valid for more than 825 days
 #: (https://support.apple.com/103769).
 NOT_BEFORE = datetime(2000, 1, 1, tzinfo=UTC)
 #: Added to the subject of host certificates while two CAs are trusted. A server loads its certificate and the CA file
-#: together but presents only the certificate, so this marker shows which CA file it has loaded.
+#: together but presents only the certificate, so this marker shows that it has loaded the file with both CAs.
 TWO_CAS_MARKER = "trusts the former and the new CA"
 #: Names for local connections: health checks, the script that runs before each start (gate.sh), and redis-cli.
 LOOPBACK_NAMES = ("127.0.0.1", "::1", "localhost")
 
 
 def certificate_names(*names: str) -> tuple[str, ...]:
-    """Returns the names for a host's certificate: these (except empty ones), and the loopback names."""
+    """Returns the names for a host's certificate: the non-empty ``names`` and the loopback names."""
     return tuple(dict.fromkeys(name for name in (*names, *LOOPBACK_NAMES) if name))
 
 
@@ -97,7 +97,7 @@ class Pki:
     def ca_certificate(self, now: datetime) -> bytes:
         """Returns the CA's certificate, creating or renewing it if necessary.
 
-        Renewal keeps the key and subject, so the old CA file accepts new host certificates, and vice versa.
+        Renewal keeps the key and subject, so old and new host certificates are valid with both CA files.
         """
         with self._local_state.locked() if self._save_state else nullcontext():
             trusted, keys = self._ca_certificates(), self._ca_keys()
@@ -114,10 +114,10 @@ class Pki:
             return renewed
 
     def update_ca_files(self, phase: str | None, now: datetime) -> None:
-        """Updates the CA files for the rotation phase that the local state already holds. Does nothing if there is no CA.
+        """Updates the CA files for a rotation phase. Save the phase in the local state first. Does nothing without a CA.
 
-        It is safe to repeat and to interrupt this. Only the phase ``accept`` writes two files, and the new key is not
-        used without its certificate.
+        It is safe to repeat or interrupt the call: only the phase ``accept`` writes two files, and a new key stays
+        unused until its certificate exists.
         """
         with self._local_state.locked():
             trusted, keys = self._ca_certificates(), self._ca_keys()
@@ -202,7 +202,7 @@ class Pki:
         where = str(self._local_state.folder / "pki")
         if not keys:
             raise RefusedError(
-                "the key of the deployment's certificate authority is gone",
+                "the key of the deployment's certificate authority is missing",
                 where=f"{where}/ca.key",
                 next=f"rename the folder {where}; the next command restores it from the hosts",
             )
@@ -284,7 +284,7 @@ def _names_of(certificate: x509.Certificate) -> set[str]:
 
 
 def _key_matches(certificate: bytes, key: bytes) -> bool:
-    """Whether the key belongs to the certificate. A run may have been interrupted between writing the two files."""
+    """Whether the key belongs to the certificate. A run might have been interrupted between writing the two files."""
     try:
         public_key = x509.load_pem_x509_certificate(certificate).public_key()
         return public_key == load_pem_private_key(key, None).public_key()

@@ -32,9 +32,9 @@ from redkeep.run.steps.removal import remove_units_script, remove_user_script
 class DestroyResult(Value):
     #: host -> the folder that its data was moved to; empty if the data was deleted
     kept: dict[str, str]
-    #: host -> why it was unreachable. Its servers start again when the host boots, so destroy must be run again.
+    #: host -> why it was unreachable. The servers there start again at boot, so destroy must be run again.
     unreached: dict[str, str]
-    #: host -> data folders from earlier removals of servers or an earlier destroy; never deleted
+    #: host -> data folders left by earlier server removals or destroy runs; this command never deletes them
     earlier: dict[str, list[str]]
 
     def as_json(self) -> dict[str, Any]:
@@ -56,13 +56,13 @@ async def destroy(
         duplicates = {second for _, second in duplicate_hosts(state)}
         hosts = [host for host in _deployed_hosts(deployment, state) if host not in duplicates]
         if not hosts:
-            which = "its hosts that can be reached" if unreached else "its hosts"
-            emit(Note(f"nothing of this deployment is on {which}"))
+            which_hosts = "its reachable hosts" if unreached else "its hosts"
+            emit(Note(f"nothing of this deployment is on {which_hosts}"))
             return DestroyResult({}, unreached, {})
         outcome = "deleted permanently" if delete_data else "kept in a renamed folder on each host"
         question = f"destroy {spec.name} on {', '.join(hosts)}? its data is {outcome}"
         if unreached:
-            question += f"; not reached, and left as it is: {', '.join(unreached)}"
+            question += f"; unreachable hosts stay unchanged: {', '.join(unreached)}"
         approval = Approval("ordinary", question, "applications lose their connections at once")
         await confirm(approve, approval, where=str(file), next="run redkeep destroy again")
         stamp = f"{datetime.now(UTC):%Y%m%d-%H%M%S}"
@@ -77,18 +77,18 @@ async def destroy(
 
 
 def _deployed_hosts(deployment: Deployment, state: State) -> list[str]:
-    """Returns the hosts that have the deployment's identity file, or run one of its services.
+    """Returns the hosts that run one of the deployment's services, or have its identity file (its ID and nodes).
 
-    Raises ``RefusedError`` if an identity file belongs to a different deployment than the local state does.
+    Raises ``RefusedError`` if an identity file has a different deployment ID from the local state.
     """
     by_host = identities(state.observed.hosts)
-    contents = deployment.local_state.load_secrets()
+    secrets = deployment.local_state.load_secrets()
     for host, identity in by_host.items():
-        if contents is None or identity.id != contents.deployment_id:
+        if secrets is None or identity.id != secrets.deployment_id:
             raise RefusedError(
                 f"{deployment.spec.name} on this host is a different deployment from the one in .redkeep/",
                 where=f"{host}: {deployment.layout.base} ({identity.id})",
-                next=f"if {deployment.local_state.folder} is left from a deployment that is gone, rename it and try again",
+                next=f"if {deployment.local_state.folder} belongs to a destroyed deployment, rename it and try again",
             )
     return [
         host
@@ -99,8 +99,8 @@ def _deployed_hosts(deployment: Deployment, state: State) -> list[str]:
 
 async def _disable_switchover(deployment: Deployment, state: State, hosts: list[str]) -> None:
     """Disables the switchover that a primary does before it stops. All servers stop, so no replica could take over."""
-    mark = f"touch {shlex.quote(deployment.layout.taken_down)}"
-    await asyncio.gather(*(deployment.fleet.hosts[name].run(mark, check=False) for name in hosts))
+    create_marker = f"touch {shlex.quote(deployment.layout.taken_down)}"
+    await asyncio.gather(*(deployment.fleet.hosts[name].run(create_marker, check=False) for name in hosts))
     setting = "shutdown-on-sigterm"
     await asyncio.gather(
         *(
@@ -122,8 +122,8 @@ async def _old_data_folders(deployment: Deployment, hosts: list[str]) -> dict[st
 async def take_down(deployment: Deployment, host: Host, facts: HostFacts, move_to: str) -> list[str]:
     """Stops the deployment's nodes on a host, and moves their folder to ``move_to``. If that is empty, deletes it.
 
-    Also stops servers that were set up by hand, and that a takeover has not replaced yet. Each returned line is the
-    data folder of such a server if it begins with "/", and a warning otherwise.
+    Also stops servers that were set up by hand, and that Redkeep has not taken over yet. Returns lines: one that begins
+    with "/" is the data folder of such a server, and any other is a warning.
     """
     layout = deployment.layout
     nodes = _nodes(deployment, host.name, facts)
@@ -146,7 +146,7 @@ async def take_down(deployment: Deployment, host: Host, facts: HostFacts, move_t
 
 
 def _nodes(deployment: Deployment, host: str, facts: HostFacts) -> list[NodePaths]:
-    """Returns every node of the host that the deployment file, the identity file or a folder on the host mentions."""
+    """Returns the host's nodes that are in the deployment file or the identity file, or that have a folder."""
     # each entry is a port, and whether the node is a Sentinel
     found = {(n.port, n.kind == "sentinel") for n in deployment.placement.on(host)}
     if identity := Identity.parse(facts.identity):

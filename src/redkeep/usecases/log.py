@@ -34,7 +34,7 @@ from redkeep.run.opening import open_deployment
 _TAIL_BYTES = 2_000_000
 #: Maximum bytes that one host sends.
 _MAX_BYTES = 400_000
-#: Maximum time by which a host's clock may be ahead of the clock of the operator's computer.
+#: How far a host's clock may run ahead of this computer's. Events further in the future are dropped.
 _MAX_SKEW = timedelta(minutes=1)
 
 
@@ -58,7 +58,7 @@ async def log(spec: Spec, file: Path, *, hours: float, approve: Approve) -> Time
     entries = journal(spec, file)
     events = list(_command_events(entries))
     missing = []
-    if not spec.adopted:
+    if not spec.adopted:  # Redkeep did not set up adopted servers, and does not read their logs
         async with open_deployment(spec, file, save_state=False, approve=approve) as deployment:
             missing = [f"{name}: {error.what}" for name, error in deployment.fleet.failed.items()]
             hosts = deployment.fleet.reachable_hosts
@@ -80,13 +80,13 @@ async def log(spec: Spec, file: Path, *, hours: float, approve: Approve) -> Time
                 events += host_events
                 for address in addresses:
                     hosts_by_address[address].add(name)
-        events = [event._replace(text=_with_names(event.text, hosts_by_address)) for event in events]
+        events = [event._replace(text=_with_host_names(event.text, hosts_by_address)) for event in events]
     recent = sorted(e for e in events if since <= e.time < datetime.now(UTC) + _MAX_SKEW)
     return Timeline(entries, recent, missing)
 
 
-def _with_names(text: str, hosts_by_address: Mapping[str, set[str]]) -> str:
-    """Replaces addresses with host names, except addresses that several hosts have."""
+def _with_host_names(text: str, hosts_by_address: Mapping[str, set[str]]) -> str:
+    """Replaces addresses with host names, except addresses that several hosts share."""
     for address, (name, *others) in hosts_by_address.items():
         if not others:
             text = re.sub(rf"(?<![\w.:]){re.escape(address)}(?=:\d)", name, text)
@@ -128,7 +128,7 @@ def _command_events(entries: Sequence[dict[str, Any]]) -> Iterator[LogEvent]:
         done = sum(e.get("event") == "done" for e in steps)
         errors = [str(e["error"]) for e in steps if e.get("error")]
         text = f"{command}: 1 step" if done == 1 else f"{command}: {done} steps"
-        # a step that changes a value has a reason of the form "old -> new"
+        # if a step changes a value, its "why" has the form "old -> new"
         if changed := dict.fromkeys(e["why"] for e in steps if " -> " in str(e.get("why"))):
             text += f"; {listed(changed, 4)}"
         text += f"; failed: {errors[-1]}" if errors else ""

@@ -21,7 +21,7 @@ TEXTS = {
     "serves requests again: the Cluster is up": "集群可用，恢复处理请求",
     "cannot save its data{}": "无法保存数据{}",
     "cannot write its append-only file{}": "无法写入 AOF 文件{}",
-    "its Sentinel learned of a failover from {} to {}": "该主机的哨兵得知主节点已从 {} 切换到 {}",
+    "this host's Sentinel learned of a failover from {} to {}": "该主机的哨兵得知主节点已从 {} 切换到 {}",
     "Sentinels agree that the primary {} is down": "哨兵判定主节点 {} 下线",
     "most primaries agree that the node {} is down": "过半主节点判定节点 {} 下线",
     "a failover was aborted: {}": "故障转移中止：{}",
@@ -29,7 +29,7 @@ TEXTS = {
     "was killed (SIGKILL)": "进程被强制结束（SIGKILL）",
     "crashed": "崩溃",
     "was killed: the host had no memory left": "主机内存耗尽，进程被强制结束",
-    "does not start any more: it failed too often": "失败次数过多，不再自动启动",
+    "is no longer restarted: it failed too often": "失败次数过多，不再自动启动",
 }
 
 

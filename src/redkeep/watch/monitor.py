@@ -42,11 +42,11 @@ _ALIVE_INTERVAL_S = 10.0
 _RECONNECT_PAUSE_S = 10.0
 #: Seconds allowed for writes to recover after this machine's network returns: hosts do not all answer at once.
 _NETWORK_RECOVERY_S = 5.0
-#: Seconds for which a stopping watch waits for messages that it is sending.
+#: Seconds that the watch waits at shutdown for messages that are still being sent.
 _STOP_TIMEOUT_S = 10.0
 #: Seconds that a message may be delayed to find out whether the fault is a planned change.
 _MAX_MESSAGE_DELAY_S = 10.0
-#: How often the watch searches for the servers of a deployment that Redkeep did not create.
+#: How often the watch searches for the servers of an unmanaged deployment (one that Redkeep did not create).
 _DISCOVERY_INTERVAL_S = 60.0
 #: Timeout for reading the server logs of an incident.
 _LOG_TIMEOUT_S = 60.0
@@ -73,24 +73,24 @@ class Watch:
         self._urls = notify.urls(deployment.alerts)
         self._history = History(self.file, self.name)
         self._incidents = IncidentTracker()
-        #: the open incident of an interrupted command; faults during that time get separate incidents
+        #: the open incident about an interrupted Redkeep command; other faults get separate incidents
         self._interrupted: Incident | None = None
         self._probes: dict[int, Probe] = {}
         self._tasks: set[asyncio.Task[Any]] = set()
         #: topic -> the error that was printed last
         self._errors: dict[str, str] = {}
         self._texts = Texts()
-        self._minute = 0
+        self._last_minute = 0
         self._last_forecast = 0.0
         self._last_unreachable = 0.0
         #: topic -> time of the last warning
-        self._warned: dict[str, float] = {}
+        self._warned_at: dict[str, float] = {}
         self._last_check = clock.now() - _CHECK_INTERVAL_S + 60  # the first check is due in a minute
-        self._checking: asyncio.Task[None] | None = None
+        self._check_task: asyncio.Task[None] | None = None
 
     async def run(self) -> None:
         """Runs until cancelled. Raises ``RedkeepError`` if another watch runs, or if the first connection fails."""
-        if current := asyncio.current_task():  # stop cleanly on systemd's SIGTERM, to complete the history
+        if current := asyncio.current_task():  # stop cleanly on systemd's SIGTERM, to save the history
             asyncio.get_running_loop().add_signal_handler(signal.SIGTERM, current.cancel)
         with watch_lock(self.file, self.name), closing(self._history):
             try:
@@ -128,18 +128,18 @@ class Watch:
             except (RedkeepError, OSError) as error:
                 if not self._probes:
                     raise
-                self._print(f"not watching: {error}")
+                self._print(f"not watching the deployment: {error}")
                 service.notify("WATCHDOG=1")
                 await asyncio.sleep(_RECONNECT_PAUSE_S)
 
     async def _until_changed(self, info: DeploymentInfo) -> None:
-        """Monitors until another command changes the deployment, whose nodes or passwords may then differ."""
+        """Monitors until another command changes the deployment, which might change its nodes or passwords."""
         poll: asyncio.Task[Changes] | None = None
         reread: asyncio.Task[None] | None = None
         changes, changes_as_of = Changes(), 0.0
         poll_started = poll_ended = last_alive = 0.0
-        open_outages = missing = 0
-        # Seconds between two polls for changes: normally, and during an incident.
+        open_outages = missing_replicas = 0
+        # Seconds between two polls for changes by other commands: normally, and during an incident.
         if self._managed:
             pause, incident_pause = _ALIVE_INTERVAL_S, 1.0
         else:
@@ -158,9 +158,9 @@ class Watch:
             if current and (outages or len(current.down) != open_outages):
                 open_outages = len(current.down)
                 self._history.save(current)  # the page reads outages from the history
-            missing_before = missing
-            missing = sum(probe.missing_replicas for probe in self._probes.values())
-            if missing < missing_before:  # a replica has come back
+            missing_before = missing_replicas
+            missing_replicas = sum(probe.missing_replicas for probe in self._probes.values())
+            if missing_replicas < missing_before:  # a replica has come back
                 self._forget_findings()
             if poll is None and abs(now - poll_ended) > (incident_pause if current else pause):
                 poll, poll_started = self._start_task(info.changes()), now
@@ -174,10 +174,12 @@ class Watch:
                 reread.result()
                 return
             if self.page:
-                running = changes.command if changes.until > now else ""
-                self.page.show(self._probes.values(), current, info.engine, self._interrupted, running)
-            if now // 60 != self._minute:  # also after the machine's clock was set back
-                self._minute = int(now // 60)
+                running_command = changes.command if changes.until > now else ""
+                self.page.show(
+                    self._probes.values(), current, info.engine, self._interrupted, running_command
+                )
+            if now // 60 != self._last_minute:  # also after the machine's clock was set back
+                self._last_minute = int(now // 60)
                 self._each_minute(now, info)
             if abs(now - last_alive) > _ALIVE_INTERVAL_S:
                 last_alive = now
@@ -211,15 +213,15 @@ class Watch:
         for incident, event in self._incidents.update(
             now, new_outages, no_replica, planned, maybe_planned=maybe_planned
         ):
-            adding_log = None
+            log_task = None
             if incident.ended:
                 incident.missing = sum(probe.missing_replicas for probe in self._probes.values())
-                adding_log = self._start_task(self._add_log(incident))
+                log_task = self._start_task(self._add_log(incident))
                 self._forget_findings()
             if event in ("began", "ended"):
                 self._history.save(incident)
             else:
-                self._announce(incident, event, after=adding_log)
+                self._announce(incident, event, after=log_task)
 
     async def _reread(self, version: str) -> None:
         """Reads the changed deployment. The probes continue with the old nodes until that succeeds."""
@@ -233,10 +235,9 @@ class Watch:
                 await asyncio.sleep(_DISCOVERY_INTERVAL_S)
 
     def _track_interrupted(self, command: str | None) -> None:
-        """Begins or ends the incident of an interrupted command.
+        """Begins or ends the incident about an interrupted Redkeep command.
 
-        ``command`` is the command's name. It is empty if no command is interrupted, and ``None`` if that is not known
-        yet.
+        ``command`` is the command's name: empty if no command is interrupted, ``None`` if that is not known yet.
         """
         if command and not self._interrupted:
             self._interrupted = Incident(clock.now(), interrupted=command)
@@ -247,7 +248,7 @@ class Watch:
             self._interrupted = None
 
     def _forget_findings(self) -> None:
-        """Drops findings that a recovery may have made stale. The next redkeep check starts within a minute."""
+        """Drops findings that might be outdated after a recovery. The next redkeep check starts within a minute."""
         self._last_check = 0.0
         if self.page:
             self.page.findings = None
@@ -264,13 +265,13 @@ class Watch:
         now = clock.now()
         try:
             incidents, watched = read_raw(self.file, self.name, now - RETENTION_S)
-        except RedkeepError:  # no history yet, or _record_alive will report it
+        except RedkeepError:  # there is no history yet, or _record_alive will report the error
             return
-        stopped = max((ended for _, ended in watched), default=0.0)
+        stopped_at = max((ended for _, ended in watched), default=0.0)
         self._interrupted = next((i for i in incidents if i.interrupted and not i.ended), None)
         faults = [i for i in incidents if not i.interrupted]
         for incident in (i for i in faults if not i.ended):
-            last_alive = max(stopped, incident.began)
+            last_alive = max(stopped_at, incident.began)
             for index, outage in enumerate(incident.outages):
                 probe = self._probes.get(outage.shard)
                 if outage.ended:
@@ -314,19 +315,19 @@ class Watch:
             self._last_forecast = now
             self._forecast_memory(now)
             self._start_task(self._forecast_disks(info))
-        errors = self.page and any(finding["severity"] == "error" for finding in self.page.findings or ())
-        pause = _CHECK_AFTER_ERROR_S if errors else _CHECK_INTERVAL_S
+        has_errors = self.page and any(finding["severity"] == "error" for finding in self.page.findings or ())
+        pause = _CHECK_AFTER_ERROR_S if has_errors else _CHECK_INTERVAL_S
         if self._incidents.current:
             pause = _CHECK_IN_INCIDENT_S
-        if now - self._last_check > pause and (self._checking is None or self._checking.done()):
-            self._last_check, self._checking = now, self._start_task(self._check())
+        if now - self._last_check > pause and (self._check_task is None or self._check_task.done()):
+            self._last_check, self._check_task = now, self._start_task(self._check())
         if self.deployment.alerts.heartbeat:
             self._start_task(self._send_heartbeat(self.deployment.alerts.heartbeat))
 
     def _forecast_memory(self, now: float) -> None:
         try:
             past = read_metrics(self.file, self.name, now - _DAY_S, _FORECAST_INTERVAL_S)
-        except RedkeepError:  # _record_alive reports it
+        except RedkeepError:  # _record_alive reports an unusable history
             past = {}
         for probe in self._probes.values():
             free = [(time, probe.maxmemory - memory) for time, _, _, memory in past.get(probe.shard, ())]
@@ -345,9 +346,7 @@ class Watch:
             self._update_warning(f"disk {host}", warning)
 
     def _update_warning(self, topic: str, warning: Callable[[Texts], tuple[str, str]] | None) -> None:
-        """Shows a warning on the page and sends it. If ``warning`` is ``None``, removes the topic's warning from the
-        page.
-        """
+        """Shows a warning on the page and sends it. ``None`` removes the topic's warning from the page."""
         if self.page:
             self.page.notice(topic, warning)
         if warning:
@@ -355,30 +354,30 @@ class Watch:
 
     def _warn(self, title: str, text: str, topic: str) -> None:
         """Sends a warning, at most once a day for each topic."""
-        if clock.now() - self._warned.get(topic, 0.0) > _DAY_S:
-            self._warned[topic] = clock.now()
+        if clock.now() - self._warned_at.get(topic, 0.0) > _DAY_S:
+            self._warned_at[topic] = clock.now()
             title = self._texts.say("title", self.name, title)
             self._print(f"{title}\n{text}")
             for name, url in self._urls.items():
                 self._start_task(notify.deliver(name, url, title, text, "warning", report=self._print))
 
     async def _check(self) -> None:
-        """Runs ``redkeep check`` for problems that are not urgent yet."""
+        """Runs ``redkeep check``, shows its findings on the page, and sends warnings for ``_ALERT_RULES``."""
         incident = self._incidents.current
         try:
             arguments, environment = self.deployment.arguments, self.deployment.environment
             findings = (await run_redkeep("check", *arguments, environment=environment))["findings"]
         except RedkeepError:  # unreachable hosts; the probes report that
             return
-        # If an incident began or ended meanwhile, or _forget_findings ran, the findings may be stale. Check again soon.
+        # If an incident began or ended meanwhile, or _forget_findings ran, the findings might be stale. Check again soon.
         if incident is not self._incidents.current or not self._last_check:
             self._last_check = 0.0
             return
         if self.page:
             self.page.show_findings(findings)
         for rule in _ALERT_RULES:
-            if of_rule := [finding for finding in findings if finding["rule"] == rule]:
-                self._warn(*self._texts.warning(of_rule), topic=rule)
+            if rule_findings := [finding for finding in findings if finding["rule"] == rule]:
+                self._warn(*self._texts.warning(rule_findings), topic=rule)
 
     async def _send_heartbeat(self, variable: str) -> None:
         self._report_error(await notify.heartbeat(variable), topic="heartbeat")
@@ -410,15 +409,15 @@ class Watch:
     async def _deliver(self, incident: Incident, event: IncidentEvent, recipient: str) -> None:
         title, text = self._texts.message(self.name, incident, event)
         url, kind = self._urls[recipient], _NOTIFICATION_TYPES.get(event, "warning")
-        wanted = partial(_message_still_true, incident, event)
-        if await notify.deliver(recipient, url, title, text, kind, report=self._print, wanted=wanted):
+        still_true = partial(_message_still_true, incident, event)
+        if await notify.deliver(recipient, url, title, text, kind, report=self._print, wanted=still_true):
             incident.delivered[recipient] = incident.delivered.get(recipient, 0) + 1
         if incident.unsent.get(recipient) == event:
             del incident.unsent[recipient]
         self._history.save(incident)
 
     def _report_error(self, error: str, topic: str) -> None:
-        """Prints an error, unless it is the same as the previous one."""
+        """Prints an error, unless it is the same as the previous error of this topic."""
         if error and error != self._errors.get(topic):
             self._print(error)
         self._errors[topic] = error
@@ -442,14 +441,13 @@ class Watch:
 
 
 def _message_still_true(incident: Incident, event: IncidentEvent) -> bool:
-    """Whether the message about this event still describes the present, so that it is worth sending."""
+    """Whether the message about this event is still true. An outdated message is not sent."""
     if event == "no writes":
         return bool(incident.down)
     return event == "recovered" or not incident.ended
 
 
 async def wait_for_probes(probes: dict[int, Probe]) -> None:
-    """Waits until the state of every shard is known."""
     while not all(probe.state_known for probe in probes.values()):  # noqa: ASYNC110
         await asyncio.sleep(0.05)
 

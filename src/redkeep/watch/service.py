@@ -41,7 +41,9 @@ async def install(spec: Spec, deployment: WatchedDeployment, page_options: Seque
     )
     if not started.ok:
         raise RedkeepError(
-            "the watch does not start", where=name, next=f"see why: journalctl -u {name} -n 20"
+            "the service for redkeep watch failed to start",
+            where=name,
+            next=f"see why: journalctl -u {name} -n 20",
         )
     return name
 
@@ -49,7 +51,7 @@ async def install(spec: Spec, deployment: WatchedDeployment, page_options: Seque
 def _files(
     name: str, spec: Spec, deployment: WatchedDeployment, page_options: Sequence[str]
 ) -> list[RemoteFile]:
-    """Returns the unit and its environment file.
+    """Returns the unit and its environment file. Raises ``RefusedError`` without root or without systemd.
 
     The service runs as the user who owns the local state (``.redkeep/``), because that user has the SSH keys.
     """

@@ -1,4 +1,4 @@
-"""A connection to one server. This is the only module that imports the protocol library.
+"""A connection to one server. This is the only module that imports hiredis, the protocol library.
 
 The client speaks RESP2 over any pair of streams, such as a local socket or an SSH channel. It encodes commands and
 parses replies with hiredis, and every operation has a timeout. It has no retries and no pool, so failures stay visible.
@@ -66,10 +66,10 @@ class Client:
         self.timeout = timeout
         #: SHA-256 of the certificate (DER) that the server presented; empty without TLS.
         self.certificate = certificate
-        #: The last error reply. It may explain why the server closed the connection.
+        #: The last error reply. It might explain why the server closed the connection.
         self.last_error: ReplyError | None = None
         self.closed = False
-        #: For untrusted servers: the maximum bytes of all replies to one pipeline. 0 means no limit.
+        #: For untrusted servers: the maximum total size of the replies to one pipeline. 0 means no limit.
         self.max_reply_bytes = max_reply_bytes
         self._received_bytes = 0
         #: The last bytes received, so that ``_HUGE_ARRAY`` also finds a header that arrives in two parts.
@@ -90,7 +90,7 @@ class Client:
     ) -> Client:
         """Connects, with TLS if ``tls`` is given. Raises ``NodeUnreachable``.
 
-        ``where`` is the server's name in errors. ``name`` is the host name that the certificate must contain, if
+        ``where`` is the server's name in errors. ``name`` is the host name that the certificate must contain if
         ``tls`` checks host names. AUTH is sent later, together with the first command, which saves a round trip.
         """
         certificate = ""
@@ -119,10 +119,10 @@ class Client:
         # Only the first task sends AUTH. That task also gets the lock first, so AUTH precedes all other commands.
         login, self._login = self._login, None
         auth = [("AUTH", login.user, login.password)] if login else []
-        locked = False
+        holds_lock = False
         try:
             async with self._lock, asyncio.timeout(self.timeout if timeout is None else timeout):
-                locked = True
+                holds_lock = True
                 self._received_bytes = 0
                 packed = (hiredis.pack_command(cast(Any, tuple(c))) for c in [*auth, *commands])
                 self._writer.write(b"".join(packed))
@@ -137,7 +137,7 @@ class Client:
             self.close()
             raise _unreachable(self._where, error) from error
         except asyncio.CancelledError:
-            if locked:
+            if holds_lock:
                 self.close()  # pending replies would be mistaken for those of the next command
             raise
 
@@ -169,7 +169,7 @@ class Client:
                 if not data:
                     raise EOFError("connection closed by the server")
                 self._received_bytes += len(data)
-                # Check for a huge array, because the parser allocates its announced length before the elements arrive.
+                # Check for a huge array, because the parser allocates memory for all elements before they arrive.
                 limit = self.max_reply_bytes
                 if limit and (self._received_bytes > limit or _HUGE_ARRAY.search(self._tail + data)):
                     raise EOFError("the reply is too large")
@@ -198,7 +198,7 @@ class Client:
         Servers close idle connections too: a Sentinel runs CLIENT KILL on each server whose role it changes.
         """
         if not self.closed and not self._lock.locked():
-            # An idle connection has nothing to read, so the read times out. Any other result makes it unusable.
+            # An idle connection has nothing to read, so the read times out. Any other result means it is unusable.
             with suppress(TimeoutError):
                 async with self._lock, asyncio.timeout(0):
                     with suppress(OSError, EOFError):
@@ -208,7 +208,7 @@ class Client:
 
     @property
     def was_answered(self) -> bool:
-        """Whether the last commands got at least a partial reply."""
+        """Whether the server has sent at least one byte in reply to the last call or pipeline."""
         return self._received_bytes > 0
 
     def close(self) -> None:

@@ -30,7 +30,7 @@ def test_server_log_lines_become_events() -> None:
         "no longer accepts writes: another server becomes the primary",
         "is stopped on request",
         "started (version 7.0.15)",
-        "its Sentinel learned of a failover from 10.0.0.1:6379 to 10.0.0.2:6380",
+        "this host's Sentinel learned of a failover from 10.0.0.1:6379 to 10.0.0.2:6380",
     ]
     assert events[0].as_json()["time"] == "2026-12-22T12:02:56.308+00:00"
 

@@ -181,7 +181,7 @@ def test_keys_that_do_not_match_their_certificates_are_detected(pki: Pki, tmp_pa
     assert pki.certificate("sz-1", NAMES, NOW).certificate != first.certificate
     (folder / "ca.key").rename(folder / "ca.key.away")
     assert pki.certificate("sz-2", NAMES, NOW) == other  # nothing to issue, no key needed
-    with pytest.raises(RefusedError, match="is gone"):
+    with pytest.raises(RefusedError, match="is missing"):
         pki.certificate("sz-3", NAMES, NOW)
     (folder / "ca.key").write_bytes(other.key)
     with pytest.raises(RefusedError, match="does not belong to the CA"):

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
-from redkeep.usecases.log import _command_events, _with_names
+from redkeep.usecases.log import _command_events, _with_host_names
 
 
 def step(second: int, process: int, **more: Any) -> dict[str, Any]:
@@ -21,5 +21,5 @@ def test_each_run_has_a_line_that_names_the_changed_settings() -> None:
 
 def test_addresses_of_exactly_one_host_are_replaced_by_its_name() -> None:
     owners = {"10.0.0.1": {"sz-1"}, "10.0.0.2": {"sz-2", "bj-2"}}
-    text = _with_names("10.0.0.1:6379, 10.0.0.11:6379, 10.0.0.2:6379", owners)
+    text = _with_host_names("10.0.0.1:6379, 10.0.0.11:6379, 10.0.0.2:6379", owners)
     assert text == "sz-1:6379, 10.0.0.11:6379, 10.0.0.2:6379"

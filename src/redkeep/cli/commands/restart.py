@@ -16,7 +16,7 @@ def restart(
     nodes: list[str] | None = typer.Argument(
         None,
         metavar="[NODE|HOST]...",
-        help="Nodes (HOST:PORT) to restart, or hosts whose nodes restart. Default: all servers and Sentinels.",
+        help="Nodes (HOST:PORT) to restart. A host name selects all its nodes. Default: all servers and Sentinels.",
     ),
     yes: YesOption = False,
     applications_ready: ApplicationsReadyOption = False,

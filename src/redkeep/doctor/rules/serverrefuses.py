@@ -45,62 +45,61 @@ _ERROR_MEANINGS = {
     "BUSY": "A script or function is still running. Until it ends, no other client gets an answer.",
     "DENIED": "The server has no password, so protected mode allows only local clients. Remote replicas and "
     "applications are refused.",
-    "LOADING": "The server has started and reads its data from disk. Applications get this error until that is done.",
+    "LOADING": "The server has started and is loading its data from disk. Applications get this error until that is done.",
     "MASTERDOWN": "This replica has lost its primary, and replica-serve-stale-data is no. Applications that read here get "
     "this error.",
 }
 
 
 def _refusal_fix(checkup: Checkup, node: Node, reply: str) -> Fix:
-    promote = replace_primary_fix(checkup, node)
+    promotion_fix = replace_primary_fix(checkup, node)
     if reply.startswith("LOADING"):
-        wait = Command(f"{cli(checkup, node, 'INFO', 'persistence')} | grep loading_eta")
-        if not promote:
-            return "wait; this shows how many seconds are left:", wait
+        show_eta = Command(f"{cli(checkup, node, 'INFO', 'persistence')} | grep loading_eta")
+        if not promotion_fix:
+            return "wait; this shows how many seconds are left:", show_eta
         return (
             "this shows how many seconds are left:",
-            wait,
-            "when the primary has loaded its files, its replicas copy that data, which may be older than theirs. So "
+            show_eta,
+            "when the primary has loaded its files, its replicas copy that data, which might be older than theirs. So "
             "promote a replica, unless its link broke before the restart (master_link_down_since_seconds):",
-            *promote,
+            *promotion_fix,
         )
     if reply.startswith("DENIED"):
         return _first_password_fix(checkup, node)
     if reply.startswith("MASTERDOWN"):
         return (
-            "bring its primary back (see host-down or replication-broken). To read old data until then:",
+            "bring its primary back (see host-down or replication-broken). To allow reads of stale data until then:",
             set_now(checkup, node, "replica-serve-stale-data", "yes"),
         )
-    return _busy_fix(checkup, node, reply, promote)
+    return _busy_fix(checkup, node, reply, promotion_fix)
 
 
-def _busy_fix(checkup: Checkup, node: Node, reply: str, promote: Sequence[str]) -> Fix:
+def _busy_fix(checkup: Checkup, node: Node, reply: str, promotion_fix: Sequence[str]) -> Fix:
     kill = cli(checkup, node, "FUNCTION" if "FUNCTION KILL" in reply else "SCRIPT", "KILL")
-    if (
-        checkup.spec
-    ):  # Redkeep's start script gate.sh keeps the restarted server from overwriting its replicas
+    # A restart is safe if Redkeep manages the server: gate.sh, run before each start, protects the replicas' data.
+    if checkup.spec:
         return (
-            "stop the script. If it has written data, the server refuses that (UNKILLABLE), and must restart. Writes "
+            "stop the script. If it has written data, the reply is UNKILLABLE, and the server must restart. Writes "
             "that are neither on a replica nor on disk are then lost:",
             Command(f"if {kill} | grep UNKILLABLE; then"),
             cli(checkup, node, "SHUTDOWN", "NOSAVE"),
             Command("redkeep apply; fi"),
         )
-    if not promote:
+    if not promotion_fix:
         advice = "if the reply is UNKILLABLE, the script has written data:"
         return "stop the script:", kill, advice, explain_command("server-refuses")
     return (
-        "stop the script. If it has written data, the server refuses that (UNKILLABLE), and a replica is promoted:",
+        "stop the script. If it has written data, the reply is UNKILLABLE, and these commands promote a replica:",
         Command(f"if {kill} | grep UNKILLABLE; then"),
-        *(line for line in promote if isinstance(line, Command)),
+        *(line for line in promotion_fix if isinstance(line, Command)),
         Command("fi"),
-        *(line for line in promote if not isinstance(line, Command)),
+        *(line for line in promotion_fix if not isinstance(line, Command)),
         f"stop {node} (SHUTDOWN NOSAVE) only after the promotion: {overwrite_warning()}",
     )
 
 
 def _local_cli(checkup: Checkup, node: Node) -> Command:
-    """Returns redis-cli on the node's own host, because protected mode refuses remote clients."""
+    """Returns a redis-cli command for the node's own host, because protected mode refuses remote clients."""
     return on_host(checkup, node, f"redis-cli -h 127.0.0.1 -p {node.address.port}")
 
 
@@ -117,10 +116,7 @@ def _first_password_fix(checkup: Checkup, node: Node) -> Fix:
 
 
 def _protected_sentinels(checkup: Checkup, nodes: list[Node]) -> FindingDraft:
-    """Reports Sentinels in protected mode.
-
-    A Sentinel sends its own password to the other Sentinels, so the fix gives all of them the same password.
-    """
+    """The fix gives all Sentinels the same password, because a Sentinel sends its own password to the others."""
     commands = "SENTINEL CONFIG SET sentinel-pass %s\\nACL SETUSER default >%s\\nSENTINEL FLUSHCONFIG\\n"
     pipe = f"printf '{commands}' $NEW $NEW | "
     return FindingDraft(
@@ -133,7 +129,7 @@ def _protected_sentinels(checkup: Checkup, nodes: list[Node]) -> FindingDraft:
             *(Command(pipe + _local_cli(checkup, node)) for node in sentinel_nodes(checkup)),
         ),
         about=nodes,
-        why="They have no password, so they answer only their own host. They cannot vote for a failover, and remote "
+        why="They have no password, so they accept only local clients. They cannot vote for a failover, and remote "
         "applications cannot ask them for the primary.",
     )
 
@@ -147,7 +143,7 @@ def _paused(checkup: Checkup, node: Node) -> Iterator[FindingDraft]:
     left_ms = number(node.info.get("paused_timeout_milliseconds"))
     if left_ms > _SHORT_PAUSE_MS and node.info.get("paused_reason") == "client_pause":
         what = "all commands" if node.info.get("paused_actions") == "all" else "all writes"
-        evidence = f"CLIENT PAUSE: {what} wait for {duration(left_ms / 1000)} more (INFO clients)"
+        evidence = f"CLIENT PAUSE: {what} are paused for another {duration(left_ms / 1000)} (INFO clients)"
         advice = "a person or a tool has paused the clients. If the pause is no longer needed:"
         why = "Applications get no error and no answer until their timeout."
         yield FindingDraft(node.name, evidence, (advice, cli(checkup, node, "CLIENT", "UNPAUSE")), why)
@@ -156,10 +152,9 @@ def _paused(checkup: Checkup, node: Node) -> Iterator[FindingDraft]:
 def _readonly_errors(checkup: Checkup, node: Node, view: NodeView) -> Iterator[FindingDraft]:
     """Reports writes to a replica, but only if the user gave its address: every failover causes a few READONLY errors."""
     count = node.error_count("READONLY")
-    given = re.split(
-        ", |/", checkup.target
-    )  # the user's URLs, such as "redis://HOST:PORT, redis://HOST:PORT"
-    if not count or view.cluster or str(node.address) not in given:
+    # The target has the user's URLs, such as "redis://HOST:PORT, redis://HOST:PORT".
+    url_parts = re.split(", |/", checkup.target)
+    if not count or view.cluster or str(node.address) not in url_parts:
         return
     address = primary.address if (primary := checkup.primary_of(node)) else view.primary
     evidence = (

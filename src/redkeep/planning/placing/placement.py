@@ -3,7 +3,7 @@
 ``PlacementSolver`` first puts each server on the host with the lowest cost (see solver.py). It then moves or swaps
 badly placed servers as long as that lowers the cost. Sentinels are placed last.
 
-The same deployment file gives the same placement, so an interrupted creation can continue.
+The same deployment file always gives the same placement, so an interrupted creation can continue.
 """
 
 from __future__ import annotations
@@ -49,7 +49,7 @@ class PlacedNode(Value):
 
 
 class Placement(Value):
-    """All nodes: the servers by shard, each planned primary first, then the Sentinels."""
+    """All nodes: first the servers, sorted by shard with the planned primary first, then the Sentinels."""
 
     nodes: tuple[PlacedNode, ...]
 
@@ -96,9 +96,9 @@ def majority(members: int) -> int:
 def place(spec: Spec, existing: NodeRoles | None = None, *, taken: Collection[str] = ()) -> Placement:
     """Places the deployment's nodes. Existing nodes keep their host and role, and missing nodes are added.
 
-    ``existing`` has the nodes whose shard is known. Those on hosts that are no longer in the deployment file are
-    replaced. If the others match a fresh placement, that placement is returned, so an interrupted creation continues
-    as planned. ``taken`` has the names of leaving nodes, whose ports are still in use.
+    ``existing`` has the nodes whose shard is known. A node is replaced if its host is no longer in the deployment file.
+    If the other nodes are where a placement from scratch puts them, that placement is returned, so an interrupted
+    creation continues as planned. ``taken`` names the nodes that are being removed, whose ports are still in use.
     """
     hosts = {host.name for host in spec.hosts}
     kept = {name: entry for name, entry in (existing or {}).items() if host_of(name) in hosts}
@@ -111,8 +111,8 @@ def place(spec: Spec, existing: NodeRoles | None = None, *, taken: Collection[st
 def _assign_roles(placement: Placement, kept: NodeRoles) -> Placement:
     """Marks one node per shard as its initial primary: the current primary, or else the planned one.
 
-    If that node has left, picks the node whose host has the fewest primaries. Then no single host is needed for a
-    majority.
+    If that node was removed, picks the node whose host has the fewest primaries, so that most primaries survive the
+    loss of one host.
     """
     current = [n for n in placement.servers if n.name in kept and kept[n.name][1] == "primary"]
     planned = [n for n in placement.servers if n.name not in kept and n.initial_role == "primary"]
@@ -138,8 +138,8 @@ def unused_hosts(spec: Spec, placement: Placement) -> str:
     existing = {node.name: (node.shard, node.initial_role) for node in placement.nodes}
     options = []
     for key in ("shards", "replicas") if spec.mode == "cluster" else ("replicas",):
-        now = getattr(spec, key)
-        for number in range(now + 1, now + len(spec.hosts)):
+        current = getattr(spec, key)
+        for number in range(current + 1, current + len(spec.hosts)):
             after = place(spec.model_copy(update={key: number}), existing)
             if used := [host for host in unused if after.on(host)]:
                 options.append(f"{key}: {number} uses {listed(used)}")
@@ -199,7 +199,7 @@ def _next_sentinel_host(spec: Spec, servers: list[PlacedNode], sentinels: list[P
     """Spreads the Sentinels over hosts and zones, and prefers hosts without a server.
 
     A Sentinel on the primary's host fails together with the primary. With two zones, the zone without the primary
-    gets the majority. Then the loss of a zone leaves either the primary or enough Sentinels for a failover.
+    gets the majority. If one zone fails, either the primary or enough Sentinels for a failover survive.
     """
     zones = spec.zones
     primaries = [node for node in servers if node.initial_role == "primary"]

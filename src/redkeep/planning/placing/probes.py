@@ -20,7 +20,7 @@ HERE = "here"
 #: The source of probes for clients inside the hosts' network: one host connects to the others.
 THE_HOSTS = "the hosts"
 
-#: Up to this number of hosts, each host tests all others.
+#: With at most this number of hosts, each host tests all others.
 _FULL_MESH_HOSTS = 30
 #: Maximum number of hosts named in one finding.
 _MAX_NAMED = 6
@@ -30,7 +30,7 @@ class Probe(Value):
     """A planned or completed TCP connection test to an address of the host ``target``.
 
     ``source`` is a host name, or ``HERE`` for the operator's computer. The outcome ``refused`` counts as passed: the
-    network path is open, and the server does not run yet.
+    network path is open, and the server is not running yet.
     """
 
     source: str
@@ -50,8 +50,8 @@ def wanted_probes(spec: Spec, placement: Placement, address_plan: AddressPlan) -
     """Returns probes from every host to the announced ports of every node.
 
     If applications are outside the hosts' network, the operator's computer probes the nodes too. In a large
-    deployment, each host is probed only from the hosts 1, 2, 4, ... places after it in the list, and from one host per
-    network.
+    deployment, each host is probed only from one host per network, and from the hosts that are 1, 2, 4, 8, ...
+    positions after it in the list.
     """
     hosts = list(dict.fromkeys(node.host for node in placement.nodes))
     if all(address_plan[host].announce.startswith("127.") for host in hosts):
@@ -86,7 +86,7 @@ def _probing_hosts(
 
 def blocked_paths(spec: Spec, address_plan: AddressPlan, probes: Collection[Probe]) -> Iterator[Finding]:
     """Yields a finding for each blocked port, or one per host if all ports of its private address are blocked."""
-    passing = {(p.source, p.target, p.address) for p in probes if p.passed}
+    working_routes = {(p.source, p.target, p.address) for p in probes if p.passed}
     unrouted: dict[str, list[Probe]] = defaultdict(list)
     closed: dict[tuple[str, int, Purpose], list[Probe]] = defaultdict(list)
     for probe in probes:
@@ -94,7 +94,7 @@ def blocked_paths(spec: Spec, address_plan: AddressPlan, probes: Collection[Prob
             continue
         target = address_plan[probe.target]
         to_private_address = probe.address == target.private and target.private != target.public
-        if to_private_address and (probe.source, probe.target, probe.address) not in passing:
+        if to_private_address and (probe.source, probe.target, probe.address) not in working_routes:
             unrouted[probe.target].append(probe)
         else:
             closed[probe.target, probe.port, probe.purpose].append(probe)
@@ -109,7 +109,6 @@ def blocked_paths(spec: Spec, address_plan: AddressPlan, probes: Collection[Prob
 
 
 def _no_route_finding(probes: list[Probe]) -> Finding:
-    """Returns the finding for a private address at which no port is reachable."""
     target, address = probes[0].target, probes[0].address
     ports = sorted({probe.port for probe in probes})
     return Finding(
@@ -118,18 +117,17 @@ def _no_route_finding(probes: list[Probe]) -> Finding:
         subject=target,
         evidence=f"{listed(p.source for p in probes)} cannot reach {address}, ports {', '.join(map(str, ports))}: "
         f"{_describe_outcome(probes[0])}",
-        why="hosts of one network talk to each other by private addresses, and this host's address is unreachable",
-        fix=f"if {target} is in a different network, give each side its own value for the key `network`, "
+        why="hosts in the same network connect through private addresses, and this host's address is unreachable",
+        fix=f"if {target} is in a different network, give it a different value for the key `network`, "
         "and set the key `public`. Otherwise let its security group and firewall accept these ports from the hosts in "
         "its network",
     )
 
 
 def _closed_port_finding(address_plan: AddressPlan, probes: list[Probe]) -> Finding:
-    """Returns the finding for a blocked port that other hosts need."""
     first = probes[0]
     sources = list(dict.fromkeys(probe.source for probe in probes))
-    allow = [
+    source_cidrs = [
         cidr(a)
         for source in sources[:_MAX_NAMED]
         for a in address_plan.source_addresses(source, first.target)
@@ -139,7 +137,7 @@ def _closed_port_finding(address_plan: AddressPlan, probes: list[Probe]) -> Find
         "sentinel": "Sentinels that cannot reach each other never agree on a failover",
     }
     more = len(sources) - _MAX_NAMED
-    rest = f", and {more} more (see the plan)" if more > 0 else ""
+    rest = f", and {more} more hosts (see the plan)" if more > 0 else ""
     return Finding(
         rule="preflight-port-closed",
         severity="error",
@@ -147,15 +145,12 @@ def _closed_port_finding(address_plan: AddressPlan, probes: list[Probe]) -> Find
         evidence=f"{listed(sources)} cannot reach {first.address} port {first.port} ({first.purpose}): "
         f"{_describe_outcome(first)}",
         why=reasons.get(first.purpose, "servers replicate from each other through this port"),
-        fix=_rule_hint(first.target, first.port, allow) + rest,
+        fix=_security_group_fix(first.target, first.port, source_cidrs) + rest,
     )
 
 
 def _closed_to_clients_finding(spec: Spec, probes: list[Probe]) -> Finding:
-    """Returns the finding for a port that the operator's computer cannot reach.
-
-    It is only a warning if the deployment file sets ``allow_from``, which may exclude that computer on purpose.
-    """
+    """If ``allow_from`` is set, this is only a warning: the list might exclude the operator's computer on purpose."""
     first = probes[0]
     anywhere = "::/0" if ":" in first.address else "0.0.0.0/0"
     why = "applications are outside the hosts' network, and the servers announce this address to them"
@@ -165,11 +160,11 @@ def _closed_to_clients_finding(spec: Spec, probes: list[Probe]) -> Finding:
         subject=f"{first.target}:{first.port}",
         evidence=f"this machine cannot reach {first.address} port {first.port}: {_describe_outcome(first)}",
         why=f"{why}. This matters only if allow_from includes this machine" if spec.allow_from else why,
-        fix=_rule_hint(first.target, first.port, spec.allow_from or (anywhere,)),
+        fix=_security_group_fix(first.target, first.port, spec.allow_from or (anywhere,)),
     )
 
 
-def _rule_hint(target: str, port: int, sources: Collection[str]) -> str:
+def _security_group_fix(target: str, port: int, sources: Collection[str]) -> str:
     addresses = ", ".join(dict.fromkeys(sources))
     return f"add to the security group of {target}: inbound, TCP, port {port}, source {addresses}"
 

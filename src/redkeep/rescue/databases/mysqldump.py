@@ -1,8 +1,8 @@
 """Dumps a rescued MySQL server, and reports for each table whether it is complete.
 
 ``data/SCHEMA.sql`` has the "exact" tables, which are known to be complete and unchanged. ``uncertain/SCHEMA.sql`` has
-the other tables, which may lack changes or contain uncommitted rows. ``code/SCHEMA.sql`` has views, triggers, routines
-and events, which may contain an intruder's back doors.
+the other tables, which might lack changes or contain uncommitted rows. ``code/SCHEMA.sql`` has views, triggers, routines
+and events, which might contain an intruder's back doors.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ from redkeep.rescue.inspection.databases import decode_name
 from redkeep.rescue.output import open_private
 
 _SYSTEM_SCHEMAS = ("mysql", "information_schema", "performance_schema", "sys")
-#: InnoDB's crash recovery does not cover the tables of these engines, so they are always checked.
+#: InnoDB's crash recovery does not cover the tables of these storage engines, so they are always checked.
 _CHECKED_ENGINES = {"MyISAM", "Aria", "CSV", "ARCHIVE"}
 _NOT_CLOSED = "client is using or hasn't closed the table properly"
 _SESSION_SETUP = (
@@ -38,8 +38,8 @@ _CODE_HEADER = (
     "-- Each object runs with the rights of its DEFINER. Events run automatically.\n"
 )
 _ACCOUNTS_HEADER = (
-    "-- Delete accounts that you do not know. Rights on all schemas are left out.\n"
-    "-- Then for each: ALTER USER `name`@`host` IDENTIFIED BY 'new password' ACCOUNT UNLOCK;\n"
+    "-- Delete accounts that you do not know. Global privileges (ON *.*) are left out.\n"
+    "-- Then run for each account: ALTER USER `name`@`host` IDENTIFIED BY 'new password' ACCOUNT UNLOCK;\n"
 )
 _BUILTIN_USERS = ("root", "mysql.sys", "mysql.session", "mysql.infoschema", "mariadb.sys", "debian-sys-maint")
 #: Each table of ``information_schema`` that lists stored code -> the prefix of its column names.
@@ -53,7 +53,7 @@ def dump(server: MySQL, result: DumpResult, emit: Emit) -> str:
     _record_recovery(server, result)
     query = "SELECT schema_name, default_character_set_name, default_collation_name FROM information_schema.schemata"
     schemas = sorted(row for row in server.rows(query) if row[0].lower() not in _SYSTEM_SCHEMAS)
-    # The keys of both collections are (schema, table). The key None stands for the files that all tables share.
+    # The keys of sizes and partly_unreadable are (schema, table). The key None stands for the files that all tables share.
     sizes: Counter[tuple[str, str] | None] = Counter()
     partly_unreadable = set()
     for file in server.datadir.files:
@@ -83,7 +83,7 @@ def dump(server: MySQL, result: DumpResult, emit: Emit) -> str:
             except ServerError as error:
                 table.add_problem(str(error), "lost")
         emit(Progress(f"dumping {display_name(name)}", number + 1, len(schemas), "schemas"))
-    _report_unlisted(server, result)
+    _report_unlisted_tables(server, result)
     try:
         _dump_accounts(server, result)
     except ServerError as error:
@@ -98,7 +98,7 @@ def quoted(*names: str) -> str:
 
 
 def _record_recovery(server: MySQL, result: DumpResult) -> None:
-    """Records the crash state and possible losses, based on the server's startup log."""
+    """Records whether the server had crashed and what might be lost, based on its startup log."""
     description = server.datadir.description
     if description["state"] == "unknown" and not server.recovery_level:
         if "crash recovery" in server.recovery_log:
@@ -106,7 +106,7 @@ def _record_recovery(server: MySQL, result: DumpResult) -> None:
         else:
             description.update(state="clean", why="it needed no recovery")
     if server.lacks_ibdata and any(file.name.endswith(b".ibd") for file in server.datadir.files):
-        result.left_out.append(("tables of InnoDB", f"ibdata1 is missing; {IMPORT_HINT}"))
+        result.left_out.append(("InnoDB tables", f"ibdata1 is missing; {IMPORT_HINT}"))
     if server.recovery_level >= 3:  # from this level on, InnoDB skips parts of its crash recovery
         result.left_out.append(("InnoDB's crash recovery", "partly skipped: recent changes may be missing"))
     prepared = re.search(r"Found (\d+) prepared [Tt]ransaction", server.recovery_log)
@@ -116,9 +116,8 @@ def _record_recovery(server: MySQL, result: DumpResult) -> None:
 
 
 def _check_table(server: MySQL, schema: str, table: Table, result: DumpResult) -> tuple[str, list[str]]:
-    """Checks the table, records its problems and checksum in ``table``, and adds a verification query to ``result``.
-
-    Returns the CREATE TABLE statement, and the options with which the dump program dumps the table's rows.
+    """Checks the table, and repairs it if it is damaged. Records its problems and checksum in ``table``, and a
+    verification query in ``result``. Returns the CREATE TABLE statement and the dump program's options for the rows.
     """
     name = quoted(schema, table.name)
     query = f"SELECT engine, table_type FROM information_schema.tables {_WHERE_TABLE}"  # noqa: S608
@@ -156,7 +155,7 @@ def _check_table(server: MySQL, schema: str, table: Table, result: DumpResult) -
         table.add_problem(str(error))
     if table.state == "exact":
         result.verify = (result.verify or _SESSION_SETUP) + f"{checksum_query};\n"
-        # The client escapes these characters in --batch mode.
+        # The mysql client escapes these characters in --batch mode.
         escapes = str.maketrans({"\\": "\\\\", "\t": "\\t", "\n": "\\n"})
         answer = [display_name(f"{schema}.{table.name}"), count, table.contents]
         result.expected += "\t".join(value.translate(escapes) for value in answer) + "\n"
@@ -200,7 +199,7 @@ def _dump_table(
     ``header`` is written first if the dump file is new. ``size`` is the size of the table's files in bytes.
 
     If dumping an exact table fails, the table is removed from that dump and dumped again as an uncertain table.
-    If dumping an uncertain table fails, its complete rows stay in the dump.
+    If dumping an uncertain table fails, the rows that were fully written stay in the dump.
     """
     while True:
         exact = table.state == "exact"
@@ -238,7 +237,7 @@ def _table_of(name: bytes) -> tuple[str, str] | None:
     return (decode_name(schema), decode_name(table)) if table and not schema.startswith(b"#") else None
 
 
-def _report_unlisted(server: MySQL, result: DumpResult) -> None:
+def _report_unlisted_tables(server: MySQL, result: DumpResult) -> None:
     """Reports tables that have files but that the server did not list."""
     listed = {(schema.name, table.name) for schema in result.schemas for table in schema.tables}
     files = [file.name for file in server.datadir.files if file.name.endswith((b".ibd", b".MYD", b".MAD"))]
@@ -282,10 +281,10 @@ def _dump_code(server: MySQL, result: DumpResult) -> None:
 def _dump_accounts(server: MySQL, result: DumpResult) -> None:
     """Dumps the accounts with their privileges on schemas and tables.
 
-    The accounts are locked and have no passwords, because an intruder may know the old passwords.
+    The accounts are locked and have no passwords, because an intruder might know the old passwords.
     """
 
-    def rows(table: str) -> list[dict[str, str]]:
+    def system_rows(table: str) -> list[dict[str, str]]:
         """Returns the rows of a system table, or [] if this server does not have the table."""
         names = [name.lower() for name, _ in _columns(server, "mysql", table)]
         values = server.rows(f"SELECT * FROM mysql.{table}") if names else []  # noqa: S608
@@ -309,7 +308,7 @@ def _dump_accounts(server: MySQL, result: DumpResult) -> None:
             option = " WITH ADMIN OPTION" if admin == "Y" else ""
             statements.append(f"GRANT {role} TO {grantee}{option};\n")
 
-    users = [row for row in rows("user") if row["user"] not in _BUILTIN_USERS]
+    users = [row for row in system_rows("user") if row["user"] not in _BUILTIN_USERS]
     # MariaDB's roles have no host.
     roles = {quoted(row["user"]) for row in users if row.get("is_role") == "Y"}
     accounts = [account(row) for row in users]
@@ -319,19 +318,19 @@ def _dump_accounts(server: MySQL, result: DumpResult) -> None:
             statements.append(f"CREATE USER IF NOT EXISTS {name} ACCOUNT LOCK;\n")
         elif name != "`PUBLIC`":  # MariaDB's built-in role for all users
             statements.append(f"CREATE ROLE IF NOT EXISTS {name};\n")
-    for row in rows("db"):
+    for row in system_rows("db"):
         rights = [name.removesuffix("_priv") for name, value in row.items() if value == "Y"]
         grant(rights, f"{quoted(row['db'])}.*", row)
-    for row in rows("tables_priv"):
+    for row in system_rows("tables_priv"):
         grant(row["table_priv"].lower().split(","), quoted(row["db"], row["table_name"]), row)
-    for row in rows("roles_mapping"):  # MariaDB
+    for row in system_rows("roles_mapping"):  # MariaDB
         grant_role(quoted(row["role"]), account(row), row["admin_option"])
-    for row in rows("role_edges"):  # MySQL 8
+    for row in system_rows("role_edges"):  # MySQL 8
         grant_role(account(row, "from_"), account(row, "to_"), row["with_admin_option"])
     for row in users:  # MariaDB
         if default := row.get("default_role"):
             statements.append(f"SET DEFAULT ROLE {quoted(default)} FOR {account(row)};\n")
-    for row in rows("default_roles"):  # MySQL 8
+    for row in system_rows("default_roles"):  # MySQL 8
         statements.append(f"SET DEFAULT ROLE {account(row, 'default_role_')} TO {account(row)};\n")
     if accounts:
         with open_private(result.folder / "accounts.sql", "a+b") as out:

@@ -1,4 +1,4 @@
-"""Lists the secrets on the old disk, which an intruder may have read. Reports their location and kind, never a value.
+"""Lists the secrets on the old disk, which an intruder might have read. Reports their location and kind, never a value.
 
 ``instructions.py`` has the advice for each kind of secret.
 """
@@ -49,7 +49,7 @@ _SYSTEM_SECRETS = {
     "/etc/openvpn": "VPN key",
     "/etc/wireguard": "VPN key",
 }
-#: Kind of secret -> pattern for the name of a setting. The first match counts.
+#: Kind of secret -> pattern for the name of a setting. The first matching pattern is used.
 _KINDS_BY_NAME = {
     "Redis password": r"redis|jedis|lettuce|valkey",
     "cloud key": r"access[-_.]?key|secret[-_.]?id|\b(?:oss|cos|aliyun|tencent|qcloud|aws|s3)\b",
@@ -98,9 +98,9 @@ def _app_secrets(inspection: dict[str, Any]) -> Iterator[Secret]:
 
 
 def _env_secrets(scan: DiskScan) -> Iterator[Secret]:
-    """Treats every .env value as a secret, since a variable's name does not reliably show a secret.
+    """Treats every .env value as a secret, because secrets can have any variable name.
 
-    Skips small numbers, booleans, and variables such as DB_HOST whose name shows that they are harmless.
+    Skips only small numbers, booleans, and clearly harmless variables such as DB_HOST.
     """
     for path, _ in scan.index.settings:
         if b"/.env" in path and not path.endswith((b".example", b".sample", b".php")):
@@ -127,7 +127,7 @@ def _redis_secrets(scan: DiskScan, inspection: dict[str, Any]) -> Iterator[Secre
 
 def _database_secrets(scan: DiskScan, inspection: dict[str, Any]) -> Iterator[Secret]:
     for database in inspection["databases"]:
-        yield database["path"], "its accounts", "database password"
+        yield database["path"], "the database's accounts", "database password"
     for path in mysql_config_files(scan.tree):
         if re.search(r"^[ \t]*+password[ \t]*+=[ \t]*+\S", scan.text(path), re.MULTILINE | re.IGNORECASE):
             yield text_of(path), "password", "database password"
@@ -141,7 +141,7 @@ def _web_secrets(scan: DiskScan, inspection: dict[str, Any]) -> Iterator[Secret]
     for directory in (b"/etc/nginx", b"/etc/httpd", b"/etc/apache2"):
         for path in scan.files(directory):
             if b"htpasswd" in path:
-                yield text_of(path), "passwords of visitors", "account password"
+                yield text_of(path), "passwords for HTTP authentication", "account password"
 
 
 def _account_secrets(scan: DiskScan, inspection: dict[str, Any]) -> Iterator[Secret]:
@@ -165,7 +165,7 @@ def _account_secrets(scan: DiskScan, inspection: dict[str, Any]) -> Iterator[Sec
 def _command_secrets(scan: DiskScan, inspection: dict[str, Any]) -> Iterator[Secret]:
     """Yields cron files, services and scripts that pass passwords in options or environment variables."""
     files = [str(service["file"]) for service in inspection["services"]]
-    for service in inspection["services"]:  # add the scripts that services run, even without .sh
+    for service in inspection["services"]:  # add the scripts that services run, whatever their suffix
         files += re.findall(r"(?<!\S)/[\w./-]+", service["runs"])
     files += [text_of(path) for path, _ in scan.index.scripts]
     for file in dict.fromkeys(files):
@@ -178,7 +178,7 @@ def _command_secrets(scan: DiskScan, inspection: dict[str, Any]) -> Iterator[Sec
 
 
 def _script_text(scan: DiskScan, path: bytes) -> str:
-    """Returns a script's text, or "" for a binary."""
+    """Returns a script's text, or "" if the file is binary, large or unreadable."""
     with suppress(OSError):
         if scan.tree.stat(path).size <= 256 << 10:
             text = scan.text(path, 256 << 10)
@@ -190,7 +190,7 @@ def _home_secrets(scan: DiskScan, home: bytes) -> Iterator[Secret]:
     for path in scan.files(home + b"/.ssh"):
         header = scan.text(path, 64 << 10)[:200]
         if header.startswith(("-----BEGIN", "PuTTY-User-Key-File")) and "PUBLIC" not in header:
-            yield text_of(path), "a private key of its user", "SSH key"
+            yield text_of(path), "a user's private key", "SSH key"
     for name, kind in _HOME_SECRETS.items():
         path = home + b"/" + name.encode()
         if is_file(scan.tree, path):

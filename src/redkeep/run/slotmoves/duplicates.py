@@ -2,8 +2,8 @@
 
 Both values are saved to a file. Then the value on the slot's owner is kept.
 
-A key exists twice if the target answers MIGRATE too late, because the source then keeps a key that the target has
-stored. A failover during a move, or another tool, can also cause this.
+If MIGRATE times out, the source keeps a key that the target might already have stored. A failover during a move, or
+another tool, can also cause duplicates.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ from redkeep.run.slotmoves.transfer import MoveNode
 
 
 async def existing_keys(node: MoveNode, keys: Sequence[bytes]) -> list[bytes]:
-    """Returns the keys that exist on the node, even if it is only importing their slot."""
+    """Returns the keys that exist on the node, even if the node is still importing their slot."""
     answers = await _run_with_asking(node, [("EXISTS", key) for key in keys])
     return [key for key, count in zip(keys, answers, strict=True) if count == 1]
 
@@ -31,7 +31,8 @@ async def save(move_state: MoveState, keys: Sequence[bytes], *, winner: MoveNode
     """Saves both values of each key to a file, and syncs the file to disk.
 
     Each line is a JSON document with the key and, for both nodes, the DUMP (base64, for RESTORE) and the TTL in
-    milliseconds (-1 if there is none). Raises ``EngineError`` if there is no folder to save to.
+    milliseconds (-1 if there is none). The value on ``winner`` is kept. Raises ``EngineError`` if ``move_state`` has no
+    folder.
     """
     if move_state.folder is None:
         raise EngineError(

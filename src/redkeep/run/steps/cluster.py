@@ -19,7 +19,7 @@ from redkeep.wire import replies
 
 #: Seconds to wait until all nodes know each other.
 MEET_LIMIT = 120.0
-#: Seconds to wait until all nodes have forgotten a node. This is well below the 60 s for which CLUSTER FORGET bans it.
+#: Seconds to wait until all nodes have forgotten a node. It must be well below CLUSTER FORGET's ban of 60 s.
 FORGET_LIMIT = 40.0
 
 
@@ -27,8 +27,8 @@ async def assign_slots(context: Context, step: Step) -> None:
     """Assigns slots and a unique config epoch. The epoch can be set only while the node knows no other node."""
     client = await context.fleet.client(context.desired.node(step.node))
     slots = in_ranges(step.args["slots"])
-    # ADDSLOTS comes first. The node may evaluate its state between the two commands. If it had no slots at that
-    # moment, it would become ready later.
+    # ADDSLOTS comes first. The node might compute cluster_state between the two commands, and without slots it
+    # would take longer to become ready.
     added, _ = await client.pipeline(
         [("CLUSTER", "ADDSLOTS", *slots), ("CLUSTER", "SET-CONFIG-EPOCH", int(step.args["epoch"]))]
     )
@@ -39,7 +39,7 @@ async def assign_slots(context: Context, step: Step) -> None:
 async def meet(context: Context, step: Step) -> None:
     """Introduces the nodes to each other, and waits until every node knows all others.
 
-    A new Cluster gets short timeouts, which the next step restores. A running Cluster keeps its timeouts.
+    A new Cluster gets short timeouts until the next step. A running Cluster keeps its timeouts.
     """
     # Include the reachable nodes that are being removed, because the new nodes copy data from them.
     leaving = (n for n in context.desired.leaving if not n.sentinel and _cluster_view(context, n))
@@ -70,8 +70,8 @@ async def meet(context: Context, step: Step) -> None:
 
     async def all_known() -> bool:
         # Check the count first: CLUSTER INFO is much shorter than CLUSTER NODES.
-        counts = await _call_all(context, nodes, "CLUSTER", "INFO")
-        if any(int(replies.info(c).get("cluster_known_nodes", 0)) < len(ids) for c in counts):
+        infos = await _call_all(context, nodes, "CLUSTER", "INFO")
+        if any(int(replies.info(i).get("cluster_known_nodes", 0)) < len(ids) for i in infos):
             return False
         return all(
             ids <= {n.id for n in replies.cluster_nodes(reply) if "handshake" not in n.flags}
@@ -129,7 +129,7 @@ async def forget(context: Context, step: Step) -> None:
     A node ignores gossip about the forgotten node for only 60 s. After that, a node that still has the entry would
     spread it again.
 
-    Retries on a replica that still has the node as its primary ("Can't forget my master!").
+    Repeats the command if a replica still has the forgotten node as its primary ("Can't forget my master!").
     """
     pending = list(context.desired.servers)
 

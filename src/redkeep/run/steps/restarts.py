@@ -1,8 +1,7 @@
 """Restarts one server or Sentinel with its new files, only while all other nodes are healthy.
 
-Before a primary with a replica is restarted, the plan does a switchover (``planning/rollingrestart.py``). Files for another
-engine (a new version of Redis or Valkey) are written while the node is stopped, so that an unplanned start always finds
-files that match its engine.
+Before a primary with a replica is restarted, the plan does a switchover (``planning/rollingrestart.py``). The new files are
+written while the node is stopped. So during an upgrade, an unplanned start always finds files that match its version.
 """
 
 from __future__ import annotations
@@ -22,12 +21,12 @@ from redkeep.run.tasks import becomes_true
 
 #: Seconds to wait until the other nodes are healthy.
 HEALTHY_LIMIT = 120.0
-#: Seconds after which a Sentinel is restarted even if servers are unhealthy. The Sentinel may be the cause:
+#: Seconds after which a Sentinel is restarted even if servers are unhealthy. The Sentinel might be the cause:
 #: Sentinels with expired certificates reach no server and promote no replica.
 SENTINEL_WAIT = 15.0
 #: Seconds to wait until a restarted replica is connected to its primary again.
 SYNC_LIMIT = 600.0
-#: A save point that makes a clean shutdown save the data, and otherwise causes at most one snapshot per hour.
+#: A value for ``save`` that makes a clean shutdown save the data, and otherwise causes at most one snapshot per hour.
 SAVE_AT_SHUTDOWN = "3600 1"
 
 
@@ -36,7 +35,7 @@ async def restart(context: Context, step: Step) -> None:
     node = context.desired.node(step.node)
     files = await validated_changes(context, node)
     await wait_for_others(context, node)
-    saved = await _save_at_shutdown(context, node)
+    wrote_snapshot = await _save_at_shutdown(context, node)
     await stop(context, node)
     await context.host(node.host).write(files)
     if context.fleet.systemd:
@@ -45,7 +44,7 @@ async def restart(context: Context, step: Step) -> None:
     await wait_until_ready(context, node)
     if not await becomes_true(lambda: is_linked(context, node), within=SYNC_LIMIT):
         raise _error(f"{node.name} runs again, but is not in sync", node)
-    if saved:  # without persistence, later starts must not load this snapshot
+    if wrote_snapshot:  # without persistence, later starts must not load this snapshot
         await context.run_as_server_user(node, f"rm -f {shlex.quote(node.paths.data)}/dump.rdb")
     await wait_for_others(context, node)
 
@@ -53,17 +52,17 @@ async def restart(context: Context, step: Step) -> None:
 async def wait_for_others(context: Context, node: DesiredNode) -> None:
     """Waits until all other nodes answer, replicas are connected, the Cluster is up, and the Sentinels agree."""
     problem = ""
-    deadline = time.monotonic() + SENTINEL_WAIT
+    sentinel_deadline = time.monotonic() + SENTINEL_WAIT
 
     async def healthy() -> bool:
         nonlocal problem
-        sentinels_only = node.sentinel and time.monotonic() > deadline
+        sentinels_only = node.sentinel and time.monotonic() > sentinel_deadline
         others = context.desired.sentinels if sentinels_only else context.desired.nodes
         views = await context.fleet.views(n for n in others if n != node)
         problem = next((f"{n} {reason}" for n, view in views.items() if (reason := _node_problem(view))), "")
         # Sentinels that were set up by hand, and are not yet taken over, are not checked.
-        old_sentinels = any(n.name in context.observed.adopted for n in context.desired.sentinels)
-        if not problem and context.desired.sentinels and not sentinels_only and not old_sentinels:
+        has_old_sentinels = any(n.name in context.observed.adopted for n in context.desired.sentinels)
+        if not problem and context.desired.sentinels and not sentinels_only and not has_old_sentinels:
             problem = _sentinel_problem(context.desired, views, node)
         return not problem
 
@@ -74,7 +73,7 @@ async def wait_for_others(context: Context, node: DesiredNode) -> None:
 def _sentinel_problem(
     desired: Desired, views: Mapping[str, NodeView | Unreachable], restarted: DesiredNode
 ) -> str:
-    """Returns a message if a Sentinel reports another primary or is in a failover.
+    """Returns a message if a Sentinel reports the wrong primary or is in a failover.
 
     Until the failover ends, SENTINEL MASTERS (used by redis-py) returns the old primary, although
     GET-MASTER-ADDR-BY-NAME already returns the new one.
@@ -104,7 +103,7 @@ async def _save_at_shutdown(context: Context, node: DesiredNode) -> bool:
     """Makes a primary without persistence save its data for this restart. Returns whether that was needed.
 
     On SIGTERM, a server saves if it has save points (``prepareForShutdown`` in server.c). Raises ``RefusedError``
-    if the disk is too full, because the server would refuse to exit, and would finally be killed.
+    if the disk is too full, because the server would refuse to exit, and would be killed after a timeout.
     """
     if node.sentinel or context.spec.persistence != "none":
         return False
@@ -115,7 +114,7 @@ async def _save_at_shutdown(context: Context, node: DesiredNode) -> bool:
         raise RefusedError(
             f"{node.name} has no persistence, and there is not enough disk space to save its data for the restart",
             where=f"{node.host}: {facts.disk_free // 1024**2} MiB free, {view.memory // 1024**2} MiB of data",
-            next="free disk space, or give the server a replica; nothing was changed",
+            next="make room on the disk, or give the server a replica; nothing was changed",
         )
     await context.fleet.call(node, "CONFIG", "SET", "save", SAVE_AT_SHUTDOWN)
     return True

@@ -34,14 +34,14 @@ from redkeep.wire import replies
 CATCH_UP_MS = 1000
 #: Seconds to wait for the election. The server allows a manual failover 5 s (CLUSTER_MF_TIMEOUT), then resumes writes.
 VOTE_LIMIT = 8.0
-#: Seconds until all replicas replicate from the new primary. They are only slightly behind.
+#: Seconds to wait until all replicas replicate from the new primary.
 FOLLOW_LIMIT = 60.0
 #: Seconds between two checks while writes are paused.
 POLL = 0.001
 #: Seconds without queries after the switchover: observing all nodes delays clients that look for the new primary.
 #: Measured with six Cluster nodes on two cores: writes stop for 28 ms with this wait, and for 35 ms without it.
 QUIET_SECONDS = 0.2
-#: Seconds between two requests for an acknowledgement.
+#: Seconds between two REPLCONF GETACK commands to the replica.
 ACK_INTERVAL = 0.002
 
 
@@ -49,23 +49,23 @@ async def switch_over(context: Context, step: Step) -> None:
     """Moves the primary role from node ``args["from"]`` to node ``args["to"]``. ``args["one_way"]`` allows a new
     primary with a newer version, whose snapshots the old primary cannot load.
 
-    Raises ``RefusedError`` if it fails before any change, else ``EngineError``.
+    Raises ``RefusedError`` if it fails before any role has changed, and ``EngineError`` otherwise.
     """
     old, new = context.desired.node(step.args["from"]), context.desired.node(step.args["to"])
     if not await reports_primary(context, new):
-        # the plan's observation may be stale, so check the candidate again
+        # the plan's observation might be stale, so check the candidate again
         views = await context.fleet.views(context.desired.all_nodes)
-        now = Observed(context.observed.hosts, views)
-        choose_candidate(context.desired, now, old, to=new.name, one_way=bool(step.args.get("one_way")))
+        observed = Observed(context.observed.hosts, views)
+        choose_candidate(context.desired, observed, old, to=new.name, one_way=bool(step.args.get("one_way")))
         if context.spec.mode == "cluster":
-            await _wait_until_known_as_replica(context, now, old, new)
+            await _wait_until_known_as_replica(context, observed, old, new)
             await _cluster_failover(context, old, new)
         elif context.desired.sentinels:
             await sentinel_switchover(context, old, new)
         else:
             await _failover_to(context, old, new)
             if any(isinstance(view, Unreachable) for view in views.values()):
-                # the unreachable node may be a former primary that still runs
+                # an unreachable node might still run as a primary; gate.sh demotes it as soon as it answers
                 await spawn_gate(context, new, "--fence")
         await asyncio.sleep(QUIET_SECONDS)
     if context.spec.mode != "cluster":
@@ -73,7 +73,7 @@ async def switch_over(context: Context, step: Step) -> None:
             raise _replicas_error(old, new)
         await _repoint_replicas(context, new)
     if context.desired.sentinels:
-        # a Sentinel that was not yet updated may have sent clients back to the old primary
+        # a Sentinel that was not yet updated might have sent clients back to the old primary
         await disconnect_clients(context, old)
     await _wait_for_replicas(context, old, new)
 
@@ -111,7 +111,7 @@ async def _wait_until_known_as_replica(
 
 
 async def _cluster_failover(context: Context, old: DesiredNode, new: DesiredNode) -> None:
-    """CLUSTER FAILOVER: the primary holds writes, the replica catches up, the primaries vote."""
+    """CLUSTER FAILOVER: the primary pauses writes, the replica catches up, the primaries vote."""
     await _wait_until_voters_can_vote(context, old)
     await context.fleet.call(new, "CLUSTER", "FAILOVER")
     if not await becomes_true(lambda: reports_primary(context, new), within=VOTE_LIMIT, poll=POLL):
@@ -123,12 +123,11 @@ async def _cluster_failover(context: Context, old: DesiredNode, new: DesiredNode
 
 
 async def _wait_until_voters_can_vote(context: Context, old: DesiredNode) -> None:
-    """Waits until the other primaries can vote. A primary votes only once in two node timeouts to replace a given node
-    (``clusterSendFailoverAuthIfNeeded`` in cluster.c), and an election without votes pauses writes for 5 s.
-
-    No recent vote can have taken place if the node was never promoted, or if a replica has been connected long enough.
+    """Waits until the other primaries can vote. After a vote to replace a node, a primary refuses to vote on that node
+    again for twice the node timeout (``clusterSendFailoverAuthIfNeeded`` in cluster.c). An election without votes pauses
+    writes for 5 s. There is no need to wait if ``old`` was never promoted, or has had a replica for at least that long.
     """
-    # during an upgrade, the old primary runs another engine than the desired one
+    # during an upgrade, the old primary still runs the old version, so prefer the observed engine
     view = context.observed.views.get(old.name)
     if (view.engine if view else old.engine).supports(Capability.VOTES_AT_ONCE):
         return
@@ -160,7 +159,7 @@ async def _failover_to(context: Context, old: DesiredNode, new: DesiredNode) -> 
     """Runs FAILOVER TO, which waits until the replica has acknowledged all writes."""
 
     async def request_acks() -> None:
-        """Makes the replica acknowledge at once, and not once per second. This cut the pause from 787 ms to 7 ms."""
+        """Makes the replica acknowledge at once, and not once per second. This shortened the pause from 787 ms to 7 ms."""
         client = await context.fleet.client(new)
         while True:
             await client.send("REPLCONF", "GETACK", "*")
@@ -169,7 +168,7 @@ async def _failover_to(context: Context, old: DesiredNode, new: DesiredNode) -> 
     async def ended() -> bool:
         return await reports_primary(context, new) or not await in_failover(context, old)
 
-    # If both the replica and Redkeep die just before the promotion, the old primary's host ends the failover.
+    # If both the replica and Redkeep die just before the promotion, gate.sh on the old primary's host aborts FAILOVER.
     await spawn_gate(context, old, "--failover")
     await context.fleet.call(old, "FAILOVER", "TO", *new.announced, "TIMEOUT", CATCH_UP_MS)
     async with in_background(request_acks()):
@@ -185,13 +184,13 @@ async def _failover_to(context: Context, old: DesiredNode, new: DesiredNode) -> 
             where=f"shard {old.shard + 1}",
             next="wait until there are fewer writes, then run the command again",
         )
-    # The new primary first: its file still makes it a replica, and it may restart at any moment.
+    # The new primary first: its configuration file still says replicaof, and it might restart at any moment.
     for node in (new, old):
         await context.fleet.call(node, "CONFIG", "REWRITE")
 
 
 async def _repoint_replicas(context: Context, new: DesiredNode) -> None:
-    """Points all replicas to the new primary, and saves each server's role in its file for the next start."""
+    """Points all replicas to the new primary, and saves each server's role in its configuration file."""
     await context.fleet.call(new, "CONFIG", "REWRITE")
     for node in context.desired.all_servers:
         if node == new:
