@@ -2,11 +2,11 @@
 # Takes, verifies and deletes backups on one host. hosts.py installs this script as bin/backup.
 #
 # backup due                          for the timer: takes and verifies the backups that are due, and deletes old ones
-# backup writes                       for the timer: stores what was written since the last minute (chain.sh)
+# backup writes                       for the timer: uploads the writes made since its last run (chain.sh)
 # backup take ID NODE_FOLDER KIND     streams a server's snapshot into the store. KIND is timer (scheduled),
 #                                     now (manual), or restore (the keys that a restore is going to replace)
 # backup prove ID NAME                verifies a stored snapshot: loads it into a temporary server
-# backup list                         prints all receipts and proofs, one JSON document per line
+# backup list                         prints all receipts and proofs (see below), one JSON document per line
 # backup fetch ID NAME                prints a stored snapshot (RDB, compressed by gzip)
 # backup chains                       lists the stored chains (append-only files, see chain.sh)
 # backup appended NAME/CHAIN          prints the commands of a chain
@@ -17,8 +17,8 @@
 #   ID/NAME.proof.json    the proof, written after the verification. It has the number of keys.
 # The contents of these files are encrypted, but their names are not.
 #
-# Needs bash >= 4.4, coreutils and gzip. Only root may read backup/settings and backup/credentials: they contain the
-# encryption key and the store's credentials.
+# Needs bash >= 4.4, coreutils and gzip. Only root may read the host's backup/settings and backup/credentials:
+# they contain the encryption key and the store's credentials.
 set -u
 set -o pipefail
 export LC_ALL=C
@@ -52,7 +52,7 @@ fail() {
     exit 1
 }
 
-# record_failure MESSAGE: fails. In a scheduled run, also records the message for redkeep check (run/backuptimes.py).
+# record_failure MESSAGE: fails. Under a timer, named in SCHEDULED, also saves the message for run/backuptimes.py.
 record_failure() {
     [ -z "${SCHEDULED-}" ] || echo "$*" >"$BASE/backup/problem-$SCHEDULED"
     fail "$@"
@@ -64,7 +64,7 @@ TRIES=5
 store() { "$RCLONE" --config /dev/null --log-level ERROR --retries 1 --low-level-retries $TRIES "$@" 2>"$TEMP/store.log"; }
 # The last line of rclone's log, without its timestamp and error prefix.
 store_error() { sed -n '$s/^[0-9/]* [0-9:]* *\(ERROR : \)\{0,1\}\(.*request send failed, \)\{0,1\}//p' "$TEMP/store.log"; }
-store_failed() { record_failure "the backup store: $(store_error)"; }
+store_failed() { record_failure "error from the backup store: $(store_error)"; }
 
 # Prints the words that must come before a command so that it runs as the service user.
 as_service() {
@@ -105,23 +105,23 @@ query_node() { query "127.0.0.1,$PORT" "$@"; }
 snapshot() {
     if [ -n "$CLI" ]; then
         REDISCLI_AUTH=$PASSWORD VALKEYCLI_AUTH=$PASSWORD "$CLI" -h 127.0.0.1 -p "$PORT" --user replication \
-            ${TLS_CA:+--tls --cacert "$TLS_CA" --cert "$TLS_CERT" --key "$TLS_KEY"} --rdb - 2>"$TEMP/engine.log"
+            ${TLS_CA:+--tls --cacert "$TLS_CA" --cert "$TLS_CERT" --key "$TLS_KEY"} --rdb - 2>"$TEMP/snapshot.log"
         return
     fi
     local fd line
     exec {fd}<>"/dev/tcp/127.0.0.1/$PORT" || return
     printf '*3\r\n$4\r\nAUTH\r\n$11\r\nreplication\r\n$%d\r\n%s\r\n' ${#PASSWORD} "$PASSWORD" >&"$fd"
     printf 'REPLCONF capa eof\r\nREPLCONF rdb-only 1\r\n' >&"$fd"
-    for _ in 1 2 3; do # SYNC is refused as long as a reply has not been sent
+    for _ in 1 2 3; do # read the three replies first: the server refuses SYNC while it has unsent replies
         IFS= read -r -u "$fd" line
-        [[ $line = +OK* ]] || { echo "${line:-no answer}" >"$TEMP/engine.log" && return 1; }
+        [[ $line = +OK* ]] || { echo "${line:-no answer}" >"$TEMP/snapshot.log" && return 1; }
     done
     printf 'SYNC\r\n' >&"$fd"
     while IFS= read -r -u "$fd" line; do
         line=${line%$'\r'}
         case $line in
             '$EOF:'*) break ;;
-            -*) echo "${line#-}" >"$TEMP/engine.log" && return 1 ;;
+            -*) echo "${line#-}" >"$TEMP/snapshot.log" && return 1 ;;
         esac
     done
     # The server repeats the 40-byte end mark after the last byte. If the mark is missing, the connection broke.
@@ -129,13 +129,12 @@ snapshot() {
     tail -c 40 <"$TEMP/end.pipe" >"$TEMP/end" &
     tee "$TEMP/end.pipe" <&"$fd"
     wait $!
-    [ "$(tr -d '\0' <"$TEMP/end")" = "${line#\$EOF:}" ] || { echo "the connection broke" >"$TEMP/engine.log" && return 1; }
+    [ "$(tr -d '\0' <"$TEMP/end")" = "${line#\$EOF:}" ] || { echo "the connection broke" >"$TEMP/snapshot.log" && return 1; }
 }
 
 # shard_slots: prints the slots of the open node's shard, or "all" outside Cluster mode. It asks the shard's primary,
-# because a replica may not report migrating slots, and the snapshot could miss their keys. It prints nothing while
-# slots migrate. It also prints nothing if the primary cannot reach most primaries, because then it may have been
-# replaced.
+# because a replica might not report migrating slots. It prints nothing while slots migrate (the snapshot could miss
+# their keys), or if the primary cannot reach most other primaries (a failover might have replaced it).
 shard_slots() {
     local nodes primary
     [ "$MODE" = cluster ] || { echo all && return; }
@@ -149,8 +148,8 @@ shard_slots() {
     sed -n '/ myself,master/{/\[/!s/^\([^ ]* \)\{8\}//p}' <<<"$nodes" | tr ' ' ,
 }
 
-# require_idle KIND: refuses a scheduled backup while a Redkeep command runs or a restore is unfinished, because the
-# keys may be partly replaced.
+# require_idle KIND: fails if KIND is timer and a Redkeep command runs or a restore is unfinished, because the
+# keys might be partly replaced.
 require_idle() {
     [ "$1" != timer ] || {
         flock -n "$BASE/operator.lock" true && ! grep -qs '"restore": ' "$BASE/unfinished.json"
@@ -169,10 +168,10 @@ take() {
     snapshot | tee_sha256 "$TEMP/sum" | gzip -1 | store rcat "backup:$id/$name.rdb.gz"
     status=("${PIPESTATUS[@]}")
     [ "${status[3]}" = 0 ] || store_failed # checked first: it makes the other commands fail too
-    [ "${status[0]}" = 0 ] || fail "the snapshot of $HOST:$PORT stopped: $(tail -n 1 "$TEMP/engine.log")"
+    [ "${status[0]}" = 0 ] || fail "the snapshot of $HOST:$PORT stopped: $(tail -n 1 "$TEMP/snapshot.log")"
     [ "${status[1]}${status[2]}" = 00 ] || fail "the snapshot could not be compressed"
     size=$(store lsf --format s "backup:$id/$name.rdb.gz") || store_failed
-    [ "$(shard_slots)" = "$slots" ] || fail "hash slots of $HOST:$PORT moved meanwhile"
+    [ "$(shard_slots)" = "$slots" ] || fail "hash slots of $HOST:$PORT moved during the snapshot"
     require_idle "$kind"
     printf '{"id": "%s", "name": "%s", "kind": "%s", "slots": "%s", "time": "%s", "seconds": %d, "bytes": %d, "sha256": "%s", "installation": "%s"}\n' \
         "$id" "$name" "$kind" "$slots" "$(<"$TEMP/time")" $((SECONDS - begun)) "$size" "$(cut -c -64 "$TEMP/sum")" \
@@ -193,10 +192,10 @@ fetch() { store cat "backup:$1/$2.rdb.gz"; }
 # forged "keys loaded" line would stop the server early. That is detected, because more than the stream's 40-byte end
 # mark is then left unread.
 #
-# An earlier proof is revoked only if the stored bytes differ from those sent. Any other failure may be caused by this
+# An earlier proof is revoked only if the stored bytes differ from those sent. Any other failure might be caused by this
 # host or the network.
 prove() {
-    local id=$1 name=$2 line log rest unread keys='' expired='' last='' expected owner='' free used SERVER
+    local id=$1 name=$2 line log pipe_fd unread keys='' expired='' load_error='' expected run_as='' free used SERVER
     store cat "backup:$id/$name.json" >"$TEMP/receipt" || store_failed
     expected=$(sed -n 's/.*"sha256": *"\([^"]*\).*/\1/p' "$TEMP/receipt")
     for line in "$BASE"/[0-9]*/conf/gate.env; do SERVER=$(. "$line" && echo "$SERVER"); done
@@ -206,15 +205,15 @@ prove() {
         # Root must own the folder. Otherwise the service user could put a link in place of a pipe that root opens.
         chown "$SERVICE_USER" "$TEMP/server/dump.rdb" "$TEMP/server/own"
         chmod 711 "$TEMP" "$TEMP/server"
-        owner=$(as_service)
+        run_as=$(as_service)
     fi
     { fetch "$id" "$name" | gzip -dc | tee_sha256 "$TEMP/sum" >"$TEMP/server/dump.rdb"; } &
     local reader=$!
-    exec {rest}<"$TEMP/server/dump.rdb"
+    exec {pipe_fd}<"$TEMP/server/dump.rdb"
     exec {log}< <(
         cd "$TEMP/server" && echo 1000 >/proc/self/oom_score_adj
         # env -i hides the store's credentials and the encryption key from the server.
-        exec env -i PATH="$PATH" LC_ALL=C $owner "$SERVER" - 2>&1 <<<$'port 0\nunixsocket ./own/socket\nsave ""\nappendonly no\ndatabases 1024\nlogfile ""'
+        exec env -i PATH="$PATH" LC_ALL=C $run_as "$SERVER" - 2>&1 <<<$'port 0\nunixsocket ./own/socket\nsave ""\nappendonly no\ndatabases 1024\nlogfile ""'
     )
     SERVER_PID=$!
     while IFS= read -r -u "$log" line; do
@@ -227,7 +226,7 @@ prove() {
                 [ "$free" -gt $((used * 5 / 4)) ] || {
                     kill -9 $SERVER_PID
                     kill $reader
-                    record_failure "loading $id/$name takes $used MB of memory, and this host has $free MB free"
+                    record_failure "loading $id/$name needs $used MB of memory, and this host has $free MB free"
                 }
                 ;;
             *'keys loaded: '*)
@@ -240,21 +239,21 @@ prove() {
                 ;;
             # After these errors, some versions reopen the pipe instead of exiting.
             *'Short read'* | *'Wrong RDB checksum'* | *'Internal error in RDB'* | *'Fatal error'* | *"Can't handle RDB"*)
-                last=${line#* [#*] }
+                load_error=${line#* [#*] }
                 break
                 ;;
         esac
     done
     kill -9 $SERVER_PID 2>/dev/null
-    unread=$(wc -c <&"$rest")
+    unread=$(wc -c <&"$pipe_fd")
     if wait $reader; then
-        [ "$(cut -c -64 "$TEMP/sum")" = "$expected" ] || revoke_proof "$id" "$name" "it differs from what the server sent"
+        [ "$(cut -c -64 "$TEMP/sum")" = "$expected" ] || revoke_proof "$id" "$name" "the stored snapshot differs from what the server sent"
     elif grep -q 'failed to authenticate decrypted block' "$TEMP/store.log"; then
-        revoke_proof "$id" "$name" "it is damaged in the store: $(store_error)"
+        revoke_proof "$id" "$name" "the snapshot is damaged in the store: $(store_error)"
     else
         record_failure "$id/$name could not be read: $(store_error)"
     fi
-    [ -n "$keys" ] && [ "$unread" -le 40 ] || record_failure "a temporary server does not load $id/$name: ${last:-it was ended early}"
+    [ -n "$keys" ] && [ "$unread" -le 40 ] || record_failure "a temporary server does not load $id/$name: ${load_error:-the server stopped early}"
     write_proof "$id" "$name" $((keys + expired)) || store_failed
     cat "$TEMP/proof"
 }
@@ -265,7 +264,7 @@ write_proof() {
     store rcat "backup:$1/$2.proof.json" <"$TEMP/proof"
 }
 
-# Revokes an earlier proof, and fails with status 3.
+# revoke_proof ID NAME REASON: overwrites the proof with one that has "keys": null, and exits with status 3.
 revoke_proof() {
     write_proof "$1" "$2" null
     (SCHEDULED=due record_failure "$1/$2: $3")
@@ -287,7 +286,7 @@ is_source() {
     info=$(query_node INFO)
     primary_info=$info
     [ "$(field role "$info")" != slave ] || primary_info=$(query "$(field master_host "$info"),$(field master_port "$info")" INFO)
-    sentinels_agree "$(field run_id "$primary_info")" || { echo "$HOST:$PORT: most Sentinels do not follow its primary" >&2 && exit 2; }
+    sentinels_agree "$(field run_id "$primary_info")" || { echo "$HOST:$PORT: no majority of Sentinels confirms this server's primary" >&2 && exit 2; }
     first=$(grep -o 'ip=[^,]*,port=[0-9]*,state=online' <<<"$primary_info" | sort | head -n 1)
     if [ "$(field role "$info")" = master ]; then
         [ -z "$first" ]
@@ -296,8 +295,8 @@ is_source() {
     fi
 }
 
-# sentinels_agree RUN_ID: whether a majority of Sentinels reports this server as the primary. An isolated former primary has
-# diverged data.
+# sentinels_agree RUN_ID: whether a majority of Sentinels reports the server with this run ID as the primary. If not,
+# it might be an isolated former primary with diverged data.
 sentinels_agree() {
     local answer count=0
     [ "$MODE" = sentinel ] || return 0
@@ -329,7 +328,7 @@ is_cluster_source() {
 # A failure is retried in the timer's next run. The file backup/done-PORT has the result of the server's last run: the
 # ID of the finished backup, "unverified", or "damaged ID".
 due() {
-    local now id node port status last result taken failed=0 worked=0
+    local now id node port status last result taken failed=0 any_due=0
     export SCHEDULED=due
     now=$(date +%s)
     id=$(date -u -d "@$((now - now % EVERY))" +%Y%m%d-%H%M%S)
@@ -338,15 +337,15 @@ due() {
         "$SELF" prove_chain "$port" || failed=1
         last=$(cat "$BASE/backup/done-$port" 2>/dev/null)
         [ "$last" != "$id" ] || continue
-        worked=1 result=$id taken=0
+        any_due=1 result=$id taken=0
         "$SELF" is_source "$node"
         status=$?
         [ $status != 2 ] || { failed=1 && continue; }
         if [ $status = 0 ]; then
-            # A new server must not add its snapshot to a backup that is already complete: lost hosts took that backup.
+            # A new server must not add its snapshot to a complete backup: that backup is from the hosts it replaces.
             "$SELF" list >"$TEMP/all" || { failed=1 && continue; }
             if [ -e "$BASE/backup/done-$port" ] || ! complete_ids "$TEMP/all" | grep -qx "$id"; then
-                # Lost hosts may have had the same names. So a server overwrites a snapshot only if it took that
+                # Earlier hosts might have had the same names. So a server overwrites a snapshot only if it took that
                 # snapshot itself and found it damaged.
                 if [ "$last" = "damaged $id" ] ||
                     ! grep -q "\"id\": \"$id\", \"name\": \"$HOST-$port\", \"kind\"\|{\"unreadable\": \"$id/" "$TEMP/all"; then
@@ -365,14 +364,14 @@ due() {
         fi
         echo "$result" >"$BASE/backup/done-$port"
     done
-    [ $worked,$failed != 1,0 ] || rm -f "$BASE/backup/problem-due"
+    [ $any_due,$failed != 1,0 ] || rm -f "$BASE/backup/problem-due"
     return $failed
 }
 
 # prune: deletes old backups. It keeps the newest verified backup of each of the last KEEP_HOURLY hours, KEEP_DAILY
 # days and KEEP_WEEKLY weeks that have a backup. Manual backups, and those taken before a restore, are kept for a week.
 # An unverified backup is deleted after a day, if a newer one is verified and its interval (EVERY seconds) has ended.
-# Until then, the hosts may still take or verify it again.
+# Until then, the hosts can still take or verify it again.
 prune() {
     local id time age keep last unit format count now proved
     now=$(date +%s)
@@ -407,21 +406,20 @@ prune() {
         [[ $'\n'$proved$'\n' = *$'\n'$id$'\n'* ]] || [ "$age" -gt $((EVERY > DAY ? EVERY : DAY)) ] || continue
         [ $((time % EVERY)) = 0 ] || [ "$age" -gt $((7 * DAY)) ] || continue # keep an unscheduled backup for a week
         [[ $id < ${proved%%$'\n'*} ]] || continue
-        ! grep -qF "{\"unreadable\": \"$id/" "$TEMP/all" || continue # may be encrypted with an earlier key
+        ! grep -qF "{\"unreadable\": \"$id/" "$TEMP/all" || continue # might be encrypted with an earlier key
         delete "$id" || return 0
     done
     prune_chains
 }
 
-# delete FOLDER: returns status 1 if the credentials do not allow deletion. Then a lifecycle rule of the store must
-# delete old backups.
+# delete FOLDER: returns status 1 only if the store denies access. Its lifecycle rules must then delete old backups.
 delete() {
     store purge "backup:$1" && return
     ! grep -q AccessDenied "$TEMP/store.log" || { echo "$1 could not be deleted: the store refuses it" >&2 && return 1; }
     echo "$1 could not be deleted: $(store_error)" >&2
 }
 
-# complete_ids FILE: IDs of backups that cover every slot exactly once. Duplicates come from an isolated former primary.
+# complete_ids FILE: IDs of backups that cover every slot exactly once. An isolated former primary can add a duplicate.
 complete_ids() {
     local -A next=()
     local id slots range first last

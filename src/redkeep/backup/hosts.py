@@ -26,7 +26,7 @@ from redkeep.run.deployment import Deployment, State
 from redkeep.run.installers.installation import install_folder
 from redkeep.run.passwords import BACKUP
 
-#: Seconds that one snapshot may take.
+#: Time limit for one call of the script. It must be enough for a large snapshot.
 _TIMEOUT_S = 12 * 3600.0
 
 
@@ -39,8 +39,8 @@ def applied_settings(deployment: Deployment) -> BackupSpec:
             where=str(deployment.file),
             next="add `backup: {to: s3:https://ENDPOINT/BUCKET}` to the file, then run redkeep apply",
         )
-    stored = deployment.local_state.load_secrets()
-    if stored is None or stored.passwords.get(BACKUP) != deployment.secrets_file.passwords[BACKUP]:
+    saved = deployment.local_state.load_secrets()
+    if saved is None or saved.passwords.get(BACKUP) != deployment.secrets_file.passwords[BACKUP]:
         raise UsageError(
             "the hosts do not have the current encryption key for backups yet",
             where=str(deployment.file),
@@ -50,7 +50,7 @@ def applied_settings(deployment: Deployment) -> BackupSpec:
 
 
 async def install_script(deployment: Deployment, state: State, emit: Emit) -> None:
-    """Writes the script and its settings to every host with servers, and installs rclone if it is missing."""
+    """Installs the script, its settings and rclone on every host with servers. Enables or removes the timers."""
     backup_spec = applied_settings(deployment)
     credentials = {name: os.environ[name] for name in backup_spec.environment if os.environ.get(name)}
     missing_variables = [name for name in backup_spec.environment if name not in credentials]
@@ -77,15 +77,15 @@ async def install_script(deployment: Deployment, state: State, emit: Emit) -> No
         host_settings = settings | {"HOST": name, "RCLONE": await _rclone(host, facts, emit)}
         text = "".join(f"{key}={shlex.quote(value)}\n" for key, value in host_settings.items())
         text += _exports(remotes(backup_spec.to, deployment.spec.name))
-        written = [
+        uploads = [
             RemoteFile(script_path(deployment.layout), script().encode(), 0o755),
             RemoteFile(f"{layout.base}/backup/settings", text.encode(), 0o600),
         ]
         if not missing_variables:
-            written.append(
+            uploads.append(
                 RemoteFile(f"{layout.base}/backup/credentials", _exports(credentials).encode(), 0o600)
             )
-        await host.write([*written, *(units(layout) if deployment.systemd and backup_spec.every else ())])
+        await host.write([*uploads, *(units(layout) if deployment.systemd and backup_spec.every else ())])
         if deployment.systemd:
             await host.run(
                 enable_timers_command(layout) if backup_spec.every else remove_timers_command(layout)
@@ -100,7 +100,6 @@ async def install_script(deployment: Deployment, state: State, emit: Emit) -> No
 
 
 def server_hosts(state: State) -> list[str]:
-    """Returns the names of the hosts that have at least one server."""
     return list(dict.fromkeys(node.host for node in state.desired.servers))
 
 
@@ -117,7 +116,7 @@ async def installation_id(deployment: Deployment, state: State) -> str:
 
 
 async def set_up(deployment: Deployment, state: State, emit: Emit) -> None:
-    """Applies the backup settings to the hosts. Runs at the end of ``redkeep apply``."""
+    """Applies the backup settings at the end of ``redkeep apply``. A failed installation is only a warning."""
     backup_spec = deployment.spec.backup
     if backup_spec is None:
         if deployment.systemd and BACKUP in deployment.secrets_file.passwords:
@@ -129,11 +128,7 @@ async def set_up(deployment: Deployment, state: State, emit: Emit) -> None:
     except RedkeepError as error:
         emit(Note(f"warning  backups are not set up: {error.what}. {error.next}"))
     if backup_spec.every and not deployment.systemd:
-        emit(
-            Note(
-                "warning  no scheduled backups: this machine has no systemd. To take one: redkeep backup now"
-            )
-        )
+        emit(Note("warning  no scheduled backups: systemd is not in use. To take one: redkeep backup now"))
 
 
 async def _require_shared(deployment: Deployment, names: Sequence[str], folder: str) -> None:
@@ -176,7 +171,7 @@ async def _rclone(host: Host, facts: HostFacts, emit: Emit) -> str:
     result = await host.run("command -v rclone", check=False)
     if not result.ok:
         raise RefusedError(
-            "rclone is not installed there",
+            "rclone is not installed on this host",
             where=f"host {host.name}",
             next="apt-get install rclone (or dnf) on that host, then try again",
         )

@@ -1,6 +1,6 @@
 """Formats the results of ``redkeep check`` in 80 columns, the most urgent findings first.
 
-A finding that has a ``cause`` is only the consequence of another finding. Text from servers is escaped.
+A finding that has a ``cause`` is only the consequence of another finding. Control characters from servers are escaped.
 """
 
 from __future__ import annotations
@@ -32,7 +32,7 @@ _SHORT_TITLES = {
 }
 #: Indentation of the text after a label such as ``why``.
 _INDENT = " " * 10
-#: If more findings than this have the same rule and reason, only the first one's evidence is shown.
+#: Maximum number of findings with the same rule and reason that are shown separately. More are merged into one.
 _MAX_SIMILAR = 3
 
 
@@ -49,7 +49,7 @@ def checked_text(checked: CheckResult) -> str:
     parts = [wrapped(heading, "", "    ")]
     for severity, group in groupby(findings, key=lambda f: f.severity):
         causes = [f for f in group if not f.cause and f not in unchecked and f not in accepted]
-        # while applications get errors, less urgent findings are listed without details
+        # during an outage, less urgent findings are listed without details
         if in_detail := [f for f in causes if _is_outage(f) or not has_outage]:
             parts += [f"\n{_TITLES[severity]}", *_with_consequences(in_detail, findings)]
         if without_details := [f.rule for f in causes if f not in in_detail]:
@@ -83,7 +83,7 @@ def _short_list(title: str, names: Sequence[str]) -> str:
 
 
 def _with_consequences(causes: list[Finding], all_findings: Sequence[Finding]) -> Iterator[str]:
-    """Formats the causes in full. Consequences get no details, because fixing the cause also fixes them."""
+    """Formats the causes in full. Their consequences are only named, because fixing a cause also fixes them."""
     last_why = ""
     for cause in merge_findings(causes):
         yield _finding_text(replace(cause, why="") if cause.why == last_why else cause)
@@ -106,14 +106,13 @@ def changes_text(before: CheckResult, now: CheckResult) -> str:
 
 
 def with_time(text: str) -> str:
-    """Prefixes the text with the time of day."""
     return wrapped(f"{datetime.now().astimezone():%H:%M:%S}  {text}", "", " " * 10)
 
 
 def merge_findings(findings: list[Finding]) -> list[Finding]:
     """Merges the findings of nodes with the same problem, and keeps the fix for the first node.
 
-    The evidence may differ. For example, six servers that each announce a wrong address are one mistake.
+    Their evidence can differ. For example, six servers that each announce a wrong address become one finding.
     """
     groups: dict[tuple[str, str, str], list[Finding]] = {}
     similar = Counter((f.rule, f.why) for f in findings)
@@ -147,7 +146,7 @@ def _finding_text(finding: Finding) -> str:
             lines.append(wrapped(text, _label(label), _INDENT))
     prefix = _label("fix")
     for line in finding.fix.split("\n"):
-        is_command = line.startswith("  ")  # stays one line, however long, so that it can be copied
+        is_command = line.startswith("  ")  # never wrapped, so that it can be copied
         lines.append(prefix + clean(line.strip()) if is_command else wrapped(line, prefix, _INDENT))
         prefix = _INDENT
     return "\n".join(lines)

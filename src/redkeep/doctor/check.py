@@ -41,7 +41,7 @@ _REFUSALS = {
 async def examine(
     targets: Sequence[Target], access: Access, points: VantagePoints | None = None, spec: Spec | None = None
 ) -> tuple[Checkup, Visitor]:
-    """Observes the targets and their hosts. Returns the observation, and the ``Visitor`` that can log in to the nodes.
+    """Observes the targets and their hosts. Returns the observation, and a ``Visitor``, which logs in to nodes.
 
     ``points`` has the hosts to inspect, and the vantage points: the hosts from which connections are tested. ``spec``
     provides the names of the hosts. Raises the same errors as ``check``.
@@ -52,23 +52,24 @@ async def examine(
     title = ", ".join(map(str, targets))
     names = frozenset(t.name for t in targets if t.name)
     # If a target is on the operator's computer, that computer is inspected while the nodes are queried.
-    facts = asyncio.create_task(local_facts()) if any(is_here(t.address.host) for t in targets) else None
+    facts_task = asyncio.create_task(local_facts()) if any(is_here(t.address.host) for t in targets) else None
     try:
         checkup = await explore(title, [t.address for t in targets], visitors, names, points.names)
-        known = {e.name for _, v in checkup.sentinels for e in v.monitored}
-        if names and checkup.sentinels and not names & known:
-            where, others = ", ".join(n.name for n, _ in checkup.sentinels[:4]), ", ".join(sorted(known)[:8])
+        watched = {e.name for _, v in checkup.sentinels for e in v.monitored}
+        if names and checkup.sentinels and not names & watched:
+            where = ", ".join(n.name for n, _ in checkup.sentinels[:4])
+            others = ", ".join(sorted(watched)[:8])
             what = f"no Sentinel watches {', '.join(names)}"
             raise UsageError(what, where=where, next=f"they watch {others or 'no primary'}")
         result = replace(
-            await with_local_facts(checkup, facts),
+            await with_local_facts(checkup, facts_task),
             skipped_hosts=points.skipped_hosts,
             tls_options=access.tls_options,
             ssh_options=points.ssh_options,
         )
     finally:
-        if facts:
-            facts.cancel()
+        if facts_task:
+            facts_task.cancel()
     result = await with_ssh_hosts(result, points.to_examine, spec)
     if not checkup.answering and run_rules(result).report.verdict == "ok":
         if points.errors:
@@ -93,19 +94,19 @@ def raise_unreachable(checkup: Checkup) -> None:
         raise WireError(f"{meaning}: {reply}", where=where, next=hint)
     reasons = [n.view.reason for n in checkup.nodes if isinstance(n.view, Unreachable) and n.view.reason]
     reason = reasons[0] if reasons else "an empty reply"
-    cause = "check whether the host is running, and whether a firewall blocks this computer"
+    advice = "check whether the host is running, and whether a firewall blocks this computer"
     if "connection refused" in reason:
-        cause = "no server runs on this port: the same command with --ssh USER@HOST shows why"
+        advice = "no server runs on this port: to see why, repeat the command with --ssh USER@HOST"
     elif reason == SILENT:
-        cause = "the server hangs (stopped, swapping, one long command, CLIENT PAUSE): see dmesg and its log on its host"
-    hint = f"{cause}. If it has replicas, run redkeep check REPLICA:PORT for the next steps"
+        advice = "the server hangs (stopped, swapping, one long command, CLIENT PAUSE): see dmesg and its log on its host"
+    hint = f"{advice}. If it has replicas, run redkeep check REPLICA:PORT for the next steps"
     if reason.startswith(UNKNOWN_NAME):
         hint = "check the spelling of the name, or give an IP address"
     raise WireError(reason, where=where, next=hint)
 
 
 async def refuse_all(approval: Approval) -> bool:
-    """An ``Approve`` callback that always says no. It is for callers that cannot ask the user."""
+    """An ``Approve`` callback that always says no, for callers that cannot ask the user."""
     return False
 
 
@@ -118,11 +119,7 @@ def parse_targets(texts: Sequence[str]) -> tuple[Target, ...]:
 
 
 class CheckSource(Value):
-    """A deployment that can be observed repeatedly.
-
-    ``points`` has the open SSH sessions to its hosts and vantage points. ``spec`` is its deployment file, if it has
-    one.
-    """
+    """A deployment that can be checked repeatedly, over the open SSH sessions in ``points``."""
 
     observe: Callable[[], Awaitable[tuple[Checkup, Visitor]]]
     points: VantagePoints
@@ -147,7 +144,7 @@ async def check(source: AbstractAsyncContextManager[CheckSource]) -> CheckResult
 async def source_of_targets(
     targets: Sequence[Target], access: Access, approve: Approve = refuse_all
 ) -> AsyncIterator[CheckSource]:
-    """Yields the source for the deployment at these addresses."""
+    """Opens SSH sessions to the hosts named in ``access``, and yields a ``CheckSource`` for the targets."""
     wanted = HostSelection(access.vantages, access.machines)
     async with vantage_points(wanted, host_key_prompt(approve)) as points:
         yield CheckSource(lambda: examine(targets, access, points), points)
@@ -157,16 +154,16 @@ async def source_of_targets(
 async def source_of_file(
     spec: Spec, file: Path, access: Access, approve: Approve
 ) -> AsyncIterator[CheckSource]:
-    """Yields the source for the deployment in this file. Raises ``UsageError`` before the first apply."""
+    """Yields a ``CheckSource`` for the deployment in this file. Raises ``UsageError`` before the first apply."""
     from redkeep.run.localstate import LocalState
 
-    accept = host_key_prompt(approve)
+    prompt = host_key_prompt(approve)
     if spec.adopted:
-        logins = [h.name for h in spec.hosts if h.ssh not in (h.name, LOCAL)]
+        ssh_hosts = [h.name for h in spec.hosts if h.ssh not in (h.name, LOCAL)]
         wanted = HostSelection(
-            access.vantages, access.machines, logins, spec, LocalState(file, spec.name).root
+            access.vantages, access.machines, ssh_hosts, spec, LocalState(file, spec.name).root
         )
-        async with vantage_points(wanted, accept) as points:
+        async with vantage_points(wanted, prompt) as points:
             yield CheckSource(lambda: examine_adopted(spec, file, access, points), points, spec)
         return
     from redkeep.run.checkup import examine_deployment
@@ -178,21 +175,21 @@ async def source_of_file(
         raise UsageError("--ssh is only for servers that Redkeep did not deploy", where=str(file), next=hint)
     async with (
         open_deployment(spec, file, save_state=False, approve=approve) as deployment,
-        contact_removed(deployment) as former,
+        contact_removed(deployment) as removed,
     ):
         wanted = HostSelection(access.vantages, spec=spec, folder=deployment.local_state.root)
-        async with vantage_points(wanted, accept, deployment.fleet.hosts, deployment.fleet.failed) as points:
+        async with vantage_points(wanted, prompt, deployment.fleet.hosts, deployment.fleet.failed) as points:
 
             async def observe() -> tuple[Checkup, Visitor]:
                 clear = access.allow_clear_text
-                checkup = await examine_deployment(deployment, former, allow_clear_text=clear, points=points)
+                checkup = await examine_deployment(deployment, removed, allow_clear_text=clear, points=points)
                 return checkup, Visitor(PasswordPolicy())
 
             yield CheckSource(observe, points, spec)
 
 
 def targets_of_file(spec: Spec) -> tuple[Target, ...]:
-    """Returns the first server port and the Sentinel port of each host. The other nodes are discovered from them."""
+    """Returns the addresses of each host's first server and Sentinel. The other nodes are discovered from them."""
 
     def address(host: HostSpec) -> str:
         if host.is_local:

@@ -18,7 +18,7 @@ from redkeep.hosts.shell import as_user, fill_script, sections, systemd_units
 from redkeep.model.topology import HostFacts, Listener
 from redkeep.model.values import Value
 
-#: Kernel settings that cause server warnings or failures, and their paths.
+#: Name -> path of the kernel settings whose wrong values cause server warnings or failures.
 KERNEL = {
     "vm.overcommit_memory": "/proc/sys/vm/overcommit_memory",
     "vm.swappiness": "/proc/sys/vm/swappiness",
@@ -68,16 +68,16 @@ echo @sockets; command -v ss >/dev/null 2>&1 || cat /proc/net/tcp /proc/net/tcp6
 echo @tools; for t in systemctl gcc cc make pkg-config apt-get dnf yum useradd ss flock bash sudo; do
   command -v $t >/dev/null 2>&1 && echo $t
 done
-nft list tables >/dev/null 2>&1 && echo nft # some containers have the program, but may not use it
+nft list tables >/dev/null 2>&1 && echo nft # some containers have the program, but no permission to use it
 echo @disk; d=BASE; while [ ! -e "$d" ]; do d=${d%/*}; [ -n "$d" ] || d=/; done; df -Pk "$d"
 echo @files; for f in FILES; do [ -f "$f" ] && set -- "$@" "$f"; done; [ $# -gt 0 ] && sha256sum "$@"
 echo @present; for f in PRESENT; do [ -e "$f" ] && echo "$f"; done
-echo @set; for d in BASE/*/data; do
+echo @started; for d in BASE/*/data; do
   if [ -e "$d/node.conf" ] || [ -e "$d/sentinel.conf" ]; then n=${d%/data}; echo "${n##*/}"; fi
 done
-echo @follows; AS_USER grep -siE '^ *(replicaof|slaveof) ' /dev/null BASE/*/data/node.conf
-echo @waits; AS_USER grep -s majority /dev/null BASE/*/data/gate.waits
-echo @foreign; for d in BASE/*/data; do
+echo @replicaof; AS_USER grep -siE '^ *(replicaof|slaveof) ' /dev/null BASE/*/data/node.conf
+echo @waiting; AS_USER grep -s majority /dev/null BASE/*/data/gate.waits
+echo @unknownfiles; for d in BASE/*/data; do
   [ ! -d "$d" ] || [ -e "$d/node.conf" ] || [ -e "$d/sentinel.conf" ] ||
   ls -A "$d" 2>/dev/null | grep -vxE 'lost\+found|\.redkeep-.*' | head -n 3 | sed "s|^|$d/|"
 done
@@ -138,7 +138,7 @@ async def gather_facts(host: Host, query: FactsQuery, *, root: bool = True) -> H
     """Raises ``HostUnreachable``, or ``HostError`` if the output cannot be parsed."""
     before = time.time()
     result = await host.run(query.script(), check=False, root=root)
-    return parse(result.stdout, host.name, asked=(before, time.time()))
+    return parse(result.stdout, host.name, ran_between=(before, time.time()))
 
 
 async def listeners(host: Host) -> tuple[Listener, ...]:
@@ -146,19 +146,19 @@ async def listeners(host: Host) -> tuple[Listener, ...]:
 
     ``gather_facts`` does not ask for the processes, because ``ss`` reads every open file of the host to find them.
     """
-    # A process may have line breaks in its name. The grep removes the extra lines that such a name causes.
+    # A process name can contain line breaks. The grep removes the extra lines that such a name causes.
     result = await host.run("PATH=$PATH:/usr/sbin:/sbin ss -Hltnp 2>/dev/null | grep '^LISTEN '", check=False)
     return tuple(_listeners(result.stdout.splitlines()))
 
 
-def parse(output: str, name: str, *, asked: tuple[float, float]) -> HostFacts:
+def parse(output: str, name: str, *, ran_between: tuple[float, float]) -> HostFacts:
     """Parses the script's output.
 
-    ``asked`` is the time on the operator's computer before and after the script ran. Both times are needed to
+    ``ran_between`` has the times on the operator's computer before and after the script ran. Both are needed to
     separate the offset of the host's clock from the network delay.
     """
     try:
-        return _facts(sections(output, _SCRIPT), asked=asked)
+        return _facts(sections(output, _SCRIPT), ran_between=ran_between)
     except (ValueError, KeyError, IndexError) as error:
         raise HostError(
             f"unexpected output of commands on the host ({error!r:.80})",
@@ -167,19 +167,19 @@ def parse(output: str, name: str, *, asked: tuple[float, float]) -> HostFacts:
         ) from error
 
 
-def _facts(parts: Mapping[str, list[str]], *, asked: tuple[float, float]) -> HostFacts:
+def _facts(parts: Mapping[str, list[str]], *, ran_between: tuple[float, float]) -> HostFacts:
     system = {k: v.strip('"') for k, _, v in (line.partition("=") for line in parts["os"])}
     system_ids = set(f"{system.get('ID', '')} {system.get('ID_LIKE', '')}".split())
     memory = {line.split(":")[0]: int(line.split()[1]) * 1024 for line in parts["memory"]}
     systemd = "systemd" in parts["machine"]
     services, enabled = _services(parts["services"], systemd=systemd)
     swap_used = memory.get("SwapTotal", 0) - memory.get("SwapFree", 0)
-    now = re.match(r"(\d+)(\.\d+)?", parts["clock"][0])
-    if now is None:
+    host_time = re.match(r"(\d+)(\.\d+)?", parts["clock"][0])
+    if host_time is None:
         raise ValueError(f"not a time: {parts['clock'][0][:40]!r}")
     # BusyBox's date prints whole seconds, so assume the middle of that second.
-    rounding = 0.0 if now[2] else 0.5
-    before, after = asked
+    rounding = 0.0 if host_time[2] else 0.5
+    before, after = ran_between
     route = re.search(r"\bsrc (\S+)", " ".join(parts["route"]))
     libc = "".join(parts["libc"][:1])
     if "musl" in libc:
@@ -197,7 +197,7 @@ def _facts(parts: Mapping[str, list[str]], *, asked: tuple[float, float]) -> Hos
         root=parts["machine"][1] == "0",
         memory=memory["MemTotal"],
         disk_free=int(parts["disk"][-1].split()[3]) * 1024,
-        clock_offset=float(now[0]) + rounding - (before + after) / 2,
+        clock_offset=float(host_time[0]) + rounding - (before + after) / 2,
         clock_uncertainty=(after - before) / 2 + rounding,
         addresses=tuple(_addresses(parts["address"])),
         outgoing_address=route[1] if route else "",
@@ -210,10 +210,10 @@ def _facts(parts: Mapping[str, list[str]], *, asked: tuple[float, float]) -> Hos
         enabled_units=enabled,
         identity="".join(parts["identity"][:1]),
         lock_holder="".join(parts["operator"][:1]),
-        started_folders=frozenset(parts["set"]),
+        started_folders=frozenset(parts["started"]),
         saved_primaries=_configured_primaries(parts),
-        awaiting_majority=frozenset(line.split("/")[-3] for line in parts["waits"]),
-        unknown_files=tuple(parts["foreign"]),
+        awaiting_majority=frozenset(line.split("/")[-3] for line in parts["waiting"]),
+        unknown_files=tuple(parts["unknownfiles"]),
         boot_id=parts["machine"][2],
         acl_lines=tuple(parts["users"]),
         certificates="\n".join(parts["certificates"]),
@@ -236,8 +236,8 @@ def _kernel_settings(parts: Mapping[str, list[str]]) -> dict[str, str]:
 
 def _configured_primaries(parts: Mapping[str, list[str]]) -> dict[str, str]:
     """Returns node folder -> ``HOST PORT`` from the last ``replicaof`` line of its node.conf; empty for a primary."""
-    primaries = {name: "" for name in parts["set"] if not name.startswith("sentinel-")}
-    for line in parts["follows"]:
+    primaries = {name: "" for name in parts["started"] if not name.startswith("sentinel-")}
+    for line in parts["replicaof"]:
         path, _, directive = line.partition("/data/node.conf:")
         primary = " ".join(directive.split()[1:])
         primaries[path.rpartition("/")[2]] = "" if primary.lower() == "no one" else primary
@@ -251,7 +251,7 @@ def _versions(lines: list[str]) -> dict[str, tuple[int, int]]:
 
 
 def _addresses(lines: list[str]) -> Iterator[str]:
-    """Parses ``ip -o addr``. Omits bridges and link-local addresses."""
+    """Parses ``ip -o addr``. Omits loopback, container and link-local addresses."""
     for line in lines:
         match line.split():
             case [_, interface, "inet" | "inet6", address, *rest]:

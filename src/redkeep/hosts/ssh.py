@@ -48,7 +48,7 @@ _MAX_OUTPUT_BYTES = 64 << 20
 MAX_CONCURRENT_COMMANDS = 8
 #: Host key types to try, to find the key that matches the fingerprint in the deployment file.
 _KEY_TYPES = ["ssh-ed25519", "ecdsa-sha2-nistp256", "rsa-sha2-512"]
-#: An empty ``known_hosts`` in asyncssh's format: no keys, no CAs, no revoked keys, ...
+#: An empty ``known_hosts`` in asyncssh's format: seven lists (host keys, CAs, revoked keys, and so on).
 _NO_KNOWN_HOSTS = ((),) * 7
 #: Errors that a host key mismatch can cause, depending on which side disconnects first.
 _HOST_KEY_ERRORS = (
@@ -148,7 +148,7 @@ class SshHost(Host):
     async def connect_to_sshd(self) -> Streams:
         """Opens a plain TCP connection to the SSH port, to find out whether the network works.
 
-        Call ``open`` first, because ``open`` looks up the address. It does not matter whether ``open`` succeeds.
+        Call ``open`` first: even if it fails, it reads the address from the SSH configuration.
         """
         if self._bastion:
             return await self._bastion.connect(*self._address, timeout=CONNECT_TIMEOUT)
@@ -188,9 +188,9 @@ class SshHost(Host):
             result = await self._run(connection, f"sudo -n {command}" if sudo else command, stdin, timeout)
             if sudo and not self._sudo_works:
                 if result.status != 0:
-                    check = await self._run(connection, "sudo -n true", b"", CONNECT_TIMEOUT)
-                    if check.status != 0:
-                        raise ssherrors.no_sudo(self.name, self._user, check.stderr)
+                    sudo_test = await self._run(connection, "sudo -n true", b"", CONNECT_TIMEOUT)
+                    if sudo_test.status != 0:
+                        raise ssherrors.no_sudo(self.name, self._user, sudo_test.stderr)
                 self._sudo_works = True
         return result
 
@@ -212,7 +212,7 @@ class SshHost(Host):
             return Result(TIMEOUT_STATUS, timed_out=True)
         except (asyncssh.Error, OSError) as error:
             if retries and isinstance(error, asyncssh.ChannelOpenError) and not connection.is_closed():
-                # The command has not started. A busy sshd may still count closed sessions towards MaxSessions.
+                # The command has not started. A busy sshd might still count closed sessions towards MaxSessions.
                 await asyncio.sleep(0.2)
                 return await self._run(connection, command, stdin, timeout, retries - 1)
             raise ssherrors.session_lost(self.name, self._login, error) from error
@@ -255,16 +255,13 @@ class SshHost(Host):
             raise ssherrors.connect_failed(self.name, self._login, error) from error
 
     async def _open_bastion(self, jump: str | None) -> Connection | None:
-        """Returns the session of the last bastion in ``jump``, the value of ProxyJump.
-
-        That session goes through the earlier bastions in the list.
-        """
+        """Returns a session to the last bastion in ``jump`` (the ProxyJump list), made through the earlier ones."""
         if not jump or jump.lower() == "none":
             return None
-        before, _, last = jump.rpartition(",")
+        earlier, _, last = jump.rpartition(",")
         if jump not in self._bastions:
             host = SshHost(f"bastion {last}", last, self._keys, config=self._config, bastions=self._bastions)
-            host._options |= {"tunnel": before} if before else {}
+            host._options |= {"tunnel": earlier} if earlier else {}
             self._bastions[jump] = host
         self._bastion = self._bastions[jump]
         self._bastion._dependents.add(self)
@@ -278,12 +275,13 @@ class SshHost(Host):
                 with suppress(ValueError):  # OpenSSH skips invalid lines as well
                     known_hosts.load(line)
             trusted = known_hosts.match(label, "", None)  # host keys, CA keys, revoked keys, ...
-            known_keys = {key.get_fingerprint() for key in trusted[0]}
+            known_fingerprints = {key.get_fingerprint() for key in trusted[0]}
             checker = _KeyChecker(None)
             try:
                 return await self._try_login(tunnel, checker, known_hosts=trusted)
             except _HOST_KEY_ERRORS:
-                if checker.offered is None and known_keys:  # the host may have only keys of other types
+                # The host might have only keys of other types than the known ones.
+                if checker.offered is None and known_fingerprints:
                     with suppress(*_HOST_KEY_ERRORS):
                         await self._try_login(
                             tunnel, checker, known_hosts=_NO_KNOWN_HOSTS, server_host_key_algs=_KEY_TYPES
@@ -291,8 +289,8 @@ class SshHost(Host):
                 if checker.offered is None:
                     raise
             fingerprint = checker.offered.get_fingerprint()
-            if known_keys:
-                raise ssherrors.key_changed(self.name, label, known_keys, {fingerprint})
+            if known_fingerprints:
+                raise ssherrors.key_changed(self.name, label, known_fingerprints, {fingerprint})
             key = checker.offered.export_public_key("openssh").decode()
             if not await self._keys.first_use(f"{self.name} ({label})", label, key, fingerprint):
                 raise ssherrors.key_unknown(self.name, label, fingerprint)

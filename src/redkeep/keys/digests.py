@@ -1,6 +1,6 @@
 """Compares small values by digests that the servers compute in a Lua script, so that no value crosses the network.
 
-The first pass hashes each key's DUMP payload, because equal payloads mean equal values. But equal values may have
+The first pass hashes each key's DUMP payload, because equal payloads mean equal values. But equal values can have
 different payloads. So a second pass hashes the sorted elements of the keys whose payloads differ.
 """
 
@@ -33,7 +33,7 @@ return results"""
 _PAYLOAD_DIGEST = """
   if kind == 'string' then return redis.sha1hex(redis.call('GET', key)) end
   return redis.sha1hex(string.sub(redis.call('DUMP', key), 1, -11))"""
-#: Hashes the ordered elements, because versions encode the same small collection differently.
+#: Hashes the elements, sorted except in a list. The result does not depend on how a version encodes the value.
 _ELEMENTS_DIGEST = """
   local parts, all = {}, {}
   if kind == 'set' then
@@ -68,26 +68,26 @@ _ELEMENTS_DIGEST = """
 
 
 async def digest_mismatches(
-    node: Primary, target: Primaries, keys: list[bytes], features: ValueFeatures
+    source: Primary, target: Primaries, keys: list[bytes], features: ValueFeatures
 ) -> list[bytes]:
-    """Returns the keys whose digest or expiry differs in the target, or that have no digest."""
-    # The digest of the elements ignores the expiry of hash fields, so it is not used for hashes if fields expire.
+    """Returns the keys whose digest or expiry differs in the target, and the keys without a digest (see ``_SCRIPT``)."""
+    # The digest of the elements ignores the expiry of hash fields, so it skips hashes if fields can expire.
     elements = _ELEMENTS_DIGEST.replace("NO_FIELD_EXPIRES", "false" if features.fields_expire else "true")
     elements = elements.replace("STREAM_COUNTERS", "true" if features.stream_counters else "false")
     first_pass = _PAYLOAD_DIGEST
-    if any(other.engine.rdb_version != node.engine.rdb_version for other in target.nodes):
+    if any(other.engine.rdb_version != source.engine.rdb_version for other in target.nodes):
         # Versions encode sets and streams differently, so their payloads would differ.
         first_pass = f"if kind == 'set' or kind == 'stream' then {elements} end {first_pass}"
-    suspects = await _mismatches(node, target, keys, _SCRIPT.replace("DIGEST", first_pass))
-    return await _mismatches(node, target, suspects, _SCRIPT.replace("DIGEST", elements))
+    suspects = await _mismatches(source, target, keys, _SCRIPT.replace("DIGEST", first_pass))
+    return await _mismatches(source, target, suspects, _SCRIPT.replace("DIGEST", elements))
 
 
-async def _mismatches(node: Primary, target: Primaries, keys: list[bytes], script: str) -> list[bytes]:
-    nodes = [node, *(owner for owner, _ in target.by_node(keys))]
+async def _mismatches(source: Primary, target: Primaries, keys: list[bytes], script: str) -> list[bytes]:
+    nodes = [source, *(owner for owner, _ in target.by_node(keys))]
     if not keys or not all(n.allows_scripts for n in nodes):
         return keys
     source_digests, target_digests = await asyncio.gather(
-        _digests(node, keys, script),
+        _digests(source, keys, script),
         target.ask_owners(keys, lambda owner, indexes: _digests(owner, [keys[i] for i in indexes], script)),
     )
     exact = all(n.exact_expiry for n in nodes)

@@ -1,8 +1,7 @@
 """Reads and writes streams without DUMP: entries, IDs, groups, consumers and pending entries.
 
 The last delivery time of a pending entry is not compared. It is copied with an error of about 2 ms, because XPENDING
-reports only the idle time. No command can recreate a pending entry that was deleted from its stream, so such entries
-are only counted.
+reports only the idle time. Pending entries that were deleted from their stream cannot be copied, and are only counted.
 """
 
 from __future__ import annotations
@@ -45,30 +44,30 @@ def _pairs(answer: list[Any]) -> Info:
 
 async def _entries(client: Client, key: bytes) -> AsyncIterator[list[tuple[bytes, list[bytes]]]]:
     """Yields pages of entries: ID and fields."""
-    begin = b"-"
-    while page := await client.call("XRANGE", key, begin, "+", "COUNT", _XRANGE_COUNT):
-        yield [(entry, fields or []) for entry, fields in page]
+    start_id = b"-"
+    while page := await client.call("XRANGE", key, start_id, "+", "COUNT", _XRANGE_COUNT):
+        yield [(entry_id, fields or []) for entry_id, fields in page]
         if len(page) < _XRANGE_COUNT:
             return
-        begin = _next_id(page[-1][0])
+        start_id = _next_id(page[-1][0])
 
 
 async def _pending(client: Client, key: bytes, group: bytes) -> AsyncIterator[list[list[Any]]]:
     """Yields pages of pending entries: ID, consumer, idle time and number of deliveries."""
-    begin = b"-"
-    while page := await client.call("XPENDING", key, group, begin, "+", _XPENDING_COUNT):
+    start_id = b"-"
+    while page := await client.call("XPENDING", key, group, start_id, "+", _XPENDING_COUNT):
         yield page
         if len(page) < _XPENDING_COUNT:
             return
-        begin = _next_id(page[-1][0])
+        start_id = _next_id(page[-1][0])
 
 
-def _next_id(entry: bytes) -> bytes:
-    """Returns the next possible ID after this one. This replaces exclusive ranges, which servers before 6.2 lack."""
-    time, _, number = entry.partition(b"-")
-    if int(number) == (1 << 64) - 1:
-        return b"%d-0" % (int(time) + 1)
-    return b"%s-%d" % (time, int(number) + 1)
+def _next_id(entry_id: bytes) -> bytes:
+    """Returns the next possible ID after this one. It is needed because servers before 6.2 lack exclusive ranges."""
+    ms, _, sequence = entry_id.partition(b"-")
+    if int(sequence) == (1 << 64) - 1:
+        return b"%d-0" % (int(ms) + 1)
+    return b"%s-%d" % (ms, int(sequence) + 1)
 
 
 async def stream_digest(client: Client, key: bytes, *, counters: bool, replica: bool) -> bytes | None:
@@ -87,8 +86,8 @@ async def stream_digest(client: Client, key: bytes, *, counters: bool, replica: 
         digest.update(repr(parts).encode())
 
     async for page in _entries(client, key):
-        for entry, fields in page:
-            add(entry, fields)
+        for entry_id, fields in page:
+            add(entry_id, fields)
     add(stream[b"length"], stream[b"last-generated-id"])
     if counters:
         add(stream.get(b"entries-added"), stream.get(b"max-deleted-entry-id"))
@@ -97,8 +96,8 @@ async def stream_digest(client: Client, key: bytes, *, counters: bool, replica: 
         if not replica:
             add(group.get(b"entries-read") if counters else None, group[b"consumers"])
         async for pending in _pending(client, key, group[b"name"]):
-            for entry, consumer, _, deliveries in pending:
-                add(entry, consumer, None if replica else deliveries)
+            for entry_id, consumer, _, deliveries in pending:
+                add(entry_id, consumer, None if replica else deliveries)
     return digest.digest()
 
 
@@ -111,7 +110,7 @@ async def copy_stream(source: Client, target: Client, key: bytes, temporary: byt
         await target.call("XADD", temporary, "0-1", "x", "x")
         await target.call("XTRIM", temporary, "MAXLEN", 0)
     async for page in _entries(source, key):
-        await target.all([("XADD", temporary, entry, *fields) for entry, fields in page])
+        await target.all([("XADD", temporary, entry_id, *fields) for entry_id, fields in page])
     set_id = ["XSETID", temporary, stream[b"last-generated-id"]]
     added, deleted = stream.get(b"entries-added"), stream.get(b"max-deleted-entry-id")
     if counters and added is not None and deleted is not None:
@@ -124,16 +123,16 @@ async def copy_stream(source: Client, target: Client, key: bytes, temporary: byt
         if counters and group.get(b"entries-read") is not None:
             create += ["ENTRIESREAD", group[b"entries-read"]]
         await target.call(*create)
-        # Reading a consumer's history creates that consumer. This also works before 6.2, which lacks XGROUP
-        # CREATECONSUMER. The server replicates the consumer's creation only if the command has the option NOACK.
-        history = ("NOACK", "STREAMS", temporary, 0)
+        # XREADGROUP from ID 0 creates the consumer and delivers nothing. It also works before 6.2, which lacks
+        # XGROUP CREATECONSUMER. The server replicates the consumer's creation only with the option NOACK.
+        from_start = ("NOACK", "STREAMS", temporary, 0)
         await target.all(
-            [("XREADGROUP", "GROUP", name, consumer, *history) for consumer in group[b"consumers"]]
+            [("XREADGROUP", "GROUP", name, consumer, *from_start) for consumer in group[b"consumers"]]
         )
         async for pending in _pending(source, key, name):
             claims = []
-            for entry, consumer, idle, deliveries in pending:
+            for entry_id, consumer, idle, deliveries in pending:
                 options = ("IDLE", idle, "RETRYCOUNT", deliveries, "FORCE", "JUSTID")
-                claims.append(("XCLAIM", temporary, name, consumer, 0, entry, *options))
+                claims.append(("XCLAIM", temporary, name, consumer, 0, entry_id, *options))
             lost += sum(not ids for ids in await target.all(claims))
     return lost

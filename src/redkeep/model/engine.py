@@ -21,7 +21,7 @@ Source = Literal["bundled", "package", "tarball", "binary"]
 
 @total_ordering
 class Version(Value):
-    """A server version. Release candidates need no special handling: ``7.0-rc1`` is reported as 6.9.x."""
+    """A server version. Release candidates need no special handling: ``7.0-rc1`` reports itself as 6.9.x."""
 
     major: int
     minor: int = 0
@@ -48,15 +48,15 @@ class Capability(Enum):
     the feature.
     """
 
-    ACL_SUBCOMMANDS = (7, 0), (7, 2), "ACL rules may forbid one subcommand (-config|set)"
-    ACL_SELECTORS = (7, 0), (7, 2), "ACL rules may hold selectors"
+    ACL_SUBCOMMANDS = (7, 0), (7, 2), "ACL rules can forbid one subcommand (-config|set)"
+    ACL_SELECTORS = (7, 0), (7, 2), "ACL rules can contain selectors"
     CLIENT_SETINFO = (7, 2), (7, 2), "CLIENT SETINFO"
     ATOMIC_MIGRATION_SOURCE = None, (9, 0), "CLUSTER MIGRATESLOTS on the source"
     ATOMIC_MIGRATION_TARGET = (8, 4), None, "CLUSTER MIGRATION IMPORT on the destination"
     CLIENT_ADDRESS = None, (8, 1), "cluster-announce-client-ipv4: a separate address for clients"
     SENTINEL_HOSTNAMES = (6, 2), (7, 2), "sentinel resolve-hostnames"
-    SENTINEL_ACL = (6, 2), (7, 2), "a Sentinel has users of its own"
-    PUBSUB_ACL = (6, 2), (7, 2), "ACL rules may hold channel patterns (&*)"
+    SENTINEL_ACL = (6, 2), (7, 2), "a Sentinel has its own ACL users"
+    PUBSUB_ACL = (6, 2), (7, 2), "ACL rules can contain channel patterns (&*)"
     PROTECTED_CONFIGS = (7, 0), (7, 2), "enable-protected-configs guards dir and dbfilename"
     SHUTDOWN_FAILOVER = None, (9, 0), "shutdown-on-sigterm failover"
     MULTIPART_AOF = (7, 0), (7, 2), "appenddirname: the append-only file is a folder"
@@ -72,11 +72,11 @@ class Capability(Enum):
         (8, 1),
         "rdb-version-check relaxed: loads newer formats if they contain no new data types",
     )
-    FIELD_TTL = (7, 4), (9, 0), "HPEXPIREAT: a hash's fields expire one by one"
+    FIELD_TTL = (7, 4), (9, 0), "HPEXPIREAT: each field of a hash can have its own expiry"
     SET_AT = (6, 2), (7, 2), "SET with PXAT, which newer versions send to their replicas"
     EXPIRETIME = (7, 0), (7, 2), "PEXPIRETIME, and SET with PXAT: expiry as a point in time"
     # Valkey pull requests 1305 and 1356. Tested on 9.1; we assume that older versions wait between two votes.
-    VOTES_AT_ONCE = None, (9, 1), "a Cluster's primaries can vote again at once in the same shard"
+    VOTES_AT_ONCE = None, (9, 1), "a Cluster's primaries can vote twice for one shard without waiting"
     # Source: the log of 9.1 ("can initiate the election immediately"). We assume that older versions lack this.
     ELECTS_AT_ONCE = None, (9, 1), "a Cluster's best replica asks for votes without the random wait"
 
@@ -150,7 +150,7 @@ class Engine(Value):
 
     @property
     def rdb_version(self) -> int:
-        """The format of snapshots and full resynchronizations (rdb.h of each version).
+        """The version of the format of snapshots and full resynchronizations (RDB_VERSION in rdb.h).
 
         A server loads its own and older formats, not newer ones. Valkey 9 starts its own numbering at 80.
         """
@@ -164,7 +164,7 @@ class Engine(Value):
         return other.rdb_version <= self.reads_rdb_of(other)
 
     def reads_rdb_of(self, other: Engine) -> int:
-        """Returns the newest RDB version that this engine reads if the flavor of ``other`` wrote it.
+        """Returns the newest RDB version that this engine reads in files from a server with the flavor of ``other``.
 
         Redis and Valkey share the RDB versions up to 11.
         """
@@ -212,9 +212,8 @@ def immutable_settings(engine: Engine) -> frozenset[str]:
     return _IMMUTABLE | {"bind", "dir", "port", "tls-port"}
 
 
-#: Engine defaults that are equal in all supported versions (read from Redis 6.2.14, 7.0.15 and Valkey 9.1.2). We write
-#: them explicitly, so that a setting removed from the deployment file returns to its default even if the server saved
-#: the old value in its own file.
+#: Server defaults that are equal in all supported versions (read from Redis 6.2.14, 7.0.15 and Valkey 9.1.2). Redkeep
+#: sets them explicitly. Otherwise a setting removed from the deployment file would keep the value in node.conf.
 DEFAULTS: dict[str, str] = {
     "acllog-max-len": "128", "active-expire-effort": "1", "activedefrag": "no", "activerehashing": "yes",
     "auto-aof-rewrite-min-size": "67108864", "auto-aof-rewrite-percentage": "100",

@@ -33,9 +33,9 @@ def format_size(size: int) -> str:
     return str(size)
 
 
-def human(count: int) -> str:
+def human(size: int) -> str:
     """Formats bytes for display, rounded: ``1.5 MiB``."""
-    value = float(count)
+    value = float(size)
     for unit in ("B", "KiB", "MiB", "GiB"):
         if value < 1024:
             return f"{value:.0f} {unit}" if unit == "B" else f"{value:.1f} {unit}"

@@ -1,6 +1,6 @@
 """Checks that each primary stays below ``maxmemory`` when it receives keys or its limit is lowered.
 
-Otherwise a server without eviction refuses writes (OOM) during the change, and a server with eviction drops
+Above that limit, a server without eviction refuses writes (OOM) during the change, and a server with eviction drops
 unrelated application keys.
 """
 
@@ -23,24 +23,21 @@ _KEY_OVERHEAD_BYTES = 72
 
 
 class MemoryOverflow(Value):
-    """A primary for which ``used`` plus ``incoming`` bytes exceed ``limit``, its ``maxmemory``.
-
-    ``policy`` is its eviction policy.
-    """
+    """A primary for which ``used`` plus ``incoming`` bytes exceed ``limit``, its ``maxmemory``."""
 
     node: str
     used: int
     incoming: int
     limit: int
-    policy: str
+    eviction_policy: str
 
     @property
     def evicts(self) -> bool:
-        return self.policy != "noeviction"
+        return self.eviction_policy != "noeviction"
 
     def __str__(self) -> str:
-        more = f" and would get about {human(self.incoming)}" if self.incoming else ""
-        return f"{self.node} has {human(self.used)}{more}, with maxmemory {format_size(self.limit)}"
+        addition = f" and would get about {human(self.incoming)} more" if self.incoming else ""
+        return f"{self.node} has {human(self.used)}{addition}, with maxmemory {format_size(self.limit)}"
 
 
 def memory_overflows(
@@ -79,16 +76,16 @@ def memory_overflows(
 
 
 def check_keys_fit(overflows: Iterable[MemoryOverflow], *, where: str, instead: str) -> None:
-    """Raises ``RefusedError`` if a server would refuse writes. The error suggests more memory, or else ``instead``."""
+    """Raises ``RefusedError`` if a server would refuse writes. ``instead`` is advice other than more memory."""
     full = [o for o in overflows if not o.evicts]
     if full:
         needed = max(o.used + o.incoming for o in full)
         # Add 20 % headroom and round up to MiB, in the notation of the deployment file.
-        enough = f"{ceil(needed * 6 / 5 / 1024**2)}MiB"
+        suggested = f"{ceil(needed * 6 / 5 / 1024**2)}MiB"
         raise RefusedError(
             f"the keys would not fit: {'; '.join(map(str, full))}; without eviction, writes are refused there",
             where=where,
-            next=f"set maxmemory: {enough} or more, or {instead}; nothing was changed",
+            next=f"set maxmemory: {suggested} or more, or {instead}; nothing was changed",
         )
 
 
@@ -98,7 +95,7 @@ def eviction_risk(overflows: Iterable[MemoryOverflow]) -> RefusedError | None:
     if not evicting:
         return None
     return RefusedError(
-        f"keys would be evicted ({evicting[0].policy}), because they do not fit: {'; '.join(map(str, evicting))}",
+        f"keys would be evicted ({evicting[0].eviction_policy}), because they do not fit: {'; '.join(map(str, evicting))}",
         where=", ".join(o.node for o in evicting),
         next="raise maxmemory, or write accept_risk: true into the deployment file to allow the eviction",
     )

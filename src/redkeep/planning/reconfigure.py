@@ -17,26 +17,26 @@ from redkeep.planning.hostfiles.redisconf import SECRET_SETTINGS, creation_setti
 from redkeep.planning.rollingrestart import rolling_restart
 from redkeep.planning.upgrade import upgrade_reason
 
-_AFTER_CREATION = "the short timeouts were needed only during creation"
+_AFTER_CREATION = "the short timeouts were needed only to create the Cluster"
 
 
 def reconfigure_steps(desired: Desired, observed: Observed) -> Iterator[Step]:
     """Yields the steps that update settings, users and certificates of every reachable node.
 
-    During Cluster creation, also plans restoring the normal timeouts on nodes that are not up yet.
+    A new Cluster is created with short timeouts. The steps that reset them are planned even for nodes not up yet.
     """
     restarts: dict[str, str] = {}
     creating = in_creation(desired, observed)
     for node in desired.nodes:
         view = observed.views.get(node.name)
-        temporary = sorted(creation_settings(node.settings, len(desired.servers))) if creating else []
+        to_reset = sorted(creation_settings(node.settings, len(desired.servers))) if creating else []
         if view is None:
-            if temporary:
-                yield node.step("settings", "set", _AFTER_CREATION, settings=tuple(temporary))
+            if to_reset:
+                yield node.step("settings", "set", _AFTER_CREATION, settings=tuple(to_reset))
             continue
         if reason := upgrade_reason(desired.hosts[node.host], node, view):
             restarts[node.name] = reason
-            continue  # the restart loads all settings, and the old engine may not support the new ones
+            continue  # the restart loads all settings, and the old engine might not support the new ones
         if acl_changes(node.acl, view.acl, view.engine):
             yield node.step("settings", "set-users", "the users differ from the deployment's")
         certificate = desired.hosts[node.host].certificate
@@ -44,9 +44,9 @@ def reconfigure_steps(desired: Desired, observed: Observed) -> Iterator[Step]:
         if old_certificate and not node.sentinel:
             yield node.step("certificates", "reload-tls", "it still presents an older certificate")
         at_run_time, at_restart = differing_settings(node, view)
-        if at_run_time or temporary:
+        if at_run_time or to_reset:
             why = _describe_changes(node, view, at_run_time) if at_run_time else _AFTER_CREATION
-            yield node.step("settings", "set", why, settings=tuple(sorted({*at_run_time, *temporary})))
+            yield node.step("settings", "set", why, settings=tuple(sorted({*at_run_time, *to_reset})))
         if old_certificate and node.sentinel:
             restarts[node.name] = (
                 "it still presents an older certificate, and a Sentinel loads certificates only at startup"

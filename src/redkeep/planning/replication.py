@@ -1,7 +1,7 @@
 """Plans replication and Sentinel monitoring outside Cluster mode.
 
 A server's initial role is in its first node.conf, so a new deployment needs no step here. Afterwards the servers and
-Sentinels decide the roles, and only servers without a primary are corrected. This module also repairs the results of
+Sentinels decide the roles, and only servers without a primary get one. This module also corrects the results of
 an interrupted switchover: no primary at all, or a role that a restart would undo. (Cluster nodes save every role
 change in nodes.conf themselves.)
 """
@@ -23,7 +23,7 @@ def current_primary(desired: Desired, observed: Observed) -> DesiredNode:
 
     Raises ``RefusedError`` if two servers with data are both primaries and there is no Sentinel to decide.
     """
-    if node := _last_copy(desired, observed):
+    if node := _primary_with_last_copy(desired, observed):
         return node
     views = desired.answering_servers(observed)
     for entry in desired.sentinel_entries(observed.nodes).values():
@@ -50,10 +50,10 @@ def current_primary(desired: Desired, observed: Observed) -> DesiredNode:
 
 
 def replication_steps(desired: Desired, observed: Observed) -> Iterator[Step]:
-    """Attaches servers to the current primary if they have no primary, or one outside the deployment."""
-    if down := _unreachable_copies(desired, observed):
-        action = "start-anyway" if _last_copy(desired, observed) else "start"
-        why = "it may have data, and no server that answers has any"
+    """Attaches servers without a valid primary to the current one. Starts or promotes a server first, if needed."""
+    if down := _down_servers_with_data(desired, observed):
+        action = "start-anyway" if _primary_with_last_copy(desired, observed) else "start"
+        why = "this server is down and might have data, and all servers that answer are empty"
         yield from (node.step("start", action, why) for node in down)
         return
     if candidate := replica_to_promote(desired, observed):
@@ -80,8 +80,8 @@ def replication_steps(desired: Desired, observed: Observed) -> Iterator[Step]:
         yield node.step("replicate", "replicate", why, primary=primary.name)
 
 
-def _unreachable_copies(desired: Desired, observed: Observed) -> list[DesiredNode]:
-    """Returns the unreachable servers that may have data, if hosts are lost and no reachable server has data.
+def _down_servers_with_data(desired: Desired, observed: Observed) -> list[DesiredNode]:
+    """Returns the unreachable servers that might have data, if hosts are lost and no reachable server has data.
 
     In that case a new, empty server must not become the primary.
     """
@@ -97,12 +97,12 @@ def _unreachable_copies(desired: Desired, observed: Observed) -> list[DesiredNod
     ]
 
 
-def _last_copy(desired: Desired, observed: Observed) -> DesiredNode | None:
+def _primary_with_last_copy(desired: Desired, observed: Observed) -> DesiredNode | None:
     """Returns the former primary if it has the last copy of the data, but does not start.
 
-    Its start gate (hostfiles/hooks/gate.sh) waits for newer writes, which only the lost hosts had.
+    The script hostfiles/hooks/gate.sh delays its start and waits for newer writes, which only the lost hosts had.
     """
-    down = _unreachable_copies(desired, observed)
+    down = _down_servers_with_data(desired, observed)
     if not desired.sentinels or len(down) != 1:
         return None
     saved_primary = observed.facts[down[0].host].saved_primaries.get(down[0].paths.name)
@@ -114,8 +114,8 @@ def _save_role_steps(node: DesiredNode, view: NodeView, observed: Observed) -> I
     """Plans saving the server's role if node.conf would give it a different one at the next start."""
     facts = observed.facts.get(node.host)
     saved = facts.saved_primaries.get(node.paths.name) if facts else None
-    role = f"{view.primary.host} {view.primary.port}" if view.primary else ""
-    if saved is not None and saved != role:
+    current = f"{view.primary.host} {view.primary.port}" if view.primary else ""
+    if saved is not None and saved != current:
         saved_role = f"a replica of {saved.replace(' ', ':')}" if saved else "a primary"
         why = f"after a restart it would be {saved_role}, which is not its current role"
         yield node.step("replicate", "save-role", why)
@@ -126,7 +126,7 @@ def sentinel_address_steps(desired: Desired, observed: Observed) -> Iterator[Ste
     for node in desired.sentinels:
         view = observed.views.get(node.name)
         if view is not None and view.announce and view.announce != node.network.announce:
-            why = f"it announces {view.announce}, and its host is {node.network.announce} now"
+            why = f"it announces {view.announce}, but its host's address is now {node.network.announce}"
             yield node.step("monitor", "announce", why)
     entries = desired.sentinel_entries(observed.nodes)
     if old_address := next((e.address for e in entries.values() if desired.at(e.address) is None), None):
@@ -136,12 +136,12 @@ def sentinel_address_steps(desired: Desired, observed: Observed) -> Iterator[Ste
         return
     if desired.leaving:
         return  # the removal of nodes resets the Sentinels anyway
-    view = observed.views.get(current_primary(desired, observed).name) if entries else None
-    linked = {line.address for line in view.replicas} if view else set()
+    primary_view = observed.views.get(current_primary(desired, observed).name) if entries else None
+    linked = {line.address for line in primary_view.replicas} if primary_view else set()
     for name, entry in entries.items():
         disconnected = [a for a in entry.replicas if a not in linked] + entry.down_sentinels
         stale = [a for a in disconnected if desired.at(a) is None]
-        if view is not None and stale:
+        if primary_view is not None and stale:
             why = (
                 f"it still lists {', '.join(map(str, stale[:3]))}, which is no longer the address of a server"
             )
@@ -149,7 +149,7 @@ def sentinel_address_steps(desired: Desired, observed: Observed) -> Iterator[Ste
 
 
 def _has_valid_source(desired: Desired, observed: Observed, view: NodeView, primary: DesiredNode) -> bool:
-    """Whether the server replicates from the primary, or from another server that stays.
+    """Whether the server replicates from the primary, or from another server that is not being removed.
 
     That other server must be reachable, unless there are Sentinels, which then reattach the replica.
     """

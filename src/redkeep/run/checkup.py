@@ -33,7 +33,7 @@ async def examine_deployment(
 ) -> Checkup:
     """Collects the data that the rules of ``redkeep check`` need.
 
-    ``points`` has the vantage points that the user gave: more hosts from which to test connections to the nodes.
+    ``points`` has the vantage points that the user gave: additional hosts from which to test connections to the nodes.
 
     Raises ``HostUnreachable`` if none of several hosts is reachable, and ``UsageError`` before the first apply.
     """
@@ -56,7 +56,7 @@ async def examine_deployment(
     reachable = deployment.fleet.reachable_hosts
     here = replace(visitor, route=direct)
     visitors = {HERE: here, **points.visitors(here)}
-    by_vantage, paths, with_facts, backup = await asyncio.gather(
+    by_vantage, bus_paths, inspected, backup = await asyncio.gather(
         visit_from_all(checkup, {**{name: visitors[name] for name in points.names}, vantage: visitor}),
         _bus_paths(deployment, state),
         with_processes(checkup, reachable),
@@ -75,8 +75,8 @@ async def examine_deployment(
         checkup,
         visits=by_vantage[vantage].visits,
         by_vantage={name: by_vantage[name] for name in points.names or (vantage,)},
-        bus_paths=paths,
-        nodes=with_facts.nodes,
+        bus_paths=bus_paths,
+        nodes=inspected.nodes,
         ssh_options=points.ssh_options,
         skipped_hosts=(*points.skipped_hosts, *skipped),
         backup=backup,
@@ -102,18 +102,20 @@ async def _examine(deployment: Deployment, state: State, node: DesiredNode) -> N
         return NodeReport(Unreachable(error.what))
 
 
-def _visitor(deployment: Deployment, named: set[Address], route: Route, allow_clear_text: bool) -> Visitor:
+def _visitor(
+    deployment: Deployment, addresses: set[Address], route: Route, allow_clear_text: bool
+) -> Visitor:
     """Returns a ``Visitor``, which tests whether a client can connect to the nodes.
 
     It gets only the application's password, which is enough to read a server's run ID.
     """
     password = deployment.secrets.app
-    policy = PasswordPolicy(frozenset(a.host for a in named), allow_clear_text=allow_clear_text)
+    policy = PasswordPolicy(frozenset(a.host for a in addresses), allow_clear_text=allow_clear_text)
     tls = deployment.fleet.tls
     return Visitor(
         policy,
         {None: Login("default", password)} if password else {},
-        frozenset(named),
+        frozenset(addresses),
         tls=tls is not None,
         context=tls,
         own_ca=True,
@@ -124,7 +126,7 @@ def _visitor(deployment: Deployment, named: set[Address], route: Route, allow_cl
 def _client_vantage(deployment: Deployment, state: State) -> tuple[str, Route]:
     """Returns the name of the place that applications connect from, and how to connect from there.
 
-    That place is this computer or, for each node, another host of the deployment if there is one.
+    That place is this computer, or the deployment's hosts. Each node is then tested from another host, if possible.
     """
     spec, fleet = deployment.spec, deployment.fleet
     names = list(fleet.reachable_hosts)
@@ -134,15 +136,15 @@ def _client_vantage(deployment: Deployment, state: State) -> tuple[str, Route]:
         return HERE, direct
 
     def route(ip: str, port: int) -> Opener:
-        owners = {n for n, h in state.addresses.hosts.items() if ip in (h.private, h.public, h.announce)}
-        host = fleet.hosts[next((n for n in names if n not in owners), names[0])]
+        own_hosts = {n for n, h in state.addresses.hosts.items() if ip in (h.private, h.public, h.announce)}
+        host = fleet.hosts[next((n for n in names if n not in own_hosts), names[0])]
         return lambda: host.connect(ip, port, timeout=TIMEOUT)
 
     return THE_HOSTS, route
 
 
 async def _bus_paths(deployment: Deployment, state: State) -> dict[tuple[str, str], Visit]:
-    """Tests the cluster bus between the hosts. Each key of the result is a source host and a target node."""
+    """Tests the cluster bus between the hosts. Returns (source host, target node) -> the result."""
     if deployment.spec.mode != "cluster":
         return {}
     wanted = wanted_probes(deployment.spec, deployment.placement, state.addresses)

@@ -1,6 +1,6 @@
 """The loop that applies changes: observe, plan, approve, execute the next stage, observe again, until the plan is empty.
 
-A plan is a list of stages. A stage is a group of steps that can run at the same time, unless it is in ``ONE_BY_ONE``.
+A plan is a list of stages. The steps of a stage run at the same time, except in the stages of ``ONE_BY_ONE``.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ from redkeep.run.tasks import raise_first_error
 ONE_BY_ONE = frozenset({"restart", "in-turn", "switchover", "reset"})
 #: Maximum number of concurrent steps, so that a large deployment does not overload the operator's computer.
 MAX_PARALLEL = 64
-#: Maximum number of runs of one step. A step that is planned more often is being undone by other stages.
+#: Maximum number of runs of one step. If a step is planned more often, another stage keeps undoing it.
 _MAX_RUNS = 2
 
 C = TypeVar("C")
@@ -53,7 +53,7 @@ async def converge(
     done: list[StepResult],
     actions: Mapping[str, Callable[[C, Step], Awaitable[None]]],
 ) -> None:
-    """Runs stages until the plan is empty. After each stage, calls ``observe`` with its name to get a new plan.
+    """Runs stages until the plan is empty. After each stage, calls ``observe`` with the stage's name to get a new plan.
 
     Appends each step's result to ``done``. Raises the error of a failed step. Raises ``StuckError`` if the same steps
     are planned twice in a row, or three times in total.

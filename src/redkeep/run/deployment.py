@@ -419,7 +419,9 @@ class Deployment:
             if isinstance(facts, HostFacts) and facts.certificates:
                 # If the files are damaged, the server is verified with the deployment's CA alone.
                 with suppress(ssl.SSLError, ValueError):
-                    self.fleet.host_tls[name] = client_context(ca + facts.certificates.encode(), names=True)
+                    self.fleet.host_tls[name] = client_context(
+                        ca + facts.certificates.encode(), check_hostname=True
+                    )
 
     def _compose_inputs(
         self,

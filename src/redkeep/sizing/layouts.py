@@ -22,9 +22,8 @@ _CORE_OPERATIONS = 80_000
 #: Bytes per second at which a snapshot is written and sent.
 SNAPSHOT_RATE = 100e6
 #: Default hard and soft ``client-output-buffer-limit`` of a replica. Above a limit, a full synchronization restarts.
-_HARD_BUFFER, _SOFT_BUFFER = 256 * _MIB, 64 * _MIB
-#: The default of the server setting ``maxclients``.
-_MAX_CLIENTS = 10_000
+_HARD_LIMIT_BYTES, _SOFT_LIMIT_BYTES = 256 * _MIB, 64 * _MIB
+_DEFAULT_MAXCLIENTS = 10_000
 #: Assumed size of the query and reply buffers of one connection.
 _CLIENT_BYTES = 40 << 10
 #: Allocator overhead, as a fraction of the data.
@@ -40,8 +39,7 @@ _PACKET_BYTES, _HEADER_BYTES = 1448, 66
 #: Bytes that one operation sends in addition to its value.
 _PROTOCOL_BYTES = 50
 _MAX_HOSTS = 60
-#: Number of layouts shown per mode.
-_MAX_OPTIONS = 3
+_MAX_LAYOUTS_PER_MODE = 3
 
 
 class Demand(Value):
@@ -60,7 +58,7 @@ class Demand(Value):
     connections: int = 0
 
     def bytes_per_node(self, shards: int, *, cluster: bool) -> int:
-        """Bytes of data in the fullest server. A key or a hash slot cannot be split over shards."""
+        """Bytes of data in the fullest server. That server also has the whole of the largest hash slot."""
         extra = self.cluster if cluster else MemoryModel(0, 0, 0)
         even_share = (self.data.per_key + extra.per_key) * math.ceil(self.keys / shards)
         return round(self.data.fixed + extra.fixed + even_share + self.data.largest_slot * (1 - 1 / shards))
@@ -130,7 +128,7 @@ def layouts(demand: Demand, types: Sequence[HostType], mode: Mode | None = None)
 
 
 def _best_layouts(demand: Demand, types: Sequence[HostType], mode: Mode) -> list[HostLayout]:
-    """Returns the best layouts that fit, or the closest one."""
+    """Returns the best layouts that fit. If none fits, returns the one that comes closest."""
     host_counts = {"standalone": (1,), "sentinel": (3,), "cluster": range(3, _MAX_HOSTS + 1)}[mode]
     tried = []
     for type_ in types:
@@ -147,7 +145,7 @@ def _best_layouts(demand: Demand, types: Sequence[HostType], mode: Mode) -> list
             layout.total_memory < o.total_memory for o in fitting if o.price is None
         ):
             fitting.append(layout)
-    return fitting[:_MAX_OPTIONS] or [max(tried, key=lambda o: o.headroom)]
+    return fitting[:_MAX_LAYOUTS_PER_MODE] or [max(tried, key=lambda o: o.headroom)]
 
 
 def _layout(demand: Demand, type_: HostType, mode: Mode, hosts: int) -> HostLayout:
@@ -163,28 +161,27 @@ def _layout(demand: Demand, type_: HostType, mode: Mode, hosts: int) -> HostLayo
     share = math.ceil(demand.keys / shards) / demand.keys  # the busiest shard's share of the keys
     writes, operations = demand.writes * share, (demand.reads + demand.writes) * share
 
-    # During a snapshot, each write copies two 4 KiB pages, unless they were copied before.
+    # During a snapshot, each write makes the kernel copy two 4 KiB pages (copy-on-write), but no page twice.
     copied_share = 1 - math.exp(-2 * 4096 * writes / SNAPSHOT_RATE)
     # The primary buffers all writes during a full synchronization.
     buffered_writes = writes * (demand.value_bytes + _PROTOCOL_BYTES) * data / SNAPSHOT_RATE
     replication_bytes = round(BACKLOG_BYTES + buffered_writes) if replicas else 0
     settings = {}
-    if replicas and buffered_writes > _SOFT_BUFFER:
-        buffer_mib = max(_HARD_BUFFER, round(2 * buffered_writes)) // _MIB
+    if replicas and buffered_writes > _SOFT_LIMIT_BYTES:
+        buffer_mib = max(_HARD_LIMIT_BYTES, round(2 * buffered_writes)) // _MIB
         settings["client-output-buffer-limit"] = f"replica {buffer_mib}mb 0 0"
-    maxclients = max(_MAX_CLIENTS, 2 * demand.connections)
-    if maxclients > _MAX_CLIENTS:
+    maxclients = max(_DEFAULT_MAXCLIENTS, 2 * demand.connections)
+    if maxclients > _DEFAULT_MAXCLIENTS:
         settings["maxclients"] = str(maxclients)
     client_bytes = demand.connections * _CLIENT_BYTES
     system_bytes = round(_KERNEL_SHARE * type_.memory) + _SERVICES_BYTES
-    for_data = max(0, type_.memory - system_bytes - servers_per_host * (replication_bytes + client_bytes))
-    available = for_data / (servers_per_host * (1 + copied_share + _FRAGMENTATION))
+    remaining = max(0, type_.memory - system_bytes - servers_per_host * (replication_bytes + client_bytes))
+    max_data = remaining / (servers_per_host * (1 + copied_share + _FRAGMENTATION))
     maxmemory = (
-        int(min(available, (1 - _KERNEL_SHARE) * type_.memory * MEMORY_SHARE / servers_per_host) / _MIB)
-        * _MIB
+        int(min(max_data, (1 - _KERNEL_SHARE) * type_.memory * MEMORY_SHARE / servers_per_host) / _MIB) * _MIB
     )
 
-    # An operation needs one packet each way. If a value needs several packets, every third one is also acknowledged.
+    # An operation needs one packet each way. A longer value needs more packets, and one ACK per three of them.
     packets_per_operation = 1 + math.ceil(demand.value_bytes / _PACKET_BYTES) * 4 / 3 - 1 / 3
     network_operations = servers_per_host * (operations + writes * replicas)
     packets = network_operations * packets_per_operation
@@ -210,5 +207,5 @@ def _layout(demand: Demand, type_: HostType, mode: Mode, hosts: int) -> HostLayo
 
 
 def _headroom(limit: float, usage: float) -> float:
-    """Returns the factor by which the usage can grow. A limit of 0 is unknown."""
+    """Returns the factor by which the usage can grow. A ``limit`` of 0 means unknown, and gives infinity."""
     return limit / usage if limit and usage else math.inf

@@ -222,7 +222,7 @@ class _ManagedHosts:
         self._nodes = {name: address for shard in description["shards"] for name, address in shard.items()}
         # As in run/deployment.py: trust the certificates stored on each host, or else the deployment's CA.
         self._host_tls = {
-            h: client_context((ca + pem).encode(), names=True)
+            h: client_context((ca + pem).encode(), check_hostname=True)
             for h, pem in description["certificates"].items()
         }
         self._tls = client_context(ca.encode()) if ca else None

@@ -42,7 +42,7 @@ class TlsStream:
             try:
                 return self._tls.read(size)
             except ssl.SSLWantReadError:
-                await self._send_pending()  # a key update may need a response
+                await self._send_pending()  # a TLS key update might need a response
                 if not await self._receive():
                     return b""
             except ssl.SSLZeroReturnError:
@@ -90,18 +90,18 @@ async def over_tls(reader: Any, writer: Any, context: ssl.SSLContext, name: str 
 
 
 #: OpenSSL's X509_V_FLAG_NO_CHECK_TIME (x509_vfy.h), for which ``ssl`` has no name.
-_ANY_DATE = 0x200000
+_NO_CHECK_TIME = 0x200000
 
 
-def client_context(trusted: bytes, *, names: bool = False) -> ssl.SSLContext:
+def client_context(trusted: bytes, *, check_hostname: bool = False) -> ssl.SSLContext:
     """Returns a context that trusts these certificates (PEM) and all certificates issued by them.
 
     The context ignores validity dates, because an expired certificate or a wrong clock must not keep Redkeep from
-    fixing the deployment. If ``names`` is true, the context also checks the host name that ``over_tls`` gets.
+    fixing the deployment. With ``check_hostname``, it also checks the ``name`` passed to ``over_tls``.
     """
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
-    context.check_hostname = names
-    context.verify_flags |= _ANY_DATE | ssl.VERIFY_X509_PARTIAL_CHAIN
+    context.check_hostname = check_hostname
+    context.verify_flags |= _NO_CHECK_TIME | ssl.VERIFY_X509_PARTIAL_CHAIN
     context.load_verify_locations(cadata=trusted.decode("ascii"))
     return context
 

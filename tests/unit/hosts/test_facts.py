@@ -74,9 +74,9 @@ Filesystem     1024-blocks     Used Available Capacity Mounted on
 e3b0c44298fc1c149afbf4c8996fb92427ae41e4649b934ca495991b7852b855  /var/lib/redkeep/main/identity
 @present
 /var/lib/redkeep/main/6379/data
-@set
+@started
 6379
-@foreign
+@unknownfiles
 @identity
 {"id": "d-1"}
 @services
@@ -137,8 +137,8 @@ Filesystem           1024-blocks    Used Available Capacity Mounted on
 overlay                 41152736 12345678  26680000  32% /
 @files
 @present
-@set
-@foreign
+@started
+@unknownfiles
 @identity
 @services
 supervised /home/u/a b/6379
@@ -158,7 +158,7 @@ QUERY_TIMES = (1795544366.0, 1795544367.0)
 
 
 def parsed(text: str) -> HostFacts:
-    return parse(text, "h1", asked=QUERY_TIMES)
+    return parse(text, "h1", ran_between=QUERY_TIMES)
 
 
 def test_debian_facts_are_parsed() -> None:
@@ -303,7 +303,7 @@ def test_script_reads_the_facts_of_this_machine(tmp_path: Path, path: str) -> No
     result = subprocess.run(
         ["/bin/sh", "-c", script], env={"PATH": path}, capture_output=True, text=True, check=False, timeout=30
     )
-    facts = parse(result.stdout, "here", asked=(0.0, 0.0))
+    facts = parse(result.stdout, "here", ran_between=(0.0, 0.0))
     assert facts.memory > 1024**2
     assert list(facts.digests) == [f"{base}/identity"]
     assert facts.existing_paths == {str(data)}

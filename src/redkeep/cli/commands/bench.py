@@ -82,16 +82,16 @@ def bench(
             return await measure(servers[0], emit)
 
     document = run(work)
-    page = benchreport.compared_page if comparing else benchreport.measured_page
-    text = benchreport.compared_text if comparing else benchreport.measured_text
+    to_html = benchreport.compared_page if comparing else benchreport.measured_page
+    to_text = benchreport.compared_text if comparing else benchreport.measured_text
     if not json:
-        out(text(document))  # print the result first, because saving it can fail
-    report = _save(document, page, into)
-    show(document | {"report": str(report)}, json, lambda _: f"\nWith plots: {report}")
+        out(to_text(document))  # print the result first, because saving it can fail
+    html_path = _save(document, to_html, into)
+    show(document | {"report": str(html_path)}, json, lambda _: f"\nWith plots: {html_path}")
     return 0
 
 
-def _save(document: dict[str, Any], page: Callable[[dict[str, Any]], str], folder: Path) -> Path:
+def _save(document: dict[str, Any], to_html: Callable[[dict[str, Any]], str], folder: Path) -> Path:
     """Saves the results as JSON and HTML. Returns the path of the HTML page."""
     from datetime import datetime
     from json import dumps
@@ -102,7 +102,7 @@ def _save(document: dict[str, Any], page: Callable[[dict[str, Any]], str], folde
     try:
         folder.mkdir(parents=True, exist_ok=True)
         path.with_suffix(".json").write_text(dumps(document, indent=1), encoding="utf-8")
-        path.write_text(page(document), encoding="utf-8")
+        path.write_text(to_html(document), encoding="utf-8")
     except OSError as error:
         hint = "choose another folder with --into FOLDER"
         raise RedkeepError(

@@ -44,12 +44,12 @@ def history(
         is_url = "://" in compare
         path = file if is_url else Path(compare)
         other = load_target_or_file(compare if is_url else "", path)
-        both = [OutageRecord.of(file, spec.name, since), OutageRecord.of(path, other.name, since)]
-        document = {"deployments": [record.as_json() for record in both], "verdict": verdict(*both)}
-        show(document, json, lambda _: table(*both))
+        records = [OutageRecord.of(file, spec.name, since), OutageRecord.of(path, other.name, since)]
+        document = {"deployments": [record.as_json() for record in records], "verdict": verdict(*records)}
+        show(document, json, lambda _: table(*records))
         return
     incidents, watched = read(file, spec.name, since)
-    logged, unread_logs = [], []
+    log_events, missing_logs = [], []
     if unwatched := gaps(watched, since):
         from redkeep.usecases.log import log
 
@@ -57,11 +57,11 @@ def history(
         hours = (time.time() - first_gap_start) / 3600
         try:
             timeline = run(lambda approve, emit: log(spec, file, hours=hours, approve=approve))
-            logged, unread_logs = events_during(unwatched, timeline.events), list(timeline.missing)
+            log_events, missing_logs = events_during(unwatched, timeline.events), list(timeline.missing)
         except RedkeepError as error:
-            unread_logs = [error.what]
-    text = history_text(spec.name, incidents, watched, days, logged)
-    text += "".join(f"\nLogs not read: {reason}" for reason in unread_logs)
-    events = [*map(incident_json, incidents), *(event.as_json() | {"kind": "log"} for event in logged)]
+            missing_logs = [error.what]
+    text = history_text(spec.name, incidents, watched, days, log_events)
+    text += "".join(f"\nLogs not read: {reason}" for reason in missing_logs)
+    events = [*map(incident_json, incidents), *(event.as_json() | {"kind": "log"} for event in log_events)]
     events.sort(key=lambda event: event["time"])
-    show({"events": events, "missing": unread_logs}, json, lambda _: wrapped_lines(text))
+    show({"events": events, "missing": missing_logs}, json, lambda _: wrapped_lines(text))

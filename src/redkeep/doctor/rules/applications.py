@@ -13,9 +13,9 @@ from redkeep.model.sizes import duration
 from redkeep.model.topology import NodeView
 from redkeep.planning.hostfiles.acl import GATE, REPLICATION, SENTINEL
 
-#: Fewer errors than this may come from a command that was typed by hand.
+#: Fewer errors than this might come from a command that was typed by hand.
 _MIN_ERRORS = 10
-#: Connection pools check their connections about every 30 s, so a shorter timeout is a risk.
+#: Connection pools check their connections about every 30 s, so a ``timeout`` below this risks closing them.
 _MIN_TIMEOUT_S = 60
 #: Maximum fraction of commands that get MOVED. Cluster clients rarely get it, and other clients get it for most keys.
 _MAX_MOVED_SHARE = 0.1
@@ -48,9 +48,9 @@ def application_errors(checkup: Checkup) -> Iterator[FindingDraft]:
 def _ignored_redirects(checkup: Checkup) -> Iterator[FindingDraft]:
     connections = [number(view.info.get("total_connections_received")) for _, view in checkup.servers]
     moved = {}
-    for (node, view), own in zip(checkup.servers, connections, strict=True):
-        # redis-cli -c follows each redirect: it closes its connection here, and opens one to another node
-        ignored = node.error_count("MOVED") - min(own, sum(connections) - own)
+    for (node, view), own_connections in zip(checkup.servers, connections, strict=True):
+        # Subtract the redirects that redis-cli -c might have followed. Each costs one connection here and one elsewhere.
+        ignored = node.error_count("MOVED") - min(own_connections, sum(connections) - own_connections)
         if ignored >= max(_MIN_ERRORS, number(view.info.get("total_commands_processed")) * _MAX_MOVED_SHARE):
             moved[node.name] = node.error_count("MOVED")
     if moved:
@@ -63,7 +63,7 @@ def _ignored_redirects(checkup: Checkup) -> Iterator[FindingDraft]:
 
 
 def _slow_readers(checkup: Checkup, node: Node, view: NodeView) -> Iterator[FindingDraft]:
-    """Reports clients that an output buffer limit disconnected. If they may be replicas, resync-loop reports them."""
+    """Reports clients that an output buffer limit disconnected. Possible replicas are left to the rule resync-loop."""
     count = number(view.info.get("client_output_buffer_limit_disconnections"))
     words = (node.setting("client-output-buffer-limit") or "").split()
     # The setting has this form, with limits in bytes: normal 0 0 0 ... pubsub 33554432 8388608 60
@@ -96,7 +96,7 @@ def _wrong_passwords(node: Node) -> Iterator[FindingDraft]:
     fix = f"give the application at {last.host} the password of the user {last.user}"
     why = "An application there has a wrong or an old password, or an attacker tries passwords."
     if last.user in (REPLICATION, SENTINEL, GATE):
-        fix = f"nothing, if {last.host} was removed or repaired just now. Otherwise, find out what connects from there"
+        fix = f"find out what connects from {last.host}. Ignore this if that host was removed or repaired just now"
         why = "A server or Sentinel there has an old password, or an attacker tries passwords."
     evidence = (
         f"WRONGPASS: {count} logins were refused, the last {duration(last.seconds_ago)} ago: user {last.user}, from "
@@ -144,18 +144,18 @@ def slow_commands(checkup: Checkup) -> Iterator[FindingDraft]:
 
 @rule("data-flushed", "info")
 def data_flushed(checkup: Checkup) -> Iterator[FindingDraft]:
-    """The finding is an error only if the server is still empty, because most flushes just clear a cache."""
+    """Reports FLUSHALL and FLUSHDB. It is an error only if the server is still empty, because most flushes clear a cache."""
     for node, view in checkup.primaries:
         flushes = [c for c in (*node.details.recent_flushes, *node.details.slowlog) if c.name in FLUSH]
         last = min(flushes, key=lambda command: command.seconds_ago, default=None)
         if not node.details.flush_count or (view.keys and (last is None or last.seconds_ago > _RECENT_S)):
             continue
-        by = "by a client that has disconnected"
+        last_flush = "by a client that has disconnected"
         if last:
-            by = f"{last.name} {duration(last.seconds_ago)} ago from {last.host}"
+            last_flush = f"by {last.name} {duration(last.seconds_ago)} ago from {last.host}"
         yield FindingDraft(
             node.name,
-            f"all keys were deleted, {by}; {node.details.flush_count} times since the server started (INFO "
+            f"all keys were deleted, {last_flush}; {node.details.flush_count} times since the server started (INFO "
             "commandstats, CLIENT LIST, SLOWLOG)",
             _flush_fix(checkup, node),
             severity="info" if view.keys else "error",

@@ -49,7 +49,6 @@ def load(text: str, filename: str = "redkeep.yaml") -> Spec:
 
 
 def json_schema() -> dict[str, Any]:
-    """The file's JSON Schema (draft 2020-12), for editors."""
     schema = Spec.model_json_schema(mode="validation")
     schema["properties"]["hosts"]["items"] = {"anyOf": [{"$ref": "#/$defs/HostSpec"}, {"const": LOCAL}]}
     schema["title"] = "Redkeep deployment file"

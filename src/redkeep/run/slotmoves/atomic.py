@@ -1,9 +1,9 @@
 """Atomic slot migration: CLUSTER MIGRATESLOTS on the source (Valkey 9.0 and later), or CLUSTER MIGRATION IMPORT on
 the target (Redis 8.4 and later).
 
-The source forks, sends the keys and then the changes made meanwhile, and pauses only while the owner changes. Each
-migration has one such pause, so all ranges move together (valkey.io, "Atomic slot migration"; redis.io, CLUSTER
-MIGRATION).
+The source forks, sends the keys and then the changes made meanwhile, and pauses writes only while the owner changes.
+To pause only once, all ranges move in one migration (valkey.io, "Atomic slot migration"; redis.io,
+CLUSTER MIGRATION).
 """
 
 from __future__ import annotations
@@ -26,11 +26,11 @@ if TYPE_CHECKING:
 
 _POLL_SECONDS = 0.01
 #: Seconds to wait for other migrations to the same target.
-_BUSY_LIMIT = 600.0
+_TARGET_BUSY_SECONDS = 600.0
 #: Seconds to wait until a server lists a migration that it has accepted.
-_APPEAR_LIMIT = 10.0
+_LISTED_SECONDS = 10.0
 #: Seconds to wait until the source also reports the migration as ended, after the target owns the slots.
-_AGREE_LIMIT = 60.0
+_SOURCE_ENDED_SECONDS = 60.0
 #: Valkey's and Redis's commands that list a node's running and finished migrations.
 _VALKEY_STATUS = ("CLUSTER", "GETSLOTMIGRATIONS")
 _REDIS_STATUS = ("CLUSTER", "MIGRATION", "STATUS", "ALL")
@@ -60,7 +60,7 @@ async def move_atomically(
     """
     async with open_node(context.fleet, source) as sender, open_node(context.fleet, target) as receiver:
         await wait_for_cluster_ok(receiver)
-        keys = sum((await sender.counts(slots)).values())
+        key_count = sum((await sender.counts(slots)).values())
         ranges = [edge for r in to_ranges(slots) for edge in (r.first, r.last)]
         view = context.observed.views.get(target.name)
         if view and view.engine.supports(Capability.ATOMIC_MIGRATION_TARGET):
@@ -72,12 +72,14 @@ async def move_atomically(
         earlier_ids = {job.id for job in await _jobs(initiator)}
         job_id = await _start_migration(initiator, command)
         cancelled = False
-        deadline = time.monotonic() + _APPEAR_LIMIT
+        deadline = time.monotonic() + _LISTED_SECONDS
         # Valkey returns no ID, but a source runs only one migration at a time
         while (job := await _find_job(initiator, direction, job_id, earlier_ids)) is None or not job.ended:
             if job is None and time.monotonic() > deadline:
                 raise EngineError(
-                    "the server does not list the migration", where=initiator.name, next="run it again"
+                    "the server accepted the migration, but does not list it",
+                    where=initiator.name,
+                    next="try again",
                 )
             if stop.is_set() and job is not None and not cancelled:
                 cancelled = True
@@ -88,8 +90,8 @@ async def move_atomically(
                 )
             await asyncio.sleep(_POLL_SECONDS)
         if job.state in _DONE:
-            await wait_for_migrations(sender, seconds=_AGREE_LIMIT)
-            context.move_state.moved_keys += keys
+            await wait_for_migrations(sender, seconds=_SOURCE_ENDED_SECONDS)
+            context.move_state.moved_keys += key_count
             context.move_state.add_moved(len(slots), context.emit)
         elif not cancelled:
             status_command = " ".join(_REDIS_STATUS if direction == "in" else _VALKEY_STATUS)
@@ -105,7 +107,7 @@ async def _start_migration(initiator: MoveNode, command: Sequence[str | int]) ->
 
     Redis runs one import at a time ("another ASM task is already in progress"), so that error is retried.
     """
-    deadline = time.monotonic() + _BUSY_LIMIT
+    deadline = time.monotonic() + _TARGET_BUSY_SECONDS
     while True:
         try:
             return text(await initiator.client.call(*command))
@@ -130,7 +132,7 @@ async def wait_for_migrations(source: MoveNode, *, seconds: float) -> None:
 
 
 async def _jobs(node: MoveNode) -> list[MigrationJob]:
-    """Returns the node's running and finished migrations. The list is empty if it cannot migrate atomically."""
+    """Returns the node's running and finished migrations. The list is empty if the node lacks atomic migration."""
     result: list[MigrationJob] = []
     for answer in await node.client.pipeline([_VALKEY_STATUS, _REDIS_STATUS]):
         if not isinstance(answer, ReplyError):

@@ -1,12 +1,12 @@
 """Throttles key moves to keep client latency within the limit.
 
-MIGRATE blocks the source, so a batch of keys may take at most a sixth of the limit. The rest is a reserve: a client may
-have to wait for two batches, or may be redirected to the busy target. We measured the clients' p99 latency on two cores
+MIGRATE blocks the source, so a batch of keys may take at most a sixth of the limit. The rest is a reserve: a client
+might wait for two batches, or be redirected to the busy target. We measured the clients' p99 latency on two cores
 with a limit of 5 ms. It was 8 ms if a batch could take half of the limit, 4.8 to 5.9 ms with a fifth of the limit, and
 4.3 to 5.1 ms with a sixth.
 
-A probe (PING on a separate connection) also measures the latency. It uses p95, because the p99 of 80 samples is their
-maximum, which is often a delay in Redkeep itself. If the latency is above the limit, batches get smaller and the pauses
+A probe (PING on a separate connection) also measures the latency. The throttle uses p95, because the p99 of 80 samples is
+their maximum, which often comes from a delay in Redkeep itself. Above the limit, batches get smaller and the pauses
 between them get longer. If that does not lower the latency, the move returns to its normal speed.
 """
 
@@ -31,7 +31,7 @@ _SAMPLES = 80
 LIMIT_DIVISOR = 6
 #: Initial and maximum number of keys per batch.
 _FIRST_BATCH, _MAX_BATCH = 32, 2000
-#: A batch gets fewer keys than this only if each key is slow to move, never because of the fixed time per batch.
+#: Only a high cost per key, not the fixed time per batch, can push the batch size below this (see ``record_batch``).
 _SMALL_BATCH = 8
 #: Number of recent batches used to estimate the cost per key.
 _HISTORY = 20
@@ -55,8 +55,8 @@ class Throttle:
         self._samples: list[float] = []
         #: the number of keys and the duration of each recent batch
         self._batches: deque[tuple[int, float]] = deque(maxlen=_HISTORY)
-        self._fastest = float("inf")
-        #: the latency that the move does not cause
+        self._fastest_probe = float("inf")
+        #: the latency that clients have even without the move
         self._baseline = 0.0
         #: the latency before the first of the consecutive slowdowns
         self._first_latency = 0.0
@@ -83,8 +83,7 @@ class Throttle:
             self.batch_size = int(min(larger, self.batch_size * 2, _MAX_BATCH))
 
     def record_probe(self, seconds: float) -> None:
-        """Records the response time of a probe."""
-        self._fastest = min(self._fastest, seconds)
+        self._fastest_probe = min(self._fastest_probe, seconds)
         self._samples.append(seconds)
         if len(self._samples) >= _SAMPLES:
             latency, self._samples = self._p95(), []
@@ -97,7 +96,7 @@ class Throttle:
     @property
     def round_trip(self) -> float:
         """The shortest response time so far, in seconds."""
-        return 0.0 if self._fastest == float("inf") else self._fastest
+        return 0.0 if self._fastest_probe == float("inf") else self._fastest_probe
 
     def _p95(self) -> float:
         """Returns the p95 of the samples in seconds, minus the round-trip time."""
@@ -131,7 +130,7 @@ class Throttle:
 
 @contextlib.asynccontextmanager
 async def throttled(fleet: Fleet, node: DesiredNode, limit: float) -> AsyncIterator[Throttle]:
-    """Yields a throttle that a latency probe on the node keeps up to date."""
+    """Yields a throttle, and feeds it the node's PING times until the block ends."""
     throttle = Throttle(limit)
 
     async def probe(client: Client) -> None:

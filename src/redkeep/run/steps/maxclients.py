@@ -14,7 +14,7 @@ from redkeep.run.steps.processes import ping_error
 from redkeep.run.tasks import becomes_true
 
 #: Seconds to wait until the server notices the closed connections and accepts Redkeep's connection.
-ACCEPT_LIMIT = 10.0
+_ACCEPT_SECONDS = 10.0
 
 
 async def close_connections(context: Context, step: Step) -> None:
@@ -23,17 +23,17 @@ async def close_connections(context: Context, step: Step) -> None:
     host = context.host(node.host)
     sockets = await connections(host, f"sport = :{node.port}")
     node_ports = await _node_ports(context, node, address, sockets)
-    target = f"[{address}]" if ":" in address else address
+    ss_address = f"[{address}]" if ":" in address else address
     condition = " and ".join(
-        [f"dst {target}", f"sport = :{node.port}", *(f"dport != :{port}" for port in sorted(node_ports))]
+        [f"dst {ss_address}", f"sport = :{node.port}", *(f"dport != :{port}" for port in sorted(node_ports))]
     )
     result = await host.run(f"ss -K -Htn '{condition}' 2>&1 >/dev/null", check=False)
     client_ports = {c.peer_port for c in sockets if c.address == address} - node_ports
-    left = client_ports & {c.peer_port for c in await connections(host, condition)}
-    if left:
+    still_open = client_ports & {c.peer_port for c in await connections(host, condition)}
+    if still_open:
         reason = result.stdout.strip().splitlines()
         raise EngineError(
-            f"{len(left)} connections of {address} could not be closed: "
+            f"{len(still_open)} connections of {address} could not be closed: "
             + (reason[-1] if reason else "the host's kernel does not support it (ss -K)"),
             where=f"{node.host}: {node.name}",
             next=f"stop the application on {address} to close its connections, or run as root: ss -K '{condition}'",
@@ -43,9 +43,9 @@ async def close_connections(context: Context, step: Step) -> None:
     async def accepts_us() -> bool:
         return not await ping_error(context, node)
 
-    if not await becomes_true(accepts_us, within=ACCEPT_LIMIT, poll=0.1):
+    if not await becomes_true(accepts_us, within=_ACCEPT_SECONDS, poll=0.1):
         raise EngineError(
-            f"{node.name} is full again: new connections replaced the closed ones",
+            f"{node.name} has reached maxclients again: new connections replaced the closed ones",
             where=f"{node.host}: {node.name}",
             next=f"stop the application on {address}, then redkeep apply",
         )
@@ -56,12 +56,12 @@ async def _node_ports(
 ) -> set[int]:
     """Returns the source ports of other nodes' connections to ``node``, as their hosts report them.
 
-    Raises ``EngineError`` if they cannot be distinguished from the clients at ``address``.
+    Raises ``EngineError`` if these connections cannot be distinguished from the clients at ``address``.
     """
     client_addresses, client_ports = {c.address for c in incoming}, {c.peer_port for c in incoming}
 
     async def ports_on(host: str) -> set[int]:
-        # This host is unreachable and is being removed. If a replica still runs there, it will reconnect.
+        # A host without facts is unreachable and being removed. If a replica still runs there, it will reconnect.
         if host not in context.observed.facts:
             return set()
         nodes = [n for n in context.desired.all_nodes if n.host == host]
@@ -69,17 +69,17 @@ async def _node_ports(
         pids = {sock.pid for sock in sockets if any(sock.port == n.port for n in nodes)}
         outgoing = await connections(context.host(host), f"dport = :{node.port}", owners=True)
         from_nodes = [c for c in outgoing if c.pids & pids]
-        # If ``node`` sees neither the source address nor the source port of a connection, NAT may have changed both.
+        # If ``node`` sees neither the source address nor the source port of a connection, NAT might have changed both.
         # The port then cannot separate that connection from the clients. If ``node`` sees the address but not the
         # port, the connection goes to another server with the same port number.
-        translated = any(
+        behind_nat = any(
             c.local_address not in client_addresses and c.port not in client_ports for c in from_nodes
         )
         announced = {a for n in nodes for a in (n.network.announce, n.network.client_announce) if a}
         own_addresses = announced | set(context.observed.facts[host].addresses)
-        may_use_address = address in own_addresses or not own_addresses & client_addresses
+        might_use_address = address in own_addresses or not own_addresses & client_addresses
         unknown_process = 0 in pids
-        if unknown_process or (translated and may_use_address):
+        if unknown_process or (behind_nat and might_use_address):
             raise EngineError(
                 f"servers of {host} may be connected from {address} too, and cannot be distinguished from its clients",
                 where=f"{node.host}: {node.name}",
