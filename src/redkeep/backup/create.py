@@ -1,4 +1,4 @@
-"""``redkeep backup``: takes backups, lists and verifies them."""
+"""``redkeep backup``: takes, lists and verifies backups."""
 
 from __future__ import annotations
 
@@ -39,7 +39,7 @@ class BackupResult(Value):
 async def open_for_backup(
     spec: Spec, file: Path, approve: Approve, emit: Emit
 ) -> AsyncIterator[tuple[Deployment, State]]:
-    """Opens and observes the deployment, and installs the backup script on its hosts."""
+    """Opens the deployment, reads its state, and installs the backup script. Every host must answer."""
     async with open_deployment(spec, file, save_state=True, approve=approve) as deployment:
         state = await deployment.observe()
         deployment.require_all_hosts(state)
@@ -69,16 +69,16 @@ async def take_while_locked(deployment: Deployment, state: State, kind: str, emi
 
     async def take_snapshot(node: DesiredNode) -> None:
         async with locks[node.host]:
-            (receipt,) = await run_script_json(deployment, node.host, "take", id_, node.paths.folder, kind)
-            emit(Note(f"{node.name}: {human(receipt['bytes'])} stored"))
-            await _verify_snapshot(deployment, node.host, id_, receipt["name"], emit)
+            (stored,) = await run_script_json(deployment, node.host, "take", id_, node.paths.folder, kind)
+            emit(Note(f"{node.name}: {human(stored['bytes'])} stored"))
+            await _verify_snapshot(deployment, node.host, id_, stored["name"], emit)
 
     await asyncio.gather(*map(take_snapshot, sources))
     for backup in await read_backups(deployment, state):
         if backup.id == id_:
             return backup
     raise RedkeepError(
-        "slots moved between the shards meanwhile, so the backup is incomplete",
+        "hash slots moved between the shards during the backup, so the backup is incomplete",
         where=f"backup {id_}",
         next="redkeep backup now",
     )
@@ -129,8 +129,8 @@ async def _verify_snapshot(
 ) -> None:
     """Verifies one snapshot. A failure raises an error if ``strict`` is true, and is only a warning otherwise."""
     try:
-        (proof,) = await run_script_json(deployment, host, "prove", id_, name)
-        emit(Note(f"{name}: loaded into a temporary server, {proof['keys']:,} keys"))
+        (loaded,) = await run_script_json(deployment, host, "prove", id_, name)
+        emit(Note(f"{name}: loaded into a temporary server, {loaded['keys']:,} keys"))
     except RedkeepError as error:
         if strict:
             raise
@@ -138,7 +138,7 @@ async def _verify_snapshot(
 
 
 def host_for(state: State, snapshot: ShardSnapshot) -> str:
-    """Returns the host that took the snapshot, or the first host if that host has been removed."""
+    """Returns the host that took the snapshot, if it is still in the deployment. Otherwise returns the first host."""
     hosts = server_hosts(state)
     return next((h for h in hosts if snapshot.name.rpartition("-")[0] == h), hosts[0])
 

@@ -1,7 +1,7 @@
 """Compares two servers, A and B, statistically.
 
 The servers are measured in short alternating rounds: A B B A, then B A A B. Each group of four rounds gives one ratio
-of B to A, in which a steady drift of the conditions cancels out. It also gives one ratio of A to itself, as a control.
+of B to A, which a steady drift of the conditions does not affect. A second ratio, of A to itself, shows the noise.
 The confidence interval comes from Wilcoxon's signed-rank test. That test needs no normal distribution, only symmetric
 noise, which the alternation provides.
 """
@@ -20,7 +20,7 @@ from redkeep.bench.target import BenchTarget
 from redkeep.model.events import Emit, Progress
 from redkeep.model.values import Value
 
-#: "a" or "b" is the better server.
+#: The values "a" and "b" name the better server.
 Verdict = Literal["a", "b", "equal", "undecided"]
 
 #: Sample sizes (number of ratios) at which the result is tested. The first clear verdict ends the comparison.
@@ -35,7 +35,7 @@ _ROUND_SECONDS = 0.2
 _LATENCY_REQUESTS = 600
 #: Load at which latency is compared, as a fraction of the slower server's throughput.
 _LATENCY_LOAD = 0.25
-#: A server whose CPU utilization is below this fraction was not saturated. The value is so low because a saturated
+#: A server whose CPU utilization is below this fraction was not saturated. The limit is low because a saturated
 #: server reaches only 0.5 if it shares a CPU with the load generator.
 _MIN_UTILIZATION = 0.4
 #: The metrics that decide the verdict. ``cpu_us`` is the server's CPU time per operation in microseconds.
@@ -46,7 +46,7 @@ _LATENCIES = ("p50_ms", "p99_ms")
 class Interval(Value):
     """Confidence interval of B's advantage over A, in percent."""
 
-    middle: float
+    estimate: float
     low: float
     high: float
 
@@ -81,7 +81,7 @@ def _means_outside(count: int, error: float) -> int:
 
 @dataclass
 class BenchComparison:
-    """Measurements of two servers. The rounds come in groups of four. In each, ``round["of"]`` is "a" or "b"."""
+    """Measurements of two servers. The rounds come in groups of four. A round's key "of" names its server, "a" or "b"."""
 
     a: BenchTarget
     b: BenchTarget
@@ -119,7 +119,7 @@ class BenchComparison:
         """The verdict, and the metric that decided it.
 
         Throughput decides first, if the servers were saturated. CPU time decides next: it can show a difference even
-        if noise or a slow load generator hides it in the throughput. The servers are equal only if both metrics are.
+        if noise or a slow load generator hides it in the throughput. The verdict "equal" needs both metrics.
         """
         if self.steady:
             verdicts = {name: interval(self.ratios(name)).verdict for name in _DECIDING_METRICS}
@@ -141,7 +141,7 @@ class BenchComparison:
         if verdict == "undecided" and self.lowest_utilization <= _MIN_UTILIZATION:
             return (
                 f"Undecided: a server was busy only {self.lowest_utilization:.0%} of the time. Other programs "
-                "or the network slowed the test down. Repeat it when the hosts are idle, or with a nearby host in --from."
+                "or the network slowed the test down. Repeat it when the hosts are idle, or from a closer host (--from)."
             )
         if verdict == "undecided":
             return f"Undecided: B's throughput differs from A's by {gain.low:+.0f} to {gain.high:+.0f} %."
@@ -164,13 +164,13 @@ class BenchComparison:
             "verdict": verdict,
             "sentence": self.sentence,
             "decided_by": metric,
-            "difference_percent": round(intervals[metric].middle, 1),
+            "difference_percent": round(intervals[metric].estimate, 1),
             "interval_percent": [round(intervals[metric].low, 1), round(intervals[metric].high, 1)],
             "figures": {
                 name: {
                     "a": self.median_of("a", name),
                     "b": self.median_of("b", name),
-                    "b_better_percent": round(gain.middle, 1),
+                    "b_better_percent": round(gain.estimate, 1),
                     "interval_percent": [round(gain.low, 1), round(gain.high, 1)],
                 }
                 for name, gain in intervals.items()
@@ -186,9 +186,9 @@ async def compare(a: BenchTarget, b: BenchTarget, emit: Emit) -> BenchComparison
     first_results = [await target.measure(1) for target in (a, b)]
     rate = max(1, _LATENCY_LOAD * min(result["throughput"] for result in first_results))
     latency_seconds = min(_ROUND_SECONDS, _LATENCY_REQUESTS / rate)
-    for number in range(1, CHECKPOINTS[-1] + 1):
-        emit(Progress("comparing (may end early)", number, CHECKPOINTS[-1], "rounds"))
-        for side in "abba" if number % 2 else "baab":
+    for group in range(1, CHECKPOINTS[-1] + 1):
+        emit(Progress("comparing (may end early)", group, CHECKPOINTS[-1], "rounds"))
+        for side in "abba" if group % 2 else "baab":
             target = a if side == "a" else b
             at_full_load = await target.measure(_ROUND_SECONDS)
             at_low_load = await target.measure(latency_seconds, rate)
@@ -196,6 +196,6 @@ async def compare(a: BenchTarget, b: BenchTarget, emit: Emit) -> BenchComparison
             comparison.rounds.append(
                 {"of": side, **values, **{name: at_low_load[name] for name in _LATENCIES}}
             )
-        if number in CHECKPOINTS and comparison.decision[0] != "undecided":
+        if group in CHECKPOINTS and comparison.decision[0] != "undecided":
             break
     return comparison

@@ -34,8 +34,6 @@ _KEY_CHANGED_CODES = ("WRONGTYPE", "MOVED", "ASK", "TRYAGAIN", "CLUSTERDOWN")
 
 @dataclass(slots=True)  # not frozen, because there is one for each key and a frozen class is slower to create
 class KeyInfo:
-    """A key's metadata."""
-
     key: bytes
     kind: str  # the reply to TYPE
     expires: int  # in milliseconds since 1970, or -1 for never
@@ -47,8 +45,6 @@ class KeyInfo:
 
 
 class HashedValue(NamedTuple):
-    """The digest of a value that was read from a server."""
-
     digest: bytes
     #: the server's reply, which is kept only for a small value
     elements: Sequence[bytes] = ()
@@ -63,7 +59,7 @@ class ValueFeatures(NamedTuple):
     fields_expire: bool
     #: read the stream counters that version 7.0 added
     stream_counters: bool
-    #: leave out the state of consumer groups that replication does not transmit
+    #: if true, skip the parts of a consumer group's state that replication does not transmit
     target_is_replica: bool
 
 
@@ -109,7 +105,7 @@ class ValueHasher:
             self._sum += int.from_bytes(_hash(*parts), "big")
 
     def value(self, elements: Sequence[bytes] = ()) -> HashedValue | None:
-        """Returns the value, or None if nothing was added because the key no longer exists."""
+        """Returns the digest with ``elements``, or None if nothing was added because the key no longer exists."""
         if not self.count:
             return None
         if self._kind in ("string", "list"):
@@ -118,7 +114,7 @@ class ValueHasher:
         return HashedValue(digest, elements, self._fields_expire)
 
 
-#: Reads the type, expiry and memory of many keys. This costs half as much as three commands per key.
+#: Reads the type, expiry and memory of many keys. Sending three commands per key costs twice as much.
 _KEY_INFO_SCRIPT = """
 local results = {}
 for i, key in ipairs(ARGV) do
@@ -130,7 +126,7 @@ return results"""
 
 
 async def key_infos(node: Primary, keys: Sequence[bytes]) -> list[KeyInfo | None]:
-    """Returns each key's metadata, or None if it is missing. Without PEXPIRETIME, expiry may be off by a few ms."""
+    """Returns each key's metadata, or None for a missing key. Without PEXPIRETIME, an expiry can be a few ms wrong."""
     if not keys:
         return []
     command, offset_ms = await expiry_command(node)
@@ -228,28 +224,28 @@ async def _read_in_pieces(client: Client, info: KeyInfo, features: ValueFeatures
             )
             return HashedValue(digest) if digest else None
         if info.kind == "vectorset":
-            return await _vector_set(client, info.key)
+            return await _hash_vector_set(client, info.key)
         # A module type is opaque: hash its payload without the trailing version and checksum.
         if info.kind not in READ_COMMANDS:
             dump = await client.call("DUMP", info.key)
             return HashedValue(_hash(dump[:-10])) if dump else None
         length_command = {"set": "SCARD", "zset": "ZCARD", "hash": "HLEN"}.get(info.kind)
         expiring = info.kind == "hash" and features.fields_expire
-        # SCAN may return an element twice while the server rehashes the collection. If so, read the collection again.
+        # SCAN might return an element twice while the server rehashes the collection. If so, read the collection again.
         for _ in range(20):
             hasher = ValueHasher(info.kind)
             async for piece in pieces(client, info):
                 hasher.add_piece(piece, await field_expiries(client, info.key, piece) if expiring else None)
             if length_command is None or hasher.count == await client.call(length_command, info.key):
                 break
-        return hasher.value()  # a value that keeps changing shows as a difference
+        return hasher.value()  # a value that keeps changing is later reported as different
     except ReplyError as error:
         if error.code not in _KEY_CHANGED_CODES:
             raise
         return None
 
 
-async def _vector_set(client: Client, key: bytes) -> HashedValue | None:
+async def _hash_vector_set(client: Client, key: bytes) -> HashedValue | None:
     """Hashes the names, vectors and attributes of a vector set.
 
     Its DUMP payload is not suitable, because it includes the search graph, which each server builds at random.

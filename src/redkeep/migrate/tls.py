@@ -1,8 +1,8 @@
 """Starts and stops the tunnel that a migration needs if the old server or the new server uses TLS.
 
-A server trusts one CA for all its connections and does not check host names, and ``cutover.sh`` cannot use TLS. So
-``tunnel.py`` runs on the new server's host. It listens without TLS, and connects to the servers with TLS. PORT is the
-new server's port:
+The servers cannot use TLS with each other directly: each trusts one CA for all connections and checks no host names.
+``cutover.sh`` cannot use TLS at all. So ``tunnel.py`` runs on the new server's host. It listens without TLS, and
+connects to the servers with TLS. PORT is the new server's port:
 
     PORT+3000, open to this host                     -> the old server, if it uses TLS
     PORT+2000, open to this host and the old server  -> the new server, if it uses TLS
@@ -21,7 +21,7 @@ from redkeep.run.tasks import becomes_true
 
 #: Tunnel ports, as offsets from the new server's port.
 _OLD_OFFSET, _NEW_OFFSET = 3000, 2000
-#: Seconds for the tunnel to start or stop.
+#: Time limit for the tunnel to start or stop.
 _TIMEOUT_S = 10.0
 _FIND_PYTHON = """python=$(command -v python3 || command -v /usr/libexec/platform-python) || {
   echo "TLS needs Python 3 on this host" >&2; exit 1; }
@@ -29,7 +29,7 @@ _FIND_PYTHON = """python=$(command -v python3 || command -v /usr/libexec/platfor
 
 
 def local_addresses(sides: Sides) -> tuple[Address, Address]:
-    """Returns the addresses of the old and the new server, as used on the new server's host."""
+    """Returns the addresses of the old and the new server, for connections from the new server's host."""
     port = sides.new_node.port
     old = Address("127.0.0.1", port + _OLD_OFFSET) if sides.old_uses_tls else sides.old_address
     return old, Address("127.0.0.1", port + _NEW_OFFSET if sides.new_uses_tls else port)
@@ -42,10 +42,7 @@ def new_address(sides: Sides) -> Address:
 
 
 async def open_tunnels(sides: Sides, *, restart: bool) -> None:
-    """Starts the tunnel if either server uses TLS.
-
-    If ``restart`` is true, a running tunnel is replaced, so that it loads new certificates.
-    """
+    """Starts the tunnel if either server uses TLS. ``restart`` replaces a running tunnel, to load new certificates."""
     layout, host = sides.deployment.layout, sides.new_host
     folder = f"{layout.base}/tunnel"
     ports: list[dict[str, Any]] = []
@@ -109,6 +106,6 @@ async def open_tunnels(sides: Sides, *, restart: bool) -> None:
 
 
 async def close_tunnels(sides: Sides) -> None:
-    """Stops the tunnel by deleting its configuration, on all hosts: after a failover, another host may run one too."""
+    """Stops the tunnel by deleting its files. Does so on all hosts, because the new server's host changes in a failover."""
     for host in sides.deployment.fleet.reachable_hosts.values():
         await host.run(f"rm -rf {sides.deployment.layout.base}/tunnel")

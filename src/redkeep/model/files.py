@@ -1,4 +1,4 @@
-"""A file that should be on a host."""
+"""Describes a file that Redkeep writes to a host."""
 
 from __future__ import annotations
 
@@ -8,9 +8,9 @@ from redkeep.model.values import Value
 
 
 class RemoteFile(Value):
-    """A file with its absolute path, content, mode and owner (a user name on the host).
+    """``path`` is absolute. ``owner`` is a user name on the host.
 
-    The content may be secret. So it is sent on standard input, never in an argument, and it is never shown.
+    The content might be secret. So it is sent on standard input, never in an argument, and it is never shown.
     """
 
     path: str

@@ -25,7 +25,7 @@ def key_slot(key: bytes) -> int:
 
 
 def pattern_slot(pattern: str) -> int | None:
-    """Returns the slot of all keys that match a glob pattern, or ``None`` if they may be in different slots.
+    """Returns the slot of all keys that match a glob pattern, or ``None`` if they might be in different slots.
 
     The slot is known if the pattern has no wildcard, or has a hash tag before its first wildcard.
     """
@@ -73,7 +73,7 @@ class SlotRange:
 
 
 def to_ranges(slots: Iterable[int]) -> tuple[SlotRange, ...]:
-    """The fewest ranges that hold exactly these slots (or ports), in order."""
+    """Merges slot numbers (or port numbers) into sorted ranges of consecutive numbers."""
     unique = set(slots)
     first = sorted(slot for slot in unique if slot - 1 not in unique)
     last = sorted(slot for slot in unique if slot + 1 not in unique)
@@ -97,5 +97,5 @@ def ranges_text(slots: Iterable[int]) -> str:
 
 
 def in_ranges(ranges: Iterable[SlotRange]) -> list[int]:
-    """Every slot of these ranges, in their order."""
+    """Expands the ranges into a list of slot numbers."""
     return [slot for span in ranges for slot in span]

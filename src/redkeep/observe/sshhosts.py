@@ -1,4 +1,4 @@
-"""Finds out which nodes run on the hosts that the user gave with ``--ssh``, and reads the facts of those hosts."""
+"""Finds out which nodes run on the hosts that the user gave with ``--ssh``, and inspects those hosts."""
 
 from __future__ import annotations
 
@@ -18,10 +18,10 @@ from redkeep.observe.visits import resolve_host
 
 
 async def with_ssh_hosts(checkup: Checkup, hosts: Mapping[str, Host], spec: Spec | None) -> Checkup:
-    """Adds the hosts to the checkup, matched to nodes by address. Unusable hosts are listed in ``skipped_hosts``.
+    """Adds the hosts to the checkup (the data that ``redkeep check`` examines), and matches them to nodes by address.
 
-    The deployment file supplies more addresses of the hosts, and their zones. Root is used only for what the SSH user
-    cannot read.
+    Unusable hosts are listed in ``skipped_hosts``. The deployment file supplies the hosts' zones and more addresses.
+    Uses sudo only for what the SSH user cannot read.
     """
     remote = {n: h for n, h in hosts.items() if not h.is_local}
     if not remote:
@@ -49,8 +49,8 @@ async def with_ssh_hosts(checkup: Checkup, hosts: Mapping[str, Host], spec: Spec
 def _addresses(name: str, host: Host, facts: HostFacts, in_file: HostSpec | None) -> set[str]:
     """Returns all addresses of a host. Includes the SSH address, because behind NAT no interface has that address."""
     configured = (in_file.private, in_file.public, in_file.ssh_host) if in_file else ()
-    peer = () if is_loopback(host.peer) else (host.peer,)
-    return {name, *facts.addresses, *peer, *filter(None, configured)}
+    ssh_address = () if is_loopback(host.peer) else (host.peer,)
+    return {name, *facts.addresses, *ssh_address, *filter(None, configured)}
 
 
 def _skipped_hosts(

@@ -1,6 +1,6 @@
 """Plans the steps that form a Cluster: assign hash slots, introduce the nodes, attach the replicas.
 
-The servers decide their roles: a node that owns slots is a primary, even if it was planned as a replica.
+The observed roles count, not the planned ones: a node that owns slots is a primary, even if it was planned as a replica.
 Steps are planned only for unowned slots, and for nodes that have neither slots nor a primary.
 """
 
@@ -15,8 +15,8 @@ from redkeep.model.topology import ClusterNode, ClusterView, Observed
 from redkeep.planning.desired import Desired, DesiredNode
 from redkeep.planning.provision import is_removed
 
-#: Up to this number of nodes, every pair gets a CLUSTER MEET. With more nodes, fewer pairs are faster. Measured for
-#: 100 nodes on two cores: ring with shortcuts 3-4 s, plain ring or eight hubs 4 s, star 5 s, full mesh 8 s.
+#: Up to this number of nodes, every pair gets a CLUSTER MEET. With more nodes, fewer pairs are faster. Time to join
+#: 100 nodes on two cores: ring with shortcuts 3-4 s, plain ring or eight hubs 4 s, star 5 s, all pairs 8 s.
 FULL_MESH_MAX_NODES = 30
 
 
@@ -41,7 +41,7 @@ def in_creation(desired: Desired, observed: Observed) -> bool:
 
 
 def cluster_views(desired: Desired, observed: Observed) -> dict[str, ClusterView]:
-    """Returns the Cluster view of each reachable server by name, including servers that are being removed."""
+    """Returns server name -> its view (CLUSTER NODES) for all reachable servers, even those being removed."""
     return {n.name: v.cluster for n, v in desired.answering_servers(observed) if v.cluster}
 
 
@@ -61,7 +61,7 @@ def _down_members(desired: Desired, observed: Observed) -> frozenset[str]:
 
 
 def entries_for(node: DesiredNode, view: ClusterView) -> list[ClusterNode]:
-    """Returns the lines of CLUSTER NODES, in the view of some node, that have the address of ``node``."""
+    """Returns the lines of ``view`` (CLUSTER NODES) that have the address of ``node``, except handshakes."""
     return [n for n in view.nodes if n.address == node.announced and "handshake" not in n.flags]
 
 
@@ -124,23 +124,23 @@ def primaries_by_shard(desired: Desired, views: Mapping[str, ClusterView]) -> di
     Includes nodes and shards that are being removed.
     """
     primaries: dict[int, str] = {}
-    # Four sources follow, the most reliable first. The first one is a node that reports owning slots.
+    # Four sources, the most reliable first. 1. A node that reports owning slots.
     for node in sorted(desired.all_servers, key=lambda n: n.initial_role != "primary"):
         view = views.get(node.name)
         if view and view.me.is_primary and view.me.slots:
             primaries.setdefault(node.shard, node.name)
-    # The primary that a replica of the shard reports.
+    # 2. The primary that a replica of the shard reports.
     name_by_id = {v.my_id: name for name, v in views.items()}
     for node in desired.servers:
         view = None if node.shard in desired.joining else views.get(node.name)
         if view and not view.me.is_primary and view.me.primary_id in name_by_id:
             primaries.setdefault(node.shard, name_by_id[view.me.primary_id])
-    # An unreachable node that owns slots according to the other nodes.
+    # 3. An unreachable node that owns slots according to the other nodes.
     for node in desired.all_servers:
         entries = [n for v in views.values() for n in entries_for(node, v)] if node.name not in views else []
         if any(n.is_primary and n.slots for n in entries):
             primaries.setdefault(node.shard, node.name)
-    # The planned primary.
+    # 4. The planned primary.
     for node in desired.servers:
         if node.initial_role == "primary":
             primaries.setdefault(node.shard, node.name)
@@ -154,7 +154,7 @@ def forget_step(node_id: str, why: str, node: str = "") -> Step:
 def forget_rejoined(desired: Desired, observed: Observed, addresses: Collection[str]) -> Iterator[Step]:
     """Plans CLUSTER FORGET for nodes at ``addresses``, which belong to a host that was removed while unreachable.
 
-    Since Valkey 8.1, such nodes rejoin by themselves when the 60 s ban of CLUSTER FORGET expires.
+    Since Valkey 8.1, such nodes rejoin by themselves after CLUSTER FORGET has blocked them for 60 s.
     """
     views = cluster_views(desired, observed)
     entries = {n.id: n for view in views.values() for n in view.nodes if n.address.host in addresses}

@@ -1,4 +1,4 @@
-"""Records events during a change: each node's reachability and role, and the events that Sentinels publish."""
+"""Records events during ``redkeep drill``: each node's reachability and role, and the events that Sentinels publish."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ _ROLES = {b"master": "primary", b"slave": "replica"}
 
 @dataclass
 class EventLog:
-    #: each event has its time in seconds on the monotonic clock, the name of the node, and a description
+    #: (``time.monotonic()``, node name, description)
     events: list[tuple[float, str, str]] = field(default_factory=list)
 
     def add(self, node: str, what: str) -> None:
@@ -74,7 +74,7 @@ async def _poll_role(deployment: Deployment, node: DesiredNode, log: EventLog) -
 
 
 async def _subscribe(deployment: Deployment, node: DesiredNode, log: EventLog) -> None:
-    """Logs the events that a Sentinel publishes."""
+    """Logs the events that a Sentinel publishes, and changes of its reachability."""
     unreachable = False
     while True:
         try:

@@ -1,6 +1,6 @@
 """The file ``secrets.json`` on each host, which lets any computer operate the deployment. Only root can read it.
 
-The file holds the deployment ID, the passwords and their rotation phases (``secretsfile.py``), and the CA with its key.
+The file holds the deployment ID, the passwords, the progress of rotations (``secretsfile.py``), and the CA and its key.
 This adds no risk for the passwords: root on a host can read them from the servers' configuration anyway.
 
 ``apply`` writes this file before all files that depend on it. Each change increases a counter in the file, its
@@ -35,7 +35,7 @@ class HostRecord(Value):
 
     @classmethod
     def of(cls, local_state: LocalState, contents: SecretsFile) -> HostRecord:
-        """Returns ``contents`` with the generation and the CA that the local state has now."""
+        """Returns the record to store on the hosts: ``contents``, with the generation and the CA of the local state."""
         cached = local_state.load_secrets()
         files = {name: (local_state.read(name) or b"").decode() for name in CA_FILES}
         return cls(
@@ -72,9 +72,9 @@ async def newer_record(
 def superseding_record(records: Mapping[str, HostRecord], local: HostRecord | None) -> HostRecord | None:
     """Returns the hosts' record if it supersedes the ``local`` record of this computer. Otherwise returns ``None``.
 
-    The highest generation that at least half of the hosts have reached wins. A change interrupted before that point
+    The highest generation that at least half of the hosts have reached wins. A change that reached fewer hosts
     has not affected any server. The old record of a host that was down is ignored. If this computer has a higher
-    generation, its record stays, so that its change is continued.
+    generation, the local record wins, so that this computer can continue its change.
 
     Raises ``RefusedError`` if two computers made different changes at the same time.
     """
@@ -94,7 +94,7 @@ def superseding_record(records: Mapping[str, HostRecord], local: HostRecord | No
     if any(count == highest_count for _, count in others):
         raise RefusedError(
             "two computers changed the passwords or certificates of this deployment at the same time",
-            where=f"{', '.join(reached)}: secrets.json differs, and both are generation {generation}",
+            where=f"{', '.join(reached)}: secrets.json differs, although its change counter is {generation} on all of them",
             next="run the interrupted command again on the computer where it began",
         )
     return None if local is not None and local.to_json() == text else HostRecord.from_json(text)
@@ -106,7 +106,7 @@ def common_generation(generations: Sequence[int]) -> int:
 
 
 async def load_from_hosts(local_state: LocalState, hosts: Mapping[str, Host], layout: Layout) -> None:
-    """Loads the hosts' record into the local state if it is newer. Writes nothing to disk."""
+    """If the hosts' record is newer, loads it and their certificates into the local state. Writes nothing to disk."""
     record = await newer_record(local_state, hosts, layout)
     if record is None:
         return

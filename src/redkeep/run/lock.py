@@ -23,8 +23,8 @@ from redkeep.run.tasks import raise_first_error
 
 _HEARTBEAT_SECONDS = 10.0
 
-#: Holds the lock until the shell ends. The lock file contains the name of the current or last holder, and its
-#: modification time is the time of release. ``redkeep watch`` uses both to distinguish planned interruptions from faults.
+#: Holds the lock until the shell ends. The lock file names the current or last holder, and its modification time is
+#: the time of release. With the name and the time, ``redkeep watch`` distinguishes planned interruptions from faults.
 _LOCK_SCRIPT = r"""
 umask 022; mkdir -p {folder} && umask 077 && exec 9>>{lock} || exit 3
 flock -n 9 || {{ echo "held $(cat {lock})"; exit 4; }}
@@ -38,9 +38,8 @@ touch {lock}
 async def locked(hosts: Sequence[tuple[Host, str]], *, purpose: str) -> AsyncIterator[None]:
     """Holds the deployment's lock on all hosts while the block runs, or raises ``LockedError``.
 
-    Each entry of ``hosts`` is a host and the deployment's folder on that host.
-
-    The first host is locked before the others, so only one of two simultaneous operators wins.
+    Each entry of ``hosts`` is a host and the deployment's folder on that host. The first host is locked before the
+    others, so only one of two simultaneous operators wins. If the lock is lost, the block is cancelled.
     """
     holder = f"{_user()}@{socket.gethostname()} since {datetime.now(UTC):%Y-%m-%d %H:%M:%S} UTC ({purpose})"
     sessions: list[RunningCommand] = []
@@ -60,7 +59,7 @@ async def locked(hosts: Sequence[tuple[Host, str]], *, purpose: str) -> AsyncIte
         raise LockedError(
             "the lock was lost: no connection to a host for 30 seconds",
             where=hosts[0][0].name if hosts else "",
-            next="run the same command again; another operator may have started a command",
+            next="run the same command again; another operator might have started a command meanwhile",
         ) from None
     finally:
         if heartbeat is not None:
@@ -95,7 +94,7 @@ def _locked_error(host: str, holder: str) -> LockedError:
 def _user() -> str:
     try:
         return getpass.getuser()
-    except (KeyError, OSError):  # in a container, the user may have no name
+    except (KeyError, OSError):  # in a container, the user might have no name
         return f"uid {os.getuid()}"
 
 

@@ -1,4 +1,4 @@
-"""Opens a deployment for work: its local state, its passwords, and sessions with its hosts."""
+"""Opens a deployment: loads its local state and its passwords, and connects to its hosts."""
 
 from __future__ import annotations
 
@@ -41,8 +41,8 @@ async def open_deployment(
     If ``save_state`` is true, new passwords and certificates are saved in the local state (``.redkeep/``). Otherwise
     they exist only in memory. A new deployment saves nothing until ``Deployment.save_secrets`` is called.
 
-    The demo passes a temporary folder for the servers as ``base``. To take over a deployment that was set up by hand,
-    pass its application password as ``adopt``.
+    ``base`` is a temporary folder for the servers of ``redkeep demo``. To take over a deployment that was set up by
+    hand, pass its application password as ``adopt``.
     """
     refuse_adopted(spec, file)
     local_state = LocalState(file, spec.name)
@@ -56,7 +56,7 @@ async def open_deployment(
         )
         if adopt is not None and not systemd:
             raise RefusedError(
-                "Redkeep did not create this deployment, and takes over only systemd services",
+                "Redkeep did not create this deployment, and can take over only servers that run as systemd services",
                 where=str(file),
                 next="run this as root on a host with systemd. redkeep status and redkeep check work without a takeover",
             )

@@ -10,7 +10,7 @@ from typing import Any
 
 from redkeep.errors import NodeUnreachable
 
-#: Seconds between two checks while waiting.
+#: Seconds between two checks of a condition.
 POLL = 0.02
 
 

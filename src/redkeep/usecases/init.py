@@ -20,7 +20,7 @@ _YAML_KEYWORDS = ("true", "false", "null", "yes", "no", "on", "off")
 
 
 class Answers(Value):
-    """The user's answers. Each host maps keys of the deployment file to values. ``None`` selects the default."""
+    """The user's answers. Each item of ``hosts`` is a host entry of the deployment file. ``None`` selects the default."""
 
     mode: str
     hosts: tuple[dict[str, str], ...]
@@ -56,8 +56,8 @@ def render(answers: Answers) -> str:
     hosts = tuple(
         {**host, "public": address} if (address := public_address(host)) else host for host in answers.hosts
     )
-    chosen = {"flavor": answers.flavor, "source": answers.source, "path": answers.path}
-    given = {key: value for key, value in chosen.items() if value}
+    engine_keys = {"flavor": answers.flavor, "source": answers.source, "path": answers.path}
+    given = {key: value for key, value in engine_keys.items() if value}
     engine = f"engine: {_flow_mapping(given)}\n" if given else ""
     text = _TEMPLATE.format(
         name=scalar(answers.name),
@@ -150,8 +150,8 @@ clients: {clients:<19}# private: inside the hosts' network | public
 {hosts}
 
 # Common options. All keys: redkeep schema
-# maxmemory: 2GiB           # for data, on each server; default: no limit
-# eviction: allkeys-lru     # delete old keys when memory is full; default: no
-# persistence: aof          # after a crash, at most one second is missing
+# maxmemory: 2GiB           # data limit of each server; default: no limit
+# eviction: allkeys-lru     # delete old keys when memory is full; default: never
+# persistence: aof          # a crash loses at most one second of writes
 # allow_from: [10.0.0.0/8]  # addresses that may connect; default: any
 """

@@ -22,7 +22,7 @@ def client(
     reveal: bool = typer.Option(
         False,
         "--reveal",
-        help="Write the password into the settings. Default: they read it from the environment variable REDIS_PASSWORD.",
+        help="Write the password into the settings. Without it, the settings use the environment variable REDIS_PASSWORD.",
     ),
     file: FileOption = DEFAULT_FILE,
     json: JsonOption = False,
@@ -49,7 +49,7 @@ def client(
 
 
 def _text(settings: ClientSettings) -> str:
-    """Returns the text of the files. Several files get their names as headings.
+    """Returns the text of the files. If there are several, each starts with a comment that gives its name.
 
     The name of a single file goes to standard error, so that the user can redirect the output into that file.
     """

@@ -9,18 +9,18 @@ from redkeep.model.commands import allowed_commands, commands_in
 from redkeep.model.values import Value
 
 #: Commands that reveal no data and change nothing. A load balancer's health check may run them without a password.
-_HARMLESS_WORDS = (
+_HARMLESS_NAMES = (
     "ping echo auth hello reset quit info time role command client|setname client|setinfo client|id"
 )
-_HARMLESS = frozenset().union(*map(commands_in, _HARMLESS_WORDS.split()))
+_HARMLESS = frozenset().union(*map(commands_in, _HARMLESS_NAMES.split()))
 
 
 class AclUser(Value):
     """One line of ACL LIST.
 
     ``digests`` has the SHA-256 of each password. ``rules`` has the command rules, such as ``+@read``, in order.
-    ``selectors`` has the command rules of each selector (Redis 7.0 or later). A command is allowed if ``rules`` or
-    any selector allows it.
+    ``selectors`` has the command rules of each selector (an extra rule set in parentheses, Redis 7.0 or later).
+    A command is allowed if ``rules`` or any selector allows it.
     """
 
     name: str

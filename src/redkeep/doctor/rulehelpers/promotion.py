@@ -45,8 +45,10 @@ def why_ineligible(checkup: Checkup, primary: Node, node: Node) -> Ineligible | 
     entries = [entry for _, entry in checkup.sentinels_of(primary)]
     if not entries:
         return None
-    listings = [[p for p in entry.replica_details if checkup.at(p.address) is node] for entry in entries]
-    if all(peers and all("s_down" in peer.flags for peer in peers) for peers in listings):
+    replica_entries = [
+        [p for p in entry.replica_details if checkup.at(p.address) is node] for entry in entries
+    ]
+    if all(peers and all("s_down" in peer.flags for peer in peers) for peers in replica_entries):
         return Ineligible(f"s_down (SENTINEL REPLICAS {entries[0].name})")
     return _link_down_too_long(node, max(map(down_after_ms, entries)) * _MAX_LINK_DOWN_FACTOR)
 
@@ -108,7 +110,7 @@ def sentinels_in_tilt(checkup: Checkup) -> dict[str, list[Node]]:
 
 
 def renamed_commands(checkup: Checkup, node: Node) -> list[str]:
-    """Returns the failover commands that the server has renamed or removed, unless a Sentinel has the new name."""
+    """Returns the failover commands that the server has renamed or removed, and that no Sentinel has renamed too."""
     if node.details.commands is None:
         return []
     configured = {
@@ -158,19 +160,19 @@ def promote_by_hand(
     )
 
 
-def demote_advice(new: Node) -> str:
+def demote_advice(promoted: Node) -> str:
     return (
-        f"before the old primary starts again, write replicaof {new.address.host} {new.address.port} into its "
-        "configuration file, or you will have two primaries"
+        f"before the old primary starts again, write replicaof {promoted.address.host} {promoted.address.port} "
+        "into its configuration file, or you will have two primaries"
     )
 
 
-#: A replica that lost its link longer ago may have much older data than the primary's own files.
+#: If a replica's link has been down for longer than this, its data might be much older than the primary's own files.
 _RECENT_LINK_S = 300
 
 
 def replace_primary_fix(checkup: Checkup, primary: Node) -> tuple[str, ...]:
-    """Returns the steps that replace a primary that runs but cannot work.
+    """Returns the steps that promote a replica in place of a primary that is running but unusable.
 
     Returns no steps if no replica has recent data, or if Redkeep manages the deployment.
     """
@@ -181,7 +183,7 @@ def replace_primary_fix(checkup: Checkup, primary: Node) -> tuple[str, ...]:
     if checkup.spec or replica is None:
         return ()
     if replica.cluster:
-        # without FORCE, the primary first sends its last writes
+        # if the primary answers, omit FORCE: the primary then sends its last writes first
         force = () if primary.live_view else ("FORCE",)
         return (cli(checkup, replica, "CLUSTER", "FAILOVER", *force),)
     if sentinels := checkup.sentinels_of(primary):
@@ -192,7 +194,7 @@ def replace_primary_fix(checkup: Checkup, primary: Node) -> tuple[str, ...]:
 def promote_and_repoint(checkup: Checkup, replica: Node, replicas: Sequence[Node]) -> tuple[str, ...]:
     """Returns all steps of a failover without Sentinels, including those for applications and the old primary."""
     commands = promote_by_hand(checkup, replica, replicas)
-    return *commands, f"then give the applications {replica.address}", demote_advice(replica)
+    return *commands, f"then point the applications to {replica.address}", demote_advice(replica)
 
 
 def promotion_obstacle(checkup: Checkup, node: Node, sentinel: Node, entry: SentinelEntry) -> Obstacle | None:
@@ -200,10 +202,10 @@ def promotion_obstacle(checkup: Checkup, node: Node, sentinel: Node, entry: Sent
 
     The SENTINEL commands in the fix go to ``sentinel``. ``entry`` is that Sentinel's entry for the primary.
     """
-    fail_over = cli(checkup, sentinel, "SENTINEL", "FAILOVER", entry.name)
-    with_retries = sentinel_failover(checkup, sentinel, entry)
+    failover = cli(checkup, sentinel, "SENTINEL", "FAILOVER", entry.name)
+    retried_failover = sentinel_failover(checkup, sentinel, entry)
     # if the server refuses the Sentinel's commands, the failover waits; REPLICAOF NO ONE completes it
-    forced_failover = (fail_over, cli(checkup, node, "REPLICAOF", "NO", "ONE"))
+    forced_failover = (failover, cli(checkup, node, "REPLICAOF", "NO", "ONE"))
     if missing := renamed_commands(checkup, node):
         return Obstacle(f"{node} has no command {listed(missing).upper()} (rename-command)", forced_failover)
     for user, rights in missing_sentinel_rights(node).items():
@@ -212,24 +214,26 @@ def promotion_obstacle(checkup: Checkup, node: Node, sentinel: Node, entry: Sent
     refused = [r.sentinel for r in refused_sentinels(checkup) if r.server is node and r.name == entry.name]
     if refused:
         evidence = f"they cannot log in to {node} (last-ok-ping-reply of SENTINEL REPLICAS {entry.name})"
-        return Obstacle(evidence, (*sentinel_password_fix(checkup, refused, entry.name, node), *with_retries))
+        return Obstacle(
+            evidence, (*sentinel_password_fix(checkup, refused, entry.name, node), *retried_failover)
+        )
     reason = why_ineligible(checkup, checkup.at(entry.address) or node, node)
     if reason is None:
         return None
     if reason.setting:
         change = set_now(checkup, node, reason.setting, reason.value)
-        return Obstacle(f"{node} has {reason.evidence}", (change, *with_retries))
+        return Obstacle(f"{node} has {reason.evidence}", (change, *retried_failover))
     if reason.evidence.startswith("s_down"):
         advice = f"allow the hosts of the Sentinels to connect to {node.address} (firewall, bind), then:"
         evidence = f"they regard {node} as down (SENTINEL REPLICAS {entry.name})"
-        return Obstacle(evidence, (advice, *with_retries))
+        return Obstacle(evidence, (advice, *retried_failover))
     if (seconds := number(node.info.get("master_link_down_since_seconds"))) <= 0:
         return None
     set_down_after = partial(cli, checkup, sentinel, "SENTINEL", "SET", entry.name, "down-after-milliseconds")
     fix = (
-        "later writes are lost if you promote this replica. To do so, raise the Sentinel's limit temporarily:",
+        "promoting this replica loses all writes since its link broke. To do so, raise down-after-milliseconds briefly:",
         set_down_after(str(seconds * 1000)),
-        fail_over,
+        failover,
         Command(f"sleep {_CHOOSE_REPLICA_S}"),
         set_down_after(str(down_after_ms(entry))),
     )

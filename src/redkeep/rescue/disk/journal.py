@@ -1,4 +1,4 @@
-"""Detects a file system journal that was not replayed. Without the replay, the latest changes are missing."""
+"""Detects a file system journal that was not replayed (applied to the disk). The latest changes are then missing."""
 
 from __future__ import annotations
 
@@ -9,12 +9,12 @@ from typing import Any
 
 
 def journal_warning(partitions: Sequence[str]) -> dict[str, Any]:
-    """Returns the warning that JSON documents have under the key ``unreplayed_journal``."""
+    """Returns the value of the key ``unreplayed_journal`` in the JSON output of ``redkeep rescue``."""
     return {
         "partitions": list(partitions),
-        "what": f"The journal of {', '.join(partitions)} was not replayed: this is a snapshot of a running server, or a "
-        "disk after a crash. Its latest changes are not read: files and database tables may be missing, old or damaged.",
-        "next": "Unmount it, and mount a copy of the disk with -o ro, without noload and norecovery: the kernel then "
+        "what": f"The journal of {', '.join(partitions)} was not replayed: this is a snapshot of a running host, or a "
+        "disk after a crash. The latest changes are not read: files and database tables might be missing, old or damaged.",
+        "next": "Unmount the disk, and mount a copy of it with -o ro, without noload and norecovery: the kernel then "
         "replays the journal on the copy.",
     }
 

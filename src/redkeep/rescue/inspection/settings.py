@@ -14,7 +14,7 @@ from typing import Any
 
 import yaml
 
-#: Anything above these limits is data or an attack, not a settings file.
+#: A real settings file stays below these limits. A larger file is data or an attack.
 _MAX_KEYS = 5_000
 _MAX_BYTES = 1 << 20
 _MAX_DEPTH = 60
@@ -34,7 +34,7 @@ _CLOUD_KEYS = {
     "Tencent Cloud": re.compile(r"\bAKID[A-Za-z0-9]{13,40}\b"),
     "AWS": re.compile(r"\b(?:AKIA|ASIA)[A-Z0-9]{16}\b"),
 }
-#: In this and the following patterns, the group ``secret`` is hidden, and the group ``before`` is kept.
+#: In this and the following patterns, the match group ``secret`` is hidden, and the group ``before`` stays visible.
 _URL_PASSWORD = re.compile(
     r"(?P<before>(?<=[a-z0-9+.-])://[^\s:/@]*+:)(?P<secret>[^\s@/]++)(?=@)", re.IGNORECASE
 )
@@ -68,7 +68,7 @@ def is_secret(key: str) -> bool:
 
 
 def cloud_of(text: str) -> str:
-    """Returns the cloud whose access key appears in the text, or ""."""
+    """Returns the cloud provider whose access key appears in the text, or ""."""
     return next((cloud for cloud, pattern in _CLOUD_KEYS.items() if pattern.search(text)), "")
 
 
@@ -106,10 +106,7 @@ def masked_command(text: str) -> str:
 
 
 def read_settings(name: str, text: str) -> dict[str, str]:
-    """Parses a settings file in the format that its name suggests. If that fails, reads ``key=value`` lines.
-
-    Never raises an error.
-    """
+    """Parses a settings file in the format that its name suggests. On a parse error, reads ``key=value`` lines."""
     text = text[:_MAX_BYTES]
     name = name.lower()
     try:
@@ -163,7 +160,7 @@ def parse_yaml(text: str) -> dict[str, str]:
 
 
 class _BoundedLoader(yaml.BaseLoader):
-    """Loads all values as text, and limits nesting and aliases against "billion laughs" attacks."""
+    """Loads all values as text. Limits nesting and aliases, which an attacker could use to exhaust the memory."""
 
     _depth = _aliases = _nodes = 0
 
@@ -173,7 +170,7 @@ class _BoundedLoader(yaml.BaseLoader):
         self._depth += 1
         self._nodes += 1
         if self._depth > _MAX_DEPTH or self._aliases > 1000 or self._nodes > 4 * _MAX_KEYS:
-            raise yaml.YAMLError("nested too deeply, or too much for settings")
+            raise yaml.YAMLError("too deeply nested or too large for a settings file")
         try:
             return super().compose_node(parent, index)
         finally:
@@ -225,7 +222,7 @@ def without_quotes(value: str) -> str:
     return value[1:-1] if len(value) > 1 and value[0] == value[-1] and value[0] in _QUOTES else value
 
 
-#: A name and the literal assigned to it: in a constant, variable, dictionary or array.
+#: Matches a name and its literal value in source code: a constant, a variable, or an entry of a dictionary or array.
 _ASSIGNMENT = re.compile(
     r"""(?<![\w.-])([A-Za-z_][\w.-]*+)['"]?\]?\s*+(?:=>|[:=,])\s*+(?:[rb]?['"]([^'"\n]{0,2000})['"]|(\d+))"""
 )

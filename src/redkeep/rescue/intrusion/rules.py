@@ -1,6 +1,4 @@
-"""``Sign`` is one sign of an intrusion on the old disk. ``RULES`` has the severity and explanation for each kind of
-sign.
-"""
+"""The kinds of signs of an intrusion that ``redkeep rescue`` finds on a disk, with their severity and explanation."""
 
 from __future__ import annotations
 
@@ -29,7 +27,7 @@ RULES: dict[str, tuple[Severity, str, str]] = {
     ),
     "docker-api": (
         "warning",
-        "Anybody who reaches the port can start a container that has root access to this host.",
+        "Anyone who can connect to this port can start a container that has root access to this host.",
         "Docker documentation, Protect the Docker daemon socket",
     ),
     "empty-password": ("warning", "Anyone can log in to this account without a password.", "shadow(5)"),
@@ -43,7 +41,7 @@ RULES: dict[str, tuple[Severity, str, str]] = {
         "The kernel loads this module at each start. A module can hide processes and files.",
         "modules-load.d(5)",
     ),
-    "key": ("info", "Check that the key is yours.", "sshd(8)"),
+    "key": ("info", "Check that this SSH key is yours.", "sshd(8)"),
     "key-by-redis": (
         "error",
         "An intruder made Redis save its data to this file, to add an SSH key.",
@@ -56,12 +54,12 @@ RULES: dict[str, tuple[Severity, str, str]] = {
     ),
     "login-program": (
         "info",
-        "This program runs at each login, and may receive the passwords.",
+        "This program runs at each login, and might receive the passwords.",
         "pam_exec(8)",
     ),
     "open-redis": (
         "warning",
-        "Anybody who reaches the port can write files as the server's user.",
+        "Anyone who can connect to this port can write files as the user that runs Redis.",
         "Redis documentation, Security",
     ),
     "preload": (
@@ -71,33 +69,33 @@ RULES: dict[str, tuple[Severity, str, str]] = {
     ),
     "program-in-tmp": (
         "warning",
-        "Malware puts its programs there. Some installers do, too.",
+        "Malware puts its programs in temporary directories. Some installers do, too.",
         f"{_REDIS_MALWARE} unpacks to /tmp and /var/tmp",
     ),
     "ransom": ("error", _RANSOM, "published attacks on open databases"),
     "redis-data": (
         "error",
-        "Intruders write such values into an open Redis, to have them saved as a crontab or SSH key, or as a note.",
+        "Intruders write such values into an unprotected Redis: a ransom note, or text to be saved as a crontab or SSH key.",
         "the value has only lines for cron or sshd, or is a ransom note in an emptied database",
     ),
     "redis-text": (
         "info",
-        "Check this value. An intruder may have written it, but applications also store such texts.",
-        "the value has a cron line, a download into a shell, an SSH key, or words of a ransom note",
+        "Check this value. An intruder might have written it, but applications also store such texts.",
+        "the value has a cron line, a download piped to a shell, an SSH key, or words of a ransom note",
     ),
     "redis-dir": (
         "error",
-        "Redis saves its data there, so cron or sshd reads the values as commands or SSH keys.",
+        "Redis saves its data in this directory, so cron or sshd reads the values as commands or SSH keys.",
         _REDIS_MALWARE,
     ),
     "redis-file": (
         "error",
-        "An intruder made an open Redis save its data there, so that cron or sshd reads the values as commands or SSH keys.",
+        "An intruder made Redis save its data to this file, so that cron or sshd reads the values as commands or SSH keys.",
         _ANTIREZ,
     ),
     "redis-flush": (
         "warning",
-        "Worms flush before they write their keys, but applications also flush. The earlier data is still in the file.",
+        "Malware deletes all keys before writing its own, but so do applications. The earlier data is still in the file.",
         _REDIS_MALWARE,
     ),
     "redis-module": (
@@ -123,7 +121,7 @@ RULES: dict[str, tuple[Severity, str, str]] = {
     ),
     "startup": (
         "error",
-        "This file runs at each boot or login. It downloads a program, or starts one from a public directory.",
+        "This file runs at each boot or login. It downloads a program, or starts one from a world-writable directory.",
         "bash(1), rc.local",
     ),
     "sudo": (
@@ -133,7 +131,7 @@ RULES: dict[str, tuple[Severity, str, str]] = {
     ),
     "suid": (
         "error",
-        "Any local user can use it to become root.",
+        "Any local user can use this program to become root.",
         "the list GTFOBins; no distribution sets this mode",
     ),
     "wiped-log": (

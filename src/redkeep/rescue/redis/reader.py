@@ -35,11 +35,11 @@ class Reader:
     def _fill(self, begin: int, count: int) -> None:
         """Moves to the offset ``begin``, and reads at least ``count`` bytes into the buffer."""
         if begin + count > self._content.size:
-            raise UnexpectedEnd(f"it ends in the middle, at {self._content.size} bytes")
+            raise UnexpectedEnd(f"it ends too early, after {self._content.size} bytes")
         self._buffer_offset, self._position = begin, 0
         self._buffer = self._content.read(begin, max(count, CHUNK)) if count else b""
         if len(self._buffer) < count:  # the rest cannot be read
-            raise UnexpectedEnd(f"it ends in the middle, at {begin + len(self._buffer)} bytes")
+            raise UnexpectedEnd(f"it ends too early, after {begin + len(self._buffer)} bytes")
 
     def take(self, count: int) -> bytes:
         if self._position + count > len(self._buffer):
@@ -64,7 +64,7 @@ class Reader:
             end = self._buffer.find(b"\n")
             if end < 0:
                 error_class = UnexpectedEnd if remaining < _MAX_LINE_BYTES else DamagedRdb
-                raise error_class("a line without an end")
+                raise error_class("a line without a line ending")
         data = self._buffer[self._position : end]
         self._position = end + 1
         return data.rstrip(b"\r")
@@ -76,7 +76,7 @@ class Reader:
         return self.take(1)[0]
 
     def length(self) -> tuple[int, bool]:
-        """Reads the RDB length encoding. Returns a length and False, or the number of a string encoding and True."""
+        """Reads the RDB length encoding. Returns (length, False), or (encoding type, True) for an encoded string."""
         first = self.byte()
         kind, low_bits = first >> 6, first & 0x3F
         if kind == 0:  # a length of 6 bits
@@ -87,19 +87,19 @@ class Reader:
             return low_bits, True
         if first in (0x80, 0x81):  # a length of 32 or 64 bits
             return int.from_bytes(self.take(4 if first == 0x80 else 8), "big"), False
-        raise DamagedRdb(f"an invalid length, at {self.at}")
+        raise DamagedRdb(f"an invalid length at byte {self.at}")
 
     def count(self) -> int:
         """Reads a number in the RDB length encoding."""
-        value, special = self.length()
-        if special:
-            raise DamagedRdb(f"an invalid length, at {self.at}")
+        value, is_encoding = self.length()
+        if is_encoding:
+            raise DamagedRdb(f"an invalid length at byte {self.at}")
         return value
 
     def string(self, limit: int) -> bytes | None:
         """Returns the next string. Skips it and returns None if it is longer than ``limit``."""
-        size, special = self.length()
-        if not special:
+        size, is_encoding = self.length()
+        if not is_encoding:
             if size <= limit:
                 return self.take(size)
             self.skip(size)
@@ -107,7 +107,7 @@ class Reader:
         if size in (0, 1, 2):  # an integer of 1, 2 or 4 bytes
             return str(int.from_bytes(self.take(1 << size), "little", signed=True)).encode()
         if size != 3:  # encoding 3 is a compressed string
-            raise DamagedRdb(f"an invalid string, at {self.at}")
+            raise DamagedRdb(f"an invalid string at byte {self.at}")
         packed, unpacked = self.count(), self.count()
         if unpacked > limit or packed > limit:
             self.skip(packed)
@@ -119,7 +119,7 @@ class Reader:
 
 
 def lzf_decompress(data: bytes, size: int) -> bytes:
-    """Decompresses LZF data (Marc Lehmann's liblzf) whose original has ``size`` bytes."""
+    """Decompresses LZF data (Marc Lehmann's liblzf) that has ``size`` bytes when uncompressed."""
     out = bytearray()
     at = 0
     try:
@@ -142,5 +142,5 @@ def lzf_decompress(data: bytes, size: int) -> bytes:
             for i in range(length + 2):
                 out.append(out[begin + i])
     except IndexError:
-        raise DamagedRdb("a compressed string that is damaged") from None
+        raise DamagedRdb("a damaged compressed string") from None
     return bytes(out[:size])

@@ -1,6 +1,6 @@
 """Inspects a Redis or Valkey source archive on this computer, without executing any of it.
 
-The source tree may be anywhere in the archive, for example inside a Python sdist.
+The source tree may be anywhere in the archive, for example inside a Python source package.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ class SourceArchive(Value):
     engine: Engine
     digest: str
     includes_jemalloc: bool
-    #: true if the tree includes the library fast_float, which needs a C++ compiler
+    #: true for a Redis that includes the library fast_float, which needs a C++ compiler
     needs_cplusplus: bool
 
     @property
@@ -43,7 +43,7 @@ def archive_digest(path: Path) -> str:
 
 @functools.lru_cache(maxsize=8)
 def _digest(path: Path, _mtime: int, _size: int) -> str:
-    """The unused arguments are part of the cache key, so that a changed file is read again."""
+    """``_mtime`` and ``_size`` are part of the cache key, so that a changed file is read again."""
     return sha256(path)
 
 
@@ -53,7 +53,7 @@ def read_archive(path: Path) -> SourceArchive:
 
 
 @functools.lru_cache(maxsize=8)
-def _read(path: Path, checksum: str) -> SourceArchive:
+def _read(path: Path, digest: str) -> SourceArchive:
     try:
         with tarfile.open(path) as archive:
             names = {member.name.removeprefix("./"): member for member in archive if member.isfile()}
@@ -77,7 +77,7 @@ def _read(path: Path, checksum: str) -> SourceArchive:
         path,
         tree,
         Engine(flavor, Version.parse(declared.get(flavor.upper(), ""))),
-        checksum,
+        digest,
         includes_jemalloc=f"{tree}deps/jemalloc/configure" in names,
         needs_cplusplus=flavor == "redis" and includes_fast_float,
     )

@@ -15,7 +15,7 @@ from redkeep.run.steps.context import Context
 from redkeep.run.tasks import raise_first_error
 from redkeep.wire import replies
 
-#: Added to the highest current epoch, in case elections start while the Sentinels are given the new address.
+#: Added to the highest current epoch (the Sentinels' election counter), in case elections start during the change.
 _EPOCH_MARGIN = 100
 
 
@@ -37,7 +37,7 @@ async def _configure(context: Context, node: DesiredNode, primary: DesiredNode) 
 
 
 async def watch_again(context: Context, step: Step) -> None:
-    """Makes all Sentinels monitor ``args["primary"]``, and resets them unless ``args["keep"]`` is set.
+    """Makes all Sentinels monitor ``args["primary"]``, then runs SENTINEL RESET unless ``args["keep"]`` is set.
 
     After a reset, a Sentinel lists no replica for ten seconds.
     """
@@ -53,7 +53,7 @@ async def point_sentinels_to(context: Context, primary: DesiredNode, *, reset: b
     in sentinel.c, Redis 7.0). So Redkeep sends each Sentinel the hello messages of the others, with a new highest
     epoch.
 
-    SENTINEL REMOVE and MONITOR are no alternative, because they start at epoch 0. In a test with these commands, a
+    SENTINEL REMOVE and MONITOR do not work here, because they start at epoch 0. In a test with these commands, a
     removed host came back and made its old server the primary again.
     """
     name = context.spec.name
@@ -64,7 +64,7 @@ async def point_sentinels_to(context: Context, primary: DesiredNode, *, reset: b
     epoch = max(await asyncio.gather(*(_current_epoch(context, node) for node in nodes))) + _EPOCH_MARGIN
     if epoch > HIGHEST_EPOCH:
         raise EngineError(
-            f"the Sentinels' epoch {epoch} did not come from failovers, and keeps them from accepting a new address",
+            f"the Sentinels' epoch {epoch} is too high to come from failovers, and keeps them from accepting a new address",
             where=", ".join(n.name for n in nodes),
             next="redkeep explain sentinel-epoch",
         )
@@ -75,15 +75,15 @@ async def point_sentinels_to(context: Context, primary: DesiredNode, *, reset: b
         hellos.append(("PUBLISH", HELLO, ",".join(map(str, fields))))
     resets = [("SENTINEL", "RESET", name)] if reset else []
 
-    async def send_hellos(number: int, node: DesiredNode) -> None:
-        others = hellos[:number] + hellos[number + 1 :]
+    async def send_hellos(index: int, node: DesiredNode) -> None:
+        others = hellos[:index] + hellos[index + 1 :]
         # The reset drops old addresses, which the Sentinel would keep connecting to. It also drops the other
-        # Sentinels, and no failover is possible until their next hello, so they are introduced again at once.
+        # Sentinels, which prevents a failover until their next hello. So their hellos follow the reset at once.
         client = await context.fleet.client(node)
-        new_address = (others or hellos)[0]  # a single Sentinel gets its own hello message
-        await client.all([new_address, *resets, *others])
+        first_hello = (others or hellos)[0]  # a single Sentinel gets its own hello message
+        await client.all([first_hello, *resets, *others])
 
-    await asyncio.gather(*(send_hellos(number, node) for number, node in enumerate(nodes)))
+    await asyncio.gather(*(send_hellos(index, node) for index, node in enumerate(nodes)))
 
 
 async def _current_epoch(context: Context, node: DesiredNode) -> int:
@@ -108,8 +108,8 @@ async def set_sentinel(context: Context, step: Step) -> None:
 
 async def set_sentinel_password(context: Context, step: Step) -> None:
     """Sets the password that the Sentinel sends to servers, and then the one that it sends to other Sentinels.
-    The order matters, because the planner checks only the second password to see whether this step is done.
 
+    The order matters, because the planner checks only the second password to see whether this step is done.
     Connections to servers stay open; those to other Sentinels are reopened.
     """
     client = await context.fleet.client(context.desired.node(step.node))

@@ -1,15 +1,16 @@
 #!/usr/bin/env bash
-# The start gate. "Peers" are the other servers of the deployment. A replica is "ahead" if it has writes that the
-# disk of this node lacks. To "fence" a server means to make it a replica of 127.0.0.1:1, so that it accepts no writes.
+# The start gate delays a server's start while that start would lose writes. "Peers" are the other servers of the
+# deployment. A replica is "ahead" if it has writes that the disk of this node lacks. To "fence" a server means to
+# make it a replica of 127.0.0.1:1, so that it accepts no writes.
 #
-# gate N: runs before the server of node folder N starts, and exits with 0 when the start is safe.
+# gate N: runs before the server whose folder is N starts, and exits with 0 when the start is safe.
 # gate --after N: runs in the background after a start, except in Cluster mode; see watch_elections and take_back.
 # gate --failover N: runs during a switchover without Sentinels; see abort_stuck_failover.
 # gate --fence N: runs after the operator promoted this server without Sentinels; see fence_others.
 #
-# A crashed primary may come back with old data: a snapshot, an append-only file truncated by a power cut, or nothing.
+# A crashed primary might come back with old data: a snapshot, an append-only file truncated by a power cut, or nothing.
 # Its replicas would copy that data and lose acknowledged writes. So a former primary checks its peers first.
-# Replicas, Sentinels and first starts pass at once.
+# Replicas, Sentinels and nodes that have never run start at once.
 #
 # The gate never elects a primary. In a Cluster it asks the best replica for a failover that the majority votes on
 # (CLUSTER FAILOVER FORCE; never TAKEOVER). With Sentinels it waits for their election and accepts the result. In
@@ -28,7 +29,7 @@ export LC_ALL=C # lengths in bytes; messages in English
 
 # ---------------------------------------------------------------- data on this node's disk
 
-# rdb_field NAME: prints a header field of dump.rdb, whose first bytes are in RDB_HEAD as hex digits. The name has a length
+# rdb_field NAME: prints a header field of dump.rdb from RDB_HEAD (the file's first bytes, in hex). The name has a length
 # prefix. The value is an integer of 1, 2 or 4 bytes (c0, c1, c2), or a string with a length prefix.
 rdb_field() {
     local name size i out=
@@ -62,7 +63,7 @@ read_disk() {
         [ ${#aof[@]} -gt 0 ] && ! aof_is_unfinished || return
         EMPTY=false
         for file in "${aof[@]}"; do NEWEST=$(larger "$NEWEST" "$(stat -c %Y "$file")"); done
-        # A write is in the page cache before its reply is sent, so a killed process loses none. A host crash may lose
+        # A write is in the page cache before its reply is sent, so a killed process loses none. A host crash might lose
         # unsynced writes. `last_persistence` shows that the file was in use at the last start and is not a leftover.
         if [[ $last_persistence == *aof* ]] &&
             { [ "$boot" = "$BOOT" ] || [ "$APPENDFSYNC" = always ] || shut_down_cleanly "$log_size"; }; then
@@ -113,8 +114,8 @@ shut_down_cleanly() {
 
 has_keys() { [[ $1 == *$'\n'db[0-9]*:keys=[1-9]* ]]; }
 
-# MAYBE_AHEAD lists replicas that were ahead, or that answered without reporting their state. If one then stops answering
-# or restarts, the gate waits six times as long for it as for other peers.
+# MAYBE_AHEAD lists replicas that were ahead, or that answered without reporting their state. If such a replica then stops
+# answering or restarts, the gate waits for it six times as long as for other peers.
 MAYBE_AHEAD='' MAYBE_AHEAD_AT=0
 mark_maybe_ahead() {
     MAYBE_AHEAD_AT=$SECONDS
@@ -123,7 +124,7 @@ mark_maybe_ahead() {
 is_maybe_ahead() { [[ $MAYBE_AHEAD == *" $1 "* ]]; }
 awaits_maybe_ahead() { [ -n "$MAYBE_AHEAD" ] && [ $((SECONDS - MAYBE_AHEAD_AT)) -lt $((6 * WAIT_PEERS)) ]; }
 
-# is_ahead ADDRESS INFO: true if this replica has, or may have, writes that our disk lacks.
+# is_ahead ADDRESS INFO: true if this replica has, or might have, writes that our disk lacks.
 is_ahead() {
     local replica=$1 down now
     shift
@@ -150,14 +151,14 @@ is_ahead() {
         [ "$(field slave_repl_offset "$1")" -gt "$DISK_OFFSET" ] # same replication ID, so offsets are comparable
         return
     fi
-    # -1, or the time since 1970 (Redis 6.0), means no link since the replica started. So the replica started together
-    # with this node, and its data also comes only from a snapshot.
+    # If `down` is -1, or the time since 1970 (Redis 6.0), the replica has had no link since its start. So it started
+    # together with this node, and its data also comes only from a snapshot.
     if [ "$down" -lt 0 ] || [ "$down" -ge 1000000000 ]; then
         is_maybe_ahead "$replica" || return 1
         down=0
     fi
     # Otherwise compare times. A replica that lost its link before our newest write is behind, and promoting it would
-    # lose data. If the clock is earlier than our newest write, it cannot be trusted.
+    # lose data. If the clock is earlier than our newest write, it is wrong: assume that the replica is ahead.
     [ "$now" -lt "$NEWEST" ] || [ "$NEWEST" -le $((now - down + 2)) ]
 }
 
@@ -166,16 +167,16 @@ is_ahead() {
 is_silent() { [[ $1 != *"Connection refused"* && $1 != *$'\n'role:* && $1 != *[\ ,]myself,* && $1 != *LOADING* ]]; }
 
 # note_bad_certificate ADDRESS ANSWER: adds the peer to BAD_CERTIFICATES if we rejected its certificate. Such a peer is
-# up and may have newer writes. The option --insecure would get a reply, but could send our password to an attacker. So
-# we wait. Clients reject such a certificate too, so staying down costs little.
+# up and might have newer writes. The option --insecure would get a reply, but could send our password to an attacker. So
+# we wait. Clients reject such a certificate too, so a start would not help them.
 note_bad_certificate() { [[ $2 != *"certificate verify failed"* ]] || BAD_CERTIFICATES+="${BAD_CERTIFICATES:+, }${1/,/:}"; }
 wait_for_certificates() {
-    delay_start 1 "the certificate of $BAD_CERTIFICATES is not accepted, and it may hold newer writes; the certificate" \
+    delay_start 1 "the certificate of $BAD_CERTIFICATES is not accepted, and that server might hold newer writes; the certificate" \
         "has expired, or this host's clock is wrong. redkeep apply renews certificates, $ANYWAY"
 }
 
 # password_is_refused: true if more servers in REPLIES reject our password than accept it. Then the password changed
-# while this host was down, and the primary may have changed too.
+# while this host was down, and the primary might have changed too.
 password_is_refused() {
     local answer count=0
     for answer in "${REPLIES[@]}"; do
@@ -189,15 +190,15 @@ password_is_refused() {
 wait_for_password() {
     LAST_LOGGED=-10 # always log this message
     delay_start 10 "the other servers refuse this node's password, which was changed while this host was down: clients would write" \
-        "to a former primary. redkeep apply repairs the node, or removes it if the deployment has another host now, $ANYWAY"
-    exit 1 # the gate is started again, and reads the password that redkeep apply may have written meanwhile
+        "to a former primary. redkeep apply repairs the node, or removes it if its host was replaced, $ANYWAY"
+    exit 1 # the gate is started again, and reads the password that redkeep apply might have written meanwhile
 }
 
 # ---------------------------------------------------------------- deciding
 
 log() { echo "gate: $*" >&2; }
 
-# Lets the server start. Records the boot ID, the persistence mode and the size of the log.
+# allow_start WHY: lets the server start, and exits.
 allow_start() {
     log "$*; starting"
     rm -f gate.waits
@@ -245,11 +246,11 @@ write_role() {
 
 sleep_for() {
     sleep "$1" &
-    wait $! # unlike a foreground command, this ends at once for a signal
+    wait $! # unlike a foreground command, a signal interrupts `wait` at once
 }
 
 LAST_LOGGED=-10
-# delay_start SECONDS WHY...: waits, and logs the reason at most once in 10 s.
+# delay_start SECONDS WHY...: waits, and logs the reason at most once in 10 s. Calls allow_start if start-anyway exists.
 delay_start() {
     local seconds=$1
     shift
@@ -264,13 +265,12 @@ delay_start() {
     fi
 }
 
-# may_wait_longer: true during the first WAIT_PEERS seconds.
 may_wait_longer() { [ "$SECONDS" -lt "$WAIT_PEERS" ]; }
 
-# read_peers: reads INFO from all TARGETS, adds to INFORMED_HOSTS (see lacks_majority), and sets:
+# read_peers: reads INFO from all TARGETS, and fences those in gate.fences that are primaries. Adds to INFORMED_HOSTS. Sets:
 #   AHEAD, AHEAD_OFFSET  the replica that is furthest ahead (empty if none is), and its replication offset
 #   NEW_PRIMARY          a peer that is a primary with keys or replicas
-#   FOLLOWED_BY_PEER     another primary that a peer replicates from, which this host may be unable to reach
+#   FOLLOWED_BY_PEER     another primary that a peer replicates from, which this host might be unable to reach
 #   SILENT               the peers that did not answer, with the reason
 read_peers() {
     local i info offset
@@ -283,7 +283,7 @@ read_peers() {
             INFORMED_HOSTS+=" ${TARGETS[i]%,*} "
         elif is_fenced "${TARGETS[i]}"; then
             [ "$(field role "$info")" = master ] || continue
-            # If this node was down for a long time, the operator may have made the fenced server the primary.
+            # If this node was down for a long time, the operator might have made the fenced server the primary.
             while [ -e gate.fences ] && [ "$(field connected_slaves "$info")" != 0 ] &&
                 [ $(($(date +%s) - $(stat -c %Y gate.fences))) -gt 600 ]; do
                 delay_start 0.2 "${TARGETS[i]/,/:} accepts writes and has replicas, and this node has writes of its own." \
@@ -332,7 +332,7 @@ is_replica() {
 # promoted this node and was interrupted before the role was saved.
 #
 # If FAILOVER TO is still in progress, this node died before its promotion. The servers check only the replication ID.
-# So this node would be promoted with an old snapshot, which the other server would copy. We abort FAILOVER TO first.
+# So this node would be promoted with an old snapshot, which the other server would copy. This function aborts it first.
 was_promoted() {
     local info
     while :; do
@@ -343,12 +343,12 @@ was_promoted() {
             failover-in-progress) query "$FOLLOWED" FAILOVER ABORT >/dev/null ;;
             *) return 1 ;;
         esac
-        delay_start 0.1 "${FOLLOWED/,/:} was about to make this node the primary; FAILOVER ABORT there ends that"
+        delay_start 0.1 "${FOLLOWED/,/:} was about to make this node the primary; FAILOVER ABORT on that server cancels the switchover"
     done
 }
 
 # wait_for_switchover: in a switchover with Sentinels, the primary first becomes a replica of 127.0.0.1:1, then of the
-# candidate (switchover.sh and run/steps/sentinelswitchover.py). If this node died meanwhile, its disk may be outdated, and
+# candidate (switchover.sh and run/steps/sentinelswitchover.py). If this node died meanwhile, its disk might be old, and
 # promoting it would lose the newer writes. So wait until the Sentinels report the new primary, and replicate from it.
 # If no other replica is left, the former primary, which has every write, gets its role back.
 # tests/unit/planning/test_role_change_model.py checks this.
@@ -365,7 +365,7 @@ wait_for_switchover() {
                 continue
                 ;;
             *)
-                # That server is down, and the Sentinels may have chosen this node just before it died.
+                # That server is down, and the Sentinels might have chosen this node just before it died.
                 read_sentinels
                 [[ $FLAGS == *failover_in_progress* ]] || return
                 delay_start 0.2 "the Sentinels are promoting a replica"
@@ -399,7 +399,7 @@ wait_for_switchover() {
 #   ANSWERING                   the number of Sentinels that answer and monitor this deployment
 #   ELECTED_HOST, ELECTED_PORT  the primary with the highest config epoch
 #   FLAGS                       that primary's flags and last reported role, from all Sentinels
-#   INFORMED_HOSTS              hosts that would report a new primary, for lacks_majority
+#   INFORMED_HOSTS              this host, and the hosts whose Sentinel answers; see lacks_majority
 #   LOCALLY_MONITORED           true if the Sentinel on this host has seen our server run
 read_sentinels() {
     local sentinel line lines i epoch=-1 protocol='^([$*][0-9]+$|[-+][A-Z]|AUTH failed)'
@@ -425,7 +425,7 @@ read_sentinels() {
     done
 }
 
-# lacks_majority: true if most Sentinel hosts are unreachable, so they may have elected another primary. A host is in
+# lacks_majority: true if most Sentinel hosts are unreachable, so they might have elected another primary. A host is in
 # INFORMED_HOSTS if its Sentinel answers or its server replicates from this node.
 lacks_majority() {
     local sentinel count=0
@@ -435,11 +435,11 @@ lacks_majority() {
     [ "$count" -gt 0 ]
 }
 
-# wait_for_hosts WHY: delays the start until more hosts answer.
+# wait_for_hosts WHY: delays the start because hosts are missing. Exits with 1 once the gate has run for 60 s.
 wait_for_hosts() {
     echo majority >gate.waits # for hosts/facts.py
     delay_start 0.2 "$1; start the other hosts, or say which are lost for good (redkeep apply --lost HOST), $ANYWAY"
-    [ "$SECONDS" -lt 60 ] || exit 1 # the gate is started again, and reads the settings that redkeep apply may have written
+    [ "$SECONDS" -lt 60 ] || exit 1 # the gate is started again, and reads the settings that redkeep apply might have written
 }
 
 # gate_replication: waits until this former primary may start, as the primary or as a replica.
@@ -468,7 +468,7 @@ gate_replication() {
         if [ "$ANSWERING" = 0 ] && [ -n "$NEW_PRIMARY" ]; then
             follow "${NEW_PRIMARY%,*}" "${NEW_PRIMARY##*,}" "is the primary now"
         elif [ -n "$FOLLOWED_BY_PEER" ]; then
-            delay_start 0.2 "${FOLLOWED_BY_PEER/,/:} has a replica, so it is the primary now, and does not answer this host"
+            delay_start 0.2 "${FOLLOWED_BY_PEER/,/:} has a replica, so it is the primary now, but this host cannot reach it"
         elif [[ $FLAGS == *failover_in_progress* ]]; then
             delay_start 0.1 "the Sentinels are electing a primary"
         elif [ -n "$AHEAD" ] && [ ${#sentinels[@]} -gt 0 ]; then
@@ -492,13 +492,12 @@ gate_replication() {
             delay_start 0.2 "${NEW_PRIMARY/,/:} accepts writes, which are lost if this node starts as the primary;" \
                 "the Sentinels will switch to it ($answering_text); if not, check their quorum and its replica-priority, $ANYWAY"
         elif [[ $FLAGS == *_down* ]] && may_wait_longer; then
-            # Sentinels finish an election even if the primary comes back. That primary then stays writable for about
-            # 10 s.
-            delay_start 0.1 "the Sentinels may be about to elect a primary (limit: $WAIT_PEERS s)"
+            # Sentinels finish an election even if the primary comes back. That primary then accepts writes for about 10 s.
+            delay_start 0.1 "the Sentinels might be about to elect a primary (limit: $WAIT_PEERS s)"
         elif [ -n "$BAD_CERTIFICATES" ]; then
             wait_for_certificates
         elif lacks_majority && ! { $DISK_COMPLETE && $LOCALLY_MONITORED; }; then
-            # The exception: only our process died, no write is missing, and the local Sentinel was monitoring all the
+            # The exception: only our process died, no write is missing, and the local Sentinel was running all the
             # time. A restart is then no worse than if the process had kept running.
             wait_for_hosts "most hosts do not answer, and may have elected another primary, which has newer writes"
         elif awaits_maybe_ahead; then
@@ -528,15 +527,15 @@ watch_elections() {
 
 # take_back: a primary copies the newer writes of its replica (gate.returns) and then takes its role back, since
 # applications use its address. At most one server accepts writes, even if either one restarts at any point:
-# 1. This node has started as a replica. The other server replicates from an unused address, also after a restart.
+# 1. This node has started as a replica. The other server is fenced, and stays fenced if it restarts.
 # 2. The other server becomes the primary, and this node copies its data.
-# 3. The other server stops accepting writes, as in 1.
+# 3. The other server is fenced again.
 # 4. When this node has every byte, it becomes the primary, and the other server its replica.
 # tests/unit/planning/test_role_change_model.py checks this.
 take_back() {
     local me=127.0.0.1,$PORT other own_info other_info fenced=''
     exec 4<gate.returns
-    flock 4 # a take_back from before the last restart may still run
+    flock 4 # a take_back from before the last restart might still run
     while [ -e gate.returns ]; do
         read_replicas
         own_info=$(query "$me" INFO)
@@ -629,8 +628,8 @@ has_all_writes() {
 
 # abort_stuck_failover: aborts a switchover (FAILOVER TO) whose candidate has died.
 # The timeout of FAILOVER TO stops applying once the old primary has become a replica. If the candidate dies at that
-# moment, no server accepts writes until the failover is aborted. The Redkeep command (run/steps/switchover.py) may be
-# gone by then, so this host aborts it. If the candidate only times out, wait longer: it may just be slow.
+# moment, no server accepts writes until the failover is aborted. Redkeep (run/steps/switchover.py) might have
+# exited by then, so this host aborts it: at once if the candidate refuses connections, otherwise after 30 s.
 abort_stuck_failover() {
     local info since=0
     sleep_for 5
@@ -649,9 +648,9 @@ abort_stuck_failover() {
     done
 }
 
-# fence_others: the operator promoted this server because the former primary was unreachable. That server may only be
-# cut off, and would accept writes again when the network recovers. As soon as it answers, make it a replica of an
-# unused address. It keeps its data until redkeep apply attaches it to this node, which ends the fence. gate.fences
+# fence_others: the operator promoted this server because the former primary was unreachable. That server might still
+# run, and would accept writes again when the network recovers. So fence it as soon as it answers.
+# It keeps its data until redkeep apply attaches it to this node, which ends the fence. gate.fences
 # lists the unreachable servers, so that later starts of this node also treat their data as older.
 fence_others() {
     local i left=1 unreachable='' own_info
@@ -735,7 +734,7 @@ read_view() {
 #   ANSWERING_IDS          the IDs of the peers that answer
 #   PRIMARIES, VOTERS      the number of primaries with slots, and of those that answer
 #   REPLICAS, NO_FAILOVER  our replicas that may be promoted, and those that must not
-#   MISSING                true if one of our replicas may be running but does not answer, or no peer answers
+#   MISSING                true if one of our replicas might be running but does not answer, or no peer answers
 read_cluster() {
     local i id any_silent=false
     REPLACED=false MISSING=false BAD_CERTIFICATES='' ANSWERING_IDS='' PRIMARIES=0 VOTERS=0 REPLICAS=() NO_FAILOVER=()
@@ -788,7 +787,7 @@ stop_voter() {
     rm -f voter.pid voter.acl voter.conf voter.rdb
 }
 
-# A gate that was killed may have left its voter behind; it would hold our port.
+# A gate that was killed might have left its voter running, which would hold our port.
 stop_old_voter() {
     [ -e voter.pid ] || return
     local pid
@@ -817,7 +816,7 @@ request_election() {
         # voters time to connect.
         ((ROUNDS_TO_WAIT--))
         pause=0.2
-    elif [ $((SECONDS - LAST_FORCE)) -ge 5 ]; then # the engine abandons a failover after 5 s (CLUSTER_MF_TIMEOUT)
+    elif [ $((SECONDS - LAST_FORCE)) -ge 5 ]; then # the server abandons a failover after 5 s (CLUSTER_MF_TIMEOUT)
         # Simultaneous elections compete for the votes of one epoch, so each shard uses a different delay.
         if [ $((VOTERS + 1)) -lt "$PRIMARIES" ] || [ "$VOTER_PID" != 0 ]; then
             ms=$((MY_SLOT * 1500 / 16384))
@@ -830,7 +829,7 @@ request_election() {
 }
 
 # clear_slot_marks: removes the migrating and importing marks from nodes.conf. A former primary that completes a slot
-# move takes a new config epoch (on SETSLOT NODE; Valkey also does it when the source releases the slot). That epoch
+# move takes a new config epoch (on SETSLOT NODE; in Valkey also when the source releases the slot). That epoch
 # is higher than the promoted replica's, so this node would take the shard back with its old data.
 SLOT_MARKS=' \[[0-9]+-[<>]-[0-9a-f]+\]'
 has_slot_marks() { grep -Eq "$SLOT_MARKS" nodes.conf; }
@@ -864,7 +863,7 @@ gate_cluster() {
             request_election
             continue
         fi
-        # The replica answered a moment ago. Either it was promoted since, or its machine is overloaded.
+        # The replica answered a moment ago. Either it was promoted since, or its host is overloaded.
         [ -z "$NEW_PRIMARY" ] || { sleep_for 0.05 && continue; }
         [ -z "$SILENT" ] || mark_maybe_ahead "$SILENT"
         TARGETS=("${NO_FAILOVER[@]}")
@@ -875,7 +874,7 @@ gate_cluster() {
         elif $MISSING && [ -n "$BAD_CERTIFICATES" ]; then
             wait_for_certificates
         elif awaits_maybe_ahead; then
-            delay_start 0.2 "no answer from replicas that may be ahead:${MAYBE_AHEAD//,/:}"
+            delay_start 0.2 "no answer from replicas that might be ahead:${MAYBE_AHEAD//,/:}"
         elif $MISSING && may_wait_longer; then
             delay_start 0.2 "peers do not answer (limit: $WAIT_PEERS s)"
         else
@@ -925,7 +924,7 @@ else
         [ "$MODE" != sentinel ] || wait_for_switchover
         [ "$PRIMARY" = "$FOLLOWED" ] || follow "${FOLLOWED%,*}" "${FOLLOWED##*,}" "is the primary according to the Sentinels"
         [ "$MODE" = standalone ] && was_promoted && [ ! -e gate.returns ] || allow_start "a replica"
-        log "${FOLLOWED/,/:} follows this node, which is the primary"
+        log "${FOLLOWED/,/:} replicates from this node, so this node is the primary"
         write_role
     fi
 fi

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# switchover N: does a switchover before the server of node folder N stops (systemctl stop, reboot, package upgrade).
-# Writes are paused until the replica has all of them, so none is lost.
+# switchover N: promotes a replica before the server whose folder is N stops (systemctl stop, reboot, package upgrade).
+# Writes are paused until the replica has caught up, so no write is lost.
 #
 # Always exits with 0 within SWITCHOVER_SECONDS: nothing may block a shutdown. Does nothing for a replica, for a primary
 # without a healthy replica, in standalone mode (clients use the primary's address), or when the whole deployment is
@@ -31,13 +31,13 @@ succeeded() {
 
 number_or_zero() { [[ ${1-} =~ ^[0-9]+$ ]] && printf '%s' "$1" || printf 0; }
 
-# is_primary: true if this node's server reports being the primary.
+# is_primary: asks our own server for its role. Also sets OWN_INFO.
 is_primary() {
     OWN_INFO=$(query "$LOCAL_SERVER" INFO replication)
     [ "$(field role "$OWN_INFO")" = master ]
 }
 
-# find_candidates: sets CANDIDATES to our connected replicas among TARGETS, highest offset first. Also sets REPLIES.
+# find_candidates: sets CANDIDATES to our connected replicas among TARGETS. The first has the highest offset. Also sets REPLIES.
 find_candidates() {
     local i offset best=-1
     CANDIDATES=()
@@ -98,8 +98,8 @@ switchover_cluster() {
 # ---------------------------------------------------------------- Sentinel
 
 # find_sentinel: sets SENTINEL to a Sentinel that has a quorum now. Waits while any Sentinel runs a failover.
-# Sentinels on this host come last, since they may be stopping too. The others are tried in reverse order, because
-# clients ask the first Sentinel, and the Sentinel that runs a failover is the last to report the new primary.
+# Sentinels on this host come last, since they might be stopping too. The others are tried in reverse order to avoid
+# the first Sentinel: clients ask that one, and the Sentinel that runs a failover reports the new primary last.
 find_sentinel() {
     local sentinel answer own='' others=''
     for sentinel in $SENTINELS; do
@@ -122,7 +122,7 @@ find_sentinel() {
     done
 }
 
-# caught_up: true if every replica in CANDIDATES has caught up with this node.
+# caught_up: true if every replica in CANDIDATES has all writes of this node. Overwrites TARGETS.
 caught_up() {
     local i own_offset
     own_offset=$(number_or_zero "$(field master_repl_offset "$(query "$LOCAL_SERVER" INFO replication)")")
@@ -136,7 +136,7 @@ caught_up() {
 
 resume_writes() { query "$LOCAL_SERVER" CLIENT UNPAUSE >/dev/null; }
 
-# follow HOST,PORT: makes our own server a replica, also after a restart.
+# follow HOST,PORT: makes our own server a replica of that address, and saves the role.
 follow() {
     succeeded "$(query "$LOCAL_SERVER" REPLICAOF "${1%,*}" "${1##*,}")" && query "$LOCAL_SERVER" CONFIG REWRITE >/dev/null
 }
@@ -149,7 +149,7 @@ switchover_sentinel() {
     [ ${#CANDIDATES[@]} -gt 0 ] || skip_switchover "none of its replicas has a link"
     find_sentinel
     [ -n "$SENTINEL" ] || skip_switchover "no Sentinel has a quorum"
-    log "writes are paused until ${#CANDIDATES[@]} replicas have them"
+    log "writes are paused until ${#CANDIDATES[@]} replicas have caught up"
     # If this script is killed here, writes resume after 1.5 s.
     succeeded "$(query "$LOCAL_SERVER" CLIENT PAUSE 1500 WRITE)" || skip_switchover "writes cannot be paused"
     trap resume_writes EXIT
@@ -187,7 +187,7 @@ switchover_sentinel() {
 NODE=${1:?usage: switchover NODE_FOLDER}
 [[ ${NODE##*/} != sentinel-* ]] || exit 0
 NODE=$(cd "$NODE" && pwd) || exit 0
-# This file exists while the whole deployment is being stopped. A leftover one expires after ten minutes.
+# This file exists while the whole deployment is being stopped. It is ignored after ten minutes, as a leftover.
 [ -z "$(find "${NODE%/*}/taken-down" -mmin -10 2>/dev/null)" ] || exit 0
 [ -r "$NODE/conf/gate.env" ] || [ -n "${GATE_SETTINGS_OPEN-}" ] || exit 0
 
