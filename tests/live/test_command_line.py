@@ -380,7 +380,7 @@ def test_unusable_secrets_folder_is_named_in_the_error(kind: str, tmp_path: Path
     result = redkeep("status", cwd=tmp_path)
     assert result.returncode == 1
     what, where, next = result.stderr.splitlines()
-    assert "not possible on this computer" in what
+    assert "system error on this computer" in what
     assert str(folder) in where
     assert "permissions" in next
 

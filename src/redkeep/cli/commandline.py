@@ -25,8 +25,7 @@ COMMANDS = {
     "Other": ("schema",),
 }
 NAMES = [name for names in COMMANDS.values() for name in names]
-#: Parameter type -> placeholder in the help. Other types use the name of the option. For a choice, Typer lists
-#: the values.
+#: Parameter type -> placeholder in the help. Other types use the option's name. With None, Typer lists the choices.
 _METAVARS = {"path": "PATH", "int range": "N", "float range": "N", "int": "N", "float": "N", "choice": None}
 #: In the help, an option that needs more columns than this gets its description on the next line.
 _MAX_OPTION_WIDTH = 22
@@ -52,7 +51,7 @@ class Command(TyperCommand):
         return [piece.strip("{}") for piece in super().collect_usage_pieces(ctx)]
 
     def format_options(self, ctx: Any, formatter: Any) -> None:
-        """Lists the arguments and options. Typer would write ranges as formulas, and break lines at hyphens."""
+        """Lists the arguments and options. Typer would print a range as ``1<=x<=9``, and break lines at hyphens."""
         sections: dict[str, list[tuple[str, str]]] = {"Arguments": [], "Options": []}
         for param in self.get_params(ctx):
             if record := param.get_help_record(ctx):
@@ -72,9 +71,9 @@ class Command(TyperCommand):
                         subsequent_indent="  " if paragraph.startswith("- ") else "",
                         break_on_hyphens=False,
                     )
-                new_line = "\n" + " " * (width + 4)
-                start = f"  {name:<{width}}  " if len(name) <= width else f"  {name}{new_line}"
-                formatter.write(start + new_line.join(lines) + "\n")
+                line_break = "\n" + " " * (width + 4)
+                start = f"  {name:<{width}}  " if len(name) <= width else f"  {name}{line_break}"
+                formatter.write(start + line_break.join(lines) + "\n")
 
     def parse_args(self, ctx: Any, args: list[str]) -> list[str]:
         try:
@@ -95,7 +94,7 @@ def _description(param: Any) -> str:
 
 
 class LazyGroup(TyperGroup):
-    """Imports only the command that is called: importing all of them takes 20 ms."""
+    """Imports only the command that the user runs: importing all of them takes 20 ms."""
 
     def get_command(self, ctx: Any, cmd_name: str) -> Any:
         # For an unknown name, load all commands, so that the error can suggest a similar one.

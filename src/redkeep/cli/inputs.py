@@ -1,4 +1,4 @@
-"""Reads what commands need besides their options: the deployment file and passwords.
+"""Reads the deployment file and passwords for the commands.
 
 A deployment file with ``adopted: true`` describes servers that Redkeep does not manage. ``apply`` takes them over.
 Slow modules are imported inside the functions, so that ``--help`` stays fast.
@@ -23,9 +23,9 @@ if TYPE_CHECKING:
 DEFAULT_FILE = Path("redkeep.yaml")
 #: The line that ``apply`` removes from the deployment file after it has taken over the servers.
 ADOPTED_LINE = re.compile(r"^adopted: *true\b.*\n?", re.MULTILINE)
-#: For a deployment that is given as a URL, these environment variables replace the ``alerts:`` section of the file.
+#: If the user gives a URL instead of a deployment file, these environment variables provide the ``alerts:`` section.
 ALERTS_VARIABLE, _HEARTBEAT_VARIABLE = "REDKEEP_ALERTS", "REDKEEP_HEARTBEAT"
-#: Environment variables with the password, in the order in which they are tried. The second one is from redis-cli.
+#: Environment variables with the password, in the order in which they are tried. redis-cli also reads the second one.
 _PASSWORD_VARIABLES = ("REDKEEP_PASSWORD", "REDISCLI_AUTH")
 
 
@@ -44,7 +44,6 @@ def load_for_apply(file: Path) -> tuple[Spec, str | None]:
 
 
 def load_spec(file: Path) -> Spec:
-    """Reads and validates the deployment file."""
     try:
         text = file.read_text(encoding="utf-8-sig")
     except FileNotFoundError:
@@ -57,7 +56,7 @@ def load_spec(file: Path) -> Spec:
     except UnicodeDecodeError as error:
         line = error.object.count(b"\n", 0, error.start) + 1
         where = f"{file}:{line}"
-        raise UsageError("not a text file in UTF-8", where=where, next="save it as UTF-8") from None
+        raise UsageError("not a UTF-8 text file", where=where, next="save it as UTF-8") from None
     except OSError as error:
         hint = "check the path and its permissions, or choose a different file with -f FILE"
         raise UsageError(f"cannot read {file}: {error.strerror}", where=str(file), next=hint) from None

@@ -13,7 +13,7 @@ from redkeep.errors import RedkeepError
 
 #: The exit statuses that a shell reports for a program that was ended by SIGINT, and by SIGPIPE.
 INTERRUPTED, OUTPUT_CLOSED = 130, 141
-#: Errors for lack of space, files or memory on the operator's computer.
+#: Errors that mean a full or read-only disk, too many open files, or too little memory on the operator's computer.
 _RESOURCE_ERRORS = {errno.ENOSPC, errno.EDQUOT, errno.EROFS, errno.EMFILE, errno.ENFILE, errno.ENOMEM}
 
 
@@ -27,7 +27,7 @@ def main(argv: list[str] | None = None) -> None:
         sys.stdout.reconfigure(errors="backslashreplace")  # standard error has this setting by default
     if not sys.warnoptions:  # warnings of libraries do not help users; python -W shows them
         warnings.simplefilter("ignore")
-    # Collect garbage less often. By default that takes a twelfth of the startup time, and frees almost nothing.
+    # Collect garbage less often. By default, collecting takes 8% of the startup time, and frees almost nothing.
     gc.set_threshold(100_000, 20, 20)
     # Pydantic's search for plugins takes 10 ms.
     os.environ.setdefault("PYDANTIC_DISABLE_PLUGINS", "__all__")
@@ -87,14 +87,13 @@ def _local_error(error: Exception) -> RedkeepError | None:
     if not isinstance(error, OSError) or not (error.filename or error.errno in _RESOURCE_ERRORS):
         return None
     return RedkeepError(
-        f"not possible on this computer: {error.strerror or error}",
-        where=str(error.filename or "its disk, memory or number of open files"),
+        f"system error on this computer: {error.strerror or error}",
+        where=str(error.filename or "the disk, the memory or the limit on open files"),
         next="check that path, its permissions and the space on its disk, then run the same command again",
     )
 
 
 def _report(error: RedkeepError, as_json: bool, verbose: bool) -> int:
-    """Prints the error, and returns its exit status."""
     if verbose:
         import traceback
 

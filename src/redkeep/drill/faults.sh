@@ -1,6 +1,6 @@
 # Functions that cause the faults of a drill on a host. faults.py calls one of them, with set -e.
 
-# Prints the nft commands for a table whose chains run before the host's own firewall rules.
+# Prints the nft commands that create a table whose chains run before the host's own firewall rules.
 chains() { # TABLE
     echo "add table inet $1"
     for chain in input output; do
@@ -23,7 +23,7 @@ ssh_ports() { # PORT
     done
 }
 
-# Blocks all traffic except SSH.
+# Blocks all network traffic of the host, except SSH and loopback.
 cut_off() { # TABLE SSH_PORT
     {
         chains "$1"
@@ -56,7 +56,7 @@ partition() { # TABLE PORTS FAMILY ADDRESSES [FAMILY ADDRESSES]; lists are comma
     } | nft -f -
 }
 
-# Fills the space available to this user, but not the blocks reserved for root. Fails without fallocate (some network disks).
+# Fills the disk of FOLDER, except the blocks reserved for root. Needs fallocate, which some network disks lack.
 full_disk() { # FOLDER FILE [USER]
     ${3:+runuser -u "$3" --} sh -c 'set -e
         free=$(df --output=avail -B1 "$1" | tail -n 1)
@@ -65,14 +65,14 @@ full_disk() { # FOLDER FILE [USER]
         dd if=/dev/zero of="$2.rest" bs=4096 2>/dev/null || true' sh "$1" "$2"
 }
 
-# Limits the disk writes of these servers to WRITES per second. Other processes are not limited. With cgroup v2, this
+# Limits the processes PIDS to WRITES disk writes per second. Other processes are not limited. With cgroup v2, this
 # uses systemd's IOWriteIOPSMax (systemd.resource-control(5)). With cgroup v1, it uses blkio.throttle.write_iops_device
 # (Documentation/admin-guide/cgroup-v1/blkio-controller.rst).
 slow_disk() { # NAME WRITES FOLDER PIDS UNITS; UNITS is empty without systemd
     dev=$(findmnt -n -o MAJ:MIN -T "$3" | head -n 1 | tr -d ' ')
     if [ ! -e "/sys/dev/block/$dev" ]; then
         kind=$(findmnt -n -o FSTYPE -T "$3" | head -n 1)
-        echo "refused: the data lies on $kind, not on a block device that can be slowed" >&2
+        echo "refused: the data is on $kind, not on a block device that can be slowed" >&2
         exit 1
     fi
     # A limit applies to a whole disk, so use the disk instead of its partition.
@@ -91,7 +91,7 @@ slow_disk() { # NAME WRITES FOLDER PIDS UNITS; UNITS is empty without systemd
             grep -q "wiops=$2" "/sys/fs/cgroup$(systemctl show -p ControlGroup --value "$unit")/io.max"
         done
     else
-        echo "refused: no I/O controller of control groups here (cgroup v2 with systemd, or blkio of v1)" >&2
+        echo "refused: this host cannot limit disk writes: that needs cgroup v2 with systemd, or cgroup v1 with blkio" >&2
         exit 1
     fi
 }

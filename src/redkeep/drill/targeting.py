@@ -1,4 +1,4 @@
-"""Chooses the node or host that a drill breaks, and refuses unsafe drills. No I/O."""
+"""Chooses the node or host for a drill (a test with a real fault), and refuses unsafe drills. No I/O."""
 
 from __future__ import annotations
 
@@ -20,7 +20,6 @@ _MARGIN_S = 5.0
 
 
 def check_allowed(spec: Spec, file: str) -> None:
-    """Raises ``RefusedError`` if the deployment file does not allow drills."""
     if spec.drills != "allowed":
         raise RefusedError(
             "drills are refused for this deployment",
@@ -34,8 +33,8 @@ def parse_groups(text: str, hosts: Sequence[str]) -> tuple[tuple[str, ...], tupl
 
     Raises ``UsageError`` for an unknown host, a host in both groups, or an empty group.
     """
-    halves = text.split("/")
-    groups = [tuple(dict.fromkeys(n.strip() for n in half.split(",") if n.strip())) for half in halves]
+    parts = text.split("/")
+    groups = [tuple(dict.fromkeys(n.strip() for n in part.split(",") if n.strip())) for part in parts]
     if len(groups) == 1:
         groups.append(tuple(h for h in hosts if h not in groups[0]))
     unknown = [n for group in groups for n in group if n not in hosts]
@@ -68,7 +67,7 @@ def choose_target(
     groups: str | None,
     hold: float | None,
 ) -> FaultTarget:
-    """Returns what one run of the drill breaks.
+    """Returns the nodes and hosts that get the fault in one run of the drill.
 
     ``requested`` is a node, a host, or a shard (``shard 1`` or ``1``). A shard stands for its current primary. Of the
     two ``groups`` of a partition, the target is the group whose loss the deployment survives. ``hold`` is the duration
@@ -94,7 +93,7 @@ def choose_target(
         hosts = (node.host,)
         other_side = tuple(h for h in desired.hosts if h != node.host) if kind == "partition" else ()
         nodes = list(desired.on(node.host)) if kind in HOST_FAULTS else [node]
-    if hold is None:  # long enough to detect the fault three times
+    if hold is None:  # three times as long as the nodes need to detect the fault
         hold = 3 * spec.timing.detection_ms / 1000 + _MARGIN_S
     shards = tuple(sorted({n.shard for n in nodes if not n.sentinel and roles.get(n.name) == "primary"}))
     names = tuple(n.name for n in nodes)
@@ -105,7 +104,7 @@ def choose_target(
         problem = _why_no_recovery(target, desired, observed, placement, roles)
     if problem:
         raise RefusedError(
-            f"the deployment would not survive {kind} of {target.subject} by itself",
+            f"the deployment would not survive {kind} of {target.subject} without manual help",
             where=f"{target.subject}: {problem}",
             next="add a host or a replica first. To see which failures the deployment survives: redkeep plan --all",
         )

@@ -1,4 +1,4 @@
-"""Groups the lines of CLUSTER NODES. N nodes report N lines each, and most of these are identical."""
+"""Groups the lines of CLUSTER NODES. Each of N nodes reports N lines, and most lines repeat on every node."""
 
 from __future__ import annotations
 
@@ -17,11 +17,11 @@ def group_lines(members: Iterable[tuple[Node, ClusterView]]) -> list[ReportedLin
     lines: dict[int, ClusterNode] = {}
     reporters: dict[int, list[Node]] = defaultdict(list)
     for node, view in members:
-        keys = list(map(id, view.nodes))
-        lines.update(zip(keys, view.nodes, strict=True))
-        for key in keys:
-            reporters[key].append(node)
-    return [(line, reporters[key]) for key, line in lines.items()]
+        object_ids = list(map(id, view.nodes))
+        lines.update(zip(object_ids, view.nodes, strict=True))
+        for object_id in object_ids:
+            reporters[object_id].append(node)
+    return [(line, reporters[object_id]) for object_id, line in lines.items()]
 
 
 def cluster_members(answering: Iterable[tuple[Node, NodeView]]) -> list[tuple[Node, ClusterView]]:
@@ -30,7 +30,6 @@ def cluster_members(answering: Iterable[tuple[Node, NodeView]]) -> list[tuple[No
 
 
 def reported_lines(checkup: Checkup) -> list[ReportedLine]:
-    """Returns the grouped lines of all nodes. Cached per checkup."""
     return checkup.cached(_reported_lines)
 
 

@@ -1,4 +1,4 @@
-"""Plans the removal of nodes: switchover, stop, forget, clean up. Their data is moved aside and kept.
+"""Plans the removal of nodes: switchover, stop, make the other nodes forget them, clean up. Their data is kept.
 
 A node is stopped before it is forgotten. A running node would keep contacting the other nodes, which ignore a
 forgotten node for only 60 s. An interrupted removal therefore leaves a known node that is down, as a crash does.
@@ -19,7 +19,7 @@ from redkeep.planning.switchover import switchover_step
 
 
 def removal_steps(desired: Desired, observed: Observed) -> Iterator[Step]:
-    """Yields the steps that remove the leaving nodes, and the final steps of any membership change."""
+    """Yields the steps that remove the leaving nodes, and the cleanup after nodes were added or removed."""
     if (final := desired.final) is None:
         return
     for name, candidate in switchover_candidates(desired, observed).items():
@@ -29,7 +29,7 @@ def removal_steps(desired: Desired, observed: Observed) -> Iterator[Step]:
     for node in desired.leaving:
         if not is_removed(node, observed):
             kind = "Sentinel" if node.sentinel else "server"
-            why = f"the {kind} is no longer wanted; its data is kept"
+            why = f"the {kind} is no longer in the deployment file; its data is kept"
             yield Step("remove", "remove-node", node.host, node.name, why=why, destructive=True)
     if desired.spec.mode == "cluster":
         yield from _forget_steps(desired, cluster_views(desired, observed))
@@ -41,12 +41,12 @@ def removal_steps(desired: Desired, observed: Observed) -> Iterator[Step]:
     for host in final.hosts.values():
         files = (*host.files, *(f for n in final.on(host.name) for f in n.files))
         if final.on(host.name) and changed_files(files, observed.facts.get(host.name)):
-            why = "the change is complete: remove the names of removed nodes"
+            why = "the change is complete: delete the removed nodes from the host's files"
             yield Step("tidy", "tidy", host.name, why=why)
 
 
 def switchover_candidates(desired: Desired, observed: Observed) -> dict[str, DesiredNode]:
-    """Returns leaving primary -> the replica that will replace it, for the shards that stay.
+    """Maps the name of each leaving primary to the replica that will replace it. Skips shards that are removed.
 
     Prefers a replica with the same engine, because promoting a newer engine needs the user's approval. Among those,
     prefers the planned primary.
@@ -86,18 +86,18 @@ def _forget_steps(desired: Desired, views: Mapping[str, ClusterView]) -> Iterato
 
 
 def _reset_steps(desired: Desired, observed: Observed) -> Iterator[Step]:
-    """Plans SENTINEL RESET, one Sentinel after the other. Without it, a Sentinel never forgets a node."""
+    """Plans SENTINEL RESET, for one Sentinel at a time. Without a reset, a Sentinel never forgets a node."""
     leaving = {n.announced for n in desired.leaving}
-    still_there = any(not is_removed(n, observed) for n in desired.leaving)
+    removal_pending = any(not is_removed(n, observed) for n in desired.leaving)
     entries = desired.sentinel_entries(observed.nodes)
     for node in desired.sentinels if desired.leaving else ():
         entry = entries.get(node.name)
-        if still_there or (entry and leaving & {*entry.replicas, *entry.sentinels}):
+        if removal_pending or (entry and leaving & {*entry.replicas, *entry.sentinels}):
             yield node.step("reset", "reset-sentinel", "it still lists nodes that are gone")
 
 
 def check_leaving_nodes(desired: Desired, observed: Observed) -> None:
-    """Raises ``RefusedError`` if a leaving node is unreachable and still a primary, so that data would be lost."""
+    """Raises ``RefusedError`` if a leaving node is an unreachable primary: removing it would lose data."""
     unreachable = [
         n
         for n in desired.leaving
@@ -119,7 +119,7 @@ def check_leaving_nodes(desired: Desired, observed: Observed) -> None:
     for node in unreachable:
         entries = [entry for v in views.values() for entry in entries_for(node, v)]
         if any(entry.slots for entry in entries):
-            why = "it owns hash slots, and it serves them"
+            why = "the other nodes report that it still serves hash slots"
             if any("fail" in entry.flags for entry in entries):
                 why = "it owns hash slots, but it is down and no replica has taken over yet"
             raise _cannot_remove(node.name, observed, why)
@@ -129,7 +129,7 @@ def _cannot_remove(name: str, observed: Observed, why: str) -> RefusedError:
     view = observed.nodes.get(name)
     reason = view.reason if isinstance(view, Unreachable) else "no reason known"
     return RefusedError(
-        f"{name} is to be removed and does not answer; {why}",
+        f"cannot remove {name}, which does not answer; {why}",
         where=f"{name}: {reason}",
         next="wait for the failover, or start the node. To see whether a replica has its data: redkeep status",
     )

@@ -1,7 +1,7 @@
 """Reads the old disk in the *isolated process*: a child process that has limited memory and exits with its parent.
 
-An intruder may have prepared the disk to attack the program that reads it. So the child returns only JSON: with pickled
-objects, a compromised child could attack the parent.
+An intruder may have prepared the disk to attack the program that reads it. So the child returns only JSON. If it used
+pickle, a compromised child could run code in the parent.
 
     result = await run_isolated("redkeep.rescue.inspect:job", {"source": "disk.raw"}, emit)
 """
@@ -28,39 +28,41 @@ from redkeep.rescue.disk.helperhost import CONNECTION_VARIABLE, connect_helper, 
 
 #: Limit on the address space of the child. Python and its libraries use a tenth of it.
 MEMORY_LIMIT_BYTES = 3 << 30
-#: Far larger than any useful result.
+#: Maximum length of one JSON line from the child. Real results are far smaller.
 _MAX_RESULT_BYTES = 512 << 20
 #: The prctl(2) option that sends a signal to a process when its parent dies.
 _PR_SET_PDEATHSIG = 1
 
 
 async def run_isolated(
-    job: str, arguments: Mapping[str, Any], emit: Emit, approve: Approve | None = None
+    function_path: str, arguments: Mapping[str, Any], emit: Emit, approve: Approve | None = None
 ) -> Any:
-    """Calls ``job`` (written as ``module:function``) in the isolated process, with the arguments and ``emit``.
+    """Calls ``function_path`` (written as ``module:function``) in the isolated process, with the arguments and ``emit``.
 
-    The job must return a JSON value. Its Redkeep errors are raised again here. If the process dies, raises
+    The function must return a JSON value. Its Redkeep errors are raised again here. If the process dies, raises
     ``UnreadableData``.
 
-    Two arguments matter here: if ``source`` is on a helper host, or ``mount`` is true, the disk is mounted first (see
-    ``disk/helperhost.py``). ``approve`` asks the user to confirm the SSH key of an unknown helper host. If ``approve``
-    is None, such a host is refused.
+    Two keys of ``arguments`` are special: if ``source`` is on a helper host, or ``mount`` is true, the disk is
+    mounted first (see ``disk/helperhost.py``). ``approve`` asks the user to confirm the SSH key of an unknown helper
+    host. If ``approve`` is None, such a host is refused.
     """
     source = str(arguments.get("source", ""))
     mount = arguments.get("mount", False) and not Path(source).is_dir()  # noqa: ASYNC240
     arguments = {name: value for name, value in arguments.items() if name != "mount"}
     if not parse_remote(source) and not mount:
-        return await _run_child(job, arguments, emit)
+        return await _run_child(function_path, arguments, emit)
     from redkeep.hosts.sessions import host_key_prompt  # not needed in the child process
 
     async with connect_helper(source, host_key_prompt(approve) if approve else refuse) as connection:
-        return await _run_child(job, arguments, emit, connection.fileno())
+        return await _run_child(function_path, arguments, emit, connection.fileno())
 
 
-async def _run_child(job: str, arguments: dict[str, Any], emit: Emit, helper_fd: int | None = None) -> Any:
-    """Runs the job. ``helper_fd`` is the file descriptor of the connection to ``disk/helper.py``, if there is one."""
+async def _run_child(
+    function_path: str, arguments: dict[str, Any], emit: Emit, helper_fd: int | None = None
+) -> Any:
+    """``helper_fd`` is the file descriptor of the connection to ``disk/helper.py``, if there is one."""
     process = await asyncio.create_subprocess_exec(
-        *(sys.executable, "-P", "-m", "redkeep.rescue.isolation", job, str(os.getpid())),
+        *(sys.executable, "-P", "-m", "redkeep.rescue.isolation", function_path, str(os.getpid())),
         stdin=asyncio.subprocess.PIPE,
         stdout=asyncio.subprocess.PIPE,
         stderr=asyncio.subprocess.PIPE,
@@ -96,16 +98,16 @@ async def _run_child(job: str, arguments: dict[str, Any], emit: Emit, helper_fd:
 
 def _exit_reason(status: int, stderr: str) -> str:
     if "MemoryError" in stderr:
-        return f"reading the disk needed more than {MEMORY_LIMIT_BYTES >> 30} GiB of memory: it is damaged or hostile"
+        return f"the disk is damaged or manipulated: reading it needed more than {MEMORY_LIMIT_BYTES >> 30} GiB of memory"
     if status == -signal.SIGPROF:  # see inspection/timelimit.py
-        return "reading the disk timed out at a file that was made to block Redkeep"
+        return "reading the disk timed out: one file took too long, and might be crafted to block Redkeep"
     if status < 0:
-        return f"reading the disk crashed with {signal.Signals(-status).name}: it is damaged or hostile"
+        return f"reading the disk crashed with {signal.Signals(-status).name}: the disk is damaged or manipulated"
     lines = stderr.strip().splitlines() or [f"exit status {status}"]
     return f"reading the disk failed: {lines[-1]}"
 
 
-def main(job: str, parent_pid: int) -> None:
+def main(function_path: str, parent_pid: int) -> None:
     """The child process: reads arguments from standard input, and prints events and the result as JSON lines."""
     if sys.platform.startswith("linux"):
         ctypes.CDLL(None).prctl(_PR_SET_PDEATHSIG, signal.SIGKILL)
@@ -122,14 +124,14 @@ def main(job: str, parent_pid: int) -> None:
 
     arguments = json.loads(sys.stdin.buffer.read())
     try:
-        function = pkgutil.resolve_name(job)
+        function = pkgutil.resolve_name(function_path)
         send({"result": function(**arguments, emit=lambda event: send(vars(event)))})
     except BrokenPipeError:  # the parent stopped reading
         os._exit(1)
     except MemoryError:
         raise
     except Exception as error:
-        # Report unexpected errors without a traceback, which could contain the old host's data.
+        # Report unexpected errors without a traceback, which could reveal data from the disk.
         if not isinstance(error, RedkeepError):
             what = f"{type(error).__name__}: {' '.join(str(error).split())[:300]}"
             hint = "this is a Redkeep bug, or an unknown kind of disk damage"

@@ -36,7 +36,7 @@ _NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9_.-]*")
 
 
 class LocalState:
-    """The secrets of one deployment on the operator's computer."""
+    """One deployment's folder in the local state."""
 
     def __init__(self, deployment_file: Path, name: str) -> None:
         if not _NAME.fullmatch(name):  # checked again here, because the name becomes part of a path
@@ -49,7 +49,7 @@ class LocalState:
         #: messages for the user about unsafe permissions that were corrected
         self.notes: list[str] = []
         self._holds_lock = False
-        #: File name -> the contents that the hosts have. Empty contents mean that the file does not exist.
+        #: File name -> contents from the hosts, not yet saved here. Empty contents mean that the file does not exist.
         self._from_hosts: dict[str, bytes] = {}
 
     @property
@@ -62,7 +62,7 @@ class LocalState:
         return self.folder / "pki/ca.crt"
 
     def use_host_files(self, files: Mapping[str, bytes]) -> None:
-        """Makes ``read`` return these files instead of the local ones. The next change writes them to disk."""
+        """Makes ``read`` return these files instead of the local ones. The next call of ``locked`` saves them."""
         self._from_hosts = dict(files)
 
     def load_secrets(self) -> SecretsFile | None:
@@ -81,7 +81,7 @@ class LocalState:
             return self._save_next_generation(replace(new, passwords={**new.passwords, **passwords}))
 
     def save(self, contents: SecretsFile) -> None:
-        """Saves changed contents. Refuses to replace another deployment's secrets."""
+        """Saves the secrets. If the hosts must get the change too, increases the generation (see ``write``)."""
         with self.locked():
             old = self.load_secrets()
             if old is not None and old.deployment_id != contents.deployment_id:
@@ -142,7 +142,7 @@ class LocalState:
 
     @contextmanager
     def locked(self) -> Iterator[None]:
-        """Locks the folder against other processes, creating it if necessary. May be nested."""
+        """Creates and locks the folder, and saves the files from ``use_host_files``. Calls may be nested."""
         if self._holds_lock:
             yield
             return
@@ -155,7 +155,7 @@ class LocalState:
             if not (self.root / ".gitignore").exists():
                 _replace_file(self.root / ".gitignore", b"# Passwords and keys: never commit them.\n*\n")
             self.folder.mkdir(mode=0o700, exist_ok=True)
-            # secrets.json is the last of these files, because its generation says that the other files are up to date.
+            # secrets.json is written last, because its generation says that the other files are up to date.
             for name, content in self._from_hosts.items():
                 if content:
                     self._write(name, content)
@@ -168,7 +168,7 @@ class LocalState:
             os.close(folder)
 
     def _path_of(self, name: str) -> Path:
-        """Returns the file's path. The name may contain a host name, and must not escape the folder."""
+        """Returns the file's path. Refuses a path outside the folder, because ``name`` can contain a host name."""
         if ".." in Path(name).parts or Path(name).is_absolute():
             raise UsageError(
                 f"not a valid file name: {name!r}", next="use only letters, digits, dots and dashes"
@@ -195,15 +195,17 @@ class LocalState:
         path.chmod(mode)
         if stat.S_IMODE(path.stat().st_mode) & 0o077:
             raise RefusedError(
-                "others can read the passwords, and this file system has no permissions",
+                "other users can read the passwords, because this file system ignores permissions",
                 where=str(path),
                 next="move the deployment file to a file system with permissions (on WSL: below your home folder)",
             )
-        self.notes.append(f"{path} could be read by others (mode {old_mode:o}); now {mode:o}")
+        self.notes.append(
+            f"{path} was readable by other users: changed its mode from {old_mode:o} to {mode:o}"
+        )
 
 
 def _replace_file(path: Path, content: bytes) -> None:
-    """Replaces a file atomically. Other users cannot read it at any moment."""
+    """Replaces a file atomically. The new file is never readable by other users."""
     temporary = path.with_name(f".{path.name}.new")
     temporary.unlink(missing_ok=True)  # left by an interrupted write
     descriptor = os.open(temporary, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600)

@@ -27,18 +27,18 @@ Views = Mapping[str, NodeView | Unreachable]
 
 #: Name of the systemd unit that replaces one server (``steps/takeover.py``). Fill in the deployment name and the port.
 TAKEOVER_UNIT = "redkeep-takeover-{}-{}"
-#: Seconds for a server to save its data, and for copying that file.
+#: Timeout in seconds for replacing one old server: it saves its data, and that file is copied.
 REPLACE_LIMIT = 3600.0
 
 #: ``down PORT FILE`` stops the old server on PORT, and prints its data folder. It stops nothing if FILE (the new node's
-#: configuration file) exists, because Redkeep's service has then replaced the old one. An old server has the ACL user
-#: ``redkeep`` in its files, because the takeover added it. For any other server, ``down`` only prints a message.
+#: configuration file) exists, because Redkeep's service has then replaced the old one. ``down`` recognizes an old server by
+#: the ACL user ``redkeep``, which the takeover added to its files. For any other server, it only prints a message.
 _STOP_OLD = r"""
 set -eu
 down() {
-  for rule in $(grep -lsxF "ConditionPathExists=!$2" /etc/systemd/system/*.service.d/redkeep.conf); do
-    rule=${rule%.d/redkeep.conf}
-    systemctl disable -q "${rule##*/}" || true
+  for dropin in $(grep -lsxF "ConditionPathExists=!$2" /etc/systemd/system/*.service.d/redkeep.conf); do
+    dropin=${dropin%.d/redkeep.conf}
+    systemctl disable -q "${dropin##*/}" || true
   done
   [ ! -e "$2" ] || return 0
   pid=$(ss -Hltnp "sport = :$1" | sed -nE 's/.*\("(redis|valkey)[^"]*",pid=([0-9]+).*/\2/p' | head -n 1)
@@ -47,7 +47,7 @@ down() {
   case $unit in '' | redkeep-*) return 0 ;; esac
   conf=$(systemctl show -p ExecStart --value "$unit" | grep -oE '/[^ ;]+\.conf' | head -n 1)
   if ! grep -qsE '^user redkeep ' "${conf%/*}"/*.conf "${conf%/*}"/*.acl; then
-    echo "$unit runs on port $1, and was left alone. If it is an old server: systemctl disable --now $unit"
+    echo "$unit runs on port $1, and was not stopped. If it is an old server: systemctl disable --now $unit"
     return 0
   fi
   folder=$(readlink "/proc/$pid/cwd")
@@ -65,7 +65,7 @@ def stop_old_script(nodes: Iterable[NodePaths]) -> str:
 
 
 async def wait_for_replacements(hosts: Mapping[str, Host], name: str) -> None:
-    """Waits until the hosts have finished replacing old servers, if a killed ``redkeep apply`` started that work."""
+    """Waits until the takeover units of the deployment ``name`` end. They keep running if ``redkeep apply`` is killed."""
     is_running = f"systemctl list-units --no-legend --plain '{TAKEOVER_UNIT.format(name, '*')}' | grep -q ."
     await asyncio.gather(
         *(
@@ -91,7 +91,7 @@ def old_nodes(
             continue
         if not any(sock.port == node.port for sock in facts.listeners):
             raise RefusedError(
-                f"no {node.kind} listens on port {node.port} of {node.host}, but the deployment file has one there",
+                f"no {node.kind} listens on port {node.port} of {node.host}, but the deployment file expects one",
                 where=node.name,
                 next="start it, or correct the keys `hosts`, `port`, `replicas` and `sentinels` in the file",
             )

@@ -16,7 +16,7 @@ from redkeep.usecases.url import url
 
 
 class ClientSettings(Value):
-    """The settings files of one library. They contain the password only with ``--reveal``."""
+    """The settings files of one library. They contain the password only if the user gave ``--reveal``."""
 
     library: Library
     mode: str
@@ -53,7 +53,7 @@ async def client(
     """Returns the settings for the running deployment. Raises ``UsageError`` before the first ``apply``."""
     if spec.mode == "sentinel" and (spec.auth, spec.sentinel_auth) == ("password", "none"):
         raise RefusedError(
-            "these settings send the password to the Sentinels too, but yours have no password (sentinel_auth: none)",
+            "the client settings would send the password to the Sentinels, which have none (sentinel_auth: none)",
             where=str(file),
             next="once all applications send the password, set sentinel_auth: password, then run redkeep apply",
         )

@@ -14,7 +14,7 @@ from redkeep.usecases.apply import ApplyResult
 async def resume(
     spec: Spec, file: Path, applied: ApplyResult, *, approve: Approve, emit: Emit
 ) -> ApplyResult:
-    """Finishes the commands in ``applied.unfinished``. Raises the errors of those commands."""
+    """Finishes the commands in ``applied.unfinished``, and returns ``applied`` with updated checks."""
     if "switchover" in applied.unfinished:
         await switchover.switchover(
             spec, file, switchover.SwitchoverRequest(resume=True), approve=approve, emit=emit

@@ -161,7 +161,7 @@ def test_node_stale_if_only_some_nodes_have_forgotten_it(any_binary: Binary, tmp
         a.client().execute_command("CLUSTER", "MEET", "127.0.0.1", unused_port)
         finding = doctor(b).only("node-stale")
         assert finding.subject == f"127.0.0.1:{unused_port}"
-        assert f"in handshake for 127.0.0.1:{a.port} (CLUSTER NODES)" in finding.evidence
+        assert f"in handshake with 127.0.0.1:{a.port} (CLUSTER NODES)" in finding.evidence
         with running(any_binary, tmp_path / "late", "cluster-enabled yes\n", port=unused_port):
             until(
                 lambda: not [f for f in doctor(b).of("node-stale") if "handshake" in f.evidence], seconds=30

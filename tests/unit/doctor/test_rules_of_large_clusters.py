@@ -103,7 +103,7 @@ def test_each_difference_is_reported_once() -> None:
     forgotten = next(f for f in by_rule["node-stale"] if "not known to" in f.evidence)
     assert forgotten.subject == "192.0.2.8:7007, 192.0.2.9:7008, 192.0.2.11:7190"
     assert "known to the rest of the 200 nodes" in forgotten.evidence
-    assert "in handshake for" in next(f for f in by_rule["node-stale"] if f is not forgotten).evidence
+    assert "in handshake with" in next(f for f in by_rule["node-stale"] if f is not forgotten).evidence
     assert took < 10
 
 

@@ -77,7 +77,7 @@ def test_open_permissions_are_closed_with_a_note(local_state: LocalState) -> Non
     assert local_state.load_secrets()
     assert [mode(local_state.root), mode(local_state.path)] == [0o700, 0o600]
     assert len(local_state.notes) == 2
-    assert "now 600" in local_state.notes[1]
+    assert "to 600" in local_state.notes[1]
 
 
 @pytest.mark.skipif(os.geteuid() != 0, reason="needs root to change the owner of files")

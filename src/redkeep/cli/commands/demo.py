@@ -20,7 +20,7 @@ def demo(
     once: bool = typer.Option(
         False,
         "--once",
-        help="Remove the servers and exit after the failover. Default: they run until you press Ctrl-C.",
+        help="After the failover, remove the servers and exit. Default: they run until you press Ctrl-C.",
     ),
     json: JsonOption = False,
 ) -> None:
@@ -39,7 +39,7 @@ def demo(
     async def show_and_wait(result: Demo) -> None:
         nonlocal shown
         shown = True
-        show(result, json, lambda demo: _text(demo, keep_running=not once))
+        show(result, json, lambda demo: _format_result(demo, keep_running=not once))
         if not once:
             try:
                 await asyncio.Event().wait()
@@ -53,11 +53,11 @@ def demo(
             raise
 
 
-def _text(result: Demo, *, keep_running: bool) -> str:
+def _format_result(result: Demo, *, keep_running: bool) -> str:
     run = result.drill.runs[0]
     lines = [
         "",
-        f"Acknowledged writes over time; ! marks the kill of {run.subject}:",
+        f"Acknowledged writes over time; ! marks when {run.subject} was killed:",
         *chart_of_writes(run),
         "",
         f"  Writes stopped for {run.window_ms:,.0f} ms. All servers were healthy after "

@@ -1,6 +1,6 @@
 """Plans the repairs of ``redkeep check --fix``. It does no I/O: ``doctor/runrepairs.py`` runs the repairs.
 
-Only rules detect problems, and each finding carries its repairs. If a rule yields ``FindingDraft(..., safe=True)``,
+This package detects no problems: each finding lists its repairs. If a rule yields ``FindingDraft(..., safe=True)``,
 the commands of that fix become repairs. Other repairs need a password, a certain order, or more safety checks. For
 those, the rule puts a function of this folder into ``FindingDraft.repairs``.
 """
@@ -17,7 +17,7 @@ from redkeep.model.plan import Plan
 
 
 def repairs(inputs: RepairInput) -> tuple[Repair, ...]:
-    """Returns the server repairs that are possible now. Repairs that depend on them are planned after the next check."""
+    """Returns the server repairs that are possible now. Repairs that must wait for them follow after the next check."""
     if inputs.checkup.spec is not None:  # Redkeep manages the servers, so ``redkeep apply`` repairs them
         return ()
     planned = [
@@ -31,11 +31,11 @@ def repairs(inputs: RepairInput) -> tuple[Repair, ...]:
         for change in finding.changes
         if isinstance(change, SettingCommand)
     ]
-    for plan in dict.fromkeys(plan for finding in inputs.findings for plan in finding.repairs):
-        planned += plan(inputs)
+    for planner in dict.fromkeys(planner for finding in inputs.findings for planner in finding.repairs):
+        planned += planner(inputs)
     # several findings can ask for the same commands
-    duplicates = by_key(((repair.node, repair.commands_text), repair) for repair in planned)
-    return tuple(same[0] for same in duplicates.values())
+    by_commands = by_key(((repair.node, repair.commands_text), repair) for repair in planned)
+    return tuple(same[0] for same in by_commands.values())
 
 
 def steps(

@@ -1,4 +1,4 @@
-"""Repairs of what Sentinels monitor and list: one Sentinel at a time, and only while the primary is up."""
+"""Repairs of Sentinels: forget nodes that are gone, set the quorum, and correct the address of the primary."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ from redkeep.doctor.rulehelpers.sentinelgroups import MIN_SENTINELS, SentinelGro
 from redkeep.model.checkup import Checkup, Node, number
 from redkeep.model.topology import Address, SentinelEntry, SentinelPeer
 
-#: SENTINEL RESET takes a pattern: a name with these characters would match others, too.
+#: SENTINEL RESET takes a pattern: a name with these characters could match other primaries, too.
 _GLOB_CHARACTERS = frozenset("*?[\\")
 #: Maximum age of a live Sentinel's last hello message. It sends one every two seconds.
 _MAX_HELLO_AGE_MS = 10_000
@@ -30,12 +30,12 @@ _SCRIPT_SETTINGS = ("notification-script", "client-reconfig-script")
 
 
 def reset_sentinel(node: Node, entry: SentinelEntry, inputs: RepairInput) -> Repairs:
-    """Makes the Sentinel forget the replicas and Sentinels that are gone. It then finds the running ones again."""
+    """Makes the Sentinel forget the replicas and Sentinels that are gone. Runs only while the primary is up."""
     checkup, primary = inputs.checkup, _current_primary(inputs.checkup, entry)
     if primary is None or set(entry.name) & _GLOB_CHARACTERS or reset_risk(checkup, entry):
         return
     stale = [peer for _, peer, _ in stale_peers(checkup, entry)]
-    if gone := [str(peer.address) for peer in stale if not _is_rediscovered(checkup, entry, primary, peer)]:
+    if gone := [str(peer.address) for peer in stale if not _would_reappear(checkup, entry, primary, peer)]:
         alive = [peer for peer in entry.sentinel_details if peer not in stale and not peer.flags & DOWN_FLAGS]
         yield Repair(
             "sentinel-ghost",
@@ -48,8 +48,8 @@ def reset_sentinel(node: Node, entry: SentinelEntry, inputs: RepairInput) -> Rep
         )
 
 
-def _is_rediscovered(checkup: Checkup, entry: SentinelEntry, primary: Node, peer: SentinelPeer) -> bool:
-    """Whether a reset Sentinel would find this node again: the primary lists it, or it still sends hello messages."""
+def _would_reappear(checkup: Checkup, entry: SentinelEntry, primary: Node, peer: SentinelPeer) -> bool:
+    """Whether the Sentinel would find this node again after a reset: the primary lists it, or it sends hello messages."""
     if primary.live_view and peer.address in {line.address for line in primary.live_view.replicas}:
         return True
     if peer not in entry.sentinel_details:
@@ -79,10 +79,10 @@ def set_quorum(rule: str, group: SentinelGroup, nodes: list[Node], inputs: Repai
     given_nodes = {str(checkup.at(address)) for address in inputs.named}
     if given_nodes and given_nodes.isdisjoint(servers | group.voters.keys()):
         return  # the user gave no address of a Sentinel or server of this group
-    # a smaller number may be incomplete: a new Sentinel has not discovered the others yet
+    # fewer than MIN_SENTINELS might mean that a new Sentinel has not discovered the others yet
     if group.down or len(group.voters) < MIN_SENTINELS:
         return
-    if any(_awaits_reset(checkup, entry) for _, entry in checkup.monitored if entry.name == group.name):
+    if any(_needs_reset(checkup, entry) for _, entry in checkup.monitored if entry.name == group.name):
         return
     command: ServerCommand = ("SENTINEL", "SET", group.name, "quorum", str(group.majority))
     why = f"{group.majority} of {len(group.voters)} Sentinels must agree"
@@ -90,7 +90,7 @@ def set_quorum(rule: str, group: SentinelGroup, nodes: list[Node], inputs: Repai
         yield Repair(rule, node.name, why, (command,), SAVED_BY_SENTINEL)
 
 
-def _awaits_reset(checkup: Checkup, entry: SentinelEntry) -> bool:
+def _needs_reset(checkup: Checkup, entry: SentinelEntry) -> bool:
     """Whether the Sentinel lists a node that is gone.
 
     A replica does not count if it would still be listed after the repairs, because replicas do not vote.
@@ -99,7 +99,7 @@ def _awaits_reset(checkup: Checkup, entry: SentinelEntry) -> bool:
     return any(
         kind == "Sentinel"
         or primary is None
-        or not (_is_rediscovered(checkup, entry, primary, peer) or may_come_back(checkup, peer))
+        or not (_would_reappear(checkup, entry, primary, peer) or may_come_back(checkup, peer))
         for kind, peer, _ in stale_peers(checkup, entry)
     )
 
@@ -107,7 +107,7 @@ def _awaits_reset(checkup: Checkup, entry: SentinelEntry) -> bool:
 def monitor_usable_address(inputs: RepairInput) -> Repairs:
     """Repairs Sentinels that monitor a primary at an unusable address, which they pass on to clients."""
     checkup = inputs.checkup
-    # a Sentinel that never reached its primary does not know its run ID
+    # a Sentinel that never reached the primary lacks the primary's run ID, so fall back to the only primary
     primaries = [node for node, view in checkup.primaries if not view.cluster]
     only_primary = primaries[0] if len(primaries) == 1 else None
     for node, entry in checkup.monitored:
@@ -117,16 +117,16 @@ def monitor_usable_address(inputs: RepairInput) -> Repairs:
         ip, login = reachable_address(checkup, primary), _sentinel_login(inputs, node, entry, primary)
         if not ip or login is None or not _can_monitor_again(checkup, node, entry):
             continue
-        correct = Address(ip, primary.address.port)
+        usable = Address(ip, primary.address.port)
         # this Sentinel can discover only the Sentinels that already monitor the correct address
         peers = sum(
-            n is not node and (e.name, e.address) == (entry.name, correct) for n, e in checkup.monitored
+            n is not node and (e.name, e.address) == (entry.name, usable) for n, e in checkup.monitored
         )
         yield Repair(
             rule_for_address(entry.address),
             node.name,
-            f"watch {correct} instead of {entry.address}, and advertise it to clients",
-            _monitor_again_commands(entry, correct, login),
+            f"watch {usable} instead of {entry.address}, and advertise it to clients",
+            _monitor_again_commands(entry, usable, login),
             SAVED_BY_SENTINEL,
             stage="in-turn",
             confirmation=SentinelReady(node.name, entry.name, _count_online_replicas(primary), peers),
@@ -141,7 +141,7 @@ def _can_monitor_again(checkup: Checkup, node: Node, entry: SentinelEntry) -> bo
     lacks renamed commands and scripts.
     """
     no_failover_yet = all(e.config_epoch == 0 for _, e in checkup.monitored if e.name == entry.name)
-    # A Sentinel that monitors a replica marks it as down. That is no real failover, so nothing can be lost.
+    # A Sentinel that monitors a replica marks it as down. That is not a real failover, so it does not count.
     server = checkup.by_id(entry.settings.get("runid", ""))
     failing_over = (server is None or server.role == "primary") and entry.flags & {
         "failover_in_progress",
@@ -161,7 +161,7 @@ def _sentinel_login(
 ) -> dict[str, Word] | None:
     """Returns the settings that restore the Sentinel's login after SENTINEL REMOVE, or ``None`` if unknown."""
     password = sentinel_setting(node, "auth-pass", entry.name)
-    if password is None:  # its file is unreadable
+    if password is None:  # the Sentinel's configuration file is unreadable
         visit = inputs.checkup.visit(primary)
         if visit and visit.allows_anonymous:
             return {}

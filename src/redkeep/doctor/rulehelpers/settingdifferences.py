@@ -13,8 +13,7 @@ from redkeep.planning.hostfiles.redisconf import SECRET_SETTINGS, same_value
 _NOT_COMPARED = frozenset(
     {"user", "loadmodule", "rename-command", "replicaof", "sentinel", "daemonize", "supervised", "maxclients"}
 )
-#: Maximum number of characters shown of a value.
-_MAX_CHARS = 60
+_MAX_SHOWN_CHARS = 60
 
 
 class SettingDifference(Value):
@@ -31,7 +30,7 @@ class SettingDifference(Value):
     wanted: str | None
     by_server: bool = False
 
-    def describe(self, file: str) -> str:
+    def describe(self, file_name: str) -> str:
         """Describes the difference for users, without secrets."""
         if self.name in SECRET_SETTINGS:
             sources = {"its file": self.file, "the deployment file": self.wanted}
@@ -39,14 +38,14 @@ class SettingDifference(Value):
             return f"{self.name} differs from the value in {' and in '.join(parts)}"
         text = f"{self.name} is {_shorten(self.running)} (CONFIG GET)"
         if self.file is not None:
-            text += f", {_shorten(self.file)} in {file}"
+            text += f", {_shorten(self.file)} in {file_name}"
         if self.wanted is not None:
             text += f", {_shorten(self.wanted)} in the deployment file"
         return text
 
 
 def setting_differences(node: Node) -> Iterator[SettingDifference]:
-    """Yields the differences, sorted by setting name. Skips settings that could not be read or that this version lacks."""
+    """Yields the differences, sorted by setting name. Skips settings that could not be read or that the server lacks."""
     view, process = node.live_view, node.process
     if view is None or not view.config:
         return
@@ -75,14 +74,14 @@ def _values_in_file(settings: Mapping[str, tuple[str, ...]]) -> dict[str, str]:
     """Returns one value per setting. The last line wins, except for settings whose lines accumulate."""
     effective = {name: values[-1] for name, values in settings.items() if values}
     if "save" in settings:
-        points: list[str] = []
+        save_points: list[str] = []
         for value in settings["save"]:
-            points = [*points, *value.split()] if value else []
-        effective["save"] = " ".join(points)
+            save_points = [*save_points, *value.split()] if value else []
+        effective["save"] = " ".join(save_points)
     if limits := settings.get("client-output-buffer-limit"):
         effective["client-output-buffer-limit"] = " ".join(limits)
     return effective
 
 
 def _shorten(value: str) -> str:
-    return f"{value[:_MAX_CHARS]}..." if len(value) > _MAX_CHARS else value or "(empty)"
+    return f"{value[:_MAX_SHOWN_CHARS]}..." if len(value) > _MAX_SHOWN_CHARS else value or "(empty)"

@@ -1,4 +1,4 @@
-"""Rules on Cluster nodes: down, listed by only some nodes, from another Cluster, or cut off from the bus."""
+"""Rules on Cluster nodes that are down, unknown to some nodes, from another Cluster, or unreachable on the bus port."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ from redkeep.model.topology import BUS_OFFSET, Address
 
 #: Flags in CLUSTER NODES: most primaries regard the node as down ("fail"), or only the reporting node does ("fail?").
 _FAILURE_FLAGS = ("fail", "fail?")
-#: Flags of entries that have no reachable node.
+#: Flags of CLUSTER NODES lines that do not describe a reachable node.
 _LEFTOVER_FLAGS = frozenset({"handshake", "noaddr"})
 #: Maximum number of CLUSTER FORGET commands in one fix.
 _MAX_FORGET = 3
@@ -30,7 +30,7 @@ def node_failing(checkup: Checkup) -> Iterator[FindingDraft]:
     for cluster in clusters(checkup):
         if cluster.flags.isdisjoint(_FAILURE_FLAGS):
             continue
-        # (nodes that report "fail", nodes that report "fail?") -> the IDs about which they report that
+        # (nodes that report "fail", nodes that report "fail?") -> the IDs of the reported nodes
         marked: dict[tuple[tuple[str, ...], ...], list[str]] = defaultdict(list)
         for node_id, lines in cluster.lines_by_id.items():
             flags = [(node.name, line.flags) for node, line in lines if "noaddr" not in line.flags]
@@ -60,7 +60,7 @@ def _addresses(cluster: Cluster, ids: list[str]) -> list[Address]:
 
 
 def _forget_fix(checkup: Checkup, cluster: Cluster, ids: list[str]) -> tuple[str, ...]:
-    """Returns CLUSTER FORGET commands for all nodes, or the reason why that is unsafe."""
+    """Returns commands that make all nodes forget the first ``_MAX_FORGET`` IDs, or the reason why that is unsafe."""
     if risk := next((f"{cluster.name_of(i)}: {r}" for i in ids if (r := forget_risk(cluster, i))), ""):
         advice = f"the other nodes must not forget this node ({risk}). How to bring it back or replace it:"
         return advice, explain_command("node-failing")
@@ -71,14 +71,13 @@ def _forget_fix(checkup: Checkup, cluster: Cluster, ids: list[str]) -> tuple[str
 @rule("node-stale", "warning", needs=("cluster",))
 def node_stale(checkup: Checkup) -> Iterator[FindingDraft]:
     for cluster in clusters(checkup):
-        yield from _leftover_entries(checkup, cluster)
+        yield from _handshake_and_noaddr_entries(checkup, cluster)
         yield from _partly_listed_nodes(checkup, cluster)
 
 
-def _leftover_entries(checkup: Checkup, cluster: Cluster) -> Iterator[FindingDraft]:
-    """Reports entries that are in handshake or have no address."""
+def _handshake_and_noaddr_entries(checkup: Checkup, cluster: Cluster) -> Iterator[FindingDraft]:
     why = (
-        "This is an entry of a former node, or of one whose bus port cannot be reached. It has no vote, and may come "
+        "This is an entry of a former node, or of one whose bus port cannot be reached. It has no vote, and might come "
         "back later."
     )
     lines = (
@@ -89,14 +88,14 @@ def _leftover_entries(checkup: Checkup, cluster: Cluster) -> Iterator[FindingDra
     # by address, because the ID changes at every attempt of a handshake
     in_handshake = by_key((str(line.address), node.name) for node, line in lines if "handshake" in line.flags)
     for nodes, addresses in _group_by_nodes(in_handshake).items():
-        fix = "open the bus port there; if no node should be there, the entry expires: redkeep explain node-stale"
-        evidence = f"in handshake for {listed(nodes)} (CLUSTER NODES)"
+        fix = "open the bus port at that address. If no node runs there, the entry expires: redkeep explain node-stale"
+        evidence = f"in handshake with {listed(nodes)} (CLUSTER NODES)"
         yield FindingDraft(listed(addresses), evidence, fix, why, about=addresses)
     without_address = by_key((line.id, node.name) for node, line in lines if "noaddr" in line.flags)
     for nodes, ids in _group_by_nodes(without_address).items():
         yield FindingDraft(
             listed(ids),
-            f"without address for {listed(nodes)} (CLUSTER NODES)",
+            f"listed without an address by {listed(nodes)} (CLUSTER NODES)",
             _forget_fix(checkup, cluster, ids),
             why,
             about=(*ids, *_addresses(cluster, ids)),
@@ -124,20 +123,20 @@ def _partly_listed_nodes(checkup: Checkup, cluster: Cluster) -> Iterator[Finding
             f"not known to {listed(names)}, but known to the rest of the {total} nodes (CLUSTER NODES)",
             _meet_fix(checkup, cluster, first, alive[0]) if alive else _forget_fix(checkup, cluster, ids),
             why="Nodes share their node lists, so this node will reappear on all of them. Until then, "
-            "some nodes send no client there, and do not notice if it fails.",
+            "some nodes do not redirect clients to it, and do not notice if it fails.",
             about=_addresses(cluster, ids),
             repairs=[partial(forget_node, cluster, node_id) for node_id in ids],
         )
 
 
-def _meet_fix(checkup: Checkup, cluster: Cluster, node: Node, other: str) -> Fix:
-    if slots := contested_slots(cluster, other):
+def _meet_fix(checkup: Checkup, cluster: Cluster, node: Node, other_id: str) -> Fix:
+    if slots := contested_slots(cluster, other_id):
         return (
             f"first save the keys of {slots} slots that both this node and others claim: one side "
             "deletes its keys when they meet",
             explain_command("slots-disputed"),
         )
-    return meet_command(checkup, cluster, node, other)
+    return meet_command(checkup, cluster, node, other_id)
 
 
 @rule("foreign-node", "error", needs=("cluster",))
@@ -158,7 +157,7 @@ def foreign_node(checkup: Checkup) -> Iterator[FindingDraft]:
 
 
 def _duplicate_id_fix(checkup: Checkup, cluster: Cluster, node_id: str, nodes: list[Node]) -> Fix:
-    """Gives each empty clone a new node ID. Servers refuse CLUSTER RESET on a primary that has keys."""
+    """Returns commands that give each empty copy a new node ID. Servers refuse CLUSTER RESET on a primary that has keys."""
     with_keys = [n for n in nodes if n.keys]
     empty = [n for n in nodes if not n.keys and n.role == "primary"]
     if len(with_keys) + len(empty) < len(nodes) or len(with_keys) > 1:
@@ -212,7 +211,7 @@ def _nodes_of_other_clusters(checkup: Checkup, main: Cluster, *others: Cluster) 
         if not (expected_id or checkup.spec or (main.voters and is_blank_node(node))):
             continue  # two Clusters are fine if the user gave addresses of both
         peers = len(view.nodes) - 1
-        knows = f"it knows {peers} other nodes, none of this Cluster" if peers else "it knows no other node"
+        knows = f"it knows {peers} nodes, all outside this Cluster" if peers else "it knows no other node"
         expected = f", where {listed(n for n, _ in main.members)} expect {expected_id[:12]}"
         yield FindingDraft(
             node.name,
@@ -230,7 +229,7 @@ def _join_fix(checkup: Checkup, main: Cluster, node: Node) -> Fix:
     if reason := meet_risk(node):
         return f"do not join it to this Cluster: {reason}", explain_command("foreign-node")
     if checkup.spec:
-        return "redkeep apply lets it join again"
+        return "redkeep apply adds it to the Cluster again"
     primaries = _primaries_without_replica(main)
     if not (primaries and primaries[0].cluster):
         return "if this node is yours:", meet_command(checkup, main, node, main.members[0][1].my_id)
@@ -249,7 +248,7 @@ _HANDSHAKE_S = 2
 
 
 def _replaced_ids(cluster: Cluster) -> list[str]:
-    """Returns the node IDs that are safe to forget, and at whose address a server with another ID answers."""
+    """Returns the IDs of replaced nodes (another ID now answers at their address), if they are safe to forget."""
     ids = dict.fromkeys(line.id for line in cluster.distinct_lines if "noaddr" in line.flags)
     return [node_id for node_id in ids if not forget_risk(cluster, node_id)]
 
@@ -280,9 +279,9 @@ def bus_unreachable(checkup: Checkup) -> Iterator[FindingDraft]:
             port = target.cluster.me.bus_port
         yield FindingDraft(
             name,
-            f"its bus, port {port}, cannot be reached from {listed(sources)}",
+            f"its Cluster bus port {port} cannot be reached from {listed(sources)}",
             f"open TCP port {port} of {host} to all nodes of the Cluster, and check "
-            "cluster-announce-bus-port where a NAT or a container is in between",
+            "cluster-announce-bus-port if the node is behind a NAT or in a container",
         )
 
 
@@ -305,7 +304,7 @@ def epoch_collision(checkup: Checkup) -> Iterator[FindingDraft]:
                 )
                 command = explain_command("slots-disputed")
             else:
-                advice = "open the bus ports between the nodes, and introduce them again:"
+                advice = "open the bus ports between the nodes, and connect the nodes again:"
                 command = meet_command(checkup, cluster, cluster.members_by_id[ids[0]][0], ids[-1])
             evidence = (
                 f"config epoch {epoch} at each of {len(ids)} primaries (their own line of CLUSTER NODES)"

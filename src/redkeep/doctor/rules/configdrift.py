@@ -1,4 +1,4 @@
-"""Rules on servers that differ from their configuration file, or from the deployment file."""
+"""Rules on servers whose running state differs from their configuration file, or from the deployment file."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from redkeep.model.finding import Command, listed
 #: Tolerance for comparing uptime with file times: both are in whole seconds.
 _PRECISION_S = 2.0
 
-#: Replaces the file name, so that nodes with the same drift in different files are grouped together.
+#: Stands for the file name, so that nodes with the same difference in different files share one finding.
 _FILE_PLACEHOLDER = "\0"
 
 
@@ -25,10 +25,10 @@ def config_drift(checkup: Checkup) -> Iterator[FindingDraft]:
     groups: dict[tuple[str, tuple[str, ...], bool], list[Node]] = defaultdict(list)
     for node, _ in checkup.servers:
         if diffs := list(setting_differences(node)):
-            edited = _edit_time(checkup, node)
+            edited_at = _edit_time(checkup, node)
             evidence = listed((d.describe(_FILE_PLACEHOLDER) for d in diffs), limit=4, between="; ")
-            evidence += _origin(node, diffs, edited)
-            groups[evidence, tuple(d.name for d in diffs), bool(edited)].append(node)
+            evidence += _describe_cause(node, diffs, edited_at)
+            groups[evidence, tuple(d.name for d in diffs), bool(edited_at)].append(node)
     for (evidence, names, was_edited), nodes in groups.items():
         files = list(dict.fromkeys(n.process.config_file if n.process else "its file" for n in nodes))
         file = files[0] if len(files) == 1 else f"its file ({listed(files, limit=2)})"
@@ -48,22 +48,21 @@ def _edit_time(checkup: Checkup, node: Node) -> datetime | None:
     return datetime.fromtimestamp(changed, checkup.time.tzinfo) if changed > started + _PRECISION_S else None
 
 
-def _origin(node: Node, diffs: list[SettingDifference], edited: datetime | None) -> str:
-    """Returns where the difference comes from, if that is known."""
-    on_disk = [d for d in diffs if d.file is not None]
-    if not on_disk or node.process is None or node.process.file_changed is None:
+def _describe_cause(node: Node, diffs: list[SettingDifference], edited_at: datetime | None) -> str:
+    file_diffs = [d for d in diffs if d.file is not None]
+    if not file_diffs or node.process is None or node.process.file_changed is None:
         return ""
-    if all(d.by_server for d in on_disk):
+    if all(d.by_server for d in file_diffs):
         return "; the server wrote its file itself (CONFIG REWRITE), and the setting was changed after that"
-    if edited is not None:
-        return f"; the file was changed {edited:%Y-%m-%d %H:%M} UTC, after the server's start"
+    if edited_at is not None:
+        return f"; the file was changed {edited_at:%Y-%m-%d %H:%M} UTC, after the server's start"
     if number(node.info.get("uptime_in_seconds"), -1) >= 0:
         return "; the file is older than the server's start, so this was set at run time (CONFIG SET)"
     return ""
 
 
 def _drift_fix(checkup: Checkup, nodes: list[Node], names: set[str], edited: bool) -> str:
-    """Returns advice but no command, because the difference may be intended."""
+    """Returns advice but no command, because the difference might be intended."""
     if checkup.spec:
         return "redkeep apply restores the values of the deployment file. To keep the running values, add them there first"
     view = nodes[0].live_view
@@ -88,8 +87,8 @@ def deployment_degraded(checkup: Checkup) -> Iterator[FindingDraft]:
             why="Roles and failover are checked again after the migration.",
         )
     if checkup.steps:
-        silent = any(node.live_view is None for node in checkup.nodes)
-        broken = silent or not checkup.primaries or not all(view.link_up for _, view in checkup.replicas)
+        unreachable = any(node.live_view is None for node in checkup.nodes)
+        broken = unreachable or not checkup.primaries or not all(view.link_up for _, view in checkup.replicas)
         nodes = [s.node or s.host or "deployment" for s in checkup.steps]
         reasons = [f"{s.node or s.host}: {s.why}" if s.node or s.host else s.why for s in checkup.steps]
         yield FindingDraft(
@@ -106,7 +105,7 @@ def deployment_degraded(checkup: Checkup) -> Iterator[FindingDraft]:
             "the host is no longer in the deployment file, but its old servers still run",
             ("this stops them, and keeps their data:", Command("redkeep apply")),
             about=(name, *addresses),
-            why="Applications with old addresses may write there, and its Sentinel may vote.",
+            why="Applications with old addresses might write to these servers, and the host's Sentinel might vote.",
         )
     down = {node.host for node in down_nodes(checkup)}
     for host in checkup.skipped_hosts:

@@ -1,4 +1,4 @@
-"""Rules on the commands that applications may run: too many, or too few."""
+"""Rules on ACL rights: applications may run dangerous commands, or are denied commands that they use."""
 
 from __future__ import annotations
 
@@ -22,10 +22,10 @@ def dangerous_commands(checkup: Checkup) -> Iterator[FindingDraft]:
         existing = [
             c for c in _DANGEROUS_COMMANDS if node.details.commands is None or c in node.details.commands
         ]
-        accounts = _application_users(node)
-        allowed = [c for c in existing if accounts and all(may_run(user, c) for user in accounts.values())]
+        users = _application_users(node)
+        allowed = [c for c in existing if users and all(may_run(user, c) for user in users.values())]
         if view.engine.version.major >= 6 and allowed:
-            yield _too_many_rights(checkup, node, list(accounts), allowed)
+            yield _too_many_rights(checkup, node, list(users), allowed)
         elif view.engine.version.major < 6 and existing:
             commands = listed(existing).upper()
             yield FindingDraft(
@@ -45,11 +45,11 @@ def _too_many_rights(checkup: Checkup, node: Node, names: list[str], allowed: li
         f"the user{'s' * (len(names) > 1)} {listed(names)} may run {listed(allowed).upper()} (ACL LIST)"
     )
     # if CLIENT LIST is refused, it is unknown which user the Sentinels log in as
-    unknown = "clients" in node.details.refused and checkup.sentinels
-    used_by_sentinels = [name for name in names if unknown or name in node.details.sentinel_users]
+    user_unknown = "clients" in node.details.refused and checkup.sentinels
+    used_by_sentinels = [name for name in names if user_unknown or name in node.details.sentinel_users]
     revoked = [c for c in allowed if not (used_by_sentinels and c == "replicaof")]
     needed = f"Sentinels log in as {listed(used_by_sentinels)} and need REPLICAOF"
-    advice = f"{needed}: give them their own user: redkeep explain dangerous-commands"
+    advice = f"{needed}. Give them their own user: redkeep explain dangerous-commands"
     if not revoked:
         return FindingDraft(node.name, evidence, advice, accepted=needed)
     rights = []
@@ -65,7 +65,7 @@ def _too_many_rights(checkup: Checkup, node: Node, names: list[str], allowed: li
 
 
 def _application_users(node: Node) -> dict[str, AclUser]:
-    """Returns the users that applications may use: ``default``, or if that is unusable, all users with data access."""
+    """Returns the users that applications probably use: ``default`` if usable, else all users with data access."""
     enabled = {name: user for name, user in acl_users(node).items() if user.on}
     if "default" in enabled and not is_harmless(enabled["default"]):
         return {"default": enabled["default"]}
@@ -95,7 +95,7 @@ def refused_command(checkup: Checkup) -> Iterator[FindingDraft]:
         alternatives = dict.fromkeys(alternative_to(c).replace("this", "the deployment") for c in counts)
         yield FindingDraft(
             "deployment",
-            f"refused to the user {user}: {summary}, the last time {minutes:.0f} min ago (ACL LOG)",
+            f"the user {user} was denied {summary}, most recently {minutes:.0f} min ago (ACL LOG)",
             list(alternatives) if has_alternative else _allow_fix(checkup, denials[0][0], user, list(counts)),
         )
 

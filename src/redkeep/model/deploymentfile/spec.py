@@ -1,4 +1,4 @@
-"""The keys of the deployment file, with every default filled in. ``load.py`` reads such a file.
+"""Defines the top-level keys of the deployment file, and their defaults. ``load.py`` reads such a file.
 
 sections.py and hosts.py have the nested sections. checks.py checks keys against each other.
 """
@@ -44,7 +44,7 @@ class Spec(SpecModel):
         default="main", description="Name of the deployment; used in folder and service names."
     )
     mode: Mode = Field(
-        description="standalone: one primary, with replicas if wanted, no automatic failover; sentinel: one primary, "
+        description="standalone: one primary and optional replicas, no automatic failover; sentinel: one primary, "
         "its replicas, and Sentinels that promote a replica if the primary fails; "
         "cluster: several primaries that share the keys."
     )
@@ -74,7 +74,7 @@ class Spec(SpecModel):
         default="rdb",
         json_schema_extra=_without_default,
         description="What is written to disk: snapshots (rdb), the append-only file (aof). Default: rdb, or "
-        "rdb+aof if backup.every is set. With aof, the hosts back up new writes every minute; with rdb, only snapshots.",
+        "rdb+aof if backup.every is set. With aof, backups get new writes every minute; with rdb, only snapshots.",
     )
     appendfsync: Literal["everysec", "always", "no"] = Field(
         default="everysec", description="When the append-only file is forced to disk."
@@ -140,7 +140,7 @@ class Spec(SpecModel):
     )
     accept_risk: StrictBool = Field(
         default=False,
-        description="true: deploy even if the plan reports a failure that the deployment would not survive.",
+        description="true: deploy even if the plan shows that the deployment would not survive some failure.",
     )
     adopted: StrictBool = Field(
         default=False,
@@ -157,7 +157,7 @@ class Spec(SpecModel):
         BeforeValidator(managedsettings.validate, json_schema_input_type=dict[str, str | int]),
     ] = Field(
         default={},
-        description="Further server settings, as in redis.conf, except those that Redkeep manages.",
+        description="Additional server settings, as in redis.conf, except those that Redkeep manages.",
     )
     hosts: tuple[HostSpec, ...] = Field(description="The machines, or `local` for this machine.")
 
@@ -188,7 +188,7 @@ class Spec(SpecModel):
 
     @property
     def timing(self) -> Timing:
-        """The timeouts that the key ``failover`` results in."""
+        """The timeouts derived from the key ``failover``."""
         return timing_of(self.failover, cluster=self.mode == "cluster")
 
     @property
@@ -205,7 +205,6 @@ class Spec(SpecModel):
         return scheduled and self.aof and engine.supports(Capability.MULTIPART_AOF)
 
     def host(self, name: str) -> HostSpec:
-        """Returns the host with this name, or raises ``KeyError``."""
         for host in self.hosts:
             if host.name == name:
                 return host

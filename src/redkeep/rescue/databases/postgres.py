@@ -54,10 +54,10 @@ _SESSION_OPTIONS = (
 _PAGE_BYTES = 8192
 #: Program directories of Debian's and PostgreSQL's own packages. ``{}`` is the major version.
 _BIN_DIRS = ("/usr/lib/postgresql/{}/bin", "/usr/pgsql-{}/bin", "/usr/local/pgsql-{}/bin")
-#: Substitute for missing locales. Its different collation affects only text indexes, which a dump does not read.
-_LOCALE = Path("/usr/lib/locale/C.utf8")
+#: Replaces missing locales. It sorts differently, but that affects only text indexes, which a dump does not read.
+_C_LOCALE = Path("/usr/lib/locale/C.utf8")
 #: The files that are not copied: settings, logs and runtime files. The files ``NUMBER_init`` are not copied either,
-#: because they make crash recovery empty the unlogged tables (reinit.c). Recovery still recreates such a file from the
+#: because crash recovery would then erase the unlogged tables (reinit.c). Recovery still recreates such a file from the
 #: write-ahead log (WAL) if its table was created or truncated after the last checkpoint.
 _EXCLUDED = re.compile(
     rb"(?:postmaster\.(?:pid|opts)|[^/]+\.(?:conf|signal|crt|key|pem)|log/.*|pg_log/.*|pg_stat_tmp/.*|.*/pgsql_tmp/.*)|"
@@ -115,7 +115,7 @@ class Postgres(DatabaseServer):
         (self.sandbox_dir / "empty").touch()
         (self.sandbox_dir / "locale").mkdir()
         for name in self._missing_locales:
-            (self.sandbox_dir / "locale" / name).symlink_to(_LOCALE)
+            (self.sandbox_dir / "locale" / name).symlink_to(_C_LOCALE)
 
     def _command(self, name: str, *arguments: str, **variables: str) -> list[str]:
         assignments = [f"{key}={value}" for key, value in variables.items()]
@@ -124,7 +124,7 @@ class Postgres(DatabaseServer):
     def start(self) -> None:
         if self.recovery_mode:  # discard the WAL and use the data files as they are
             name = "pg_resetwal" if find_program(self.folders, "pg_resetwal") else "pg_resetxlog"
-            # A server that panicked leaves this file.
+            # A server that stopped with a PANIC error does not delete this file.
             self.run_client(["/bin/rm", "-f", "/work/data/postmaster.pid"])
             self.run_client(self._command(name, "-f", "/work/data"))
         options = [word for key, value in _SAFE_SETTINGS.items() for word in ("-c", f"{key}={value}")]
@@ -159,7 +159,9 @@ class Postgres(DatabaseServer):
             conflicts = set(re.findall(r'could not create file "([^"]+)": File exists', stderr))
             if match := re.search(rb'= "superuser=(.*)"\t\(typeid', out):
                 self.superuser = match[1].decode("utf-8", "surrogateescape")
-            elif conflicts <= known_conflicts and (locales <= self._missing_locales or not _LOCALE.exists()):
+            elif conflicts <= known_conflicts and (
+                locales <= self._missing_locales or not _C_LOCALE.exists()
+            ):
                 raise ServerError(error or first_error(stderr, 0))
             known_conflicts |= conflicts
             self._missing_locales |= locales
@@ -167,25 +169,25 @@ class Postgres(DatabaseServer):
 
     def _run_on_database(
         self,
-        words: Sequence[str],
+        command: Sequence[str],
         database: str,
         write: Write,
-        text: str = "",
+        sql: str = "",
         *,
         ignore_damage: bool = False,
     ) -> None:
-        """Runs the client program ``words`` with ``text`` as its input.
+        """Runs a client program, such as psql, with ``sql`` as its input.
 
-        The user and the database are passed in environment variables, because a name in an argument could be taken
-        for an option.
+        The user and the database are passed in environment variables, because a name in an argument could be
+        misread as an option.
         """
         options = "-c zero_damaged_pages=on -c ignore_checksum_failure=on" if ignore_damage else ""
         variables = {"PGHOST": "/work", "PGUSER": self.superuser, "PGDATABASE": database}
         argv = self._command(
-            *words, **variables, PGCLIENTENCODING="UTF8", PGOPTIONS=f"{options} {_SESSION_OPTIONS}"
+            *command, **variables, PGCLIENTENCODING="UTF8", PGOPTIONS=f"{options} {_SESSION_OPTIONS}"
         )
         with self.restart_after_crash():
-            self.run_client(argv, write, to_bytes(text))
+            self.run_client(argv, write, to_bytes(sql))
 
     def rows(
         self,
@@ -201,8 +203,8 @@ class Postgres(DatabaseServer):
         If ``skip_errors`` is true, failing queries are skipped, and their messages are in ``self.errors``.
         """
         out = bytearray()
-        words = ["-X", "-A", "-t", "-q", "-z", "-0", "-v", f"ON_ERROR_STOP={'off' if skip_errors else 'on'}"]
-        self._run_on_database(["psql", *words], database, out.extend, queries, ignore_damage=ignore_damage)
+        flags = ["-X", "-A", "-t", "-q", "-z", "-0", "-v", f"ON_ERROR_STOP={'off' if skip_errors else 'on'}"]
+        self._run_on_database(["psql", *flags], database, out.extend, queries, ignore_damage=ignore_damage)
         values = out.decode("utf-8", "surrogateescape").split("\0")[:-1]
         return list(zip(*[iter(values)] * columns, strict=True))  # group the values into rows
 
@@ -216,13 +218,13 @@ class Postgres(DatabaseServer):
         )
 
     def dump_roles(self) -> bytes:
-        """Dumps all roles. Leaves out the creation of the role ``postgres``, which a new server already has."""
+        """Dumps all roles. Omits ``CREATE ROLE postgres``, because a new server already has that role."""
         out = bytearray()
         self._run_on_database(["pg_dumpall", "--roles-only"], "template1", out.extend)
         return bytes(out).replace(b"\nCREATE ROLE postgres;\n", b"\n")
 
 
-#: Makes values print the same on any version and with any settings. GMT needs no time zone files.
+#: Makes the text form of values independent of the server's version and settings. GMT needs no time zone files.
 STABLE_OUTPUT = """\
 SET client_min_messages = error;
 SET search_path = pg_catalog;
@@ -237,7 +239,7 @@ FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace
 WHERE c.relkind = 'r' AND n.nspname !~ '^pg_' AND n.nspname <> 'information_schema'
 ORDER BY n.nspname::text COLLATE "C", c.relname::text COLLATE "C"
 """
-#: One row per table: its quoted name, and whether it is logged.
+#: One row per table: its quoted name, and whether its changes go to the WAL ("f" for an UNLOGGED table).
 TABLES = f"""\
 SELECT format('%I.%I', n.nspname, c.relname), c.relpersistence = 'p'
 {_FROM_USER_TABLES};
@@ -248,11 +250,11 @@ SELECT format('SELECT %L, count(*), coalesce(sum((''x'' || left(md5(t::text), 15
   format('%I.%I', n.nspname, c.relname), format('%I.%I', n.nspname, c.relname))
 {_FROM_USER_TABLES}\\gexec
 """  # noqa: S608
-#: Finds code an intruder may have left: untrusted functions, file or command access, event triggers.
+#: Finds code that an intruder might have added: untrusted functions, file or command access, event triggers.
 SUSPICIOUS_CODE = """\
 SELECT format('function %I.%I (%s)', n.nspname, p.proname, l.lanname),
   CASE WHEN l.lanpltrusted THEN 'it reads or writes files, or builds and runs commands'
-    ELSE 'it may do anything on the server' END
+    ELSE 'it can do anything on the host' END
 FROM pg_proc p JOIN pg_namespace n ON n.oid = p.pronamespace JOIN pg_language l ON l.oid = p.prolang
 WHERE p.oid >= 16384 AND NOT EXISTS (SELECT FROM pg_depend d WHERE d.objid = p.oid AND d.deptype = 'e')
   AND (NOT l.lanpltrusted OR
@@ -262,7 +264,7 @@ WHERE NOT EXISTS (SELECT FROM pg_depend d WHERE d.objid = t.oid AND d.deptype = 
 """
 DATABASES = "SELECT datname FROM pg_database WHERE datname <> 'template0' ORDER BY datname;"
 SUPERUSERS = "SELECT rolname, 'a superuser' FROM pg_roles WHERE rolsuper AND oid <> 10 ORDER BY rolname;"
-#: Runs on the copy. Removes the passwords, which an intruder may know, and allows connections to every database.
+#: Runs on the copy. Removes the passwords, which an intruder might know, and allows connections to every database.
 UNLOCK = """\
 UPDATE pg_authid SET rolpassword = NULL;
 UPDATE pg_database SET datallowconn = true WHERE datname <> 'template0';
@@ -307,7 +309,7 @@ def dump(server: Postgres, result: DumpResult, emit: Emit) -> str:
 
 
 def _dump_database(server: Postgres, name: str, result: DumpResult, *, inconsistent: bool) -> Schema:
-    """Checks each table and dumps the database. ``inconsistent`` means that its files were copied at different times."""
+    """Checks each table and dumps the database. ``inconsistent`` is true if data pages are newer than the WAL."""
     problem = ""
     if server.recovery_mode:
         problem = "read without the write-ahead log: recent changes may be missing or partial"
@@ -316,9 +318,9 @@ def _dump_database(server: Postgres, name: str, result: DumpResult, *, inconsist
     elif server.datadir.unreadable_bytes:
         problem = "part of its files cannot be read"
     tables = server.rows(name, TABLES, 2)
-    intact = server.rows(name, STABLE_OUTPUT + CONTENTS, 3, skip_errors=True)
+    intact_tables = server.rows(name, STABLE_OUTPUT + CONTENTS, 3, skip_errors=True)
     error = first_error(server.errors, 0)
-    checksums = {table: (int(rows), contents) for table, rows, contents in intact}
+    checksums = {table: (int(rows), contents) for table, rows, contents in intact_tables}
     readable = set(checksums)
     if len(checksums) < len(tables):
         salvaged = server.rows(name, STABLE_OUTPUT + CONTENTS, 3, skip_errors=True, ignore_damage=True)
@@ -341,5 +343,5 @@ def _dump_database(server: Postgres, name: str, result: DumpResult, *, inconsist
         server.dump(out.write, name, options, ignore_damage=not exact)
     if all(table.state == "exact" for table in schema.tables) and re.fullmatch(r"[\w -]+", name):
         result.verify += f'\\connect "{name}"\n{STABLE_OUTPUT}{CONTENTS}'
-        result.expected += "".join("|".join(row) + "\n" for row in intact)
+        result.expected += "".join("|".join(row) + "\n" for row in intact_tables)
     return schema

@@ -1,9 +1,9 @@
-"""The helper program: mounts and reads the old host's disks. ``helperhost.py`` sends it to a helper host as text.
+"""The helper program: mounts and reads the old host's disks. ``helperhost.py`` sends this source code to a helper host.
 
 The program needs root, standard tools, and Python 3.6 (as in CentOS 8), so do not use newer syntax here.
 
-It mounts the disks in a private mount namespace, and loop devices disappear with their mounts. So it leaves nothing
-behind, even if it is killed. It enters the directory of the mounts with chroot, so links on a disk cannot reach the
+It leaves nothing behind, even if it is killed: the mounts are in a private mount namespace, and loop devices disappear
+with their mounts. It calls chroot on the directory of the mounts, so symbolic links on a disk cannot point to the
 helper host's files. It never executes a file from a disk.
 
 The program prints the partitions as a JSON line, then serves the requests of ``HelperConnection``:
@@ -33,14 +33,14 @@ IDLE_SECONDS = 3600
 MAX_ENTRIES = 20_000
 #: The first bytes of a disk image -> the name of its format in qemu-img.
 IMAGE_FORMATS = {b"QFI\xfb": "qcow2", b"KDMV": "vmdk", b"vhdxfile": "vhdx", b"conectix": "vpc"}
-#: A listing includes the first bytes of each file, which show its type, except for files in these directories.
+#: A listing includes each file's first bytes, to detect the file type. In these directories, those bytes are not read.
 PROGRAM_DIRS = tuple(b"/usr/lib /usr/share /usr/src /snap/ /var/lib/docker/overlay2/ /proc/ /sys/".split())
 HEADER_BYTES = 32
 SECTOR_BYTES = 512
-#: Flags for traversing a directory. O_PATH and O_NOATIME are missing on macOS, where Redkeep reads bundles.
+#: Flags for traversing a directory. O_PATH and O_NOATIME are missing on macOS, where Redkeep also imports this file.
 DIRECTORY_FLAGS = os.O_DIRECTORY | os.O_NOFOLLOW | getattr(os, "O_PATH", os.O_RDONLY)
 NOATIME = getattr(os, "O_NOATIME", 0)
-#: The request that reads an inode's flags (ioctl_iflags(2)).
+#: The ioctl number that reads an inode's flags (ioctl_iflags(2)).
 FS_IOC_GETFLAGS = 0x80086601
 #: Partitions that the kernel cannot mount directly: the type that blkid reports -> the kind in Redkeep's reports.
 UNMOUNTABLE_KINDS = {"crypto_LUKS": "luks", "LVM2_member": "lvm", "linux_raid_member": "raid"}
@@ -91,7 +91,7 @@ class Disks:
             mount_points = run("lsblk", "--noheadings", "--output", "MOUNTPOINT", path).split()
             if mount_points:
                 raise HelperError(
-                    f"{path} is in use on that host: use its mount point instead, {mount_points[0]}"
+                    f"{path} is mounted on that host. Use its mount point instead: {mount_points[0]}"
                 )
         else:
             device = self._attach_image(path)
@@ -114,7 +114,7 @@ class Disks:
             self._probe({"name": prefix.rstrip("-") or "disk", "disk": disk_index}, device)
 
     def _attach_image(self, path: str) -> str:
-        """Returns a loop device for an image. Formats other than raw are converted first."""
+        """Returns a loop device for an image. If the format is not raw, the device has a raw copy in /var/tmp."""
         with open(path, "rb") as file:
             header = file.read(8)
         for magic, image_format in IMAGE_FORMATS.items():
@@ -126,7 +126,9 @@ class Disks:
             # Refuse an image that refers to other files. An intruder can write such a header to a raw disk, to make
             # qemu-img read a file of the helper host.
             if info.get("backing-filename") or data.get("data-file") or other_files:
-                raise HelperError(f"{path} has a backing file: merge both first, with qemu-img convert")
+                raise HelperError(
+                    f"{path} has a backing file: first merge the two files with qemu-img convert"
+                )
             return self._attach_copy("qemu-img", "convert", "-f", image_format, "-O", "raw", path)
         return self._attach_loop(path, read_only=True)
 
@@ -171,7 +173,7 @@ class Disks:
             self._mount(part, "--types", kind, device)
 
     def _mount(self, part: Dict[str, Any], *source: str) -> None:
-        """Mounts a partition read-only. ``source`` are arguments for mount(8), of which the last is the device.
+        """Mounts a partition read-only. ``source`` holds arguments for mount(8), and ends with the device.
 
         The kernel must write to the device to replay a journal. If the device is read-only, a copy is mounted instead.
         """
@@ -179,7 +181,7 @@ class Disks:
         root = f"/{len(self.partitions)}"  # its path after the chroot
         mount_point = self.mount_dir + root
         os.mkdir(mount_point)
-        # XFS refuses a second file system with the same UUID, and the helper host may use the same cloud image.
+        # XFS refuses a second file system with the same UUID, and the helper host might use the same cloud image.
         options = "ro,noexec,nodev,nosuid" + (",nouuid" if part["kind"] == "xfs" else "")
         try:
             try:
@@ -196,7 +198,7 @@ class Disks:
     def add_logical_volumes(self) -> None:
         """Adds the LVM volumes of all disks.
 
-        The volume group is not activated, because the helper host may have a group of the same name. Instead, each
+        The volume group is not activated, because the helper host might have a group of the same name. Instead, each
         volume gets a device that is built from its ranges on the physical volumes.
         """
         if not self.physical_volumes:
@@ -215,18 +217,17 @@ class Disks:
             volume_id = segments[0]["vg_uuid"] + segments[0]["lv_uuid"]
             part = {"name": f"{group}/{name}", "volume": volume_id.replace("-", "")}
             try:
-                self._probe(part, self._map_volume(segments))
+                self._probe(part, self._create_volume_device(segments))
             except HelperError as error:
                 size = int(segments[0]["lv_size"])
                 self.partitions.append(dict(part, kind="", size_bytes=size, note=str(error)))
 
-    def _map_volume(self, segments: List[Dict[str, str]]) -> str:
-        """Returns a new device for a logical volume."""
+    def _create_volume_device(self, segments: List[Dict[str, str]]) -> str:
         if any(segment["pv_name"] == "[unknown]" for segment in segments):
             raise HelperError("disks of the volume group are missing: list all of them, separated by commas")
         if any(segment["segtype"] != "linear" for segment in segments):
             kind, command = segments[0]["segtype"], f"vgchange --activate y {segments[0]['vg_name']}"
-            raise HelperError(f"{kind} volume: on that host, {command}, then use the volume's device")
+            raise HelperError(f"{kind} volume: run {command} on that host, then use the volume's device")
         table = ""
         for segment in sorted(segments, key=lambda segment: int(segment["seg_start"])):
             extent_bytes = int(segment["vg_extent_size"])
@@ -251,7 +252,7 @@ class Disks:
 
 @contextmanager
 def open_nofollow(path: bytes) -> Iterator[int]:
-    """Opens a path without following any link. A forged directory can list one name as both a directory and a link."""
+    """Follows no symbolic link, even in parents: a forged directory can list one name as both a directory and a link."""
     *parents, last = path.strip(b"/").split(b"/")
     flags = os.O_RDONLY | os.O_NONBLOCK | os.O_NOFOLLOW | os.O_NOCTTY
     directory = os.open("/", DIRECTORY_FLAGS)
@@ -354,7 +355,7 @@ def read(ranges: List[Tuple[str, int, int]]) -> Reply:
 
 
 def data_segments(path: str) -> Reply:
-    """Returns the offset and length of each data segment of a file."""
+    """Returns the offset and length of each part of a sparse file that is not a hole."""
     ranges, end = [], 0
     with open_regular(path) as file:
         size = os.fstat(file).st_size
@@ -371,7 +372,7 @@ def data_segments(path: str) -> Reply:
 
 
 def inode_flags(path: str) -> Reply:
-    """Returns the bits of a file's flags, such as the flag for immutable files."""
+    """Returns a file's chattr(1) attributes, such as "immutable", as a bit mask."""
     with open_nofollow(path.encode("latin-1")) as file:
         return struct.unpack("I", fcntl.ioctl(file, FS_IOC_GETFLAGS, bytes(8))[:4])[0], b""
 
@@ -401,8 +402,8 @@ def main(mount_dir: str, *paths: str) -> None:
     run("mount", "-t", "tmpfs", "tmpfs", mount_dir)
     disks = Disks(mount_dir)
     try:
-        for number, path in enumerate(paths):
-            disks.add(number, os.path.realpath(path))
+        for disk_index, path in enumerate(paths):
+            disks.add(disk_index, os.path.realpath(path))
         disks.add_logical_volumes()
         reply: Dict[str, Any] = {"partitions": disks.partitions}
     except (HelperError, OSError) as error:

@@ -1,4 +1,4 @@
-"""Finds nginx and Apache sites: their names, directories, proxied ports and certificates."""
+"""Finds nginx and Apache sites (names, directories, proxied ports, certificates), and marks files for extraction."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from typing import Any
 from redkeep.rescue.disk.tree import is_file, text_of, to_bytes
 from redkeep.rescue.inspection.diskscan import DiskScan
 
-#: Limits against a hostile disk. Real configurations are much smaller.
+#: Limits, in case an intruder has prepared the disk. Real configurations are much smaller.
 _MAX_CONFIGURATIONS = 100
 _MAX_INCLUDES = 2_000
 _MAX_FILE_BYTES = 1 << 20
@@ -21,7 +21,7 @@ _MAX_DEPTH = 20
 #: A ``server`` block inherits these directives from the enclosing block, unless it sets them itself.
 _INHERITED = {"root", "index", "ssl_certificate", "ssl_certificate_key", "proxy_set_header"}
 
-#: An nginx directive as the parser crossplane returns it: ``directive`` (the name), ``args``, ``line`` and ``block``.
+#: An nginx directive as the library ``crossplane`` returns it: ``directive`` (the name), ``args``, ``line`` and ``block``.
 Directive = dict[str, Any]
 
 
@@ -50,7 +50,6 @@ def nginx_sites(scan: DiskScan) -> list[dict[str, Any]]:
 
 
 def nginx_configurations(scan: DiskScan) -> list[NginxConfig]:
-    """Parses each nginx.conf on the disk."""
     try:
         import crossplane
     except ImportError:
@@ -73,13 +72,13 @@ class NginxConfig:
     def __init__(self, scan: DiskScan, main: bytes, parse: Callable[..., Any]) -> None:
         self._scan, self._parse = scan, parse
         self.main = main
-        #: relative paths of includes, certificates and keys start here
+        #: the base for relative paths of includes, certificates and keys
         self.directory = main.rpartition(b"/")[0]
-        #: relative paths in ``root`` and ``alias`` directives start here
+        #: the base for relative paths in ``root`` and ``alias`` directives
         self.prefix = _guess_prefix(scan, main)
         #: path -> the directives of that file, with includes not expanded
         self.files: dict[bytes, list[Directive]] = {}
-        self._include_chain: list[bytes] = []
+        self._include_stack: list[bytes] = []
         self._include_count = self._directive_count = 0
         #: the directives with includes expanded; each has the additional key ``file``
         self.parsed = self._read_file(main, 0)
@@ -92,14 +91,14 @@ class NginxConfig:
     def _read_file(self, path: bytes, depth: int) -> list[Directive]:
         """Returns a file's directives. A file may be included several times, but not recursively."""
         self._include_count += 1
-        if depth > _MAX_DEPTH or self._include_count > _MAX_INCLUDES or path in self._include_chain:
+        if depth > _MAX_DEPTH or self._include_count > _MAX_INCLUDES or path in self._include_stack:
             return []
         if path not in self.files:
             text = self._scan.text(path, _MAX_FILE_BYTES)
             self.files[path] = self._parse_text(path, text) if text else []
-        self._include_chain.append(path)
+        self._include_stack.append(path)
         directives = self._expand(self.files[path], depth)
-        self._include_chain.pop()
+        self._include_stack.pop()
         return directives
 
     def _parse_text(self, path: bytes, text: str) -> list[Directive]:
@@ -128,7 +127,7 @@ class NginxConfig:
                 break
             if directive["directive"] == "include" and directive["args"]:
                 pattern = directive["args"][0]
-                # If nginx ran in a container, the path does not exist on the disk. Then try the last two names of
+                # If nginx ran in a container, the path does not exist on the disk. Then try the last two parts of
                 # the path, relative to the directory of nginx.conf.
                 relative_pattern = "/".join(pattern.split("/")[-2:])
                 matches = self._scan.matching(pattern, self.directory)
@@ -159,9 +158,9 @@ def _server_blocks(
             inner = directive.get("block", [])
             addresses = {
                 upstream["args"][0]: [
-                    server["args"][0] for server in _named(upstream.get("block", []), "server")
+                    server["args"][0] for server in _children(upstream.get("block", []), "server")
                 ]
-                for upstream in _named(inner, "upstream")
+                for upstream in _children(inner, "upstream")
             }
             inheritable = [d for d in inner if d["directive"] in _INHERITED]
             for server in _server_blocks(inner, addresses):
@@ -172,7 +171,7 @@ def _server_blocks(
             yield directive | {"upstreams": upstreams or {}}
 
 
-def _named(block: list[Directive], name: str) -> list[Directive]:
+def _children(block: list[Directive], name: str) -> list[Directive]:
     """Returns the directives directly in the block that have this name and at least one argument."""
     return [directive for directive in block if directive["directive"] == name and directive["args"]]
 
@@ -227,7 +226,7 @@ def _describe_site(server: Directive, config: NginxConfig) -> dict[str, Any]:
 
 
 def _upstream_servers(server: Directive, target: str) -> list[str]:
-    """Returns the addresses of the upstream in the target of a ``proxy_pass``, or else the address in the target."""
+    """Returns the addresses behind ``target``, the argument of ``proxy_pass``. It names an upstream or one address."""
     host = re.sub(r"^\w+://", "", target)
     host = host if host.startswith("unix:") else host.split("/")[0]
     return list(server["upstreams"].get(host, [])) or [host]

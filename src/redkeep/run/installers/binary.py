@@ -1,4 +1,4 @@
-"""``source: binary``: a server that is on the host already, at the path given in the deployment file."""
+"""``source: binary``: uses a server program that is already on the host, at the path in the deployment file."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ async def find(host: Host, _facts: HostFacts | None, request: EngineRequest) -> 
 
 
 async def install(job: Installation) -> Installed:
-    """Installs nothing. Returns the server, or raises ``EngineError`` if it is not usable."""
+    """Installs nothing. Identifies the server program, or raises ``EngineError`` if it is not usable."""
     host, request = job.host, job.request
     path, where = _path(host, request), f"host {host.name}"
     installed = await identify_server(host, path)
@@ -43,7 +43,7 @@ async def install(job: Installation) -> Installed:
 def _path(host: Host, request: EngineRequest) -> str:
     if not request.path or not request.path.startswith("/"):
         raise EngineError(
-            f"`source: binary` needs the absolute path of a server, not {request.path!r}",
+            f"`source: binary` needs the absolute path of a server program, not {request.path!r}",
             where=f"engine.path, for host {host.name}",
             next="write `path: /usr/local/bin/redis-server` under the key `engine`",
         )

@@ -1,6 +1,6 @@
 """``source: tarball``: builds Redis or Valkey on the host from the operator's source archive.
 
-The host needs a compiler but no internet access. The new server is tested, and then installed by renaming its folder.
+The host needs a compiler but no internet access. The new program is tested, then moved into place in one rename.
 
 The build runs in a temporary folder, under a UID that neither distributions nor systemd assign
 (https://systemd.io/UIDS-GIDS). The user ``nobody`` is not safe: other services run as that user and could change the
@@ -30,10 +30,10 @@ from redkeep.run.installers.installation import (
 )
 from redkeep.run.installers.toolchain import Toolchain, prepare_toolchain
 
-#: Timeout in seconds for a build, long enough for a small host.
-_BUILD_LIMIT = 3600.0
+#: Long enough for a small host.
+_BUILD_TIMEOUT_S = 3600.0
 
-#: Messages by the exit status of the build script.
+#: Exit status of the build script -> message.
 _FAILURES = {71: "the build failed", 72: "the server was built but does not work"}
 
 #: Matches the lines of build output that explain a failure.
@@ -41,7 +41,7 @@ _ERROR_LINE = re.compile(
     r"\berror\b:|fatal error|undefined reference|cannot find -l|No space left|not found|Killed|\[err\]|No such file"
 )
 
-_BUILD = """\
+_BUILD_SCRIPT = """\
 set -eu
 export LC_ALL=C
 umask 022
@@ -99,8 +99,8 @@ sync
 
 
 async def find(host: Host, facts: HostFacts, request: EngineRequest) -> Installed | None:
-    """Returns the server that was built from exactly this archive, if any."""
-    short_digest = archive_digest(_path(request))[:12]
+    """Returns the server program that was built from exactly this archive, if any."""
+    short_digest = archive_digest(_archive_path(request))[:12]
     glob = f"/{request.flavor}-*-{short_digest}/bin/{request.flavor}-server"
     installed = await identify_server(host, install_folder(host, facts), glob=glob)
     return installed if installed and is_requested(request, installed.engine) else None
@@ -109,11 +109,11 @@ async def find(host: Host, facts: HostFacts, request: EngineRequest) -> Installe
 async def install(job: Installation) -> Installed:
     """Builds and installs the server, which takes a minute or more. Reuses an earlier build."""
     host, facts, request = job.host, job.facts, job.request
-    sources = await asyncio.to_thread(read_archive, _path(request))
+    sources = await asyncio.to_thread(read_archive, _archive_path(request))
     check_engine(host, request, sources.engine, job.note)
     if not is_requested(request, sources.engine):
         raise EngineError(
-            f"the sources are {sources.engine}, but version {request.version} was requested",
+            f"the archive contains {sources.engine}, but version {request.version} was requested",
             where=str(sources.path),
             next="correct the key `engine.version` or `engine.path`",
         )
@@ -126,14 +126,14 @@ async def install(job: Installation) -> Installed:
         raise EngineError(
             f"the built server reports {built.engine if built else 'nothing'}, not {sources.engine}",
             where=f"host {host.name}",
-            next=f"see {Path(server).parent.parent}/build.log there",
+            next=f"see {Path(server).parent.parent}/build.log on that host",
         )
     return built
 
 
 async def expected(request: EngineRequest) -> Engine:
-    """Returns the engine that the sources declare. Assumes TLS support, which needs OpenSSL's headers on the host."""
-    return (await asyncio.to_thread(read_archive, _path(request))).engine
+    """Returns the engine that a build would produce. Assumes TLS support, which needs OpenSSL's headers on the host."""
+    return (await asyncio.to_thread(read_archive, _archive_path(request))).engine
 
 
 async def _build(job: Installation, sources: SourceArchive, tools: Toolchain) -> None:
@@ -156,7 +156,7 @@ async def _build(job: Installation, sources: SourceArchive, tools: Toolchain) ->
     await host.run(f"umask 022; mkdir -p {shlex.quote(base)}")
     await host.upload(str(sources.path), archive, mode=0o600)
     variables = "".join(f"{name}={shlex.quote(value)}\n" for name, value in settings.items())
-    result = await host.run(variables + _BUILD, check=False, timeout=_BUILD_LIMIT)
+    result = await host.run(variables + _BUILD_SCRIPT, check=False, timeout=_BUILD_TIMEOUT_S)
     if result.ok:
         if sources.includes_jemalloc and "malloc=libc" in result.stdout:
             job.note(f"jemalloc could not be built on {host.name}: libc's allocator is used")
@@ -170,15 +170,15 @@ async def _build(job: Installation, sources: SourceArchive, tools: Toolchain) ->
     failure = _FAILURES.get(result.status, "the build was aborted")
     raise EngineError(
         f"{sources.engine}: {failure}: {last_error}",
-        where=f"host {host.name}, whole log: {base}/{sources.name}.log",
+        where=f"host {host.name}, full log: {base}/{sources.name}.log",
         next="fix this and run the command again; " + other_sources_hint(job.request),
     )
 
 
-def _path(request: EngineRequest) -> Path:
+def _archive_path(request: EngineRequest) -> Path:
     if not request.path:
         raise EngineError(
-            "`source: tarball` needs the sources",
+            "`source: tarball` needs the path of a source archive",
             where="engine.path",
             next="write `path: redis-7.2.5.tar.gz` under the key `engine`",
         )

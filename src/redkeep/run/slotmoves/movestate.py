@@ -13,10 +13,10 @@ from pathlib import Path
 from redkeep.model.events import Emit, Progress
 from redkeep.planning.reshard import MoveMethod
 
-#: Default p99 latency in seconds for clients of a source.
+#: Default limit, in seconds, on the p99 latency for clients of a source (the node that sends the slots).
 MAX_LATENCY = 0.005
 #: Maximum number of sources that send to one target. With two, one prepares a batch while the target loads the
-#: other's; a third mostly delays clients. Measured on two cores: with three sources, the clients' p99 was 6.4 to
+#: other's. A third mostly delays clients. Measured on two cores: with three sources, the clients' p99 was 6.4 to
 #: 8.1 ms and the move took 9 to 11 s. With two sources, p99 was 4.0 to 5.1 ms and the move took 9.4 to 12.3 s.
 MAX_SOURCES = 2
 
@@ -25,7 +25,7 @@ MAX_SOURCES = 2
 class MoveState:
     #: the p99 latency, in seconds, that moving keys in batches may add for clients
     max_latency: float = MAX_LATENCY
-    #: The longest time, in seconds, that a shard may pause. ``None`` allows atomic migration, which needs about 0.1 s.
+    #: The longest time, in seconds, that a shard may pause. ``None`` allows atomic migration, which pauses about 0.1 s.
     max_pause: float | None = None
     #: Where to save keys that exist on both the source and the target. Without a folder, such keys stop the move.
     folder: Path | None = None
@@ -40,7 +40,7 @@ class MoveState:
     planned_slots: int = 0
     moved_slots: int = 0
     moved_keys: int = 0
-    #: number of slots that got a single owner again after an interrupted move
+    #: number of slots that an interrupted move left half-moved, and that now have one owner again
     repaired_slots: int = 0
     #: the methods that were used: "atomic", "migrate" (key by key), or both
     methods: set[str] = field(default_factory=set)
@@ -61,12 +61,12 @@ class MoveState:
         mark a slot as importing during an atomic import ("Slot import in progress"), and vice versa.
         """
 
-        def free() -> bool:
+        def nodes_are_free() -> bool:
             others = (counts for other, counts in self._reserved.items() if other != method)
             return not any(counts[node] for counts in others for node in nodes)
 
         async with self._reservation_ended:
-            await self._reservation_ended.wait_for(free)
+            await self._reservation_ended.wait_for(nodes_are_free)
             self._reserved[method].update(nodes)
         try:
             yield
@@ -88,6 +88,6 @@ class MoveState:
             return
         self._reported_at = now
         seconds = max(now - self._started_at, 1e-3)
-        left = seconds * (self.planned_slots / self.moved_slots - 1) if self.moved_slots else 0.0
-        rate = f"{self.moved_keys / seconds:,.0f} keys/s" + ("" if done else f", about {left:.0f} s left")
+        left_s = seconds * (self.planned_slots / self.moved_slots - 1) if self.moved_slots else 0.0
+        rate = f"{self.moved_keys / seconds:,.0f} keys/s" + ("" if done else f", about {left_s:.0f} s left")
         emit(Progress(f"moving hash slots ({rate})", self.moved_slots, self.planned_slots, "slots"))

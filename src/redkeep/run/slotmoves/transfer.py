@@ -27,20 +27,20 @@ from redkeep.run.tasks import becomes_true
 from redkeep.wire.client import Client, Login
 from redkeep.wire.replies import cluster_view, info, text
 
-#: Timeout in seconds. It is long, because a command may have to wait in the server for a slow MIGRATE.
+#: Timeout in seconds. It is long, because a slow MIGRATE blocks the server and delays other commands.
 COMMAND_TIMEOUT = 60.0
 #: Number of slots assigned per batch, and seconds between batches. The target broadcasts each assignment
 #: (``clusterBroadcastPong`` in SETSLOT NODE), and every node then scans all slots: assigning 64 slots at once blocked
 #: every node for 5 ms.
 ASSIGN_BATCH = 8
 ASSIGN_PAUSE = 0.002
-#: Seconds to wait for ``cluster_state:ok`` on a target that has just joined or received its first slot.
-CLUSTER_OK_LIMIT = 30.0
+#: Time to wait for ``cluster_state:ok`` on a target that has just joined or received its first slot.
+CLUSTER_OK_TIMEOUT_S = 30.0
 
 
 @dataclass
 class MoveNode:
-    """A source or target node, its ID, and a separate connection to it."""
+    """A source or target node, its ID, and a connection that only this move uses."""
 
     node: DesiredNode
     id: str
@@ -75,13 +75,13 @@ class MoveNode:
 
         Skips the slots for which this node already has that owner, and the slots that it owns itself.
 
-        A node ignores updates for slots that it imports (``clusterUpdateSlotsConfigWith``). If the owner of these
-        slots then fails over, the node has no owner for them and answers CLUSTERDOWN.
+        A node ignores updates for slots that it imports (``clusterUpdateSlotsConfigWith``). So it must learn the
+        owner before the import. Otherwise it can be left without an owner for these slots, and answer CLUSTERDOWN.
         """
         view = await self.view()
-        known = {s for n in view.nodes if n.id == owner for s in in_ranges(n.slots)}
-        known.update(in_ranges(view.me.slots))
-        await self.all([("CLUSTER", "SETSLOT", s, "NODE", owner) for s in slots if s not in known])
+        skipped = {s for n in view.nodes if n.id == owner for s in in_ranges(n.slots)}
+        skipped.update(in_ranges(view.me.slots))
+        await self.all([("CLUSTER", "SETSLOT", s, "NODE", owner) for s in slots if s not in skipped])
 
 
 class Transfer(Value):
@@ -93,7 +93,7 @@ class Transfer(Value):
     login: Login | None
 
     def migrate(self, keys: Sequence[bytes], *, timeout_ms: int, replace: bool = False) -> tuple[Any, ...]:
-        """Returns a MIGRATE command. While the source waits for the target, it blocks for up to ``timeout_ms``."""
+        """Returns a MIGRATE command. That command blocks the source while it waits for the target, up to ``timeout_ms``."""
         host, port = self.target.node.announced
         auth = ("AUTH2", self.login.user, self.login.password) if self.login and self.login.password else ()
         options = ("REPLACE",) if replace else ()
@@ -109,7 +109,7 @@ class Transfer(Value):
         """Assigns the slots to the target. Raises ``EngineError`` if the source still has keys, which would be lost."""
         if left := await self.source.slots_with_keys(slots):
             raise EngineError(
-                f"{sum(left.values())} keys of {len(left)} hash slots are still there",
+                f"{sum(left.values())} keys in {len(left)} hash slots are still on the source",
                 where=self.source.name,
                 next="run the command again to continue",
             )
@@ -125,7 +125,7 @@ class Transfer(Value):
     async def _source_is_primary(self) -> bool:
         """Whether the source is still a primary.
 
-        A source that loses its last slot becomes a replica of the target, and may already be loading the target's data.
+        A source that loses its last slot becomes a replica of the target, and might already be loading the target's data.
         """
         try:
             return (await self.source.view()).me.is_primary
@@ -137,18 +137,17 @@ class Transfer(Value):
 
 @contextlib.asynccontextmanager
 async def open_node(fleet: Fleet, node: DesiredNode) -> AsyncIterator[MoveNode]:
-    """Opens a separate connection to the node while the block runs."""
     async with await fleet.new_client(node) as client:
         move_node = MoveNode(node, text(await client.call("CLUSTER", "MYID")), client)
         try:
             yield move_node
         finally:
-            move_node.client.close()  # ``answers_within`` may have replaced the first connection
+            move_node.client.close()  # ``answers_within`` might have replaced the first connection
 
 
 async def wait_for_cluster_ok(target: MoveNode) -> None:
     """Waits for ``cluster_state:ok``. Until then, the target answers CLUSTERDOWN."""
-    deadline = time.monotonic() + CLUSTER_OK_LIMIT
+    deadline = time.monotonic() + CLUSTER_OK_TIMEOUT_S
     while info(await target.client.call("CLUSTER", "INFO")).get("cluster_state") != "ok":
         if time.monotonic() > deadline:
             raise EngineError(
