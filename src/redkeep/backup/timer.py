@@ -8,9 +8,9 @@ from redkeep.model.files import RemoteFile
 from redkeep.planning.hostfiles.layout import Layout
 
 _FOLDER = "/etc/systemd/system"
-#: Command of backup.sh -> (suffix of the unit's name, systemd schedule).
-#: The command ``due`` runs every five minutes and takes a snapshot only if one is due, so a failure is retried soon.
-#: The command ``writes`` runs every minute. It has its own unit, so that it never waits for a snapshot.
+#: Subcommand of backup.sh -> (suffix of the unit's name, systemd schedule).
+#: ``due`` runs every five minutes and takes a snapshot if the last one is too old. So a failed backup is retried soon.
+#: ``writes`` backs up new writes every minute. It has its own unit, so that it never waits for a snapshot.
 _TIMERS = {"due": ("backup", "*:0/5"), "writes": ("backup-writes", "*:*")}
 
 

@@ -1,4 +1,4 @@
-"""Reads server logs, and the systemd units of stopped servers. Changes nothing."""
+"""Reads the logs of servers. For stopped servers, also reads their systemd units. Changes nothing."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from redkeep.hosts.base import Host
 from redkeep.hosts.shell import fill_script, split_at_marks
 from redkeep.model.nodedetails import ServerLog
 
-#: The beginning of both scripts below. They read at most the last 60 lines and 60 kB of a log, and never follow a link.
+#: The beginning of both scripts below. They read at most the last 60 lines and 60 kB of a log, and skip symbolic links.
 _PREAMBLE = r"""
 export LC_ALL=C PATH="$PATH:/usr/sbin:/sbin"
 readable() { [ -f "$1" ] && [ ! -L "$1" ]; }
@@ -46,7 +46,7 @@ done
 
 
 async def running_logs(host: Host, files: Sequence[str]) -> dict[str, ServerLog]:
-    """Returns the logs by path, omitting unreadable files."""
+    """Returns path -> the last lines of that log file. Files that cannot be read are left out."""
     parts = await _run(host, _READ_LOGS, FILES=shlex.join(files))
     return {file: ServerLog(file, tuple(lines)) for file, lines in parts}
 
@@ -54,11 +54,11 @@ async def running_logs(host: Host, files: Sequence[str]) -> dict[str, ServerLog]
 async def stopped_units(host: Host) -> list[ServerLog]:
     """Returns the logs of the inactive systemd services that seem to run Redis or Valkey."""
     logs: list[ServerLog] = []
-    unit: Mapping[str, str] = {}
+    properties: Mapping[str, str] = {}
     config, settings, journal = "", dict[str, str](), list[str]()
     for header, lines in await _run(host, _READ_STOPPED_UNITS):
         if header == "@unit":
-            unit = dict(line.split("=", 1) for line in lines if "=" in line)
+            properties = dict(line.split("=", 1) for line in lines if "=" in line)
         elif header.startswith("@config"):
             config = header.removeprefix("@config").strip()
             pairs = [line.split(None, 1) for line in lines]
@@ -71,8 +71,8 @@ async def stopped_units(host: Host) -> list[ServerLog]:
             log = ServerLog(
                 file=settings.get("logfile", ""),
                 lines=tuple(lines[max(starts, default=0) :]),  # since the last start
-                unit=unit.get("Id", ""),
-                properties=unit,
+                unit=properties.get("Id", ""),
+                properties=properties,
                 config_file=config,
                 settings=settings,
                 journal=tuple(journal),

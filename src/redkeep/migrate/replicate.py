@@ -30,8 +30,6 @@ _STALL_SECONDS = 30.0
 
 
 class MigrationResult(Value):
-    """The result of one ``redkeep migrate`` command."""
-
     #: "following" (the old server is the primary), "cut-over" (the new server is the primary), "back" (the old server
     #: is the primary again), "finished" or "cancelled"
     phase: str
@@ -40,7 +38,7 @@ class MigrationResult(Value):
     #: the number of keys that were compared, and the number of those that differ
     keys: int = 0
     different: int = 0
-    #: the replication delay, or the expected duration of the final copy if keys are copied
+    #: the replication delay; with ``copied``, the expected duration of the final copy
     behind_ms: float = 0.0
     #: how long writes were stopped while the servers swapped roles
     writes_held_ms: int | None = None
@@ -48,7 +46,7 @@ class MigrationResult(Value):
     clients: Sequence[str] = ()
     #: whether the old server replicates from the new server, so that a rollback is possible
     way_back: bool = True
-    #: whether keys were copied instead of replicated
+    #: whether Redkeep copies the keys one by one, because replication is not possible
     copied: bool = False
     warnings: Sequence[str] = ()
     differences: Sequence[Difference] = ()
@@ -71,32 +69,32 @@ async def migrate(
     approve: Approve,
     emit: Emit,
 ) -> MigrationResult:
-    """Starts or resumes a migration. Raises ``RefusedError`` before any change if it cannot work."""
+    """Starts or resumes a migration. Raises ``RefusedError`` before any change if the migration is not possible."""
     async with open_sides(spec, file, approve, emit, url=url, access=access) as sides:
         migration = sides.migration
         if migration.phase != "following":
-            await sides.store()  # the user may have given a new password
+            await sides.store()  # the user might have given a new password
             raise RefusedError(
-                "the roles have been changed already, or a change of roles was interrupted",
+                "--cut-over has already run, or --cut-over or --back was interrupted",
                 where=migration.source,
                 next="redkeep migrate --cut-over continues, and redkeep migrate --back returns to the old server",
             )
-        copy_reason = "" if sides.resumed else await check_before_start(sides)
-        # Do not repeat this in later runs: the command statistics then include Redkeep's own scripts.
+        why_no_replication = "" if sides.resumed else await check_before_start(sides)
+        # Later runs skip this, except with --sample: the old server's command statistics then include Redkeep's scripts.
         if sample_seconds or not sides.resumed:
             warnings = await application_warnings(sides, sample_seconds)
             sides.migration = replace(migration, warnings=warnings)
             for warning in warnings:
                 emit(Note(f"warning: {warning}"))
         if not sides.resumed:
-            sides.migration = replace(sides.migration, copied=bool(copy_reason))
+            sides.migration = replace(sides.migration, copied=bool(why_no_replication))
             count = sum(sides.old_primaries.databases.values())
             text = f"copy {count:,} keys from {migration.source}, and keep the copy up to date?"
             detail = "Applications are not affected. The old server sends one full copy, as to any replica."
-            if copy_reason:
+            if why_no_replication:
                 detail = (
-                    f"Applications are not affected. Replication from the old server is not possible: {copy_reason}. "
-                    "So --cut-over stops writes until the last changes are copied."
+                    "Applications are not affected. Replication from the old server is not possible: "
+                    f"{why_no_replication}. So --cut-over stops writes until the last changes are copied."
                 )
             await sides.confirm(text, detail)
         if sides.migration.copied:
@@ -132,7 +130,7 @@ async def replicate_from_old(sides: Sides) -> None:
     await stop_monitoring(sides)
     info = await replication_info(sides.new)
     address, _ = local_addresses(sides)
-    if info["role"] == "master":  # applications may have written to it since the first check
+    if info["role"] == "master":  # applications might have written to the new server since the first check
         await sides.new_primaries.refresh()
         await check_empty(sides)
     await prepare_as_replica(sides)
@@ -150,12 +148,12 @@ def replicates_from(info: dict[str, str], address: Address) -> bool:
 
 async def prepare_as_replica(sides: Sides) -> None:
     """Configures the new server to replicate from the old one, also after a restart."""
-    settings = saved = sides.replica_settings
+    settings = after_restart = sides.replica_settings
     if sides.into_cluster and "master_host" not in await replication_info(sides.new):
         # Until nodes.conf lists the old server as its primary, the new server would restart as a second primary.
-        saved = settings | REFUSE_WRITES
+        after_restart = settings | REFUSE_WRITES
         del settings["min-replicas-to-write"]
-    await sides.save_settings(saved)
+    await sides.save_settings(after_restart)
     await config_set(sides.new.client, settings)
 
 
@@ -202,7 +200,7 @@ async def wait_for_sync(node: Primary, emit: Emit) -> None:
             last_progress, last_state = loop.time(), state
         if loop.time() - last_progress > _STALL_SECONDS:
             raise WireError(
-                f"{node.name} gets no copy from {info.get('master_host')}:{info.get('master_port')}",
+                f"{node.name} receives no data from {info.get('master_host')}:{info.get('master_port')}",
                 where=node.name,
                 next="redkeep log and the old server's log show why; the user needs the permissions +psync +replconf +ping",
             )

@@ -2,7 +2,7 @@
 # unfence LOCK: lets the old servers accept writes again if `redkeep migrate --cut-over` ends before its last copy is
 # complete. bycopy.py starts this script on a host of the deployment, in a folder with the file `settings`.
 #
-# Redkeep holds LOCK while it runs, and deletes `settings` when the copy is complete. If the file is still there once
+# Redkeep holds LOCK while it runs, and deletes `settings` when the copy is complete. If `settings` still exists when
 # the lock is free, Redkeep was killed or disconnected.
 set -u
 export LC_ALL=C
@@ -12,7 +12,7 @@ export LC_ALL=C
 exec 8>>"$1"
 for _ in {1..720}; do # an old server may be down or unreachable: try for an hour
     flock 8
-    # Once `settings` is renamed, Redkeep fails to delete it, and so does not report a successful cutover.
+    # Rename `settings` to `taken`. Redkeep then cannot delete `settings`, and does not report a successful cutover.
     [ -e taken ] || mv settings taken || exit
     . ./taken
     CLI_OPTIONS=(${GATE_USER:+--user "$GATE_USER"})

@@ -1,7 +1,7 @@
 """Compares the deployment with the old server while applications write to it.
 
 A frequently written key differs whenever the servers are read one after the other. So differing keys are compared
-again. If they still differ, they are compared while writes to the old server are paused for some milliseconds.
+again. If they still differ, they are compared while writes to the old server are paused for a few milliseconds.
 """
 
 from __future__ import annotations
@@ -18,18 +18,16 @@ from redkeep.migrate.migration import replication_info
 from redkeep.model.engine import Capability
 from redkeep.model.events import Emit
 
-#: Maximum duration of one pause of writes.
-_PAUSE_MS = 300
+_MAX_WRITE_PAUSE_MS = 300
 _KEYS_PER_PAUSE = 50
-#: Maximum number of comparisons of one batch while writes continue. The same number is then tried with writes paused.
+#: Maximum number of comparisons of one batch: first while writes continue, then again with writes paused.
 _TRIES = 5
 #: Maximum number of comparisons if writes cannot be paused (before Redis 6.2).
-_MAX_RECHECKS = 200
+_TRIES_WITHOUT_PAUSE = 200
 #: Seconds that the replica may take to catch up.
 _CATCH_UP_SECONDS = 60.0
 
-#: A function (source, target, keys) that handles keys that differed. It returns key -> difference for those that still
-#: do.
+#: A function (source, target, keys) that checks keys again. Returns key -> difference for the keys that still differ.
 Recheck = Callable[[Primaries, Primaries, list[bytes]], Awaitable[dict[bytes, str]]]
 
 
@@ -76,7 +74,7 @@ async def compare_live(source: Primaries, target: Primaries, emit: Emit) -> Comp
 async def _recheck(source: Primaries, target: Primaries, keys: list[bytes]) -> dict[bytes, str]:
     """Returns the keys that differ in every one of several comparisons."""
     can_pause = source.supports(Capability.PAUSE_WRITES)
-    for _ in range(_TRIES if can_pause else _MAX_RECHECKS):
+    for _ in range(_TRIES if can_pause else _TRIES_WITHOUT_PAUSE):
         await wait_for_offset(source.nodes[0], target.nodes[0])
         reasons = await diff_keys(source, target, keys)
         if not (keys := list(reasons)):
@@ -94,17 +92,17 @@ async def _recheck_paused(source: Primaries, target: Primaries, keys: list[bytes
     loop = asyncio.get_running_loop()
     for _ in range(_TRIES):
         started = loop.time()
-        await old.client.call("CLIENT", "PAUSE", _PAUSE_MS, "WRITE")
-        scripts, old.allows_scripts = old.allows_scripts, False  # CLIENT PAUSE WRITE also blocks scripts
+        await old.client.call("CLIENT", "PAUSE", _MAX_WRITE_PAUSE_MS, "WRITE")
+        allowed_before, old.allows_scripts = old.allows_scripts, False  # the pause also blocks scripts
         try:
             await wait_for_offset(old, new)
             reasons = await diff_keys(source, target, keys)
             seconds = loop.time() - started
         finally:
-            old.allows_scripts = scripts
+            old.allows_scripts = allowed_before
             await old.client.call("CLIENT", "UNPAUSE")
         await asyncio.sleep(seconds)  # lets applications catch up before the next pause
-        if not (keys := list(reasons)) or seconds < _PAUSE_MS / 1000:
+        if not (keys := list(reasons)) or seconds < _MAX_WRITE_PAUSE_MS / 1000:
             return reasons
     return {key: f"{what}, or it changed while it was read" for key, what in reasons.items()}
 
@@ -122,6 +120,6 @@ async def diff_keys(source: Primaries, target: Primaries, keys: list[bytes]) -> 
         not_in_source += [key for key, info in zip(batch, infos, strict=True) if info is None]
     for node, indexes in target.by_node(not_in_source):
         batch = [not_in_source[i] for i in indexes]
-        exist = await node.client.all([("EXISTS", key) for key in batch])
-        reasons |= {key: "only in the target" for key, exists in zip(batch, exist, strict=True) if exists}
+        replies = await node.client.all([("EXISTS", key) for key in batch])
+        reasons |= {key: "only in the target" for key, exists in zip(batch, replies, strict=True) if exists}
     return reasons

@@ -1,4 +1,4 @@
-"""Finds the changes in a plan that would break applications unless they are adapted."""
+"""Finds the changes in a plan after which applications fail unless their configuration changes too."""
 
 from __future__ import annotations
 
@@ -34,9 +34,7 @@ def application_changes(
 
 
 def change_of_primary(desired: Desired, former: str, primary: str) -> tuple[str, ...]:
-    """Returns a note about a new primary. Only standalone mode needs one: there, applications use the primary's
-    address.
-    """
+    """Returns a note about a new primary, but only in standalone mode, where applications use the primary's address."""
     if desired.spec.mode != "standalone":
         return ()
     return (
@@ -51,7 +49,7 @@ def _client_address(node: DesiredNode) -> Address:
 def _changed_addresses(desired: Desired, observed: Observed) -> Iterator[str]:
     """Yields a note for each node that clients will reach at another address.
 
-    The old address comes from the hosts' identity records, so that a manual change on a server is ignored.
+    The old address is the one that Redkeep recorded on the hosts, so a manual change on a server is ignored.
     """
     recorded = recorded_addresses(observed.hosts)
     for node in desired.nodes:
@@ -64,9 +62,7 @@ def _changed_addresses(desired: Desired, observed: Observed) -> Iterator[str]:
 
 
 def _all_seeds_removed(desired: Desired, observed: Observed) -> Iterator[str]:
-    """Yields a note if the change removes all seeds: the Sentinels or Cluster nodes that applications first connect
-    to.
-    """
+    """Yields a note if the plan removes all seeds: the Sentinels or Cluster nodes that applications contact first."""
     if desired.spec.mode == "standalone":
         return  # see change_of_primary
     seeds_are_sentinels = desired.spec.mode == "sentinel"
@@ -81,7 +77,7 @@ def _all_seeds_removed(desired: Desired, observed: Observed) -> Iterator[str]:
 def _lost_rights(
     desired: Desired, observed: Observed, plan: Plan, rotating: Collection[str]
 ) -> Iterator[str]:
-    """Yields the passwords and permissions that the application user loses."""
+    """Yields a note for the passwords and permissions that the applications' Redis user loses."""
     nodes_with_new_users = {s.node for s in plan if s.action == "set-users"}
     for node in desired.servers:
         view = observed.views.get(node.name)
@@ -100,7 +96,7 @@ def _lost_rights(
 
 
 def _lost_settings(desired: Desired, observed: Observed) -> Iterator[str]:
-    """Yields closed ports and dropped keyspace events. Such settings were usually made by hand, for an application."""
+    """Yields notes on ports that close and keyspace events that stop. Usually these were enabled for an application."""
     for node in desired.servers:
         if (view := observed.views.get(node.name)) is None:
             continue

@@ -84,7 +84,7 @@ class ApplyResult(Verified, Value):
     endpoints: tuple[Endpoint, ...]
     #: connection details for applications, as lines of text
     application: tuple[str, ...] = ()
-    #: interrupted commands, which ``resume.py`` finishes
+    #: the names of interrupted commands (reshard, switchover) that ``resume.py`` must finish
     unfinished: tuple[str, ...] = ()
     #: the problems that ``redkeep status`` would list
     problems: tuple[str, ...] = ()
@@ -119,7 +119,7 @@ async def apply(
         open_deployment(
             spec, file, save_state=True, approve=approve, sessions=sessions, base=base, adopt=adopt
         ) as deployment,
-        contact_removed(deployment) as removed,
+        contact_removed(deployment) as removed_hosts,
     ):
         deployment.lost_hosts = frozenset(lost)
         deployment.confirmed_removals = deployment.lost_hosts | frozenset(remove)
@@ -131,8 +131,8 @@ async def apply(
         check_applicable(deployment, state)
         plan = whole_plan(state.desired, state.observed)
         # A host that was unreachable when it was removed still has its servers. Stop them if it answers now.
-        with_old_servers = await removed.with_old_servers(state)
-        not_cleaned_up = removed.names - (await removed.reachable()).keys()
+        with_old_servers = await removed_hosts.with_old_servers(state)
+        not_cleaned_up = removed_hosts.names - (await removed_hosts.reachable()).keys()
         shown_plan = None
         if with_old_servers or deployment.returned_hosts:
             shown_plan = plan
@@ -145,10 +145,10 @@ async def apply(
         if not plan and not deployment.rotating:
             state, plan, checks = await _wait_until_ready(deployment, state)
             if not plan:
-                # Nothing is left to do. Delete the request of a command that was interrupted after its last step.
-                for request in deployment.unfinished.requests.keys() & {"apply", "restart"}:
+                # Nothing is left to do. If a command was interrupted after its last step, delete its record on the hosts.
+                for command in deployment.unfinished.requests.keys() & {"apply", "restart"}:
                     async with deployment.locked("apply"):
-                        await deployment.unfinished.put(request, None)
+                        await deployment.unfinished.put(command, None)
                 members.save(deployment.local_state, state.identity, done=True, unreachable=not_cleaned_up)
                 if after:
                     await after(deployment, state, emit)
@@ -201,7 +201,7 @@ async def run_plan(
     """Takes the lock, runs the plan, and continues any rotation of passwords or the CA.
 
     A rotation moves to its next phase only when all checks pass. ``restarts`` maps each node that the user wants
-    to restart to its current run ID. It is stored on the hosts until the restarts are done.
+    to restart to its current run ID. This mapping is stored on the hosts until the restarts are done.
 
     Returns the finished steps, the last observed state, and the results of the last checks.
     """
@@ -268,33 +268,33 @@ async def _wait_until_ready(deployment: Deployment, state: State) -> tuple[State
 async def _converge(
     deployment: Deployment, approve: Approve, emit: Emit, done: list[StepResult], command: str
 ) -> State:
-    """Runs the converge loop, appends finished steps to ``done``, and returns the last observation.
+    """Runs the plan stage by stage, appends finished steps to ``done``, and returns the last observation.
 
-    The caller holds the lock. The loop begins with a new observation, because another operator may have changed
+    The caller holds the lock. The work begins with a new observation, because another operator might have changed
     something before the caller got the lock.
     """
     state: State
     move_state = MoveState(folder=deployment.local_state.folder)
 
-    async def observe(after: str) -> Round[Context]:
-        """Observes and plans again. ``after`` is the stage that has just ended, and is empty the first time."""
+    async def observe(last_stage: str) -> Round[Context]:
+        """Observes and plans again. ``last_stage`` has just ended; it is empty in the first call."""
         nonlocal state
         # Outside a Cluster, the plan compares the new roles with those in the files on the hosts.
-        roles_changed = after == "replicate" and deployment.spec.mode != "cluster"
+        roles_changed = last_stage == "replicate" and deployment.spec.mode != "cluster"
         state = await deployment.observe(
-            hosts=roles_changed or after in _HOST_STAGES, engine=after == "engine"
+            hosts=roles_changed or last_stage in _HOST_STAGES, engine=last_stage == "engine"
         )
         deployment.require_all_hosts(state)
-        if not after:  # another command may have started while we waited for confirmation
+        if not last_stage:  # another command might have started during the confirmation prompt
             require_majority(deployment, state)
             if change := final_switchover(state.desired, state.observed):  # the last step of a takeover
                 await deployment.unfinished.put_switchover([change])
-        if after == "engine":
+        if last_stage == "engine":
             # a package's version is known only after its installation
             check_upgrade(state.desired, state.observed)
         server_hosts = {n.host for n in state.desired.servers}
         engines = {host: program.engine for host, program in state.installed.items() if host in server_hosts}
-        if after in ("", "engine") and (risk := one_way_failover_risk(engines)):
+        if last_stage in ("", "engine") and (risk := one_way_failover_risk(engines)):
             await confirm_risk(approve, risk, deployment.spec)
         passwords = {"sentinel": deployment.secrets.sentinel}
         context = Context(
@@ -331,8 +331,8 @@ def _check_removals(deployment: Deployment, state: State) -> None:
     logins = {host: records.get(host, {}).get("entry", {}).get("ssh", "") for host in hosts}
     details = ", ".join(f"{host} is {login}" for host, login in logins.items() if login)
     raise RefusedError(
-        f"another computer added {names}, and the deployment file here does not name them",
-        where=f"{deployment.file} may be an older copy" + (f" ({details})" if details else ""),
+        f"{names}: added from another computer, but missing from this deployment file",
+        where=f"{deployment.file} might be an older copy" + (f" ({details})" if details else ""),
         next="to keep them, get the current file. To remove them: redkeep apply "
         + " ".join(f"--remove {host}" for host in hosts),
     )
@@ -341,15 +341,15 @@ def _check_removals(deployment: Deployment, state: State) -> None:
 def _fence_lost_hosts(deployment: Deployment, state: State, emit: Emit) -> None:
     """Rotates the replication password if a host that is being removed is unreachable.
 
-    The host may only be partitioned. If it returns, its servers cannot replicate, so no Sentinel can promote them.
-    The passwords of the users ``sentinel`` and ``gate`` stay the same: a former primary needs them to detect the new
-    primary and stop accepting writes (measured: 10 s after the network was repaired).
+    The host might still run, with a broken network. If it returns, its servers cannot replicate, so no Sentinel can
+    promote them. The passwords of the users ``sentinel`` and ``gate`` (for gate.sh) stay the same: a former primary needs
+    them to detect the new primary and stop accepting writes (measured: 10 s after the network was repaired).
     """
     hosts = sorted({n.host for n in state.desired.leaving})
     lost = [host for host in hosts if host not in state.observed.facts]
-    contents, role = deployment.secrets_file, "replication"
-    if lost and role not in contents.phases and role not in contents.external_roles:
-        deployment.secrets_file = begin_rotation(contents, {role: make_password()})
+    secrets, role = deployment.secrets_file, "replication"
+    if lost and role not in secrets.phases and role not in secrets.external_roles:
+        deployment.secrets_file = begin_rotation(secrets, {role: make_password()})
         emit(Note(f"the replication password changes, since {', '.join(lost)} may still be running"))
 
 
@@ -371,8 +371,7 @@ async def _stop_old_servers(
     approval = Approval("ordinary", f"stop the old servers of {names}? Their data is kept")
     await confirm(approve, approval, where=names, next="to see the plan again: redkeep plan")
     async with deployment.locked("apply"):
-        # Remove the old servers from the Cluster before stopping them. Then the next run still finds them after an
-        # interruption.
+        # Remove the old servers from the Cluster before stopping them, so that a run after an interruption finds them.
         context = Context(deployment.fleet, state.desired, state.observed, approve, emit)
         addresses = {a for name in with_old_servers for a in state.identity.retired.get(name, ())}
         for step in forget_rejoined(state.desired, state.observed, addresses):
@@ -419,8 +418,8 @@ async def _confirm_plan(
         if finding.severity == "warning":
             emit(Note(f"warning  {finding.subject}: {finding.evidence}. {finding.fix}"))
     raise_for_errors(findings)
-    destructive = sum(s.destructive for s in plan)
-    detail = f"servers to remove: {destructive}; their data is kept" if destructive else ""
+    removals = sum(s.destructive for s in plan)
+    detail = f"servers to remove: {removals}; their data is kept" if removals else ""
     changes = application_impact(deployment, state, plan)
     approval = question(f"carry out {these_steps(len(list(plan)))}?", detail, applications=changes)
     await confirm(approve, approval, where=str(deployment.file), next="to see the plan again: redkeep plan")

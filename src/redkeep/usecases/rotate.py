@@ -34,8 +34,7 @@ from redkeep.run.verify import Check, Verified
 from redkeep.usecases.apply import run_plan
 
 ALL = "all"
-#: Valid arguments on the command line.
-_ARGUMENTS = (*ROLES, CA, ALL)
+_VALID_ARGUMENTS = (*ROLES, CA, ALL)
 
 
 class RotateResult(Verified, Value):
@@ -45,7 +44,7 @@ class RotateResult(Verified, Value):
     finished: bool
     #: the secrets whose old values still work
     waiting: tuple[str, ...]
-    #: the path of the new CA file, if applications need it
+    #: the path of the CA file that applications must get before ``--finish``, or empty
     ca: str
     seconds: float
     steps: tuple[StepResult, ...]
@@ -62,10 +61,10 @@ class RotateResult(Verified, Value):
 async def rotate(
     spec: Spec, file: Path, wanted: Sequence[str], *, revoke: bool, approve: Approve, emit: Emit
 ) -> RotateResult:
-    """Rotates the ``wanted`` roles, which may be ``all``. With ``revoke`` (``--finish``), revokes their old values instead.
+    """Rotates the roles in ``wanted`` (or ``all``). With ``revoke`` (``--finish``), revokes their old values instead.
 
-    If a rotation was interrupted, only finishes that one. Raises ``RefusedError`` if the deployment differs from its
-    file, or if an old value from an earlier rotation is still valid.
+    If a rotation was interrupted, only finishes that rotation. Raises ``RefusedError`` if the servers differ from the
+    deployment file, or if an old value from an earlier rotation is still valid.
     """
     started = time.monotonic()
     async with open_deployment(spec, file, save_state=True, approve=approve) as deployment:
@@ -117,9 +116,9 @@ def _select_roles(
 
     A role that cannot be rotated raises ``RefusedError`` if the user named it, and is skipped if the user gave ``all``.
     """
-    choices = ", ".join(_ARGUMENTS)
+    choices = ", ".join(_VALID_ARGUMENTS)
     for word in wanted:
-        if word not in _ARGUMENTS:
+        if word not in _VALID_ARGUMENTS:
             raise UsageError(f"no such password: {word}", where="redkeep rotate", next=f"one of {choices}")
     everything = ALL in wanted or not wanted
     if revoke:
@@ -152,17 +151,17 @@ def _start_question(roles: Sequence[str], spec: Spec) -> Approval:
     lines = ["No connection is closed, and no server is restarted."]
     if CA in roles and spec.mode == "sentinel":
         lines = ["No connection to a server is closed. Sentinels restart, one after the other."]
-    if old := _app_secrets(roles, "old"):
-        lines.append(f"Applications can use {old} until redkeep rotate --finish.")
+    if old_secrets := _app_secrets(roles, "old"):
+        lines.append(f"Applications can use {old_secrets} until redkeep rotate --finish.")
     return Approval("ordinary", f"replace {describe_roles(roles)}?", "\n".join(lines))
 
 
 def _finish_question(roles: Sequence[str]) -> Approval:
-    new = _app_secrets(roles, "new")
+    new_secrets = _app_secrets(roles, "new")
     return question(
         f"revoke {describe_roles(roles, 'old ')}?",
         "Existing connections stay open.",
-        applications=[f"without {new}, applications cannot connect any more"],
+        applications=[f"without {new_secrets}, applications cannot connect any more"],
     )
 
 

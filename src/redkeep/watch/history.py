@@ -16,14 +16,13 @@ from redkeep.run.localstate import LocalState
 from redkeep.watch.clock import now
 from redkeep.watch.incidents import Incident
 
-#: The watch counts as stopped if it did not call ``History.save_alive`` for this time.
+#: A *watch* is a running ``redkeep watch``. It counts as stopped after this time without ``History.save_alive``.
 MAX_SILENCE_S = 60.0
-#: How long metrics are kept.
-RETENTION_S = 30 * 86400
+RETENTION_S = 30 * 86400  # of metrics only
 #: The time that one row of the table ``period`` covers.
 SUMMARY_STEP_S = 4 * 3600
 #: The table ``period`` is a summary of the table ``minute``, so that the status page need not read every minute of 30
-#: days. The table ``watched`` has the times in which a watch ran.
+#: days. The table ``watched`` has the start and end of each run of the watch.
 _TABLES = f"""
 pragma journal_mode = wal;
 create table if not exists incident (began real primary key, facts text not null);
@@ -50,8 +49,8 @@ class History:
     def __init__(self, file: Path, name: str) -> None:
         self._file, self._name = file, name
         self._database: sqlite3.Connection | None = None
-        #: the start and the end of the current period in the table ``watched``
-        self._began = self._last = 0.0
+        #: the start and end in the current row of the table ``watched``
+        self._began = self._last_alive = 0.0
         #: start time -> an incident that could not be written
         self._unsaved: dict[float, Incident] = {}
 
@@ -88,9 +87,9 @@ class History:
 
     def save_alive(self, now: float) -> str:
         """Records that the watch runs. Returns the text of a disk error, or an empty string."""
-        if abs(now - self._last) > MAX_SILENCE_S:
+        if abs(now - self._last_alive) > MAX_SILENCE_S:
             self._began = now
-        self._last = now
+        self._last_alive = now
         for incident in list(self._unsaved.values()):
             self.save(incident)
         return self._write("insert or replace into watched values (?, ?)", self._began, now)
@@ -140,10 +139,10 @@ def watch_lock(file: Path, name: str) -> Iterator[None]:
                 where=str(database_path(file, name)),
                 next=f"stop it first: {os.read(lock, 200).decode()}",
             ) from None
-        # The lock file says how to stop this watch. If it is a service, systemd would restart it after a kill.
+        # The lock file says how to stop this watch. A service needs systemctl: systemd would restart it after a kill.
         is_service = "NOTIFY_SOCKET" in os.environ
         stop_command = f"systemctl stop redkeep-watch-{name}" if is_service else f"kill {os.getpid()}"
-        with suppress(OSError):  # the disk may be full
+        with suppress(OSError):  # the disk might be full
             os.truncate(lock, 0)
             os.write(lock, stop_command.encode())
         yield
@@ -173,15 +172,15 @@ def read(file: Path, name: str, since: float) -> tuple[list[Incident], list[Peri
 
 def read_raw(file: Path, name: str, since: float) -> tuple[list[Incident], list[Period]]:
     """Like ``read``, but leaves unfinished incidents open."""
-    where = database_path(file, name)
-    if not where.exists():
+    path = database_path(file, name)
+    if not path.exists():
         raise RedkeepError(
-            "redkeep watch has not run here yet", where=str(where), next="start it: redkeep watch --install"
+            "redkeep watch has not run here yet", where=str(path), next="start it: redkeep watch --install"
         )
     with _reading(file, name) as database:
         rows = database.execute("select facts from incident where began >= ? order by began", (since,))
         incidents = [Incident.from_json(json.loads(facts)) for (facts,) in rows]
-        watched = database.execute(  # also the last period before ``since``, where a gap may begin
+        watched = database.execute(  # include the last run before ``since``: a gap might begin at its end
             "select began, ended from watched "
             "where began >= (select coalesce(max(began), 0) from watched where began <= ?) order by began",
             (since,),
@@ -218,5 +217,5 @@ def _reading(file: Path, name: str) -> Iterator[sqlite3.Connection]:
         raise RedkeepError(
             f"the history cannot be used: {error}",
             where=str(database_path(file, name)),
-            next="is there space on the disk? If the file is damaged, move it away",
+            next="check that the disk is not full. If the file is damaged, rename or delete it",
         ) from error

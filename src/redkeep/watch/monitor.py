@@ -410,7 +410,7 @@ class Watch:
         title, text = self._texts.message(self.name, incident, event)
         url, kind = self._urls[recipient], _NOTIFICATION_TYPES.get(event, "warning")
         still_true = partial(_message_still_true, incident, event)
-        if await notify.deliver(recipient, url, title, text, kind, report=self._print, wanted=still_true):
+        if await notify.deliver(recipient, url, title, text, kind, report=self._print, still_true=still_true):
             incident.delivered[recipient] = incident.delivered.get(recipient, 0) + 1
         if incident.unsent.get(recipient) == event:
             del incident.unsent[recipient]

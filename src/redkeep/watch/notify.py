@@ -1,6 +1,6 @@
 """Sends messages through Apprise, a library for chat and mail services.
 
-Each message is sent by a subprocess, because Apprise needs much memory.
+Each message is sent by a subprocess, so that the memory that Apprise needs is freed afterwards.
 """
 
 from __future__ import annotations
@@ -15,15 +15,14 @@ from redkeep.errors import RedkeepError, UsageError
 from redkeep.watch.deployments import Alerts
 
 _PROGRAM = "from apprise.cli import main; main()"
-#: The timeout of one attempt to send a message.
-_TIMEOUT_S = 60
+_ATTEMPT_TIMEOUT_S = 60
 _RETRY_DELAYS_S = (10, 30, 60, 300, 300, 900, 900, 900)
-#: The attempts of ``deliver`` that are in progress.
+#: The tasks that are sending a message now. ``monitor.py`` waits for them before it stops.
 sending: set[asyncio.Task[str]] = set()
 
 
 def urls(alerts: Alerts) -> dict[str, str]:
-    """Returns variable name -> Apprise URL. Raises ``RedkeepError`` if a variable is unset or Apprise is missing."""
+    """Returns environment variable -> Apprise URL. Raises ``RedkeepError`` if a variable is unset or Apprise is missing."""
     for name in alerts.to:
         if not os.environ.get(name):
             raise UsageError(
@@ -41,7 +40,7 @@ def urls(alerts: Alerts) -> dict[str, str]:
 
 
 async def send_test(deployment: str, alerts: Alerts) -> list[str]:
-    """Sends a message to all addresses, and returns the names of their variables. Raises ``RedkeepError``."""
+    """Sends a test message to every URL, and returns the names of their variables. Raises ``RedkeepError``."""
     if not (recipients := urls(alerts)):
         raise UsageError(
             "the deployment file has no address for messages",
@@ -66,14 +65,14 @@ async def send(url: str, title: str, text: str, kind: str) -> str:
     """
     process = await asyncio.create_subprocess_exec(
         *(sys.executable, "-P", "-c", _PROGRAM, "-v", "--title", title, "--notification-type", kind),
-        # The URL is secret, and every user of this machine could read it as a command-line argument.
+        # The URL is secret. On the command line, every user of this machine could read it.
         env={**os.environ, "APPRISE_URLS": url},
         stdin=asyncio.subprocess.PIPE,
         stdout=asyncio.subprocess.PIPE,
         stderr=asyncio.subprocess.STDOUT,
     )
     try:
-        async with asyncio.timeout(_TIMEOUT_S):
+        async with asyncio.timeout(_ATTEMPT_TIMEOUT_S):
             output, _ = await process.communicate(text.encode())
     except TimeoutError:
         process.kill()
@@ -90,7 +89,7 @@ async def send(url: str, title: str, text: str, kind: str) -> str:
 
 
 async def heartbeat(variable: str) -> str:
-    """Requests the URL in an environment variable. Returns the text of the error, or an empty string.
+    """Sends a GET request to the URL in this environment variable. Returns the text of the error, or an empty string.
 
     The service behind the URL raises an alert when these requests stop.
     """
@@ -113,9 +112,9 @@ async def deliver(
     kind: str,
     *,
     report: Callable[[str], None],
-    wanted: Callable[[], bool] = lambda: True,
+    still_true: Callable[[], bool] = lambda: True,
 ) -> bool:
-    """Sends a message, and retries for an hour while ``wanted()`` is true. Returns whether it was delivered."""
+    """Sends a message, and retries for up to an hour while ``still_true()``. Returns whether it was delivered."""
     for pause in (*_RETRY_DELAYS_S, 0):
         attempt = asyncio.create_task(send(url, title, text, kind))
         sending.add(attempt)
@@ -128,6 +127,6 @@ async def deliver(
             return True
         report(f"message not delivered to {recipient}: {error}")
         await asyncio.sleep(pause)
-        if not wanted():
+        if not still_true():
             break
     return False

@@ -523,8 +523,8 @@ def test_host_and_zone_majority(cluster: Fleet) -> None:
     for rule, place in (("host-majority", "host h1"), ("zone-majority", "zone z1")):
         assert by_rule[rule].severity == "warning"
         assert by_rule[rule].subject == place
-        assert "2 of 3 primaries are there" in by_rule[rule].evidence
-        assert "without them 1 are left, and 2 must agree" in by_rule[rule].evidence
+        assert "2 of 3 primaries are in this" in by_rule[rule].evidence
+        assert "1 remain, but a failover needs the votes of 2" in by_rule[rule].evidence
         assert f"-p {replica.port} CLUSTER FAILOVER" in by_rule[rule].fix
     promote(replica)
     cluster.settled()

@@ -24,8 +24,7 @@ if TYPE_CHECKING:
     from redkeep.migrate.replicate import MigrationResult
     from redkeep.model.targets import Access
 
-#: Maximum number of lines per list.
-_MAX_LINES = 10
+_MAX_LIST_LINES = 10
 
 
 @with_login_options("trust_discovered")
@@ -104,7 +103,7 @@ def migrate(
         )
     into_option = "" if into == DEFAULT_FILE else f" --into {into}"
     show(result, json, lambda migrated: _text(migrated, into_option, cluster=spec.mode == "cluster"))
-    # Keys that are copied one by one may differ until --cut-over copies the latest changes.
+    # Keys that are copied one by one can differ until --cut-over copies the latest changes.
     return 1 if result.different and not result.copied else 0
 
 
@@ -135,8 +134,8 @@ def _text(result: MigrationResult, into_option: str, *, cluster: bool) -> str:
     ]
     if result.clients:
         lines += [f"Clients of the old server ({len(result.clients)}):"]
-        lines += [f"  {client}" for client in result.clients[:_MAX_LINES]]
-        if len(result.clients) > _MAX_LINES:
+        lines += [f"  {client}" for client in result.clients[:_MAX_LIST_LINES]]
+        if len(result.clients) > _MAX_LIST_LINES:
             lines.append("  (--json lists all)")
     lines.append(f"List the old server's clients:      redkeep migrate --cut-over{into_option}")
     if result.way_back:
@@ -148,21 +147,24 @@ def _text(result: MigrationResult, into_option: str, *, cluster: bool) -> str:
 
 def _before_cutover_text(result: MigrationResult, into_option: str) -> str:
     if result.copied:
-        first = (
-            f"{result.keys:,} keys are here. --cut-over copies the latest changes, and stops writes for about "
+        summary = (
+            f"{result.keys:,} keys are copied. --cut-over copies the latest changes, and stops writes for about "
             f"{max(1, round(result.behind_ms / 1000))} s."
         )
     elif result.different:
         lines = [f"FAILED: {result.different:,} of {result.keys:,} keys differ from {result.source}"]
         lines += [
-            f"  {clean(d.key.decode(errors='replace'))}: {d.what}" for d in result.differences[:_MAX_LINES]
+            f"  {clean(d.key.decode(errors='replace'))}: {d.what}"
+            for d in result.differences[:_MAX_LIST_LINES]
         ]
         lines.append("The old server is still the primary. To list every difference, add --json.")
         return "\n".join(lines)
     else:
         behind = max(1, round(result.behind_ms))
-        first = f"All {result.keys:,} keys are here and equal. New writes follow within {behind} ms."
+        summary = (
+            f"All {result.keys:,} keys are copied and equal. New writes are replicated within {behind} ms."
+        )
     return (
-        f"{first}\nPrepare your applications:  redkeep url --reveal\n"
+        f"{summary}\nPrepare your applications:  redkeep url --reveal\n"
         f"Then cut over:              redkeep migrate --cut-over{into_option}"
     )

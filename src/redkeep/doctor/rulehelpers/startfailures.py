@@ -9,9 +9,9 @@ from collections.abc import Callable
 from redkeep.model.nodedetails import ServerLog
 from redkeep.model.values import Value
 
-#: The groups that a regular expression captured in the log.
+#: The texts that a pattern of ``_CAUSES`` captured in the log.
 Groups = tuple[str, ...]
-#: Returns the commands that repair a cause, given the groups of its log pattern.
+#: Returns the commands that remove the cause of a failed start.
 MakeCommands = Callable[[ServerLog, Groups], tuple[str, ...]]
 #: Log text that is safe to put into a command.
 _SAFE_IN_COMMAND = re.compile(r"[\w./:*-]*", re.ASCII)
@@ -44,7 +44,7 @@ def start_failure(log: ServerLog) -> StartFailure:
             for m in re.finditer(pattern, text)
         ]
         if matches:
-            # The last match is the cause; earlier ones may be warnings.
+            # The last match is the cause; earlier ones might be warnings.
             return _from_log_line(log, *max(matches, key=lambda item: item[0].end()))
     result = log.properties.get("Result", "")
     if result == "oom-kill":
@@ -72,7 +72,7 @@ def _from_log_line(
     log: ServerLog, match: re.Match[str], advice: str, make_commands: MakeCommands | None
 ) -> StartFailure:
     line = _one_line(match[0])
-    if make_commands is _comment_out and log.container and not log.config_file:
+    if make_commands is _comment_out_commands and log.container and not log.config_file:
         return StartFailure(
             line,
             "correct this option in docker-compose.yml, or after the image's name in docker run, and create the "
@@ -116,7 +116,7 @@ def _data_folder(log: ServerLog) -> str:
     return log.settings.get("dir") or DEFAULT_DATA_DIR
 
 
-#: Where distributions keep a server's data.
+#: The data folder that the packages of Linux distributions use.
 DEFAULT_DATA_DIR = "/var/lib/redis"
 
 
@@ -130,7 +130,7 @@ def is_dedicated_folder(path: str) -> bool:
 
 
 def _chown_commands(log: ServerLog, path: str, *, create: bool = False) -> tuple[str, ...]:
-    """Returns the command that makes the server's user own the path, or no command if other programs need the path."""
+    """Returns the command that makes the server's user own the path, or none if the path might be shared."""
     if not is_dedicated_folder(path):
         return ()
     quoted = shlex.quote(path)
@@ -138,8 +138,8 @@ def _chown_commands(log: ServerLog, path: str, *, create: bool = False) -> tuple
     return (f"mkdir -p {quoted} && {chown}" if create else chown,)
 
 
-def _set_selinux_label(folder: str) -> tuple[str, ...]:
-    """Returns the command that sets the SELinux label for server data, which a custom disk or folder lacks."""
+def _selinux_label_commands(folder: str) -> tuple[str, ...]:
+    """Returns the command that labels the folder as Redis data for SELinux. A custom folder lacks this label."""
     if not is_dedicated_folder(folder):
         return ()
     name, pattern = shlex.quote(folder), shlex.quote(f"{folder.rstrip('/')}(/.*)?")
@@ -153,7 +153,7 @@ _ESSENTIAL_DIRECTIVES = re.compile(
 )
 
 
-def _comment_out(log: ServerLog, groups: Groups) -> tuple[str, ...]:
+def _comment_out_commands(log: ServerLog, groups: Groups) -> tuple[str, ...]:
     number, directive = groups
     if _ESSENTIAL_DIRECTIVES.match(directive) or not log.config_file:
         return ()
@@ -195,17 +195,17 @@ def _repair_aof(log: ServerLog, groups: Groups) -> tuple[str, ...]:
     folder = _data_folder(log).rstrip("/")
     multipart = ".aof." in groups[0]
     name = log.settings.get("appendfilename", "appendonly.aof")
-    entry = log.settings.get("appenddirname", "appendonlydir") if multipart else name
-    path = shlex.quote(f"{folder}/{entry}")
-    file = shlex.quote(f"{folder}/{entry}/{name}.manifest") if multipart else path
+    aof_name = log.settings.get("appenddirname", "appendonlydir") if multipart else name
+    path = shlex.quote(f"{folder}/{aof_name}")
+    file = shlex.quote(f"{folder}/{aof_name}/{name}.manifest") if multipart else path
     if log.container:
-        return _repair_in_container(log, f"{entry}/{name}.manifest" if multipart else name)
+        return _repair_in_container(log, f"{aof_name}/{name}.manifest" if multipart else name)
     tool = "valkey-check-aof" if "valkey" in log.properties.get("ExecStart", "") else "redis-check-aof"
     return (f"cp -a {path} {path}.damaged-$(date +%s) && yes | {tool} --fix {file}",)
 
 
 def _repair_in_container(log: ServerLog, file: str) -> tuple[str, ...]:
-    """Uses the image's repair tool, since the host may have none. ``file`` is relative to the working directory."""
+    """Uses the image's repair tool, since the host might have none. ``file`` is relative to the working directory."""
     image, name = shlex.quote(log.properties["Image"]), shlex.quote(log.unit)
     tool = "valkey-check-aof" if "valkey" in image else "redis-check-aof"
     folder = shlex.quote(_data_folder(log))
@@ -214,9 +214,9 @@ def _repair_in_container(log: ServerLog, file: str) -> tuple[str, ...]:
 
 
 def _repair_nodes_conf(log: ServerLog, groups: Groups) -> tuple[str, ...]:
-    """Keeps the intact lines of nodes.conf and resets the epochs. The server gets them again from the other nodes.
+    """Keeps the intact lines of nodes.conf and resets the epochs. The server learns the epochs from the other nodes.
 
-    Drops shard IDs, which may conflict (github.com/valkey-io/valkey/issues/2171). If the server's own line is lost,
+    Drops shard IDs, which can conflict (github.com/valkey-io/valkey/issues/2171). If the server's own line is lost,
     the server starts as a new node.
     """
     file = shlex.quote(f"{_data_folder(log)}/{log.settings.get('cluster-config-file', 'nodes.conf')}")
@@ -236,8 +236,8 @@ def _make_bind_optional(log: ServerLog, groups: Groups) -> tuple[str, ...]:
 _CAUSES: tuple[tuple[str, str, MakeCommands | None], ...] = (
     (
         r"most hosts do not answer, and may have elected another primary",  # planning/hostfiles/hooks/gate.sh
-        "start the other hosts, and this server starts by itself. If they are lost for good, redkeep status shows the "
-        "command to run. To retry now:",
+        "start the other hosts, and this server starts by itself. If they will never return, redkeep status shows "
+        "the command to run. To retry now:",
         None,
     ),
     (
@@ -253,7 +253,7 @@ _CAUSES: tuple[tuple[str, str, MakeCommands | None], ...] = (
     (
         r"at line (\d+)\n>>> '(\S*).*'\n.*",
         "correct this line of its configuration file (any command shown here comments it out):",
-        _comment_out,
+        _comment_out_commands,
     ),
     (
         r"can't open config file '(.*)': Permission denied",
@@ -276,12 +276,12 @@ _CAUSES: tuple[tuple[str, str, MakeCommands | None], ...] = (
     ),
     (
         r".*No space left on device.*",
-        "its disk is full. Make room (df -h; du -xah / | sort -h | tail), then:",
+        "its disk is full. Free some space (df -h; du -xah / | sort -h | tail), then:",
         None,
     ),
     (
         r".*: Read-only file system.*",
-        "systemd keeps the server from writing there (ProtectSystem). Allow its data folder:",
+        "systemd does not let the server write there (ProtectSystem). Allow writes to its data folder:",
         _allow_data_writes,
     ),
     (
@@ -309,7 +309,7 @@ _CAUSES: tuple[tuple[str, str, MakeCommands | None], ...] = (
         "let the server's user write into its data folder, and set the SELinux label if needed:",
         lambda log, groups: (
             *_chown_commands(log, _data_folder(log)),
-            *_set_selinux_label(_data_folder(log)),
+            *_selinux_label_commands(_data_folder(log)),
         ),
     ),
     (
@@ -329,8 +329,8 @@ _CAUSES: tuple[tuple[str, str, MakeCommands | None], ...] = (
     ),
     (
         r"(?:Wrong signature|Short read or OOM|Internal error in RDB|Fatal error) .*(?:DB|RDB).*",
-        "its snapshot is damaged. Promote a replica if there is one. Otherwise see what can be saved: redkeep explain "
-        "start-failed",
+        "its snapshot is damaged. Promote a replica if there is one. Otherwise see what can be recovered: "
+        "redkeep explain start-failed",
         None,
     ),
     (

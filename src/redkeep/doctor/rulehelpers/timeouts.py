@@ -5,14 +5,14 @@ from __future__ import annotations
 from redkeep.model.checkup import Checkup, Node, number
 from redkeep.model.topology import SentinelEntry
 
-#: The rule failover-slow reports a longer failure detection time.
+#: The rule failover-slow reports a failure detection time above this limit.
 MAX_DETECTION_MS = 10_000
-#: The rule failover-hair-trigger reports a shorter failure detection time.
+#: The rule failover-hair-trigger reports a failure detection time below these limits.
 MIN_SENTINEL_DETECTION_MS, MIN_CLUSTER_DETECTION_MS = 1_000, 500
 
 
 def node_timeout_ms(node: Node, default: int = 15_000) -> int:
-    """Returns cluster-node-timeout. If CONFIG GET was refused, it assumes the default of Redis and Valkey."""
+    """Returns cluster-node-timeout, or ``default`` if CONFIG GET was refused. Redis and Valkey use 15 s by default."""
     return number(node.setting("cluster-node-timeout"), default)
 
 

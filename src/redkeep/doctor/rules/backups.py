@@ -10,10 +10,10 @@ from redkeep.model.checkup import Checkup
 from redkeep.model.finding import Command
 from redkeep.model.sizes import duration
 
-#: New writes are backed up every minute, but a large base snapshot takes longer.
+#: New writes are backed up every minute. The limit is higher, because a large snapshot can delay that backup.
 _MAX_WRITES_AGE_S = 600
 
-#: Backed-up writes are verified with the next base snapshot, once a day.
+#: Backed-up writes are verified when the next snapshot is taken, once a day.
 _MAX_UNVERIFIED_S = 3 * 86400
 
 
@@ -31,10 +31,14 @@ def backup_overdue(checkup: Checkup) -> Iterator[FindingDraft]:
         )
         command = Command(f"redkeep backup now -f {shlex.quote(checkup.target)}")
         fix = "Take a backup now. If it fails, the command shows why:", command
-        yield FindingDraft("deployment", f"{state}; the file requires one every {duration(interval)}", fix)
+        yield FindingDraft(
+            "deployment", f"{state}; the deployment file requires one every {duration(interval)}", fix
+        )
     elif writes is not None and now - writes > _MAX_WRITES_AGE_S:
         fix = "see the log on the hosts:", Command(f"journalctl -u {_backup_unit(checkup)}-writes")
-        yield FindingDraft("deployment", f"new writes were not stored for {duration(now - writes)}", fix)
+        yield FindingDraft(
+            "deployment", f"new writes have not been backed up for {duration(now - writes)}", fix
+        )
 
 
 @rule("backup-unproven", "warning")
@@ -46,7 +50,7 @@ def backup_unproven(checkup: Checkup) -> Iterator[FindingDraft]:
             "deployment", evidence, f"see the log on that host: journalctl -u '{_backup_unit(checkup)}*'"
         )
     elif since is not None and (age := checkup.time.timestamp() - since) > _MAX_UNVERIFIED_S:
-        evidence = f"the writes stored in the last {duration(age)} were never verified by loading them"
+        evidence = f"the writes backed up in the last {duration(age)} were never verified by a test restore"
         fix = "see the log on the hosts:", Command(f"journalctl -u {_backup_unit(checkup)}")
         yield FindingDraft("deployment", evidence, fix)
 

@@ -1,6 +1,7 @@
 """Rules on ports that are open to the internet.
 
 Ports are tested from each *vantage point*: the operator's computer, or a host given with ``--from``.
+A *visit* is the result of one such test.
 """
 
 from __future__ import annotations
@@ -21,8 +22,9 @@ def protected_mode_off(checkup: Checkup) -> Iterator[FindingDraft]:
     for node, _ in checkup.servers:
         if node.setting("protected-mode") != "no" or locked_by_protected_mode(node):
             continue
-        visit, facts, default = checkup.visit(node), checkup.facts_of(node), acl_users(node).get("default")
-        passwordless = default.nopass if default else node.setting("requirepass") == ""
+        visit, facts = checkup.visit(node), checkup.facts_of(node)
+        default_user = acl_users(node).get("default")
+        passwordless = default_user.nopass if default_user else node.setting("requirepass") == ""
         fix = set_and_save(checkup, node, "protected-mode", "yes")
         if visit and visit.ping:  # a reply to this check is better evidence than the settings
             passwordless = visit.allows_anonymous
@@ -53,7 +55,7 @@ def bus_exposed(checkup: Checkup) -> Iterator[FindingDraft]:
     for address, vantage_names in vantages.items():
         yield FindingDraft(
             str(address),
-            f"the Cluster bus answers from {listed(vantage_names)}, without TLS",
+            f"the Cluster bus is reachable from {listed(vantage_names)}, without TLS",
             f"let only the nodes of the Cluster reach port {address.port} (security group), or encrypt the bus: "
             "redkeep explain bus-exposed",
         )
@@ -69,7 +71,7 @@ def public_exposure(checkup: Checkup) -> Iterator[FindingDraft]:
         ):
             yield FindingDraft(
                 node.name,
-                f"answers from {listed(vantage_names)} without TLS{address_suffix(node)}",
+                f"is reachable from {listed(vantage_names)} without TLS{address_suffix(node)}",
                 "let only known clients reach this port (security group, allow_from), and switch TLS on (tls-port, "
                 "tls-cert-file, tls-key-file, tls-ca-cert-file)",
             )

@@ -22,7 +22,7 @@ _CRON = re.compile(
 #: A line of authorized_keys: at the beginning of a line, and long enough to be a key.
 _SSH_KEY = re.compile(r"^\s*(?:ssh-(?:rsa|ed25519|dss)|ecdsa-sha2-\S+) AAAA[0-9A-Za-z+/]{40,}", re.MULTILINE)
 
-#: Folders and file names that make the system execute or trust a snapshot.
+#: A snapshot in one of these folders, or with one of these names, might be run as code or read as SSH keys.
 _DANGEROUS_FOLDERS = re.compile(
     r"/(?:var/spool/cron(?:/.*)?|etc/cron(?:\.[a-z]+|tab)?(?:/.*)?|etc/(?:profile|init|rc\d?)\.d|(?:.*/)?\.ssh|etc"
     r"|usr/(?:local/)?(?:s?bin|lib(?:64)?)(?:/.*)?|s?bin|lib(?:64)?|var/www(?:/.*)?|etc/systemd(?:/.*)?)/?"
@@ -31,7 +31,7 @@ _DANGEROUS_FILES = re.compile(
     r"(?:authorized_keys\d?|crontab|root|.*\.so|ld\.so\.preload|.*\.(?:php|jsp|jspx|asp|aspx|sh|service))"
 )
 
-#: Modules of the vendors of Redis, Valkey and their cloud services.
+#: Modules that Redis, Valkey or cloud providers publish.
 _KNOWN_MODULES = """
     rejson json redisjson search searchlight ft timeseries bf bloom cf cms topk tdis graph falkordb ai rg redisgears
     redisgears_2 vectorset vset ldap valkey-json valkey-bloom valkey-search helloacl hellocluster tairhash tairstring
@@ -49,19 +49,19 @@ _FIX = (
 def signs_of_intrusion(checkup: Checkup) -> Iterator[FindingDraft]:
     for node, view in checkup.servers:
         unknown = [name for name in node.details.modules if name.lower() not in _MODULES]
-        module = f"module {listed(unknown)} is loaded (MODULE LIST), which no known vendor ships; a module can run any code"
+        module = f"module {listed(unknown)} is loaded (MODULE LIST), and has no known vendor; a module can run any code"
         signs = [*_signs_in_data(node), *signs_in_settings(node), *([module] if unknown else [])]
         for evidence in (*signs, *_unknown_peers(checkup, node, view)):
             yield FindingDraft(node.name, evidence, _FIX)
         if _follows_suspicious_primary(checkup, node, view):
             yield FindingDraft(
                 node.name,
-                f"it has no password, and was made a replica of {view.primary}, a public address with an unusual port "
-                "that never sent data (INFO replication)",
+                f"it has no password, and was made a replica of {view.primary}, a public address with an unusual port. "
+                "That primary never sent data (INFO replication)",
                 (
                     "if that address is not yours, make the server a primary again:",
                     cli(checkup, node, "REPLICAOF", "NO", "ONE"),
-                    f"the attack is repeated while the port is open. Therefore, {_FIX}",
+                    f"attackers will try again while the port is open. So {_FIX}",
                 ),
                 about=(node, str(view.primary)),
                 why="Attackers send REPLICAOF to open servers, to replace the data and load their own code. Applications "
@@ -92,9 +92,9 @@ def _signs_in_data(node: Node) -> Iterator[str]:
             if match := pattern.search(sample.text):
                 excerpt = " ".join(match[0].split())[:60]
                 # cron and sshd find the payload in a snapshot only if it is on its own line
-                alone = sample.text.startswith("\n") and sample.text.endswith("\n")
-                around = ", with line feeds around it" if alone else ""
-                yield f"the key {sample.key[:60]!r} holds {what}: {excerpt!r} (GET){around}"
+                on_own_line = sample.text.startswith("\n") and sample.text.endswith("\n")
+                detail = ", with line feeds around it" if on_own_line else ""
+                yield f"the key {sample.key[:60]!r} holds {what}: {excerpt!r} (GET){detail}"
 
 
 def signs_in_settings(node: Node) -> Iterator[str]:
@@ -118,20 +118,20 @@ def _unknown_peers(checkup: Checkup, node: Node, view: NodeView) -> Iterator[str
     primary = checkup.primary_of(node)
     if view.primary is not None and (primary is None or primary.live_view is None):
         visit = checkup.visits.get(view.primary)
-        # silence proves nothing: the server may hang, be full, or require a certificate
-        fake = visit and not visit.tls and any(w in visit.detail for w in (BREAKS_OFF, NOT_THIS_PROTOCOL))
+        # a missing reply is no evidence: the server might hang, have too many clients, or require a certificate
+        is_fake = visit and not visit.tls and any(w in visit.detail for w in (BREAKS_OFF, NOT_THIS_PROTOCOL))
         # an attacker uses REPLICAOF, which a Cluster refuses
-        if visit and visit.connects and not visit.ping and fake and not view.cluster:
+        if visit and visit.connects and not visit.ping and is_fake and not view.cluster:
             yield f"it replicates from {view.primary} (INFO replication), where no Redis or Valkey answers PING and INFO"
         elif view.link_up and _is_foreign(checkup, view.primary):
             yield f"it replicates from {view.primary} (INFO replication), which is not in the deployment file"
-    for line in view.replicas:
-        if not view.cluster and _is_foreign(checkup, line.address):
-            yield f"{line.address} replicates from it (INFO replication), which is not in the deployment file"
+    for replica in view.replicas:
+        if not view.cluster and _is_foreign(checkup, replica.address):
+            yield f"its replica {replica.address} (INFO replication) is not in the deployment file"
 
 
 def _is_foreign(checkup: Checkup, address: Address) -> bool:
-    """Whether the address belongs to no host of the deployment file. A host may have several addresses."""
+    """Whether the address belongs to no host of the deployment file. A host can have several addresses."""
     if checkup.spec is None:
         return False
     known = {n.address.host for n in checkup.nodes}

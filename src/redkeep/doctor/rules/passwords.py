@@ -1,4 +1,4 @@
-"""Rules on missing and weak passwords."""
+"""Rules on missing and weak passwords. A *visit* is the result of one attempt to connect and log in to a node."""
 
 from __future__ import annotations
 
@@ -22,11 +22,11 @@ def no_password(checkup: Checkup) -> Iterator[FindingDraft]:
         visit = checkup.visit(node)
         if visit is None or not visit.allows_anonymous or locked_by_protected_mode(node):
             continue
-        sentinel, settings = node.role == "sentinel", ""
+        is_sentinel, settings = node.role == "sentinel", ""
         if is_loopback(checkup.ip_of(node)):
             if not listens_beyond_loopback(node) or listen_setting(node, "protected-mode") != "no":
                 continue
-            source = "its file" if sentinel else "CONFIG GET"
+            source = "its file" if is_sentinel else "CONFIG GET"
             settings = f"bind {listen_setting(node, 'bind') or '(all)'}, protected-mode no ({source}), and "
         answered = [
             name for name, ok in (("PING", visit.ping == "PONG"), ("INFO", visit.anonymous_info)) if ok
@@ -35,20 +35,20 @@ def no_password(checkup: Checkup) -> Iterator[FindingDraft]:
             evidence = "PING and INFO without a password were answered"
         else:
             evidence = f"{answered[0]} without a password was answered"
-        # If Redkeep manages a Sentinel, its clients without a password can only look up the primary.
+        # On a Sentinel that Redkeep set up, a client without a password can only look up the primary.
         intended = checkup.spec and checkup.spec.sentinel_auth == "none" and not checkup.spec.adopted
         yield FindingDraft(
             node.name,
             f"{settings}{evidence}{address_suffix(node)}",
             _password_fix(checkup, node),
-            why=_OPEN_SENTINEL if sentinel else "",
-            accepted="the deployment file says sentinel_auth: none" if sentinel and intended else "",
+            why=_OPEN_SENTINEL if is_sentinel else "",
+            accepted="the deployment file says sentinel_auth: none" if is_sentinel and intended else "",
         )
 
 
 _OPEN_SENTINEL = (
-    "Anyone who reaches this port can start failovers, and send clients to another primary (SENTINEL MONITOR): "
-    "clients send it their password and their writes."
+    "Anyone who reaches this port can start failovers, and send clients to another primary (SENTINEL MONITOR). "
+    "That server then receives their password and their writes."
 )
 
 
@@ -81,9 +81,7 @@ def weak_password(checkup: Checkup) -> Iterator[FindingDraft]:
 
 def _weak_password_fix(checkup: Checkup, reason: str) -> Fix:
     if checkup.spec:
-        return (
-            "point the key `passwords` in the deployment file to a stronger password, then run redkeep apply"
-        )
+        return "set a stronger password under `passwords` in the deployment file, then run redkeep apply"
     if reason.startswith("user ") or any(locked_by_protected_mode(n) for n, _ in checkup.servers):
         return (
             "add a new password on every server:",
@@ -115,7 +113,7 @@ def _new_password_fix(checkup: Checkup, is_open: bool = False) -> tuple[str, ...
     servers, sentinels = [n for n, _ in checkup.servers], [n for n, _ in checkup.sentinels]
     if any(v.engine.version.major < 6 for _, v in checkup.servers):
         return (
-            "change all at once: requirepass and masterauth on every server, auth-pass on the "
+            "change these at the same time: requirepass and masterauth on every server, auth-pass on the "
             "Sentinels, and the applications",
         )
     client = loop_cli(checkup, servers)
@@ -134,14 +132,14 @@ def _new_password_fix(checkup: Checkup, is_open: bool = False) -> tuple[str, ...
         *shell_loop(without_aclfile, f"{client} CONFIG REWRITE"),
     ]
     if all("default" in n.details.sentinel_users for n in servers if n.details.sentinel_users):
-        sentinel = loop_cli(checkup, sentinels)
+        sentinel_client = loop_cli(checkup, sentinels)
         for name in dict.fromkeys(e.name for _, e in checkup.monitored):
-            prefix = f"{sentinel} SENTINEL SET {shlex.quote(name)}"
+            prefix = f"{sentinel_client} SENTINEL SET {shlex.quote(name)}"
             lines += shell_loop(sentinels, f"{prefix} auth-user default; {prefix} auth-pass $NEW")
     lines.append(
         "give the applications this password, with the user name default. When all applications use it:"
     )
-    # use a single connection: the next one would need the new password
+    # send both commands over one connection: a second connection would need the new password
     reset = "ACL SETUSER default resetpass >%s\\n"
     lines += shell_loop(with_aclfile, f"printf '{reset}ACL SAVE\\n' $NEW | {client}")
     lines += shell_loop(

@@ -19,17 +19,17 @@ from redkeep.model.values import Value
 from redkeep.planning.hostfiles.layout import Layout, NodePaths
 from redkeep.planning.hostfiles.quoting import quote
 
-#: Snapshots after 1 change in an hour, 100 in five minutes, 10,000 in one minute: the engines' own default since 7.0.
+#: Save a snapshot after 1 change in an hour, 100 in five minutes, or 10,000 in one minute: the default since Redis 7.0.
 SAVE_POINTS = "3600 1 300 100 60 10000"
 
-#: Some cloud networks drop idle connections sooner than the engines' default of 300 s.
+#: Some cloud networks drop idle connections in less than 300 s, the default of Redis and Valkey.
 TCP_KEEPALIVE_SECONDS = 60
 
-#: The replication backlog, for replicas that disconnect briefly. The default of 1 MiB lasts only seconds.
+#: The replication backlog, for replicas that disconnect briefly. The default, 1 MiB, holds only seconds of writes.
 BACKLOG_BYTES = 64 * 1024**2
 
 #: Used only while a Cluster is being created. A new node waits for the node timeout (at least 500 ms, at most 5 s)
-#: before it serves, so the shortest timeout cuts creation from 7 s to 0.5 s (measured on Redis 7.0 and Valkey 9.1).
+#: before it accepts commands. With the shortest timeout, creation takes 0.5 s instead of 7 s (Redis 7.0, Valkey 9.1).
 #: Diskless loading avoids another delay: Valkey 9 checks for a received snapshot file only once per second.
 CREATION_SETTINGS = {
     "cluster-node-timeout": "500",
@@ -81,7 +81,7 @@ def server_settings(
         "protected-mode": "no" if spec.auth == "none" else "yes",
         "dir": paths.data,
         "aclfile": paths.acl,
-        # gate.sh reads the log to see whether the last shutdown was clean.
+        # gate.sh, which runs before every start, reads the log to see whether the last shutdown was clean.
         "logfile": f"{paths.data}/server.log",
         "tcp-keepalive": str(TCP_KEEPALIVE_SECONDS),
         "masteruser": "replication",
@@ -105,7 +105,7 @@ def server_settings(
     if spec.aof and engine.supports(Capability.MULTIPART_AOF):
         settings["aof-timestamp-enabled"] = "yes"  # needed for redkeep restore --at
     if engine.supports(Capability.SANITIZE):
-        # The application may run RESTORE, and a forged value could otherwise crash the server or take it over.
+        # The application may run RESTORE, and without this check a forged value could crash the server or run code.
         settings["sanitize-dump-payload"] = "clients"
     if network.tls:
         settings["tls-replication"] = "yes"
@@ -116,12 +116,12 @@ def server_settings(
     return {**defaults, **settings, **spec.settings}
 
 
-def creation_settings(settings: Mapping[str, str], nodes: int = 0) -> dict[str, str]:
-    """Returns the temporary settings for creating a Cluster. They are reverted afterwards."""
+def creation_settings(settings: Mapping[str, str], node_count: int = 0) -> dict[str, str]:
+    """Returns the settings that temporarily override ``settings`` while a Cluster is created."""
     overrides = {k: v for k, v in CREATION_SETTINGS.items() if settings.get(k, v) != v}
     timeout = "cluster-node-timeout"
     if timeout in overrides:
-        overrides[timeout] = str(max(int(overrides[timeout]), CREATION_TIMEOUT_MS_PER_NODE * nodes))
+        overrides[timeout] = str(max(int(overrides[timeout]), CREATION_TIMEOUT_MS_PER_NODE * node_count))
         if int(overrides[timeout]) >= int(settings[timeout]):
             del overrides[timeout]
     return overrides
@@ -154,7 +154,7 @@ def _cluster_settings(spec: Spec, network: NodeNetwork, engine: Engine) -> dict[
     if network.tls:
         settings["tls-cluster"] = "yes"
     if engine.supports(Capability.SHUTDOWN_FAILOVER):
-        # For a stop that bypasses switchover.sh. If that script has run, the node is no longer a primary.
+        # Matters only if the server is stopped without switchover.sh. After that script, the node is a replica.
         settings["shutdown-on-sigterm"] = "failover"
     if network.client_announce and engine.supports(Capability.CLIENT_ADDRESS):
         kind = "ipv6" if ":" in network.client_announce else "ipv4"
@@ -163,7 +163,7 @@ def _cluster_settings(spec: Spec, network: NodeNetwork, engine: Engine) -> dict[
 
 
 def server_file(settings: Mapping[str, str]) -> str:
-    """Returns the text of managed.conf. ``save`` lines accumulate, so an empty one first clears earlier values."""
+    """Returns the text of managed.conf. Each ``save`` line adds a value, so ``save ""`` first clears the old ones."""
     lines = [
         "# Written by Redkeep. These settings override node.conf at every start. To change them, edit the deployment file."
     ]
@@ -220,7 +220,7 @@ def sentinel_settings(spec: Spec) -> dict[str, str]:
     return {
         "quorum": str(spec.quorum),
         "down-after-milliseconds": str(spec.timing.detection_ms),
-        # A Sentinel that lost a vote retries after twice this timeout. The default means six minutes without a primary.
+        # A Sentinel that lost a vote retries after twice this timeout. With the default, that takes six minutes.
         "failover-timeout": str(spec.timing.failover_timeout_ms),
         "parallel-syncs": "1",
     }
@@ -235,8 +235,8 @@ def same_value(key: str, wanted: str, running: str) -> bool:
     if key == "notify-keyspace-events":
         return event_flags(wanted) == event_flags(running)
     if key == "client-output-buffer-limit":
-        shown = _buffer_limits(running)
-        return all(shown.get(kind) == limits for kind, limits in _buffer_limits(wanted).items())
+        running_limits = _buffer_limits(running)
+        return all(running_limits.get(kind) == limits for kind, limits in _buffer_limits(wanted).items())
     size_pattern = re.compile(r"\d+(\.\d+)?\s*[kmg]i?b?", re.IGNORECASE)
     if size_pattern.fullmatch(wanted) or size_pattern.fullmatch(running):
         try:
@@ -252,7 +252,7 @@ def event_flags(flags: str) -> set[str]:
 
 
 def _buffer_limits(value: str) -> dict[str, tuple[int | str, ...]]:
-    """Parses ``replica 256mb 64mb 60`` into limits by client class, in bytes. The value may omit classes."""
+    """Parses ``replica 256mb 64mb 60`` into limits by client class, in bytes. Not every class has to appear."""
     words = value.lower().split()
     limits: dict[str, tuple[int | str, ...]] = {}
     for kind, hard, soft, seconds in zip(words[::4], words[1::4], words[2::4], words[3::4], strict=False):

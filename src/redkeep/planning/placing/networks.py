@@ -24,19 +24,19 @@ class HostAddresses(Value):
     private: str = ""
     public: str = ""
     network: str = ""
-    #: Whether the public address is on one of the host's own interfaces, so that there is no NAT.
+    #: Whether the public address is on one of the host's own interfaces (no NAT).
     direct: bool = False
     #: The source address of the host's traffic to the internet.
     outgoing_address: str = ""
-    #: For the user: where the private address was found, if the deployment file does not set it.
+    #: A message that says where the private address was found, if the deployment file does not set it.
     note: str = ""
 
-    # Chosen in addresses.py:
+    # addresses.py fills in the remaining fields.
     #: The address that servers and Sentinels announce, and that the Cluster bus uses.
     announce: str = ""
-    #: A separate address for clients, if the engine supports one.
+    #: A separate address for clients, if this version of Redis or Valkey supports one.
     client_announce: str = ""
-    #: The addresses to listen on. The first one is also the source address of outgoing connections (Redis 6.2).
+    #: The addresses to listen on. The first one is also the source address of outgoing connections (as in Redis 6.2).
     bind: tuple[str, ...] = ()
 
     @property
@@ -52,8 +52,8 @@ def cidr(address: str) -> str:
 def detect_addresses(host: HostSpec, facts: HostFacts | None, announced: str = "") -> HostAddresses:
     """Returns the host's addresses from the deployment file, or else from its facts.
 
-    ``announced`` is the address that the host's servers announce now. This address is kept if the host gets an
-    additional address.
+    ``announced`` is the address that the host's servers announce now. It is preferred, so that a new address on the
+    host changes nothing.
     """
     private, note = host.private or "", ""
     if facts:
@@ -69,7 +69,7 @@ def detect_addresses(host: HostSpec, facts: HostFacts | None, announced: str = "
                 if private == facts.outgoing_address
                 else "its only private address"
             )
-            note = f"{host.name}: address {private} was found on the host, {source}"
+            note = f"{host.name}: address {private} was found on the host ({source})"
     public_on_host = [a for a in facts.addresses if _is_usable(a) and not is_private(a)] if facts else []
     public = host.public or (private if private and not is_private(private) else "")
     if not public and (announced in public_on_host or len(public_on_host) == 1):
@@ -85,7 +85,7 @@ def detect_addresses(host: HostSpec, facts: HostFacts | None, announced: str = "
 
 
 def with_network_zones(spec: Spec, facts: Mapping[str, HostFacts | Unreachable]) -> Spec:
-    """If the hosts are in several networks (usually clouds), gives each host without a zone its network as its zone."""
+    """If the hosts are in several networks (usually clouds), uses the network as the zone of hosts that have no zone."""
     known = {name: f for name, f in facts.items() if isinstance(f, HostFacts)}
     networks = {h.name: detect_addresses(h, known.get(h.name)).network for h in spec.hosts}
     if len(set(networks.values()) - {""}) < 2:

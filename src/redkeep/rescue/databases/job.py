@@ -151,7 +151,9 @@ def _rescue(
     tables = [(schema, table) for schema in result.schemas for table in schema.tables]
     for schema, table in tables:
         if NOTE_NAME.search(os.fsencode(f"{schema.name}/{table.name}")):
-            result.look_at.append((f"table {schema.name}.{table.name}", "its name looks like a ransom note"))
+            result.to_review.append(
+                (f"table {schema.name}.{table.name}", "its name looks like a ransom note")
+            )
     root_dir = disk.where / "files" if disk.form == "bundle" else disk.where
     logs = binlog_command(description["binary_logs"], str(root_dir) if root_dir.is_dir() else "bundle/files")
     states = [table.state for _, table in tables]
@@ -166,7 +168,7 @@ def _rescue(
         "complete": not result.left_out and set(states) <= {"exact"} and not disk.journal,
         "tables": {state: states.count(state) for state in dict.fromkeys(["exact", *states])},
         "schemas": [schema.as_json() for schema in result.schemas],
-        "look_at": [{"what": display_name(what), "why": display_name(why)} for what, why in result.look_at],
+        "look_at": [{"what": display_name(what), "why": display_name(why)} for what, why in result.to_review],
         "left_out": [{"what": display_name(what), "why": display_name(why)} for what, why in result.left_out],
         "binary_logs": logs,
         "load": server_class.LOAD,

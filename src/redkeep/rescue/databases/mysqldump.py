@@ -271,7 +271,7 @@ def _dump_code(server: MySQL, result: DumpResult) -> None:
                     server.dump(out.write, *words, "--", schema.name, *names["views"])
                 words = ["--force", "--no-data", "--no-create-info", "--triggers", "--routines", "--events"]
                 server.dump(out.write, *words, "--", schema.name)
-            result.look_at.append(
+            result.to_review.append(
                 (file, ", ".join(f"{len(names[kind])} {kind}" for kind in names if names[kind]))
             )
         except ServerError as error:
@@ -335,4 +335,4 @@ def _dump_accounts(server: MySQL, result: DumpResult) -> None:
     if accounts:
         with open_private(result.folder / "accounts.sql", "a+b") as out:
             out.write(to_bytes(_ACCOUNTS_HEADER + "".join(statements)))
-        result.look_at.append(("accounts.sql", f"{len(accounts)} accounts, locked and without passwords"))
+        result.to_review.append(("accounts.sql", f"{len(accounts)} accounts, locked and without passwords"))

@@ -280,14 +280,14 @@ def dump(server: Postgres, result: DumpResult, emit: Emit) -> str:
     lsn = "pg_current_wal_lsn()" if server.major >= 10 else "pg_current_xlog_location()"
     ((wal_end,),) = server.rows("template1", f"SELECT {lsn} - '0/0'", 1)
     databases = [name for (name,) in server.rows("template1", UNLOCK + DATABASES, 1)]
-    result.look_at += [("accounts.sql", "roles without their passwords; load it first")]
-    result.look_at += server.rows("template1", SUPERUSERS, 2)
+    result.to_review += [("accounts.sql", "roles without their passwords; load it first")]
+    result.to_review += server.rows("template1", SUPERUSERS, 2)
     for number, name in enumerate(databases):
         emit(Progress(f"dumping {display_name(name)}", number, len(databases), "databases"))
         try:
             schema = _dump_database(server, name, result, inconsistent=server.max_lsn > int(wal_end))
             for what, why in server.rows(name, SUSPICIOUS_CODE, 2):
-                result.look_at.append((f"{name}: {what}", why))
+                result.to_review.append((f"{name}: {what}", why))
         except ServerError as error:
             result.left_out.append((f"database {name}", str(error)))
             continue

@@ -10,7 +10,7 @@ from typing import Any, Literal
 
 from redkeep.rescue.disk.tree import text_of, to_bytes
 
-#: "exact": the dump is known to have all rows, unchanged. "uncertain": it may lack changes or have uncommitted rows.
+#: "exact": the dump is known to have all rows, unchanged. "uncertain": it might lack changes or have uncommitted rows.
 #: "incomplete": it lacks a part of the table. "lost": it has none of the rows.
 TableState = Literal["exact", "uncertain", "incomplete", "lost"]
 INCONSISTENT_COPY = (
@@ -34,8 +34,6 @@ def file_name(schema: str) -> str:
 
 @dataclass
 class Table:
-    """What the rescue found out about one table."""
-
     name: str
     state: TableState = "exact"
     #: why the table is not exact
@@ -59,7 +57,7 @@ class Schema:
     tables: list[Table] = field(default_factory=list)
 
     def file(self, *, exact: bool) -> Path:
-        """Returns the dump for exact tables, or the dump for all others."""
+        """Returns the path of the dump file: one file has the "exact" tables, another has all other tables."""
         return self.folder / ("data" if exact else "uncertain") / f"{file_name(self.name)}.sql"
 
     def as_json(self) -> dict[str, Any]:
@@ -82,8 +80,8 @@ class DumpResult:
     schemas: list[Schema] = field(default_factory=list)
     #: (what, why) for everything that is missing from the dumps
     left_out: list[tuple[str, str]] = field(default_factory=list)
-    #: (what, why) for everything that the user should review, because an intruder may have created it
-    look_at: list[tuple[str, ...]] = field(default_factory=list)
+    #: (what, why) for everything that the user should review, because an intruder might have created it
+    to_review: list[tuple[str, ...]] = field(default_factory=list)
     #: queries to run after loading the dumps
     verify: str = ""
     #: the expected output of those queries

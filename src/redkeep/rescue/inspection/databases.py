@@ -39,10 +39,10 @@ _FRM_VERSION_OFFSET, _TABLESPACE_VERSION_OFFSET = 0x33, 8
 #: Byte offsets of log sequence numbers (LSNs): the flushed LSN in ibdata1, and the two checkpoints in ib_logfile0.
 #: See ``fil0fil.h`` and ``log0log.h`` in MySQL 5.1 to 5.7, and in MariaDB up to 10.4.
 _FLUSHED_LSN_OFFSET, _CHECKPOINT_OFFSETS = 26, (512 + 8, 1536 + 8)
-#: Storage engines by their number in a .frm file (``legacy_db_type`` in ``handler.h``). The number is used if no data
-#: file has the table's name, as with partitioned tables.
+#: Storage engines by their number in a .frm file (``legacy_db_type`` in ``handler.h``). This number is needed only if no
+#: data file has the table's name, as with partitioned tables.
 _FRM_ENGINES = {6: "MEMORY", 9: "MyISAM", 12: "InnoDB", 20: "CSV", 42: "Aria"}
-#: The name of a binary log is any prefix and a number. Relay logs do not match: they only repeat another server's log.
+#: A binary log is named PREFIX.NUMBER. Relay logs do not match: they only repeat another server's log.
 BINARY_LOG = re.compile(rb"(?!.*relay|aria_log)[^/]+\.\d{6,}", re.DOTALL)
 #: Data file suffix -> storage engine.
 _ENGINES_BY_SUFFIX = {
@@ -131,7 +131,7 @@ def _binary_logs(scan: DiskScan, directory: bytes) -> list[bytes]:
 def binlog_command(logs: list[str], root_dir: str) -> str:
     """Returns a command that prints the binary logs, or "" if there are none.
 
-    ``root_dir`` is the directory on the operator's computer that has the files of the old host.
+    ``root_dir`` is the directory on the operator's computer into which the old host's files were extracted.
     """
     prefixes = dict.fromkeys(path.rpartition(".")[0] for path in logs if path.isprintable())
     files = " ".join(f"{quote(root_dir + path)}.[0-9]*" for path in prefixes)
@@ -170,7 +170,7 @@ def _describe_schema(tree: Tree, path: bytes, max_tables: int, frm_versions: set
 def _mysql_state(tree: Tree, directory: bytes) -> tuple[str, str]:
     """Returns ``crashed`` or ``unknown``, and why.
 
-    Equal LSNs (log sequence numbers) do not prove a clean shutdown: the redo log may continue after its checkpoint.
+    Equal LSNs (log sequence numbers) do not prove a clean shutdown: the redo log might continue after its checkpoint.
     """
     if pid_file := next((name for name in list_names(tree, directory) if name.endswith(b".pid")), b""):
         return "crashed", f"{text_of(pid_file)} still exists: the server was not shut down"
@@ -181,7 +181,7 @@ def _mysql_state(tree: Tree, directory: bytes) -> tuple[str, str]:
         flushed = struct.unpack_from(">Q", ibdata, _FLUSHED_LSN_OFFSET)[0]
         checkpoint = max(struct.unpack_from(">Q", log, offset)[0] for offset in _CHECKPOINT_OFFSETS)
         if flushed != checkpoint:
-            return "crashed", f"the redo log continues after LSN {flushed}, where the data files end"
+            return "crashed", f"the redo log continues after LSN {flushed}, the last change in the data files"
     return "unknown", "redkeep rescue mysql finds out whether it crashed"
 
 
@@ -203,7 +203,7 @@ def _mysql_version(scan: DiskScan, directory: bytes, frm_versions: set[int]) -> 
 
 
 def mysql_config_files(tree: Tree) -> Iterator[bytes]:
-    """Yields the MySQL configuration files in the order in which they are read."""
+    """Yields the MySQL configuration files in the order in which MySQL reads them."""
     for path in _MYSQL_CONFIG_PATHS:
         if is_directory(tree, path):
             yield from (path + b"/" + name for name in list_names(tree, path) if name.endswith(b".cnf"))
@@ -239,12 +239,12 @@ _POSTGRES_CLEAN_STATES = (1, 2)
 
 
 def describe_databases(scan: DiskScan) -> list[dict[str, Any]]:
-    """Returns the section ``databases`` of the report."""
-    mysql = mysql_directories(scan)
-    logs = [log for path in mysql for log in _binary_logs(scan, path)]
-    scan.mark_to_extract(*mysql, *mysql_config_files(scan.tree), *logs)
+    """Returns the section ``databases`` of the report, and marks the databases' files for extraction."""
+    mysql_dirs = mysql_directories(scan)
+    logs = [log for path in mysql_dirs for log in _binary_logs(scan, path)]
+    scan.mark_to_extract(*mysql_dirs, *mysql_config_files(scan.tree), *logs)
     postgres = filter(None, (describe_postgres(scan, path) for path in postgres_directories(scan)))
-    return [*(describe_mysql(scan, path) for path in mysql), *postgres, *_other_databases(scan)]
+    return [*(describe_mysql(scan, path) for path in mysql_dirs), *postgres, *_other_databases(scan)]
 
 
 def postgres_directories(scan: DiskScan) -> list[bytes]:
@@ -252,7 +252,7 @@ def postgres_directories(scan: DiskScan) -> list[bytes]:
 
 
 def describe_postgres(scan: DiskScan, directory: bytes) -> dict[str, Any] | None:
-    """Describes a PostgreSQL data directory, or returns None. ``version`` is the major version that a server needs."""
+    """Describes a PostgreSQL data directory, or returns None if pg_control is unreadable. Reports the major version."""
     try:
         with scan.tree.open(directory + b"/global/pg_control") as control:
             state = int.from_bytes(control.read(16, 4), "little")  # the field ``state`` of ControlFileData

@@ -41,7 +41,7 @@ _RUNS_REMOTE_CODE = re.compile(
 _SAVES_DOWNLOAD = re.compile(
     r"(?:curl|wget|lwp-download|cd1)\b[^\n;|]*?\s(?:-\w*[oO]|--output(?:-document)?|>)[\s=]*+[\"']?(/[^\s;&|\"']+)"
 )
-#: ``/etc`` contains no programs (Filesystem Hierarchy Standard, 3.7.2), except the legacy rc.local.
+#: ``/etc`` should contain no programs (Filesystem Hierarchy Standard, 3.7.2), except the legacy rc.local.
 _DIRECTLY_IN_ETC = re.compile(r"/etc/(?!rc\.local$)[^/]+")
 _LIBRARY = re.compile(r"/(?!ld[-.])[^/]+\.so(?:\.\d+)*$")
 #: A command that copies a library to run it as a program, or sets an alias for a program that asks for passwords.
@@ -62,7 +62,7 @@ _MAX_SCRIPT_BYTES = 64 << 10
 _PRELOADED = re.compile(r"^[^#\n]*\bLD_PRELOAD=[\"']?([^\s\"':;]+)", re.MULTILINE)
 #: The command of an Exec line in a systemd unit.
 _EXEC_LINE = re.compile(r"^[ \t]*+Exec\w++[ \t]*+=[ \t]*+[-@:+!|]*+((?:\\[\s\S]|[^\\\n])*+)$", re.MULTILINE)
-#: Only this many characters of a line are searched, because the patterns are slow.
+#: Only the beginning of a long line is searched, because the patterns are slow.
 _MAX_LINE_LENGTH = 4000
 _STARTUP_FILES = (
     b"/etc/rc.local",
@@ -90,8 +90,7 @@ _SHELL_PROFILES = (
 )
 
 
-#: Libraries that owners preload: the security agents of Tencent Cloud and Alibaba Cloud, the command logger Snoopy,
-#: and memory allocators.
+#: Harmless preloads: the security agents of Tencent Cloud and Alibaba Cloud, the logger Snoopy, and memory allocators.
 _GOOD_LIBRARIES = ("*libonion.so*", "*/libhook_*aegis*", "*libsnoopy.so*", "*libjemalloc*", "*libtcmalloc*")
 
 
@@ -105,7 +104,7 @@ def preloaded_libraries(
     for path in (*_startup_files(scan, users), *_unit_files(scan, services, users)):
         preloads += [(path, library) for library in _PRELOADED.findall("\n".join(scan.lines(path)))]
     for path, library in preloads:
-        if not any(fnmatchcase(library, good) for good in _GOOD_LIBRARIES):
+        if not any(fnmatchcase(library, pattern) for pattern in _GOOD_LIBRARIES):
             yield Sign("preload", path, f"preloads {library}")
 
 
@@ -152,7 +151,7 @@ _SYSTEM_PROGRAM = re.compile(
 
 
 def local_services(scan: DiskScan, services: list[dict[str, Any]]) -> Iterator[Sign]:
-    """Yields locally created services that start a program from a system directory.
+    """Yields services that do not come from a package, but start a program from a system directory.
 
     ``checks.py`` calls this function only if other signs show an intrusion.
     """
@@ -171,8 +170,8 @@ def runs_remote_code(line: str) -> bool:
 def _risk_level(scan: DiskScan, line: str) -> str:
     """Returns how suspicious a command line is.
 
-    - "high": the line runs a download, a hidden file, a file in a world-writable directory, a library, or a binary
-      directly in /etc.
+    - "high": the line runs downloaded code, a hidden file, a file in a world-writable directory, a library, or a
+      binary directly in /etc.
     - "medium": the line runs a program from an unusual place, or loads a kernel module.
     - "": the line is not suspicious.
     """
@@ -205,7 +204,7 @@ def _is_binary(scan: DiskScan, path: str) -> bool:
 
 
 def _is_downloader(scan: DiskScan, path: str) -> bool:
-    """Whether the script runs a download, or downloads a program to a suspicious place."""
+    """Whether the file is a script that runs downloaded code, or downloads a program to a suspicious place."""
     if first_bytes(scan.tree, to_bytes(path))[:2] != b"#!":
         return False
     lines = [

@@ -12,32 +12,32 @@ _NOT_CHECKED = (
     "memory and running processes: they were lost when the host stopped",
     "programs are not compared with their packages, so a replaced sshd, PAM module or kernel module is not detected",
     "deleted files, and changes that are only in a file system journal",
-    "web shells among the sites' own files; files of containers, except programs in their /tmp",
+    "web shells among the files of websites; files of containers, except programs in their /tmp",
     "the contents of logs: only wiped logs are reported",
     "known malware; after extract: clamscan -ri BUNDLE/files, or yara -r RULES BUNDLE/files",
 )
 
 
-def find_signs(scan: DiskScan, document: dict[str, Any]) -> list[dict[str, Any]]:
-    """Returns the section ``intrusion`` of the report, most severe sign first. ``document`` has the other sections."""
-    users, services = document["system"]["users"], document["services"]
-    redis_configs = document["redis"]["configurations"]
+def find_signs(scan: DiskScan, report: dict[str, Any]) -> list[dict[str, Any]]:
+    """Returns the report's section ``intrusion``, most severe sign first, and marks the signs' files for extraction."""
+    users, services = report["system"]["users"], report["services"]
+    redis_configs = report["redis"]["configurations"]
     signs = [
         *autostart.preloaded_libraries(scan, services, users),
         *autostart.suspicious_commands(scan, services, users),
         *traces.suspicious_accounts(scan, users),
         *traces.setuid_programs(scan),
-        *traces.programs_in_tmp(scan, document["containers"]),
-        *openports.redis_files(document["redis"]["files"], redis_configs),
-        *openports.containers_with_host_access(document["containers"]),
+        *traces.programs_in_tmp(scan, report["containers"]),
+        *openports.redis_files(report["redis"]["files"], redis_configs),
+        *openports.containers_with_host_access(report["containers"]),
         *openports.redis_configurations(redis_configs),
-        *traces.ransom_notes(scan, document["databases"]),
+        *traces.ransom_notes(scan, report["databases"]),
         *traces.wiped_logs(scan, users),
     ]
     signs += traces.immutable_files(scan, users, [sign.path for sign in signs])
     broken_into = any(sign.effective_severity == "error" for sign in signs)
     # The owner's SSH keys and services are normal, so they are listed for review only if there are other signs.
-    # A sign of the rule "redis-text" is too weak for that.
+    # The rule "redis-text" (a suspicious value in Redis) does not count, because applications also store such values.
     if any(sign.rule != "redis-text" for sign in signs):
         signs += traces.ssh_keys(scan, users)
     if broken_into:
@@ -47,7 +47,7 @@ def find_signs(scan: DiskScan, document: dict[str, Any]) -> list[dict[str, Any]]
     signs += traces.system_settings(scan)
     scan.not_looked_at += _NOT_CHECKED
     scan.mark_to_extract(*dict.fromkeys(sign.path for sign in signs))
-    # Remove duplicates, since two accounts may share a home directory.
+    # Remove duplicates, since two accounts can share a home directory.
     unique = {(sign.rule, text_of(sign.path), sign.evidence): sign.as_json() for sign in signs}
     order = ("error", "warning", "info")
     return sorted(

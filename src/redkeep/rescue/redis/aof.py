@@ -274,7 +274,7 @@ class AofReader:
             self.keys.add_command(self._database, name, words)
             self._keep_range(offset, end)
             if len(words) > 2:
-                add_suspect(summary.suspects, self._database, words[1], words[2], string=name == "set")
+                add_suspect(summary.suspects, self._database, words[1], words[2], is_string=name == "set")
         elif name in SCRIPT_COMMANDS:
             self._handle_script(name, words, offset, end)
         elif name not in _HARMLESS_COMMANDS:

@@ -33,7 +33,7 @@ _CRON_LINE = re.compile(
 _SSH_KEY_LINE = re.compile(
     rb"(?:\S.*[ \t])?(?:ssh-\w+|ecdsa-sha2-\S+)[ \t]+AAAA[A-Za-z0-9+/=]{20,}(?:[ \t].*)?"
 )
-#: A longer value is not a "file to plant". Even an SSH key of 16,384 bits has only 2,800 characters.
+#: A longer value is not a "file to plant" (see ``Suspect``). Even an SSH key of 16,384 bits has only 2,800 characters.
 _MAX_PLANTED_BYTES = 4096
 #: Once the list has ``_MAX_SUSPECTS`` entries, only the kind "file to plant" is added, up to ``_MAX_PLANTED`` entries.
 _MAX_SUSPECTS, _MAX_PLANTED = 50, 1000
@@ -62,14 +62,14 @@ def _first_line(data: bytes) -> str:
     return text_of(re.split(rb"[\n\0]", data[:160].lstrip())[0])
 
 
-def classify_value(value: bytes, *, string: bool = True) -> tuple[str, Kind] | None:
+def classify_value(value: bytes, *, is_string: bool = True) -> tuple[str, Kind] | None:
     """Returns the suspicious line in a value and the line's kind, or None if the value looks harmless.
 
-    ``string`` means that ``value`` is the whole value of a string key. Only such a value can be a "file to plant".
+    ``is_string`` means that ``value`` is the whole value of a string key. Only such a value can be a "file to plant".
     """
     if len(value) <= 12:  # too short for a useful attack
         return None
-    if string and _is_file_to_plant(value):
+    if is_string and _is_file_to_plant(value):
         return _first_line(value.lstrip()), "file to plant"
     if line := payload_in(value):
         return line, "ransom note" if _RANSOM_NOTE.search(value) else "text"
@@ -79,25 +79,25 @@ def classify_value(value: bytes, *, string: bool = True) -> tuple[str, Kind] | N
 def _is_file_to_plant(value: bytes) -> bool:
     """Whether the value consists of cron lines or SSH keys, with line breaks before and after them.
 
-    An intruder needs these line breaks to separate the lines from the rest of the RDB file, which cron and sshd skip.
+    An intruder needs these line breaks to separate the lines from the rest of the RDB file. cron and sshd skip that rest.
     """
     if len(value) > _MAX_PLANTED_BYTES:
         return False
-    lines = value.strip()
-    before, _, after = value.partition(lines)
-    if not lines or b"\n" not in before or b"\n" not in after:
+    content = value.strip()
+    before, _, after = value.partition(content)
+    if not content or b"\n" not in before or b"\n" not in after:
         return False
-    stripped = [line.strip() for line in lines.splitlines() if line.strip()]
-    return any(all(pattern.fullmatch(line) for line in stripped) for pattern in (_CRON_LINE, _SSH_KEY_LINE))
+    lines = [line.strip() for line in content.splitlines() if line.strip()]
+    return any(all(pattern.fullmatch(line) for line in lines) for pattern in (_CRON_LINE, _SSH_KEY_LINE))
 
 
 def add_suspect(
-    suspects: list[Suspect], database: int, key: bytes, value: bytes, string: bool = True
+    suspects: list[Suspect], database: int, key: bytes, value: bytes, is_string: bool = True
 ) -> None:
     """Adds the value to ``suspects`` if the value is suspicious.
 
     The kind "file to plant" has a higher limit, so that values of other kinds cannot fill the list.
     """
-    match = classify_value(value, string=string) if len(suspects) < _MAX_PLANTED else None
+    match = classify_value(value, is_string=is_string) if len(suspects) < _MAX_PLANTED else None
     if match and (match[1] == "file to plant" or len(suspects) < _MAX_SUSPECTS):
         suspects.append(Suspect(database, key, *match))

@@ -1,6 +1,6 @@
 """Settles slots whose move was interrupted: afterwards each slot has one owner, and that owner has all its keys.
 
-Every primary is queried for its slot states and key counts. ``planning/openslots.py`` decides which node gets each
+Each primary reports its slot states and numbers of keys. ``planning/openslots.py`` decides which node gets each
 slot, and the keys on other nodes move there. If a key exists on two nodes, both values are saved to a file first.
 """
 
@@ -28,7 +28,7 @@ if TYPE_CHECKING:
     from redkeep.run.steps.context import Context
 
 #: Seconds to wait until all primaries agree on the owners of the settled slots.
-_AGREE_LIMIT = 30.0
+_AGREEMENT_TIMEOUT_S = 30.0
 
 
 class _Primaries(Value):
@@ -43,7 +43,7 @@ class _Primaries(Value):
 
 
 async def settle(context: Context, slots: Sequence[int]) -> None:
-    """Settles all slots whose owner can be determined. Raises ``EngineError`` afterwards if other slots remain."""
+    """Settles all slots whose owner can be determined. Then raises ``EngineError`` if any slot has no clear owner."""
     async with contextlib.AsyncExitStack() as stack:
         nodes = await _connect_primaries(context, stack)
         views = await _views(nodes)
@@ -72,7 +72,7 @@ async def settle(context: Context, slots: Sequence[int]) -> None:
 
 
 async def _connect_primaries(context: Context, stack: contextlib.AsyncExitStack) -> dict[str, MoveNode]:
-    """Connects to the current primaries: there may have been a failover since the last observation."""
+    """Connects to the current primaries: there might have been a failover since the last observation."""
     nodes = {}
     for node in context.desired.all_servers:
         try:
@@ -93,7 +93,7 @@ async def _finish_move(
 ) -> None:
     """Moves the slots from their owner to the destination.
 
-    Keys on any third node move last. So if a key exists twice, the value on the owner or the destination is kept.
+    Keys on other nodes move last. So if such a key also exists on the owner or the destination, that value is kept.
     """
     source, target = cluster.nodes[decision.owner], cluster.nodes[decision.destination]
     transfer = Transfer(source, target, context.fleet.login)
@@ -125,17 +125,17 @@ async def _keep_owner(context: Context, cluster: _Primaries, owner: str, slots: 
 async def _move_stray_keys(
     context: Context, cluster: _Primaries, holder: str, destination: str, owner: str, slots: Sequence[int]
 ) -> None:
-    """Moves the keys that ``holder`` has in these slots to ``destination``. The holder should not have these keys."""
-    held = [s for s in slots if cluster.counts[holder].get(s)]
-    if not held:
+    """Moves the keys of these slots from ``holder``, a node that should not have them, to ``destination``."""
+    occupied = [s for s in slots if cluster.counts[holder].get(s)]
+    if not occupied:
         return
     source = cluster.nodes[holder]
-    # A server accepts MIGRATE, to any target, for a slot that it imports or claims to own.
-    not_owned = [s for s in held if not cluster.owns(holder, s)]
+    # A server runs MIGRATE only for a slot that it owns or imports. So mark the other slots as importing.
+    not_owned = [s for s in occupied if not cluster.owns(holder, s)]
     await source.set_owner(cluster.nodes[owner].id, not_owned)
     await source.all([("CLUSTER", "SETSLOT", s, "IMPORTING", cluster.nodes[owner].id) for s in not_owned])
     transfer = Transfer(source, cluster.nodes[destination], context.fleet.login)
-    await _move_keys(context, transfer, held, owner_is_source=False)
+    await _move_keys(context, transfer, occupied, owner_is_source=False)
 
 
 async def _move_keys(
@@ -153,12 +153,12 @@ async def _move_keys(
 
 
 async def _clear_marks(cluster: _Primaries, destination: str, slots: Sequence[int]) -> None:
-    """Clears the remaining importing and migrating states. Only ``destination`` may have keys of these slots now."""
+    """Clears the remaining importing and migrating states. Raises if a node other than ``destination`` has keys."""
     owner_id = cluster.nodes[destination].id
     for name, node in cluster.nodes.items():
         if name != destination and (occupied := await node.slots_with_keys(slots)):
             raise EngineError(
-                f"keys of hash slots {ranges_text(occupied)} came back while the slots were being repaired",
+                f"keys of hash slots {ranges_text(occupied)} appeared on this node while the slots were being repaired",
                 where=name,
                 next="run the command again",
             )
@@ -168,14 +168,14 @@ async def _clear_marks(cluster: _Primaries, destination: str, slots: Sequence[in
 
 
 async def _wait_for_agreement(nodes: Mapping[str, MoveNode], slots: Sequence[int]) -> None:
-    deadline = time.monotonic() + _AGREE_LIMIT
+    deadline = time.monotonic() + _AGREEMENT_TIMEOUT_S
     while True:
         unsettled = set(unsettled_slots(await _views(nodes))) & set(slots)
         if not unsettled:
             return
         if time.monotonic() > deadline:
             raise EngineError(
-                f"{len(unsettled)} hash slots are still not repaired after {_AGREE_LIMIT:.0f} s",
+                f"{len(unsettled)} hash slots are still not repaired after {_AGREEMENT_TIMEOUT_S:.0f} s",
                 where=f"hash slots {ranges_text(unsettled)}",
                 next="use redkeep check to see whether the nodes reach each other, then run the command again",
             )

@@ -17,19 +17,19 @@ from redkeep.run.steps.processes import stop_supervised
 from redkeep.run.tasks import becomes_true
 
 #: Seconds to wait until the remaining replicas have synchronized. No server is removed before that.
-SYNC_LIMIT = 3600.0
+_SYNC_TIMEOUT_S = 3600.0
 #: Seconds to wait until a primary has deleted the keys that it migrated.
-EMPTY_LIMIT = 60.0
+_KEY_DELETION_TIMEOUT_S = 60.0
 #: Seconds to wait until a primary no longer lists a removed replica. If the replica's host lost power, the primary
 #: notices that only after ``repl-timeout``, which is 60 s.
-LISTED_LIMIT = 90.0
+_REPLICA_GONE_TIMEOUT_S = 90.0
 #: Seconds for a Sentinel to rediscover the replicas and other Sentinels. Sentinels send a hello message every 2 s, and
 #: query the primary for its replicas every 10 s.
-DISCOVERY_LIMIT = 90.0
+_DISCOVERY_TIMEOUT_S = 90.0
 
 
 async def remove_node(context: Context, step: Step) -> None:
-    """Stops a server or Sentinel permanently. Raises ``EngineError`` if it has data that no other server has."""
+    """Stops a server or Sentinel permanently. Raises ``EngineError`` if the node has data that no other server has."""
     node = context.desired.node(step.node)
     if not node.sentinel:
         await _wait_until_removable(context, node)
@@ -63,23 +63,23 @@ async def _wait_until_removable(context: Context, node: DesiredNode) -> None:
                 where=node.host,
                 next="run redkeep apply again; it does a switchover first",
             )
-    if not await becomes_true(partial(_is_empty, context, node), within=EMPTY_LIMIT):
+    if not await becomes_true(partial(_is_empty, context, node), within=_KEY_DELETION_TIMEOUT_S):
         raise EngineError(
             f"{node.name} owns no hash slots any more, but still has keys",
             where=node.host,
             next="run redkeep reshard to move the keys to the owners of their slots, then run redkeep apply again",
         )
     for other in context.desired.servers:
-        if not await becomes_true(partial(_is_synced, context, other), within=SYNC_LIMIT):
+        if not await becomes_true(partial(_is_synced, context, other), within=_SYNC_TIMEOUT_S):
             raise EngineError(
-                f"{other.name} has no copy of its primary yet",
+                f"{other.name} has not finished synchronizing with its primary",
                 where=other.host,
                 next="run redkeep apply again later",
             )
 
 
 async def _is_empty(context: Context, node: DesiredNode) -> bool:
-    """Returns false while a Cluster primary still has keys. It deletes migrated keys shortly after the move."""
+    """Returns false while a Cluster primary still has keys. A primary deletes moved keys shortly after the move."""
     view = await context.fleet.view(node)
     return not (isinstance(view, NodeView) and view.cluster and view.role == "primary" and view.keys)
 
@@ -90,13 +90,13 @@ async def _is_synced(context: Context, node: DesiredNode) -> bool:
 
 
 def _move_aside_script(layout: Layout, node: DesiredNode) -> str:
-    """Returns a script that moves the node's folder aside and prints the new path. A folder without data is deleted."""
+    """Returns a script that moves the node's folder aside and prints the new path, or deletes a folder without data."""
     folder, data = shlex.quote(node.paths.folder), shlex.quote(node.paths.data)
-    aside = _removed_data_folder(layout)
+    archive = _removed_data_folder(layout)
     return (
         f"[ -e {folder} ] || exit 0\n"
         f'if [ -n "$(ls -d {_data_files(data)} 2>/dev/null)" ]; then\n'
-        f"  mkdir -p {aside} && chmod 0700 {aside} && mv {folder} {aside}/ && echo {aside}\n"
+        f"  mkdir -p {archive} && chmod 0700 {archive} && mv {folder} {archive}/ && echo {archive}\n"
         f"else rm -rf {folder}; fi"
     )
 
@@ -135,7 +135,7 @@ async def reset_sentinel(context: Context, step: Step) -> None:
         return not listed & removed
 
     # a Sentinel that is reset too early would read the removed replicas from the primary again
-    if not await becomes_true(removed_replicas_gone, within=LISTED_LIMIT, poll=1.0):
+    if not await becomes_true(removed_replicas_gone, within=_REPLICA_GONE_TIMEOUT_S, poll=1.0):
         raise EngineError(
             "the primary still lists replicas that are gone",
             where=node.host,
@@ -151,7 +151,7 @@ async def reset_sentinel(context: Context, step: Step) -> None:
         found_all = len(entry.replicas) >= replica_count and len(entry.sentinels) >= other_sentinel_count
         return found_all and not listed & removed
 
-    if not await becomes_true(rediscovered, within=DISCOVERY_LIMIT, poll=0.1):
+    if not await becomes_true(rediscovered, within=_DISCOVERY_TIMEOUT_S, poll=0.1):
         raise EngineError(
             f"{node.name} was reset, but has not found all Sentinels and replicas again",
             where=node.host,
@@ -162,10 +162,10 @@ async def reset_sentinel(context: Context, step: Step) -> None:
 async def clean_host(context: Context, step: Step) -> None:
     """Removes Redkeep's files, passwords and firewall rules from a host that has no nodes. Keeps the servers' data."""
     layout = context.fleet.layout
-    base, aside = shlex.quote(layout.base), _removed_data_folder(layout)
+    base, archive = shlex.quote(layout.base), _removed_data_folder(layout)
     script = [
         *([remove_units_script(layout)] if context.fleet.systemd else []),
-        f"if ls {_data_files(f'{base}/*/data')} 2>/dev/null | grep -q .; then mv {base} {aside}; else rm -rf {base}; fi",
+        f"if ls {_data_files(f'{base}/*/data')} 2>/dev/null | grep -q .; then mv {base} {archive}; else rm -rf {base}; fi",
         remove_user_script(layout),
     ]
     await context.host(step.host).run("\n".join(script), timeout=120.0)
@@ -184,10 +184,10 @@ def remove_units_script(layout: Layout, units: Sequence[str] = (), files: Sequen
     """Returns a script that stops these units and removes the deployment's files outside its base folder."""
     names = shlex.join([*units, layout.firewall_unit])
     paths = shlex.join([*files, f"/etc/systemd/system/{layout.firewall_unit}", layout.logrotate])
-    shared = shlex.join([layout.sysctl, layout.tmpfiles])
+    kernel_files = shlex.join([layout.sysctl, layout.tmpfiles])
     return (
         f"{remove_timers_script(layout)}; systemctl disable -q --now {names} 2>/dev/null; "
         f"rm -f {paths}; systemctl daemon-reload; "
-        # all deployments on this host share the kernel settings
-        f"ls /etc/systemd/system/redkeep-*.service >/dev/null 2>&1 || rm -f {shared}"
+        # delete the kernel settings only if no other deployment is on this host
+        f"ls /etc/systemd/system/redkeep-*.service >/dev/null 2>&1 || rm -f {kernel_files}"
     )
