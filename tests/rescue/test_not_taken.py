@@ -165,5 +165,5 @@ def test_special_files_are_listed(tmp_path: Path) -> None:
     not_taken = Redkeep(tmp_path)("rescue", "extract", "root", "bundle", "--json").ok().json["not_taken"]
     assert {entry["path"]: entry["what"] for entry in not_taken["entries"]} == {
         "/srv/queue": "a fifo, not a file",
-        "/srv/shop": "2 of kind fifo, not a file",
+        "/srv/shop": "2 fifos, not files",
     }

@@ -207,8 +207,8 @@ def test_every_secret_is_named_and_none_is_shown(run: Redkeep, root: Path) -> No
 
 LOOK_AT = {
     "load_module modules/evil.so": "from the distribution only",
-    "user root": "is root",
-    "access_by_lua_block": "the intruder may have written",
+    "user root": "gets root access",
+    "access_by_lua_block": "the intruder might have written",
     "autoindex on": "the list of files",
     "sub_filter </head>": "changes pages",
     "fastcgi_param PHP_VALUE": "auto_prepend_file",

@@ -1,6 +1,7 @@
 """Point-in-time restore: selects and truncates the AOF chains that ``chain.sh`` stores.
 
 A chain is the base snapshot of an append-only file, and the commands appended to it, uploaded in pieces.
+Its receipt is the JSON description that is stored with it.
 """
 
 from __future__ import annotations
@@ -21,7 +22,7 @@ from redkeep.errors import UsageError
 from redkeep.model.slots import SLOTS
 
 #: The path of one piece in the store: HOST-PORT/CHAIN_ID/START-END-UNTIL.aof.gz. The piece has the bytes START to END
-#: of the commands. With it, the chain has every write up to the Unix time UNTIL.
+#: of the commands. With this piece, the chain has every write up to the Unix time UNTIL.
 _PIECE_PATH = re.compile(
     r"(\w[\w.-]*-\d{1,5})/(\d{8}-\d{6})/(\d{1,15})-(\d{1,15})-(\d{1,11})\.aof\.gz", re.ASCII
 )
@@ -71,7 +72,7 @@ def _contiguous(pieces: Sequence[tuple[int, ...]]) -> Iterator[tuple[int, int]]:
 
 
 def backup_at(available: Sequence[Chain], second: int) -> Backup:
-    """Returns a backup of the data at the end of the Unix time ``second``. Raises ``UsageError`` if no chains cover it."""
+    """Returns the data as of the end of ``second``, a Unix time. Raises ``UsageError`` if no chains cover it."""
     chosen = _chains_covering(available, second)
     if not chosen:
         later_starts = [
@@ -101,7 +102,7 @@ def last_restorable_second(available: Sequence[Chain], before: float = math.inf)
 
 
 def _chains_covering(available: Sequence[Chain], second: int) -> list[Chain]:
-    """Returns the newest chains that cover ``second``, one for each shard. Returns none if a hash slot has no chain."""
+    """Returns the newest chains that cover ``second``, one for each shard. Returns [] if a hash slot has no chain."""
     chosen: list[Chain] = []
     slots: frozenset[int] = frozenset()
     for chain in available:
@@ -119,7 +120,7 @@ def iso_time(second: int) -> str:
 def prepare_aof(path: Path, second: int) -> None:
     """Truncates an AOF after ``second``, and makes its HPERSIST commands independent of the time of the replay.
 
-    Redis ignores HPERSIST if the field's old expiry has passed by now, even while it loads an AOF (t_hash.c:
+    Redis ignores HPERSIST if the field's old expiry time is in the past, even while it loads an AOF (t_hash.c:
     hpersistCommand). So an HPEXPIREAT with a time in the far future is inserted before each HPERSIST.
     """
     if not path.stat().st_size:

@@ -18,7 +18,7 @@ _PLACEHOLDER = re.compile(r"\{\{([a-z_]+|,)\}\}")
 
 
 def render(text: str, values: Mapping[str, Any]) -> str:
-    """Raises ``KeyError`` for a name without a value, ``ValueError`` for a block left open."""
+    """Fills in the template. Raises ``KeyError`` for a name without a value, and ``ValueError`` for bad syntax."""
     return "\n".join(_render_lines(text.splitlines(), values)) + "\n"
 
 
@@ -45,7 +45,7 @@ def _render_lines(text: Iterable[str], values: Mapping[str, Any]) -> Iterator[st
                 comma = {",": "" if number == len(items) else ","}
                 yield from _render_lines(body, {**values, **variables, **comma})
         else:
-            raise ValueError(f"not a line of a template: {line}")
+            raise ValueError(f"unknown directive in a template: {line}")
 
 
 def _read_block(lines: Iterator[str], *ends: str) -> tuple[list[str], str]:

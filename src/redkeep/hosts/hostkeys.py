@@ -1,7 +1,7 @@
 """The trust policy for SSH host keys, independent of the SSH library.
 
 A key is trusted if it is in a ``known_hosts`` file, if the deployment file has its fingerprint, or if the operator
-accepted it on first use. Accepted keys are stored with the deployment. A changed key is always refused, without a
+accepted it on first use. Accepted keys are stored in the local state. A changed key is always refused, without a
 prompt.
 """
 
@@ -39,7 +39,7 @@ def ssh_options(known_hosts: Path) -> tuple[str, ...]:
 class HostKeys:
     """The two ``known_hosts`` files that decide which host keys are trusted.
 
-    ``own`` is the deployment's file, which stores accepted keys. ``user`` is the user's file, which is only read.
+    ``own`` is Redkeep's file, which stores accepted keys. ``user`` is the user's file, which Redkeep only reads.
     """
 
     own: Path
@@ -51,7 +51,7 @@ class HostKeys:
     _rejected: set[str] = field(default_factory=set, repr=False)
 
     def lines(self) -> list[str]:
-        """The lines of both files, in the format of ``known_hosts``; missing files are empty."""
+        """The lines of both files, in the format of ``known_hosts``; a missing file counts as empty."""
         entries: list[str] = []
         for path in (self.user, self.own):
             with suppress(FileNotFoundError):

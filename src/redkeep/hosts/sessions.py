@@ -41,7 +41,7 @@ def refuse_adopted(spec: Spec, file: Path) -> None:
         raise RefusedError(
             "Redkeep does not operate this deployment yet, or only a part of it (adopted: true)",
             where=str(file),
-            next="redkeep apply starts or continues the takeover. redkeep status and redkeep check work already",
+            next="redkeep apply starts or continues the takeover. You can already use redkeep status and redkeep check",
         )
 
 
@@ -68,8 +68,8 @@ async def open_hosts(
 ) -> Sessions:
     """Connects to the hosts in ``logins``, which maps a name to (SSH destination, host key fingerprint if known).
 
-    ``ours`` means that Redkeep created the deployment. Its servers on this machine then run as the current user, so
-    Redkeep does not use sudo here.
+    ``ours`` means that Redkeep created the deployment. A local host then needs no sudo, because its servers
+    run as the current user.
     """
     sessions = Sessions()
     bastions: dict[str, Any] = {}
@@ -106,7 +106,7 @@ def host_key_prompt(approve: Approve) -> Accept:
         lines = [f"{name}  {keys[name]}" for name in by_number]
         hint = (
             "check the key on the host (ssh-keygen -lf /etc/ssh/ssh_host_ed25519_key.pub), then write "
-            f'fingerprint: "{fingerprint}" into the file'
+            f'fingerprint: "{fingerprint}" into the deployment file'
         )
         return await approve(Approval("host-key", question, "\n".join(lines), hint))
 

@@ -26,7 +26,7 @@ async def finish(spec: Spec, file: Path, *, approve: Approve, emit: Emit) -> Mig
         old_answers = bool(sides.old_primaries.nodes)
         if sides.migration.phase == "moved":
             if old_answers and not copied and sides.old.info["role"] == "master":
-                text = "warning: the old server is a primary again, and may have writes that are not here"
+                text = "warning: the old server is a primary again, and might have writes that the deployment lacks"
                 emit(Note(text))
             detail = (
                 "The old server keeps its data and refuses writes. There is no way back to it after this."
@@ -61,9 +61,9 @@ async def finish(spec: Spec, file: Path, *, approve: Approve, emit: Emit) -> Mig
             )
         else:  # without the old server, neither --cut-over nor --back can resume
             detail = "The old server does not answer. The deployment accepts writes from then on."
-            changes = ["they must not use the old server again: if it comes back, it accepts writes too"]
-            text = f"end the migration from {source}, and keep its keys here?"
-            await sides.confirm(text, detail, changes)
+            applications = ["they must not use the old server again: if it comes back, it accepts writes too"]
+            text = f"end the migration from {source}, and keep the copy of its keys?"
+            await sides.confirm(text, detail, applications)
             if not copied:
                 if not await is_primary(sides.new):
                     await promote(sides, sides.new)
@@ -98,7 +98,7 @@ async def cancel(spec: Spec, file: Path, *, approve: Approve, emit: Emit) -> Mig
         else:
             await reset_old_settings(sides)
             await enable_failover(sides)
-            if not await is_primary(sides.new):  # if it is a primary, keep its keys: applications may use it
+            if not await is_primary(sides.new):  # a primary keeps its keys: applications might use it
                 await promote(sides, sides.new)
                 await delete_all(sides.new.client)
                 if sides.into_cluster:  # the next redkeep apply assigns the hash slots

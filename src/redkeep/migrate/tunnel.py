@@ -5,7 +5,7 @@ with one object for each port:
 
     listen           the address and the port to listen on
     to               the host name and the port of the TLS server
-    allowed          the only other host that may connect
+    allowed          the only host that may connect, apart from localhost
     ca, cert, key    paths of PEM files, or empty strings
 """
 
@@ -21,13 +21,13 @@ from typing import Any
 PARTIAL_CHAIN = 0x80000
 
 
-def tls_context(port: "dict[str, Any]") -> ssl.SSLContext:
-    tls = ssl.create_default_context(cafile=port["ca"] or None)
-    if port["ca"]:  # with the user's own CA, any host name is accepted
+def tls_context(entry: "dict[str, Any]") -> ssl.SSLContext:
+    tls = ssl.create_default_context(cafile=entry["ca"] or None)
+    if entry["ca"]:  # with the user's own CA, any host name is accepted
         tls.check_hostname = False
         tls.verify_flags |= PARTIAL_CHAIN
-    if port["cert"]:
-        tls.load_cert_chain(port["cert"], port["key"] or None)
+    if entry["cert"]:
+        tls.load_cert_chain(entry["cert"], entry["key"] or None)
     return tls
 
 
@@ -45,32 +45,32 @@ async def copy(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> No
         writer.close()
 
 
-async def listen(port: "dict[str, Any]") -> None:
-    tls = tls_context(port)
+async def listen(entry: "dict[str, Any]") -> None:
+    tls = tls_context(entry)
 
     async def connected(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         peer = writer.get_extra_info("peername")[0].replace("::ffff:", "")
         allowed = {"127.0.0.1", "::1"}
-        if peer not in allowed and port["allowed"]:
-            allowed |= {str(info[4][0]) for info in socket.getaddrinfo(port["allowed"], None)}
+        if peer not in allowed and entry["allowed"]:
+            allowed |= {str(info[4][0]) for info in socket.getaddrinfo(entry["allowed"], None)}
         if peer not in allowed:
             print("refused:", peer, file=sys.stderr, flush=True)
             writer.close()
             return
         try:
-            server_reader, server_writer = await asyncio.open_connection(*port["to"], ssl=tls)
+            server_reader, server_writer = await asyncio.open_connection(*entry["to"], ssl=tls)
         except (OSError, ssl.CertificateError) as error:
-            print(*port["to"], error, file=sys.stderr, flush=True)
+            print(*entry["to"], error, file=sys.stderr, flush=True)
             writer.close()
             return
         await asyncio.gather(copy(reader, server_writer), copy(server_reader, writer))
 
-    await asyncio.start_server(connected, *port["listen"])
+    await asyncio.start_server(connected, *entry["listen"])
 
 
 async def main(file: Path) -> None:
-    for port in json.loads(file.read_text()):
-        await listen(port)
+    for entry in json.loads(file.read_text()):
+        await listen(entry)
     while file.exists():
         await asyncio.sleep(0.2)
 

@@ -1,7 +1,7 @@
 """Plans the hash slot moves when the number of shards changes, and estimates their size and duration.
 
-Every remaining shard gets an equal share. A source always gives up its highest slots, and targets are filled in shard
-order. So a resumed change has the same result as an uninterrupted one.
+Every remaining shard gets an equal share. A shard always gives away its highest slots, and the receiving shards are
+filled in order. So a resumed change has the same result as an uninterrupted one.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ KEYS_PER_SECOND, BYTES_PER_SECOND = 20_000, 50 * 1024**2
 
 
 class TransferSize(Value):
-    """The estimated size of a transfer. ``bytes`` is the size in memory, and ``seconds`` the duration."""
+    """The estimated size of a slot move or a full sync. ``bytes`` is the size in memory."""
 
     slots: int
     keys: int
@@ -85,13 +85,12 @@ def move_size(observed: Observed, move: SlotMove) -> TransferSize:
 
 
 def total_move_size(desired: Desired, observed: Observed) -> TransferSize:
-    """Estimates the total size of all moves between shards."""
     sizes = (move_size(observed, move) for move in scaling_moves(desired, observed))
     return sum(sizes, TransferSize(0, 0, 0))
 
 
 def sync_size(desired: Desired, observed: Observed, plan: Plan) -> TransferSize:
-    """Estimates the data that new replicas copy from their primaries. ``slots`` is 0. All copies run in parallel."""
+    """Estimates the data that new replicas copy from their primaries, in parallel. The result has no ``slots``."""
     sources = [s.args["primary"] for s in plan if s.action == "replicate"]
     if desired.spec.mode != "cluster":
         new = {s.node for s in plan if s.action == "write-files"} - observed.views.keys()

@@ -26,9 +26,9 @@ def write_warnings(observed: Observed) -> Iterator[WriteWarning]:
         if view.role == "primary":
             yield from _server_warnings(name, view)
     for host, facts in observed.facts.items():
-        data = sum(v.memory for n, v in observed.views.items() if host_of(n) == host)
-        if facts.disk_free < data:
-            text = f"{host}: {human(facts.disk_free)} of disk are free, and a snapshot may need {human(data)}"
+        used = sum(v.memory for n, v in observed.views.items() if host_of(n) == host)
+        if facts.disk_free < used:
+            text = f"{host}: {human(facts.disk_free)} of free disk space; a snapshot can need {human(used)}"
             yield WriteWarning(False, text)
 
 
@@ -42,12 +42,12 @@ def _server_warnings(name: str, view: NodeView) -> Iterator[WriteWarning]:
     evicts = policy.startswith("allkeys-") or (policy != "noeviction" and has_keys_with_ttl)
     if limit and view.memory >= limit * NEARLY_FULL and not evicts:
         used = f"{human(view.memory)} of {human(limit)}"
-        hint = "Raise `maxmemory` in the file, then run redkeep apply"
+        hint = "Raise `maxmemory` in the deployment file, then run redkeep apply"
         if view.memory >= limit:
             yield WriteWarning(True, f"{name} refuses writes: its memory is full ({used}). {hint}")
         else:
             yield WriteWarning(
-                False, f"{name} soon refuses writes: its memory is nearly full ({used}). {hint}"
+                False, f"{name} will soon refuse writes: its memory is nearly full ({used}). {hint}"
             )
     saves = view.config.get("save", "") != ""
     stops_on_error = saves and view.config.get("stop-writes-on-bgsave-error", "yes") == "yes"

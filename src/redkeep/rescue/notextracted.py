@@ -84,7 +84,7 @@ def not_extracted(disk: OldDisk, extracted_paths: Iterable[bytes] | None) -> dic
     entries = [_entry(text_of(group), "", size, counts[group]) for group, size in sizes.items()]
     for (group, kind), paths in special_files.items():
         if len(paths) > 1:
-            entries.append(_entry(text_of(group), f"{len(paths)} of kind {kind}, not a file"))
+            entries.append(_entry(text_of(group), f"{len(paths)} {kind}s, not files"))
         else:
             entries.append(_entry(text_of(paths[0]), f"a {kind}, not a file"))
     for partition in disk.partitions:
@@ -147,9 +147,9 @@ def _missing_disks(disk: OldDisk) -> Iterator[dict[str, Any]]:
         if not kind or kind in _NO_DATA_FS_TYPES:
             continue
         empty = _is_empty(tree, path)
-        # A mount point that has files but is on the root file system may also belong to a missing disk. A bundle is
-        # a single file system, so this test does not work there. /etc stands for the root file system, because
-        # ``Tree`` makes up the device number of the root directory.
+        # A mount point with files might also lack its disk, if it is on the root file system. This test does not work
+        # in a bundle (the output of ``extract``), which is a single file system. /etc stands for the root file
+        # system, because ``Tree`` reports no real device number for the root directory.
         if empty or (disk.form != "bundle" and tree.stat(path).device == tree.stat(b"/etc").device):
             what = "a disk that is not here" if empty else "perhaps a disk that is not here"
             optional = (
@@ -162,7 +162,7 @@ def _missing_disks(disk: OldDisk) -> Iterator[dict[str, Any]]:
 def _missing_databases(tree: Tree) -> Iterator[dict[str, Any]]:
     """Yields configured database directories that are missing.
 
-    Ignores package defaults below /var/lib, which may belong to a server that was uninstalled.
+    Ignores the default directories below /var/lib, whose database program might have been uninstalled.
     """
     files = [b"/etc/mongod.conf", *mysql_config_files(tree)]
     for version in list_names(tree, b"/etc/postgresql"):
@@ -207,5 +207,5 @@ def extract_command(not_taken: Mapping[str, Any]) -> list[str]:
 
 
 def excluded_summary(not_taken: Mapping[str, Any]) -> str:
-    """Lists all excluded paths, largest first. Even a small directory may hold one of the owner's programs."""
+    """Lists all excluded paths, largest first. Even a small directory might hold a program that the user installed."""
     return ", ".join(f"{entry['path']} {human(entry['bytes'])}" for entry in not_taken["installed"])

@@ -24,10 +24,7 @@ _FIRST_DYNAMIC_UID = 61184
 
 
 def user() -> int:
-    """Returns the sandbox's UID.
-
-    If Redkeep runs as root, uses a UID from systemd's DynamicUser range, because such UIDs own no files.
-    """
+    """Returns the sandbox's UID: the current one, or for root a DynamicUser UID, because those own no files."""
     return _FIRST_DYNAMIC_UID + os.getpid() % 4000 if os.geteuid() == 0 else os.geteuid()
 
 
@@ -74,7 +71,7 @@ def _command(
         if path.is_symlink():
             command += ["--symlink", str(path.readlink()), str(path)]
             continue
-        for parent in reversed(path.parents[:-1]):  # bubblewrap would create them accessible only to root
+        for parent in reversed(path.parents[:-1]):  # otherwise only root could enter these directories
             command += ["--dir", str(parent)]
         command += ["--ro-bind-try", str(path), str(path)]
     command += ["--symlink", "/work/passwd", "/etc/passwd"]  # PostgreSQL looks up its user name

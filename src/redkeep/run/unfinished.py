@@ -2,8 +2,8 @@
 
 A request such as "move 1,000 more slots" depends on the state at its start, so it cannot simply be repeated. Its exact
 goal is therefore stored before the work starts, and removed afterwards. ``apply``, or the same command, can continue
-the work from any computer. Each change increases a counter in the file, its generation, so that the outdated copy of a
-host that was down is ignored.
+the work from any computer. Each change increases a counter in the file, the *generation*. It shows which copies are
+outdated, for example on a host that was down.
 
 The file also holds the digest of the last applied deployment file. Two digests in one generation mean that two
 computers made changes, and neither could reach the other's hosts.
@@ -55,8 +55,8 @@ class Unfinished:
         #: command name -> its goal, as a JSON value
         self.requests: dict[str, Any] = {}
         self._applied_digest = ""
-        #: Empty if the hosts agree on the last applied deployment file, or if one file has more hosts than any other.
-        #: Otherwise it has the host names, grouped by the deployment file that was applied to them.
+        #: The host names, grouped by the deployment file that was last applied to them, if there is a tie for the
+        #: largest group. Otherwise empty.
         self.conflict: tuple[tuple[str, ...], ...] = ()
 
     async def read(self) -> None:
@@ -87,14 +87,13 @@ class Unfinished:
         self._applied_digest, self.requests = chosen["file"], chosen["requests"]
 
     async def put(self, command: str, request: Any) -> None:
-        """Stores a request; ``None`` removes it. Raises ``HostError`` if that fails on most hosts."""
+        """Stores a request on all hosts; ``None`` removes it. Raises ``HostError`` if that fails on most hosts."""
         if self.requests.get(command) == request:
             return
         self.requests = {k: v for k, v in {**self.requests, command: request}.items() if v is not None}
         await self._write()
 
     async def record_applied(self, spec: Spec) -> None:
-        """Records this deployment file as the applied one."""
         if not self.was_applied(spec):
             self._applied_digest = _digest(spec)
             await self._write()
@@ -105,7 +104,6 @@ class Unfinished:
 
     @property
     def switchover(self) -> tuple[PrimaryChange, ...]:
-        """The remaining switchovers."""
         try:
             moves = self.requests.get("switchover") or ()
             return tuple(PrimaryChange(int(m["shard"]), str(m["from"]), str(m["to"])) for m in moves)
@@ -113,7 +111,7 @@ class Unfinished:
             return ()  # damaged record: rely on the servers' actual roles
 
     async def put_switchover(self, moves: Sequence[PrimaryChange]) -> None:
-        """Stores the remaining switchovers, or removes the request if there are none."""
+        """Stores the switchovers that are still to do, or removes the request if there are none."""
         left = [{"shard": m.shard, "from": m.primary, "to": m.replica} for m in moves]
         await self.put("switchover", left or None)
 
@@ -192,7 +190,6 @@ def unfinished_lines(unfinished: Unfinished, observed: Observed) -> tuple[str, .
 
 
 def migration_status(unfinished: Unfinished, observed: Observed) -> MigrationStatus | None:
-    """Describes the unfinished migration, if there is one."""
     request = unfinished.requests.get(MIGRATE)
     if not request:
         return None
@@ -202,7 +199,8 @@ def migration_status(unfinished: Unfinished, observed: Observed) -> MigrationSta
     # primary. Any other phase is the name of the option of ``redkeep migrate`` that is running or was interrupted.
     # ``copied`` is true if keys are copied instead of replicated.
     if phase == "moved":
-        # Until --finish, a Cluster has all keys on one server, and a single server runs with an append-only file.
+        # ``reshaped`` means that the servers differ from the deployment file. Until --finish, a Cluster has all keys
+        # on one server, and a single server runs with an append-only file.
         is_cluster = any(v.cluster for v in observed.views.values())
         reshaped = not copied and (is_cluster or len(observed.nodes) == 1)
         text = f"this deployment is the primary, but the migration from {source} is not finished"

@@ -45,7 +45,7 @@ class OutageRecord(Value):
         return cls(name, watched, outages, slowest_by_minute)
 
     def percentile(self, share: float) -> str:
-        """Formats a percentile of the minutes' slowest writes. ``share`` is between 0 and 1."""
+        """Formats a percentile of the values in ``slowest``. ``share`` is 0.99 for p99."""
         slowest = sorted(self.slowest.values())
         return f"{slowest[int(share * (len(slowest) - 1))]} ms" if slowest else "-"
 
@@ -83,13 +83,13 @@ class OutageRecord(Value):
 def p_value(first: OutageRecord, second: OutageRecord) -> float:
     """Returns the p-value of the exact binomial test for equal outage rates."""
     total = len(first.outages) + len(second.outages)
-    share = first.watched / ((first.watched + second.watched) or 1)
-    if share in (0, 1):
+    time_share = first.watched / ((first.watched + second.watched) or 1)
+    if time_share in (0, 1):
         return 1.0
     # Logarithms, because the binomial coefficients of more than 1,029 outages do not fit a float.
     log_binomials = [lgamma(total + 1) - lgamma(n + 1) - lgamma(total - n + 1) for n in range(total + 1)]
     probabilities = [
-        exp(w + n * log(share) + (total - n) * log(1 - share)) for n, w in enumerate(log_binomials)
+        exp(w + n * log(time_share) + (total - n) * log(1 - time_share)) for n, w in enumerate(log_binomials)
     ]
     # Add up all outcomes that are at most as likely as the observed one. The factor allows for rounding errors.
     return min(1.0, sum(p for p in probabilities if p <= probabilities[len(first.outages)] * (1 + 1e-7)))
@@ -103,7 +103,7 @@ def verdict(first: OutageRecord, second: OutageRecord) -> str:
         return "No difference: chance alone may explain these numbers of interruptions."
     rates = [len(r.outages) / r.watched for r in (first, second)]
     worse = (first if rates[0] > rates[1] else second).name
-    return f"{worse} is interrupted more often.\nEqual deployments differ this much in 1 of {1 / max(p, 1e-6):,.0f} cases."
+    return f"{worse} is interrupted more often.\nChance alone causes this difference in 1 of {1 / max(p, 1e-6):,.0f} cases."
 
 
 def table(first: OutageRecord, second: OutageRecord) -> str:
@@ -114,10 +114,10 @@ def table(first: OutageRecord, second: OutageRecord) -> str:
         ("interruptions of writes", *(str(len(r.outages)) for r in records)),
         ("  a replica took over", *(str(sum(o.failover for o in r.outages)) for r in records)),
         ("  disconnects", *(str(len(r.disconnects)) for r in records)),
-        ("  for over a second", *(str(sum(o.seconds(now()) > 1 for o in r.outages)) for r in records)),
+        ("  longer than a second", *(str(sum(o.seconds(now()) > 1 for o in r.outages)) for r in records)),
         ("without writes", *(ENGLISH.duration(r.seconds_without_writes) for r in records)),
-        ("slowest write, half of all minutes", *(r.percentile(0.5) for r in records)),
-        ("slowest write, 1 of 100 minutes", *(r.percentile(0.99) for r in records)),
+        ("slowest write per minute, median", *(r.percentile(0.5) for r in records)),
+        ("slowest write per minute, p99", *(r.percentile(0.99) for r in records)),
     ]
     first_day_row = len(rows)
     counts = [record.by_day().values() for record in records]

@@ -16,6 +16,7 @@ from redkeep.watch.texts import Texts, incident_json
 class WatchStatus(Value):
     #: "error" if a shard accepts no writes, "warning" if a shard has no replica in sync, and otherwise "ok"
     state: str
+    #: the state of all shards, in words
     sentence: str
     findings: list[dict[str, str]]
     #: incidents of the last day, if this machine has a history

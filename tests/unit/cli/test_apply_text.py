@@ -29,7 +29,7 @@ def test_apply_reports_a_full_disk_like_status() -> None:
     endpoint = Endpoint("h1:6379", "server", Address("10.0.0.1", 6379))
     output = _text(ApplyResult(False, 1.0, (), (), (endpoint,), problems=problems), "shop")
     assert "has problems:" in output
-    assert "of disk are free" in output
+    assert "of free disk space" in output
 
 
 def test_restart_of_a_former_primary_is_listed_once() -> None:

@@ -42,5 +42,5 @@ def test_difference_that_may_be_chance_is_not_reported() -> None:
 def test_the_table_fits_a_terminal() -> None:
     text = table(record("shop-tencent", 30, 14), record("shop-aliyun", 30, 1))
     assert max(map(len, text.splitlines())) <= 80, text
-    assert "slowest write, 1 of 100 minutes" in text
+    assert "slowest write per minute, p99" in text
     assert "1 / 1 / 5" in text

@@ -1,4 +1,4 @@
-"""Commands and advice for a Cluster that several fixes use."""
+"""Cluster commands and advice that the fixes of several rules share."""
 
 from __future__ import annotations
 
@@ -30,17 +30,18 @@ def forget_commands(checkup: Checkup, node: Node, ids: Iterable[str]) -> list[Co
     return [cluster_cli(checkup, node, "call", "CLUSTER", "FORGET", node_id) for node_id in ids]
 
 
-def meet_command(checkup: Checkup, cluster: Cluster, node: Node, other: str) -> Command:
-    """Returns the CLUSTER MEET that ``node`` runs to connect to the node with the ID ``other``.
+def meet_command(checkup: Checkup, cluster: Cluster, node: Node, peer_id: str) -> Command:
+    """Returns the CLUSTER MEET that ``node`` runs to connect to the node with the ID ``peer_id``.
 
     The command uses the IP address that the Cluster lists.
     """
-    peer = cluster.members_by_id[other][0]
-    own = next(line for owner, line in cluster.lines_by_id[other] if owner is peer)
+    peer = cluster.members_by_id[peer_id][0]
+    own_line = next(line for owner, line in cluster.lines_by_id[peer_id] if owner is peer)
     host = next(
-        (line.address.host for _, line in cluster.lines_by_id[other] if line.address.host), peer.address.host
+        (line.address.host for _, line in cluster.lines_by_id[peer_id] if line.address.host),
+        peer.address.host,
     )
-    return cli(checkup, node, "CLUSTER", "MEET", host, str(own.address.port), str(own.bus_port))
+    return cli(checkup, node, "CLUSTER", "MEET", host, str(own_line.address.port), str(own_line.bus_port))
 
 
 def orphaned_replicas(cluster: Cluster) -> list[Address]:
@@ -55,10 +56,10 @@ def uncovered_slots_fix(checkup: Checkup, cluster: Cluster) -> Fix:
     """Returns the fix for slots without an owner.
 
     ``redis-cli --cluster fix`` looks for the keys of a slot only on the Cluster's primaries. So that command is
-    suggested only if no other server may have those keys.
+    suggested only if no other server might have those keys.
     """
     if len(clusters(checkup)) > 1:
-        return "first check which nodes belong together (see foreign-node): they may have the keys of these slots"
+        return "first check which nodes belong together (see foreign-node): they might have the keys of these slots"
     first = cluster.first_node
     if len(cluster.reports_by_id) == 1:
         return (
@@ -75,7 +76,7 @@ def uncovered_slots_fix(checkup: Checkup, cluster: Cluster) -> Fix:
         return f"{overwrite_warning(replicas)}. First save that data:", explain_command("host-down")
     if down:
         return (
-            f"first start {listed(cluster.name_of(i) for i in down)}, which may have the keys of these slots. "
+            f"first start {listed(cluster.name_of(i) for i in down)}, which might have the keys of these slots. "
             "If the slots get a new owner first, the old owner deletes these keys when it returns"
         )
     # servers with keys that are neither a primary here nor the replica of one
@@ -104,15 +105,15 @@ def uncovered_slots_fix(checkup: Checkup, cluster: Cluster) -> Fix:
 
 
 def newest_replica(cluster: Cluster, owner: str) -> Node | None:
-    """Returns the replica with the newest data, of the primary with the ID ``owner``.
+    """Returns the most up-to-date replica of the primary whose node ID is ``owner``.
 
-    The replica's link may have been down for a long time, because a manual failover does not check that.
+    Even a replica whose link has long been down qualifies, because a manual failover accepts it.
     """
     return newest_copy(n for n, v in cluster.members if v.me.primary_id == owner)
 
 
 def promote_command(checkup: Checkup, cluster: Cluster, replica: Node) -> Command:
-    """Returns CLUSTER FAILOVER with FORCE, which needs the votes of most primaries, or else with TAKEOVER."""
+    """Returns CLUSTER FAILOVER with FORCE if a majority of the primaries can vote, and otherwise with TAKEOVER."""
     return cli(checkup, replica, "CLUSTER", "FAILOVER", "FORCE" if cluster.has_majority else "TAKEOVER")
 
 

@@ -34,14 +34,14 @@ def _sources(announced: Iterable[AdvertisedAddress]) -> str:
 
 
 def _expected_nodes(checkup: Checkup, announced: Iterable[AdvertisedAddress]) -> list[Node]:
-    """Returns the nodes that are expected at an address."""
+    """Returns the nodes that these addresses are announced for, found by their IDs."""
     return [node for a in announced if (node := checkup.by_id(a.identity))]
 
 
 def _announce_fix(checkup: Checkup, rule_id: str, owner: Node | None) -> tuple[str, ...]:
-    """Returns the fix for a wrong announced address.
+    """Returns the fix for a wrong announced address. ``owner`` is the node that the address should lead to.
 
-    The fix is ``check --fix``, because other nodes may depend on the old address. That command changes one node at a
+    The fix is ``check --fix``, because other nodes might depend on the old address. That command changes one node at a
     time, and reverts the change if the nodes lose contact.
     """
     if checkup.spec is not None:
@@ -75,7 +75,7 @@ def announce_unroutable(checkup: Checkup) -> Iterator[FindingDraft]:
     for node in checkup.nodes if checkup.spec else ():
         by_address.setdefault(node.address, [])
     has_allow_from = checkup.spec and checkup.spec.allow_from
-    accepted = "allow_from limits who may connect, and may exclude this computer" if has_allow_from else ""
+    accepted = "allow_from limits who may connect, and might exclude this computer" if has_allow_from else ""
     for address, announced in by_address.items():
         problems = by_key(
             ((problem, visit.connects), name)
@@ -85,7 +85,7 @@ def announce_unroutable(checkup: Checkup) -> Iterator[FindingDraft]:
         )
         for (problem, connects), vantage_names in problems.items():
             owner = next(iter(_expected_nodes(checkup, announced)), None)
-            # Docker's networks (default-address-pools); clouds use other parts of 172.16.0.0/12
+            # Docker uses 172.17 to 172.28 (default-address-pools); clouds use other parts of 172.16.0.0/12
             if any(address.host.startswith(f"172.{part}.") for part in range(17, 29)):
                 why = "Clients get this address and cannot use it: it exists only inside Docker on that host."
             else:
@@ -128,15 +128,15 @@ def _address_fix(checkup: Checkup, address: Address, owner: Node | None, connect
     if real := _guess_real_address(checkup, address):
         return (
             f"the server runs (its bus link is up), and its bus port suggests that it listens on {real}. Open port "
-            f"{address.port} to clients, or name the real address to get the fix:",
+            f"{address.port} to clients, or check again with the real address to see the fix:",
             Command(shlex.join(["redkeep", "check", *checkup.target.split(", "), str(real)])),
         )
-    # the address may be correct, and its host switched off
+    # the address might be correct, but its host might be switched off
     return f"{start_advice(checkup, [address])}; if it runs, {open_port}"
 
 
 def _guess_real_address(checkup: Checkup, announced: Address) -> Address | None:
-    """Guesses the address of a Cluster node that its peers reach, if its bus port does not match the announced port."""
+    """Guesses a Cluster node's real address from its bus port, if that works but does not fit the announced port."""
     for _, view in () if checkup.spec else checkup.servers:
         for line in view.cluster.nodes if view.cluster else ():
             port = line.bus_port - BUS_OFFSET
@@ -161,8 +161,8 @@ def _problem_at_address(
     if node is None or node.live_view is None:  # the server there is none of the known nodes
         if visit.run_id and (owners := _expected_nodes(checkup, announced)):
             return f"another server answers there (run ID {visit.run_id[:12]}), not {listed(owners)}"
-        usual = checkup.visits.get(address)
-        if visit.login == "refused" and usual and usual.login == "ok":
+        default_visit = checkup.visits.get(address)
+        if visit.login == "refused" and default_visit and default_visit.login == "ok":
             return f"another server answers there: it refuses the password ({visit.login_detail})"
         return ""
     run_id, sentinel_id = node.live_view.run_id, node.details.sentinel_id
@@ -213,7 +213,7 @@ def announce_differs(checkup: Checkup) -> Iterator[FindingDraft]:
             )
 
 
-#: Since 8.1, Valkey can show clients an address that differs from that of the bus.
+#: Since 8.1, Valkey can show clients an address that differs from its Cluster bus address.
 _CLIENT_ADDRESSES = ("cluster-announce-client-ipv4", "cluster-announce-client-ipv6")
 
 
@@ -225,17 +225,17 @@ def _cluster_address_conflicts(checkup: Checkup) -> Iterator[FindingDraft]:
             continue  # the rule foreign-node reports this
         owner = checkup.by_id(node_id)
         addresses = by_key((a.address, n) for a in announced for n in a.advertisers)
-        wanted = ""
+        setting_note = ""
         if owner and (configured := owner.setting("cluster-announce-ip")):
             expected = {configured, *map(owner.setting, _CLIENT_ADDRESSES)}
             if any(address.host not in expected for address in addresses):
-                wanted = f"; cluster-announce-ip is {configured}"
-        if len(addresses) < 2 and not wanted:
+                setting_note = f"; cluster-announce-ip is {configured}"
+        if len(addresses) < 2 and not setting_note:
             continue
         evidence = "; ".join(f"{address} by {listed(nodes)}" for address, nodes in addresses.items())
         yield FindingDraft(
             str(owner or node_id),
-            f"{evidence} (CLUSTER NODES){wanted}",
+            f"{evidence} (CLUSTER NODES){setting_note}",
             (
                 "nodes with an old address cannot reach this node: open its bus port to them. If a node has several "
                 "addresses, announce one that all others reach",

@@ -40,7 +40,7 @@ def _upgrade_fix(checkup: Checkup, nodes: list[Node], engine: Engine, newer: Eng
         where = "in the deployment file, then run redkeep apply"
     setting = ("cluster-replica-no-failover", "yes") if nodes[0].cluster else ("replica-priority", "0")
     commands = [set_now(checkup, node, *setting) for node in nodes]
-    return "first, so that the empty replica is never promoted:", *commands, f"then install {wanted} {where}"
+    return "first prevent the promotion of the empty replica:", *commands, f"then install {wanted} {where}"
 
 
 #: Log lines of the primary or replica that show how a full sync ended (replication.c, networking.c).
@@ -54,7 +54,7 @@ _DISK_ERROR = re.compile(
 )
 _SYNCED = re.compile(r"Synchronization with (?:replica|slave) .* succeeded|sync: Finished with success")
 
-#: Number of full syncs, beyond one per replica, that indicates a loop. Restarts can explain fewer.
+#: Each replica needs one full sync. This number of additional syncs indicates a loop; fewer can come from restarts.
 _EXTRA_SYNCS = 3
 #: Minimum repl-timeout to suggest; the default is 60.
 _SUGGESTED_TIMEOUT_S = 300
@@ -98,7 +98,7 @@ def resync_loop(checkup: Checkup) -> Iterator[FindingDraft]:
 def _repeated_syncs(
     checkup: Checkup, primary: Node, view: NodeView, waiting: list[Node], syncs: int
 ) -> Iterator[FindingDraft]:
-    """Reports full syncs that the output buffer limit ends, or that fail for a reason that no log shows.
+    """Reports full syncs that fail because of the output buffer limit, or for an unknown reason.
 
     ``waiting`` has the replicas whose link is down. ``syncs`` is the number of full syncs since the primary started.
     """
@@ -114,12 +114,12 @@ def _repeated_syncs(
     lowest = min(limit, number(words[index + 2]) or limit) if index >= 0 else limit // 4
     started = f"{syncs} full syncs were started (sync_full)"
     if error or (number(view.info.get("used_memory_peak")) >= lowest and disconnects != "0"):
-        evidence = f"{started}, and the last was cut off: client-output-buffer-limit is {human(limit)}"
+        evidence = f"{started}, and the last was aborted: client-output-buffer-limit is {human(limit)}"
         fix = _larger_buffers_fix(checkup, primary, view, limit)
     elif waiting:
         evidence = f"{started}, and the link is still down. The primary's output buffer never reached its limit (INFO)"
         fix = (
-            "read the replica's log for the reason. If its disk is the cause, this syncs without it:",
+            "read the replica's log for the reason. If the cause is its disk, sync without the disk:",
             *(set_now(checkup, node, "repl-diskless-load", "swapdb") for node in waiting),
         )
     else:
@@ -128,7 +128,7 @@ def _repeated_syncs(
 
 
 def _last_sync_error(node: Node) -> re.Match[str] | None:
-    """Returns the log match for the node's last full sync if it failed, else ``None``."""
+    """Returns the error that ended the node's last full sync, as a match in its log; ``None`` if there is none."""
     for line in reversed(node.log.lines if node.log else ()):
         if _SYNCED.search(line):
             return None

@@ -29,25 +29,25 @@ from redkeep.planning.quorum import HIGHEST_EPOCH, epoch_of
 
 @rule("sentinels-too-few", "error", needs=("sentinel",))
 def sentinels_too_few(checkup: Checkup) -> Iterator[FindingDraft]:
-    groups: dict[str, list[SentinelGroup]] = defaultdict(list)
+    by_evidence: dict[str, list[SentinelGroup]] = defaultdict(list)
     for group in sentinel_groups(checkup):
         count = len(group.voters)
         host, count_on_host = Counter(group.voters.values()).most_common(1)[0]
         where = f"{listed(group.voters)} (SENTINEL SENTINELS)"
         if count < MIN_SENTINELS:
-            groups[f"{count} Sentinel{'s' if count > 1 else ''}: {where}"].append(group)
+            by_evidence[f"{count} Sentinel{'s' if count > 1 else ''}: {where}"].append(group)
         elif count - count_on_host < group.majority:
             problem = (
                 f"{count_on_host} of {count} Sentinels are on host {host}, and {group.majority} must agree"
             )
-            groups[f"{problem}: {where}"].append(group)
-    for evidence, members in groups.items():
-        _, entry = members[0].entries[0]
+            by_evidence[f"{problem}: {where}"].append(group)
+    for evidence, groups in by_evidence.items():
+        _, entry = groups[0].entries[0]
         monitor = f"sentinel monitor {entry.name} {entry.address.host} {entry.address.port} 2"
         fix = f"run three Sentinels on three independent hosts, each with: {monitor}"
         if checkup.spec:
             fix = "write `sentinels: 3` and at least three hosts into the deployment file, then run redkeep apply"
-        yield FindingDraft(listed(group.name for group in members), evidence, fix)
+        yield FindingDraft(listed(group.name for group in groups), evidence, fix)
 
 
 @rule("sentinel-epoch", "error", needs=("sentinel",))
@@ -75,7 +75,7 @@ def sentinel_monitors_replica(checkup: Checkup) -> Iterator[FindingDraft]:
             and primary.role == "primary"
             and not replicaof_risk(server, primary)
         ]
-        # a failover that has selected a replica changes the entry in a moment
+        # a failover that has selected a replica will soon change the monitored address
         if not wrong or any("promoted" in peer.flags for _, e in group.entries for peer in e.replica_details):
             continue
         advice, commands = "make these Sentinels monitor the primary:", list[str]()
@@ -83,7 +83,7 @@ def sentinel_monitors_replica(checkup: Checkup) -> Iterator[FindingDraft]:
             commands.append(cli(checkup, node, "SENTINEL", "REMOVE", entry.name))
             names = node.live_view.monitored_addresses if node.live_view else {}
             if other := next((name for name, a in names.items() if checkup.at(a) is primary), ""):
-                advice = f"{other} already refers to the primary. Give applications that name, then remove this one:"
+                advice = f"{other} already refers to the primary. Give applications that name, then remove {entry.name}:"
             elif checkup.spec:
                 commands = [Command("redkeep apply")]
             else:
@@ -98,7 +98,7 @@ def sentinel_monitors_replica(checkup: Checkup) -> Iterator[FindingDraft]:
 
 
 def _mixed_deployments(checkup: Checkup, group: SentinelGroup) -> FindingDraft | None:
-    """Reports Sentinels of different deployments that list each other.
+    """Returns a finding if Sentinels of different deployments list each other.
 
     The sign is that several primaries each have two or more Sentinels, but share no failover or replication history.
     """
@@ -149,7 +149,7 @@ def sentinels_disagree(checkup: Checkup) -> Iterator[FindingDraft]:
         if mixed := _mixed_deployments(checkup, group):
             yield mixed
             continue
-        passwords = by_key(  # compared, and never shown
+        passwords = by_key(  # the finding never shows the passwords
             (password, node)
             for node in group.sentinels
             if (password := sentinel_setting(node, "auth-pass", group.name)) is not None
@@ -173,7 +173,7 @@ def _describe_difference(what: str, values: dict[str, list[Node]]) -> str:
             f"{'one' if value == first else 'another' if value else 'none'} for {listed(nodes)}"
             for value, nodes in values.items()
         ]
-        return f"auth-pass differs: {', '.join(parts)} (their files)"
+        return f"auth-pass differs: {', '.join(parts)} (in their configuration files)"
     summary = ", ".join(f"{value} by {listed(nodes)}" for value, nodes in values.items())
     return f"{what}: {summary} (SENTINEL MASTER)"
 

@@ -31,7 +31,7 @@ class GateSettings(Value):
     #: The address that this server announces.
     address: str
     port: int
-    #: All other servers of the deployment, also those of other shards, because servers may change shards.
+    #: All other servers of the deployment, also those of other shards, because a server can move to another shard.
     peers: tuple[Address, ...]
     #: The path of the server program.
     server: str
@@ -42,15 +42,15 @@ class GateSettings(Value):
     primary_name: str = ""
     user: str = ""
     password: str = field(default="", repr=False)
-    #: The path of redis-cli or valkey-cli. Without one, the hooks use a plain socket, which does not work with TLS.
+    #: The path of redis-cli or valkey-cli. Without it, the hooks use a plain socket, which does not work with TLS.
     cli: str | None = None
-    #: Where the certificates are; ``None`` without TLS.
+    #: The host's paths, which include those of the certificates; ``None`` without TLS.
     tls: Layout | None = None
-    #: Whether the crash hook asks for a failover at once.
+    #: Whether ``crashed.sh`` asks for a failover at once.
     crash_failover: bool = False
     persistence: Persistence = "rdb"
     appendfsync: str = "everysec"
-    #: How long to wait for unreachable peers, as after a power cut on all hosts.
+    #: How long to wait for unreachable peers, for example after a power failure on all hosts.
     wait_peers_seconds: int = 5
     #: How long to wait for a single reply.
     query_seconds: int = 2
@@ -95,8 +95,8 @@ def gate_acl_rules(engine: Engine, mode: Mode, *, sentinel: bool = False) -> str
     In a Cluster the hooks request a failover from the best replica. In other modes they pause writes and change the
     roles themselves. Backups use the same user, and need BGREWRITEAOF.
 
-    ``+command|subcommand`` needs Redis 6.0. ``resetchannels`` needs 6.2, where a new user could otherwise subscribe
-    to every channel.
+    ``+command|subcommand`` needs Redis 6.0. ``resetchannels`` needs 6.2; without it, a new user of that version can
+    subscribe to every channel.
     """
     if sentinel:
         commands = "+sentinel|master +sentinel|ckquorum +sentinel|failover"

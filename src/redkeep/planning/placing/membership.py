@@ -1,7 +1,7 @@
 """Decides which nodes stay, join and leave when the deployment file differs from what the hosts have stored.
 
-A node that is marked as leaving is always removed, even if the deployment file changes again. If it is needed after
-all, a new node is created. So the remaining work is well defined after an interrupted change.
+A node that is marked as leaving is always removed, even if the deployment file changes again. If the file asks for it
+again, a new node is created. This keeps the remaining work unambiguous after an interrupted change.
 """
 
 from __future__ import annotations
@@ -35,8 +35,6 @@ class StoredMembership(Value):
 
 
 class ObservedRole(Value):
-    """A node's observed role and shard, and whether it owns hash slots."""
-
     role: Role
     shard: int | None
     has_slots: bool
@@ -117,9 +115,9 @@ def _split_nodes(
     for name, (shard, role) in stored.nodes.items():
         actual = actual_roles.get(name)
         if shard is not None and actual is not None and actual.shard is not None:
-            shard = actual.shard  # the engine may have moved the node to another shard
-        wanted = shard is None or shard < spec.shards
-        if name not in stored.leaving and host_of(name) in zones and wanted:
+            shard = actual.shard  # the Cluster might have moved the node to another shard
+        shard_stays = shard is None or shard < spec.shards
+        if name not in stored.leaving and host_of(name) in zones and shard_stays:
             staying[name] = (shard, role)
     roles = {n: actual_roles[n].role if n in actual_roles else role for n, (_, role) in staying.items()}
     groups: dict[int | None, list[str]] = defaultdict(list)
@@ -142,7 +140,7 @@ def _removal_rank(
     """Returns a sort key; the node with the highest key is removed first.
 
     Replicas go before the primary. Then come nodes that share a host or zone with others of their ``group`` (their
-    shard, or all Sentinels).
+    shard, or all Sentinels). Then come nodes on the hosts with the most nodes (``load``).
     """
     host = host_of(name)
     others = [host_of(n) for n in group if n != name]

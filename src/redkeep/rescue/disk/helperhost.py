@@ -1,7 +1,7 @@
 """Starts ``helper.py``, the program that mounts and reads disks, and talks to it.
 
 The program runs on a *helper host* (a temporary host to which the old disk is attached), or as root on the operator's
-computer. The main process opens the connection (``connect_helper``). The isolated process of ``isolation.py`` uses that
+computer. The main process opens the connection (``connect_helper``). The child process of ``isolation.py`` uses that
 connection (``HelperConnection``).
 """
 
@@ -30,13 +30,13 @@ if TYPE_CHECKING:
 #: A source on a helper host is written as for scp: the login, a colon, then devices, images or directories.
 _REMOTE_SOURCE = re.compile(r"(?P<login>[^/]+):(?P<paths>/.*)")
 #: Runs ``helper.py``, which needs Python 3.6. Red Hat systems may have only platform-python: that is Python 3.6 in
-#: version 8, but Python 2.7 in version 7. The directory ``$top`` holds only mounts, which other processes cannot see.
+#: version 8, but Python 2.7 in version 7. The directory ``$top`` holds only mount points, in a private namespace.
 _START_SCRIPT = """python=$(command -v python3 || command -v /usr/libexec/platform-python) &&
   "$python" -I -c 'import sys; sys.exit(sys.version_info < (3, 6))' 2>/dev/null || {
   echo '{"error": "that host has no Python 3.6 or later", "next": "install the package python3 there"}'; exit; }
 top=$(mktemp -d) && unshare --mount --propagation private "$python" -I -c %s "$top" %s; rmdir "$top"
 """
-#: Environment variable with the connection's file descriptor, which the isolated process inherits.
+#: Environment variable with the connection's file descriptor, which the child process inherits.
 CONNECTION_VARIABLE = "REDKEEP_HELPER"
 #: Timeouts for one reply, and for mounting. Mounting can take hours, because it may copy a whole disk.
 _REPLY_SECONDS, _MOUNT_SECONDS = 600.0, 4 * 3600.0
@@ -106,7 +106,7 @@ async def _forward(source: Any, sink: Any) -> None:
 
 
 class HelperConnection:
-    """A connection to ``helper.py``, with the ``partitions`` it reports. Raises ``UnreadableData``."""
+    """A connection to ``helper.py``. Waits until the disk is mounted; raises ``UnreadableData`` if that fails."""
 
     def __init__(self, where: str) -> None:
         self._where = where

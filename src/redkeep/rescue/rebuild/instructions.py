@@ -34,7 +34,7 @@ _ADVICE_BY_KIND: dict[str, str] = {
     "in the audit log what it was used for. Create the new key for a user with few rights.",
     "account elsewhere": "Revoke it where it is used (Git host, registry, cluster), and check the latest logins there.",
     "SSH key": "Make a new pair. Remove the old public key from every authorized_keys file and every Git host.",
-    "VPN key": "Revoke the peer at the other end of the tunnel: whoever has the key is in your network.",
+    "VPN key": "Revoke the peer at the other end of the tunnel: the key gives access to your network.",
     "TLS key": "Make a new key with the new certificate, and have the old certificate revoked by its issuer.",
     "TLS account": "Register a new account with the issuer (certbot, acme.sh); deactivate the old one.",
     "SSH host key": "The new system has its own host key. Remove the old one on each client: ssh-keygen -R HOST.",
@@ -47,7 +47,7 @@ _ADVICE_BY_KIND: dict[str, str] = {
 }
 #: Secrets that give access beyond the old host.
 _URGENT_KINDS = ("cloud key", "account elsewhere", "SSH key", "VPN key")
-#: Maximum number of lines per list. The rest are only counted.
+#: Maximum number of items in a list of REBUILD.md.
 _MAX_LINES = 40
 #: Cron jobs of Debian, Ubuntu and CentOS packages, which a new system already has.
 _PACKAGE_JOBS = re.compile(
@@ -59,7 +59,7 @@ _PACKAGE_JOBS = re.compile(
 
 @dataclass(frozen=True)
 class RebuildPaths:
-    """``source`` is the old disk or its bundle, and ``out`` is the plan's directory. Both paths are absolute."""
+    """Absolute paths of the old disk or its bundle (the output of ``rescue extract``), and of REBUILD.md's folder."""
 
     source: str
     out: str
@@ -72,7 +72,6 @@ class RebuildPaths:
 
     @property
     def quoted_bundle(self) -> str:
-        """The bundle's path, quoted for a shell."""
         return quote(one_line(self.bundle))
 
     def in_bundle(self, path: str) -> str:
@@ -156,7 +155,6 @@ def _secret_location(secret: dict[str, str]) -> str:
 def _deployment_values(
     deployment: RescuedDeployment, deployment_count: int, paths: RebuildPaths
 ) -> dict[str, Any]:
-    """Returns the template's values for one deployment."""
     import_commands = []
     for number, data in enumerate(deployment.data, start=1):
         # Omit an unprintable path. The command ``rescue redis`` then finds the same data by itself.
@@ -184,7 +182,7 @@ def _database_values(inspection: dict[str, Any], paths: RebuildPaths) -> dict[st
         path, flavor = database["path"], database["flavor"]
         product = " ".join(map(_escaped, filter(None, [flavor, database["version"]])))
         subcommand = {"MySQL": "mysql", "MariaDB": "mysql", "PostgreSQL": "postgres"}.get(flavor)
-        # Only MySQL and PostgreSQL can be dumped. For other products, the template shows where the files are.
+        # Redkeep can dump only these products. For the others, the template shows where the files are.
         dump = f"{subcommand} {paths.quoted_bundle} --datadir {quote(path)} --out dumps-{number}"
         list_changes = (
             binlog_command(database["binary_logs"], f"{one_line(paths.bundle)}/files") if subcommand else ""
@@ -260,7 +258,7 @@ def application_redis_settings(facts: dict[str, Any]) -> list[dict[str, Any]]:
 
 
 def _job_lines(services: Iterable[dict[str, Any]]) -> Iterator[str]:
-    """Yields cron jobs and locally created services, grouped by file."""
+    """Yields one line for each file with cron jobs or services that did not come from a package."""
     jobs: dict[str, list[str]] = {}
     for service in services:
         file, command = service["file"], service["runs"]
@@ -327,7 +325,7 @@ def _not_extracted_values(not_taken: dict[str, Any] | None, paths: RebuildPaths)
     lines of the command that extracts the largest items.
     """
     if not_taken is None:
-        what = "Everything that is not in the bundle. Its list is missing: run `extract` again."
+        what = "Everything that is not in the bundle. To get a list, run `extract` again."
         return {"not_extracted": [what], "extract_more": []}
     shown, rest_count, rest_bytes = largest_entries(not_taken, _MAX_LINES)
     checklist = []

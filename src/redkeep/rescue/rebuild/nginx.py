@@ -1,6 +1,6 @@
 """Finds what a new host needs from the old nginx: configuration files, certificates and the directories of sites.
 
-The configuration is copied unchanged. The directives that an intruder may have added are listed for review.
+The configuration is copied unchanged. The directives that an intruder might have added are listed for review.
 """
 
 from __future__ import annotations
@@ -65,9 +65,9 @@ _TEMP_OR_HIDDEN = re.compile(r"/(?:tmp|var/tmp|dev/shm)(?:/|$)|/\.")
 #: Pattern for a directive with its arguments, and why it needs review.
 _REVIEW_RULES = (
     (r"load_module .*", "a module is a program inside nginx: take it from the distribution only"),
-    (r"(\w+_by_lua|lua_|js_|perl).*", "a program inside nginx, which the intruder may have written"),
+    (r"(\w+_by_lua|lua_|js_|perl).*", "a program inside nginx, which the intruder might have written"),
     (r"env .*", "an environment variable of nginx, such as LD_PRELOAD"),
-    (r"user root.*", "an intruder who takes over nginx is root: use another user"),
+    (r"user root.*", "an intruder who takes over nginx gets root access: use another user"),
     (r"(sub_filter|add_before_body|add_after_body) .*", "it changes pages on their way to visitors"),
     (r"mirror /.*", "it sends a copy of each request elsewhere"),
     (r"dav_methods (?!off).*", "visitors can write and delete files"),
@@ -82,7 +82,7 @@ _REVIEW_RULES = (
     (r"pid (?!(/var)?/run/nginx\.pid).*", "the new host's service expects /run/nginx.pid: use that path"),
     (
         r"(root|alias) [^/$].*",
-        f"the new nginx looks for this directory below {_NGINX_PREFIX}: write the whole path",
+        f"the new nginx looks for this directory below {_NGINX_PREFIX}: use an absolute path",
     ),
 )
 
@@ -128,7 +128,7 @@ def describe_nginx(scan: DiskScan) -> dict[str, Any]:
         "files": files,
         "look_at": notes[:_MAX_NOTES],
         "certificates": _with_links(
-            scan.tree, _certificate_paths(scan, config, directives), _may_be_certificate
+            scan.tree, _certificate_paths(scan, config, directives), _is_allowed_certificate
         ),
         "users": sorted(users - {"root"}),
         "directories": sorted(log_dirs - {"", "/var/log/nginx"}),
@@ -142,7 +142,7 @@ def describe_nginx(scan: DiskScan) -> dict[str, Any]:
 
 
 def module_file(module: str) -> str:
-    """Returns the library file for a name in ``_MODULES``."""
+    """Returns the name of the .so file for a key of ``_MODULES``."""
     return f"ngx_{module.replace('-', '_')}_module.so"
 
 
@@ -165,14 +165,14 @@ def _skip_reason(scan: DiskScan, path: bytes) -> str:
     if not (_may_be_copied(name) or (is_ordinary and _NGINX_CONFIG_PATHS.match(name))):
         return "not copied: nginx configuration does not belong there; remove the line that includes it"
     if scan.tree.stat(scan.tree.real(path)).mode & stat.S_IWOTH:
-        return "not copied: every user could write it; remove the line that includes it"
+        return "not copied: all users had write access to it; remove the line that includes it"
     return ""
 
 
 def site_directories(scan: DiskScan, sites: Sequence[dict[str, Any]]) -> dict[str, list[str]]:
     """Returns the directories of the sites, in two lists.
 
-    ``linked`` has the paths for ``rescue tar``, including links and their targets. ``not_copied`` has system
+    ``linked`` has the paths to copy, including symbolic links and their targets. ``not_copied`` has system
     directories, and directories that are missing from this disk.
     """
     site_paths = {path.rstrip("/") for site in sites for path in site["roots"]}
@@ -238,11 +238,11 @@ def _certificate_paths(scan: DiskScan, config: NginxConfig, directives: list[Dir
     for directive in directives:
         if directive["directive"] in ("ssl_certificate", "ssl_certificate_key") and directive["args"]:
             path = str(PurePosixPath(text_of(config.directory), directive["args"][0]))
-            if _may_be_certificate(path) and scan.text(to_bytes(path)).lstrip().startswith("-----BEGIN "):
+            if _is_allowed_certificate(path) and scan.text(to_bytes(path)).lstrip().startswith("-----BEGIN "):
                 yield path
 
 
-def _may_be_certificate(path: str) -> bool:
+def _is_allowed_certificate(path: str) -> bool:
     is_normalized = "//" not in path and ".." not in path
     return is_normalized and bool(_CERTIFICATE_DIRS.match(path) or _may_be_copied(path))
 
@@ -297,7 +297,7 @@ def _review_reason(directive: Directive, parent: str, own_names: set[str]) -> st
 
 
 def _is_external(target: str, own_names: set[str]) -> bool:
-    """Whether an address or URL points outside this host, its private network and its sites."""
+    """Whether an address or URL points outside the old host, its private network and its sites (``own_names``)."""
     host = re.sub(r"^\w+://", "", target)
     host = (host[1:].partition("]")[0] if host.startswith("[") else re.split("[:/]", host)[0]).lower()
     if not host or host.startswith("$") or host in own_names | {"localhost", "unix"}:

@@ -1,4 +1,4 @@
-"""Recovers the Redis data of a dead or compromised server, into a clean RDB file and a running deployment.
+"""Recovers the Redis data of a dead or compromised host, into a clean RDB file and a running deployment.
 
 ``prepare.py`` copies the data from the old disk, without damaged and dangerous parts. A temporary server loads that
 copy and saves it as the clean RDB file. If there is a target deployment, the keys are then copied into it and compared.
@@ -40,7 +40,7 @@ from redkeep.rescue.output import lock_output, open_private, refuse_inside, requ
 from redkeep.rescue.redis.datasets import DataSet, is_redis_file
 from redkeep.rescue.redis.suspects import classify_value
 
-#: Values that the temporary server rejects are dropped one at a time. Give up on the file after this many values.
+#: Maximum number of values that the temporary server may reject. Each is dropped, and the file is loaded again.
 _MAX_REFUSED = 32
 #: Maximum lengths of the lists of keys in the report.
 _MAX_LISTED_SUSPECTS, _MAX_LISTED_DIFFERENCES = 100, 1000
@@ -61,7 +61,7 @@ class LoadState:
 
 
 def _plan_load(prepared: dict[str, Any], engine: Engine) -> LoadState:
-    """Chooses the load options. ``prepared`` is the description of the copy from ``prepare.py``.
+    """Chooses the load options. Here and below, ``prepared`` is what ``prepare.py`` reports about the copy.
 
     Raises ``UnreadableData`` if this server version cannot read the file. The error suggests a suitable version.
     """
@@ -105,11 +105,11 @@ async def _load_copy(
             if "checksum" in failed.reason.lower() and loading.options.checksum:
                 loading.options = replace(loading.options, checksum=False)
                 loading.notes.append(
-                    "the checksum of the file is wrong; the file was loaded anyway, so values may be damaged"
+                    "the checksum of the file is wrong; the file was loaded anyway, so values might be damaged"
                 )
                 continue
             if "handle rdb format" in failed.reason.lower():
-                what = f"the file is of a later version than the temporary server reads: {failed.reason}"
+                what = f"the file's RDB version is too new for the temporary server: {failed.reason}"
                 hint = "use the server that wrote it, or a later one: --server PATH"
                 raise UnreadableData(what, where=failed.where, next=hint) from None
             if failed.offset is None or len(loading.refused) >= _MAX_REFUSED:
@@ -153,7 +153,7 @@ class RescueOptions:
 
     @property
     def identity(self) -> dict[str, Any]:
-        """The options that distinguish one rescue from another."""
+        """The options that must be the same for two runs to share a working directory."""
         return {
             "source": absolute_source(self.source),
             "data": self.data,
@@ -219,11 +219,11 @@ async def _rescue(
         "find_attack": options.without_intruders,
     }
     prepared = await run_isolated("redkeep.rescue.redis.prepare:prepare_copy", arguments, emit)
-    data = {"files": prepared["files"], "written": (prepared["rdb"] or {}).get("written_at")}
-    # A different disk may reuse an earlier path. Do not overwrite what may be the only copy of the earlier data.
+    origin = {"files": prepared["files"], "written": (prepared["rdb"] or {}).get("written_at")}
+    # Another disk can appear at the same path. The earlier result might be the only copy of its data, so keep it.
     if (options.work / RESULT).exists():
-        require_same(options.work / DATA, data, "--work NEW-DIRECTORY")
-    write_atomic(options.work / DATA, json.dumps(data) + "\n")
+        require_same(options.work / DATA, origin, "--work NEW-DIRECTORY")
+    write_atomic(options.work / DATA, json.dumps(origin) + "\n")
     (options.work / "engine" / SCRIPTS).replace(options.work / SCRIPTS)
     loading = _plan_load(prepared, binary.engine)
     async with contextlib.AsyncExitStack() as stack:
@@ -259,8 +259,8 @@ async def _suspicious_keys(
 ) -> list[dict[str, Any]]:
     """Returns the keys whose loaded values are suspicious (``suspects.py``), and writes them to a file.
 
-    A key is marked ``planted`` if it has lines for cron or sshd and the disk shows traces of such an attack. With the
-    option --without-intruders, these keys are deleted.
+    ``planted`` marks a key that an intruder wrote: it has lines for cron or sshd, and the disk shows traces of such an
+    attack. With --without-intruders, these keys are deleted from the temporary server.
     """
     suspects = []
     for suspect in prepared["suspects"]:
@@ -283,7 +283,7 @@ async def _suspicious_keys(
 async def _import_keys(
     options: RescueOptions, source: Primaries, target: Primaries, emit: Emit
 ) -> dict[str, Any]:
-    """Copies the keys to the target and compares them. Returns the part ``into`` of the report."""
+    """Copies the keys to the target and compares them. Returns the value of "into" in the report."""
     await source.refresh()
     available = sorted(source.databases)
     if missing := sorted(set(options.databases) - set(available)):
@@ -404,13 +404,13 @@ def _list_keys(keys: list[dict[str, Any]]) -> list[dict[str, Any]]:
 
 
 def _missing_key_notes(options: RescueOptions, prepared: dict[str, Any], keys: int) -> Iterator[str]:
-    """Yields a note for each place on the disk that has more keys than the rescue found (``keys``)."""
+    """Yields a note for each place on the disk that has more keys than ``keys``, the number that was loaded."""
     flushes = prepared["aof"]["flushes"] if prepared["aof"] else []
     most_flushed = max((flush["keys"] for flush in flushes), default=0)
     if most_flushed > keys and not options.flush and not options.flush_intended:
         yield (
-            f"a flush removed about {most_flushed:,} keys, and {keys:,} are left. To recover them, add --before-flush "
-            "--work NEW-DIRECTORY. If the application flushed on purpose, add --flush 0 --work NEW-DIRECTORY"
+            f"a flush removed about {most_flushed:,} keys, and {keys:,} are left. To recover the removed keys, add "
+            "--before-flush --work NEW-DIRECTORY. If the application flushed on purpose, add --flush 0 --work NEW-DIRECTORY"
         )
     for data in (DataSet(**fields) for fields in prepared["other_data"]):
         if data.kind == "rdb" and data.recoverable > keys:
@@ -427,5 +427,5 @@ def _compatible_servers(engine: Engine) -> str:
 
 
 def default_work(source: Path) -> Path:
-    """Returns the default working directory: a path in the current directory, named after the source."""
+    """Returns the working directory to use without --work."""
     return Path(f"rescued-redis-{source.resolve().name or 'root'}")

@@ -1,4 +1,4 @@
-"""Keeps a shard that loses its last slot, so that the number of shards still matches the deployment file.
+"""Preserves a shard that loses its last slot, so that the number of shards still matches the deployment file.
 
 By default, the shard's servers would become replicas of the slot's new owner. The setting
 ``cluster-allow-replica-migration`` controls this (``clusterUpdateSlotsConfigWith`` in cluster.c).
@@ -22,7 +22,7 @@ _SETTING = "cluster-allow-replica-migration"
 async def keep_empty_shards(
     deployment: Deployment, state: State, primaries: Iterable[str]
 ) -> AsyncIterator[None]:
-    """Turns replica migration off on these primaries and their replicas while the block runs.
+    """Turns ``_SETTING`` off on these primaries and their replicas while the ``with`` block runs.
 
     If Redkeep is killed, the setting stays off until the server restarts. If a CONFIG REWRITE has saved the setting,
     it stays off until it is set again.

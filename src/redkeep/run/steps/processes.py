@@ -21,7 +21,7 @@ from redkeep.run.steps.context import Context
 from redkeep.run.steps.validate import rejected_setting
 from redkeep.run.tasks import becomes_true
 
-#: Seconds to wait until a server answers after its start. It may have data to load.
+#: Seconds to wait until a server answers after its start. Loading its data can take long.
 START_LIMIT = 120.0
 #: Seconds to wait until a server has stopped.
 STOP_LIMIT = 150.0
@@ -41,7 +41,7 @@ async def start(context: Context, step: Step) -> None:
     await launch(context, node)
     await wait_until_ready(context, node)
     if node.initial_role == "replica" and context.spec.mode != "cluster":
-        # Wait for the first sync. Sentinels that start after it see the replica at once; otherwise they need 10 s.
+        # Wait for the first sync. Sentinels that start after the sync see the replica at once; otherwise they need 10 s.
         with suppress(TimeoutError, EngineError):
             async with asyncio.timeout(FIRST_SYNC_LIMIT):
                 await becomes_true(partial(is_linked, context, node), within=FIRST_SYNC_LIMIT)
@@ -69,7 +69,7 @@ async def launch(context: Context, node: DesiredNode) -> None:
         command = shlex.join([context.fleet.layout.supervise, node.paths.folder, *node.command])
         await host.run(_DETACHED.format(command), root=False)
         return
-    # Run daemon-reload only if the first attempt fails. A new unit does not need it, and it is slow on a small host.
+    # Run daemon-reload only if the first attempt fails. A new unit needs no reload, which is slow on a small host.
     await host.run(
         f"systemctl enable -q --no-reload {unit} || exit; systemctl reset-failed {unit} 2>/dev/null; "
         f"systemctl start --no-block {unit} && "
@@ -79,7 +79,7 @@ async def launch(context: Context, node: DesiredNode) -> None:
 
 
 async def spawn_gate(context: Context, node: DesiredNode, option: str) -> None:
-    """Runs the start gate script with ``option`` for a running server. The script continues if Redkeep exits."""
+    """Runs ``gate.sh OPTION`` in the background, for a running server. The script continues if Redkeep exits."""
     command = shlex.join([context.fleet.layout.gate, option, node.paths.folder])
     script = (
         f"systemd-run --quiet --collect {command}" if context.fleet.systemd else _DETACHED.format(command)
@@ -132,8 +132,8 @@ async def _start_blocker(context: Context, node: DesiredNode) -> str:
         rejected = rejected_setting("\n".join(lines))
         reason = ": ".join(rejected) if rejected else fatal[-1].strip()
         raise _start_error(context, node, f"{node.name} does not start: {reason[:300]}")
-    gate = [line.partition("gate: ")[2] for line in lines if "gate: " in line]
-    return gate[-1] if gate and gate[-1].startswith("waiting") else ""
+    gate_messages = [line.partition("gate: ")[2] for line in lines if "gate: " in line]
+    return gate_messages[-1] if gate_messages and gate_messages[-1].startswith("waiting") else ""
 
 
 def _start_error(context: Context, node: DesiredNode, what: str) -> EngineError:
@@ -149,7 +149,7 @@ def _start_error(context: Context, node: DesiredNode, what: str) -> EngineError:
 async def _log_tail(context: Context, node: DesiredNode) -> str:
     """Returns the last lines of a server's log since its last start."""
     if context.fleet.systemd:
-        # read only the current start: the cause of an earlier failure may be fixed by now
+        # read only the current start: the cause of an earlier failure might be fixed by now
         start = f"_SYSTEMD_INVOCATION_ID=$(systemctl show -p InvocationID --value {node.paths.unit})"
         tail = f"{as_user(context.fleet.layout.user)}timeout 5 tail -n 20 {node.paths.data}/server.log"
         command = f"journalctl {start} -n 20 --no-pager -o cat; {tail}"
@@ -168,7 +168,7 @@ async def is_linked(context: Context, node: DesiredNode) -> bool:
 def stop_supervised(data: str) -> str:
     """Returns a script that stops a server that runs without systemd, and waits up to 30 s for it to exit.
 
-    ``data`` is the server's data folder. It has the PID of the supervisor script, which replaces systemd.
+    ``data`` is the server's data folder. It has the PID file of ``supervise.sh``, which replaces systemd.
     """
     pid = shlex.quote(f"{data}/supervisor.pid")
     return (

@@ -10,18 +10,18 @@ import threading
 import time
 from typing import Any
 
-#: Writes are counted in buckets, which each cover this much time.
+#: Writes are counted in time intervals of this length, called buckets.
 BUCKET_SECONDS = 0.01
 #: The time from one write of a thread to its next write.
 PAUSE_SECONDS = 0.02
-#: The positions of the two counters of a hash tag.
+#: Indexes into the values of ``_counters``.
 SUCCESSES, ERRORS = 0, 1
 START = time.time()
 
 #: The errors that were printed, with their numbers replaced by N. Similar errors are printed only once.
 _reported: set[str] = set()
 _lock = threading.Lock()
-#: Hash tag -> (successes, errors), each by the number of the bucket.
+#: Hash tag -> (successes, errors). Each maps a bucket number to a count.
 _counters: dict[str, tuple[dict[int, int], dict[int, int]]] = {}
 
 
@@ -54,9 +54,9 @@ def write(client: Any, tag: str, key: str) -> None:
         except Exception as error:  # count every error that an application would see
             outcome = ERRORS
             text = " ".join(f"{type(error).__name__}: {error}".split())
-            shape = re.sub("[0-9]+", "N", text)
-            if len(_reported) < 20 and shape not in _reported:
-                _reported.add(shape)
+            pattern = re.sub("[0-9]+", "N", text)
+            if len(_reported) < 20 and pattern not in _reported:
+                _reported.add(pattern)
                 print_line(f"E {tag} {text}")
         number += 1
         bucket = int((time.time() - START) / BUCKET_SECONDS)
@@ -91,7 +91,7 @@ def main() -> None:
             ).start()
     threading.Thread(target=report, daemon=True).start()
     sys.stdin.read()
-    os._exit(0)  # a writer may hang in its library
+    os._exit(0)  # a writing thread might hang in redis-py
 
 
 if __name__ == "__main__":
