@@ -289,7 +289,7 @@ def test_links_out_of_the_old_disk_are_not_followed(run: Redkeep, clean: Path, t
     assert "target is not on this disk" in left_out["/var/lib/mysql/shop/g.ibd"]
     assert "points to another directory" in left_out["/var/lib/mysql/shop/x.isl"]
     assert "not a file" in left_out["/var/lib/mysql/shop/pipe.ibd"]
-    assert "only 0 are written" in left_out["/var/lib/mysql/shop/huge.ibd"]
+    assert "only 0 are data" in left_out["/var/lib/mysql/shop/huge.ibd"]
     assert "away" not in {s["name"] for s in result.json["schemas"]}
 
 

@@ -12,7 +12,7 @@ from typing import Any
 
 import pytest
 
-from redkeep.rescue.runbook import CLOUDS, SECURITY_GROUPS, runbook, security_group
+from redkeep.rescue.runbook import CLOUDS, SECURITY_GROUP_SCRIPTS, runbook, security_group_script
 from tests.cli import Redkeep
 from tests.rescue import olddisk
 
@@ -66,7 +66,11 @@ def test_both_languages_have_the_same_steps_and_commands(cloud: str) -> None:
 def test_every_command_is_valid_shell(cloud: str) -> None:
     commands = [p.run for step in runbook(cloud, "en", **IDS).steps for p in step.parts if p.run]
     assert len(commands) == 24
-    for run in [*commands, "\n".join(commands), *(security_group(name, "") for name in SECURITY_GROUPS)]:
+    for run in [
+        *commands,
+        "\n".join(commands),
+        *(security_group_script(name, "") for name in SECURITY_GROUP_SCRIPTS),
+    ]:
         result = subprocess.run(["sh", "-n"], input=run, text=True, capture_output=True)
         assert result.returncode == 0, f"{run}\n{result.stderr}"
 
@@ -93,7 +97,7 @@ def calls(text: str, tool: str) -> Iterator[tuple[str, list[tuple[str, list[str]
 
 def texts_of(cloud: str) -> str:
     runs = [p.run for step in runbook(cloud, "en", **IDS).steps for p in step.parts if p.run]
-    return "\n".join([*runs, security_group(f"security-group-{cloud}.sh", "")])
+    return "\n".join([*runs, security_group_script(f"security-group-{cloud}.sh", "")])
 
 
 def test_every_action_and_parameter_is_in_tencents_api() -> None:

@@ -24,7 +24,7 @@ import sys
 import time
 from typing import Any, Iterator
 
-#: Number of test keys, and also of the requests that each worker prepares.
+#: Number of test keys. Each worker also prepares this number of requests.
 KEY_COUNT = 10000
 CLOCK = time.perf_counter
 
@@ -35,11 +35,11 @@ def encode_command(*words: object) -> bytes:
 
 
 class TlsSocket:
-    """A TLS socket whose ``recv`` returns ``None`` until a whole TLS record has arrived."""
+    """A TLS socket whose ``recv`` returns ``None`` if only a part of a TLS record has arrived."""
 
     def __init__(self, plain: Any, ca: str, name: str) -> None:
         context = ssl.create_default_context(cadata=ca or None)
-        context.check_hostname = not ca  # a user's own CA is trusted for any name, as in wire/tls.py
+        context.check_hostname = not ca  # with the user's own CA, skip the host name check, as in wire/tls.py
         self.socket = context.wrap_socket(plain, server_hostname=name)
 
     def __getattr__(self, name: str) -> Any:
@@ -114,15 +114,15 @@ class Worker:
                 self.requests.append((encode_command("SET", key, value), len(b"+OK\r\n")))
             else:
                 self.requests.append((encode_command("GET", key), reply_size))
-        # Random pauses between requests, with a mean of 1. Dividing one by the rate gives seconds.
+        # Random gaps between requests, with a mean of 1. A gap divided by the rate is in seconds.
         self.gaps = [rng.expovariate(1) for _ in range(KEY_COUNT)]
         self.next_request = 0
 
     def measure(self, seconds: float, rate: float) -> "tuple[Any, ...]":
         """Sends requests for ``seconds``, at ``rate`` per second or as fast as possible.
 
-        Returns the number of answered requests, this process's CPU utilization, the latencies, and how late this
-        process sent requests after it had waited. Both lists are in seconds, and are empty if the rate is unlimited.
+        Returns the number of answered requests, this process's CPU utilization, the latencies, and the send delays
+        (how late this process woke up to send). Both lists are in seconds, and are empty if the rate is unlimited.
         """
         connections, requests, poll, gaps = self.connections, self.requests, self.poll, self.gaps
         idle = list(connections)
@@ -132,25 +132,25 @@ class Worker:
         usage_before = resource.getrusage(resource.RUSAGE_SELF)
         began = now = due = CLOCK()
         end = began + seconds
-        answered, number = 0, self.next_request
-        waited = True  # whether this process has slept since it sent the last request
+        answered, index = 0, self.next_request
+        slept = True  # whether this process has slept since it sent the last request
         while now < end or pending_bytes:
             if now > end + 30:
                 raise OSError("no answer for 30 seconds")
             while idle and now < end and due <= now:
                 fd = idle.pop()
-                request, pending_bytes[fd] = requests[number % KEY_COUNT]
+                request, pending_bytes[fd] = requests[index % KEY_COUNT]
                 if rate:
                     due_at[fd] = due
-                    if waited:
+                    if slept:
                         send_delays.append(now - due)
-                        waited = False
-                    due += gaps[number % KEY_COUNT] / rate
+                        slept = False
+                    due += gaps[index % KEY_COUNT] / rate
                 connections[fd].send(request)
-                number += 1
+                index += 1
             # select has a timeout in microseconds, epoll only in milliseconds
             if rate and idle and now < due < end and not select.select([poll], [], [], due - now)[0]:
-                now, waited = CLOCK(), True
+                now, slept = CLOCK(), True
                 continue
             for fd, _ in poll.poll(0.1):
                 data = connections[fd].recv(65536)
@@ -173,9 +173,9 @@ class Worker:
             now = CLOCK()
         while rate and due < end:  # requests that were due, but found no free connection
             latencies.append(now - due)
-            due += gaps[number % KEY_COUNT] / rate
-            number += 1
-        self.next_request = number % KEY_COUNT
+            due += gaps[index % KEY_COUNT] / rate
+            index += 1
+        self.next_request = index % KEY_COUNT
         usage_after = resource.getrusage(resource.RUSAGE_SELF)
         cpu_used = usage_after.ru_utime + usage_after.ru_stime - usage_before.ru_utime - usage_before.ru_stime
         return answered, cpu_used / (now - began), latencies, send_delays
@@ -229,26 +229,26 @@ def main(lines: "Iterator[str]") -> None:
     for signal_number in (signal.SIGTERM, signal.SIGHUP):
         signal.signal(signal_number, signal.default_int_handler)
     try:
-        for first in range(0, KEY_COUNT, 1000):  # so that each read finds its key
+        for first in range(0, KEY_COUNT, 1000):  # create all keys, so that no GET misses
             batch = keys[first : first + 1000]
             call(control, "MSET", *(word for key in batch for word in (key, "x" * config["value"])))
         receive_all(pipes)
         print("{}", flush=True)
         for line in lines:
             request = json.loads(line)
-            cpu, began = cpu_seconds(control), CLOCK()
+            server_cpu, began = cpu_seconds(control), CLOCK()
             for pipe in pipes:
                 pipe.send((request["seconds"], request["rate"] / processes))
             results = receive_all(pipes)
-            cpu, took = cpu_seconds(control) - cpu, CLOCK() - began
+            server_cpu, elapsed = cpu_seconds(control) - server_cpu, CLOCK() - began
             counts, utilizations, worker_latencies, worker_delays = zip(*results)  # noqa: B905 (Python 3.6)
             operations = sum(counts)
             latencies = sorted(value for values in worker_latencies for value in values)
             report = {
                 "load": request["rate"],
                 "throughput": round(operations / request["seconds"]),
-                "cpu_us": round(cpu / max(1, operations) * 1e6, 3),
-                "server_busy": round(cpu / took, 3),
+                "cpu_us": round(server_cpu / max(1, operations) * 1e6, 3),
+                "server_busy": round(server_cpu / elapsed, 3),
                 "generator_busy": round(max(utilizations), 3),
             }
             if request["rate"]:
@@ -260,7 +260,7 @@ def main(lines: "Iterator[str]") -> None:
         for worker in multiprocessing.active_children():
             worker.terminate()
             worker.join()
-        call(control, "DEL", *keys)  # one command, because this process may be killed soon
+        call(control, "DEL", *keys)  # one command, because this process might be killed soon
 
 
 if __name__ == "__main__":

@@ -27,7 +27,7 @@ def run(
     """Runs ``use_case(approve, emit)`` in a new event loop, and returns its result.
 
     The use case calls ``approve`` to ask the user for a confirmation, and ``emit`` to report progress. Both write to
-    standard error, also with ``--json``. ``yes`` and ``applications_ready`` are the command-line options.
+    standard error, even with ``--json``. ``yes`` and ``applications_ready`` are the command-line options.
     """
     import asyncio
 

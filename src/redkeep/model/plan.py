@@ -14,7 +14,7 @@ from redkeep.model.values import Value
 
 #: Stage names and their titles, in order. A planner may skip stages, but never reorder them.
 STAGES = {
-    "clients": "close connections of full servers",  # first, because a server at maxclients refuses us too
+    "clients": "close connections of servers at maxclients",  # first, because such a server refuses Redkeep too
     "engine": "install the server software",
     "host": "prepare hosts",  # users, kernel settings, folders, firewall
     "files": "write configuration",  # also ACL files, certificates, units
@@ -34,7 +34,7 @@ STAGES = {
     "forget": "forget removed servers",
     "reset": "reset Sentinels",  # one after the other
     "clean": "clean up hosts",
-    "tidy": "update the list of members",
+    "tidy": "remove old nodes from the hosts' files",
 }
 
 
@@ -53,7 +53,7 @@ class Step(Value):
 
     @property
     def id(self) -> str:
-        """An identifier that is equal for the same work in different plans."""
+        """Steps with the same action, target and arguments have the same ID, even in different plans."""
         words = {k: " ".join(map(str, v)) if isinstance(v, tuple) else v for k, v in self.args.items()}
         detail = ",".join(f"{k}={v}" for k, v in sorted(words.items()))
         return ":".join(part for part in (self.action, self.node or self.host, detail) if part)

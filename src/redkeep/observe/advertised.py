@@ -51,22 +51,20 @@ def _all_addresses(checkup: Checkup) -> tuple[AdvertisedAddress, ...]:
 
 
 def _live_addresses(checkup: Checkup) -> tuple[AdvertisedAddress, ...]:
-    may_report_down = {n.name for n, v in checkup.answering if v.monitored}
-    may_report_down |= {
-        n.name for line, nodes in reported_lines(checkup) if line.flags & _DOWN for n in nodes
-    }
-    if not may_report_down:
+    down_reporters = {n.name for n, v in checkup.answering if v.monitored}
+    down_reporters |= {n.name for line, nodes in reported_lines(checkup) if line.flags & _DOWN for n in nodes}
+    if not down_reporters:
         return advertised_addresses(checkup)
     live = []
     for advertised in advertised_addresses(checkup):
         nodes = advertised.advertisers
-        kept = tuple(n for n in nodes if n.name not in may_report_down or not _known_down(n, advertised))
-        if kept:
-            live.append(advertised if len(kept) == len(nodes) else replace(advertised, advertisers=kept))
+        rest = tuple(n for n in nodes if n.name not in down_reporters or not _reports_down(n, advertised))
+        if rest:
+            live.append(advertised if len(rest) == len(nodes) else replace(advertised, advertisers=rest))
     return tuple(live)
 
 
-def _known_down(node: Node, advertised: AdvertisedAddress) -> bool:
+def _reports_down(node: Node, advertised: AdvertisedAddress) -> bool:
     view = node.live_view
     if view is None:
         return False
@@ -118,7 +116,7 @@ def _by_sentinel(node: Node, view: NodeView) -> Iterator[AdvertisedAddress]:
 
 
 def _in_cluster_slots(members: Sequence[tuple[Node, ClusterView]]) -> Iterator[AdvertisedAddress]:
-    """N nodes advertise N addresses each. Identical entries are the same Python object, and are yielded once."""
+    """Yields each entry once, although all nodes report it. Equal entries are one Python object, so ``id`` groups them."""
     ids = {node.name: view.my_id for node, view in members}
     owners: dict[int, SlotOwner] = {}
     reporters: dict[int, list[Node]] = defaultdict(list)
@@ -136,16 +134,18 @@ def _in_cluster_slots(members: Sequence[tuple[Node, ClusterView]]) -> Iterator[A
 def _in_cluster_nodes(
     members: Sequence[tuple[Node, ClusterView]], lines: Iterable[ReportedLine]
 ) -> Iterator[AdvertisedAddress]:
-    """A line of CLUSTER NODES is for clients only if CLUSTER SLOTS omits its node. Otherwise it is for servers."""
+    """The audience of an address is the servers if CLUSTER SLOTS lists its node too, and otherwise the clients."""
     slot_owners = {n.name: frozenset(o.node_id for o in n.details.slot_owners) for n, _ in members}
     listed_by_all = frozenset.intersection(*slot_owners.values()) if slot_owners else frozenset()
     for line, nodes in lines:
-        # before the first handshake a node does not know its own address
+        # before the first handshake a node has no address in its own line
         if line.flags & _NO_ADDRESS or ("myself" in line.flags and not line.address.host):
             continue
-        listing = nodes if line.id in listed_by_all else [n for n in nodes if line.id in slot_owners[n.name]]
-        if listing:
-            yield AdvertisedAddress(line.address, tuple(listing), "CLUSTER NODES", "servers", line.id)
-        if len(listing) < len(nodes):
+        listed_by = (
+            nodes if line.id in listed_by_all else [n for n in nodes if line.id in slot_owners[n.name]]
+        )
+        if listed_by:
+            yield AdvertisedAddress(line.address, tuple(listed_by), "CLUSTER NODES", "servers", line.id)
+        if len(listed_by) < len(nodes):
             omitting = tuple(n for n in nodes if line.id not in slot_owners[n.name])
             yield AdvertisedAddress(line.address, omitting, "CLUSTER NODES", "clients", line.id)

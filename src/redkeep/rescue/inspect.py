@@ -28,7 +28,7 @@ from redkeep.rescue.inspection.timelimit import TimeLimitExceeded
 from redkeep.rescue.intrusion.checks import find_signs
 from redkeep.rescue.notextracted import WEB_ROOT, not_extracted
 
-#: A section of the report is abandoned after this many files time out.
+#: Maximum number of files that can time out before their section of the report is skipped.
 _MAX_TIMEOUTS = 5
 #: Errors that a damaged file can cause in a parser.
 _PARSE_ERRORS = (OSError, ValueError, KeyError, IndexError, TypeError, ArithmeticError, RecursionError)
@@ -69,7 +69,7 @@ def inspect_disk(disk: OldDisk, emit: Emit) -> tuple[dict[str, Any], DiskScan]:
     not_looked_at = [f"{text_of(skip.path)}: {skip.why}" for skip in disk_index.skipped] + scan.not_looked_at
     document["not_looked_at"] = list(dict.fromkeys(not_looked_at))
     document["not_finished"] = scan.not_finished
-    if disk.form == "bundle":  # ``extract`` has stored the list in the bundle; None if that file is missing
+    if disk.form == "bundle":  # a folder written by ``rescue extract``, which lists what it did not copy
         document["not_taken"] = read_json(disk.where / NOT_TAKEN)
     else:
         command = ["redkeep", "rescue", "extract", absolute_source(disk.where), "bundle"]
@@ -102,13 +102,13 @@ def try_section(scan: DiskScan, section: str, build_section: Callable[[DiskScan]
             scan.not_finished.append(text_of(scan.time_limit.current_file))
             scan.time_limit.slow_files.add(scan.time_limit.current_file)
         except _PARSE_ERRORS as error:
-            scan.not_looked_at.append(f"{section}: given up, {type(error).__name__}: {error}")
+            scan.not_looked_at.append(f"{section}: section skipped, {type(error).__name__}: {error}")
             return fallback
-    scan.not_finished.append(f"{section}: given up, too many files that take too long")
+    scan.not_finished.append(f"{section}: section skipped, because too many files timed out")
     return fallback
 
 
-def job(source: str, partition: str, emit: Emit) -> dict[str, Any]:
+def open_and_inspect(source: str, partition: str, emit: Emit) -> dict[str, Any]:
     """Runs in the isolated process (``isolation.py``), and returns the ``--json`` document."""
     with open_disk(Path(source), partition=partition) as disk:
         return inspect_disk(disk, emit)[0]

@@ -3,7 +3,7 @@
 An intruder may have prepared the disk to attack the program that reads it. So the child returns only JSON. If it used
 pickle, a compromised child could run code in the parent.
 
-    result = await run_isolated("redkeep.rescue.inspect:job", {"source": "disk.raw"}, emit)
+    result = await run_isolated("redkeep.rescue.inspect:open_and_inspect", {"source": "disk.raw"}, emit)
 """
 
 from __future__ import annotations

@@ -15,7 +15,7 @@ from redkeep.rescue.isolation import run_isolated
 from redkeep.rescue.output import refuse_inside, write_atomic
 from redkeep.rescue.rebuild.deployments import plan_deployments
 from redkeep.rescue.rebuild.instructions import RebuildPaths, application_redis_settings, render_instructions
-from redkeep.rescue.runbook import SECURITY_GROUPS, security_group
+from redkeep.rescue.runbook import SECURITY_GROUP_SCRIPTS, security_group_script
 from redkeep.usecases.init import parse_host
 
 
@@ -51,7 +51,7 @@ async def plan(
         "REBUILD.md": render_instructions(facts, planned, paths),
         **{deployment.file: deployment.text for deployment in planned},
         **{f"nginx{path}": text for path, text in facts["nginx"]["files"].items()},
-        **{name: security_group(name, ssh_network) for name in SECURITY_GROUPS},
+        **{name: security_group_script(name, ssh_network) for name in SECURITY_GROUP_SCRIPTS},
     }
     return {
         "source": str(source),

@@ -1,4 +1,4 @@
-"""``rescue runbook``: step-by-step instructions for a cloud, from taking a snapshot to deleting billed resources.
+"""``rescue runbook``: step-by-step instructions for a cloud, from the disk snapshot to deleting what costs money.
 
 ``runbooks/<language>.md`` has the text, and ``runbooks/<cloud>.toml`` has the commands. The text consists of paragraphs
 with this syntax:
@@ -24,8 +24,7 @@ CLOUDS: Final = {
     "tencent": {"en": "Tencent Cloud", "zh": "腾讯云"},
     "alibaba": {"en": "Alibaba Cloud", "zh": "阿里云"},
 }
-#: File names of the scripts that create a security group.
-SECURITY_GROUPS = [f"security-group-{cloud}.sh" for cloud in CLOUDS]
+SECURITY_GROUP_SCRIPTS = [f"security-group-{cloud}.sh" for cloud in CLOUDS]
 _RESOURCE_ID = re.compile(r"[a-z][a-z0-9-]{1,60}", re.ASCII)
 
 
@@ -45,7 +44,7 @@ class RunbookStep(Value):
 
 
 class Runbook(Value):
-    """The first of the ``steps`` is the introduction, and has no title. ``shows`` is the label before expected output."""
+    """``steps[0]`` is the introduction, and has no title. ``shows`` is the label that precedes each expected output."""
 
     cloud: str
     lang: str
@@ -57,7 +56,7 @@ class Runbook(Value):
 def runbook(cloud: str, lang: str, **ids: str) -> Runbook:
     """Returns the instructions for one cloud in one language.
 
-    ``ids`` are the cloud's IDs of the region, zone, instance and disk. The commands look up any IDs that are empty.
+    ``ids`` identify the region, zone, instance and disk. An empty ID is replaced by a default from the TOML file.
     """
     if cloud not in CLOUDS:
         hint = f"one of {', '.join(CLOUDS)}"
@@ -90,11 +89,8 @@ def runbook(cloud: str, lang: str, **ids: str) -> Runbook:
     return Runbook(cloud, lang, title.replace("{cloud}", CLOUDS[cloud][lang]), shows, steps)
 
 
-def security_group(name: str, address: str) -> str:
-    """Returns the script that creates the security group. ``name`` is one of ``SECURITY_GROUPS``.
-
-    Only ``address`` may connect by SSH. If the address is empty, the script asks for it.
-    """
+def security_group_script(name: str, address: str) -> str:
+    """Returns the script ``name``. It allows SSH only from ``address``, or asks for an address if none is given."""
     text = _read_runbook_file(name)
     return text.replace("set -eu\n", f"set -eu\nSSH_FROM={address}\n", 1) if address else text
 

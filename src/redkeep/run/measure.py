@@ -28,12 +28,11 @@ from redkeep.wire.client import Client
 RECOVERY_LIMIT = 90.0
 #: Seconds allowed for removing the keys of an interrupted run.
 _CLEANUP_LIMIT = 5.0
-#: Seconds that ``probing`` writes before and after the change.
+#: Number of seconds for which ``probing`` keeps writing, before and after the change.
 _EXTRA_WRITE_SECONDS = 0.3
 #: Seconds that ``probing`` waits for writes to resume after the change.
 _RESUME_LIMIT = 30.0
-#: Number of keys that one UNLINK command removes.
-_BATCH = 1000
+_KEYS_PER_UNLINK = 1000
 
 
 async def current_primaries(
@@ -41,11 +40,11 @@ async def current_primaries(
 ) -> dict[str, tuple[DesiredNode, int | None]]:
     """Returns shard name -> its current primary and its first slot (``None`` outside a Cluster), sorted by shard."""
     servers = state.desired.servers
-    now = replace(state.observed, nodes=await deployment.fleet.views(servers))
+    observed = replace(state.observed, nodes=await deployment.fleet.views(servers))
     by_shard = {}
     for node in sorted(servers, key=lambda n: n.shard):
-        if is_primary(now, node):
-            cluster = now.views[node.name].cluster
+        if is_primary(observed, node):
+            cluster = observed.views[node.name].cluster
             by_shard[shard_name(node.shard)] = node, cluster.me.slots[0].first if cluster else None
     return by_shard
 
@@ -76,10 +75,10 @@ def app_access(deployment: Deployment, state: State) -> AppAccess:
 def load_connector(
     deployment: Deployment, state: State, *, avoid: Collection[str] = ()
 ) -> tuple[Connect, str]:
-    """Returns how the load connects, and a description of where it connects from.
+    """Returns the function that connects the test clients, and a text that says where they run.
 
-    If the deployment is local or has public clients, the load uses redis-py on this computer. Otherwise it connects from
-    one of the hosts. ``avoid`` lists the hosts that are about to fail, which are not used if there is another host.
+    If the deployment is local or has public clients, the test clients use redis-py on this computer. Otherwise they
+    connect from a host, if possible from one that is not in ``avoid`` (the hosts that are about to fail).
     """
     app = app_access(deployment, state)
     if deployment.spec.is_local or deployment.spec.clients == "public":
@@ -112,15 +111,13 @@ async def wait_until(
 ) -> None:
     """Waits for the condition. On timeout, raises an error whose message begins with ``failure``."""
     if not await becomes_true(condition, within=seconds, poll=0.05):
-        hint = "redkeep status and redkeep check show what is missing"
+        hint = "redkeep status and redkeep check show what is wrong"
         raise RedkeepError(f"{failure} within {seconds:.0f} s", next=hint)
 
 
 @contextlib.asynccontextmanager
 async def primary_clients(deployment: Deployment, state: State) -> AsyncIterator[dict[str, Client]]:
-    """Yields shard name -> a connection to its current primary, as the application's user. These connections are
-    separate from those of ``Load``, and are used to count and remove the test keys.
-    """
+    """Yields shard name -> a new connection to its primary, as the application's user, to read and remove test keys."""
     clients: dict[str, Client] = {}
     try:
         for shard, (node, _) in (await current_primaries(deployment, state)).items():
@@ -145,8 +142,8 @@ async def remove_test_keys(clients: dict[str, Client], streams: list[WriteStream
     """Removes everything that the streams wrote, including writes that were not acknowledged."""
     for stream in streams:
         for client in [c for s, c in clients.items() if s == stream.shard] or list(clients.values()):
-            for start in range(0, stream.sent, _BATCH):
-                numbers = range(start, min(stream.sent, start + _BATCH))
+            for start in range(0, stream.sent, _KEYS_PER_UNLINK):
+                numbers = range(start, min(stream.sent, start + _KEYS_PER_UNLINK))
                 # another shard's primary answers MOVED, which does no harm
                 await client.pipeline([("UNLINK", *map(stream.key, numbers))])
 
@@ -183,7 +180,7 @@ class ProbeResult:
 async def probing(
     deployment: Deployment, state: State, slots: Mapping[str, int | None]
 ) -> AsyncIterator[ProbeResult]:
-    """Writes to keys of these hash slots (``None`` without a Cluster) while the block runs, and then reads them back.
+    """Writes test keys while the block runs, then checks and removes them. ``slots`` maps each shard to a slot or None.
 
     The client is on one of the hosts, so this works even if this computer reaches the hosts only over SSH.
     """

@@ -11,10 +11,10 @@ _MIB = 1 << 20
 
 
 class ProgressMeter:
-    """Emits the progress of one job. ``total`` is its size in bytes or, if ``keys`` is true, its number of keys."""
+    """Emits the progress of one job. ``total`` is a number of bytes, or a number of keys if ``keys`` is true."""
 
-    def __init__(self, what: str, total: int, emit: Emit, *, keys: bool = False) -> None:
-        self._what, self._total, self._emit, self._keys = what, total, emit, keys
+    def __init__(self, label: str, total: int, emit: Emit, *, keys: bool = False) -> None:
+        self._label, self._total, self._emit, self._in_keys = label, total, emit, keys
         self._began = self._reported = time.monotonic()
         self.done = 0
 
@@ -26,9 +26,9 @@ class ProgressMeter:
             return False
         self._reported = now
         rate = self.done / (now - self._began)
-        left = max(0, self._total - self.done) / rate if rate else 0
-        speed = f"{rate:,.0f} per second" if self._keys else f"{rate / _MIB:.1f} MiB/s"
-        self._report(f"  {speed}  {left:.0f} s left")
+        seconds_left = max(0, self._total - self.done) / rate if rate else 0
+        speed = f"{rate:,.0f} per second" if self._in_keys else f"{rate / _MIB:.1f} MiB/s"
+        self._report(f"  {speed}  {seconds_left:.0f} s left")
         return True
 
     def end(self) -> None:
@@ -37,7 +37,7 @@ class ProgressMeter:
 
     def _report(self, suffix: str) -> None:
         done, total = self.done, max(self.done, self._total)
-        if self._keys:
-            self._emit(Progress(self._what, done, total, f"keys{suffix}"))
+        if self._in_keys:
+            self._emit(Progress(self._label, done, total, f"keys{suffix}"))
         else:
-            self._emit(Progress(self._what, round(done / _MIB, 1), round(total / _MIB, 1), f"MiB{suffix}"))
+            self._emit(Progress(self._label, round(done / _MIB, 1), round(total / _MIB, 1), f"MiB{suffix}"))

@@ -235,7 +235,7 @@ def test_a_cluster_that_was_never_created(binary: Binary, tmp_path: Path) -> Non
     """The same happens if containers without volumes are recreated."""
     with ExitStack() as stack:
         nodes = [stack.enter_context(running(binary, tmp_path / name, CLUSTER_CONFIG)) for name in "abc"]
-        assert "name all nodes" in first_finding(doctor(nodes[0]), "slots-uncovered").fix
+        assert "with all nodes" in first_finding(doctor(nodes[0]), "slots-uncovered").fix
         run_fix(with_yes(first_finding(doctor(*nodes), "slots-uncovered")))
         until(lambda: all(map(cluster_ok, nodes)), seconds=30)
         assert not doctor(*nodes).of("slots-uncovered")

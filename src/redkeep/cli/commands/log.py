@@ -57,15 +57,15 @@ _MERGE_SECONDS = 5
 
 
 def _text(result: Timeline, hours: float, last: int) -> str:
-    """Formats the events in local time. Shows only the ``last`` lines, or all lines if ``last`` is 0."""
+    """Formats the events in local time. ``last`` is the number of newest lines to show, or 0 for all."""
     rows: list[tuple[LogEvent, list[str]]] = []  # an event, and all nodes that had it
     for event in result.events:
         # Add the event to a recent row with the same text. If there is none, start a new row.
-        for first, subjects in reversed(rows):
-            if (event.time - first.time).total_seconds() > _MERGE_SECONDS:
+        for earlier, subjects in reversed(rows):
+            if (event.time - earlier.time).total_seconds() > _MERGE_SECONDS:
                 rows.append((event, [event.subject]))
                 break
-            if event.text == first.text:
+            if event.text == earlier.text:
                 subjects.append(event.subject)
                 break
         else:

@@ -25,7 +25,7 @@ def rotate(
         "- replication: the password that replicas use\n"
         "- sentinel: the password that Sentinels use\n"
         "- watch: the password for monitoring\n"
-        "- gate: the password with which a server's start script logs in to the other servers\n"
+        "- gate: the password that a server's start script uses to query the other servers\n"
         "- ca: the certificate authority (CA) and the TLS certificates\n"
         "- all: all of these; use it after a break-in",
     ),
@@ -73,6 +73,6 @@ def _text(result: RotateResult) -> str:
         lines.append("Now give all applications:")
         lines += ["  - the new password: redkeep url --reveal"] if "app" in result.waiting else []
         lines += [f"  - the new CA file: {result.ca}"] if result.ca else []
-        lines.append("Until then the old ones work. When all applications are updated:")
+        lines.append("The old ones still work. When all applications are updated, run:")
         lines.append("  redkeep rotate --finish")
     return "\n".join(lines)

@@ -1,4 +1,4 @@
-"""Figures of the pages ``slots`` and ``consistent-hashing``: where keys are, and how many move if a shard is added."""
+"""Numbers for ``redkeep explain slots`` and ``consistent-hashing``: where keys are, and how many a new shard moves."""
 
 from __future__ import annotations
 
@@ -21,19 +21,19 @@ _RING_POINTS = 160
 class Spread(Value):
     """How one hashing method spreads keys when the number of servers changes.
 
-    ``moved`` is the fraction of the sample keys that move to another server. ``uneven`` is the fraction by which the
-    fullest server exceeds the average before the change.
+    ``moved`` is the fraction of the sample keys that move to another server. ``uneven`` is 0.1 if, before the change,
+    the fullest server has 10% more keys than the average.
     """
 
     moved: float
     uneven: float
 
 
-def compare_hashing(shards: int, wanted: int) -> dict[str, Spread]:
-    """Compares three ways to place sample keys, for a change from ``shards`` to ``wanted`` servers (both above 0)."""
+def compare_hashing(old_count: int, new_count: int) -> dict[str, Spread]:
+    """Compares hash slots, modulo and a hash ring when the number of servers changes. Both counts must be above 0."""
     keys = [f"user:{i}:profile".encode() for i in range(_SAMPLE_KEYS)]
     hashes = list(map(_hash, keys))
-    before, after = ([f"server-{i}" for i in range(n)] for n in (shards, wanted))
+    before, after = ([f"server-{i}" for i in range(n)] for n in (old_count, new_count))
 
     def modulo(servers: Sequence[str]) -> list[str]:
         return [servers[h % len(servers)] for h in hashes]
@@ -59,7 +59,7 @@ def _spread(before: list[str], after: list[str]) -> Spread:
 
 
 def _slot_owners(before: Sequence[str], after: Sequence[str]) -> tuple[list[str], list[str]]:
-    """Returns each slot's server before and after the minimal moves of ``redkeep reshard --rebalance``."""
+    """Returns each slot's server before and after ``redkeep reshard --rebalance``, which moves the fewest slots."""
     if len(after) < len(before):
         new, old = _slot_owners(after, before)
         return old, new

@@ -66,7 +66,7 @@ def _not_created(checkup: Checkup) -> FindingDraft | None:
     nodes = [node for node, _ in members]
     addresses = [str(node.address) for node in nodes]
     if len(nodes) < _MIN_PRIMARIES:
-        advice = "name all nodes to get the command that joins them:"
+        advice = "run the check with all nodes to get the command that joins them:"
         command = f"redkeep check {' '.join(addresses)} OTHER ..."
     elif with_keys := [f"{node} ({node.keys} keys)" for node in nodes if node.keys]:
         advice = f"first save the data of {listed(with_keys)}: only empty nodes can be joined"
@@ -78,9 +78,9 @@ def _not_created(checkup: Checkup) -> FindingDraft | None:
         command = cluster_cli(checkup, nodes[0], "create", *addresses[1:], *options)
     return FindingDraft(
         listed(nodes),
-        "it knows no other node and owns no hash slot (CLUSTER NODES)"
+        "it lists no other node and owns no hash slot (CLUSTER NODES)"
         if len(nodes) == 1
-        else "each knows no other node and owns no hash slot (CLUSTER NODES)",
+        else "each lists no other node and owns no hash slot (CLUSTER NODES)",
         (advice, command),
         about=nodes,
         why="These servers were never joined to a Cluster, or lost their nodes.conf (a container without a volume). "
@@ -97,15 +97,13 @@ def _separate_groups(checkup: Checkup) -> FindingDraft | None:
     if any(sum(map(bool, owners)) != 1 for owners in owners_of_each_slot):
         return None
     nodes = [node for group in groups for node, _ in group.members]
-    introduce = partial(cli, checkup, nodes[0], "CLUSTER", "MEET")
+    meet = partial(cli, checkup, nodes[0], "CLUSTER", "MEET")
     others = [group.members[0] for group in groups[1:]]
-    meet_commands = [
-        introduce(checkup.ip_of(n), str(n.address.port), str(view.me.bus_port)) for n, view in others
-    ]
+    meet_commands = [meet(checkup.ip_of(n), str(n.address.port), str(view.me.bus_port)) for n, view in others]
     return FindingDraft(
         listed(nodes),
         f"together they own all slots, but they form {len(groups)} groups that do not list each other (CLUSTER NODES)",
-        ("open the bus ports between the nodes, and introduce them:", *meet_commands),
+        ("open the bus ports between the nodes, then join the groups:", *meet_commands),
         about=(*nodes, *(line.address for group in groups for line in group.distinct_lines)),
         why="The Cluster was not created completely: a bus port was closed, or it is not the port plus 10000. "
         "Applications get CLUSTERDOWN.",
@@ -113,7 +111,7 @@ def _separate_groups(checkup: Checkup) -> FindingDraft | None:
 
 
 def _slots_of_flagged_owners(cluster: Cluster, flag: str) -> dict[str, list[int]]:
-    """Returns the slots of each node ID that has this flag in the CLUSTER NODES of most nodes."""
+    """Returns owner ID -> slots, for the owners that a majority of the nodes show with this flag in CLUSTER NODES."""
     if flag not in cluster.flags:
         return {}
     marked = {
@@ -127,7 +125,7 @@ def _slots_of_flagged_owners(cluster: Cluster, flag: str) -> dict[str, list[int]
 def _owners_without_address(checkup: Checkup, cluster: Cluster) -> Iterator[FindingDraft]:
     """Reports slots whose owner has the flag noaddr.
 
-    Nodes drop a peer's address when another node ID answers there. They may never mark that peer as failed.
+    Nodes drop a peer's address when another node ID answers there. They might never mark that peer as failed.
     """
     for owner, slots in _slots_of_flagged_owners(cluster, "noaddr").items():
         if owner not in cluster.members_by_id:
@@ -151,29 +149,29 @@ def _rejoin_fix(checkup: Checkup, cluster: Cluster, shard: list[str], slots: lis
     ``shard`` has the old node IDs of the shard. The ID of the primary comes first.
     """
     # If possible, send the commands to a node of another shard.
-    first, view = min(cluster.members, key=lambda member: member[1].my_id in shard)
+    entry_node, view = min(cluster.members, key=lambda member: member[1].my_id in shard)
     if (replica := newest_replica(cluster, shard[0])) and replica.keys:
         return f"promote its replica {replica}:", promote_command(checkup, cluster, replica)
     # without nodes.conf, a server claims the slots of the keys that it loads
-    alone = [
+    restarted = [
         node
         for node, own in cluster_members(checkup.servers)
         if len(own.nodes) == 1 and {s for part in own.me.slots for s in part} <= set(slots)
     ]
-    if not alone:
+    if not restarted:
         return (
-            "name all restarted servers of this shard to get the commands that join them again:",
-            f"redkeep check {first.address} RESTARTED:PORT ...",
+            "run the check with all restarted servers of this shard to get the commands that join them again:",
+            f"redkeep check {entry_node.address} RESTARTED:PORT ...",
         )
-    node = max(alone, key=lambda n: n.keys)
-    add = f"sed 's/^/CLUSTER ADDSLOTS /' | {cli(checkup, node, '--pipe')} 2>&1 | grep -v 'already busy'"
+    node = max(restarted, key=lambda n: n.keys)
+    add_slots = f"sed 's/^/CLUSTER ADDSLOTS /' | {cli(checkup, node, '--pipe')} 2>&1 | grep -v 'already busy'"
     return (
         f"{node} has {node.keys} keys. If another server or a backup has more of this shard, use that data first. "
         f"Otherwise give {node} the slots, remove the old IDs, and join it:",
-        *(Command(f"seq {part.first} {part.last} | {add}") for part in to_ranges(slots)),
+        *(Command(f"seq {part.first} {part.last} | {add_slots}") for part in to_ranges(slots)),
         # these replicas are empty, and a replica cannot forget its primary
         *(cli(checkup, n, "CLUSTER", "RESET") for i in shard for n in cluster.members_by_id.get(i, [])),
-        *forget_commands(checkup, first, shard),
+        *forget_commands(checkup, entry_node, shard),
         meet_command(checkup, cluster, node, view.my_id),
     )
 
@@ -186,7 +184,7 @@ def slots_open(checkup: Checkup) -> Iterator[FindingDraft]:
             evidence = "; ".join(
                 f"{slots_text(slots)} {side} at {name}" for (side, name), slots in sides.items()
             )
-            first = next(
+            entry_node = next(
                 (n for i in (source, target) for n in cluster.members_by_id.get(i, [])), cluster.first_node
             )
             yield FindingDraft(
@@ -194,7 +192,10 @@ def slots_open(checkup: Checkup) -> Iterator[FindingDraft]:
                 f"from {cluster.name_of(source)} to {cluster.name_of(target)}: {evidence} (CLUSTER NODES)",
                 ("if no move is running, finish it:", Command("redkeep reshard"))
                 if checkup.spec
-                else (*_move_keys_fix(checkup, cluster, source, target), cluster_cli(checkup, first, "fix")),
+                else (
+                    *_move_keys_fix(checkup, cluster, source, target),
+                    cluster_cli(checkup, entry_node, "fix"),
+                ),
                 repairs=[
                     partial(cancel_move, cluster, n, slot)
                     for side, n, slot in open_slots
@@ -218,11 +219,11 @@ def _move_keys_fix(checkup: Checkup, cluster: Cluster, source: str, target: str)
     Its option ``--cluster-replace`` is unsafe: it keeps the values of the node with fewer keys, which may be old.
     """
     advice = "if no move is running, finish it"
-    sides = {v.my_id: (n, v.me) for n, v in cluster.members if n.keys}
-    if source not in sides or target not in sides:  # a key can differ only if both nodes have keys
+    with_keys = {v.my_id: (n, v.me) for n, v in cluster.members if n.keys}
+    if source not in with_keys or target not in with_keys:  # a key can differ only if both nodes have keys
         return (f"{advice}:",)
-    owner, _ = sides[source]
-    _, target_line = sides[target]
+    owner, _ = with_keys[source]
+    _, target_line = with_keys[target]
     slots = [str(s) for s in target_line.importing if all(m.owners[s] == source for m in cluster.slot_maps)]
     if not slots:
         return (f"{advice}:",)
@@ -230,8 +231,8 @@ def _move_keys_fix(checkup: Checkup, cluster: Cluster, source: str, target: str)
     migrate = f"MIGRATE {shlex.quote(to.host)} {to.port}"
     auth = f"AUTH2 {shlex.quote(user)}" if (user := user_of_check(checkup, owner)) else "AUTH"
     return (
-        f'{advice}. A key on both sides ("Target key exists") keeps the value that clients read now, from {owner}; '
-        "its other value is overwritten:",
+        f'{advice}. A key that is on both nodes ("Target key exists") keeps the value that clients read now, from {owner}; '
+        "the value on the other node is overwritten:",
         Command(f"for slot in {' '.join(slots)}; do"),
         Command(f"{client} CLUSTER SETSLOT $slot MIGRATING {shlex.quote(target)}"),
         Command(f"{client} --no-raw CLUSTER GETKEYSINSLOT $slot {owner.keys} |"),
@@ -253,9 +254,9 @@ def slots_disputed(checkup: Checkup) -> Iterator[FindingDraft]:
                 for owners, nodes in opinions
             )
             fix = (
-                "check which node has the keys, because the other node deletes its keys when the conflict ends:",
+                "check which node has the keys, because the node that loses a slot deletes its keys in that slot:",
                 cluster_cli(checkup, cluster.first_node, "call", "CLUSTER", "COUNTKEYSINSLOT", str(slots[0])),
-                "then open the bus between the nodes. If the conflict remains:",
+                "then open the bus ports between the nodes. If the conflict remains:",
                 explain_command("slots-disputed"),
             )
             yield FindingDraft(slots_text(slots), f"{evidence} (CLUSTER NODES)", fix)
@@ -265,23 +266,23 @@ def _disputes(cluster: Cluster) -> Iterator[tuple[list[int], list[tuple[list[str
     """Yields disputed slots, and each opinion about them: the IDs of their owners, and the nodes that say so."""
     if len(cluster.slot_maps) == 1:
         return
-    # The key has one owner ID for each slot map. The value has the slots with exactly these owners.
+    # (the owner ID according to each slot map) -> the slots with exactly these owners
     disputed = by_key(
         (owners, slot)
         for slot, owners in enumerate(zip(*(m.owners for m in cluster.slot_maps), strict=True))
         if owners.count(owners[0]) != len(owners)
     )
-    # slots that have no owner in the same slot maps form one dispute, even if they belong to different nodes
+    # Slots that are missing from the same slot maps form one dispute, even if the other maps give them different owners.
     merged: dict[tuple[str, ...], list[tuple[str, ...]]] = defaultdict(list)
     for owners in disputed:
         single_owner = len(set(owners) - {""}) == 1
         merged[tuple("*" if owner else "" for owner in owners) if single_owner else owners].append(owners)
-    for same in merged.values():
-        maps = zip(same[0], cluster.slot_maps, strict=True)
+    for variants in merged.values():
+        maps = zip(variants[0], cluster.slot_maps, strict=True)
         opinions = by_key((owner, node) for owner, slot_map in maps for node in slot_map.reporters)
-        slots = [slot for owners in same for slot in disputed[owners]]
-        owner_ids = [next(filter(None, owners)) for owners in same]
-        is_merged = len(same) > 1
+        slots = [slot for owners in variants for slot in disputed[owners]]
+        owner_ids = [next(filter(None, owners)) for owners in variants]
+        is_merged = len(variants) > 1
         yield (
             slots,
             [(owner_ids if owner and is_merged else [owner], nodes) for owner, nodes in opinions.items()],
@@ -303,9 +304,12 @@ def slots_unbalanced(checkup: Checkup) -> Iterator[FindingDraft]:
         fix: Fix = rebalance("--cluster-use-empty-masters")
         if checkup.spec:
             fix = Command("redkeep reshard --rebalance")
-        elif alone := [node for node, count in primaries if not count and not checkup.replicas_of(node)]:
+        elif no_replica := [node for node, count in primaries if not count and not checkup.replicas_of(node)]:
             # do not move keys to a primary without a replica
-            fix = f"first give {listed(alone)} a replica. To rebalance only the other primaries:", rebalance()
+            fix = (
+                f"first give {listed(no_replica)} a replica. To rebalance only the other primaries:",
+                rebalance(),
+            )
         shares = listed(f"{node} {count}" for node, count in outliers)
         evidence = f"slots: {shares}; the average of primaries with slots is {average:.0f} (CLUSTER NODES)"
         yield FindingDraft(listed(node for node, _ in outliers), evidence, fix)

@@ -57,7 +57,7 @@ def failover_blocked(checkup: Checkup) -> Iterator[FindingDraft]:
     for missing, nodes in by_missing_commands.items():
         if missing and checkup.sentinels:
             names = listed(missing).upper()
-            evidence = f"no command {names} (COMMAND INFO): renamed, and the Sentinels still use the old name"
+            evidence = f"no command {names} (COMMAND INFO): renamed, but the Sentinels still use the old name"
             yield FindingDraft(listed(nodes), evidence, _rename_fix(checkup, nodes, missing), about=nodes)
     if renamed := renamed_sentinel_command(checkup):
         why = (
@@ -72,7 +72,7 @@ def failover_blocked(checkup: Checkup) -> Iterator[FindingDraft]:
             f"{listed(tilted)}: TILT mode (INFO sentinel)",
             "wait 30 s and check again. If TILT returns, sync the clock with chrony (timedatectl), and check whether the "
             "host is overloaded (uptime)",
-            why="Their clock jumped, or they were blocked for two seconds or longer. They start no failover for 30 s.",
+            why="The Sentinels' clock jumped, or they were blocked for 2 s or longer. They start no failover for 30 s.",
         )
 
 
@@ -102,15 +102,15 @@ def _isolated_sentinels(checkup: Checkup) -> Iterator[FindingDraft]:
         )
         for name, sentinels in isolated.items():
             fix = f"allow the hosts of these Sentinels to connect to {primary.address} (firewall, bind)"
-            visit = checkup.visit(primary)
+            visit = checkup.visit(primary)  # the result of this check's attempt to connect
             if visit and visit.tls and not all((v := checkup.visit(s)) and v.tls for s in sentinels):
                 fix = (
-                    "the primary accepts only TLS. Add two lines to the Sentinels' files, and restart them: "
+                    "the primary accepts only TLS. Add two lines to the Sentinels' files, and restart the Sentinels: "
                     "tls-replication yes; tls-ca-cert-file with the CA of the servers"
                 )
             yield FindingDraft(
                 name,
-                f"{listed(sentinels)} regard the primary {primary} as down (SENTINEL MASTER {name}), but it answers "
+                f"{listed(sentinels)} report the primary {primary} as down (SENTINEL MASTER {name}), but it answers "
                 "this check",
                 fix,
                 about=(primary, *sentinels),
@@ -121,7 +121,7 @@ def _isolated_sentinels(checkup: Checkup) -> Iterator[FindingDraft]:
 
 @rule("no-replica", "error", needs=("cluster",))
 def no_replica(checkup: Checkup) -> Iterator[FindingDraft]:
-    groups: dict[str, list[Node]] = defaultdict(list)
+    by_evidence: dict[str, list[Node]] = defaultdict(list)
     for node, view in checkup.primaries:
         if checkup.replicas_of(node):
             continue
@@ -129,10 +129,10 @@ def no_replica(checkup: Checkup) -> Iterator[FindingDraft]:
             replicas = [n for n in view.cluster.nodes if n.primary_id == view.cluster.my_id]
             if view.cluster.me.slots and all("fail" in n.flags for n in replicas):
                 failed = listed(n.address for n in replicas)
-                groups[f"its replica {failed} is marked fail" if failed else "no replica"].append(node)
+                by_evidence[f"its replica {failed} is marked fail" if failed else "no replica"].append(node)
         elif not view.replicas and not view.cluster_hidden:
-            groups["connected_slaves 0"].append(node)
-    for evidence, nodes in groups.items():
+            by_evidence["connected_slaves 0"].append(node)
+    for evidence, nodes in by_evidence.items():
         fix: Fix = "start the replica again; if it is gone for good, add another one"
         if "marked fail" not in evidence:
             fix = _add_replica_fix(checkup, nodes[0])
@@ -141,14 +141,14 @@ def no_replica(checkup: Checkup) -> Iterator[FindingDraft]:
             continue
         # A server drops its backlog an hour after its last replica left (repl-backlog-ttl). Without a backlog and
         # without Sentinels, a single server is probably intended.
-        alone = not checkup.sentinels and all(n.info.get("repl_backlog_active") == "0" for n in nodes)
-        caches = all((n.setting("maxmemory-policy") or "").startswith("allkeys-") for n in nodes)
+        intended = not checkup.sentinels and all(n.info.get("repl_backlog_active") == "0" for n in nodes)
+        is_cache = all((n.setting("maxmemory-policy") or "").startswith("allkeys-") for n in nodes)
         yield FindingDraft(
             listed(nodes),
             f"{evidence} (INFO replication)",
             fix,
-            severity="warning" if alone else None,
-            accepted="a cache, which may lose any key (maxmemory-policy allkeys-...)" if caches else "",
+            severity="warning" if intended else None,
+            accepted="a cache, which may lose any key (maxmemory-policy allkeys-...)" if is_cache else "",
             about=nodes,
         )
 
@@ -215,7 +215,7 @@ def failover_hair_trigger(checkup: Checkup) -> Iterator[FindingDraft]:
 
 
 def _timeout_findings(checkup: Checkup, is_wrong: Callable[[int, int], bool]) -> Iterator[FindingDraft]:
-    """Reports wrong failure detection times. ``is_wrong`` gets the time and its minimum, both in milliseconds."""
+    """Reports failure detection times for which ``is_wrong(configured_ms, recommended_minimum_ms)`` is true."""
     for ms, nodes in by_key((node_timeout_ms(n, 0), n) for n, v in checkup.servers if v.cluster).items():
         if ms and is_wrong(ms, MIN_CLUSTER_DETECTION_MS):
             fix = set_on_each(checkup, nodes, "cluster-node-timeout", str(_SUGGESTED_MS))
@@ -236,11 +236,11 @@ def _long_stalls(checkup: Checkup) -> Iterator[FindingDraft]:
         stalls += [(ms, f"{event} in LATENCY LATEST") for event, ms in node.details.stalls.items()]
         longest_ms, source = max(stalls)
         blocked = f"it was blocked for {longest_ms} ms ({source})"
-        wanted = str(max(_SUGGESTED_MS, 3 * longest_ms))
+        new_ms = str(max(_SUGGESTED_MS, 3 * longest_ms))
         if view.cluster:
             if 0 < (timeout := node_timeout_ms(node, 0)) < longest_ms:
                 members = [n for n, v in checkup.servers if v.cluster]
-                fix = set_on_each(checkup, members, "cluster-node-timeout", wanted)
+                fix = set_on_each(checkup, members, "cluster-node-timeout", new_ms)
                 yield FindingDraft(
                     node.name, f"{blocked}, and cluster-node-timeout is {timeout} (CONFIG GET)", fix
                 )
@@ -250,5 +250,5 @@ def _long_stalls(checkup: Checkup) -> Iterator[FindingDraft]:
                 evidence = (
                     f"{blocked}, and down-after-milliseconds is {timeout} (SENTINEL MASTER {group.name})"
                 )
-                fix = sentinel_set(checkup, group.sentinels, group.name, "down-after-milliseconds", wanted)
+                fix = sentinel_set(checkup, group.sentinels, group.name, "down-after-milliseconds", new_ms)
                 yield FindingDraft(node.name, evidence, fix)

@@ -14,10 +14,7 @@ from redkeep.model.topology import BUS_OFFSET
 
 
 def conflicts(spec: Spec) -> Iterator[Problem]:
-    """Yields the conflicts between keys.
-
-    If the file sets ``adopted: true``, Redkeep did not create the deployment, and only the hosts are checked.
-    """
+    """Yields conflicts between keys. With ``adopted: true`` (servers not created by Redkeep), checks only the hosts."""
     if spec.adopted and spec.hosts:
         yield from _host_problems(spec)
         return
@@ -41,16 +38,16 @@ def _engine_problems(spec: Spec) -> Iterator[Problem]:
         hint = "add the key `path` with the location, relative to this file"
         yield Problem(("engine",), f"`source: {source}` needs a path", hint)
     if source == "binary" and path and not path.startswith("/") and not (spec.hosts and spec.is_local):
-        hint = "write its path on the hosts, such as /usr/local/bin/redis-server"
-        yield Problem(("engine", "path"), f"not the absolute path of a server on the hosts: {path}", hint)
+        hint = "write the program's path on the hosts, such as /usr/local/bin/redis-server"
+        yield Problem(("engine", "path"), f"not an absolute path: {path}", hint)
     if source in ("bundled", "package") and path:
         hint = "remove it, or set `source` to tarball or binary"
         yield Problem(("engine", "path"), f"`source: {source}` takes no path", hint)
 
 
 def _count_problems(spec: Spec) -> Iterator[Problem]:
-    hosts = len(spec.hosts)
-    if not hosts:
+    host_count = len(spec.hosts)
+    if not host_count:
         yield Problem(
             ("hosts",), "no hosts", "list at least one host, or write hosts: [local] for this machine"
         )
@@ -74,14 +71,14 @@ def _count_problems(spec: Spec) -> Iterator[Problem]:
         )
     if spec.is_local:
         return
-    available = "there is 1" if hosts == 1 else f"there are {hosts}"
-    if spec.replicas >= hosts:
+    available = "there is 1" if host_count == 1 else f"there are {host_count}"
+    if spec.replicas >= host_count:
         what = f"too few hosts: a primary and its replicas need {spec.replicas + 1} hosts, but {available}"
-        yield Problem(("hosts",), what, f"add hosts, or write replicas: {hosts - 1}")
-    if spec.sentinels > hosts:
+        yield Problem(("hosts",), what, f"add hosts, or write replicas: {host_count - 1}")
+    if spec.sentinels > host_count:
         what = f"too few hosts: {spec.sentinels} Sentinels need one host each, but {available}"
-        fewer = f"write sentinels: {hosts}"
-        if hosts < 3 and not spec.accept_risk:  # two Sentinels have no majority if one is lost
+        fewer = f"write sentinels: {host_count}"
+        if host_count < 3 and not spec.accept_risk:  # two Sentinels have no majority if one is lost
             fewer += " and accept_risk: true (when a host is lost, no replica is promoted)"
         yield Problem(("hosts",), what, f"add hosts, or {fewer}")
 
@@ -107,9 +104,9 @@ def _host_problems(spec: Spec) -> Iterator[Problem]:
 
 
 def _ssh_identity(host: HostSpec) -> str:
-    """Returns a text that is equal for two SSH destinations with the same IP address and port, whatever their users.
+    """Returns the IP address and port of the SSH destination, without the user, to detect duplicates.
 
-    A destination with a host name is returned unchanged, because the name may be an alias in ``~/.ssh/config``.
+    A destination with a host name is returned unchanged, because the name might be an alias in ``~/.ssh/config``.
     """
     try:
         return f"{ipaddress.ip_address(host.ssh_host)} {host.ssh_port or 22}"
@@ -138,12 +135,12 @@ def _duplicates(spec: Spec, key: str) -> Iterator[Problem]:
 
 def _port_problems(spec: Spec) -> Iterator[Problem]:
     """Yields port conflicts on a host, assuming that nodes are spread evenly over the hosts."""
-    servers = ceil(spec.nodes_total / len(spec.hosts))  # on one host
+    per_host = ceil(spec.nodes_total / len(spec.hosts))
     # (name in messages, key in the deployment file, ports)
-    ranges: list[tuple[str, KeyPath, range]] = [("port", ("port",), range(spec.port, spec.port + servers))]
+    ranges: list[tuple[str, KeyPath, range]] = [("port", ("port",), range(spec.port, spec.port + per_host))]
     if spec.mode == "cluster":
         bus = spec.port + BUS_OFFSET
-        ranges.append(("the cluster bus (port + 10000)", ("port",), range(bus, bus + servers)))
+        ranges.append(("the cluster bus (port + 10000)", ("port",), range(bus, bus + per_host)))
     if spec.mode == "sentinel":
         sentinels = ceil(spec.sentinels / len(spec.hosts))
         ranges.append(

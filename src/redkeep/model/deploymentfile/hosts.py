@@ -99,7 +99,7 @@ Network = Annotated[Text, _matching(r"[\w.:/-]+", "the name of a network", "aliy
 Fingerprint = Annotated[
     StrictStr,
     _matching(
-        r"SHA256:[A-Za-z0-9+/]{43}=?", "a fingerprint", "ssh-keygen -l prints it: SHA256: and 43 characters"
+        r"SHA256:[A-Za-z0-9+/]{43}=?", "a fingerprint", "the output of ssh-keygen -l: SHA256:<43 characters>"
     ),
     AfterValidator(lambda value: value.rstrip("=")),  # OpenSSH omits the padding, other tools keep it
 ]
@@ -140,11 +140,11 @@ class HostSpec(SpecModel):
             return {"name": LOCAL, "ssh": LOCAL}
         if isinstance(data, str):
             raise BadValue(
-                f"a host needs a name: {data}", f"write {{name: h1, ssh: {data}}}, and never change the name"
+                f"a host needs a name: {data}", f"write {{name: h1, ssh: {data}}}, and do not rename it later"
             )
         if isinstance(data, dict) and data.get("ssh") is None:
             name = data.get("name")
-            # An invalid name gets its own error. LOCAL is then a placeholder that avoids a second error for `ssh`.
+            # An invalid name gets its own error. Use LOCAL then, only to avoid a second error for `ssh`.
             is_valid = isinstance(name, str) and _NAME.fullmatch(name)
             return {**data, "ssh": name if is_valid else LOCAL}
         return data
@@ -172,7 +172,7 @@ class HostSpec(SpecModel):
     def network_name(self) -> str:
         """Hosts with the same network name reach each other by private addresses.
 
-        Empty if the network does not follow from the deployment file. The host must then be inspected.
+        Empty if the deployment file does not say. Redkeep then needs the private address from the host itself.
         """
         if self.network:
             return self.network

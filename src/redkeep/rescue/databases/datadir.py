@@ -15,15 +15,12 @@ from redkeep.rescue.disk.tree import Skipped, Stat, Tree, data_chunks, error_tex
 from redkeep.run.progress import ProgressMeter
 
 MAX_FILES = 200_000
-#: A file above 1 GiB is skipped if its size is more than this many times its written data. Such a sparse file was made
-#: to fill disks or to stall readers.
+#: Maximum ratio of size to stored data, for a file above 1 GiB. An attacker can stall readers with a sparser file.
 _MAX_SPARSE_RATIO = 1000
 
 
 @dataclass(frozen=True)
 class DataFile:
-    """A file to copy."""
-
     #: the path on the old disk
     path: bytes
     #: the path in the copy, relative to the data directory
@@ -60,10 +57,10 @@ class DataDirectory:
         ignore it, or a text to list it in ``left_out`` with that reason.
         """
         for path, name, entry in self._walk_with_links(tree, self.path, b""):
-            if not (verdict := should_copy(name)):
+            if not (decision := should_copy(name)):
                 continue
-            if isinstance(verdict, str):
-                self.left_out.append(Skipped(path, verdict))
+            if isinstance(decision, str):
+                self.left_out.append(Skipped(path, decision))
             elif entry.kind == "directory":
                 self.directories.append(name)
             elif entry.kind == "file":
@@ -74,7 +71,7 @@ class DataDirectory:
     def _walk_with_links(self, tree: Tree, top: bytes, prefix: bytes) -> Iterator[tuple[bytes, bytes, Stat]]:
         """Yields each entry below ``top``: its path on the disk, its name in the copy, and its metadata.
 
-        Follows symbolic links, because logs and tablespaces may be elsewhere on the disk.
+        Follows symbolic links, because logs and tablespaces might be elsewhere on the disk.
         """
         for path, entry in walk(tree, top, skipped=self.left_out.append):
             name = prefix + path[len(top) + 1 :]
@@ -85,11 +82,11 @@ class DataDirectory:
                 real = tree.real(path)
                 target = tree.stat(real)
             except OSError as error:
-                why = f"a link whose target is not on this disk: {error_text(error)}"
+                why = f"the link's target is not on this disk: {error_text(error)}"
                 self.left_out.append(Skipped(path, why))
                 continue
             yield real, name, target
-            # Do not enter a linked directory inside another linked directory, because links may form a loop.
+            # Do not enter a linked directory inside another linked directory, because links might form a loop.
             if target.kind == "directory" and not prefix:
                 yield from self._walk_with_links(tree, real, name + b"/")
 
@@ -102,7 +99,7 @@ class DataDirectory:
             self.left_out.append(Skipped(path, error_text(error)))
             return
         if entry.size > max(1 << 30, data_bytes * _MAX_SPARSE_RATIO):
-            why = f"{entry.size:,} bytes, of which only {data_bytes:,} are written"
+            why = f"{entry.size:,} bytes, of which only {data_bytes:,} are data (a sparse file)"
             self.left_out.append(Skipped(path, why))
             return
         self.files.append(DataFile(path, name, entry.size, data_bytes, entry.mtime))

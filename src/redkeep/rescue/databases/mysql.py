@@ -69,8 +69,8 @@ _SAFE_OPTIONS = [
 ]
 _USER = "redkeep"
 IMPORT_HINT = (
-    "the rows are still in the .ibd files. On a server of the same version, for each table: CREATE TABLE as it was, "
-    "ALTER TABLE ... DISCARD TABLESPACE, copy the .ibd file to its place, ALTER TABLE ... IMPORT TABLESPACE"
+    "the rows are still in the .ibd files. On a server of the same version, for each table: run its original CREATE TABLE, "
+    "ALTER TABLE ... DISCARD TABLESPACE, copy the .ibd file into the schema's folder, ALTER TABLE ... IMPORT TABLESPACE"
 )
 #: Options of the dump program. ``--compact`` suppresses its SET lines, because ``mysqldump.py`` writes the necessary ones.
 _DUMP_OPTIONS = [
@@ -100,15 +100,14 @@ _DATA_FILES = re.compile(
 )
 #: A data directory has at least one of these files.
 _MARKER_FILES = (b"/ibdata1", b"/mysql.ibd", b"/mysql/user.frm", b"/mysql/global_priv.frm", b"/mysql/db.frm")
-#: Options that must match the data. If one does not, the server fails, and this pattern finds the right value in its log.
+#: Option -> the pattern that finds its correct value in the log, after the server has failed with a wrong value.
 _OPTIONS_FROM_LOG = {
     "--lower-case-table-names=": r"data dictionary \('([12])'\)",
     "--innodb-page-size=": r"uses page size (\d+), but",
 }
-#: Each entry has the first MySQL version of a range, the first version after the range, and the version on conda-forge
-#: that reads the data of that range. MySQL 8.4 and 9 also recover crashed data of earlier versions, except redo logs
-#: from before 8.0.30.
-_CONDA_SERIES = (((5, 7), (5, 8), "5.7"), ((8, 0, 30), (8, 4), "8.4"), ((8, 4), (math.inf,), "9"))
+#: (first MySQL version, first version that is too new, the conda-forge version that reads the data of this range).
+#: MySQL 8.4 and 9 can also run crash recovery for earlier versions, but not for redo logs from before 8.0.30.
+_CONDA_VERSIONS = (((5, 7), (5, 8), "5.7"), ((8, 0, 30), (8, 4), "8.4"), ((8, 4), (math.inf,), "9"))
 _PAGE_BYTES = 16384  # InnoDB's default
 _BIN_DIRS = [Path(p) for p in ("/usr/sbin", "/usr/bin", "/usr/libexec", "/usr/local/sbin", "/usr/local/bin")]
 
@@ -156,7 +155,7 @@ class MySQL(DatabaseServer):
         site = f"https://archive.mariadb.org/mariadb-{version}/"
         if flavor == "mysql":
             site = "https://downloads.mysql.com/archives/community/"
-            for first, end, series in _CONDA_SERIES:
+            for first, end, series in _CONDA_VERSIONS:
                 if first <= number < end:
                     name = f"mysql-{series}"
                     return name, f"micromamba create -y -p {name} -c conda-forge mysql={series} && "
@@ -165,7 +164,7 @@ class MySQL(DatabaseServer):
 
     @staticmethod
     def max_page_lsn(name: bytes, data: bytes, offset: int) -> int:
-        """A page has its LSN at offset 16. A valid page repeats the lower half of the LSN at its end (fil0types.h)."""
+        """Each page has its log sequence number (LSN) at offset 16, and the lower half again at its end (fil0types.h)."""
         if not (name.endswith(b".ibd") or name.startswith((b"ibdata", b"undo"))):
             return 0
         pages = [data[start : start + _PAGE_BYTES] for start in page_starts(data, offset, _PAGE_BYTES)]
@@ -173,7 +172,7 @@ class MySQL(DatabaseServer):
 
     @property
     def inconsistent(self) -> bool:
-        """Whether the files were copied at different times, so that a page is newer than the end of the redo log."""
+        """Whether a page is newer than the end of the redo log. This means that the files were copied at different times."""
         log_ends = re.findall(r"scanned up to log sequence number (\d+)", self.recovery_log)
         log_ends = log_ends or re.findall(r"started; log sequence number (\d+)", self.recovery_log)
         log_end = int(log_ends[-1]) if log_ends else self.max_lsn
@@ -210,18 +209,18 @@ class MySQL(DatabaseServer):
 
     def start(self) -> None:
         self._connection = None
-        if self.lacks_ibdata:  # reinitialize InnoDB, so that tables of other engines can be read
+        if self.lacks_ibdata:  # delete InnoDB's logs, so that the server can start and read other tables
             self.run_client(["/bin/sh", "-c", "rm -f /work/data/ib*"])
-        base = self.folders[0].parent
+        basedir = self.folders[0].parent
         argv = [self.program_path("mariadbd", "mysqld"), *_SAFE_OPTIONS, *filter(None, [self.recovery_mode])]
         argv += _innodb_options(self.datadir)
         argv += [option + value for option, value in self._extra_options.items()]
-        argv += [] if base.is_relative_to("/usr") else [f"--basedir={base}"]
+        argv += [] if basedir.is_relative_to("/usr") else [f"--basedir={basedir}"]
         may_have_crashed = self.datadir.description["state"] != "clean"
         is_first_normal_start = not self.recovery_mode and not self.recovery_log
         if self.binlogs and may_have_crashed and is_first_normal_start:
-            log = self.binlogs[-1].rpartition(".")[0]
-            argv += [f"--log-bin=/work/data/{log}", "--log-bin-index=/work/binlog.index", "--server-id=1"]
+            prefix = self.binlogs[-1].rpartition(".")[0]
+            argv += [f"--log-bin=/work/data/{prefix}", "--log-bin-index=/work/binlog.index", "--server-id=1"]
         else:
             argv += ["--loose-skip-log-bin"]
         try:
@@ -276,19 +275,19 @@ class MySQL(DatabaseServer):
                     cursor.execute(to_bytes(query))
                     return [tuple(map(_value_text, row)) for row in cursor.fetchall()]
             except (pymysql.MySQLError, *_PROTOCOL_ERRORS) as error:
-                message = f"the answer was not understood ({type(error).__name__})"
+                message = f"invalid reply from the temporary server ({type(error).__name__})"
                 if isinstance(error, pymysql.MySQLError) and len(error.args) > 1:
                     message = " ".join(_value_text(error.args[1]).split())[:300]
                 raise ServerError(self.failure_reason(message)) from None
 
-    def dump(self, write: Write, *words: str, size: int | None = None) -> None:
-        """Runs the dump program with these arguments. Raises ``ServerError``, possibly after partial output."""
-        argv = [self.program_path("mariadb-dump", "mysqldump"), *_DUMP_OPTIONS, *words]
+    def dump(self, write: Write, *options: str, size: int | None = None) -> None:
+        """Runs the dump program with these options. Raises ``ServerError``, possibly after partial output."""
+        argv = [self.program_path("mariadb-dump", "mysqldump"), *_DUMP_OPTIONS, *options]
         with self.restart_after_crash():
             self.run_client(argv, lambda data: write(data.removeprefix(_MARIADB_FIRST_LINE)), size=size)
 
     def make_routines_visible(self) -> None:
-        """Prepares the server to list its stored routines and events.
+        """Makes the server list its stored routines and events. Might upgrade the system tables, and restarts MariaDB.
 
         MariaDB lists them only if its system tables have the current format and its grant tables are active.
         """
@@ -336,11 +335,11 @@ def _innodb_options(datadir: DataDirectory) -> list[str]:
     for setting in datadir.description["settings"]:
         if re.search("innodb[-_]data[-_]file[-_]path$", setting["key"]):
             configured = setting["value"]
-    system = [name for part in configured.split(";") if (name := part.split(":")[0].strip()) in sizes]
-    system = system or sorted(numbered("ibdata"), key=lambda name: int(name.removeprefix("ibdata")))
+    ibdata = [name for part in configured.split(";") if (name := part.split(":")[0].strip()) in sizes]
+    ibdata = ibdata or sorted(numbered("ibdata"), key=lambda name: int(name.removeprefix("ibdata")))
     options = []
-    if system:
-        parts = [f"{name}:{sizes[name] >> 20}M" for name in system]
+    if ibdata:
+        parts = [f"{name}:{sizes[name] >> 20}M" for name in ibdata]
         options.append("--innodb-data-file-path=" + ";".join(parts) + ":autoextend")
     if logs := numbered("ib_logfile"):
         options.append(f"--loose-innodb-log-file-size={sizes[logs[0]]}")

@@ -1,7 +1,7 @@
 """Reads files through the functions of ``helper.py``, and caches the results.
 
-All paths here are *mounted paths*: the directory where a file system of the old disk is mounted now, followed by a path
-without links. ``tree.py`` converts the old host's paths to mounted paths.
+All paths here are *mounted paths*: the current mount point of one of the old disk's file systems, followed by a path
+without symbolic links. ``tree.py`` converts the old host's paths to mounted paths.
 
 SSH round trips are slow, so many directories are listed at once, and small files are read ahead.
 """
@@ -22,7 +22,7 @@ Kind = Literal["file", "directory", "symlink", "device", "fifo", "socket", "unkn
 CHUNK = 1 << 20
 #: Files up to this size are read as a whole.
 _SMALL_FILE_BYTES = 256 << 10
-#: Initial and maximum read-ahead in bytes, for small files that are read in sequence.
+#: Initial and maximum total size of the small files that one request reads ahead.
 _MIN_READ_AHEAD, _MAX_READ_AHEAD = 32 << 10, 8 << 20
 #: A large file that is read in sequence is requested in pieces of this size.
 _LARGE_READ_BYTES = 4 << 20
@@ -159,7 +159,7 @@ class MountedFiles:
         self._entry_count += len(children)
         return children
 
-    def target(self, path: bytes) -> bytes:
+    def link_target(self, path: bytes) -> bytes:
         self.stat(path)  # fills the cache
         return self._link_or_header.get(path, b"")
 
@@ -176,17 +176,17 @@ class MountedFiles:
         If the caller reads the file in sequence (``sequential``), also reads ahead.
         """
         if self.stat(path).size <= _SMALL_FILE_BYTES:
-            with suppress(OSError):  # if the whole file is unreadable, try only the requested range
+            with suppress(OSError):  # if a part of the file is unreadable, try only the requested range
                 return 0, self._read_small_file(path)
         [data] = self._read([(path, offset, max(length, _LARGE_READ_BYTES if sequential else 0))])
-        if isinstance(data, OSError) and sequential:  # the error may be in the read-ahead only
+        if isinstance(data, OSError) and sequential:  # the error might be in the read-ahead only
             [data] = self._read([(path, offset, length)])
         if isinstance(data, OSError):
             raise data
         return offset, data
 
     def _read_small_file(self, path: bytes) -> bytes:
-        """Reads a small file and the next ones. The read-ahead doubles while access stays sequential."""
+        """Reads a small file, and caches the files listed after it. Each sequential access doubles the read-ahead."""
         if path not in self._small_data:
             index = self._small_index.get(path, 0)
             # Access still counts as sequential if the caller skips up to 100 files.

@@ -72,7 +72,7 @@ class Tree:
         mounted_path = self._mounted_path(path, follow=False)
         if self._files.stat(mounted_path).kind != "symlink":
             raise OSError(errno.EINVAL, "not a symbolic link", os.fsdecode(path))
-        return self._files.target(mounted_path)
+        return self._files.link_target(mounted_path)
 
     def open(self, path: bytes) -> Content:
         """Opens a regular file. Raises ``OSError`` for a directory, device, FIFO or socket, without opening it."""
@@ -124,7 +124,7 @@ class Tree:
             mounted_path = self._child(mounted_paths[-1], name, path)
             if (follow or pending_names) and self._files.stat(mounted_path).kind == "symlink":
                 link_count += 1
-                target = self._files.target(mounted_path)
+                target = self._files.link_target(mounted_path)
                 if link_count > _MAX_LINKS or len(pending_names) > _MAX_PENDING_NAMES or not target:
                     raise OSError(errno.ELOOP, "too many links", os.fsdecode(path))
                 if target.startswith(b"/"):

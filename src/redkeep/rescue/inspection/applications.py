@@ -19,7 +19,7 @@ _MAX_ENTRIES, _MAX_UNPACKED_BYTES = 100_000, 256 << 20
 _MAX_NESTED_BYTES, _MAX_DEPTH = 64 << 20, 2
 #: Size limit for one settings file.
 _MAX_TEXT_BYTES = 1 << 20
-#: Maximum number of jars on the disk, and of settings files for each Node.js application.
+#: Maximum number of jars to read, and of settings files to read for each Node.js application.
 _MAX_JARS, _MAX_NODE_CONFIGS = 200, 20
 
 _ZIP_ERRORS = (zipfile.BadZipFile, zipfile.LargeZipFile, ValueError, NotImplementedError)
@@ -64,7 +64,7 @@ def _describe_jar(scan: DiskScan, path: bytes) -> dict[str, Any] | None:
     try:
         with scan.tree.open(path) as content:
             file = cast("IO[bytes]", _SeekableContent(content))
-            for name, text in _JarReader().texts(file):
+            for name, text in _JarReader().read_files(file):
                 if not name.endswith("MANIFEST.MF"):
                     settings_files.append(_settings_entry(name, text))
                 elif "!/" not in name:  # not the manifest of a nested jar
@@ -97,20 +97,20 @@ class _JarReader:
     def __init__(self) -> None:
         self._bytes_left = _MAX_UNPACKED_BYTES
 
-    def texts(self, file: IO[bytes], prefix: str = "", depth: int = 0) -> Iterator[tuple[str, str]]:
+    def read_files(self, file: IO[bytes], prefix: str = "", depth: int = 0) -> Iterator[tuple[str, str]]:
         """Yields the name and text of each settings file and manifest. In a nested jar, names are ``inner.jar!/name``.
 
-        The sizes that the entries declare are not trusted.
+        The limits apply to the bytes that are really unpacked, because an entry can declare a false size.
         """
         with zipfile.ZipFile(file) as archive:
             entries = archive.infolist()
             if len(entries) > _MAX_ENTRIES:
-                raise _ZipBomb(f"{len(entries)} entries: more than any application")
+                raise _ZipBomb(f"{len(entries)} entries, but the limit is {_MAX_ENTRIES}")
             for entry in entries:
                 name = entry.filename
                 is_library = _LIBRARY_JAR.match(name.rpartition("/")[2])
-                is_own_jar = name.endswith((".jar", ".war")) and not is_library
-                nested = is_own_jar and depth < _MAX_DEPTH and entry.file_size <= _MAX_NESTED_BYTES
+                is_app_jar = name.endswith((".jar", ".war")) and not is_library
+                nested = is_app_jar and depth < _MAX_DEPTH and entry.file_size <= _MAX_NESTED_BYTES
                 if not nested and not _FILE_TO_READ.search(name):
                     continue
                 limit = min(_MAX_NESTED_BYTES if nested else _MAX_TEXT_BYTES, self._bytes_left)
@@ -121,7 +121,7 @@ class _JarReader:
                 self._bytes_left -= len(data)
                 if nested:
                     with suppress(*_ZIP_ERRORS):
-                        yield from self.texts(io.BytesIO(data), f"{prefix}{name}!/", depth + 1)
+                        yield from self.read_files(io.BytesIO(data), f"{prefix}{name}!/", depth + 1)
                 else:
                     yield prefix + name, text_of(data)
 
@@ -167,7 +167,7 @@ def _describe_directory(scan: DiskScan, directory: bytes, paths: list[bytes]) ->
         settings_files.append(_settings_entry(text_of(path), text))
     is_app = kind in ("node", "php") or b".env" in b"".join(paths)
     # Extract an application's whole directory, unless that directory also holds unrelated things.
-    shared = directory.count(b"/") < 2 or directory in (b"/usr/local", b"/var/lib", b"/var/www")
-    scan.mark_to_extract(*([directory] if is_app and not shared else paths))
+    is_system_dir = directory.count(b"/") < 2 or directory in (b"/usr/local", b"/var/lib", b"/var/www")
+    scan.mark_to_extract(*([directory] if is_app and not is_system_dir else paths))
     app = {"path": text_of(directory), "kind": kind, "main": "", "title": title}
     return app | {"settings": settings_files, "problem": ""}

@@ -28,14 +28,14 @@ class Container:
     command: str = ""
     #: path in the container -> path on the old disk
     volumes: dict[str, str] = field(default_factory=dict)
-    #: port in the container -> the host's port, or its address and port
+    #: port in the container -> where it is published on the host: "port" or "address:port"
     published: dict[str, str] = field(default_factory=dict)
 
 
 def describe_containers(scan: DiskScan) -> list[dict[str, Any]]:
     """Returns the section ``containers`` of the report.
 
-    The key ``files`` has the path of a container's writable layer. ``rescue extract`` copies that layer, but no images.
+    In each entry, ``files`` is the path of the writable layer. ``rescue extract`` copies that layer, but no images.
     """
     entries = []
     for container_id, compose_file, container in _read_containers(scan):
@@ -84,7 +84,7 @@ def _read_containers(scan: DiskScan) -> Iterator[tuple[bytes, str, Container]]:
 
 
 def all_containers(scan: DiskScan) -> Iterator[Container]:
-    """Yields the containers that have no Compose file, then the services of all Compose files.
+    """Yields the containers without a Compose file on the disk, then the services of all Compose files.
 
     Only the short syntax of volumes and ports is supported (docs.docker.com/reference/compose-file/services).
     """

@@ -42,19 +42,17 @@ class Context:
     async def run_as_server_user(self, node: DesiredNode, command: str) -> Result:
         """Runs a shell command on the node's host, as the user that the servers run as.
 
-        Use this for the node's data folder, where root could be misled by a symbolic link (see ``as_user``).
+        Use this in the node's data folder: a symbolic link there could make root change any file (see ``as_user``).
         """
         return await self.host(node.host).run(as_user(self.fleet.layout.user) + command)
 
 
 async def role_of(context: Context, node: DesiredNode) -> list[object]:
-    """Returns the server's reply to ROLE."""
     reply = await context.fleet.call(node, "ROLE")
     return list(reply) if isinstance(reply, list) else []
 
 
 async def reports_primary(context: Context, node: DesiredNode) -> bool:
-    """Whether the server reports the primary role now."""
     return (await role_of(context, node))[:1] == [b"master"]
 
 

@@ -3,7 +3,7 @@
 SENTINEL FAILOVER alone leaves the old primary writable for about ten seconds, and those writes are lost (17,500 writes in
 one test). So the old primary becomes a replica *before* another server is promoted:
 
-1. Pause writes on the old primary until all replicas have its offset. Until then, the switchover can be refused.
+1. Pause writes on the old primary until all replicas have its offset. If they do not catch up, nothing changes.
 2. Make the old primary a replica of an address where nothing listens. It now refuses writes, even after a restart,
    but still sends data to its replicas. If a primary reports itself as a replica, Sentinels consider it down. So if
    Redkeep is killed now, they promote a replica after 20 s plus ``down-after-milliseconds``.
@@ -12,7 +12,7 @@ one test). So the old primary becomes a replica *before* another server is promo
    candidate could lose writes.
 4. Run SENTINEL FAILOVER. The Sentinels do not vote on that command, so Redkeep checks the quorum beforehand.
 
-Step 2 cannot be undone: REPLICAOF NO ONE could coincide with a promotion and give two primaries. The hosts' stop
+Redkeep never undoes step 2: REPLICAOF NO ONE could coincide with a promotion and give two primaries. The hosts' stop
 script uses the same protocol (``planning/hostfiles/hooks/switchover.sh``).
 
 Valkey 9's SENTINEL FAILOVER name COORDINATED also loses nothing, but if that Sentinel dies midway, no server accepts
@@ -41,8 +41,8 @@ from redkeep.wire.client import Client
 CATCH_UP_MS = 1000
 #: Milliseconds that writes stay paused after step 2, so that they wait instead of failing with READONLY.
 PAUSE_MS = 3000
-#: Seconds until the connection to the Sentinel is closed, so that a delayed SENTINEL FAILOVER cannot arrive.
-#: By then the Sentinels may have promoted a replica, and a second failover would lose its writes (1,450 writes in
+#: Lifetime in seconds of the connection to the Sentinel. Closing it keeps a delayed SENTINEL FAILOVER from arriving.
+#: By then the Sentinels might have promoted a replica, and a second failover would lose its writes (1,450 writes in
 #: one test). The Sentinels wait at least 20 s after writes stop (``sentinelCheckSubjectivelyDown``: two INFO periods).
 COMMAND_EXPIRY = 20
 #: Seconds to wait for an earlier failover, which ends when all replicas replicate from the new primary.
@@ -53,14 +53,12 @@ PROMOTABLE_LIMIT = 25.0
 #: promotes the replica about 210 ms after the start (three timer ticks of 52 to 100 ms). It notices the promotion with
 #: its next INFO, which is due 1000 ms after the last one. With this value, both happen in the same tick.
 INFO_AGE_MS = 790
-#: Number of round trips from reading the age of the last INFO to sending SENTINEL FAILOVER. The old primary's two
-#: role changes are counted separately.
+#: Number of round trips between ``_align_with_info`` and SENTINEL FAILOVER, without the old primary's two role changes.
 #: The number is rounded up: an early start adds only a few milliseconds to the pause, but a late start adds a second.
 ROUND_TRIPS = 8
-#: Seconds to wait until the last INFO is younger than ``INFO_AGE_MS``. That happens every 10 s.
+#: Maximum seconds that ``_align_with_info`` waits for the Sentinel's next INFO, which is sent every 10 s.
 ALIGN_LIMIT = 12.0
-#: Seconds to wait for a promotion.
-PROMOTION_LIMIT = 120.0
+PROMOTION_LIMIT = 120.0  # seconds
 #: Seconds to wait until another Sentinel reports the new primary. After that, clients have to retry.
 ANNOUNCE_LIMIT = 2.0
 #: Seconds between two checks while writes are paused.
@@ -68,7 +66,7 @@ POLL = 0.001
 
 
 async def sentinel_switchover(context: Context, old: DesiredNode, new: DesiredNode) -> None:
-    """Runs the switchover. Raises ``RefusedError`` if it fails before any change, and ``EngineError`` if later."""
+    """Raises ``RefusedError`` for a failure before any change, and ``EngineError`` for a failure after a change."""
     leader = await _choose_sentinel(context, old)
     begun = time.monotonic()
     await context.fleet.call(old, "CONFIG", "REWRITE")  # fails before any change if the file is not writable
@@ -109,12 +107,12 @@ async def _demote_and_fail_over(
 
     try:
         if not await becomes_true(caught_up, within=COMMAND_EXPIRY / 2, poll=POLL):
-            raise EngineError("it does not catch up with the old primary", where=new.name)
+            raise EngineError("this replica did not catch up with the old primary", where=new.name)
         await _replicate_from(context, old, *new.announced)
         await sentinel.call("SENTINEL", "FAILOVER", context.spec.name)
     except RedkeepError as error:
         context.note(
-            f"{error.where}: {error.what}. The Sentinels continue automatically in about half a minute"
+            f"{error.where}: {error.what}. The Sentinels will promote a replica in about half a minute"
         )
 
 
@@ -131,10 +129,10 @@ async def _replicate_from(
     raise_first_error(answers[-1])
 
 
-async def _align_with_info(context: Context, leader: DesiredNode, new: DesiredNode, overhead: float) -> None:
+async def _align_with_info(
+    context: Context, leader: DesiredNode, new: DesiredNode, demotion_seconds: float
+) -> None:
     """Times the failover so that the Sentinel's next INFO reaches the replica just after its promotion.
-
-    ``overhead`` is the number of seconds that the old primary's role changes will take.
 
     Clients learn of the new primary only after that INFO. During a failover, the Sentinel sends each INFO one second
     after the previous one (``sentinelSendPeriodicCommands``), so bad timing costs clients a full second.
@@ -143,9 +141,9 @@ async def _align_with_info(context: Context, leader: DesiredNode, new: DesiredNo
     while time.monotonic() < deadline:
         begun = time.monotonic()
         entry = await _replica_entry(context, leader, new)
-        trip_ms = (time.monotonic() - begun) * 1000
+        round_trip_ms = (time.monotonic() - begun) * 1000
         info_age_ms = int((entry or {}).get("info-refresh", "0"))
-        wait_ms = INFO_AGE_MS - info_age_ms - trip_ms * ROUND_TRIPS - overhead * 1000
+        wait_ms = INFO_AGE_MS - info_age_ms - round_trip_ms * ROUND_TRIPS - demotion_seconds * 1000
         if wait_ms >= 0:
             await asyncio.sleep(wait_ms / 1000)
             return
@@ -200,8 +198,8 @@ async def _choose_sentinel(context: Context, old: DesiredNode) -> DesiredNode:
     if not await becomes_true(lambda: sentinels_idle(context), within=IDLE_LIMIT, poll=0.05):
         raise _refused(old, "the Sentinels have another failover in progress")
     problems = []
-    last_first = context.desired.sentinels[::-1]
-    for sentinel in sorted(last_first, key=lambda n: n.host == old.host):
+    reversed_sentinels = context.desired.sentinels[::-1]
+    for sentinel in sorted(reversed_sentinels, key=lambda n: n.host == old.host):
         try:
             await context.fleet.call(sentinel, "SENTINEL", "CKQUORUM", context.spec.name)
             flags = await _primary_flags(context, sentinel)
@@ -225,9 +223,9 @@ async def _wait_until_promotable(context: Context, sentinel: DesiredNode, new: D
     async def ready() -> bool:
         entries = await _replica_entries(context, sentinel)
         candidate = await _replica_entry(context, sentinel, new)
-        if candidate is None or not _may_be_promoted(candidate):
+        if candidate is None or not _is_promotable(candidate):
             return False
-        rivals = [e for e in entries if e["name"] != candidate["name"] and _may_be_promoted(e)]
+        rivals = [e for e in entries if e["name"] != candidate["name"] and _is_promotable(e)]
         return all(int(candidate["slave-priority"]) < int(e["slave-priority"]) for e in rivals)
 
     if not await becomes_true(ready, within=PROMOTABLE_LIMIT, poll=0.05):
@@ -245,7 +243,7 @@ async def _replica_entry(context: Context, sentinel: DesiredNode, node: DesiredN
     return next((e for e in entries if context.desired.at(Address(e["ip"], int(e["port"]))) == node), None)
 
 
-def _may_be_promoted(entry: dict[str, str]) -> bool:
+def _is_promotable(entry: dict[str, str]) -> bool:
     flags = set(entry.get("flags", "").split(","))
     return (
         not flags & {"s_down", "o_down", "disconnected"}
@@ -325,7 +323,7 @@ async def _unpause(context: Context, old: DesiredNode) -> None:
 
 
 async def _call_with_retry(context: Context, node: DesiredNode, *command: str) -> None:
-    """Tries a command twice and ignores failure. Sentinels close all connections of a server that they reconfigure."""
+    """Tries twice, because Sentinels close all connections of a server that they reconfigure. Ignores a second failure."""
     for _ in range(2):
         try:
             await context.fleet.call(node, *command)
@@ -335,7 +333,6 @@ async def _call_with_retry(context: Context, node: DesiredNode, *command: str) -
 
 
 async def _wait_for_promotion(context: Context, old: DesiredNode) -> DesiredNode:
-    """Waits until a replica has become the primary, and returns it."""
     others = [n for n in context.desired.all_servers if n != old]
     if promoted := await _first_matching(others, partial(reports_primary, context), PROMOTION_LIMIT):
         return promoted
@@ -349,7 +346,7 @@ async def _wait_for_promotion(context: Context, old: DesiredNode) -> DesiredNode
 async def _wait_for_announcement(context: Context, leader: DesiredNode, new: DesiredNode) -> None:
     """Waits until a Sentinel other than ``leader`` reports the new primary.
 
-    If Redkeep disconnected the clients earlier, they would reconnect to the old primary and keep failing.
+    Clients that Redkeep disconnects before that moment would reconnect to the old primary and keep failing.
     """
 
     async def reports_new(sentinel: DesiredNode) -> bool:

@@ -16,7 +16,7 @@ from redkeep.run.steps.context import Context
 from redkeep.run.tasks import POLL
 from redkeep.wire.replies import cluster_view, text
 
-#: Seconds to wait until a node of a new Cluster reports ``cluster_state:ok`` and the roles of all nodes.
+#: Seconds to wait until a node of a new Cluster is ready.
 READY_LIMIT = 10.0
 _NODE_TIMEOUT = "cluster-node-timeout"
 
@@ -42,10 +42,10 @@ async def set_settings(context: Context, step: Step) -> None:
 
 
 async def _wait_until_cluster_ready(context: Context, node: DesiredNode) -> None:
-    """Waits up to ``READY_LIMIT`` until the node reports ``cluster_state:ok`` and the roles of all nodes.
+    """Waits up to ``READY_LIMIT`` until the node reports ``cluster_state:ok`` and lists each node with its role.
 
-    The normal, longer node timeout would delay both: a primary waits one node timeout before it reports
-    ``cluster_state:ok``, and changes reach all nodes within half a node timeout.
+    Setting the normal, longer node timeout earlier would delay both: a primary waits one node timeout before it
+    reports ``cluster_state:ok``, and changes reach all nodes within half a node timeout.
     """
     client = await context.fleet.client(node)
     deadline = time.monotonic() + READY_LIMIT
@@ -56,7 +56,7 @@ async def _wait_until_cluster_ready(context: Context, node: DesiredNode) -> None
                 return
             replicates_setslot = node.engine.supports(Capability.SETSLOT_REPLICATED)
             if view.me.slots and not view.state_ok and not replicates_setslot:
-                # This command changes nothing, but the node then evaluates its state at once instead of in up to 100 ms.
+                # This command changes no slot, but makes the node update cluster_state now, not up to 100 ms later.
                 await client.call("CLUSTER", "SETSLOT", view.me.slots[0].first, "STABLE")
         except (WireError, ValueError):
             return
@@ -76,14 +76,14 @@ async def set_users(context: Context, step: Step) -> None:
     for command, answer in zip(commands, await client.pipeline(commands), strict=True):
         if isinstance(answer, ReplyError):
             raise EngineError(
-                f"the server refuses the user {command[2]}: {answer.what}",
+                f"ACL SETUSER {command[2]} failed: {answer.what}",
                 where=node.name,
                 next="see redkeep log",
             )
 
 
 async def reload_tls(context: Context, step: Step) -> None:
-    """Reloads the certificate and key by setting the same file name again (6.0 and later)."""
+    """Reloads the certificate and key by setting ``tls-cert-file`` to its current value (Redis 6.0 and later)."""
     node = context.desired.node(step.node)
     await context.fleet.call(node, "CONFIG", "SET", "tls-cert-file", node.settings["tls-cert-file"])
     context.fleet.drop(node)

@@ -22,8 +22,8 @@ from redkeep.run.steps.context import Context
 
 #: Seconds to wait for another program's migration, and for a cancelled move to stop cleanly.
 _IDLE_LIMIT, _STOP_LIMIT = 600.0, 60.0
-#: Valkey's atomic moves are split into parts of about ``_KEYS_PER_PART`` keys. The parts get larger if there would be
-#: more than ``_MAX_PARTS``. After each part, the source and its replicas block while they delete the moved keys
+#: Valkey's atomic moves are split into parts of about ``_KEYS_PER_PART`` keys, or into ``_MAX_PARTS`` larger
+#: parts. After each part, the source and its replicas block while they delete the moved keys
 #: (``delKeysNotOwnedByMyself``), for about 10 µs per key on a busy host. Smaller parts block for less time, but each
 #: part costs a fork.
 _KEYS_PER_PART, _MAX_PARTS = 5_000, 100
@@ -70,17 +70,17 @@ async def _move(context: Context, step: Step, stop: asyncio.Event) -> None:
             slots = [slot for slot in wanted if slot in owned]
             context.move_state.planned_slots -= len(wanted) - len(slots)
             await _prepare_target(context, source, target, slots)
-            atomic, by_key = await _split_by_method(context, source, target, slots, sender)
+            atomic, key_by_key = await _split_by_method(context, source, target, slots, sender)
         if atomic and not stop.is_set():
             async with context.move_state.reserve("atomic", source.name, target.name):
-                by_key = await _try_atomic(context, source, target, atomic, stop) + by_key
-        if by_key and not stop.is_set():
+                key_by_key = await _try_atomic(context, source, target, atomic, stop) + key_by_key
+        if key_by_key and not stop.is_set():
             async with (
                 context.move_state.reserve("migrate", source.name, target.name),
                 context.move_state.target_semaphores[target.name],
             ):
                 context.move_state.methods.add("migrate")
-                await move_in_windows(context, source, target, by_key, stop)
+                await move_in_windows(context, source, target, key_by_key, stop)
 
 
 async def _prepare_target(
@@ -88,14 +88,12 @@ async def _prepare_target(
 ) -> None:
     """Copies the source's functions to the target.
 
-    If the target already has keys in these slots, moves those keys back to the source, which may have them too.
+    If the target already has keys in these slots, moves them back to the source, which might have the same keys.
     """
     async with open_node(context.fleet, source) as sender, open_node(context.fleet, target) as receiver:
         async with context.move_state.function_locks[target.name]:
             if slots and await _copy_functions(sender, receiver):
-                context.note(
-                    f"{target.name} has the functions of {source.name} now, before it gets its first slots"
-                )
+                context.note(f"copied the functions (FUNCTION LOAD) from {source.name} to {target.name}")
         slots_with_stray_keys = list(await receiver.slots_with_keys(slots))
     if slots_with_stray_keys:
         async with context.move_state.reserve("migrate", source.name, target.name):
@@ -107,8 +105,8 @@ async def _split_by_method(
 ) -> tuple[list[int], list[int]]:
     """Returns the slots to move atomically, and the slots to move key by key.
 
-    If an atomic move's pause exceeds the user's limit, only some slots move atomically: those with a key whose
-    MIGRATE would block the server for even longer.
+    An atomic move pauses writes. If that pause exceeds the user's limit, a slot moves atomically only if MIGRATE of
+    one of its keys would block the server for even longer.
     """
     if move_method(context.observed, source.name, target.name, context.move_state.max_pause) == "atomic":
         return slots, []
@@ -122,7 +120,7 @@ async def _split_by_method(
 async def _try_atomic(
     context: Context, source: DesiredNode, target: DesiredNode, slots: list[int], stop: asyncio.Event
 ) -> list[int]:
-    """Moves the slots atomically. If the server refuses, which a module can cause, returns the slots that did not move."""
+    """Moves the slots atomically. If the server refuses (a module can cause that), returns the remaining slots."""
     parts, view = [slots], context.observed.views.get(source.name)
     if view and view.engine.supports(Capability.ATOMIC_MIGRATION_SOURCE):
         async with open_node(context.fleet, source) as sender:
@@ -146,7 +144,7 @@ async def _copy_functions(source: MoveNode, target: MoveNode) -> bool:
     """Copies functions to a target that has neither slots nor functions. Returns whether it copied any.
 
     Functions (FUNCTION LOAD) do not move with slots, so FCALL would fail on the target. ``redis-cli --cluster
-    add-node`` does the same (``clusterManagerCommandAddNode``).
+    add-node`` also copies them (``clusterManagerCommandAddNode``).
 
     Raises ``EngineError`` if the target cannot load them, for example because its version is older.
     """

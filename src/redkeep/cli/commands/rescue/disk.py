@@ -14,12 +14,12 @@ from redkeep.cli.running import ERRORS_FOUND, INCOMPLETE, run
 from redkeep.errors import UsageError
 
 
-def run_job(job: str, source: Path, partition: str, mount: bool, **arguments: object) -> Any:
-    """Calls the function ``job``, given as "module:function", in an isolated process, because the disk is untrusted."""
+def run_job(function: str, source: Path, partition: str, mount: bool, **arguments: object) -> Any:
+    """Calls ``function``, given as "module:name", in an isolated process, because the disk is untrusted."""
     from redkeep.rescue.isolation import run_isolated
 
     arguments |= {"source": str(source), "partition": partition, "mount": mount}
-    return run(lambda approve, emit: run_isolated(job, arguments, emit, approve))
+    return run(lambda approve, emit: run_isolated(function, arguments, emit, approve))
 
 
 def inspect(
@@ -37,10 +37,10 @@ def inspect(
     from redkeep.cli.commands.rescue.report import inspected_text
     from redkeep.rescue.notextracted import missing_data
 
-    result = run_job("redkeep.rescue.inspect:job", source, partition, mount)
+    result = run_job("redkeep.rescue.inspect:open_and_inspect", source, partition, mount)
     show(result, json, inspected_text)
-    signs = any(finding["severity"] == "error" for finding in result["intrusion"])
-    if signs or result["unreplayed_journal"] or missing_data(result["not_taken"]):
+    broken_into = any(finding["severity"] == "error" for finding in result["intrusion"])
+    if broken_into or result["unreplayed_journal"] or missing_data(result["not_taken"]):
         return ERRORS_FOUND
     return INCOMPLETE if result["not_finished"] else 0
 
