@@ -41,8 +41,7 @@ class Chain(Value):
     pieces: tuple[tuple[int, int], ...]
     #: the time up to which the chain is verified, or 0
     verified_until: int
-    #: If the host's clock was set back, the chain's timestamps are wrong after this time. Otherwise it is far in the
-    #: future.
+    #: If the host's clock was set back, the chain's timestamps are wrong after this time. Otherwise a very large value.
     clock_valid_until: int
     receipt: Mapping[str, Any] = field(compare=False)
 
@@ -53,14 +52,14 @@ class Chain(Value):
         return min(self.clock_valid_until, stored_until)
 
     def time_at_byte(self, size: int) -> int:
-        """The second up to which the first ``size`` bytes of commands have every write."""
+        """The time up to which the first ``size`` bytes of commands contain every write."""
         return max((until for end, until in self.pieces if end <= size), default=0)
 
 
 class ShardSnapshot(Value):
     """The snapshot of one shard."""
 
-    #: the server from which it was taken, as HOST-PORT
+    #: the server that sent the snapshot, as HOST-PORT
     name: str
     #: why it was taken: "timer" (scheduled), "now" (manual), "restore" (before a restore) or "chain" (a chain's base)
     kind: str
@@ -87,9 +86,7 @@ class Backup(Value):
 
     @property
     def has_duplicate_slots(self) -> bool:
-        """Whether two servers stored the same slots. Then one of them was an isolated former primary with stale
-        values.
-        """
+        """Whether two servers stored the same slots. Then one was an isolated former primary with old values."""
         return sum(len(slots_of(snapshot.slots)) for snapshot in self.snapshots) > SLOTS
 
     @property
@@ -100,7 +97,7 @@ class Backup(Value):
     def can_be_default(self) -> bool:
         """Whether ``redkeep restore`` may choose this backup if the user gives no ID.
 
-        It may not if the backup is empty, unverified or dated in the future, or has the keys that a restore replaced.
+        False if the backup is empty, unverified, dated in the future, or was taken automatically before a restore.
         """
         return (
             bool(self.keys)
@@ -145,7 +142,7 @@ def complete_backups(documents: Iterable[Mapping[str, Any]]) -> list[Backup]:
             keys = verified_keys.get((receipt["id"], receipt["name"]))
             snapshot = ShardSnapshot(**{name: receipt[name] for name in _RECEIPT_FIELDS}, keys=keys)
             slots_of(snapshot.slots), datetime.fromisoformat(snapshot.time)  # these raise if it is malformed
-            # Group by installation: snapshots of new, empty servers must not complete a backup of hosts that were lost.
+            # Group by installation: a backup must not mix snapshots of lost hosts and of their empty replacements.
             groups[receipt["id"], str(snapshot.installation)].append(snapshot)
     return [
         Backup(id_, tuple(sorted(snapshots, key=attrgetter("name"))))

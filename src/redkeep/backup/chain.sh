@@ -4,14 +4,14 @@
 # A chain is the base of an append-only file (an RDB snapshot) and all commands appended to it. For each chain, the
 # folder chains/NAME/ID in the store has these files:
 #   base.rdb.gz               the base
-#   chain.json                the receipt, written after the base is uploaded
-#   START-END-UNTIL.aof.gz    one piece per minute: bytes START to END of the commands, complete up to the second UNTIL
+#   chain.json                the receipt: describes the base, and is written after the base is uploaded
+#   START-END-UNTIL.aof.gz    one piece per minute: bytes START to END of the commands, with all writes up to Unix time UNTIL
 #   proof.json                written after prove_chain has verified the chain
 #   limit.json                written if the host's clock was set back (see clock_ahead)
 #
 # The server deletes its files after writing a new base; hard links in backup/chain-PORT keep them until they are
-# uploaded. A new base or a restart ends the chain: after a full resynchronization the keys may differ, and after a
-# restart the file may have been truncated.
+# uploaded. A new base or a restart ends the chain: after a full resynchronization the keys might differ, and after a
+# restart the file might have been truncated.
 
 # Seconds until a write is certainly in the file: the server delays it by up to 2 seconds while the disk is busy.
 AOF_DELAY_S=3
@@ -75,7 +75,7 @@ upload_writes() {
         if [ "$data/$base" -ef "$folder/$base" ] && [ "$(field run_id "$info") $slots" = "$(<"$folder/source")" ]; then
             link_files "$data" "$folder" "$manifest"
             upload_commands "$folder" $((now - AOF_DELAY_S))
-            report_clock "$ahead" "$now"
+            check_clock "$ahead" "$now"
             # Start a new chain once a day.
             [ $((now - $(id_time "$(<"$folder/id")"))) -lt $DAY ] ||
                 query_node BGREWRITEAOF >/dev/null
@@ -93,14 +93,14 @@ upload_writes() {
     since=$(printf '%s\n' "$(base_time "$folder/$base")" "$(stat -c %Y "$folder/slots")" "$ahead" | sort -n | tail -n 1)
     begin_chain "$folder" "$base" "$since" "$slots" "$(field run_id "$info")"
     upload_commands "$folder" $((now - AOF_DELAY_S))
-    report_clock "$ahead" "$now"
+    check_clock "$ahead" "$now"
 }
 
-# report_clock AHEAD NOW: fails until the time AHEAD (from clock_ahead). Until then the server's timestamps are wrong,
-# so its writes cannot be restored.
-report_clock() {
+# check_clock AHEAD NOW: fails if NOW is before AHEAD (from clock_ahead). Until AHEAD the server's timestamps
+# are wrong, so its writes cannot be restored.
+check_clock() {
     [ "${1:-0}" -le "$2" ] ||
-        record_failure "the clock of $HOST was ahead; $HOST:$PORT writes wrong timestamps until $(date -d "@$1" '+%F %T%:z'), or a restart"
+        record_failure "the clock of $HOST was ahead; $HOST:$PORT writes wrong timestamps until $(date -d "@$1" '+%F %T%:z'), or until it restarts"
 }
 
 # sent_full_sync FOLDER INFO NOW: whether this is a primary that sent a replica all keys in the last ten minutes.
@@ -114,8 +114,8 @@ sent_full_sync() {
 }
 
 # clock_ahead FOLDER NOW RUN_ID: detects that the host's clock was ahead and has been set back. A server's timestamps
-# never decrease, so they stay wrong for a while. This prints the time at which they become correct again. The clock
-# changed after the previous run of this function, so the chain is valid only up to that run.
+# never decrease, so they stay wrong for a while. This prints the time at which they become correct again. It also ends
+# the chain: the clock changed after the previous run of this function, so the chain is valid only up to that run.
 clock_ahead() {
     local folder=$1 now=$2 run_id=$3 last='' last_up='' up ahead='' run=''
     read -r up _ </proc/uptime
@@ -129,7 +129,7 @@ clock_ahead() {
             store rcat "backup:chains/$name/$(<"$folder/id")/limit.json" <"$TEMP/limit" || store_failed
             rm -f "$folder"/{id,*.rdb,*.aof}
         fi
-        ahead=$((last + 300)) run=$run_id # the clock may have stayed ahead for some minutes after the previous run
+        ahead=$((last + 300)) run=$run_id # the clock might have stayed ahead for some minutes after the previous run
     fi
     [ "$run" = "$run_id" ] || [ "${ahead:-0}" -le "$now" ] || ahead=$now
     [ -z "$ahead" ] || echo "$ahead $run_id" >"$folder/ahead"
@@ -138,7 +138,7 @@ clock_ahead() {
 }
 
 # manifest_files TYPE: reads an AOF manifest from standard input, and prints the names of its files of one type. Type b
-# is the base, and type i are the files with commands.
+# is the base, and type i is a file with commands.
 manifest_files() { sed -n "s/^file \([A-Za-z0-9._-]*\) seq [0-9]* type $1.*/\1/p"; }
 
 # link_files DATA FOLDER MANIFEST: creates hard links in FOLDER to the server's files.
@@ -148,7 +148,7 @@ link_files() {
         [ "$data/$file" -ef "$folder/$file" ] || ln -f "$data/$file" "$folder/$file" || exit 1
         [ -f "$folder/$file" ] && [ ! -L "$folder/$file" ] || fail "not a regular file: $data/$file"
     done
-    [ "$(<"$data/appendonly.aof.manifest")" = "$manifest" ] || fail "the server began a new base at this moment; the next try is in a minute"
+    [ "$(<"$data/appendonly.aof.manifest")" = "$manifest" ] || fail "the server has just started an AOF rewrite; the upload is tried again in a minute"
 }
 
 # base_time FILE: prints the time at which the server began to write this base. That is the RDB field "ctime"
@@ -184,7 +184,7 @@ upload_commands() {
         sizes[$file]=$(stat -c %s "$folder/$file")
         ((total += sizes[$file]))
     done
-    [ "$total" -ge "$sent" ] || { rm "$folder/id" && fail "the append-only file of $HOST:$PORT became shorter; a new base follows"; }
+    [ "$total" -ge "$sent" ] || { rm "$folder/id" && fail "the append-only file of $HOST:$PORT became shorter; the next upload starts with a new base"; }
     for file in $(command_files "$folder"); do
         size=${sizes[$file]}
         if [ "$sent" -lt $((begin + size)) ]; then
@@ -198,10 +198,10 @@ upload_commands() {
 
 # end_chain DATA FOLDER MANIFEST SOURCE: uploads the rest of the old files, and keeps them for prove_chain if the new
 # base directly follows them. SOURCE is the server's run ID and hash slots. If either has changed, nothing is uploaded
-# or kept, because the files may no longer match the chain.
+# or kept, because the files might no longer match the chain.
 end_chain() {
     local data=$1 folder=$2 manifest=$3 source=$4 file total=0 ended=${2/chain-/ended-}
-    for file in $(manifest_files i <<<"$manifest"); do rm -f "$folder/$file"; done # these follow the new base
+    for file in $(manifest_files i <<<"$manifest"); do rm -f "$folder/$file"; done # these belong to the next chain
     if [ "$source" = "$(<"$folder/source")" ] && [ -n "$(command_files "$folder")" ]; then
         for file in $(command_files "$folder"); do ((total += $(stat -c %s "$folder/$file"))); done
         [ "$total" -le "$(<"$folder/sent")" ] || upload_commands "$folder" $(($(stat -c %Y "$folder/$file") - 1))
@@ -220,7 +220,7 @@ end_chain() {
 # The sequence number of the first incremental AOF name on standard input.
 aof_number() { sed -n '1s/.*\.\([0-9]*\)\.incr\.aof$/\1/p'; }
 
-# has_room FOLDER: old files may be kept only while the disk is not nearly full.
+# has_room FOLDER: whether the disk is less than 90% full. Otherwise ended chains are not kept for prove_chain.
 has_room() { [ "$(df --output=pcent "$1" | tr -dc 0-9)" -lt 90 ]; }
 
 # prove_chain PORT: verifies the chain that ended last. It loads that chain into one temporary server, and the base
@@ -232,7 +232,7 @@ prove_chain() {
     open_node "$BASE/$1"
     needed=$(field used_memory "$(query_node INFO)")
     [ "$(free_memory_kb)" -gt $((${needed:-0} / 1024 * 5 / 4)) ] ||
-        fail "a temporary server needs $((needed >> 20)) MB of memory to load the writes of $HOST:$1; free some"
+        fail "a temporary server needs $((needed >> 20)) MB of memory to load the writes of $HOST:$1; free some memory"
     touch "$ended/tried"
     id=$(<"$ended/id")
     cmp -s <(store cat "backup:chains/$name/$id/base.rdb.gz" | gzip -dc) "$ended"/chain/appendonlydir/*.rdb ||
@@ -243,7 +243,7 @@ prove_chain() {
     next=$(base_time "$ended"/next/appendonlydir/*.rdb)
     digest_of "$ended/chain" && replayed=$DIGEST && digest_of "$ended/next" || exit 1
     rm -rf "$ended"
-    [ "$replayed" = "$DIGEST" ] || fail "chain $name/$id has other keys than the base after it; this is normal after a full resynchronization"
+    [ "$replayed" = "$DIGEST" ] || fail "chain $name/$id and the next base have different keys; this is normal after a full resynchronization"
     printf '{"name": "%s", "chain": "%s", "proved": %d}\n' "$name" "$id" $((next - 1)) >"$TEMP/proof"
     store rcat "backup:chains/$name/$id/proof.json" <"$TEMP/proof" || store_failed
     echo $((next - 1)) >"$BASE/backup/chain-$1/unproved"
@@ -275,7 +275,7 @@ CONF
     GATE_USER='' GATE_PASSWORD=$secret CLI='' QUERY_SECONDS=3600 DIGEST=
     while kill -0 $SERVER_PID 2>/dev/null && [ -z "$DIGEST" ]; do
         sleep 0.5
-        query "127.0.0.1,$port" PING | grep -q '^+PONG$' || continue # DEBUG also answers while only a part is loaded
+        query "127.0.0.1,$port" PING | grep -q '^+PONG$' || continue # DEBUG would answer before all keys are loaded
         DIGEST=$(query "127.0.0.1,$port" DEBUG DIGEST | grep -o '^+[0-9a-f]\{40\}$')
     done
     kill -9 $SERVER_PID 2>/dev/null
@@ -300,14 +300,14 @@ appended() {
     done
 }
 
-# chains: prints the receipts and proofs of all chains, and the names of their other objects.
+# chains: prints the receipts and proofs of all chains, and the names of their bases and pieces.
 chains() {
     download_json chains '*.json' >/dev/null
     find "$TEMP/list" -name '*.json' -exec cat {} +
     list_objects chains '*.gz'
 }
 
-# prune_chains: keeps the writes of the last KEEP_DAILY days.
+# prune_chains: deletes the chains that ended more than KEEP_DAILY days ago.
 prune_chains() {
     local chain id until oldest=$(($(date +%s) - KEEP_DAILY * DAY))
     for chain in $(store lsf -R --dirs-only backup:chains); do

@@ -1,7 +1,7 @@
 """Migration by copying keys, where replication is impossible.
 
-This is needed if the old server is a Cluster, an incompatible version or a managed service, or if its data does not
-fit on one new server. Keys are copied while applications write. ``redkeep migrate --cut-over`` then makes the old
+This is needed if the old server is a Cluster or a managed service, has an incompatible version, or has too much data
+for one new server. Keys are copied while applications write. ``redkeep migrate --cut-over`` then makes the old
 server refuse writes, and copies the last changes. If that is interrupted, ``unfence.sh`` on a host lets the old server
 accept writes again.
 """
@@ -36,17 +36,16 @@ from redkeep.planning.hostfiles.gate import shell_variables
 from redkeep.wire import replies
 from redkeep.wire.client import Client
 
-#: Maximum number of final comparisons. A comparison is repeated if a write happened during it.
-_TRIES = 3
+#: The final comparison is repeated if a write happened during it.
+_MAX_COMPARISONS = 3
 
 
 def _open_new_primaries(sides: Sides) -> contextlib.AbstractAsyncContextManager[Primaries]:
-    """Connects to all primaries of the deployment."""
     return primaries_of_file(sides.deployment.spec, sides.deployment.file, sides.approve)
 
 
 async def copy_all(sides: Sides) -> tuple[CompareResult, float]:
-    """Copies all missing or changed keys. Returns the comparison and its duration in seconds."""
+    """Copies all missing or changed keys. Returns the result of comparing all keys, and the seconds that comparing took."""
     async with _open_new_primaries(sides) as target:
         source_keys, target_keys = (sum(side.databases.values()) for side in (sides.old_primaries, target))
         if target_keys < source_keys / 2:  # otherwise an earlier run has copied most keys
@@ -57,14 +56,14 @@ async def copy_all(sides: Sides) -> tuple[CompareResult, float]:
 
 
 async def stop_writes_and_copy(sides: Sides) -> tuple[CompareResult, int]:
-    """Stops writes to the old server and copies the changes. Returns the comparison and the pause in milliseconds.
+    """Stops writes to the old server and copies the changes. Returns the comparison and the write pause in ms.
 
     Raises ``RefusedError``, and allows writes again, if keys still differ or writes could not be stopped.
     """
     started = time.monotonic()
     await _stop_writes(sides)
     async with _open_new_primaries(sides) as target:
-        for _ in range(_TRIES):
+        for _ in range(_MAX_COMPARISONS):
             before = await _write_counters(sides.old_primaries)
             result = await _sync_differences(sides, target)
             if before == await _write_counters(sides.old_primaries):
@@ -82,7 +81,7 @@ async def stop_writes_and_copy(sides: Sides) -> tuple[CompareResult, int]:
         raise RefusedError(
             f"{result.different:,} keys cannot be copied exactly",
             where=examples,
-            next="rewrite them on the old server, or delete them, then try again",
+            next="write these keys again on the old server, or delete them, then try again",
         )
     if sides.migration.settings:
         # Cancel unfence.sh. This fails if that script has already begun to allow writes again.
@@ -130,15 +129,15 @@ async def _write_counters(source: Primaries) -> list[tuple[str | None, ...]]:
 async def _stop_writes(sides: Sides) -> None:
     """Makes the old server refuse writes, and starts ``unfence.sh``, which undoes that if Redkeep is interrupted.
 
-    Does nothing if the server lacks the settings in ``REFUSE_WRITES``, as managed services and Redis 4 do.
+    Does nothing if the server lacks the settings in ``REFUSE_WRITES``. Managed services and Redis 4 lack them.
     """
     if not sides.migration.settings:
-        before: dict[str, str] = {}
+        original: dict[str, str] = {}
         with contextlib.suppress(ReplyError):
-            before = await config_get(sides.old.client, REFUSE_WRITES)
-        if not before:
+            original = await config_get(sides.old.client, REFUSE_WRITES)
+        if not original:
             return
-        await sides.store(settings=before)
+        await sides.store(settings=original)
     migration, folder = sides.migration, _unfence_folder(sides)
     servers = [address async for address, _ in _each_old_server(sides, warn=True)]
     settings = {
@@ -156,7 +155,7 @@ async def _stop_writes(sides: Sides) -> None:
         "settings": shell_variables(settings),
         "unfence": script_text("unfence.sh"),
     }
-    await sides.new_host.run(f"rm -rf {folder}")  # ends the script of an earlier run
+    await sides.new_host.run(f"rm -rf {folder}")  # makes the unfence.sh of an earlier run exit
     await sides.new_host.write(
         [RemoteFile(f"{folder}/{n}", text.encode(), 0o600) for n, text in texts.items()]
     )
@@ -196,7 +195,7 @@ async def _each_old_server(sides: Sides, *, warn: bool = False) -> AsyncIterator
     visitor = sides.visitor(sides.migration.source)
     for address in replicas:
         visitor.named |= {address}  # allows sending the password to this address
-        with contextlib.suppress(RefusedError):  # the replica has a loopback address on another host
+        with contextlib.suppress(RefusedError):  # raised for a loopback address of another host
             async with visitor.connect(address, from_trusted=True) as contact:
                 if contact.client and contact.visit.login not in ("refused", "withheld"):
                     yield address, contact.client

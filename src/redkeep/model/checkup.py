@@ -4,7 +4,7 @@ A *view* is what one node reports about itself and the other nodes. A *visit* is
 A *vantage point* is a machine from which addresses are visited.
 
 Views of different nodes are never merged. Missing data is explicit: a view is ``Unreachable`` with a reason, an
-unreadable setting is ``None``, and a host that we may not inspect is not in ``Checkup.hosts``.
+unreadable setting is ``None``, and ``Checkup.hosts`` omits hosts that we are not allowed to inspect.
 """
 
 from __future__ import annotations
@@ -41,7 +41,7 @@ SILENT = "accepts connections but does not answer"
 UNKNOWN_NAME = "no address is known for the name"
 #: ``Visit.detail`` if a program answers, but not like a server.
 BREAKS_OFF, NOT_THIS_PROTOCOL = "disconnects in the middle of its answers", "not this protocol"
-#: Start of the error that both engines send before they disconnect at `maxclients` (acceptCommonHandler in
+#: Start of the error that Redis and Valkey send before they disconnect at `maxclients` (acceptCommonHandler in
 #: networking.c). With TLS, servers disconnect without sending this error.
 TOO_MANY_CLIENTS = "ERR max number of clients"
 
@@ -89,7 +89,7 @@ class Visit(Value):
 
     @property
     def allows_anonymous(self) -> bool:
-        """Whether PING or INFO works without a password. We try both, because PING may be renamed or denied."""
+        """Whether PING or INFO works without a password. We try both, because PING might be renamed or denied."""
         return self.ping == "PONG" or self.anonymous_info
 
 
@@ -158,14 +158,12 @@ class Node(Value):
 
 
 class HostView(Value):
-    """What is known about one host."""
-
     facts: HostFacts | Unreachable
     #: the zone of the host in the deployment file
     zone: str = ""
     #: whether the host is the operator's computer
     here: bool = False
-    #: the name of the SSH session that inspected the host, if the user specified that login for this check
+    #: the SSH login with which the host was inspected, if the user gave one for this check
     login: str = ""
 
     @property
@@ -199,7 +197,7 @@ class MigrationStatus(Value):
     next: str
     #: whether applications can write, and the copy of the data is up to date
     healthy: bool = True
-    #: whether the migration gave the servers other roles than the deployment file describes
+    #: whether the servers' roles differ from the deployment file because of the migration
     reshaped: bool = True
 
 
@@ -208,9 +206,9 @@ class BackupTimes(Value):
 
     #: the time of the newest verified snapshot; 0 if there is none
     snapshot: int
-    #: all hosts have backed up the writes until this time; ``None`` if only snapshots are stored
+    #: all hosts have backed up every write up to this time; ``None`` if only snapshots are stored
     writes: int | None = None
-    #: the backups of writes after this time are not verified yet
+    #: writes after this time are backed up, but not verified yet
     unverified_since: int | None = None
     #: why the last upload or verification failed on a host
     problem: str = ""
@@ -222,6 +220,7 @@ class BackupTimes(Value):
 class Checkup(Value):
     """One observation of a whole deployment."""
 
+    #: the path of the deployment file, or the address that the user gave
     target: str
     time: datetime
     nodes: tuple[Node, ...]
@@ -247,7 +246,7 @@ class Checkup(Value):
     migration: MigrationStatus | None = None
     #: what ``redkeep apply`` would do
     steps: tuple[Step, ...] = ()
-    #: host that was removed from the deployment file but still runs its old servers -> the addresses of those servers
+    #: host name -> its servers' addresses, for hosts that were removed from the deployment file but still run servers
     returned_hosts: Mapping[str, tuple[Address, ...]] = field(default_factory=dict)
 
     @cached_property
@@ -313,7 +312,7 @@ class Checkup(Value):
         return self._by_id.get(node_id)
 
     def at(self, address: Address) -> Node | None:
-        """Returns the node at an address, which need not be the address at which we queried that node."""
+        """Returns the node that has this address, even if we queried the node at another address."""
         for node in self.nodes:
             if node.address == address:
                 return node
@@ -338,7 +337,6 @@ class Checkup(Value):
         return next((reply for reply in replies if reply.startswith(prefixes)), "")
 
     def facts_of(self, node: Node) -> HostFacts | None:
-        """Returns the facts of the node's host, if that host was inspected."""
         return self.hosts[node.host].live_facts if node.host in self.hosts else None
 
     def ip_of(self, node: Node) -> str:

@@ -11,7 +11,7 @@ from redkeep.planning.placing.placement import majority
 
 #: A higher epoch is forged: each failover attempt adds one, so reaching this takes 30 years at one per second. After
 #: 2^64 - 1 the counter wraps to 0, and no Sentinel votes in an epoch lower than its own.
-HIGHEST_EPOCH = 1_000_000_000
+MAX_PLAUSIBLE_EPOCH = 1_000_000_000
 
 
 class Votes(NamedTuple):
@@ -23,7 +23,7 @@ class Votes(NamedTuple):
 
 
 def votes(entry: SentinelEntry) -> Votes:
-    """Counts the Sentinels as one of them reports them, including itself."""
+    """Counts the Sentinels according to one Sentinel's ``entry``, including that Sentinel."""
     total = 1 + len(entry.sentinel_details)
     return Votes(total - len(entry.down_sentinels), total, max(entry.quorum, majority(total)))
 
@@ -43,7 +43,7 @@ def failover_conditions(
     entries = desired.sentinel_entries(views).values()
     unknown = {a: None for e in entries for a in e.sentinels if desired.at(a) is None}
     if any(not node.network.announce for node in desired.sentinels):
-        unknown = {}  # an unknown address may belong to an unreachable host with no recorded address
+        unknown = {}  # an unknown address might belong to an unreachable host with no recorded address
     problem = (
         f"unknown Sentinel {', '.join(map(str, unknown))} counts as a voter: if it is gone, redkeep apply removes it. "
         "Otherwise find out which deployment it belongs to"
@@ -62,7 +62,7 @@ def failover_conditions(
 
     epoch = max(map(epoch_of, entries), default=0)
     problem = (
-        f"epoch {epoch} did not come from failovers, and can prevent the next failover. To reset the epoch: "
+        f"epoch {epoch} is too high to result from failovers, and can prevent the next failover. To reset the epoch: "
         "redkeep explain sentinel-epoch"
     )
-    yield "the Sentinels' epoch is plausible", problem if epoch > HIGHEST_EPOCH else ""
+    yield "the Sentinels' epoch is plausible", problem if epoch > MAX_PLAUSIBLE_EPOCH else ""

@@ -42,7 +42,7 @@ async def plan(
     ssh_network = _parse_ssh_from(ssh_from) if ssh_from else ""
     refuse_inside(source, out, "plan")
     arguments = {"source": str(source), "partition": partition, "mount": mount}
-    facts: dict[str, Any] = await run_isolated("redkeep.rescue.rebuild.facts:job", arguments, emit)
+    facts: dict[str, Any] = await run_isolated("redkeep.rescue.rebuild.facts:read_facts", arguments, emit)
 
     inspection = facts["inspect"]
     planned = plan_deployments(facts, new_hosts)

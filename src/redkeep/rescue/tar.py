@@ -1,4 +1,4 @@
-"""``rescue tar``: writes files of a bundle as a tar archive, with their original links, modes and owners."""
+"""``rescue tar``: archives files of a bundle (from ``rescue extract``) with their original links, modes and owners."""
 
 from __future__ import annotations
 
@@ -43,7 +43,9 @@ def write_tar(bundle: Path, paths: Sequence[str], out: IO[bytes]) -> list[str]:
         where = text_of(root)
         if not root.startswith(b"/") or root == b"/":
             raise UsageError(
-                "not a path below /", where=where, next="give paths on the old host, such as /var/www"
+                "the path must be absolute, and must not be /",
+                where=where,
+                next="give paths on the old host, such as /var/www",
             )
         try:
             if tree.real(dirname(root)) != dirname(root):
@@ -52,7 +54,7 @@ def write_tar(bundle: Path, paths: Sequence[str], out: IO[bytes]) -> list[str]:
                 )
             entries[root] = tree.stat(root, follow=False)
         except OSError as error:
-            hint = f"copy it there with redkeep rescue extract ... --also {where}"
+            hint = f"add it to the bundle with redkeep rescue extract ... --also {where}"
             raise UsageError(f"not in the bundle: {error_text(error)}", where=where, next=hint) from None
         if entries[root].kind == "directory":
             entries.update(walk(tree, root, skipped=skipped.append))
@@ -84,7 +86,7 @@ def write_tar(bundle: Path, paths: Sequence[str], out: IO[bytes]) -> list[str]:
 
 
 def _add_file(archive: tarfile.TarFile, info: tarfile.TarInfo, content: Content) -> None:
-    """Adds a file without its holes, because the holes of a sparse file may be larger than any disk.
+    """Adds a file without its holes, because the holes of a sparse file can be larger than any disk.
 
     Uses GNU tar's sparse format 1.0: the offset and length of each data segment are written as text before the data.
     https://www.gnu.org/software/tar/manual/html_node/PAX-1.html
@@ -92,7 +94,7 @@ def _add_file(archive: tarfile.TarFile, info: tarfile.TarInfo, content: Content)
     segments = list(content.segments())
     segment_map, data_bytes = b"", sum(length for _, length in segments)
     if data_bytes != content.size:
-        segments.append((content.size, 0))  # the end of the file may be a hole
+        segments.append((content.size, 0))  # the end of the file might be a hole
         segment_map = "".join(f"{number}\n" for number in (len(segments), *chain(*segments))).encode()
         segment_map += bytes(-len(segment_map) % tarfile.BLOCKSIZE)  # pad to a whole block
         info.pax_headers = {
@@ -125,7 +127,7 @@ class _ChunkReader:
 def _points_inside(link: bytes, target: bytes, roots: Iterable[bytes]) -> bool:
     """Whether a link points inside one of ``roots``.
 
-    A target such as ``a/../b`` never counts as inside: ``a`` may be another link, and then ``..`` could lead anywhere.
+    A target such as ``a/../b`` never counts as inside: ``a`` might be another link, and then ``..`` could lead anywhere.
     """
     names = target.split(b"/")
     while names and names[0] == b"..":

@@ -32,20 +32,19 @@ async def run_preflight(deployment: Deployment, state: State, plan: Plan) -> lis
     }
     starting = {s.node for s in plan if s.action == "start"} - already_running
     if not starting:
-        growing = {s.host for s in plan if "maxmemory" in s.args.get("settings", ())}
-        return memory_findings(deployment.spec, deployment.placement, state.observed.hosts, growing)
+        resized = {s.host for s in plan if "maxmemory" in s.args.get("settings", ())}
+        return memory_findings(deployment.spec, deployment.placement, state.observed.hosts, resized)
     # A probe tests whether one host can connect to a port of another host.
     wanted = tuple(
         w
         for w in wanted_probes(deployment.spec, deployment.placement, state.addresses)
-        if w.target
-        not in deployment.returned_hosts  # such a host has an old firewall, which ``apply`` removes
+        # A host that was removed and has come back still has its old firewall, which ``apply`` removes.
+        if w.target not in deployment.returned_hosts
         and not _blocked_by_own_firewall(state, plan, w.source, w.target, w.purpose)
     )
     probes = await probe(deployment.fleet.hosts, wanted)
-    by_hand = (
-        starting & state.observed.views.keys()
-    )  # these nodes answer, although their units are not started
+    # These nodes answer, although their units are not started.
+    by_hand = starting & state.observed.views.keys()
     not_running = starting - by_hand
     running = [n.name for n in state.desired.nodes if n.name not in not_running]
     check = partial(
@@ -86,8 +85,8 @@ def _engine_mismatch(deployment: Deployment) -> Iterator[Finding]:
         severity="error",
         subject="engine",
         evidence=f"{request} was requested, but this source has {engine}",
-        why="Redkeep installs exactly the version: and flavor: of the file",
-        fix=f"write flavor: {engine.flavor} and version: {engine.version} (or none), or use another source",
+        why="Redkeep installs only the version and flavor that the deployment file asks for",
+        fix=f"write flavor: {engine.flavor} and version: {engine.version} (or omit version), or use another source",
     )
 
 
@@ -98,7 +97,7 @@ def _blocked_by_own_firewall(state: State, plan: Plan, source: str, target: str,
     return (
         facts is not None
         and source_facts is not None
-        and not source_facts.identity
+        and not source_facts.identity  # Redkeep has not set up this host yet
         and facts.services.get(host.layout.firewall_unit) == "active"
         and any(s.host == target and s.action == "prepare-host" for s in plan)
         and (purpose == "bus" or bool(state.desired.spec.allow_from))
@@ -106,7 +105,7 @@ def _blocked_by_own_firewall(state: State, plan: Plan, source: str, target: str,
 
 
 def raise_for_errors(findings: list[Finding]) -> None:
-    """Raises the first error in full, with a summary of the others. Does nothing if there are no errors."""
+    """Raises an exception for the first finding of severity ``error``, with a summary of the other errors."""
     errors = [f for f in findings if f.severity == "error"]
     if not errors:
         return

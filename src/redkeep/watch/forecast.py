@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-#: The growth rate is measured over both of these periods. The forecast looks ahead by the long period.
+#: The growth rate is measured over both of these periods. The long period also limits how far the forecast reaches.
 _SHORT_PERIOD_S, _LONG_PERIOD_S = 6 * 3600, 24 * 3600
 
 

@@ -1,4 +1,4 @@
-"""Pure parsers for server replies. Hostile input raises ``ValueError`` and never causes a hang."""
+"""Parsers for server replies. No I/O. Hostile input raises ``ValueError`` and never causes a hang."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ def integer(value: str | int) -> int:
     """Parses a 64-bit integer. Raises ``ValueError`` for anything else."""
     number = int(value)
     if abs(number) >= _TOO_LARGE:
-        raise ValueError(f"a number of {len(str(number))} digits")
+        raise ValueError(f"number too large: {len(str(number))} digits")
     return number
 
 
@@ -75,7 +75,7 @@ def replica_lines(values: Mapping[str, str]) -> tuple[ReplicaLine, ...]:
     """Parses the ``slave0:``, ``slave1:`` ... lines of a primary's INFO replication."""
     keys = [key for key in values if key[:5] == "slave" and key[5:].isdecimal()]
     if len(keys) > _MAX_NODES:
-        raise ValueError(f"{len(keys)} replicas of one server")
+        raise ValueError(f"too many replicas of one server: {len(keys)}")
     return tuple(
         ReplicaLine(_address(f), f.get("state", ""), integer(f.get("offset", 0)), integer(f.get("lag", -1)))
         for f in (info_fields(values[key]) for key in keys)
@@ -95,9 +95,9 @@ def cluster_node(line: str) -> ClusterNode:
     parts = line.split(" ")
     if len(parts) < 8:
         raise ValueError(f"not a line of CLUSTER NODES: {line[:80]!r}")
-    where, _, extra = parts[1].partition(",")
+    address_and_bus, _, extra = parts[1].partition(",")
     hostname = extra.partition(",")[0]
-    address, _, bus = where.partition("@")
+    address, _, bus = address_and_bus.partition("@")
     host, _, port = address.rpartition(":")
     migrating: dict[int, str] = {}
     importing: dict[int, str] = {}
@@ -131,7 +131,7 @@ _TIMES = re.compile(r" \d+ \d+ (?=\d+ (?:dis)?connected)")
 def cluster_nodes(reply: Any) -> tuple[ClusterNode, ...]:
     output = text(reply)
     if output.count("\n") > _MAX_NODES:
-        raise ValueError(f"{output.count(chr(10))} nodes of one Cluster")
+        raise ValueError(f"too many nodes in one Cluster: {output.count(chr(10))}")
     return tuple([cluster_node(line) for line in _TIMES.sub(" 0 0 ", output).splitlines() if line])
 
 
@@ -169,7 +169,7 @@ def sentinel_entry(entry: Mapping[str, str], replicas: Any, sentinels: Any) -> S
 def _sentinel_peers(reply: Any) -> tuple[SentinelPeer, ...]:
     entries = [flat_map(e) for e in reply] if isinstance(reply, Sequence) else []
     if len(entries) > _MAX_NODES:
-        raise ValueError(f"{len(entries)} nodes of one primary")
+        raise ValueError(f"too many replicas or Sentinels of one primary: {len(entries)}")
     return tuple(
         SentinelPeer(_address(e), e.get("runid", ""), frozenset(e.get("flags", "").split(",")), e)
         for e in entries

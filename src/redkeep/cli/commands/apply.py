@@ -46,7 +46,7 @@ def apply(
     spec, takeover_password = load_for_apply(file)
     from redkeep.usecases.preconnect import connect_early
 
-    async def work(approve: Approve, emit: Emit) -> ApplyResult:
+    async def apply_and_resume(approve: Approve, emit: Emit) -> ApplyResult:
         sessions = await connect_early(spec, file, approve, module="redkeep.usecases.apply")
         from redkeep.backup.hosts import set_up
         from redkeep.usecases.apply import apply as use_case
@@ -69,7 +69,7 @@ def apply(
 
         return await resume(spec, file, applied, approve=approve, emit=emit)
 
-    result = run(work, yes=yes, applications_ready=applications_ready)
+    result = run(apply_and_resume, yes=yes, applications_ready=applications_ready)
     if takeover_password is not None and result.ok:
         file.write_text(ADOPTED_LINE.sub("", file.read_text(encoding="utf-8-sig")), encoding="utf-8")
     show(result, json, lambda applied: _text(applied, spec.name))
@@ -82,11 +82,11 @@ def _text(result: ApplyResult, name: str) -> str:
         problems = bullets(c.failure for c in failed)
         return f"{name} is not ready after {result.seconds:.1f} s:\n{problems}\nFor details: redkeep status"
     # Do not show the number of steps: a password change repeats the approved steps several times.
-    took = f"{result.seconds:.1f} s" if result.changed else f"nothing to do, {result.seconds:.1f} s"
-    lines = [f"{name} is ready ({took})", ""]
+    elapsed = f"{result.seconds:.1f} s" if result.changed else f"nothing to do, {result.seconds:.1f} s"
+    lines = [f"{name} is ready ({elapsed})", ""]
     if result.problems:
         lines = [
-            f"{name} matches its deployment file ({took}), but has problems:",
+            f"{name} matches its deployment file ({elapsed}), but has problems:",
             bullets(result.problems),
             "",
         ]

@@ -100,7 +100,7 @@ def key(file: FileOption = DEFAULT_FILE) -> None:
 def _summary(result: Backup) -> str:
     from redkeep.model.sizes import human
 
-    keys = f"verified, {result.keys:,} keys" if result.keys is not None else "NOT VERIFIED"
+    status = f"verified, {result.keys:,} keys" if result.keys is not None else "NOT VERIFIED"
     if result.has_duplicate_slots:
-        keys += ": has old values of a former primary. Take a new one: redkeep backup now"
-    return f"{keys}, {human(result.bytes)} stored"
+        status += ": it contains old values from a former primary. Take a new backup: redkeep backup now"
+    return f"{status}, {human(result.bytes)} stored"

@@ -27,5 +27,7 @@ def release(yes: YesOption = False, file: FileOption = DEFAULT_FILE, json: JsonO
         return
     folder = f"/var/lib/redkeep/{spec.name}"
     out(f"Redkeep no longer manages {spec.name}. These services keep running:\n{bullets(services)}\n")
-    out(f"Settings: {folder}/PORT/data/node.conf, and sentinel-PORT/data/sentinel.conf")
-    out("Your copy of the passwords: .redkeep, beside the deployment file")
+    out(
+        f"Configuration files in {folder} on the hosts: PORT/data/node.conf, sentinel-PORT/data/sentinel.conf"
+    )
+    out("Your copy of the passwords: the folder .redkeep, next to the deployment file")

@@ -88,6 +88,6 @@ def _text(result: SwitchoverResult) -> str:
         if probed:
             lines.append(
                 f"  writes paused for {probed.window_ms:.0f} ms; "
-                f"{probed.audit.acknowledged} were acknowledged, {probed.audit.lost} of them lost"
+                f"{probed.audit.acknowledged} test writes were acknowledged, {probed.audit.lost} of them lost"
             )
     return "\n".join(lines)

@@ -121,11 +121,11 @@ def watch(
         deployment = unmanaged or WatchedDeployment(
             spec.name, file, Alerts.of(spec), ("-f", str(file.resolve()))
         )
-        served = status_page(spec.name)
-        unit = run(lambda approve, emit: install_service(spec, deployment, served.options if served else []))
-        out(f"{spec.name} is watched from now on.\nIts log: journalctl -u {unit}")
-        if served:
-            out(served.instructions)
+        status = status_page(spec.name)
+        unit = run(lambda approve, emit: install_service(spec, deployment, status.options if status else []))
+        out(f"A systemd service now watches {spec.name}.\nIts log: journalctl -u {unit}")
+        if status:
+            out(status.instructions)
         _warn_without_alerts(deployment, target)
         return 0
     # Only --once and --json are left. Both check once.
@@ -158,7 +158,7 @@ def _watch_until_stopped(deployment: WatchedDeployment, page: StatusPage | None)
         out(page.instructions)
 
     def output(text: str) -> None:
-        with suppress(OutputError):  # a log file on a full disk must not stop the messages
+        with suppress(OutputError):  # a log file on a full disk must not stop the alerts
             out(wrapped_lines(text))
 
     gc.set_threshold(700, 10, 10)  # back to Python's default; cli/main.py changed it for short commands
@@ -192,6 +192,6 @@ def _warn_without_alerts(deployment: WatchedDeployment, target: str) -> None:
         hint = (
             f"Set {ALERTS_VARIABLE} to an Apprise URL"
             if target
-            else "Add alerts: to the deployment file (redkeep schema describes it)"
+            else "Add the key 'alerts' to the deployment file (redkeep schema describes it)"
         )
-        out(f"No messages are sent. {hint}, and run this again.")
+        out(f"No recipients are set, so no alerts are sent. {hint}, and run this again.")

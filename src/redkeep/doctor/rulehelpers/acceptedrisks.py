@@ -1,6 +1,6 @@
-"""Decides whether the deployment file accepts the risk in a finding. Such a finding is only information.
+"""Decides whether the deployment file accepts the risk in a finding. Such a finding gets the severity ``info``.
 
-If that depends on more than the deployment file, the rule itself sets ``FindingDraft.accepted``.
+If the decision depends on more than the deployment file, the rule itself sets ``FindingDraft.accepted``.
 """
 
 from __future__ import annotations
@@ -28,10 +28,10 @@ def accepted_reason(rule: str, spec: Spec | None) -> str:
     one_zone = f"{file} has one zone" if len({host.zone for host in spec.hosts}) == 1 else risk_accepted
     failover, detection_ms = f"{file} says failover: {spec.failover}", spec.timing.detection_ms
     shortest_ms = MIN_CLUSTER_DETECTION_MS if spec.mode == "cluster" else MIN_SENTINEL_DETECTION_MS
-    in_memory = f"{file} says persistence: none" if not (spec.rdb or spec.aof) else ""
+    no_persistence = f"{file} says persistence: none" if not (spec.rdb or spec.aof) else ""
     no_password = f"{file} says auth: none, with allow_from" if spec.auth == "none" else ""
-    limited = f"{file} limits who may connect (allow_from)" if spec.allow_from else risk_accepted
-    clear_text = f"{file} says tls: false" if spec.tls is False else limited
+    restricted = f"{file} limits who may connect (allow_from)" if spec.allow_from else risk_accepted
+    exposure_accepted = f"{file} says tls: false" if spec.tls is False else restricted
     local_only = (
         f"{file} says hosts: [local], and apply does not change this computer" if spec.is_local else ""
     )
@@ -43,12 +43,12 @@ def accepted_reason(rule: str, spec: Spec | None) -> str:
         "no-replica": f"{file} says replicas: 0" if spec.replicas == 0 else "",
         "failover-slow": failover if detection_ms > MAX_DETECTION_MS else "",
         "failover-hair-trigger": failover if detection_ms < shortest_ms else "",
-        "empty-restart-wipe": in_memory,
-        "restart-rollback": in_memory,
+        "empty-restart-wipe": no_persistence,
+        "restart-rollback": no_persistence,
         "no-password": no_password,
         "protected-mode-off": no_password,
-        "public-exposure": clear_text,
-        "bus-exposed": clear_text,
+        "public-exposure": exposure_accepted,
+        "bus-exposed": exposure_accepted,
         "maxmemory-unset": "" if spec.maxmemory else f"{file} sets no maxmemory",
         **dict.fromkeys(("overcommit", "transparent-huge-pages", "listen-backlog", "swapping"), local_only),
         **dict.fromkeys(("file-limit", "disk-low", "not-supervised"), local_only),

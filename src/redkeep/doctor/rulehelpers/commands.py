@@ -1,4 +1,4 @@
-"""Builds the shell commands that fixes print: ``redis-cli``, ``redkeep cli``, ``ssh`` and loops over nodes."""
+"""Builds the shell commands that findings suggest: ``redis-cli``, ``redkeep cli``, ``ssh`` and loops over nodes."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ def cli(checkup: Checkup, node: Node, *command: str) -> Command:
 
 
 def new_command_names(nodes: Iterable[Node]) -> dict[str, str]:
-    """Returns command -> its new name, from the ``rename-command`` lines of these nodes."""
+    """Maps each command to its new name, from the ``rename-command`` lines of these nodes."""
     lines = [line.split() for node in nodes for line in node.file_values("rename-command")]
     unquoted = [[word.strip("\"'") for word in words] for words in lines if len(words) == 2]
     return {old.lower(): new for old, new in unquoted if new}
@@ -69,7 +69,7 @@ def explain_command(topic: str) -> Command:
 def set_and_save(checkup: Checkup, node: Node, name: str, value: str) -> str:
     """Returns a line of a fix that changes a setting at run time and in the node's configuration file.
 
-    The line is a sentence if CONFIG cannot be used, or if Redkeep manages the deployment.
+    The line is advice, not a ``Command``, if CONFIG cannot be used, or if Redkeep manages the deployment.
     """
     renamed = "config" in new_command_names([node])
     if node.live_view and not node.live_view.config and not renamed:
@@ -96,7 +96,6 @@ def set_now(checkup: Checkup, node: Node, name: str, value: str) -> Command:
 
 
 def set_on_each(checkup: Checkup, nodes: Sequence[Node], name: str, value: str) -> tuple[str, ...]:
-    """Returns one ``set_and_save`` line for each node."""
     return tuple(dict.fromkeys(set_and_save(checkup, node, name, value) for node in nodes))
 
 
@@ -130,7 +129,7 @@ def on_host(checkup: Checkup, node: Node, command: str) -> Command:
 
 def config_file_of(node: Node) -> str:
     """Returns the path of the node's configuration file, or a placeholder."""
-    return node.info.get("config_file") or "(the one it is started with)"
+    return node.info.get("config_file") or "(its configuration file)"
 
 
 #: Advice for changes that need a restart.
@@ -144,9 +143,9 @@ def save_role_commands(checkup: Checkup, node: Node) -> tuple[Command, ...]:
 
 def loop_cli(checkup: Checkup, nodes: Sequence[Node]) -> str:
     """Returns a redis-cli command for ``shell_loop``, with ``$n`` as the node's address."""
-    encrypted = next((options for n in nodes if (options := tls_options(checkup, n))), ())
+    tls = next((options for n in nodes if (options := tls_options(checkup, n))), ())
     user = next((option for n in nodes if (option := user_option(checkup, n))), ())
-    return f"{shlex.join(('redis-cli', *encrypted[1:], *user))} -u {'rediss' if encrypted else 'redis'}://$n"
+    return f"{shlex.join(('redis-cli', *tls[1:], *user))} -u {'rediss' if tls else 'redis'}://$n"
 
 
 def shell_loop(nodes: Sequence[Node], body: str) -> tuple[Command, ...]:

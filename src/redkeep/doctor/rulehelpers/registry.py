@@ -40,19 +40,19 @@ class FindingDraft(Value):
 
     #: a node's name, a shard, a host, or ``deployment``
     subject: str
-    #: what is wrong, and where that was read
+    #: what is wrong, and the source of that information, such as INFO replication
     evidence: str
-    #: each ``Command`` in it must work when pasted, and must not lose data or lock out clients
+    #: the advice; each ``Command`` in it must work when pasted, and must not lose data or lock out clients
     fix: Fix
     #: the consequence; by default the first paragraph of "What it means" on the rule's page
     why: str = ""
     #: overrides the severity of the rule
     severity: Severity | None = None
-    #: why the risk is acceptable; if set, the finding is only information
+    #: why the risk is acceptable; if set, the finding gets the severity ``info``
     accepted: str = ""
-    #: the affected nodes or addresses, if the subject is not a node; ``causes.py`` links findings by them
+    #: the affected nodes or addresses, if the subject is not a node; ``causes.py`` uses them to group findings
     about: Sequence[Node | Address | str] = ()
-    #: ``check --fix`` may run each ``SettingCommand`` and ``HostCommand`` of the fix
+    #: whether ``check --fix`` may run each ``SettingCommand`` and ``HostCommand`` of the fix
     safe: bool = False
     #: functions from ``doctor/repairs``, for repairs that need more than those commands
     repairs: Sequence[Callable[[RepairInput], Repairs]] = ()

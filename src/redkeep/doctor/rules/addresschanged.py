@@ -44,13 +44,13 @@ def _primary_moved(checkup: Checkup) -> Iterator[FindingDraft]:
         (v.primary, n) for n, v in checkup.replicas if v.primary and not v.link_up and not v.cluster
     )
     for old in dict.fromkeys([*sentinels_at, *replicas_at]):
-        # Sentinels that list the address as a replica have done a failover, and repoint the replicas themselves
+        # Sentinels that list the address as a replica have done a failover, and reconfigure the replicas
         if not checkup.connection_failed_at(old) or any(
             old in entry.replicas for _, entry in checkup.monitored
         ):
             continue
         sentinels, stranded_replicas = sentinels_at.get(old, []), replicas_at.get(old, [])
-        # skip promoted replicas: the Sentinels announce those themselves
+        # skip servers that the Sentinels already list as replicas
         known = {str(checkup.at(peer.address)) for _, entry in sentinels for peer in entry.replica_details}
         candidates = [
             n
@@ -63,11 +63,11 @@ def _primary_moved(checkup: Checkup) -> Iterator[FindingDraft]:
         peers = [
             p.address for _, entry in sentinels for p in (*entry.replica_details, *entry.sentinel_details)
         ]
-        unasked = 0
+        unchecked = 0
         if sentinels:
             _, entry = sentinels[0]
-            unasked = len(entry.sentinel_details) + 1 - len(sentinels)  # a Sentinel does not list itself
-        more = f" ({unasked} more Sentinels need the same: add them to redkeep check)" if unasked > 0 else ""
+            unchecked = len(entry.sentinel_details) + 1 - len(sentinels)  # a Sentinel does not list itself
+        more = f" ({unchecked} more Sentinels need this: add them to redkeep check)" if unchecked > 0 else ""
         yield FindingDraft(
             new.name,
             f"the primary is now at {new.address}, but its old address {old} is still used by {listed(dependents)}",
@@ -86,7 +86,7 @@ def _has_moved(checkup: Checkup, node: Node, old: Address, stranded_replicas: li
     if node.cluster:
         return False
     has_their_writes = not any(replicaof_risk(replica, node) for replica in stranded_replicas)
-    # the replication history of replicas with keys identifies the primary at any address
+    # if the replicas have keys, their replication history identifies the primary at any address
     if not checkup.spec and any(replica.keys for replica in stranded_replicas):
         return has_their_writes
     if is_loopback(old.host) or node.address.host == old.host or checkup.replicas_of(node):
@@ -101,11 +101,11 @@ def _meet_fix(checkup: Checkup, cluster: Cluster, first: Node) -> Fix:
             f"name all nodes at their new addresses ({len(missing)} are missing) to get the commands:",
             f"redkeep check {first.address} NEW_ADDRESS:PORT ...",
         )
-    client = f"{loop_cli(checkup, [first])} CLUSTER MEET"
+    meet_prefix = f"{loop_cli(checkup, [first])} CLUSTER MEET"
     meet_commands: list[Command] = []
     for node, view in cluster.members:
         others = [other for other, _ in cluster.members if other is not node]
-        meet = f"{client} {checkup.ip_of(node)} {node.address.port} {view.me.bus_port}"
+        meet = f"{meet_prefix} {checkup.ip_of(node)} {node.address.port} {view.me.bus_port}"
         meet_commands += shell_loop(others, meet)
     advice = "introduce the nodes to each other at their new addresses, and check again after a minute:"
     return advice, *meet_commands

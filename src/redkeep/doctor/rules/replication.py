@@ -1,4 +1,4 @@
-"""Rules on replication links that are broken, not saved or lagging, on small backlogs, and on unreplicated writes."""
+"""Rules on replication: broken links, unsaved REPLICAOF, lag, small backlogs, and writes that no replica has."""
 
 from __future__ import annotations
 
@@ -51,7 +51,7 @@ def _link_problem(checkup: Checkup, node: Node, view: NodeView, address: Address
     """Describes why the replica has no link to its primary at ``address``."""
     primary = checkup.primary_of(node)
     lines = primary.live_view.replicas if primary and primary.live_view else ()
-    # the primary has accepted the replica, and sends nothing yet (repl-diskless-sync-delay)
+    # the primary has accepted the replica, but might not be sending data yet (repl-diskless-sync-delay)
     accepted = any(
         r.address.port == node.address.port and r.state in ("wait_bgsave", "send_bulk") for r in lines
     )
@@ -62,9 +62,9 @@ def _link_problem(checkup: Checkup, node: Node, view: NodeView, address: Address
     elif primary and primary.live_view:
         visit, tls = checkup.visit(primary), node.setting("tls-replication")
         if visit and visit.tls and tls == "no":
-            state = "it accepts only TLS there, but tls-replication is no"
+            state = "it accepts only TLS, but the replica has tls-replication no"
         elif visit and not visit.tls and tls == "yes":
-            state = "it accepts no TLS there, but tls-replication is yes"
+            state = "it accepts no TLS, but the replica has tls-replication yes"
         else:
             state = "it is up, but the link is down"
     elif (visit := checkup.visits.get(address)) and visit.outcome != "untried":
@@ -85,7 +85,7 @@ def _link_fix(checkup: Checkup, node: Node, address: Address) -> Fix:
     ):
         return set_on_each(checkup, [node, primary], "tls-replication", "yes" if visit.tls else "no")
     if replication_login_error(checkup, node):
-        return "fix replication-auth; the replica then reconnects within a second"
+        return "first fix the finding replication-auth; the replica then reconnects within a second"
     if primary and primary.live_view:
         return (
             f"allow {node.host} to connect to {address}, and read the replica's log. If the sync keeps restarting, the "
@@ -100,7 +100,7 @@ def _link_fix(checkup: Checkup, node: Node, address: Address) -> Fix:
 @rule("replication-not-persisted", "error", needs=("process",))
 def replication_not_persisted(checkup: Checkup) -> Iterator[FindingDraft]:
     groups: dict[str, list[Node]] = defaultdict(list)
-    no_line = "its file has no replicaof"
+    no_replicaof = "its file has no replicaof"
     for node, view in checkup.replicas:
         process = node.process
         if view.cluster or view.primary is None or process is None or process.settings is None:
@@ -111,9 +111,9 @@ def replication_not_persisted(checkup: Checkup) -> Iterator[FindingDraft]:
             if written[-1].split() != [view.primary.host, str(view.primary.port)]:
                 groups[f"its file says replicaof {written[-1]}, but it follows {view.primary}"].append(node)
         elif process.config_file:
-            groups[no_line].append(node)
-        elif not process.supervisor:  # a supervisor may start it with --replicaof
-            groups["it was started without a file"].append(node)
+            groups[no_replicaof].append(node)
+        elif not process.supervisor:  # a supervisor might start it with --replicaof
+            groups["it was started without a configuration file"].append(node)
     for evidence, nodes in groups.items():
         files = listed(n.process.config_file for n in nodes if n.process and n.process.config_file)
         yield FindingDraft(
@@ -122,7 +122,7 @@ def replication_not_persisted(checkup: Checkup) -> Iterator[FindingDraft]:
             [cli(checkup, node, "CONFIG", "REWRITE") for node in nodes]
             if files
             else "start the server with its own writable configuration file, then run REPLICAOF and CONFIG REWRITE",
-            repairs=[partial(save_replicaof, node) for node in nodes if evidence == no_line],
+            repairs=[partial(save_replicaof, node) for node in nodes if evidence == no_replicaof],
         )
 
 
@@ -133,20 +133,20 @@ _DEFAULT_MAX_LAG_S = 10
 _SILENT_S = 2
 
 #: Allowed lag, in seconds of writes at the current rate.
-_IN_FLIGHT_S = 3
+_ALLOWED_LAG_S = 3
 
 
 @rule("replication-lag", "warning")
 def replication_lag(checkup: Checkup) -> Iterator[FindingDraft]:
     for primary, view in checkup.primaries:
-        allowed = number(primary.setting("min-replicas-max-lag"), _DEFAULT_MAX_LAG_S) or _DEFAULT_MAX_LAG_S
+        max_lag = number(primary.setting("min-replicas-max-lag"), _DEFAULT_MAX_LAG_S) or _DEFAULT_MAX_LAG_S
         rate = write_rate(primary, view)
         for line in view.replicas:
             if line.state != "online":
                 continue
             replica = checkup.at(line.address)
             behind = _lag_bytes(primary, view, line, replica)
-            if line.lag <= allowed and behind <= max(MAX_LAG_BYTES, _IN_FLIGHT_S * rate):
+            if line.lag <= max_lag and behind <= max(MAX_LAG_BYTES, _ALLOWED_LAG_S * rate):
                 continue
             # do not suggest min-replicas-to-write: the primary would refuse all writes while the replica lags
             advice = "find the cause of the lag: the replica's CPU or disk, the network to the primary, or slow commands"
@@ -162,7 +162,7 @@ def replication_lag(checkup: Checkup) -> Iterator[FindingDraft]:
 def _lag_bytes(primary: Node, view: NodeView, line: ReplicaLine, replica: Node | None) -> int:
     """Returns the smallest of three measurements of the lag: two samples of the primary's INFO, and the replica's INFO.
 
-    A replica that did not answer this check lags only if it has not reported to its primary for two seconds.
+    Returns 0 if the replica did not answer this check, but has reported to its primary in the last two seconds.
     """
     behind = [view.offset - line.offset]
     later = primary.details.second_sample
@@ -182,7 +182,7 @@ def _lag_bytes(primary: Node, view: NodeView, line: ReplicaLine, replica: Node |
 #: Safety factor for a suggested backlog size.
 _HEADROOM = 2
 
-#: Largest backlog to set automatically, in bytes. It needs memory in addition to maxmemory.
+#: Largest backlog to set automatically, in bytes. A backlog needs memory in addition to maxmemory.
 MAX_BACKLOG_BYTES = 256 * 1024**2
 
 
@@ -226,15 +226,15 @@ def write_safety(checkup: Checkup) -> Iterator[FindingDraft]:
     )
     groups.pop("", None)
     for evidence, nodes in groups.items():
-        cut_off = "for as long as it is cut off"
+        how_long = "until it is connected again"
         if nodes[0].cluster and (seconds := detection_seconds(checkup, nodes[0])):
-            cut_off = f"for up to {duration(seconds)} (cluster-node-timeout)"
+            how_long = f"for up to {duration(seconds)} (cluster-node-timeout)"
         yield FindingDraft(
             listed(nodes),
             evidence,
             (*_safety_fix(checkup, nodes), "to protect a single write, send WAIT 1 100 after it"),
             why="Replicas get a write some milliseconds after it was confirmed. If the primary fails in between, the write "
-            f"is lost. A primary that is cut off from the others confirms writes {cut_off}, and all of them are lost.",
+            f"is lost. A primary that cannot reach the other nodes confirms writes {how_long}. These writes are lost.",
         )
 
 
@@ -253,7 +253,7 @@ def _safety_fix(checkup: Checkup, primaries: list[Node]) -> Sequence[str]:
     if any(len(checkup.replicas_of(primary)) < 2 for primary in primaries):
         return [
             "nothing to set with one replica: min-replicas-to-write 1 stops all writes whenever the replica restarts, "
-            "and after a failover until the old primary is back. With a second replica it is safe"
+            "and after a failover until the old primary is back. With two replicas, that setting is safe"
         ]
     if checkup.spec:
         return [
@@ -263,7 +263,7 @@ def _safety_fix(checkup: Checkup, primaries: list[Node]) -> Sequence[str]:
     servers = [node for primary in primaries for node in checkup.shard_of(primary)]
     no_max_lag = [n for n in servers if n.setting("min-replicas-max-lag") == "0"]
     return (
-        "with this, writes stop while all replicas are down:",
+        "to refuse writes while all replicas are down:",
         *set_on_each(checkup, no_max_lag, "min-replicas-max-lag", "10"),
         *set_on_each(checkup, servers, "min-replicas-to-write", "1"),
     )

@@ -16,7 +16,7 @@ from redkeep.model.finding import Command, by_key, listed
 from redkeep.model.process import ProcessFacts
 from redkeep.model.sizes import duration
 
-#: Time allowed for a failover after the failure is detected. A later restart is safe.
+#: Time allowed for a failover after the failure is detected. A restart after this time is safe.
 _ELECTION_S = 5.0
 #: Supervisors whose settings Redkeep does not read. All of them restart a process immediately.
 _INSTANT_SUPERVISORS = ("supervise", "supervisord", "runsv", "circusd", "pm2")
@@ -35,8 +35,7 @@ def empty_restart_wipe(checkup: Checkup) -> Iterator[FindingDraft]:
 def _early_restarts(checkup: Checkup, primaries: list[Node]) -> Iterator[FindingDraft]:
     """Reports primaries without an append-only file that are restarted before a replica can be promoted.
 
-    Such a primary overwrites its replicas with old data, unless Redkeep's start script gate.sh (the *gate*) prevents
-    it.
+    Such a primary overwrites its replicas with old data, unless the *gate* (Redkeep's start script) prevents that.
     """
     groups = by_key(
         ((node.setting("save") or '""', restarter, node.process.gate), node)
@@ -67,20 +66,22 @@ def _describe_early_restart(process: ProcessFacts, detection_s: float | None) ->
 
 
 def _restart_fix(checkup: Checkup, nodes: list[Node]) -> Fix:
-    delay = "set RestartSec=60 in its unit, so that Sentinel or Cluster (if used) can promote a replica first"
+    delay_advice = (
+        "set RestartSec=60 in its unit, so that Sentinel or Cluster (if used) can promote a replica first"
+    )
     if checkup.spec is not None:
-        return f"set `persistence: aof` in the deployment file, then run redkeep apply. Or {delay}"
+        return f"set `persistence: aof` in the deployment file, then run redkeep apply. Or {delay_advice}"
     if full := [n for n in nodes if n.live_view and n.disk and n.disk.free < 2 * n.live_view.memory]:
-        return f"{delay}. Or set appendonly yes when there is space on the disk of {listed(full)}"
-    # CONFIG REWRITE waits until the AOF is complete; otherwise a restart could find no data
-    done = "aof_rewrite_(in_progress|scheduled):0|aof_last_bgrewrite_status:ok"
+        return f"{delay_advice}. Or set appendonly yes when there is space on the disk of {listed(full)}"
+    # run CONFIG REWRITE only after the AOF is complete; otherwise a restart could find no data
+    aof_done = "aof_rewrite_(in_progress|scheduled):0|aof_last_bgrewrite_status:ok"
     commands = [
         f"{set_now(checkup, node, 'appendonly', 'yes')} && "
-        f"until [ $({cli(checkup, node, 'INFO', 'persistence')} | grep -cE '{done}') = 3 ]; do sleep 1; done && "
+        f"until [ $({cli(checkup, node, 'INFO', 'persistence')} | grep -cE '{aof_done}') = 3 ]; do sleep 1; done && "
         f"{cli(checkup, node, 'CONFIG', 'REWRITE')}"
         for node in nodes
     ]
-    return *map(Command, commands), f"or {delay}"
+    return *map(Command, commands), f"or {delay_advice}"
 
 
 @rule("not-supervised", "warning", needs=("process", "restart"))
@@ -129,10 +130,10 @@ def start_failed(checkup: Checkup) -> Iterator[FindingDraft]:
             lines = [*([] if state.get("LoadState") == "masked" else lines), Command("redkeep apply")]
         fix: Fix = (failure.advice, *lines)
         if start_risks_data(checkup, [node.address]):
-            first = down_finding(checkup, node.name, node.name, [node]).fix
-            # as text, so that pasting the commands does not start the server too early
+            first_step = down_finding(checkup, node.name, node.name, [node]).fix
+            # a sentence, not commands, so that pasting the fix does not start the server too early
             later = f"after that, {failure.advice} {'; '.join(lines)}"
-            fix = (first, later) if isinstance(first, str) else (*first, later)
+            fix = (first_step, later) if isinstance(first_step, str) else (*first_step, later)
         unit = f"container {node.log.unit}" if node.log.container else node.log.unit
         status = f"{state.get('ActiveState', 'not active')} ({state.get('SubState', '?')})"
         yield FindingDraft(node.name, f"{unit} is {status}: {failure.log_line}", fix)

@@ -24,7 +24,7 @@ from redkeep.doctor.rulehelpers.startadvice import start_advice
 from redkeep.model.checkup import Checkup, Node
 from redkeep.model.finding import Command, by_key, listed
 from redkeep.model.topology import Address
-from redkeep.planning.quorum import HIGHEST_EPOCH, epoch_of
+from redkeep.planning.quorum import MAX_PLAUSIBLE_EPOCH, epoch_of
 
 
 @rule("sentinels-too-few", "error", needs=("sentinel",))
@@ -53,7 +53,7 @@ def sentinels_too_few(checkup: Checkup) -> Iterator[FindingDraft]:
 @rule("sentinel-epoch", "error", needs=("sentinel",))
 def sentinel_epoch(checkup: Checkup) -> Iterator[FindingDraft]:
     for group in sentinel_groups(checkup):
-        if (epoch := max(epoch_of(entry) for _, entry in group.entries)) > HIGHEST_EPOCH:
+        if (epoch := max(epoch_of(entry) for _, entry in group.entries)) > MAX_PLAUSIBLE_EPOCH:
             evidence = f"config-epoch {epoch} (SENTINEL MASTER {group.name}, which shows the highest ones as negative)"
             advice = (
                 "stop applications from sending PUBLISH to __sentinel__:hello. Then stop all Sentinels, remove the "

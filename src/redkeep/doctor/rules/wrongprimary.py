@@ -24,9 +24,9 @@ def wrong_primary(checkup: Checkup) -> Iterator[FindingDraft]:
     for (node, view), chain in zip(checkup.replicas, chains, strict=True):
         if not _loop_at_end(chain) and (mismatch := _primary_mismatch(checkup, chain, view)):
             expected, evidence = mismatch
-            # if only this replica still uses an address, it does not matter that nothing answers there
-            unused = checkup.sentinels and not checkup.spec and view.primary not in listed_addresses
-            about = (node, str(view.primary)) if unused else (node,)
+            # if no Sentinel lists the address that the replica follows, this finding also explains a failure there
+            unlisted = checkup.sentinels and not checkup.spec and view.primary not in listed_addresses
+            about = (node, str(view.primary)) if unlisted else (node,)
             yield FindingDraft(node.name, evidence, _replicaof_fix(checkup, node, expected), about=about)
     yield from _unlisted_primaries(checkup, listed_addresses)
     among_replicas = list(_primaries_among_replicas(checkup))
@@ -42,7 +42,7 @@ def wrong_primary(checkup: Checkup) -> Iterator[FindingDraft]:
                 "and save the data that only the others have",
                 explain_command("wrong-primary"),
             ),
-            why="Clients may write to either. One of them loses all its writes when it becomes a replica of the other.",
+            why="Clients might write to either primary. The one that later becomes a replica loses all its writes.",
         )
 
 
@@ -56,15 +56,15 @@ def _primaries_among_replicas(checkup: Checkup) -> Iterator[FindingDraft]:
         for peer in entry.replica_details
         if (node := checkup.at(peer.address)) and node is not primary and node.role == "primary"
     )
-    for server, listing in listings.items():
-        _, name, primary = listing[0]
-        sentinels = [s for s, other_name, other in listing if other_name == name and other is primary]
+    for server, reports in listings.items():
+        _, name, primary = reports[0]
+        sentinels = [s for s, other_name, other in reports if other_name == name and other is primary]
         yield FindingDraft(
             server,
             f"role master (INFO replication), but {listed(sentinels)} list it as a replica of {name} at {primary} "
             "(SENTINEL REPLICAS)",
             _replicaof_fix(checkup, checkup.by_name[server], primary),
-            why="Clients may write to this server. These writes are lost when it becomes a replica again. Sentinels "
+            why="Clients might write to this server. These writes are lost when it becomes a replica again. Sentinels "
             "normally demote it within seconds. If it stays a primary, it is refusing their commands.",
         )
 
@@ -86,7 +86,7 @@ def _primary_mismatch(checkup: Checkup, chain: list[Node], view: NodeView) -> tu
 
 
 def _unlisted_primaries(checkup: Checkup, listed_addresses: set[Address]) -> Iterator[FindingDraft]:
-    """Reports a former primary that restarted at a new address: the Sentinels wait at the old one to demote it."""
+    """Reports a former primary that restarted at a new address, where the Sentinels cannot find and demote it."""
     entries = [e for _, e in checkup.monitored]
     primary = checkup.at(entries[0].address) if len({e.address for e in entries}) == 1 else None
     if checkup.spec or primary is None or primary.role != "primary":
@@ -102,7 +102,7 @@ def _unlisted_primaries(checkup: Checkup, listed_addresses: set[Address]) -> Ite
                 _replicaof_fix(checkup, node, primary),
                 about=(node, *gone) if len(gone) == 1 else (node,),
                 why="It is probably the former primary at a new address, where the Sentinels cannot demote it. Clients "
-                "may write to either primary.",
+                "might write to either primary.",
             )
 
 
@@ -120,22 +120,22 @@ def _loop_at_end(chain: list[Node]) -> list[Node]:
 
 
 def _loop_finding(checkup: Checkup, loop: list[Node], replicas: list[Node]) -> FindingDraft:
-    """Reports servers that follow each other in a ``loop``. ``replicas`` also has the servers that follow the loop."""
+    """Reports servers that follow each other in a ``loop``. ``replicas`` are these servers and their replicas."""
     monitored = {str(checkup.at(e.address)) for _, e in checkup.monitored}
-    safe = [new for new in replicas if not any(replicaof_risk(n, new) for n in replicas if n is not new)]
+    choices = [new for new in replicas if not any(replicaof_risk(n, new) for n in replicas if n is not new)]
     fix: Fix = (
         f"{_key_counts(replicas)}: choose the server with the newest data as primary, and save a copy of the others",
         explain_command("wrong-primary"),
     )
-    if safe:
+    if choices:
         new = max(
-            safe, key=lambda n: (n.live_view.offset if n.live_view else 0, n.name in monitored, n in loop)
+            choices, key=lambda n: (n.live_view.offset if n.live_view else 0, n.name in monitored, n in loop)
         )
         others = [n for n in replicas if checkup.primary_of(n) is not new]
         fix = ("make the server with the newest data the primary:", *promote_by_hand(checkup, new, others))
     return FindingDraft(
         listed(loop),
-        f"follows itself in a loop: {' -> '.join(n.name for n in (*loop, loop[0]))} (INFO replication)",
+        f"replicates in a loop: {' -> '.join(n.name for n in (*loop, loop[0]))} (INFO replication)",
         fix,
         about=replicas,
         why="None of these servers is a primary, so all writes are refused (READONLY).",

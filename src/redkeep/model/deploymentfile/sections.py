@@ -83,25 +83,25 @@ def _validate_version(value: str) -> str:
     if not re.fullmatch(r"[0-9][0-9A-Za-z.:~+_-]*", value):
         raise BadValue(
             f"not a version: {value}",
-            "write a version such as 7.0.15, or the package's own such as 5:7.0.15-1~deb12u1",
+            "write a version such as 7.0.15, or a package version such as 5:7.0.15-1~deb12u1",
         )
     return value
 
 
 class EngineSpec(SpecModel):
-    """Which server software, and where it comes from."""
+    """The server software, and where it comes from."""
 
     flavor: Flavor = Field(description="redis or valkey.")
     source: Source = Field(
-        description="bundled: downloaded by Redkeep and copied to the hosts; package: the distribution's; tarball: "
+        description="bundled: downloaded by Redkeep and copied to the hosts; package: from the distribution; tarball: "
         "built from the source archive at `path`; binary: the server program at `path`."
     )
     version: Annotated[Text, AfterValidator(_validate_version)] | None = Field(
-        default=None, description="Pins the version. Default: the version that the source offers."
+        default=None, description="The version to install. Default: the version that the source offers."
     )
     path: Annotated[StrictStr, Field(min_length=1)] | None = Field(
         default=None,
-        description="tarball: a source archive, relative to this file; binary: the server, by its absolute "
+        description="tarball: a source archive, relative to this file; binary: the server program's absolute "
         "path on the hosts (on the host `local`, it may also be relative to this file).",
     )
 
@@ -142,7 +142,7 @@ class Suppression(SpecModel):
 
     rule: StrictStr = Field(min_length=1, description="The rule's name, as check prints it.")
     subject: Text = Field(default="*", description="What the finding is about; * matches everything.")
-    because: StrictStr = Field(min_length=1, description="The reason.")
+    because: StrictStr = Field(min_length=1, description="Why you accept the finding.")
 
 
 #: A backup location: s3:https://ENDPOINT/BUCKET/FOLDER, sftp:USER@HOST:/PATH, sftp:USER@HOST:PORT:/PATH, or /PATH.
@@ -174,7 +174,7 @@ def _parse_interval(value: Any) -> Any:
 
 
 class Keep(SpecModel):
-    """Retention: the newest backup of each hour, day and week is kept, for this number of hours, days and weeks."""
+    """How long to keep the newest backup of each hour, of each day and of each week."""
 
     hourly: Annotated[StrictInt, Field(ge=0, le=10_000)] = Field(default=24, description="Number of hours.")
     daily: Annotated[StrictInt, Field(ge=0, le=10_000)] = Field(
@@ -197,8 +197,8 @@ class BackupSpec(SpecModel):
     keep: Keep = Field(default=Keep(), description="Which scheduled backups to keep.")
     environment: tuple[Variable, ...] = Field(
         default=(),
-        description="Environment variables with the store's credentials, such as AWS_ACCESS_KEY_ID. Their values are "
-        "stored on the hosts, readable by root only.",
+        description="Environment variables with the backup store's credentials, such as AWS_ACCESS_KEY_ID. Their "
+        "values are stored on the hosts, readable by root only.",
     )
 
 

@@ -1,4 +1,4 @@
-"""Opens the source of a rescue as an ``OldDisk``: a directory, a bundle, or disks that ``helper.py`` has mounted.
+"""Opens an ``OldDisk``: a directory, a bundle (the output of ``rescue extract``), or disks that ``helper.py`` mounted.
 
 Partitions are combined into one tree according to the fstab(5) of the root partition.
 """
@@ -42,6 +42,7 @@ class Partition(Value):
     """
 
     name: str
+    #: the type of its content, such as ``btrfs`` or ``luks``
     kind: str
     begin_bytes: int = 0
     size_bytes: int = 0
@@ -132,7 +133,7 @@ class OldDisk(Value):
     def notes(self) -> list[str]:
         notes = [f"partition {part.name}: {part.note}" for part in self.partitions if part.note]
         return notes + [
-            f"partition {part.name} is not mounted by the root's fstab; --partition {part.name} reads it"
+            f"partition {part.name} is not in the old host's /etc/fstab; to read it, use --partition {part.name}"
             for part in self.partitions
             if part.root and not part.mounted_at
         ]
@@ -174,7 +175,7 @@ def open_disk(where: Path, *, partition: str = "") -> Iterator[OldDisk]:
 
 @contextmanager
 def _mention_journal_in_errors(where: Path, journal: dict[str, Any] | None) -> Iterator[None]:
-    """If the journal was not replayed, adds that to errors: a missing or unreadable file may be intact after a replay."""
+    """If the journal was not replayed, says so in errors: a replay might restore missing or unreadable files."""
     try:
         yield
     except (UsageError, UnreadableData, EngineError) as error:
@@ -209,7 +210,6 @@ def _combine_partitions(
 
 
 def _subvolumes(files: MountedFiles, partition: Partition) -> Iterator[Partition]:
-    """Yields the Btrfs subvolumes in the top directory of a partition."""
     for name, entry in files.children(partition.root).items():
         if entry.inode == _SUBVOLUME_INODE:
             root, subvolume = partition.root + b"/" + name, text_of(name)
@@ -230,12 +230,12 @@ def _root_partition(
     best = max(readable.values(), key=lambda part: _root_score(files, part), default=None)
     if best and _root_score(files, best):
         return best
-    for part in partitions:  # an unreadable partition may be the root
+    for part in partitions:  # an unreadable partition might be the root
         if part.kind in _UNMOUNTABLE_HINTS or part.note:
-            what = part.note or f"{part.kind.upper()} cannot be mounted as it is"
+            what = part.note or f"{part.kind.upper()} cannot be mounted directly"
             hint = "check that the copy is complete. On that host, try mount -o ro, or fsck on the copy"
             hint = _UNMOUNTABLE_HINTS.get(part.kind, hint)
-            hint += f". What can be read: --partition {names}" if names else ""
+            hint += f". Readable partitions: --partition {names}" if names else ""
             raise UnreadableData(what, where=f"{where}, {part.name}", next=hint)
     if not best:
         kinds = ", ".join(f"{part.name}: {part.kind or 'unknown'}" for part in partitions[:8])

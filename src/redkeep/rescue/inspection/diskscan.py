@@ -32,8 +32,6 @@ _MAX_MATCHES = 2_000
 
 @dataclass
 class DiskScan:
-    """One inspection of the old disk."""
-
     tree: Tree
     index: Index
     #: the paths that ``rescue extract`` copies
@@ -66,7 +64,7 @@ class DiskScan:
     def lines(self, path: bytes) -> list[str]:
         """Returns a file's lines, or [] if it is missing or unreadable.
 
-        An intruder may pad a file to hide lines at its end. So the start and the end of a long file are both read.
+        For a long file, only the start and the end are read: an intruder might pad a file to hide lines at its end.
         """
         try:
             with self.tree.open(path) as content:
@@ -85,7 +83,7 @@ class DiskScan:
             return []
 
     def files(self, directory: bytes) -> Iterator[bytes]:
-        """Yields the files in a directory, sorted. Follows links inside the old host's root."""
+        """Yields the files in a directory, sorted. Links are resolved on the old disk, not on this computer."""
         for name in list_names(self.tree, directory):
             path = directory.rstrip(b"/") + b"/" + name
             if is_file(self.tree, path):

@@ -19,7 +19,7 @@ from redkeep.rescue.redis.reader import DamagedRdb
 from redkeep.rescue.redis.suspects import Suspect
 
 #: Only an intruder makes Redis save here: among cron jobs, SSH keys or startup scripts, or as a PHP or JSP page.
-#: A web root alone does not show an attack: a Redis that was started in an application's directory saves there.
+#: A file in a web root is no evidence of an attack: Redis saves there if it was started in that directory.
 _SUSPICIOUS_DIRS = re.compile(
     rb"^/(?:var/spool/cron|etc/cron|etc/init\.d|etc/profile\.d|root/\.ssh|home/[^/]+/\.ssh|.*\.(?:php|jsp)$)"
 )
@@ -30,7 +30,7 @@ def in_suspicious_dir(path: bytes) -> bool:
 
 
 def attacked_through_redis(configurations: list[dict[str, Any]], files: Iterable[bytes]) -> bool:
-    """Whether Redis saved its data where cron, sshd or a web server reads it, or was configured to."""
+    """Whether Redis saved its data where cron, sshd or a web server reads it, or was configured to do so."""
     return any(map(in_suspicious_dir, (*files, *(to_bytes(config["dir"]) for config in configurations))))
 
 
@@ -41,7 +41,7 @@ _REPORTED_SETTINGS = tuple(
     "databases hz maxclients notify-keyspace-events tcp-keepalive timeout".split()
 )
 _MAX_DATA_FILES = 500
-#: Limits for a configuration with its includes. A real one has about 2,000 lines.
+#: Limits for one configuration and its included files. A normal redis.conf has about 2,000 lines.
 _MAX_INCLUDE_DEPTH, _MAX_INCLUDES, _MAX_LINES, _MAX_FILE_BYTES = 16, 100, 20_000, 1 << 20
 _MAX_CONFIGURATIONS = 200
 
@@ -71,7 +71,7 @@ def sentinel_files(scan: DiskScan) -> list[bytes]:
 def redis_data(scan: DiskScan) -> tuple[list[dict[str, Any]], list[dict[str, Any]], list[DataSet]]:
     """Returns the descriptions of all configurations and data files, and the data sets (``redis/datasets.py``).
 
-    Data files are found even if they were moved or renamed.
+    Data files are found even if they were moved or renamed. They are also marked for ``rescue extract``.
     """
     configs = _find_configs(scan)
     configured_by: dict[bytes, str] = {}  # path of a data file -> path of its configuration
@@ -81,7 +81,9 @@ def redis_data(scan: DiskScan) -> tuple[list[dict[str, Any]], list[dict[str, Any
     largest_first = [path for _, path in sorted(scan.index.redis, reverse=True)]
     paths = list(dict.fromkeys([*configured_by, *largest_first]))
     if len(paths) > _MAX_DATA_FILES:
-        what = f"{len(paths) - _MAX_DATA_FILES} smaller files of Redis: there are more than {_MAX_DATA_FILES}"
+        what = (
+            f"{len(paths) - _MAX_DATA_FILES} smaller Redis data files: the limit is {_MAX_DATA_FILES} files"
+        )
         scan.not_looked_at.append(what)
 
     def location_fields(path: bytes) -> dict[str, Any]:
@@ -137,7 +139,7 @@ def _find_configs(scan: DiskScan) -> list[dict[str, Any]]:
     configs = []
     paths = sorted(path for path in scan.by_real_path(scan.index.redis_conf) if b"sentinel" not in path)
     if len(paths) > _MAX_CONFIGURATIONS:
-        scan.not_looked_at.append(f"{len(paths) - _MAX_CONFIGURATIONS} more configurations of Redis")
+        scan.not_looked_at.append(f"{len(paths) - _MAX_CONFIGURATIONS} more Redis configuration files")
     for path in paths[:_MAX_CONFIGURATIONS]:
         settings, files = _read_config(scan, path)
         if settings.keys() & {"port", "dir", "bind", "save", "appendonly", "dbfilename"}:
@@ -161,7 +163,7 @@ def _container_config(scan: DiskScan, container: docker.Container) -> dict[str, 
     if not is_server or "--sentinel" in arguments:
         return None
     file, *options = re.split(r"\s--(?=[a-z])", f" {arguments}")
-    # Find the file on the old disk. Every path ends in a slash here, so that only whole names match.
+    # Find the file on the old disk. The added slashes keep /data from matching /data2.
     container_path = f"{file.split()[0]}/" if file.strip() else ""
     paths_on_disk = (
         f"{host_path}/" + container_path.removeprefix(f"{mount_point}/")
@@ -183,7 +185,6 @@ def _container_config(scan: DiskScan, container: docker.Container) -> dict[str, 
 
 
 def _directives(text: str) -> Iterator[tuple[str, str]]:
-    """Yields the name and value of each redis.conf directive."""
     for line in text.splitlines():
         name, value, *_ = [*line.split(maxsplit=1), "", ""]
         if name and not name.startswith("#"):
@@ -200,7 +201,7 @@ def _read_config(scan: DiskScan, path: bytes) -> tuple[dict[str, list[str]], lis
     lines_left = _MAX_LINES
 
     def matching(pattern: str) -> list[bytes]:
-        """The server's working directory is unknown, so a relative path is tried beside the configuration, then in /."""
+        """The server's working directory is unknown, so a relative path is tried in the file's directory, then in /."""
         paths = scan.matching(pattern, path.rpartition(b"/")[0]) or scan.matching(pattern, b"")
         return list(map(scan.tree.real, paths))
 
@@ -245,14 +246,14 @@ def _describe_config(path: str, settings: dict[str, list[str]], includes: list[b
         "appendonly": last_values.get("appendonly", "no"),
         "appendfilename": last_values.get("appendfilename", "appendonly.aof"),
         "appenddirname": last_values.get("appenddirname", "appendonlydir"),
-        "open": _open_reason(last_values, settings.get("user", [])),
+        "open": _why_unprotected(last_values, settings.get("user", [])),
         "settings": reported,
         "includes": list(map(text_of, includes)),
     }
 
 
-def _open_reason(settings: dict[str, str], users: list[str]) -> str:
-    """Returns why anybody could connect to the server, or "". ``users`` are the values of its ``user`` directives.
+def _why_unprotected(settings: dict[str, str], users: list[str]) -> str:
+    """Returns why an intruder could easily log in to the server, or "". ``users`` are its ``user`` directives.
 
     If the setting ``bind`` is missing, a server listens on all addresses.
     """
@@ -267,9 +268,8 @@ def _open_reason(settings: dict[str, str], users: list[str]) -> str:
         return f"no password, protected-mode no, listening on {', '.join(reachable)}"
     if not needs_password and "bind" in settings and set(reachable) & {"0.0.0.0", "*", "::"}:
         return f"no password, listening on {', '.join(reachable)}"
-    if (
-        password and len(password) < 10 and "$" not in password
-    ):  # "$" marks a variable, whose value is unknown
+    # "$" marks a variable, whose value is unknown.
+    if password and len(password) < 10 and "$" not in password:
         return f"a password of {len(password)} characters, listening on {', '.join(reachable)}"
     return ""
 
@@ -288,7 +288,7 @@ def _describe_file(scan: DiskScan, path: bytes, keys: KeyCounter, multipart: boo
     """Describes a Redis file, or returns None if it is unreadable or is not a Redis file.
 
     The file's keys are added to ``keys``, the counter of its data set. ``multipart`` is true if that data set has more
-    than one file. Then the keys are counted by name, because a later file may change or delete them.
+    than one file. Then the keys are counted by name, because a later file might change or delete them.
     """
     try:
         with scan.tree.open(path) as content:
@@ -326,7 +326,7 @@ def _describe_aof(content: Content, keys: KeyCounter) -> dict[str, Any]:
         keys.unnamed = preamble.uncounted_keys
     summary = reader.summary
     problem = summary.problem or (preamble.problem if preamble else "")
-    # There may be more keys after a damaged part.
+    # There might be more keys after a damaged part.
     keys.count_complete = keys.count_complete and (not problem or problem.startswith(TRUNCATED))
     return {
         "preamble": preamble.as_json() if preamble else None,
@@ -343,7 +343,7 @@ def _describe_aof(content: Content, keys: KeyCounter) -> dict[str, Any]:
 
 
 def _describe_suspects(suspects: list[Suspect]) -> list[dict[str, str]]:
-    """Describes up to 20 keys that an intruder may have written. Keys with cron lines or SSH keys come first."""
+    """Describes up to 20 keys that an intruder might have written. Keys with cron lines or SSH keys come first."""
     ranked = sorted(suspects, key=lambda suspect: suspect.kind != "file to plant")
     return [
         {"key": text_of(suspect.key), "value": suspect.line, "kind": suspect.kind} for suspect in ranked[:20]

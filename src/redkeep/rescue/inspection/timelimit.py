@@ -4,9 +4,7 @@ from __future__ import annotations
 
 import signal
 
-from redkeep.rescue.disk.tree import (
-    Tree,
-)
+from redkeep.rescue.disk.tree import Tree
 
 #: CPU time for one file. After ``SKIP_SECONDS``, the file is skipped. If the parser cannot be interrupted, the kernel
 #: kills the process after ``KILL_SECONDS``.
@@ -17,15 +15,15 @@ class TimeLimitExceeded(BaseException):
     """This class does not derive from ``Exception``, so that a parser cannot mistake it for a damaged file."""
 
 
-def _raise_time_limit(number: int, frame: object) -> None:
+def _raise_time_limit(signal_number: int, frame: object) -> None:
     raise TimeLimitExceeded
 
 
 class TimeLimit:
-    """Inside a ``with`` block, raises ``TimeLimitExceeded`` if one file takes too long. Each access restarts the
-    timers.
+    """Inside a ``with`` block, raises ``TimeLimitExceeded`` if one file takes too long.
 
-    ``current_file`` is the file that was opened last. Opening one of the ``slow_files`` raises ``TimeoutError``.
+    Each access to the tree restarts the timers. ``current_file`` is the file that was opened last. Opening one of the
+    ``slow_files``, which exceeded the limit earlier, raises ``TimeoutError``.
     """
 
     def __init__(self, tree: Tree) -> None:

@@ -48,7 +48,7 @@ def _owners(scan: DiskScan, paths: Iterable[str], extra_users: Iterable[str]) ->
     return {"groups": {groups[gid]: gid for gid in sorted(gids & groups.keys())}, "users": users}
 
 
-def job(source: str, partition: str, emit: Emit) -> dict[str, Any]:
+def read_facts(source: str, partition: str, emit: Emit) -> dict[str, Any]:
     """Returns the facts as a JSON value. The main keys are:
 
     - ``inspect``: the report of ``rescue inspect``.

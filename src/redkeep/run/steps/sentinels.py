@@ -10,7 +10,7 @@ from redkeep.model.plan import Step
 from redkeep.planning.desired import DesiredNode
 from redkeep.planning.hostfiles.acl import HELLO
 from redkeep.planning.hostfiles.redisconf import sentinel_settings
-from redkeep.planning.quorum import HIGHEST_EPOCH
+from redkeep.planning.quorum import MAX_PLAUSIBLE_EPOCH
 from redkeep.run.steps.context import Context
 from redkeep.run.tasks import raise_first_error
 from redkeep.wire import replies
@@ -62,7 +62,7 @@ async def point_sentinels_to(context: Context, primary: DesiredNode, *, reset: b
         return
     await asyncio.gather(*(_configure(context, node, primary) for node in nodes))
     epoch = max(await asyncio.gather(*(_current_epoch(context, node) for node in nodes))) + _EPOCH_MARGIN
-    if epoch > HIGHEST_EPOCH:
+    if epoch > MAX_PLAUSIBLE_EPOCH:
         raise EngineError(
             f"the Sentinels' epoch {epoch} is too high to come from failovers, and keeps them from accepting a new address",
             where=", ".join(n.name for n in nodes),
