@@ -88,7 +88,7 @@ def server_events(subject: str, text: str, utc_offset: str) -> Iterator[LogEvent
                     break
                 if summary.startswith("started") and was_running:
                     summary += ", after it was killed or its host failed"
-                was_running = not summary.startswith(("is stopped", "CRASHED"))
+                was_running = not summary.startswith(("is stopped", "CRASHED", "does not start"))
                 yield LogEvent(time, subject, summary.strip())
                 break
 

@@ -67,7 +67,9 @@ async def wait_for_others(context: Context, node: DesiredNode) -> None:
         return not problem
 
     if not await becomes_true(healthy, within=HEALTHY_LIMIT, poll=0.1):
-        raise _error(f"{node.name} is not restarted while other nodes are unhealthy: {problem}", node)
+        raise _error(
+            f"the restart of {node.name} cannot continue while other nodes are unhealthy: {problem}", node
+        )
 
 
 def _sentinel_problem(
