@@ -30,9 +30,9 @@ from redkeep.model.events import ignore
 from redkeep.model.targets import Access
 from redkeep.sizing.measuring import (
     MemoryModel,
-    cluster_extra,
     cluster_node,
-    empty_engine,
+    cluster_overhead,
+    empty_server,
     measure_shapes,
     used_memory,
 )
@@ -97,10 +97,10 @@ async def main(scale: float, only: str) -> None:
             continue
         binary, shape = Binary(Path(program.path), program.engine), parse(keys, value)
         shape = replace(shape, keys=round(shape.keys * scale))
-        async with empty_engine(binary, ignore) as engine:
+        async with empty_server(binary, ignore) as engine:
             standalone = await measure_shapes(engine, [shape], max_keys=shape.keys // 200)
-        for start, name in ((empty_engine, ""), (cluster_node, ", Cluster")):
-            extra = await cluster_extra(binary, ignore, shape.keys, 1) if name else MemoryModel(0, 0, 0)
+        for start, name in ((empty_server, ""), (cluster_node, ", Cluster")):
+            extra = await cluster_overhead(binary, ignore, shape.keys, 1) if name else MemoryModel(0, 0, 0)
             estimate = standalone.fixed + extra.fixed + (standalone.per_key + extra.per_key) * shape.keys
             async with start(binary, ignore) as engine:
                 used = await full(engine, shape)

@@ -222,7 +222,7 @@ def test_bundled_server_is_refused_for_another_architecture_or_an_old_glibc(site
     write(site, f"{STANDALONE}\n{BUNDLED}")
     fake_tool(site.lab, "uname", '[ "$1" = -m ] && echo aarch64 || exec /usr/bin/uname "$@"')
     site.run("apply", "--yes").error(
-        1, "a11 is aarch64", "bundled server here is for x86_64", "source: package"
+        1, "a11 is aarch64", "bundled server is built for x86_64", "source: package"
     )
     site.lab.exec("a11", "rm /usr/local/bin/uname")
     fake_tool(site.lab, "getconf", "echo glibc 2.12")

@@ -479,7 +479,7 @@ def test_maxmemory_above_the_hosts_memory_is_refused(deployment: Standalone) -> 
     assert planned.status == 1, planned.transcript
     assert [p["rule"] for p in planned.json["problems"]] == ["preflight-memory"]
     before = deployment.managed.read_text()
-    deployment("apply", "--yes").error(1, "maxmemory", "host has", "write maxmemory:")
+    deployment("apply", "--yes").error(1, "maxmemory", "host has", "set maxmemory:")
     assert deployment.managed.read_text() == before
 
 

@@ -20,18 +20,18 @@ class TcpConnection(Value):
     port: int
     address: str
     peer_port: int
-    #: the processes on the host that have the connection open; only filled by ``connections(owners=True)``
+    #: the processes on the host that have the connection open; only filled by ``connections(with_pids=True)``
     pids: frozenset[int] = frozenset()
     local_address: str = ""
 
 
-async def connections(host: Host, condition: str, *, owners: bool = False) -> list[TcpConnection]:
-    """Returns the open connections that match ``condition``, a filter of ``ss`` such as ``sport = :6379``.
+async def connections(host: Host, ss_filter: str, *, with_pids: bool = False) -> list[TcpConnection]:
+    """Returns the open connections that match ``ss_filter``, such as ``sport = :6379``.
 
-    If ``owners`` is true, also finds the processes that have each connection open. Raises ``HostError``.
+    If ``with_pids`` is true, also finds the processes that have each connection open. Raises ``HostError``.
     """
-    options = "-Htnp" if owners else "-Htn"
-    result = await host.run(f"ss {options} {shlex.quote(condition)} 2>/dev/null", check=False)
+    options = "-Htnp" if with_pids else "-Htn"
+    result = await host.run(f"ss {options} {shlex.quote(ss_filter)} 2>/dev/null", check=False)
     open_connections = []
     try:
         for line in result.stdout.splitlines():

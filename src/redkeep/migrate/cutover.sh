@@ -1,15 +1,15 @@
 #!/usr/bin/env bash
-# cutover: moves the primary role from a server (FROM) to its replica (TO). Whichever process dies, no acknowledged
+# cutover: moves the primary role from a server (FROM) to its replica (TO). Even if a process dies, no acknowledged
 # write is lost, and at most one server accepts writes. cutover.py runs this script on a host of the deployment. The
 # script finishes even if Redkeep disconnects.
 #
 # 1. FROM becomes a replica of an unused address. It refuses writes, even after a restart, but its own replicas
 #    still get its last writes.
-# 2. When TO has caught up, TO becomes the primary. If that takes over a second, FROM becomes the primary again.
-# 3. FROM replicates from TO.
+# 2. When TO has caught up, TO becomes the primary. If TO needs more than a second, FROM is the primary again.
+# 3. FROM replicates from TO, at the address FOLLOW_HOST:FOLLOW_PORT.
 #
 # The variable CLUSTER is FROM or TO if that server is in cluster mode. Such a server refuses REPLICAOF. So step 1
-# instead sets min-replicas-to-write to a value that cannot be met (NO_WRITES), step 2 takes over all hash slots, and
+# instead sets min-replicas-to-write to a value that cannot be met (NO_WRITES), in step 2 TO claims all hash slots, and
 # step 3 needs a restart, which cutover.py does.
 #
 # The variable MIN_REPLICAS is set if FROM is older than Redis 6.2 and cannot pause writes. FROM then refuses writes
@@ -32,15 +32,15 @@ exec 9>>"$LOCK" 2>/dev/null # hide bash's connection errors
 flock 9
 
 # send FROM|TO COMMAND...: sets REPLY (empty without an answer). Connections are reused, to keep the pause short.
-declare -A OPEN
+declare -A SOCKETS # FROM or TO -> file descriptor
 send() {
-    local server=$1 fd=${OPEN[$1]-} REQUESTS=''
+    local server=$1 fd=${SOCKETS[$1]-} REQUESTS=''
     local host=$1_HOST port=$1_PORT user=$1_USER password=$1_PASSWORD
     shift
     REPLY=
     if [ -z "$fd" ]; then
         exec {fd}<>"/dev/tcp/${!host}/${!port}" || return
-        OPEN[$server]=$fd
+        SOCKETS[$server]=$fd
         [ -z "${!password}" ] || send "$server" AUTH ${!user:+"${!user}"} "${!password}"
     fi
     append_request "$@"
@@ -52,9 +52,9 @@ send() {
     REPLY=${REPLY//$'\r'/}
 }
 disconnect() {
-    local fd=${OPEN[$1]}
+    local fd=${SOCKETS[$1]}
     exec {fd}<&-
-    unset "OPEN[$1]"
+    unset "SOCKETS[$1]"
     REPLY=
 }
 
@@ -98,7 +98,7 @@ fence() {
     fi
 }
 
-# promote FROM|TO: makes the server the primary.
+# promote FROM|TO
 promote() {
     case $CLUSTER,$1 in
         FROM,FROM) send FROM CONFIG SET min-replicas-to-write 0 ;;
@@ -107,7 +107,7 @@ promote() {
     esac
 }
 
-# go_back WHY: TO was not promoted, so FROM may accept writes again.
+# go_back WHY: makes FROM the primary again, and exits. Safe only if TO was not promoted.
 go_back() {
     promote FROM
     reply_ok || { echo "unsure $1" && exit; }
@@ -116,16 +116,16 @@ go_back() {
     exit
 }
 
-# read_clock: sets NOW, in microseconds. Bash before 5.0 has to start a process for it.
+# read_clock: sets NOW, in microseconds. Bash before 5.0 has no EPOCHREALTIME, so it runs date.
 read_clock() {
     NOW=${EPOCHREALTIME:-$(date +%s.%6N)}
     NOW=${NOW/./}
 }
 # within_ms N: whether less than N milliseconds have passed since the start.
-within_ms() { read_clock && [ $((NOW - begun)) -lt $(($1 * 1000)) ]; }
+within_ms() { read_clock && [ $((NOW - started_at)) -lt $(($1 * 1000)) ]; }
 
 read_clock
-begun=$NOW
+started_at=$NOW
 read_role FROM
 from_role=$ROLE
 read_role TO
@@ -141,8 +141,8 @@ if [ "$ROLE" != master ]; then # otherwise an earlier run already promoted TO
         [ "$OFFSET" != "$from_offset" ] || break
     done
     fence
-    why=$REPLY
-    [[ $why != -* ]] || { resume_writes && echo "back the old primary refuses to become a replica: $why" && exit; }
+    answer=$REPLY
+    [[ $answer != -* ]] || { resume_writes && echo "back the old primary refuses to become a replica: $answer" && exit; }
     reply_ok || { echo "unsure the old primary does not answer" && exit; }
     resume_writes
     send FROM CONFIG REWRITE
@@ -155,7 +155,7 @@ if [ "$ROLE" != master ]; then # otherwise an earlier run already promoted TO
         [ "$ROLE" = slave ] && [ "$OFFSET" = "$from_offset" ] && break
         within_ms 1000 || go_back "the new primary did not get the last writes within a second"
     done
-    # If TO does not answer, it may still have been promoted. So ask for its role before going back.
+    # If TO does not answer, it might still have been promoted. So ask for its role before going back.
     promote TO
     until reply_ok; do
         read_role TO
@@ -167,7 +167,7 @@ if [ "$ROLE" != master ]; then # otherwise an earlier run already promoted TO
     done
 fi
 read_clock
-paused=$((NOW - begun))
+paused=$((NOW - started_at))
 send TO CONFIG REWRITE
 [ "$CLUSTER" = FROM ] || send FROM REPLICAOF "$FOLLOW_HOST" "$FOLLOW_PORT"
 send FROM CONFIG REWRITE

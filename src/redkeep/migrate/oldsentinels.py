@@ -3,9 +3,9 @@
 If a primary has become a replica, its Sentinels treat it as down after ``down-after-milliseconds``, and would promote
 a second primary. So this timeout and the quorum are raised while the old server replicates from the new server.
 
-The old Sentinels may use the same name for their primary as the new Sentinels. Then they receive the new Sentinels'
-hello messages through replication. As a result, they send their clients to the new server, and list the new Sentinels
-as their peers.
+The old Sentinels might use the same name for their primary as the new Sentinels. Then the old ones receive the hello
+messages of the new ones through replication, send their clients to the new server, and list the new Sentinels as
+peers. In this case, ``Migration.primary`` holds the old server's own URL.
 """
 
 from __future__ import annotations
@@ -69,15 +69,15 @@ async def enable_failover(sides: Sides) -> None:
 
 
 async def _wait_for_primary_role(client: Client, name: str, address: Address) -> None:
-    """Waits until the Sentinel lists the old server as a primary. Before that, it would fail over at once.
+    """Waits until the Sentinel lists the old server as a primary. Until then, the original timeout causes a failover.
 
     A Sentinel reads the role every ten seconds.
     """
 
-    async def reported() -> bool:
+    async def is_listed_as_primary() -> bool:
         return (await _sentinel_master(client, name))["role-reported"] == "master"
 
-    if not await becomes_true(reported, within=30):
+    if not await becomes_true(is_listed_as_primary, within=30):
         what = "a Sentinel still lists the old server as a replica, so its failover stays disabled"
         raise EngineError(what, where=str(address), next="repeat the command")
 
@@ -88,17 +88,17 @@ async def _announce_old_primary(sides: Sides, name: str) -> None:
     It sends them a hello message with a higher epoch, as another Sentinel would after a failover.
     """
 
-    async def read(field: str) -> list[int]:
+    async def read_from_all(field: str) -> list[int]:
         return [
             int((await _sentinel_master(client, name))[field]) async for _, client in _each_sentinel(sides)
         ]
 
-    epoch, old = max(await read("config-epoch")) + 1, sides.old_address
+    epoch, old = max(await read_from_all("config-epoch")) + 1, sides.old_address
     hello = f"{NOWHERE.host},{NOWHERE.port},{'0' * 40},{epoch},{name},{old.host},{old.port},{epoch}"
     async for _, client in _each_sentinel(sides):
         await client.all([("PUBLISH", HELLO, hello), ("SENTINEL", "RESET", name)])
     for _ in range(30):  # Sentinels announce themselves every two seconds
-        peer_counts = await read("num-other-sentinels")
+        peer_counts = await read_from_all("num-other-sentinels")
         if min(peer_counts) >= len(peer_counts) - 1:
             return
         await asyncio.sleep(1)
@@ -108,7 +108,7 @@ async def _announce_old_primary(sides: Sides, name: str) -> None:
 
 
 async def remove_monitor(sides: Sides) -> None:
-    """Removes the old server from its Sentinels."""
+    """Makes the old Sentinels stop monitoring the old server."""
     if not sides.migration.sentinels:
         return
     async for _, client in _each_sentinel(sides):
@@ -117,14 +117,13 @@ async def remove_monitor(sides: Sides) -> None:
 
 
 async def _sentinel_master(client: Client, name: str) -> dict[str, str]:
-    """Returns a Sentinel's state and settings for the primary ``name``."""
     return replies.flat_map(await client.call("SENTINEL", "MASTER", name))
 
 
 async def _each_sentinel(sides: Sides) -> AsyncIterator[tuple[Address, Client]]:
     """Yields a connection to each old Sentinel.
 
-    Normally the first Sentinel is asked for its peers. If its peers may include new Sentinels, the addresses that were
+    Normally the first Sentinel is asked for its peers. If its peers might include new Sentinels, the addresses that were
     stored earlier are used instead.
     """
     target = parse_target(sides.migration.url)
@@ -138,9 +137,9 @@ async def _each_sentinel(sides: Sides) -> AsyncIterator[tuple[Address, Client]]:
                 raise WireError(
                     f"a Sentinel of the old server does not answer: {contact.visit.detail or contact.visit.login_detail}",
                     where=str(address),
-                    next="start it, then try again"
+                    next="start that Sentinel, then try again"
                     if sides.migration.primary
-                    else "start it, or let the others forget it (SENTINEL RESET), then try again",
+                    else "start that Sentinel, or run SENTINEL RESET on the other Sentinels, then try again",
                 )
             if address == target.address and not sides.migration.primary:
                 others = await contact.client.call("SENTINEL", "SENTINELS", target.name)

@@ -17,7 +17,7 @@ from redkeep.observe.advertised import advertised_addresses
 
 
 def merge_aliases(checkup: Checkup, named: Collection[Address]) -> Checkup:
-    """Drops unreachable nodes that are only aliases of other nodes, unless the user gave their address (``named``)."""
+    """Records the aliases. Drops unreachable nodes at an alias, unless the user gave that address (``named``)."""
     node_of_alias = aliases(checkup)
     nodes = tuple(
         n for n in checkup.nodes if n.live_view or n.address not in node_of_alias or n.address in named
@@ -26,9 +26,9 @@ def merge_aliases(checkup: Checkup, named: Collection[Address]) -> Checkup:
 
 
 def aliases(checkup: Checkup) -> Mapping[Address, str]:
-    """Returns address -> node name, for addresses at which no node was observed."""
+    """Returns alias -> node name. An alias is an address that belongs to exactly one node, and is not its main address."""
     reachable = replace(checkup, nodes=tuple(n for n in checkup.nodes if n.live_view), aliases={})
-    answering = {n.address for n in reachable.nodes}
+    live_addresses = {n.address for n in reachable.nodes}
     owners: dict[Address, set[str]] = defaultdict(set)
     for advertised in advertised_addresses(reachable):
         owner = reachable.by_id(advertised.identity) if advertised.identity else None
@@ -43,7 +43,7 @@ def aliases(checkup: Checkup) -> Mapping[Address, str]:
     return {
         address: next(iter(names))
         for address, names in owners.items()
-        if len(names) == 1 and address not in answering and not is_loopback(address.host)
+        if len(names) == 1 and address not in live_addresses and not is_loopback(address.host)
     }
 
 

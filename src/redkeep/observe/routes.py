@@ -27,20 +27,23 @@ class Visitors:
     visits: dict[str, dict[Address, Visit]] = field(default_factory=lambda: defaultdict(dict))
     #: address -> the host through which it was queried
     routed_via: dict[Address, str] = field(default_factory=dict)
-    #: Where loopback addresses lead. This is another host only if the user gave a loopback address, and a server
-    #: answers at that address on the other host but not on this computer.
+    #: The host that loopback addresses refer to. It is another host only if the user gave a loopback address, and
+    #: a server answers at that address on the other host but not on this computer.
     loopback_host: str = HERE
 
     async def examine(self, address: Address, *, from_trusted: bool, seed: bool) -> Answer:
-        """Like ``Visitor.examine``, with the fallback to other hosts. ``seed`` is true if the user gave the address."""
+        """Reads a node from this computer or else from another host. Records in ``visits`` which hosts reach the node.
+
+        ``seed`` is true if the user gave the address. For ``from_trusted``, see ``Visitor.connect``.
+        """
         if is_loopback(address.host) and self.loopback_host != HERE:
             return await self._examine_from(self.loopback_host, address, from_trusted)
-        (visit, report), others = await asyncio.gather(
+        (visit, report), other_visits = await asyncio.gather(
             self.here.examine(address, from_trusted=from_trusted),
             asyncio.gather(*(v.visit(address, from_trusted=from_trusted) for v in self.others.values())),
         )
         self.visits[HERE][address] = visit
-        for name, other in zip(self.others, others, strict=True):
+        for name, other in zip(self.others, other_visits, strict=True):
             self.visits[name][address] = other
         if visit.connects or (is_loopback(address.host) and not seed):
             return visit, report

@@ -3,8 +3,7 @@
 A vantage point (``--from``) is a host from which Redkeep tests whether the nodes are reachable. On a host that is given
 with ``--ssh``, Redkeep examines the operating system and the server processes.
 
-
-Aliases, keys and host key prompts work as in ``apply``. An unreachable host is reported and skipped.
+SSH aliases, keys and host key prompts work as in ``apply``. An unreachable host is reported and skipped.
 """
 
 from __future__ import annotations
@@ -49,8 +48,8 @@ class HostSelection(Value):
     @property
     def known_hosts(self) -> Path:
         """The file for accepted host keys. Without a deployment, it is in the user's XDG state folder."""
-        state = Path(os.environ.get("XDG_STATE_HOME") or "~/.local/state").expanduser()
-        return (self.folder or state / "redkeep") / "known_hosts"
+        xdg_state = Path(os.environ.get("XDG_STATE_HOME") or "~/.local/state").expanduser()
+        return (self.folder or xdg_state / "redkeep") / "known_hosts"
 
 
 @dataclass
@@ -59,49 +58,51 @@ class VantagePoints:
 
     vantages: dict[str, Host] = field(default_factory=dict)
     to_examine: dict[str, Host] = field(default_factory=dict)
-    #: the names of the reachable vantage points, including this computer if the user asked for it
+    #: the names of the reachable vantage points, including this computer if the user named it as one
     names: tuple[str, ...] = ()
     errors: dict[str, RedkeepError] = field(default_factory=dict)
     skipped_hosts: tuple[SkippedHost, ...] = ()
     ssh_options: tuple[str, ...] = ()
 
     def visitors(self, visitor: Visitor) -> dict[str, Visitor]:
-        """Returns a copy of the visitor for each vantage point. The copies share the set of known run IDs."""
+        """Copies ``visitor``, which connects to nodes, for each vantage point. The copies share the known run IDs."""
         return {name: _visitor_on(host, visitor) for name, host in self.vantages.items()}
 
 
 @contextlib.asynccontextmanager
 async def vantage_points(
-    wanted: HostSelection,
+    selection: HostSelection,
     accept: Accept,
-    ready: Mapping[str, Host] | None = None,
+    reused: Mapping[str, Host] | None = None,
     failed: Mapping[str, RedkeepError] | None = None,
 ) -> AsyncIterator[VantagePoints]:
     """Opens the sessions, and closes them on exit. Raises ``UsageError`` for an invalid login.
 
-    The caller can pass sessions that are already open as ``ready``. They are reused and left open. ``failed`` has the
-    errors of the hosts among them that could not be reached.
+    ``accept`` asks the user about unknown host keys. ``reused`` are sessions of the caller, which stay open. ``failed``
+    has the errors of those ``reused`` hosts that could not be reached.
     """
-    logins = list(dict.fromkeys([*wanted.vantages, *wanted.to_examine, *wanted.from_file]))
+    logins = list(dict.fromkeys([*selection.vantages, *selection.to_examine, *selection.from_file]))
     for login in logins:
         if not _LOGIN.fullmatch(login):
             hint = "write user@host, user@host:port, or a name from ~/.ssh/config"
             raise UsageError(f"not an SSH login: {login!r}", where="redkeep check", next=hint)
-    configured = {h.name: (h.ssh, h.fingerprint) for h in wanted.spec.hosts} if wanted.spec else {}
+    configured = {h.name: (h.ssh, h.fingerprint) for h in selection.spec.hosts} if selection.spec else {}
     # A host's name is its login without the user, unless two logins would then have the same name.
-    short = {login: login.rpartition("@")[2] for login in logins if login != HERE}
-    names = {login: login if [*short.values()].count(name) > 1 else name for login, name in short.items()}
+    bare_hosts = {login: login.rpartition("@")[2] for login in logins if login != HERE}
+    names = {
+        login: login if [*bare_hosts.values()].count(name) > 1 else name for login, name in bare_hosts.items()
+    }
     to_open = {
         name: configured.get(login, (login, None))
         for login, name in names.items()
-        if name not in (ready or {})
+        if name not in (reused or {})
     }
-    sessions = await open_hosts(to_open, HostKeys(wanted.known_hosts, accept), ours=False)
+    sessions = await open_hosts(to_open, HostKeys(selection.known_hosts, accept), ours=False)
     try:
-        hosts, errors = {**(ready or {}), **sessions.hosts}, {**(failed or {}), **sessions.failed}
-        requested = [names[n] for n in (*wanted.vantages, *wanted.to_examine) if n != HERE]
-        vantages = [names.get(n, HERE) for n in wanted.vantages]
-        to_examine = [names[n] for n in dict.fromkeys((*wanted.to_examine, *wanted.from_file))]
+        hosts, errors = {**(reused or {}), **sessions.hosts}, {**(failed or {}), **sessions.failed}
+        requested = [names[n] for n in (*selection.vantages, *selection.to_examine) if n != HERE]
+        vantages = [names.get(n, HERE) for n in selection.vantages]
+        to_examine = [names[n] for n in dict.fromkeys((*selection.to_examine, *selection.from_file))]
         yield VantagePoints(
             vantages={n: hosts[n] for n in vantages if n != HERE and n not in errors},
             to_examine={n: hosts[n] for n in to_examine if n not in errors},
@@ -111,7 +112,7 @@ async def vantage_points(
                 *(SkippedHost(n, "vantage", errors[n].what, errors[n].next) for n in vantages if n in errors),
                 *(SkippedHost(n, "host", errors[n].what, errors[n].next) for n in to_examine if n in errors),
             ),
-            ssh_options=ssh_options(wanted.known_hosts),
+            ssh_options=ssh_options(selection.known_hosts),
         )
     finally:
         await sessions.close()

@@ -4,8 +4,8 @@
     moves = rebalance(current, weights={"sz-1:6379": 2.0})
     steps = move_steps(desired, moves, why="even shares")
 
-A shard is named after its current primary. A source gives up its highest slots first. This moves a few large ranges,
-which matters because each atomic migration has a fixed cost.
+A shard is named after its current primary. A source shard gives up its highest slots first, so the slots move in a few
+large ranges. That matters because each atomic migration has a fixed cost.
 """
 
 from __future__ import annotations
@@ -30,8 +30,8 @@ MoveMethod = Literal["atomic", "migrate"]
 #: 9.1, 0.05 on Redis 8.6).
 ATOMIC_PAUSE_SECONDS = 0.2
 
-#: When balancing by keys or memory, which change constantly, a deviation below this fraction of a shard's share is
-#: ignored. (redis-cli also uses 2 %.)
+#: When balancing by keys or memory, which change constantly, a deviation below this fraction of a shard's ideal
+#: size is ignored. (redis-cli also uses 2 %.)
 _TOLERANCE = 0.02
 #: Number of slots that get test writes to measure client latency.
 _PROBE_SLOTS = 8
@@ -45,9 +45,9 @@ class Shard(Value):
     name: str
     slots: tuple[SlotRange, ...]
     keys: int = 0
-    #: the bytes that its keys use
+    #: the bytes that the shard's keys use
     memory: int = 0
-    #: slot -> its number of keys or bytes; if this is empty, all slots count as equally large
+    #: slot -> number of keys or bytes in that slot; if empty, all slots count as equally large
     sizes: Mapping[int, float] = field(default_factory=dict)
 
     @property
@@ -78,7 +78,7 @@ class SlotMove(Value):
 
 
 def current_shards(desired: Desired, observed: Observed) -> tuple[Shard, ...]:
-    """Returns a shard for every reachable primary, with or without slots, in placement order."""
+    """Returns a shard for every reachable primary, with or without slots, in the order of ``desired``."""
     return tuple(
         Shard(node.name, view.cluster.me.slots, view.keys, data_bytes(view.info))
         for node, view in desired.answering_servers(observed)
@@ -96,8 +96,8 @@ def rebalance(
 ) -> tuple[SlotMove, ...]:
     """Returns the fewest slot moves that size the shards in proportion to their weights.
 
-    The default weight is 1, and 0 empties a shard. A second run moves nothing: slot counts are integers, and keys and
-    memory have a tolerance.
+    The default weight is 1, and 0 empties a shard. Balanced shards need no moves: slot counts are rounded, and keys
+    and memory have a tolerance.
     """
     weight = {s.name: (weights or {}).get(s.name, 1.0) for s in current}
     if sum(weight.values()) <= 0:
@@ -116,11 +116,11 @@ def drain_shard(current: Sequence[Shard], name: str) -> tuple[SlotMove, ...]:
     source = next(s for s in current if s.name == name)
     if not others:
         raise ValueError("the only shard cannot be emptied")
-    wanted = {name: 0} | {s.name: s.count for s in others}
+    slot_counts = {name: 0} | {s.name: s.count for s in others}
     for _ in range(source.count):
-        smallest = min(others, key=lambda s: wanted[s.name])
-        wanted[smallest.name] += 1
-    return distribute(current, wanted)
+        smallest = min(others, key=lambda s: slot_counts[s.name])
+        slot_counts[smallest.name] += 1
+    return distribute(current, slot_counts)
 
 
 def take_slots(
@@ -128,19 +128,19 @@ def take_slots(
 ) -> tuple[SlotMove, ...]:
     """Moves ``count`` slots to ``target``, taken from the sources in proportion to their slot counts.
 
-    Raises ``ValueError`` if the sources have too few.
+    Raises ``ValueError`` if the sources have too few slots.
     """
-    donors = [s for s in current if s.name in sources and s.name != target]
-    total = sum(s.count for s in donors)
-    if not donors:
-        raise ValueError(f"--from and --to are the same shard, that of {target}")
+    from_shards = [s for s in current if s.name in sources and s.name != target]
+    total = sum(s.count for s in from_shards)
+    if not from_shards:
+        raise ValueError(f"--from and --to are the same shard (primary: {target})")
     if count > total:
         raise ValueError(f"cannot move {count} slots: the sources have only {total} slots")
-    counts = {s.name: s.count for s in donors}
+    counts = {s.name: s.count for s in from_shards}
     taken = _apportion(count, counts, counts)
     return tuple(
         SlotMove(s.name, target, to_ranges(in_ranges(s.slots)[-taken[s.name] :]))
-        for s in donors
+        for s in from_shards
         if taken[s.name]
     )
 
@@ -158,22 +158,22 @@ def remaining_moves(current: Sequence[Shard], wanted: Mapping[str, Iterable[int]
 
 def emptied_shards(current: Iterable[Shard], moves: Iterable[SlotMove]) -> tuple[str, ...]:
     """Returns the shards that have no slots left after the moves."""
-    change: Counter[str] = Counter()
+    slots_gained: Counter[str] = Counter()
     for move in moves:
-        change[move.source] -= move.count
-        change[move.target] += move.count
-    return tuple(s.name for s in current if s.count and s.count + change[s.name] <= 0)
+        slots_gained[move.source] -= move.count
+        slots_gained[move.target] += move.count
+    return tuple(s.name for s in current if s.count and s.count + slots_gained[s.name] <= 0)
 
 
 def probe_slots(current: Sequence[Shard], plan: Plan) -> list[int]:
     """Returns the slots for measuring client latency: the first slot of each move, and one that its source keeps."""
-    kept = {shard.name: in_ranges(shard.slots) for shard in current}
+    slots_of = {shard.name: in_ranges(shard.slots) for shard in current}
     chosen: dict[int, None] = {}
     for step in plan:
         if step.action == "move-slots":
             moved = in_ranges(step.args["slots"])
-            remaining = [slot for slot in kept.get(step.node, ()) if slot not in moved]
-            chosen |= dict.fromkeys((moved[0], *remaining[:1]))
+            staying = [slot for slot in slots_of.get(step.node, ()) if slot not in moved]
+            chosen |= dict.fromkeys((moved[0], *staying[:1]))
     return list(chosen)[:_PROBE_SLOTS]
 
 
@@ -188,17 +188,16 @@ def slots_by_target(moves: Iterable[SlotMove]) -> dict[str, tuple[SlotRange, ...
 def move_steps(desired: Desired, moves: Iterable[SlotMove], *, why: str) -> Iterator[Step]:
     """Yields one ``move-slots`` step per move. The steps run in parallel."""
     for move in moves:
-        ends = {"from": move.source, "to": move.target}
-        yield desired.node(move.source).step("move", "move-slots", why, slots=move.slots, **ends)
+        nodes = {"from": move.source, "to": move.target}
+        yield desired.node(move.source).step("move", "move-slots", why, slots=move.slots, **nodes)
 
 
-def settle_steps(desired: Desired, observed: Observed, also: Iterable[int] = ()) -> Iterator[Step]:
+def settle_steps(desired: Desired, observed: Observed, stray_slots: Iterable[int] = ()) -> Iterator[Step]:
     """Yields one step that repairs ("settles") all slots whose move was interrupted, if there are any.
 
-    ``also`` are further slots to repair, which have keys on a node that does not own them. Cluster views do not show
-    this.
+    ``stray_slots`` are repaired too. They have keys on a node that does not own them, which CLUSTER NODES does not show.
     """
-    slots = sorted({*unsettled_slots(cluster_views(desired, observed)), *also})
+    slots = sorted({*unsettled_slots(cluster_views(desired, observed)), *stray_slots})
     if slots:
         why = "a hash slot was left in the middle of a move"
         if len(slots) > 1:
@@ -230,15 +229,15 @@ def primary_of_node(name: str, desired: Desired, observed: Observed) -> DesiredN
     view = views.get(name)
     if view is None:
         return None
-    wanted = view.my_id if view.me.is_primary else view.me.primary_id
-    return next((desired.node(n) for n, v in views.items() if v.my_id == wanted), None)
+    primary_id = view.my_id if view.me.is_primary else view.me.primary_id
+    return next((desired.node(n) for n, v in views.items() if v.my_id == primary_id), None)
 
 
 def move_method(observed: Observed, source: str, target: str, max_pause: float | None) -> MoveMethod:
     """Chooses how to move slots: by atomic migration, or key by key with MIGRATE.
 
     Atomic migration needs support on both nodes, and it pauses clients. ``max_pause`` is the longest allowed pause in
-    seconds, or ``None`` for no limit. It is ignored if a node has several databases, because MIGRATE handles only one.
+    seconds, or ``None`` for no limit. It is ignored if a node has several databases: MIGRATE handles only one.
     """
     views = [observed.views.get(name) for name in (source, target)]
     supported = any(all(v and v.engine.supports(c) for v in views) for c in _ATOMIC)
@@ -257,18 +256,18 @@ def _apportion(
     total = sum(weight.values()) or 1.0
     exact = {name: count * w / total for name, w in weight.items()}
     shares = {name: int(part) for name, part in exact.items()}
-    left = count - sum(shares.values())
-    # The rest goes to the shards that lost most by rounding. But if the shares are not capped, shards that
+    remainder = count - sum(shares.values())
+    # The remainder goes to the shards that lost most by rounding. But if the shares are not capped, shards that
     # already have more than their share come first, so that their extra slot need not move.
     order = sorted(
         (n for n in weight if weight[n] > 0),
         key=lambda n: (capped or slots_now[n] <= shares[n], shares[n] - exact[n]),
     )
-    while left:
+    while remainder:
         for name in order:
-            if left and (not capped or shares[name] < slots_now[name]):
+            if remainder and (not capped or shares[name] < slots_now[name]):
                 shares[name] += 1
-                left -= 1
+                remainder -= 1
     return shares
 
 
@@ -314,7 +313,7 @@ def distribute(
                 surplus[source] -= size
                 surplus[target] += size
         if is_emptied and remaining[source]:
-            neediest = min((n for n in surplus if wanted[n] > 0), key=lambda n: surplus[n])
-            moves.setdefault((source, neediest), []).extend(remaining[source])
+            emptiest = min((n for n in surplus if wanted[n] > 0), key=lambda n: surplus[n])
+            moves.setdefault((source, emptiest), []).extend(remaining[source])
             remaining[source] = []
     return tuple(SlotMove(a, b, to_ranges(slots)) for (a, b), slots in moves.items())

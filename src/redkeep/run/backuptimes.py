@@ -13,13 +13,13 @@ from redkeep.run.deployment import Deployment
 
 async def backup_times(deployment: Deployment, hosts: Mapping[str, Host]) -> BackupTimes | None:
     """Returns the times and the first problem that the hosts recorded, or ``None`` if no backups are scheduled."""
-    spec = deployment.spec.backup
-    if spec is None or spec.every is None:
+    settings = deployment.spec.backup
+    if settings is None or settings.every is None:
         return None
     folder = f"{deployment.layout.base}/backup"
 
-    async def read_all(name: str) -> list[str]:
-        return await asyncio.gather(*(_read(host, f"{folder}/{name}") for host in hosts.values()))
+    async def read_all(file_name: str) -> list[str]:
+        return await asyncio.gather(*(_read(host, f"{folder}/{file_name}") for host in hosts.values()))
 
     # the file "proved" holds the time of the newest verified snapshot
     snapshots = [times[0] for text in await read_all("proved") if (times := _times(text))]
@@ -29,9 +29,11 @@ async def backup_times(deployment: Deployment, hosts: Mapping[str, Host]) -> Bac
         read_all("problem-writes"), read_all("problem-due")
     )
     problems = [
-        f"{host}: {of_writes or of_snapshot}"
-        for host, of_writes, of_snapshot in zip(hosts, write_problems, snapshot_problems, strict=True)
-        if of_writes or of_snapshot
+        f"{host}: {write_problem or snapshot_problem}"
+        for host, write_problem, snapshot_problem in zip(
+            hosts, write_problems, snapshot_problems, strict=True
+        )
+        if write_problem or snapshot_problem
     ]
     # The file "writes" holds the time up to which writes are backed up. If some of these writes are not verified yet,
     # it also holds the time of the oldest unverified write.

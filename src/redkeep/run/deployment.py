@@ -259,7 +259,7 @@ class Deployment:
         views = await oldnodes.with_command_stats(
             self.fleet, [n for n in desired.all_nodes if n.name in old_nodes], views
         )
-        self.fleet.close_unused()
+        self.fleet.close_preconnected()
         return views
 
     async def _update_membership(self) -> bool:

@@ -1,4 +1,4 @@
-"""Holds a session to each host of a deployment, and the connections to nodes that use these sessions."""
+"""Holds an SSH session to each host of a deployment. The connections to the nodes run through these sessions."""
 
 from __future__ import annotations
 
@@ -36,7 +36,7 @@ Connection = tuple[asyncio.StreamReader, asyncio.StreamWriter]
 def layout_for(spec: Spec, *, base: str | None, systemd: bool) -> Layout:
     """Returns the paths on the hosts. ``base`` overrides the default folder (for the demo).
 
-    Without systemd, servers run as the current user, since nothing could switch users safely at every restart.
+    Without systemd, servers run as the current user, because only systemd can safely switch the user at every restart.
     """
     user = service_user(spec.name) if systemd else ""
     if base:
@@ -59,7 +59,7 @@ class Fleet:
     fact_errors: dict[str, RedkeepError] = field(default_factory=dict)
     #: the login of Redkeep's admin user
     login: Login | None = None
-    #: node -> the login to use while the deployment's own users may not exist yet
+    #: node -> the login to use while the deployment's own users might not exist yet
     logins: dict[str, Login] = field(default_factory=dict)
     #: a context that trusts the deployment's CA, as applications do
     tls: ssl.SSLContext | None = None
@@ -70,7 +70,6 @@ class Fleet:
 
     @property
     def reachable_hosts(self) -> dict[str, Host]:
-        """The hosts that could be reached."""
         return {name: host for name, host in self.hosts.items() if name not in self.failed}
 
     def none_reachable_error(self) -> HostUnreachable:
@@ -83,25 +82,24 @@ class Fleet:
             next="check this computer's network (Wi-Fi, VPN) and your SSH keys, and test the login with ssh",
         )
 
-    async def facts(self, wanted: Mapping[str, facts.FactsQuery]) -> dict[str, HostFacts | Unreachable]:
-        """Reads the facts of all hosts concurrently."""
+    async def facts(self, queries: Mapping[str, facts.FactsQuery]) -> dict[str, HostFacts | Unreachable]:
+        """Reads memory, ports and other facts of the hosts in ``queries``. Replaces ``fact_errors``."""
 
         async def read(name: str) -> HostFacts | Unreachable:
             if name in self.failed:
                 return Unreachable(self.failed[name].what)
             try:
-                return await facts.gather_facts(self.hosts[name], wanted[name])
+                return await facts.gather_facts(self.hosts[name], queries[name])
             except HostError as error:
                 self.fact_errors[name] = error
                 return Unreachable(error.what)
 
         self.fact_errors = dict(self.failed)
-        return dict(zip(wanted, await asyncio.gather(*map(read, wanted)), strict=True))
+        return dict(zip(queries, await asyncio.gather(*map(read, queries)), strict=True))
 
     async def views(self, nodes: Iterable[DesiredNode]) -> dict[str, NodeView | Unreachable]:
-        """Calls ``view`` for these nodes concurrently."""
-        wanted = list(nodes)
-        return dict(zip((n.name for n in wanted), await asyncio.gather(*map(self.view, wanted)), strict=True))
+        nodes = list(nodes)
+        return dict(zip((n.name for n in nodes), await asyncio.gather(*map(self.view, nodes)), strict=True))
 
     async def view(self, node: DesiredNode) -> NodeView | Unreachable:
         """Returns what the node reports about itself: its role, its replication state, its settings."""
@@ -110,10 +108,10 @@ class Fleet:
         except WireError as error:
             self.drop(node)
             failure = unreachable(error)
-            hung_up = isinstance(error.__cause__, ConnectionError | EOFError | ssl.SSLEOFError)
-            if failure.refused or not (hung_up or failure.reason.startswith(TOO_MANY_CLIENTS)):
+            closed_by_node = isinstance(error.__cause__, ConnectionError | EOFError | ssl.SSLEOFError)
+            if failure.refused or not (closed_by_node or failure.reason.startswith(TOO_MANY_CLIENTS)):
                 return failure
-            # The server may have reached maxclients. If so, report the number of connections per client address.
+            # The server might have reached maxclients. If so, report the number of connections per client address.
             clients: tuple[tuple[str, int], ...] = ()
             with contextlib.suppress(HostError):
                 sockets = await connections(self.hosts[node.host], f"sport = :{node.port}")
@@ -134,8 +132,7 @@ class Fleet:
 
         await asyncio.gather(*map(connect, nodes))
 
-    def close_unused(self) -> None:
-        """Closes the unused connections that ``preconnect`` opened."""
+    def close_preconnected(self) -> None:
         while self._preconnected:
             _, (_, writer) = self._preconnected.popitem()
             writer.close()
@@ -164,7 +161,7 @@ class Fleet:
 
     async def expiring_client(self, node: DesiredNode, seconds: int) -> Client:
         """Opens a connection that the host closes after ``seconds``, so that no delayed command can reach the node."""
-        # This script on the host copies bytes between the session and the node until the time is over.
+        # This script on the host copies bytes between the session and the node for ``seconds``.
         relay = (
             f"exec 3<>/dev/tcp/127.0.0.1/{node.port} || exit; cat <&3 & timeout {seconds} cat >&3; kill $!"
         )
@@ -197,7 +194,7 @@ class Fleet:
         return await (await self.client(node)).call(*command)
 
     async def close(self) -> None:
-        self.close_unused()
+        self.close_preconnected()
         for client in self._clients.values():
             client.close()
         self._clients.clear()

@@ -51,7 +51,7 @@ class Verified:
 
     @property
     def verified(self) -> dict[str, Any]:
-        """The results of the checks, for the command's JSON output."""
+        """The part of the command's JSON output that lists the checks."""
         return {"ok": self.ok, "checks": [c.as_json() for c in self.checks]}
 
 
@@ -74,8 +74,8 @@ def _check_nodes(desired: Desired, views: Mapping[str, NodeView | Unreachable]) 
     unreachable = [f"{n}: {v.reason}" for n, v in views.items() if isinstance(v, Unreachable)]
     yield Check("every node answers", not unreachable, "; ".join(unreachable[:5]))
     reachable = {n: v for n, v in views.items() if isinstance(v, NodeView)}
-    broken = [n for n, v in reachable.items() if v.role == "replica" and not v.link_up]
-    yield Check("every replica is linked", not broken, ", ".join(broken[:5]))
+    link_down = [n for n, v in reachable.items() if v.role == "replica" and not v.link_up]
+    yield Check("every replica is linked", not link_down, ", ".join(link_down[:5]))
     if desired.spec.mode == "cluster":
         yield from _check_cluster(reachable)
     else:
@@ -87,13 +87,13 @@ def _check_nodes(desired: Desired, views: Mapping[str, NodeView | Unreachable]) 
 
 def _check_cluster(reachable: dict[str, NodeView]) -> Iterator[Check]:
     views = {n: v.cluster for n, v in reachable.items() if v.cluster}
-    down = [n for n, v in views.items() if not v.state_ok]
-    yield Check("every node reports a healthy cluster", not down, ", ".join(down[:5]))
+    unhealthy = [n for n, v in views.items() if not v.state_ok]
+    yield Check("every node reports a healthy cluster", not unhealthy, ", ".join(unhealthy[:5]))
     slot_maps = {
         n: tuple(sorted((r.first, r.last, m.id) for m in v.nodes for r in m.slots)) for n, v in views.items()
     }
-    covered = all(sum(last - first + 1 for first, last, _ in m) == SLOTS for m in slot_maps.values())
-    yield Check("all 16384 hash slots are served", covered)
+    all_served = all(sum(last - first + 1 for first, last, _ in m) == SLOTS for m in slot_maps.values())
+    yield Check("all 16384 hash slots are served", all_served)
     yield Check("all nodes agree on the owners of the slots", len(set(slot_maps.values())) == 1)
     disconnected = {
         n
@@ -110,8 +110,8 @@ def _check_sentinels(desired: Desired, reachable: dict[str, NodeView]) -> Iterat
     entries = desired.sentinel_entries(reachable)
     yield Check("every Sentinel watches the primary", len(entries) == len(desired.sentinels))
     yield Check("the Sentinels agree on the primary", len({e.address for e in entries.values()}) == 1)
-    others, replicas = len(desired.sentinels) - 1, len(desired.servers) - 1
-    yield Check("every Sentinel knows the others", all(len(e.sentinels) >= others for e in entries.values()))
+    peers, replicas = len(desired.sentinels) - 1, len(desired.servers) - 1
+    yield Check("every Sentinel knows the others", all(len(e.sentinels) >= peers for e in entries.values()))
     yield Check(
         "every Sentinel knows all replicas", all(len(e.replicas) >= replicas for e in entries.values())
     )
@@ -122,7 +122,7 @@ def _check_sentinels(desired: Desired, reachable: dict[str, NodeView]) -> Iterat
 async def _check_writes(
     deployment: Deployment, desired: Desired, views: Mapping[str, NodeView | Unreachable]
 ) -> list[Check]:
-    """Writes a key on every shard, at its primary's announced address, as the application's user."""
+    """Writes, reads and deletes a key on every shard, at its primary's announced address, as the application's user."""
     observed, semaphore = Observed({}, views), asyncio.Semaphore(32)
 
     async def check(node: DesiredNode) -> Check:
@@ -134,7 +134,7 @@ async def _check_writes(
 
 
 def _client_host(deployment: Deployment) -> tuple[Host, str]:
-    """Returns the host to connect from, and its name for messages.
+    """Returns the host from which the test key is written, and its name for messages.
 
     That is this computer if the deployment is local, or if the deployment file sets ``clients: public``.
     """
@@ -155,7 +155,7 @@ async def _check_write(deployment: Deployment, node: DesiredNode, slots: Sequenc
     key = next(k for k in keys if not slots or any(key_slot(k.encode()) in span for span in slots))
     value = secrets.token_hex(8)
     opener = partial(host.connect, node.network.for_clients, node.port, timeout=5.0)
-    # Trusts the deployment's CA, like a client that has the CA file. The addresses in a server's certificate are not
+    # Trust the deployment's CA, like a client that has the CA file. The addresses in a server's certificate are not
     # checked here: they were checked when the certificate was issued.
     tls = deployment.fleet.tls if node.network.tls else None
     try:

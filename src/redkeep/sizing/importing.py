@@ -29,9 +29,9 @@ def response_rows(response: Any, file_name: str) -> list[Row]:
             if "PriceInfo" in response:
                 return [_alibaba_price_row(response["PriceInfo"]["Price"], file_name)]
         except (KeyError, TypeError, AttributeError) as error:
-            raise ValueError(f"a field is missing or has another form: {error}") from None
+            raise ValueError(f"a field is missing or has an unexpected type: {error}") from None
     raise ValueError(
-        "not an answer of DescribeZoneInstanceConfigInfos, DescribeInstanceTypes or DescribePrice"
+        "not a response of DescribeZoneInstanceConfigInfos, DescribeInstanceTypes or DescribePrice"
     )
 
 
@@ -59,7 +59,7 @@ def _tencent_rows(items: list[dict[str, Any]]) -> list[Row]:
 
 
 def _tencent_monthly_price(price: Mapping[str, Any]) -> float:
-    """Returns the prepaid monthly price, or else the price of 730 hours. Hours get cheaper after the 96th and 360th."""
+    """Returns the prepaid monthly price, or else the price of 730 hours. The hourly rate drops after 96 and 360 hours."""
     if price.get("DiscountPrice"):
         return float(price["DiscountPrice"])
     first = price.get("UnitPriceDiscount") or price.get("UnitPrice") or 0.0
@@ -69,24 +69,24 @@ def _tencent_monthly_price(price: Mapping[str, Any]) -> float:
 
 
 def _alibaba_row(item: Mapping[str, Any]) -> Row:
-    """Alibaba states a limit per direction. To be safe, it is used as the limit for both directions together."""
+    """Alibaba states network limits per direction. To be safe, the inbound limit is used for both together."""
     row = {"provider": "alibaba", "type": item["InstanceTypeId"]}
     row |= {"vcpu": str(item["CpuCoreCount"]), "memory_gib": str(item["MemorySize"])}
     if item.get("InstancePpsRx"):
         row["packets_per_second"] = str(item["InstancePpsRx"])
-    if item.get("InstanceBandwidthRx"):  # kbit/s, of which 1,024,000 are sold as 1 Gbit/s
+    if item.get("InstanceBandwidthRx"):  # in kbit/s; Alibaba counts 1,024,000 as 1 Gbit/s
         row["bandwidth_gbps"] = str(item["InstanceBandwidthRx"] / 1_024_000)
     return row
 
 
-def _alibaba_price_row(price: Mapping[str, Any], name: str) -> Row:
-    if not name.startswith("ecs."):
+def _alibaba_price_row(price: Mapping[str, Any], host_type: str) -> Row:
+    if not host_type.startswith("ecs."):
         raise ValueError(
-            "this response does not name the server type, so name the file after it: ecs.g7.large.json"
+            "this response does not name the host type, so use the type as the file name: ecs.g7.large.json"
         )
     parts = price.get("DetailInfos", {}).get("DetailInfo", [])
     instance_price = next(
         (part for part in parts if part.get("Resource", "").lower() == "instancetype"), price
     )
     amount = str(instance_price["TradePrice"])
-    return {"provider": "alibaba", "type": name, "currency": price["Currency"], "price_month": amount}
+    return {"provider": "alibaba", "type": host_type, "currency": price["Currency"], "price_month": amount}

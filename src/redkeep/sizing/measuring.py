@@ -1,4 +1,4 @@
-"""Estimates the memory of a data set by loading a sample into the engine that will be deployed.
+"""Estimates the memory of a data set by loading a sample into the server version that will be deployed.
 
 Two samples of equal size are loaded one after the other. The second one shows the cost per key, without fixed costs.
 For N keys, a sample has N / 2^k keys: hash tables grow by doubling, so the sample fills its table to the same
@@ -43,59 +43,58 @@ class MemoryModel(Value):
     largest_slot: int = 0
 
 
-#: A function (client, first, last) that writes the sample keys with the numbers in range(first, last).
+#: A function (client, first, end) that writes the sample keys with the numbers in range(first, end).
 Loader = Callable[[Client, int, int], Awaitable[None]]
 
 
 @contextlib.asynccontextmanager
-async def empty_engine(binary: Binary, emit: Emit, *settings: str) -> AsyncIterator[TemporaryServer]:
-    """Runs an empty temporary server."""
+async def empty_server(binary: Binary, emit: Emit, *settings: str) -> AsyncIterator[TemporaryServer]:
     with tempfile.TemporaryDirectory(prefix="redkeep-size-") as folder:
-        async with run_temporary_server(Path(folder), binary, LoadOptions(settings=settings), emit) as engine:
-            yield engine
+        async with run_temporary_server(Path(folder), binary, LoadOptions(settings=settings), emit) as server:
+            yield server
 
 
 @contextlib.asynccontextmanager
 async def cluster_node(binary: Binary, emit: Emit) -> AsyncIterator[TemporaryServer]:
     """Runs an empty temporary Cluster node that owns all hash slots."""
     settings = ["cluster-enabled yes"]
-    if binary.engine.supports(Capability.PROTECTED_CONFIGS):  # the same versions support cluster-port
-        with socket.socket() as probe:
-            probe.bind(("127.0.0.1", 0))
-            port = probe.getsockname()[1]
+    if binary.engine.supports(Capability.PROTECTED_CONFIGS):  # ``cluster-port`` came in the same version
+        with socket.socket() as sock:
+            sock.bind(("127.0.0.1", 0))
+            port = sock.getsockname()[1]
         # The hyphen makes the address optional: if Redkeep runs as root, the server runs without a network.
         settings += [f"cluster-port {port}", "bind -127.0.0.1"]
-    async with empty_engine(binary, emit, *settings) as engine:
-        client = await engine.client()
+    async with empty_server(binary, emit, *settings) as server:
+        client = await server.client()
         await client.call("CLUSTER", "ADDSLOTS", *range(SLOTS))
         # A new server accepts writes only after two seconds (cluster.c: CLUSTER_WRITABLE_DELAY).
         while "cluster_state:ok" not in replies.text(await client.call("CLUSTER", "INFO")):  # noqa: ASYNC110
             await asyncio.sleep(0.05)
-        yield engine
+        yield server
 
 
-async def fit_model(engine: TemporaryServer, keys: int, fill: Loader) -> MemoryModel:
-    """Fits a memory model to two samples of ``keys`` keys each."""
-    client = await engine.client()
+async def fit_model(server: TemporaryServer, key_count: int, fill: Loader) -> MemoryModel:
+    """Fits a memory model to two samples of ``key_count`` keys each."""
+    client = await server.client()
     await client.call("FLUSHALL")
-    await used_memory(client, keys)  # warm-up: the first call allocates command statistics and buffers
+    await used_memory(client, key_count)  # warm-up: the first call allocates command statistics and buffers
     used = []
-    for first in (0, keys):
-        with contextlib.closing(await engine.client()) as loading:
-            await fill(loading, first, first + keys)
-        used.append(await used_memory(client, 2 * keys))
+    for first in (0, key_count):
+        with contextlib.closing(await server.client()) as load_client:
+            await fill(load_client, first, first + key_count)
+        used.append(await used_memory(client, 2 * key_count))
     client.close()
-    per_key = (used[1] - used[0]) / keys
-    return MemoryModel(used[0] - per_key * keys, per_key, 2 * keys)
+    per_key = (used[1] - used[0]) / key_count
+    return MemoryModel(used[0] - per_key * key_count, per_key, 2 * key_count)
 
 
-async def used_memory(client: Client, keys: int) -> int:
+async def used_memory(client: Client, key_count: int) -> int:
     """Returns the server's ``used_memory`` after rehashing has finished and other connections have closed.
 
     Each key access advances the rehashing (dict.c: _dictRehashStep; hashtable.c: rehashStepOnReadIfNeeded). So this
-    function first makes two accesses for each of the server's ``keys``.
+    function first makes two accesses for each key on the server.
     """
-    for _ in range(0, 2 * keys, 100):
+    for _ in range(0, 2 * key_count, 100):
         await client.pipeline([("EXISTS", "none")] * 100)
     used = 0
     while True:  # until the loading connection is freed and our own buffers are stable
@@ -115,45 +114,46 @@ def sample_size(total: int, bytes_per_key: float, max_keys: int = _SAMPLE_KEYS) 
 
 
 async def measure_shapes(
-    engine: TemporaryServer, shapes: Sequence[Shape], *, max_keys: int = _SAMPLE_KEYS
+    server: TemporaryServer, shapes: Sequence[Shape], *, max_keys: int = _SAMPLE_KEYS
 ) -> MemoryModel:
     """Measures a sample of each shape (kind of key). In the result, ``per_key`` is the mean over all keys."""
-    total = sum(s.keys for s in shapes)
-    fixed, memory, sample = 0.0, 0.0, 0
+    total_keys = sum(s.keys for s in shapes)
+    fixed, memory, keys_loaded = 0.0, 0.0, 0
     for shape in shapes:
-        if (
-            shape.approximate_bytes * 8 > _SAMPLE_BYTES and shape.elements > 1
-        ):  # huge keys: sample elements instead
+        # For huge keys, sample the elements of one key.
+        if shape.approximate_bytes * 8 > _SAMPLE_BYTES and shape.elements > 1:
             elements = sample_size(shape.elements, shape.approximate_bytes / shape.elements)
-            model = await fit_model(engine, elements, _element_loader(shape))
+            model = await fit_model(server, elements, _element_loader(shape))
             per_key = model.per_key * shape.elements
-            sample += 1
+            keys_loaded += 1
         else:
-            keys = sample_size(total, shape.approximate_bytes, max_keys)
-            model = await fit_model(engine, keys, _key_loader(shape))
+            keys = sample_size(total_keys, shape.approximate_bytes, max_keys)
+            model = await fit_model(server, keys, _key_loader(shape))
             per_key = model.per_key
-            sample += model.sample
+            keys_loaded += model.sample
         fixed = max(fixed, model.fixed)
         memory += per_key * shape.keys
-    return MemoryModel(fixed, memory / total, sample)
+    return MemoryModel(fixed, memory / total_keys, keys_loaded)
 
 
-async def cluster_extra(binary: Binary, emit: Emit, keys: int, shards: int) -> MemoryModel:
+async def cluster_overhead(binary: Binary, emit: Emit, keys: int, shards: int) -> MemoryModel:
     """Returns the extra memory of a Cluster over a standalone server, per shard and per key.
 
-    Servers keep a table for each hash slot, or extra data for each key. Neither depends on the values.
+    Cluster nodes keep a table per hash slot, or extra data per key. Neither depends on the values of the keys.
     """
     shape = Shape("string", keys, 1, 20, 24)
-    sample = sample_size(keys // shards, shape.approximate_bytes)
+    sample_keys = sample_size(keys // shards, shape.approximate_bytes)
 
     async def in_standalone() -> MemoryModel:
-        async with empty_engine(binary, emit) as engine:
-            return await fit_model(engine, sample_size(keys, shape.approximate_bytes), _key_loader(shape))
+        async with empty_server(binary, emit) as server:
+            return await fit_model(server, sample_size(keys, shape.approximate_bytes), _key_loader(shape))
 
     async def in_cluster() -> MemoryModel:
-        async with cluster_node(binary, emit) as engine:
+        async with cluster_node(binary, emit) as server:
             # Same number of keys per slot as in the full data set.
-            return await fit_model(engine, sample, _key_loader(shape, max(1, round(SLOTS * sample / keys))))
+            return await fit_model(
+                server, sample_keys, _key_loader(shape, max(1, round(SLOTS * sample_keys / keys)))
+            )
 
     standalone, clustered = await asyncio.gather(in_standalone(), in_cluster())
     return MemoryModel(
@@ -170,17 +170,17 @@ def _key_loader(shape: Shape, slots: int = 0) -> Loader:
         tag_of_slot.setdefault(key_slot(tag), tag)
     tags = list(tag_of_slot.values())
 
-    async def fill(client: Client, first: int, last: int) -> None:
+    async def fill(client: Client, first: int, end: int) -> None:
         rng = random.Random(first)
-        own_tags = tags[:slots] if not first else tags[-slots:]
+        sample_tags = tags[:slots] if not first else tags[-slots:]
         commands: list[tuple[Any, ...]] = []
-        size = 0
-        for number in range(first, last):
-            commands += shape.commands(shape.key(number, rng.choice(own_tags) if own_tags else b""))
-            size += shape.approximate_bytes
-            if len(commands) >= _BATCH_COMMANDS or size >= _BATCH_BYTES:
+        batch_bytes = 0
+        for number in range(first, end):
+            commands += shape.commands(shape.key(number, rng.choice(sample_tags) if sample_tags else b""))
+            batch_bytes += shape.approximate_bytes
+            if len(commands) >= _BATCH_COMMANDS or batch_bytes >= _BATCH_BYTES:
                 await client.all(commands)
-                commands, size = [], 0
+                commands, batch_bytes = [], 0
         await client.all(commands)
 
     return fill
@@ -189,10 +189,10 @@ def _key_loader(shape: Shape, slots: int = 0) -> Loader:
 def _element_loader(shape: Shape) -> Loader:
     """Returns a loader that adds elements to one key, for a shape whose keys are too large to load several of them."""
 
-    async def fill(client: Client, first: int, last: int) -> None:
-        for start in range(first, last, 10 * _BATCH_COMMANDS):
+    async def fill(client: Client, first: int, end: int) -> None:
+        for start in range(first, end, 10 * _BATCH_COMMANDS):
             await client.all(
-                list(shape.commands(shape.key(0), start, min(last - start, 10 * _BATCH_COMMANDS)))
+                list(shape.commands(shape.key(0), start, min(end - start, 10 * _BATCH_COMMANDS)))
             )
 
     return fill

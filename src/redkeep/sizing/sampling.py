@@ -18,7 +18,7 @@ from redkeep.model.events import Emit, Note, Progress
 from redkeep.model.slots import key_slot
 from redkeep.model.targets import Access
 from redkeep.model.values import Value
-from redkeep.sizing.measuring import MemoryModel, empty_engine, fit_model, sample_size, used_memory
+from redkeep.sizing.measuring import MemoryModel, empty_server, fit_model, sample_size, used_memory
 from redkeep.wire.client import Client
 
 #: Maximum number of keys whose size is read.
@@ -60,7 +60,7 @@ async def measure_deployment(url: str, access: Access, binary: Binary, emit: Emi
         ]
         # ``fit_model`` loads two samples. It asks ``fill`` for each by the index of the sample's first key.
         samples = {0: chosen[::2], keys_per_sample: chosen[1::2]}
-        async with empty_engine(binary, emit) as engine:
+        async with empty_server(binary, emit) as engine:
             target = await engine.primaries()
 
             async def fill(client: Client, first: int, last: int) -> None:

@@ -18,7 +18,7 @@ from redkeep.model.targets import Access
 from redkeep.model.values import Value
 from redkeep.sizing.catalogue import catalogue
 from redkeep.sizing.layouts import Demand, HostLayout, layouts
-from redkeep.sizing.measuring import cluster_extra, empty_engine, measure_shapes
+from redkeep.sizing.measuring import cluster_overhead, empty_server, measure_shapes
 from redkeep.sizing.sampling import measure_deployment, measure_rdb
 from redkeep.sizing.shapes import Shape
 from redkeep.usecases.init import Answers, render
@@ -125,13 +125,13 @@ async def size(
     emit(Note(f"Measuring a sample in {binary.engine} on this computer."))
     if shapes:
         keys = sum(s.keys for s in shapes)
-        async with empty_engine(binary, emit) as engine:
+        async with empty_server(binary, emit) as engine:
             data = await measure_shapes(engine, shapes)
     elif isinstance(source, Path):
         keys, data = await measure_rdb(source, binary, emit)
     else:
         keys, data = await measure_deployment(source, access, binary, emit)
     value_size = sum(s.keys * s.size for s in shapes) / keys if shapes else data.per_key
-    extra = await cluster_extra(binary, emit, keys, shards=3)
+    extra = await cluster_overhead(binary, emit, keys, shards=3)
     demand = Demand(keys, data, extra, reads, writes, value_size, connections)
     return SizingResult(binary.engine, server is None, demand, layouts(demand, host_types, mode))

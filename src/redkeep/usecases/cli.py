@@ -23,14 +23,14 @@ from redkeep.run.fleet import Fleet
 from redkeep.run.installers import bundled
 from redkeep.run.opening import open_deployment
 
-#: Timeout in seconds for connecting from the host to its server.
+#: Timeout in seconds for connecting from a host to a server on that host.
 _CONNECT_TIMEOUT = 10.0
 
 
 async def cli(
     spec: Spec, file: Path, words: Sequence[str], *, approve: Approve, emit: Emit, user: str = "admin"
 ) -> int:
-    """Runs the client and returns its exit status. ``words`` are an optional node or host, then an optional command."""
+    """Returns the exit status of the client. ``words`` are the arguments ``[NODE or HOST] [COMMAND ...]``."""
     program = (
         shutil.which(f"{spec.engine.flavor}-cli") or shutil.which("valkey-cli") or shutil.which("redis-cli")
     )
@@ -53,12 +53,12 @@ async def cli(
         async with _relay(deployment.fleet.hosts[node.host], node.port) as port:
             # let the client handle Ctrl-C
             asyncio.get_running_loop().add_signal_handler(signal.SIGINT, lambda: None)
-            client = await asyncio.create_subprocess_exec(
+            process = await asyncio.create_subprocess_exec(
                 str(program),
                 *("-h", "127.0.0.1", "-p", str(port), *options, *command),
                 env={**os.environ, "REDISCLI_AUTH": password or ""},
             )
-            return await client.wait()
+            return await process.wait()
 
 
 async def _pick_node(state: State, words: Sequence[str], fleet: Fleet) -> tuple[DesiredNode, Sequence[str]]:

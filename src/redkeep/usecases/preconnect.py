@@ -13,7 +13,7 @@ from redkeep.run.localstate import LocalState
 
 
 async def connect_early(spec: Spec, file: Path, approve: Approve, *, module: str) -> Sessions:
-    """Returns SSH sessions to all hosts. While it waits for them, it imports ``module``."""
+    """Opens SSH sessions to all hosts, and imports ``module`` meanwhile. Refuses a file with ``adopted: true``."""
     refuse_adopted(spec, file)
     connecting = asyncio.create_task(
         connect(spec, LocalState(file, spec.name).root, host_key_prompt(approve))

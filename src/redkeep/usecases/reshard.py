@@ -224,7 +224,7 @@ async def _converge(
 
 def _plan(state: State, goal: ReshardGoal, stray: Sequence[int]) -> Plan:
     """Plans the repair of open and stray slots, then the remaining moves."""
-    repairs = planning.settle_steps(state.desired, state.observed, also=stray)
+    repairs = planning.settle_steps(state.desired, state.observed, stray_slots=stray)
     why = f"redkeep reshard {goal.request}"
     return Plan.of([*repairs, *planning.move_steps(state.desired, _remaining_moves(state, goal), why=why)])
 

@@ -5,10 +5,9 @@ from __future__ import annotations
 import asyncio
 import time
 
-#: A sleep may end this number of seconds late without counting as a delay.
+#: A sleep that ends late by at most this number of seconds does not count as a delay.
 _TOLERATED_DELAY_S = 0.1
-#: Total seconds for which this process was suspended or overloaded. ``probe.py`` does not blame the servers for this
-#: time.
+#: Total seconds for which this process was suspended or overloaded. ``probe.py`` does not count them as an outage.
 own_delay = 0.0
 
 _offset = time.time() - time.monotonic()

@@ -342,7 +342,7 @@ class Watch:
             return
         for host, free in (await info.free_disk()).items():
             full_in = seconds_until_full(self._history.save_free_disk(host, free))
-            warning = None if full_in is None else partial(Texts.disk_full, host=host, seconds=full_in)
+            warning = None if full_in is None else partial(Texts.disk_full, host=host, seconds_left=full_in)
             self._update_warning(f"disk {host}", warning)
 
     def _update_warning(self, topic: str, warning: Callable[[Texts], tuple[str, str]] | None) -> None:

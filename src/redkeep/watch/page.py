@@ -25,17 +25,17 @@ PORT, LOOPBACK = 7777, "127.0.0.1"
 TOKEN_FILE = "page-token"
 #: Time range of the chart in hours -> seconds that one column of the chart covers.
 _COLUMN_SECONDS = {1: 60, 24: 600, 720: history.SUMMARY_STEP_S}
-#: Seconds after which the state is stale. ``page.js`` uses the same number.
+#: Seconds without an update after which the displayed state is stale. ``page.js`` uses the same number.
 _STALE_SECONDS = 30
-#: Maximum number of incidents on the page, and of lines for one incident. A server that keeps failing can cause
+#: Maximum number of incidents on the page, and of events in one incident. A server that keeps failing can cause
 #: thousands.
-_MAX_INCIDENTS, _MAX_STEPS = 30, 30
+_MAX_INCIDENTS, _MAX_EVENTS = 30, 30
 
 
 @dataclass
 class StatusPage:
     name: str
-    file: Path
+    file: Path  # the deployment file
     port: int = PORT
     address: str = LOOPBACK
     #: PEM files. If there is a certificate, the page uses TLS and requires the access token in ``TOKEN_FILE``.
@@ -75,9 +75,7 @@ class StatusPage:
 
     @property
     def instructions(self) -> str:
-        """Says how to open the page. It gives the path of the token's file and not the token, because the output is
-        logged.
-        """
+        """How to open the page. The text is logged, so it names the token's file and not the token."""
         if self.certificate:
             token = LocalState(self.file, self.name).folder / TOKEN_FILE
             return f"The page: https://{self.host_names[0]}:{self.port}/?token=TOKEN\nTOKEN is in {token}"
@@ -92,7 +90,9 @@ class StatusPage:
         interrupted: Incident | None,
         running: str,
     ) -> None:
-        """Updates the displayed state. ``running`` is the Redkeep command that is changing the deployment now, if any."""
+        """Updates the displayed state. ``running`` is the Redkeep command that is changing the deployment now, if any.
+        ``interrupted`` is the incident for a command that did not finish.
+        """
         down = any(probe.down for probe in probes)
         degraded = interrupted or any(probe.no_replica_since is not None for probe in probes)
         unreachable = bool(incident and incident.down and incident.unreachable)
@@ -153,7 +153,7 @@ class StatusPage:
         return self._translated(lambda texts: texts.duration(seconds))
 
     def _translated(self, text: Callable[[Texts], object]) -> dict[str, object]:
-        """Returns language -> the result of ``text`` in that language."""
+        """Calls ``text`` once for each language. Returns language -> result."""
         return {code: text(texts) for code, texts in self.texts.items()}
 
     def _incident_json(self, incident: Incident) -> dict[str, Any]:
@@ -170,7 +170,7 @@ class StatusPage:
             "without_writes": self._duration(max(durations.values())) if durations else None,
             "text": self._translated(lambda texts: planned + title(texts)),
             "outcome": self._translated(lambda texts: texts.outcome(incident)),
-            "steps": self._translated(lambda texts: texts.steps(incident)[:_MAX_STEPS]),
+            "steps": self._translated(lambda texts: texts.timeline(incident)[:_MAX_EVENTS]),
         }
 
     def current_state(self) -> dict[str, Any]:
@@ -178,7 +178,7 @@ class StatusPage:
         return (
             self.state
             | {
-                "age": now() - self.state.get("looked", 0),  # the browser's clock may be wrong
+                "age": now() - self.state.get("looked", 0),  # the browser's clock might be wrong
                 "incidents": [self._incident_json(incident) for incident in newest_first[:_MAX_INCIDENTS]],
                 "findings": self.findings,
             }
@@ -191,8 +191,8 @@ class StatusPage:
         except RedkeepError:
             return []
 
-    def _metrics_json(self, since: float, step: int) -> str:
-        """Returns the metrics as JSON, which needs less memory than tuples. Cached until the next minute is stored."""
+    def _columns_json(self, since: float, step: int) -> str:
+        """Returns chart columns of ``step`` seconds. Cached until the next minute, as JSON, which needs little memory."""
         minute = now() // 60
         cached_at, columns = self._cache.get(step, (0, "{}"))
         if cached_at != minute:
@@ -215,8 +215,8 @@ class StatusPage:
             "outages": [(o.shard, o.began, o.ended or end, self._duration(o.seconds(end))) for o in outages],
             "alone": [(shard, i.began, i.ended or end) for i in incidents for shard in i.without_replica],
         }
-        # The metrics are already JSON text, so they are inserted before the closing brace.
-        return f'{json.dumps(chart)[:-1]}, "shards": {self._metrics_json(since, step)}}}'
+        # The columns are already JSON text, so they are inserted before the closing brace.
+        return f'{json.dumps(chart)[:-1]}, "shards": {self._columns_json(since, step)}}}'
 
     def metrics(self) -> str:
         """Returns Redkeep's own metrics for Prometheus. redis_exporter provides the others."""
@@ -231,8 +231,8 @@ class StatusPage:
                 f"redkeep_shard_replicas_missing{labels} {shard['missing']}",
                 f"redkeep_shard_slowest_write_seconds{labels} {shard['slowest'] / 1000}",
             ]
-            if (full := self.memory_full_in.get(shard["number"])) is not None:
-                lines.append(f"redkeep_shard_memory_full_seconds{labels} {full:.0f}")
+            if (full_in := self.memory_full_in.get(shard["number"])) is not None:
+                lines.append(f"redkeep_shard_memory_full_seconds{labels} {full_in:.0f}")
         return "\n".join([*lines, ""])
 
 

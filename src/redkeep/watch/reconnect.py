@@ -21,9 +21,9 @@ if TYPE_CHECKING:
 
 #: The reader and the writer of a connection.
 Streams = tuple[Any, Any]
-#: Seconds without an answer after which a session counts as silent.
+#: Seconds without an answer after which a session counts as silent (stuck), and a new login is tried.
 _SILENT_AFTER_S = 0.5
-#: Seconds between two SSH logins to one host.
+#: Minimum seconds between two SSH logins to one host.
 _LOGIN_PAUSE_S = 5.0
 _CONNECT_TIMEOUT_S = 5.0
 #: Maximum number of concurrent attempts to connect to one address.
@@ -31,12 +31,12 @@ _MAX_ATTEMPTS = 4
 
 
 async def first_connection(opener: Opener) -> Streams:
-    """Starts a new attempt to connect every ``WRITE_INTERVAL_S``, and returns the result of the first one that ends."""
+    """Starts a new attempt to connect every ``WRITE_INTERVAL_S``, until one succeeds or raises an error."""
     attempts: list[asyncio.Future[Streams]] = []
     try:
         while True:
             if len(attempts) == _MAX_ATTEMPTS:
-                _discard(attempts.pop(1))  # keep the first attempt: the network may only be slow
+                _discard(attempts.pop(1))  # keep the first attempt: the network might only be slow
             attempts.append(asyncio.ensure_future(opener()))
             done, _ = await asyncio.wait(
                 attempts, timeout=WRITE_INTERVAL_S, return_when=asyncio.FIRST_COMPLETED
@@ -60,7 +60,7 @@ class ReconnectingSession:
         self._closing: asyncio.Task[None] | None = None
 
     async def connect(self, port: int) -> Streams:
-        """Connects to a port of the host's loopback address. Raises as ``Host.connect`` does."""
+        """Connects to a port of the host's loopback address. Raises the same errors as ``Host.connect``."""
         while True:
             host, replacement = self.host, None
             attempt = asyncio.create_task(host.connect("127.0.0.1", port, timeout=_CONNECT_TIMEOUT_S))

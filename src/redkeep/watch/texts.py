@@ -14,10 +14,10 @@ from redkeep.watch.clock import now
 from redkeep.watch.incidents import NO_WRITES_ALERT_S, Incident, IncidentEvent, Outage
 from redkeep.watch.probe import Probe
 
-#: Maximum number of server log events in a message, and in an incident on the page.
+#: Maximum number of server log events in a message, and in an incident on the status page.
 _LOG_LINES = 8
 
-#: Error prefix -> key of its explanation in ``_TEXTS``, and key of the advice (may be empty). The first match is used.
+#: Error prefix -> keys in ``_TEXTS`` of the cause and the advice (empty: advice about failover). The first match is used.
 _CAUSES = {
     "OOM": ("out of memory", "free memory"),
     "NOREPLICAS": ("needs replica", "start replicas"),
@@ -56,7 +56,7 @@ _TEXTS = {
     ),
     "writes again": ("writes work again. {}", "已恢复写入。{}"),
     "still no replica": (
-        "Still {}: one more failure would stop them again.\n{}",
+        "Still {}: one more failure would stop writes again.\n{}",
         "但{}，再发生一次故障又会中断写入。\n{}",
     ),
     "recovered": ("recovered. {}", "已恢复正常。{}"),
@@ -80,7 +80,7 @@ _TEXTS = {
         "操作只完成了一部分。继续执行：redkeep {}",
     ),
     "forecast": (
-        "This assumes that usage grows as in the last day. Then writes fail.\n{}",
+        "This assumes that usage grows as in the last day. When it is full, writes fail.\n{}",
         "按最近一天的增长速度估算。写满后无法写入。\n{}",
     ),
     # causes
@@ -117,7 +117,7 @@ _TEXTS = {
     "wait for loading": ("Writes work again when loading has finished", "加载完成后即可写入"),
     "kill script": ("End the script: redkeep cli {} SCRIPT KILL", "结束该脚本：redkeep cli {} SCRIPT KILL"),
     "rewrite users": (
-        "Let Redkeep write its users again: redkeep apply",
+        "Set the users and passwords again: redkeep apply",
         "重新设置用户和密码：redkeep apply",
     ),
     "check network": (
@@ -133,7 +133,7 @@ _TEXTS = {
         "副本会自动接替。如果一直没有恢复，执行诊断：redkeep check",
     ),
     "failover uncertain": (
-        "Perhaps no replica can take over by itself. What to do: redkeep check",
+        "Automatic failover might not be possible. What to do: redkeep check",
         "可能没有副本能自动接替。处理方法：redkeep check",
     ),
     "what to do": ("What to do: {}", "处理方法：{}"),
@@ -153,7 +153,7 @@ _TEXTS = {
 class Texts:
     """Formats incidents in one language.
 
-    ``check_command`` is set if Redkeep did not create the deployment. Then that command is the only advice.
+    ``check_command`` is set if Redkeep did not create the deployment. Running that command is then the only advice.
     """
 
     def __init__(self, language: str = "en", mode: str = "sentinel", check_command: str = "") -> None:
@@ -187,8 +187,8 @@ class Texts:
     def message(self, name: str, incident: Incident, event: IncidentEvent) -> tuple[str, str]:
         """Returns the title and the text of a message.
 
-        The title starts with the deployment's ``name``, so users can set that as the keyword that a DingTalk bot
-        requires.
+        The title starts with the deployment's ``name``, so that users can set the name as the keyword that a
+        DingTalk bot requires.
         """
         began = clock_time(incident.began)
         no_replica = self.say("no replica", self.shards(incident.without_replica))
@@ -207,28 +207,26 @@ class Texts:
             title = self.say("writes again", self.summary(incident))
             text = self.say("still no replica", no_replica, self._advice("start replicas"))
         else:
-            todo = self.say("replicas missing" if incident.missing else "nothing to do", incident.missing)
+            advice = self.say("replicas missing" if incident.missing else "nothing to do", incident.missing)
             title = self.say("recovered", self.summary(incident))
-            text = self.say("from to", began, clock_time(incident.ended or now()), todo)
+            text = self.say("from to", began, clock_time(incident.ended or now()), advice)
             text += "".join(f"\n{clock_time(at)} {line}" for at, line in self._log(incident))
         return self.say("title", name, title), text
 
-    def memory_full(self, shard: int, seconds: float) -> tuple[str, str]:
-        """Returns (title, text) of the warning that memory will be full."""
-        title = self.say("memory full", self.shards([shard]), self.duration(seconds))
+    def memory_full(self, shard: int, seconds_left: float) -> tuple[str, str]:
+        title = self.say("memory full", self.shards([shard]), self.duration(seconds_left))
         return title, self.say("forecast", self._advice("free memory"))
 
-    def disk_full(self, host: str, seconds: float) -> tuple[str, str]:
-        """Returns (title, text) of the warning that a disk will be full."""
-        title = self.say("disk full", host, self.duration(seconds))
+    def disk_full(self, host: str, seconds_left: float) -> tuple[str, str]:
+        title = self.say("disk full", host, self.duration(seconds_left))
         return title, self.say("forecast", self.say("free disk"))
 
     def no_history(self, file: Path, error: str) -> tuple[str, str]:
-        """Returns (title, text) of the warning that the watch cannot write its history."""
+        """Returns (title, text) of the warning that ``redkeep watch`` cannot write its history file."""
         return self.say("no history", error), self.say("no history advice", file)
 
     def notice(self, title: str, text: str) -> str:
-        """Joins the title and the text of a warning, for the page."""
+        """Joins the title and the text of a warning, for the status page."""
         return self._space.join([self.sentence(title), *text.splitlines()])
 
     def warning(self, findings: Sequence[dict[str, str]]) -> tuple[str, str]:
@@ -247,7 +245,7 @@ class Texts:
     ) -> tuple[str, str]:
         """Returns the cause of these outages, and what to do about it.
 
-        It looks at the former primary's error first, then at the errors of the other servers.
+        The error of the former primary has priority over the errors of the other servers.
         """
         if unreachable:
             return self.say("no host reachable"), self._advice("check network")
@@ -263,7 +261,7 @@ class Texts:
         return self.say("unknown cause"), self._advice(usual_advice)
 
     def situation(self, incident: Incident) -> str:
-        """Returns duration, cause and advice of the current outage, or an empty string."""
+        """Describes the current outage with cause and advice, or how to finish an interrupted command. Else empty."""
         if command := incident.interrupted:
             return self.say("how to finish", command if command == "restore" else "apply")
         if not (down := incident.down):
@@ -271,7 +269,7 @@ class Texts:
         seconds = max(o.seconds(now()) for o in down)
         cause, advice = self.cause_and_advice(down, incident.unreachable, incident.failover_possible)
         if seconds < NO_WRITES_ALERT_S and advice == self.say("failover uncertain"):
-            advice = ""  # the replicas may not have answered yet
+            advice = ""  # the replicas might not have answered yet
         return self.say("down for", self.duration(seconds), cause, advice)
 
     def summary(self, incident: Incident) -> str:
@@ -279,7 +277,7 @@ class Texts:
         return self.say("separator").join([self.headline(incident), *self._failovers(incident)])
 
     def headline(self, incident: Incident) -> str:
-        """Says what clients noticed."""
+        """Names the effect of an incident: an interrupted command, no replica in sync, or the time without writes."""
         if incident.interrupted:
             return self.say("interrupted", incident.interrupted)
         if not (durations := incident.without_writes(now())):
@@ -298,11 +296,11 @@ class Texts:
         return self._space.join(sentences)
 
     def _failovers(self, incident: Incident) -> list[str]:
-        moves = {o.primary: o.primary_after for o in incident.outages if o.failover}
+        moves = {o.primary: o.primary_after for o in incident.outages if o.failover}  # old -> new primary
         return [] if incident.unreachable else [self.say("failover", new, old) for old, new in moves.items()]
 
-    def steps(self, incident: Incident) -> list[tuple[float, str]]:
-        """Returns the incident's timeline, including its first server log events."""
+    def timeline(self, incident: Incident) -> list[tuple[float, str]]:
+        """Returns (time, text) for each event of the incident, including its first server log events."""
         timeline = self._log(incident)
         for outage in incident.outages:
             shard = self.shards([outage.shard])

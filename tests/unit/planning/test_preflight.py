@@ -218,7 +218,7 @@ def test_own_and_unrelated_listeners_are_no_conflict() -> None:
         ("cluster", 23500, "", ("port 33500, the Cluster bus of h1:23500, is", "ports=33500,")),
         ("cluster", 23500, "1,33500-33510", ()),
         ("cluster", 23500, "33501-33510", ("ports=33501-33510,33500,",)),
-        ("cluster", 40000, "", ("port 40000 is", "so are 3 more", "ports=40000,40001,50000,50001,")),
+        ("cluster", 40000, "", ("port 40000 is", "in this range: 3", "ports=40000,40001,50000,50001,")),
         ("sentinel", 23500, "", ()),
         ("sentinel", 40000, "", ("port 40000 is",)),
     ],

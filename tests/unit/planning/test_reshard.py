@@ -131,7 +131,7 @@ def test_shards_that_lose_all_slots_are_listed() -> None:
 
 
 def test_impossible_moves_are_refused() -> None:
-    with pytest.raises(ValueError, match="same shard, that of a"):
+    with pytest.raises(ValueError, match=r"same shard \(primary: a"):
         take_slots(even_shards(3), ["a"], "a", 1)
     with pytest.raises(ValueError, match="only 5461 slots"):
         take_slots(even_shards(3, spare=1), ["a", "d"], "d", 5462)

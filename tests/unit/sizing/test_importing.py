@@ -69,10 +69,10 @@ def test_alibaba_types_and_prices_are_imported(tmp_path: Path) -> None:
 @pytest.mark.parametrize(
     ("answer", "words"),
     [
-        ({"PriceInfo": {"Price": {"TradePrice": 1, "Currency": "CNY"}}}, "does not name the server type"),
-        ({"Error": {"Code": "AuthFailure"}}, "not an answer of"),
+        ({"PriceInfo": {"Price": {"TradePrice": 1, "Currency": "CNY"}}}, "does not name the host type"),
+        ({"Error": {"Code": "AuthFailure"}}, "not a response of"),
         ({"InstanceTypeQuotaSet": [{"InstanceType": "X"}]}, "a field is missing"),
-        (["S5"], "not an answer of"),
+        (["S5"], "not a response of"),
     ],
 )
 def test_unreadable_input_is_refused(answer: Any, words: str, tmp_path: Path) -> None:

@@ -15,7 +15,7 @@ DOWN_FLAGS = frozenset({"s_down", "o_down", "failover_in_progress", "disconnecte
 
 
 class Condition(Protocol):
-    """``nodes`` has the names of the nodes to query. ``holds`` receives the views of the nodes that answered."""
+    """``nodes`` has the names of the nodes to query. ``holds`` receives the replies of those that answered."""
 
     @property
     def nodes(self) -> tuple[str, ...]: ...
@@ -24,7 +24,7 @@ class Condition(Protocol):
 
 
 class AddressListed(Value):
-    """All ``nodes`` list this address. In a Cluster, they are also connected to it."""
+    """All ``nodes`` report this address for some node. In a Cluster, they are also connected to that node."""
 
     address: Address
     nodes: tuple[str, ...]
@@ -34,13 +34,13 @@ class AddressListed(Value):
 
     def _lists_address(self, view: NodeView) -> bool:
         if view.cluster:
-            return any(line.address == self.address and line.link_up for line in view.cluster.nodes)
+            return any(member.address == self.address and member.link_up for member in view.cluster.nodes)
         node = Node("", self.address, "", view)
         return any(a.address == self.address for a in advertised_by([(node, view)]))
 
 
 class LinkUp(Value):
-    """A replica's link is up.
+    """A replica is connected to its primary.
 
     If ``address`` is given, the primary must list the replica at that address, and the ``sentinels`` must reach it there.
     """
@@ -61,7 +61,7 @@ class LinkUp(Value):
         primary = views.get(self.primary)
         return self.address is None or (
             primary is not None
-            and any(line.address == self.address for line in primary.replicas)
+            and any(r.address == self.address for r in primary.replicas)
             and all(name in views and self._reaches_replica(views[name]) for name in self.sentinels)
         )
 
@@ -93,5 +93,5 @@ class SentinelReady(Value):
         entry = next((e for e in view.monitored if e.name == self.name), None) if view else None
         if entry is None or entry.flags & DOWN_FLAGS or not entry.settings.get("runid"):
             return False
-        up = [peer for peer in entry.sentinel_details if not peer.flags & DOWN_FLAGS]
-        return len(entry.replica_details) >= self.replicas and len(up) >= self.sentinels
+        peers_up = [peer for peer in entry.sentinel_details if not peer.flags & DOWN_FLAGS]
+        return len(entry.replica_details) >= self.replicas and len(peers_up) >= self.sentinels

@@ -1,6 +1,4 @@
-"""Validates the section ``settings`` of the deployment file, and lists the server settings that only Redkeep may
-write.
-"""
+"""Validates ``settings`` in the deployment file, and lists the server settings that only Redkeep may write."""
 
 from __future__ import annotations
 
@@ -33,15 +31,15 @@ _MANAGED: dict[str, str] = {
 )  # fmt: skip
 #: Like ``_MANAGED``, for all settings whose name starts with the prefix.
 _MANAGED_PREFIXES: dict[str, str] = {
-    "cluster-": "mode, failover and clients",
+    "cluster-": "mode, failover or clients",
     "tls-": "tls",
     "replica-announce": "clients",
     "slave-announce": "clients",
-    "sentinel": "sentinels and failover",
+    "sentinel": "sentinels or failover",
 }
 
 #: Old name -> new name; all supported servers accept both. We convert to the new name, or else one setting could
-#: appear twice: with our value and with the user's.
+#: appear twice: with Redkeep's value and with the user's value.
 _OLD_NAMES = {
     "slave-priority": "replica-priority",
     "slave-read-only": "replica-read-only",
@@ -75,12 +73,12 @@ def _problem(name: str, value: Any) -> Problem | None:
         return Problem((name,), what, "write it as in redis.conf, in lower case")
     by_prefix = next((key for prefix, key in _MANAGED_PREFIXES.items() if name.startswith(prefix)), None)
     if (key := _MANAGED.get(name, by_prefix)) is not None:
-        derived = "remove the setting: Redkeep derives it from the rest of the file"
+        no_key_hint = "remove the setting: Redkeep derives it from the rest of the file"
         return Problem(
-            (name,), f"{name} is written by Redkeep", f"use the key {key} instead" if key else derived
+            (name,), f"{name} is written by Redkeep", f"use the key {key} instead" if key else no_key_hint
         )
     if name == "save" and len(str(value).split()) % 2:
-        return Problem((name,), f"not pairs of seconds and changes: {value}", "write it like 3600 1 300 100")
+        return Problem((name,), f"not pairs of SECONDS CHANGES: {value}", "write it like 3600 1 300 100")
     if isinstance(value, bool):
         return Problem((name,), f"not a valid setting value: {str(value).lower()}", "write yes or no")
     if not isinstance(value, str | int) or any(ord(c) < 32 for c in str(value)):

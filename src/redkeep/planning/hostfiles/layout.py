@@ -1,7 +1,7 @@
 """The paths of a deployment on a host.
 
 BASE                        /var/lib/redkeep/<deployment>; without root ~/.local/share/redkeep/<deployment>
-  identity                  which deployment this folder belongs to
+  identity                  says which deployment this folder belongs to
   bin/gate                  the start gate: delays a start that could lose data
   bin/switchover, crashed   the scripts that run before a server stops, and after it has crashed
   bin/supervise             the supervisor for hosts without systemd
@@ -25,7 +25,7 @@ ROOT_BASE = "/var/lib/redkeep"
 
 
 def service_user(name: str) -> str:
-    """Returns the deployment's own system user. It keeps a compromised server from other deployments' data."""
+    """Returns the deployment's own system user. A compromised server then cannot read other deployments' data."""
     user = f"redkeep-{name}"
     if len(user) <= _USER_NAME_LIMIT:
         return user
@@ -86,8 +86,6 @@ class NodePaths(Value):
 
 
 class Layout(Value):
-    """A deployment's paths on one host."""
-
     base: str
     name: str
     #: The user that owns the data and runs the servers; empty: the current user.
@@ -103,9 +101,9 @@ class Layout(Value):
     key = _Path("{base}/tls/node.key")
     #: All passwords, readable only by root. Used for recovery if the local state (``.redkeep/``) is lost.
     secrets = _Path("{base}/secrets.json")
-    #: The request of an interrupted command, readable only by root; see ``run/unfinished.py``.
+    #: What an interrupted command was asked to do, readable only by root; see ``run/unfinished.py``.
     unfinished = _Path("{base}/unfinished.json")
-    #: Holds a Unix time. Until then, crashed.sh allows repeated failovers in a shard, as a drill needs them.
+    #: Holds a Unix time. Until then, crashed.sh allows repeated failovers in a shard, which ``redkeep drill`` needs.
     drill_until = _Path("{base}/drill-until")
     #: Exists while the whole deployment is being stopped. Servers then stop without a switchover.
     taken_down = _Path("{base}/taken-down")
@@ -127,5 +125,5 @@ class Layout(Value):
         )
 
     def node(self, port: int, *, sentinel: bool) -> NodePaths:
-        part = f"sentinel-{port}" if sentinel else str(port)
-        return NodePaths(f"{self.base}/{part}", f"redkeep-{self.name}-{part}.service", sentinel)
+        folder = f"sentinel-{port}" if sentinel else str(port)
+        return NodePaths(f"{self.base}/{folder}", f"redkeep-{self.name}-{folder}.service", sentinel)

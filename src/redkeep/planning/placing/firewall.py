@@ -24,7 +24,7 @@ _CHAIN_HEADER = "type filter hook {} priority -10; policy accept;"
 
 
 class InboundRule(Value):
-    """Inbound TCP to a range of ports of some hosts, from one source (a CIDR)."""
+    """Allows TCP from ``source`` (a CIDR) to the ports ``first`` to ``last`` of the ``hosts``."""
 
     hosts: tuple[str, ...]
     first: int
@@ -61,7 +61,7 @@ def security_group_rules(
         client_ranges = [
             ipaddress.ip_network(s) for s, _ in _client_sources(spec, address_plan[node.host].for_clients)
         ]
-        # A host needs a rule for itself only behind a hairpin NAT.
+        # A host needs a rule for itself only if its nodes reach each other through the NAT (hairpin).
         hairpin = address_plan.uses_hairpin(node.host) and len(placement.on(node.host)) > 1
         for peer in (host for host in hosts if host != node.host or hairpin):
             for source in address_plan.source_addresses(peer, node.host):
@@ -84,14 +84,14 @@ def open_ports_warning(spec: Spec, rules: Iterable[InboundRule]) -> str:
     """Returns a warning if the rules allow any source address. Otherwise empty."""
     if not any(rule.source in ANYWHERE for rule in rules):
         return ""
-    why = (
+    reason = (
         "Applications use public addresses, although the file says clients: private (the reason is under Addresses). "
         if spec.clients == "private"
         else ""
     )
     return (
-        f"{why}Any address on the internet can connect to these ports, and needs the password. To let in your applications "
-        "only, add their addresses to the file, as in allow_from: [203.0.113.7]"
+        f"{reason}Any address on the internet can connect to these ports; only the password protects them. To let in "
+        "your applications only, add their addresses to the file, as in allow_from: [203.0.113.7]"
     )
 
 
@@ -118,21 +118,21 @@ def nftables_rules(
 ) -> str:
     """Returns the host's nftables table, or an empty string if it needs none.
 
-    The table covers only our ports and replaces itself when reloaded. If the deployment file sets ``allow_from``,
+    The table covers only the nodes' ports and replaces itself when reloaded. If the deployment file sets ``allow_from``,
     these ports are closed to all other sources. The Cluster bus has no password, and an attacker who sends MEET can
     take all slots (measured). So without TLS the bus is open only to the deployment's hosts, and closed to other users
     of these hosts.
 
     - ``nft`` says whether the host supports nftables. Without TLS, such a host always gets a table.
     - ``user`` is the system user of the servers.
-    - ``former`` are the addresses of hosts that were removed while unreachable. These hosts may connect, because a
+    - ``former`` are the addresses of hosts that were removed while unreachable. They stay allowed, because a
       former primary there accepts writes until its Sentinel reaches the new primary and demotes it (measured).
     """
     nodes = placement.on(host)
     filters_sources = bool(spec.allow_from) or (spec.mode == "cluster" and not tls)
     filters_sources = filters_sources and not set(address_plan[host].bind) <= {LOOPBACK}
-    guards_listeners = nft and not tls
-    if not nodes or not (filters_sources or guards_listeners):
+    blocks_other_listeners = nft and not tls
+    if not nodes or not (filters_sources or blocks_other_listeners):
         return ""
     ports = {node.port for node in nodes}
     bus_ports = {node.bus_port for node in nodes} if spec.mode == "cluster" else set()
@@ -145,15 +145,15 @@ def nftables_rules(
             for why, sources in (("allow_from", spec.allow_from), ("former hosts", former)):
                 action = f'tcp dport {_port_set(ports)} accept comment "{why}"'
                 accepted += [f"{m} {action}" for m in _address_matches("saddr", sources)]
-        filtered = ports | bus_ports if spec.allow_from else bus_ports
+        filtered_ports = ports | bus_ports if spec.allow_from else bus_ports
         chains["ours"] = ['iifname "lo" accept', *accepted, "drop"]
-        chains["input"] = [_CHAIN_HEADER.format("input"), f"tcp dport {_port_set(filtered)} jump ours"]
+        chains["input"] = [_CHAIN_HEADER.format("input"), f"tcp dport {_port_set(filtered_ports)} jump ours"]
         if bus_ports:
             # Every node trusts this host's address, so other local users must not reach the bus.
             targets = _address_matches("daddr", (*peers, "127.0.0.0/8", "::1"))
             rejected = [f"{m} tcp dport {_port_set(bus_ports)} {other_users} reject" for m in targets]
             chains["output"] = [_CHAIN_HEADER.format("output"), *rejected]
-    if guards_listeners:
+    if blocks_other_listeners:
         # While a server is stopped, any local user could listen on its port and collect the passwords of
         # applications, replicas, Sentinels and Redkeep. So drop the SYN-ACK of such a listener.
         syn_ack = f"tcp sport {_port_set(ports | bus_ports)} tcp flags & (syn | ack) == syn | ack"

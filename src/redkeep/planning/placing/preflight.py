@@ -25,8 +25,8 @@ MIN_DISK_BYTES = 256 * _MIB
 _MAX_CLOCK_SKEW_SECONDS = 0.5
 #: The architecture of the bundled servers, and the oldest glibc that they run with.
 _ARCHITECTURE, MIN_GLIBC = "x86_64", (2, 17)
-#: The oldest versions that can run gate.sh. Before systemd 231, ``ExecStartPre=+...`` is ignored, and the server
-#: starts without the script. Before bash 4.4, an empty array counts as unset, and the script ends with an error.
+#: The oldest versions that can run gate.sh, which delays a start that could lose data. Before systemd 231,
+#: ``ExecStartPre=+...`` is ignored. Before bash 4.4, an empty array counts as unset, and the script fails.
 _MIN_VERSIONS = {"systemd": (231, 0), "bash": (4, 4)}
 
 
@@ -40,13 +40,15 @@ def preflight(
     running: Collection[str] = (),
 ) -> list[Finding]:
     """Returns the findings of all checks. ``running`` are our running nodes, whose ports are expected to be in use."""
-    known = {host: f for host, f in facts.items() if isinstance(f, HostFacts) and host in address_plan.hosts}
+    reachable = {
+        host: f for host, f in facts.items() if isinstance(f, HostFacts) and host in address_plan.hosts
+    }
     findings = list(blocked_paths(spec, address_plan, probes))
-    if skew := clock_skew(known):
+    if skew := clock_skew(reachable):
         why = "keys expire at different times on different hosts, and log entries cannot be compared"
-        fix = "run chrony or systemd-timesyncd on every host, and see timedatectl"
+        fix = "run chrony or systemd-timesyncd on every host, and check with timedatectl"
         findings.append(Finding("preflight-clock", "warning", skew.fast, str(skew), why, fix))
-    for host, host_facts in known.items():
+    for host, host_facts in reachable.items():
         nodes = placement.on(host)
         findings += chain(
             _check_ports(spec, nodes, address_plan[host].bind, host_facts, running),
@@ -63,7 +65,7 @@ def preflight(
 def memory_findings(
     spec: Spec, placement: Placement, facts: Mapping[str, HostFacts | Unreachable], hosts: Collection[str]
 ) -> list[Finding]:
-    """Checks the memory of ``hosts``, whose servers already run and are about to get a higher limit."""
+    """Checks the memory of ``hosts``, whose servers already run and are about to get a higher maxmemory."""
     findings: list[Finding] = []
     for host, host_facts in facts.items():
         if isinstance(host_facts, HostFacts) and host in hosts:
@@ -125,15 +127,15 @@ def _check_ephemeral_ports(
     at_risk = sorted(port for port in node_at if first <= port <= last and port not in reserved_ports)
     if not at_risk:
         return
-    example, its_node = at_risk[0], node_at[at_risk[0]]
-    bus = "" if example == its_node.port else f", the Cluster bus of {its_node.name},"
+    example, owner = at_risk[0], node_at[at_risk[0]]
+    bus_note = "" if example == owner.port else f", the Cluster bus of {owner.name},"
     to_reserve = ",".join(filter(None, [reserved, *map(str, at_risk)]))
     yield Finding(
         rule="preflight-outgoing-ports",
         severity="warning",
         subject=host,
-        evidence=f"port {example}{bus} is in the host's range for outgoing connections ({first} to {last})"
-        + (f"; so are {len(at_risk) - 1} more" if at_risk[1:] else ""),
+        evidence=f"port {example}{bus_note} is in the host's range for outgoing connections ({first} to {last})"
+        + (f"; other ports in this range: {len(at_risk) - 1}" if at_risk[1:] else ""),
         why="the server cannot start while an outgoing connection uses its port",
         fix=f"reserve the ports: sysctl -w net.ipv4.ip_local_reserved_ports={to_reserve}, and add the setting to "
         "/etc/sysctl.d, or change the key `port` in the deployment file",
@@ -148,19 +150,19 @@ def _check_memory(
     spec: Spec, host: str, nodes: tuple[PlacedNode, ...], facts: HostFacts
 ) -> Iterator[Finding]:
     servers = sum(node.kind == "server" for node in nodes)
-    wanted = servers * (spec.maxmemory or 0)
-    if wanted <= facts.memory * MEMORY_SHARE:
+    needed = servers * (spec.maxmemory or 0)
+    if needed <= facts.memory * MEMORY_SHARE:
         return
-    severity: Severity = "error" if wanted > facts.memory else "warning"
+    severity: Severity = "error" if needed > facts.memory else "warning"
     suggested_mib = int(facts.memory * MEMORY_SHARE / servers) // _MIB
     yield Finding(
         rule="preflight-memory",
         severity=severity,
         subject=host,
-        evidence=f"{servers} x maxmemory {_size(spec.maxmemory or 0)} = {_size(wanted)}, host has {_size(facts.memory)}",
-        why="snapshots and full synchronisations fork, and every page written meanwhile is copied. Buffers need memory too. "
-        "When memory runs out, the kernel kills the server",
-        fix=f"write maxmemory: {suggested_mib}MiB or less, or use hosts with more memory",
+        evidence=f"{servers} x maxmemory {_size(spec.maxmemory or 0)} = {_size(needed)}, host has {_size(facts.memory)}",
+        why="snapshots and full synchronisations fork the server, and every page written meanwhile is copied. "
+        "Buffers need memory too. When memory runs out, the kernel kills the server",
+        fix=f"set maxmemory: {suggested_mib}MiB or less in the deployment file, or use hosts with more memory",
     )
 
 
@@ -172,10 +174,10 @@ def _check_disk(
     copies = 3 if spec.aof else 2 if spec.rdb else 0
     servers = [node for node in nodes if node.kind == "server"]
     # A running server already has one copy on the disk.
-    started = sum(node.name in running for node in servers) if copies else 0
+    copies_on_disk = sum(node.name in running for node in servers) if copies else 0
     data_bytes = spec.maxmemory or 0
-    needed = MIN_DISK_BYTES + (copies * len(servers) - started) * data_bytes
-    minimum = MIN_DISK_BYTES + (len(servers) - started) * data_bytes * (copies > 0)
+    needed = MIN_DISK_BYTES + (copies * len(servers) - copies_on_disk) * data_bytes
+    minimum = MIN_DISK_BYTES + (len(servers) - copies_on_disk) * data_bytes * (copies > 0)
     if facts.disk_free >= needed:
         return
     yield Finding(
@@ -187,7 +189,7 @@ def _check_disk(
         "a server refuses writes"
         if copies
         else "server software and logs need room",
-        fix="free some space, use a larger disk, or write a smaller maxmemory",
+        fix="free some space, use a larger disk, or lower maxmemory",
     )
 
 
@@ -203,14 +205,14 @@ class Skew(Value):
         return f"its clock is {self.difference:.1f} s ahead of {self.slow} (+/- {self.uncertainty:.1f} s)"
 
 
-def clock_skew(known: Mapping[str, HostFacts]) -> Skew | None:
+def clock_skew(facts: Mapping[str, HostFacts]) -> Skew | None:
     """Returns the largest clock skew if it exceeds the limit by more than the measurement error."""
-    if len(known) < 2:
+    if len(facts) < 2:
         return None
-    slow = min(known, key=lambda host: known[host].clock_offset)
-    fast = max(known, key=lambda host: known[host].clock_offset)
-    difference = known[fast].clock_offset - known[slow].clock_offset
-    uncertainty = known[fast].clock_uncertainty + known[slow].clock_uncertainty
+    slow = min(facts, key=lambda host: facts[host].clock_offset)
+    fast = max(facts, key=lambda host: facts[host].clock_offset)
+    difference = facts[fast].clock_offset - facts[slow].clock_offset
+    uncertainty = facts[fast].clock_uncertainty + facts[slow].clock_uncertainty
     return (
         Skew(fast, slow, difference, uncertainty)
         if difference - uncertainty > _MAX_CLOCK_SKEW_SECONDS
@@ -234,22 +236,22 @@ def _check_kernel(host: str, facts: HostFacts) -> Iterator[Finding]:
             subject=host,
             evidence=f"{name} is {value}, and Redkeep cannot change it",
             why=reasons[name],
-            fix=f"set it to {wanted} on the machine itself",
+            fix=f"set it to {wanted} as root on the host (for a container: on the machine that runs it)",
         )
 
 
 def _check_old_system(host: str, facts: HostFacts) -> Iterator[Finding]:
-    old = [name for name, minimum in _MIN_VERSIONS.items() if facts.versions.get(name, minimum) < minimum]
-    if not old:
+    too_old = [name for name, minimum in _MIN_VERSIONS.items() if facts.versions.get(name, minimum) < minimum]
+    if not too_old:
         return
-    numbers = {name: facts.versions[name][: 1 if name == "systemd" else 2] for name in old}
+    versions = {name: facts.versions[name][: 1 if name == "systemd" else 2] for name in too_old}
     yield Finding(
         rule="preflight-old-system",
         severity="error",
         subject=host,
         evidence=f"{host} is too old: it has "
-        + " and ".join(f"{name} {'.'.join(map(str, numbers[name]))}" for name in old),
-        why="Redkeep needs systemd 231 and bash 4.4 or later. Without them, a primary that crashed would start again with "
+        + " and ".join(f"{name} {'.'.join(map(str, versions[name]))}" for name in too_old),
+        why="Redkeep needs systemd 231 and bash 4.4 or later. Otherwise, a primary that crashed would start again with "
         "old data, and its replicas would lose newer writes",
         fix="use a newer system: Debian 10, Ubuntu 18.04, RHEL 8 (Rocky, Alma), Amazon Linux 2023, or later",
     )
@@ -259,9 +261,9 @@ def _check_bundled(spec: Spec, host: str, facts: HostFacts) -> Iterator[Finding]
     """Reports a host whose architecture or C library cannot run the bundled server."""
     if spec.engine.source != "bundled":
         return
-    fix = "write engine: {source: package} (or tarball) to run a server built for that system"
+    fix = "set engine: {source: package} (or tarball) to run a server built for that system"
     if facts.architecture != _ARCHITECTURE:
-        evidence = f"{host} is {facts.architecture}, and the bundled server here is for {_ARCHITECTURE}"
+        evidence = f"{host} is {facts.architecture}, and the bundled server is built for {_ARCHITECTURE}"
         why = "a binary for one architecture does not start on another"
         yield Finding("preflight-architecture", "error", host, evidence, why, fix)
     version = re.fullmatch(r"glibc (\d+)\.(\d+).*", facts.libc)

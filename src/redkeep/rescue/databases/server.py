@@ -1,6 +1,6 @@
-"""Runs a temporary database server and its clients on a copy of the old data, in a sandbox (``rescue/sandbox.py``).
+"""Runs a temporary database server and its clients on a copy of rescued data, in a sandbox (``rescue/sandbox.py``).
 
-A watchdog kills the server after ``patience`` seconds without I/O or output, or when the server runs far too long for
+A watchdog kills the server after ``max_idle_s`` without I/O or output, or when the server runs far too long for
 the amount of data. The server never outlives this process. ``mysql.py`` and ``postgres.py`` have the subclasses.
 """
 
@@ -43,11 +43,11 @@ def find_program(folders: Sequence[Path], *names: str) -> Path | None:
     return next((file for file in candidates if file.is_file() and os.access(file, os.X_OK)), None)
 
 
-def folders_to_search(server: str, defaults: Sequence[Path]) -> list[Path]:
-    """Returns the folders to search for programs: those below ``server`` (the option --server), or else ``defaults``."""
-    if not server:
+def folders_to_search(server_dir: str, defaults: Sequence[Path]) -> list[Path]:
+    """Returns the folders to search for programs: those below ``server_dir`` (option --server), or else ``defaults``."""
+    if not server_dir:
         return list(defaults)
-    install_dir = Path(server).resolve()
+    install_dir = Path(server_dir).resolve()
     install_dir = install_dir.parent if install_dir.name in ("bin", "sbin") else install_dir
     return [install_dir / "bin", install_dir / "sbin", install_dir / "libexec"]
 
@@ -65,19 +65,19 @@ class DatabaseServer(ABC):
 
     #: Recovery modes to try in order. The empty string is a normal start; later modes ignore more and more damage.
     RECOVERY_MODES: ClassVar[tuple[str, ...]]
-    #: Commands for the user to load a dump and to verify it.
+    #: Shell commands, shown to the user, that load a dump and verify the loaded data.
     LOAD: ClassVar[str]
     VERIFY: ClassVar[str]
-    #: Returns the paths on the old disk that may be data directories.
+    #: Returns the paths on the old disk that might be data directories.
     find_datadirs: ClassVar[staticmethod[[DiskScan], list[bytes]]]
 
     def __init__(
-        self, work: Path, datadir: DataDirectory, folders: Sequence[Path], patience: float, emit: Emit
+        self, work_dir: Path, datadir: DataDirectory, folders: Sequence[Path], max_idle_s: float, emit: Emit
     ) -> None:
         if not shutil.which("bwrap"):
             raise EngineError("bubblewrap is not installed", where="bwrap", next="apt-get install bubblewrap")
         self.datadir, self.folders, self.recovery_mode = datadir, folders, self.RECOVERY_MODES[0]
-        self._work, self._patience, self._emit = work, patience, emit
+        self._work_dir, self._max_idle_s, self._emit = work_dir, max_idle_s, emit
         self._sandbox_number = 0
         self._process: subprocess.Popen[bytes] | None = None
         self._output_bytes = 0  # the total output of all clients
@@ -89,14 +89,14 @@ class DatabaseServer(ABC):
         #: that page was copied later than the log.
         self.max_lsn = 0
         self._restart_error = ""  # why the server could not be restarted
-        # These files have no name, because the server could replace named files in the sandbox with links to the
+        # These are anonymous files, because the server could replace named files in the sandbox with links to the
         # operator's files.
         self._log: IO[bytes] = tempfile.TemporaryFile()  # noqa: SIM115
-        self._errors: IO[bytes] = tempfile.TemporaryFile()  # noqa: SIM115
+        self._client_stderr: IO[bytes] = tempfile.TemporaryFile()  # noqa: SIM115
 
     @property
     def sandbox_dir(self) -> Path:
-        return self._work / str(self._sandbox_number)
+        return self._work_dir / str(self._sandbox_number)
 
     @staticmethod
     @abstractmethod
@@ -119,7 +119,7 @@ class DatabaseServer(ABC):
     @staticmethod
     @abstractmethod
     def install_hint(description: Mapping[str, Any]) -> tuple[str, str]:
-        """Returns a folder name for a matching server, and the start of a hint that says how to install it there."""
+        """Returns a folder name, and the start of a command line that installs a suitable server version there."""
 
     @staticmethod
     @abstractmethod
@@ -150,8 +150,8 @@ class DatabaseServer(ABC):
         for name, data, offset in self.datadir.copy(tree, self.sandbox_dir / "data", self._emit):
             self.max_lsn = max(self.max_lsn, self.max_page_lsn(name, data, offset))
         sandbox.chown_to_user(self.sandbox_dir.rglob("*"))
-        # With the default patience, this is one hour, plus five minutes for each GiB.
-        allowed_seconds = self._patience * (12 + self.datadir.size / 2**30)
+        # With the default of --patience, this is one hour, plus five minutes for each GiB.
+        allowed_seconds = self._max_idle_s * (12 + self.datadir.size / 2**30)
         self._deadline = time.monotonic() + allowed_seconds
         failed_modes: list[dict[str, str]] = []
         for mode in self.RECOVERY_MODES:
@@ -199,7 +199,7 @@ class DatabaseServer(ABC):
     def launch(self, argv: Sequence[str], is_ready: Callable[[], bool]) -> None:
         """Starts the server and waits until it is ready. Raises ``ServerError``, or ``EngineError`` if the sandbox fails."""
         self._log = tempfile.TemporaryFile()  # noqa: SIM115
-        self._process = process = self._run(argv, subprocess.DEVNULL, self._log, subprocess.STDOUT)
+        self._process = process = self._spawn(argv, subprocess.DEVNULL, self._log, subprocess.STDOUT)
         last_note = time.monotonic()
         with self.watchdog():
             while process.poll() is None:
@@ -212,50 +212,48 @@ class DatabaseServer(ABC):
         self._check_sandbox(self.log, argv[0])
         raise ServerError(self._kill_reason or first_error(self.log, process.returncode))
 
-    def _run(self, argv: Sequence[str], stdin: int, stdout: Any, stderr: Any) -> subprocess.Popen[bytes]:
+    def _spawn(self, argv: Sequence[str], stdin: int, stdout: Any, stderr: Any) -> subprocess.Popen[bytes]:
         # A server from an unpacked archive has its libraries beside its programs, so the sandbox needs the parent folder.
         install_dir = self.folders[0].parent
         program_dirs = [] if install_dir.is_relative_to("/usr") else [install_dir]
         return sandbox.start(self.sandbox_dir, argv, program_dirs, stdin=stdin, stdout=stdout, stderr=stderr)
 
-    def _check_sandbox(self, errors: str, program: str) -> None:
+    def _check_sandbox(self, stderr: str, program: str) -> None:
         """Raises ``EngineError`` if the sandbox failed before the program started."""
-        if errors.startswith(("bwrap: ", "setpriv: ")):
+        if stderr.startswith(("bwrap: ", "setpriv: ")):
             hint = "run the command with sudo, on a host that allows namespaces"
-            if "exec" in errors:
+            if "exec" in stderr:
                 hint = (
                     "use a program for this CPU type, in a directory that all users can read (chmod -R a+rX)"
                 )
-            raise EngineError(_last_line(errors), where=program, next=hint)
+            raise EngineError(_last_line(stderr), where=program, next=hint)
 
     def run_client(
         self,
         argv: Sequence[str],
         write: Write = lambda data: None,
-        text: bytes = b"",
+        input_data: bytes = b"",
         size: int | None = None,
     ) -> None:
-        """Runs a client with ``text`` as input, and passes its output to ``write``.
+        """Runs a client with ``input_data`` as input, and passes its output to ``write``.
 
-        ``size`` is the size in bytes of the files that the client dumps; by default, all files. It limits the output.
+        ``size`` is the number of bytes in the files to dump (default: all files). The output limit grows with it.
         Raises ``ServerError``, possibly after partial output.
         """
-        remaining = _DUMP_MARGIN + _MAX_DUMP_RATIO * (self.datadir.size if size is None else size)
-        self._errors = tempfile.TemporaryFile()  # noqa: SIM115
+        bytes_left = _DUMP_MARGIN + _MAX_DUMP_RATIO * (self.datadir.size if size is None else size)
+        self._client_stderr = tempfile.TemporaryFile()  # noqa: SIM115
         with tempfile.TemporaryFile() as stdin:
-            stdin.write(text)
+            stdin.write(input_data)
             stdin.seek(0)
-            process = self._run(argv, stdin.fileno(), subprocess.PIPE, self._errors)
+            process = self._spawn(argv, stdin.fileno(), subprocess.PIPE, self._client_stderr)
         assert process.stdout is not None
         try:
             with self.watchdog(process), process.stdout as pipe:
                 while data := os.read(pipe.fileno(), CHUNK):
                     self._output_bytes += len(data)
-                    remaining -= len(data)
-                    if remaining < 0:
-                        raise ServerError(
-                            "the dump does not end: many times more rows than its file can hold"
-                        )
+                    bytes_left -= len(data)
+                    if bytes_left < 0:
+                        raise ServerError("the dump was stopped: it is far larger than its data files")
                     write(data)
                 process.wait()
         finally:
@@ -273,11 +271,11 @@ class DatabaseServer(ABC):
     @property
     def errors(self) -> str:
         """The tail of the last client's standard error."""
-        return _tail(self._errors)
+        return _tail(self._client_stderr)
 
     def failure_reason(self, default: str) -> str:
         """Returns why a query failed: because the server was killed or died, or else for the reason ``default``."""
-        return self._kill_reason or ("the server died while reading it" if self.has_exited() else default)
+        return self._kill_reason or ("the server died during the query" if self.has_exited() else default)
 
     def has_exited(self) -> bool:
         if self._process is None:
@@ -290,7 +288,7 @@ class DatabaseServer(ABC):
 
     @contextmanager
     def watchdog(self, client: subprocess.Popen[bytes] | None = None) -> Iterator[None]:
-        """Kills the server if it stays idle or passes its deadline. Watches ``client`` if no server runs."""
+        """Kills the server if it stays idle or passes its deadline. If no server runs, applies to ``client``."""
         self._kill_reason = ""
         finished = threading.Event()
         watcher = threading.Thread(target=self._watch, args=(self._process or client, finished), daemon=True)
@@ -303,12 +301,12 @@ class DatabaseServer(ABC):
 
     def _watch(self, process: subprocess.Popen[bytes], finished: threading.Event) -> None:
         last_activity, idle_since = self._activity(process.pid), time.monotonic()
-        while not finished.wait(min(1.0, self._patience / 4)):
+        while not finished.wait(min(1.0, self._max_idle_s / 4)):
             activity = self._activity(process.pid)
             if activity != last_activity:
                 last_activity, idle_since = activity, time.monotonic()
-            if time.monotonic() - idle_since > self._patience:
-                self._kill_reason = f"the server did nothing for {self._patience:.0f} s and was killed"
+            if time.monotonic() - idle_since > self._max_idle_s:
+                self._kill_reason = f"the server did nothing for {self._max_idle_s:.0f} s and was killed"
             elif time.monotonic() > self._deadline:
                 self._kill_reason = "the server ran far too long for this amount of data, and was killed"
             if self._kill_reason:
@@ -318,11 +316,11 @@ class DatabaseServer(ABC):
     def _activity(self, pid: int) -> tuple[Any, ...]:
         """Returns activity counters: the server's I/O and the clients' output. CPU use alone does not count."""
         counters = []
-        waiting = [pid]
+        pids_to_read = [pid]
         with suppress(OSError):
-            while waiting:  # all descendants of bubblewrap
-                pid = waiting.pop()
-                waiting += map(int, Path(f"/proc/{pid}/task/{pid}/children").read_text().split())
+            while pids_to_read:  # all descendants of bubblewrap
+                pid = pids_to_read.pop()
+                pids_to_read += map(int, Path(f"/proc/{pid}/task/{pid}/children").read_text().split())
                 counters.append(Path(f"/proc/{pid}/io").read_bytes())
         return tuple(counters), self._output_bytes
 
@@ -347,9 +345,9 @@ def _last_line(text: str, default: str = "no reason given") -> str:
 def first_error(log: str, status: int) -> str:
     """Returns the first error in a log, without its timestamp. ``status`` is the exit status of the program."""
     for line in log.splitlines():
-        for mark in ("[ERROR]", "PANIC:", "FATAL:", "ERROR:"):
-            if mark in line:
-                return " ".join(line.partition(mark)[2].split())[:300]
+        for label in ("[ERROR]", "PANIC:", "FATAL:", "ERROR:"):
+            if label in line:
+                return " ".join(line.partition(label)[2].split())[:300]
     if status > 128:  # bubblewrap reports a signal as 128 plus its number
         return f"the program died of {signal.Signals(status - 128).name}"
     return _last_line(log)

@@ -1,6 +1,6 @@
 """A bundle: the files extracted from the old disk, stored as plain non-executable files with a manifest.
 
-BUNDLE/bundle.json      identifies the source
+BUNDLE/bundle.json      the marker file: identifies the source disk
 BUNDLE/files/...        the files under their original paths; mode 0600, no links, no devices
 BUNDLE/manifest.jsonl   one line per path, sorted: size, mode, owner, time, hash
 BUNDLE/not-taken.json   what was not extracted
@@ -70,8 +70,6 @@ def _parse_entry(line: str) -> ManifestEntry:
 
 
 class Bundle:
-    """Writes a bundle."""
-
     def __init__(self, directory: Path) -> None:
         self.directory = directory
         self.files = directory / "files"
@@ -90,7 +88,7 @@ class Bundle:
                 raise RefusedError(what, where=where, next="choose a new or empty directory")
             write_json(marker, identity)
         if read_json(marker) != identity:
-            what = "this bundle was made from another disk, or from another state of this disk"
+            what = "this bundle was made from another disk, or this disk has changed since"
             raise RefusedError(what, where=where, next="choose a new directory")
         self.files.mkdir(mode=0o700, exist_ok=True)
         return _read_entries(self.directory / MANIFEST) | _read_entries(self.directory / PROGRESS)
@@ -130,8 +128,8 @@ def read_json(path: Path) -> Any:
         return None
 
 
-#: Names allowed in a bundle's directory. An intruder may make a host's root directory look like a bundle, but that
-#: directory contains other names too. ``write_atomic`` may leave a file with the suffix ".new".
+#: Names allowed in a bundle's directory. An intruder could make a host's root directory look like a bundle, but that
+#: directory contains other names too. ``write_atomic`` can leave a file with the suffix ".new".
 _ALLOWED_NAMES = {
     PROGRESS,
     "files",
@@ -159,8 +157,8 @@ def is_bundle(directory: Path) -> bool:
     return isinstance(document, dict) and document.get("format") == FORMAT
 
 
-def bundle_journal(bundle: Path) -> dict[str, Any] | None:
-    """Returns the warning about an unreplayed journal, if ``extract`` recorded one."""
+def read_journal_warning(bundle: Path) -> dict[str, Any] | None:
+    """Returns the warning that a file system journal was not replayed, if ``extract`` recorded one."""
     partitions = read_json(bundle / MARKER).get("unreplayed_journal")
     if not isinstance(partitions, list):
         return None
@@ -190,8 +188,8 @@ def bundle_tree(bundle: Path) -> Tree:
             links_by_directory.setdefault(entry.path.rpartition(b"/")[0], []).append(entry)
     root = os.fsencode((bundle / "files").resolve())
 
-    def call_helper(name: str, *arguments: Any) -> tuple[Any, bytes]:
-        """Reads the bundle, and applies the manifest to directory listings."""
+    def call_with_manifest(name: str, *arguments: Any) -> tuple[Any, bytes]:
+        """Calls the function ``name`` of ``helper.py``, and applies the manifest to directory listings."""
         reply, data = call_local(name, *arguments)
         if name == "list_directories":
             for latin1_path, listing, _ in reply:
@@ -200,25 +198,25 @@ def bundle_tree(bundle: Path) -> Tree:
                 listing[:] = _apply_manifest(directory, listing, manifest, links)
         return reply, data
 
-    return Tree(str(bundle), MountedFiles(call_helper, root), root)
+    return Tree(str(bundle), MountedFiles(call_with_manifest, root), root)
 
 
 def _apply_manifest(
     directory: bytes, listing: list[Any], manifest: dict[bytes, ManifestEntry], links: list[ManifestEntry]
 ) -> list[Any]:
-    """Returns a listing from ``helper.list_directories`` with the original modes, owners, times and ``links``.
+    """Restores the original modes, owners, times and ``links`` in a listing from ``helper.list_directories``.
 
-    Files that are not in the manifest are omitted. Directories are always kept, because the manifest may lack the
+    Files that are not in the manifest are omitted. Directories are always kept, because the manifest can lack the
     parents of an extracted path.
     """
     merged = []
-    for name, mode, uid, gid, size, mtime, *more in listing:
+    for name, mode, uid, gid, size, mtime, *other_fields in listing:
         entry = manifest.get(directory + b"/" + name.encode("latin-1"))
         if entry:
             mode = stat.S_IFMT(mode) | (entry.mode & 0o7777)
             uid, gid, mtime = entry.uid, entry.gid, entry.mtime
         if entry or stat.S_ISDIR(mode):
-            merged.append([name, mode, uid, gid, size, mtime, *more])
+            merged.append([name, mode, uid, gid, size, mtime, *other_fields])
     for entry in links:
         name = entry.path.rpartition(b"/")[2].decode("latin-1")
         target = os.fsencode(entry.target).decode("latin-1")

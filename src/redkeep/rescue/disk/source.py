@@ -16,7 +16,7 @@ from typing import Any
 
 from redkeep.errors import EngineError, RefusedError, UnreadableData, UsageError
 from redkeep.model.values import Value
-from redkeep.rescue.disk.bundle import bundle_journal, bundle_tree, is_bundle
+from redkeep.rescue.disk.bundle import bundle_tree, is_bundle, read_journal_warning
 from redkeep.rescue.disk.helperhost import CONNECTION_VARIABLE, HelperConnection, parse_remote
 from redkeep.rescue.disk.journal import directory_journal
 from redkeep.rescue.disk.mountedfiles import MountedFiles
@@ -154,7 +154,7 @@ def open_disk(where: Path, *, partition: str = "") -> Iterator[OldDisk]:
     elif where.is_dir():
         try:
             if is_bundle(where):
-                form, tree, journal = "bundle", bundle_tree(where), bundle_journal(where)
+                form, tree, journal = "bundle", bundle_tree(where), read_journal_warning(where)
             else:
                 form, tree, journal = "directory", directory_tree(where), directory_journal(where)
         except OSError as error:

@@ -32,8 +32,6 @@ _MIRROR_EXAMPLE = "export REDKEEP_MIRROR=https://mirrors.tuna.tsinghua.edu.cn/an
 
 
 class Program(Value):
-    """One version of a program."""
-
     name: str
     version: str
     #: for each package: its path in the conda channel, its SHA-256, its size, and the files that are needed from it
@@ -51,7 +49,7 @@ class Program(Value):
 
 @functools.cache
 def pinned(architecture: str) -> tuple[Program, ...]:
-    """Returns the pinned programs for Linux on this architecture, newest version first."""
+    """Returns the programs that ``ARCHITECTURE.json`` lists for Linux, newest version first."""
     file = files(__name__).joinpath(f"{architecture}.json")
     return tuple(Program(**p) for p in json.loads(file.read_text("utf-8"))) if file.is_file() else ()
 
@@ -64,7 +62,7 @@ def cache_path(program: Program) -> Path:
 
 
 async def fetch(program: Program, note: Callable[[str], None]) -> Path:
-    """Downloads the program unless it is cached. Returns its cache folder."""
+    """Downloads the program unless it is cached. Returns its cache folder. ``note`` receives progress messages."""
     folder = cache_path(program)
     if folder.exists():
         return folder
@@ -96,17 +94,17 @@ async def fetch(program: Program, note: Callable[[str], None]) -> Path:
 
 
 async def copy(program: Program, host: Host, base: str, note: Callable[[str], None]) -> str:
-    """Copies the program below ``base`` on the host, unless it is already there. Returns its folder."""
+    """Downloads the program and copies it into ``base`` on the host, unless it is there. Returns its folder there."""
     path = f"{base}/{program.folder}"
     if (await host.run(f"[ -e {shlex.quote(path)} ]", check=False)).ok:
         return path
-    packed = await fetch(program, note) / "packed.tar.gz"
+    archive = await fetch(program, note) / "packed.tar.gz"
     note(f"copying {program} to {host.name}")
     staging_folder = f"{base}/.{program.folder}.{secrets.token_hex(4)}"
     quoted = shlex.quote(staging_folder)
     await host.run(f"umask 022; mkdir -p {quoted}")
     try:
-        await host.upload(str(packed), f"{staging_folder}/packed", mode=0o600)
+        await host.upload(str(archive), f"{staging_folder}/packed", mode=0o600)
         await host.run(
             f"set -e; cd {quoted}; tar -xzpf packed --no-same-owner; rm packed; "
             f"[ -e {shlex.quote(path)} ] || mv -T {quoted} {shlex.quote(path)}",

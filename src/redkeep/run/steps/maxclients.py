@@ -67,7 +67,7 @@ async def _node_ports(
         nodes = [n for n in context.desired.all_nodes if n.host == host]
         sockets = await listeners(context.host(host))
         pids = {sock.pid for sock in sockets if any(sock.port == n.port for n in nodes)}
-        outgoing = await connections(context.host(host), f"dport = :{node.port}", owners=True)
+        outgoing = await connections(context.host(host), f"dport = :{node.port}", with_pids=True)
         from_nodes = [c for c in outgoing if c.pids & pids]
         # If ``node`` sees neither the source address nor the source port of a connection, NAT might have changed both.
         # The port then cannot separate that connection from the clients. If ``node`` sees the address but not the

@@ -33,14 +33,14 @@ async def prepare_host(context: Context, step: Step) -> None:
 
 
 async def tidy(context: Context, step: Step) -> None:
-    """Writes the files of a host and its nodes as they must be at the end of a change, without the removed nodes."""
+    """Ends a change: rewrites the files of a host and its nodes, so that they no longer mention removed nodes."""
     final = context.desired.final
     assert final is not None
     host, nodes = final.hosts[step.host], final.on(step.host)
     facts = context.observed.facts.get(step.host)
     for node in nodes:
         await context.host(step.host).write(changed_files(node.files, facts))
-    # the identity file comes last: it marks the change as complete
+    # The host's files come last, because its identity file marks the change as complete.
     await _prepare(context, host, nodes)
 
 
@@ -55,7 +55,7 @@ async def _prepare(context: Context, host: DesiredHost, nodes: tuple[DesiredNode
         if error.status != _NOT_RUNNABLE:
             raise
         raise EngineError(
-            "programs cannot be run there: the file system is mounted noexec",
+            "programs cannot be run in this folder: the file system is mounted noexec",
             where=f"{host.name}: {host.layout.base}",
             next=f"mount the file system without noexec (findmnt -T {host.layout.base} shows which one), "
             "then run redkeep apply again",
@@ -76,13 +76,13 @@ def _prepare_script(host: DesiredHost, nodes: tuple[DesiredNode, ...]) -> str:
         f"mkdir -p {shlex.quote(layout.base)} && chmod 0755 {shlex.quote(layout.base)}",
         f"mkdir -p {shlex.join([layout.base, f'{layout.base}/bin', f'{layout.base}/tls', *folders])}",
     ]
-    data = shlex.join(n.paths.data for n in nodes)
+    data_dirs = shlex.join(n.paths.data for n in nodes)
     if nodes and layout.user:
-        lines.append(f"mkdir -p {data} && chmod 0700 {data} && chown {layout.user}: {data}")
-        # `redkeep release` may have given these folders to the servers' user (usecases/release.py).
+        lines.append(f"mkdir -p {data_dirs} && chmod 0700 {data_dirs} && chown {layout.user}: {data_dirs}")
+        # `redkeep release` might have given these folders to the servers' user (usecases/release.py).
         lines.append(f"chown root: {shlex.join(n.paths.conf for n in nodes)}")
     elif nodes:
-        lines.append(f"mkdir -p {data} && chmod 0700 {data}")
+        lines.append(f"mkdir -p {data_dirs} && chmod 0700 {data_dirs}")
     return "\n".join(lines)
 
 
@@ -122,7 +122,7 @@ async def write_files(context: Context, step: Step) -> None:
     node, host = context.desired.node(step.node), context.host(step.host)
     facts = context.observed.facts.get(step.host)
     files = await validated_changes(context, node)
-    own_files = [] if facts and node.initial_config.path in facts.existing_paths else [node.initial_config]
-    await asyncio.gather(host.write(files), host.write(own_files, user=context.fleet.layout.user))
+    initial = [] if facts and node.initial_config.path in facts.existing_paths else [node.initial_config]
+    await asyncio.gather(host.write(files), host.write(initial, user=context.fleet.layout.user))
     if context.fleet.systemd and facts and node.paths.unit_file in facts.digests:
         await host.run("systemctl daemon-reload")  # not needed for a new unit
