@@ -159,7 +159,7 @@ def writing(
 
     async def write() -> None:
         limit = 1.0 if client is connect else 30.0  # includes the client's retries
-        load = Load(lambda _: client(access), tags(streams), interval=interval, limit=limit)
+        load = Load(lambda _: client(access), tags(streams), interval=interval, timeout=limit)
         writes.streams = load.streams
         await load.start()
         while not stop.is_set():

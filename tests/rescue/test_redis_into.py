@@ -276,7 +276,7 @@ def test_functions_are_copied_only_on_request(run: Redkeep, tmp_path: Path) -> N
 def test_invalid_targets_are_refused(
     run: Redkeep, tmp_path: Path, source_rdb: tuple[Path, dict[bytes, Any]]
 ) -> None:
-    rescue(run, source_rdb[0], "--into", "http://x").error(2, "not a target")
+    rescue(run, source_rdb[0], "--into", "http://x").error(2, "invalid server address")
     rescue(run, source_rdb[0], "--into", "127.0.0.1:1").error(1, "no server listens")
     with running(valkey(), tmp_path / "primary") as primary:
         config = f"replicaof 127.0.0.1 {primary.port}\n"

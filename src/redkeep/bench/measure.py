@@ -10,7 +10,7 @@ from redkeep.model.events import Emit, Progress
 #: Number of load steps up to the maximum throughput.
 _STEPS = 10
 _STEP_SECONDS = 2.0
-#: Latency counts as low until p99 exceeds the first step's p99 by this factor.
+#: The knee is where latency starts to rise sharply: p99 exceeds the first step's p99 by this factor.
 _KNEE_FACTOR = 5
 
 

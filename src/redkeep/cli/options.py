@@ -60,7 +60,7 @@ ProbeOption = Annotated[
     typer.Option("--probe", help="Write test keys during the change, and measure how long writes pause."),
 ]
 
-#: Declares an option that the help lists in a section of its own.
+#: Like ``typer.Option``, but --help lists the option in a separate section.
 _login_option = partial(
     typer.Option, rich_help_panel="Options for logging in to servers that Redkeep does not manage"
 )
@@ -93,7 +93,7 @@ def _access_from_options(
         None,
         "--key",
         metavar="FILE",
-        help="Private key of the client certificate. Default: the key in the file of --cert.",
+        help="Private key of the client certificate. Default: read it from the file given with --cert.",
     ),
     trust_discovered: bool = _login_option(
         False,

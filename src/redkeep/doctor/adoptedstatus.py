@@ -19,16 +19,16 @@ from redkeep.planning.hostfiles.layout import deployment_of
 from redkeep.usecases.status import Health, NodeStatus, Status
 
 
-async def status_of(spec: Spec, file: Path, access: Access, approve: Approve) -> Status:
+async def adopted_status(spec: Spec, file: Path, access: Access, approve: Approve) -> Status:
     """Returns the status of all nodes, including unreachable ones."""
     checkup: Checkup | None = None
     with suppress(WireError):
         checkup, _ = await examine_adopted(spec, file, access)
-    if checkup is None or not checkup.answering:  # the nodes may be reachable only from their hosts
+    if checkup is None or not checkup.answering:  # the nodes might be reachable only from their hosts
         async with source_of_file(spec, file, access, approve) as source:
             checkup, _ = await source.observe()
     password_withheld = any(visit.login == "withheld" for visit in checkup.visits.values())
-    # A server that did not get the password could not be queried, so it must not be reported as down.
+    # If Redkeep withheld the password for safety, it could not query the server. That does not mean "down".
     if not checkup.answering or (password_withheld and not checkup.servers):
         raise_unreachable(checkup)
     engines = Counter(str(v.engine) for _, v in checkup.servers or checkup.answering)

@@ -199,7 +199,7 @@ def _plan_repairs(
         replica_login = ReplicaLogin("" if login.user == "default" else login.user, login.password)
     local, findings = source.spec is not None and source.spec.is_local, checked.report.findings
     inputs = RepairInput(
-        checkup, findings, replica_login, visitor.policy, visitor.named, visitor.own_ca, is_here=local
+        checkup, findings, replica_login, visitor.policy, visitor.named, visitor.own_ca, is_local=local
     )
     plan, by_id = steps(inputs, [*repairs(inputs), *host_repairs(inputs)])
     return Round(plan, RepairContext(inputs, visitor, by_id, emit, host_sessions=source.points.to_examine))

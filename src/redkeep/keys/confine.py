@@ -1,11 +1,11 @@
-"""Starts a temporary server (``tempserver.py``) without root and network, with few system calls and limited memory.
+"""Starts a temporary server (``tempserver.py``) with no root rights, no network, few system calls and limited memory.
 
 This module runs as a separate process, because a multi-threaded process cannot confine itself safely. The process
-restricts itself and then becomes the server, which is killed when its parent exits.
+restricts itself and then replaces itself with the server (execve). The server is killed when its parent exits.
 
     python -m redkeep.keys.confine PARENT-PID UID MEMORY-BYTES BINARY-DESCRIPTOR NAME ARGUMENT...
 
-The server runs as the user UID, or as the current user if UID is 0. The user UID may not be allowed to open the binary
+The server runs as the user UID, or as the current user if UID is 0. The user UID might lack access to the binary
 or the data folder by path. So the binary is passed as an open file, and the data folder is the current directory.
 """
 
@@ -48,10 +48,10 @@ def main(parent_pid: int, uid: int, memory_bytes: int, binary_descriptor: int, c
         libc.prctl(_PR_SET_PDEATHSIG, signal.SIGKILL, 0, 0, 0)
         if os.getppid() != parent_pid:  # the parent has already exited
             return
-        if program := syscalls.program():
-            instructions = ctypes.create_string_buffer(program)
-            fprog = struct.pack("HP", len(program) // 8, ctypes.addressof(instructions))  # struct sock_fprog
-            libc.prctl(_PR_SET_SECCOMP, _SECCOMP_MODE_FILTER, fprog, 0, 0)
+        if seccomp_filter := syscalls.program():
+            instructions = ctypes.create_string_buffer(seccomp_filter)
+            sock_fprog = struct.pack("HP", len(seccomp_filter) // 8, ctypes.addressof(instructions))
+            libc.prctl(_PR_SET_SECCOMP, _SECCOMP_MODE_FILTER, sock_fprog, 0, 0)
     os.execve(binary_descriptor, command, {"LC_ALL": "C", "PATH": "/usr/bin:/bin"})  # noqa: S606
 
 

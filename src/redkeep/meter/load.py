@@ -1,6 +1,6 @@
 """Writes continuously through a real client library, then counts the lost writes.
 
-``redkeep drill`` and ``redkeep demo`` measure with redis-py. Its retries are off, so that they do not hide an outage.
+``redkeep drill`` and ``redkeep demo`` measure with redis-py, without retries, because retries would hide an outage.
 """
 
 from __future__ import annotations
@@ -43,13 +43,13 @@ class WriteStream:
 
     shard: str
     tag: str  # the hash tag that puts all keys of the stream on this shard
-    #: for each acknowledged write: its number, the time of the reply, and its latency
+    #: three parallel lists; for each acknowledged write: its number, the time of the reply, and its latency
     acknowledged: list[int] = field(default_factory=list)
     times: list[float] = field(default_factory=list)
     latencies: list[float] = field(default_factory=list)
     #: for each failed write: the time and the error message
     errors: list[tuple[float, str]] = field(default_factory=list)
-    sent: int = 0
+    sent: int = 0  # writes that were attempted
     reads: int = 0  # reads that were answered
     stale: int = 0  # reads that missed a write which was acknowledged before the read began
     reordered: int = 0  # reads that missed a value which an earlier read had returned
@@ -94,18 +94,18 @@ class Load:
         *,
         interval: float = 0.001,
         read_interval: float | None = None,
-        limit: float = 1.0,
+        timeout: float = 1.0,
     ) -> None:
         """``tags`` maps each shard's name to a hash tag on that shard. The other options are in seconds.
 
         ``interval`` is the time between two writes. If ``read_interval`` is given, each shard also gets a reader on a
-        separate connection. ``limit`` is the timeout for one command, including the client's own retries.
+        separate connection. ``timeout`` is the time limit for one command, including the client's own retries.
         """
         self.streams = [WriteStream(shard, tag) for shard, tag in tags.items()]
         self._connect = connect
         self._interval = interval
         self._read_interval = read_interval
-        self._limit = limit
+        self._timeout = timeout
         self._stopping = asyncio.Event()
         self._tasks: list[asyncio.Task[None]] = []
 
@@ -123,7 +123,7 @@ class Load:
                 raise RedkeepError(
                     f"writes to {stream.shard} are not acknowledged from here, so there is nothing to measure",
                     where=stream.errors[-1][1] if stream.errors else "no answer",
-                    next="run the command on a machine that can reach the announced addresses; nothing was changed",
+                    next="run the command on a computer that can reach the announced addresses; nothing was changed",
                 )
             await asyncio.sleep(0.05)
 
@@ -141,9 +141,9 @@ class Load:
             try:
                 if client is None:
                     client = await self._connect(stream)
-                async with asyncio.timeout(self._limit):
+                async with asyncio.timeout(self._timeout):
                     await client.set(stream.key(number), stream.value(number), ex=_KEY_TTL_SECONDS)
-            except Exception as error:  # an application would see any error of the library
+            except Exception as error:  # every error counts, because an application would get it too
                 stream.errors.append((time.monotonic(), f"{type(error).__name__}: {error}"[:200]))
                 await _close_quietly(client)
                 client = None
@@ -171,7 +171,7 @@ class Load:
             try:
                 if client is None:
                     client = await self._connect(stream)
-                async with asyncio.timeout(self._limit):
+                async with asyncio.timeout(self._timeout):
                     keys = [stream.key(newest), stream.key(max(last_read, 0))]
                     newest_value, earlier_value = await client.mget(keys)
             except Exception:  # the writer records outages
@@ -232,10 +232,8 @@ async def _close_quietly(client: Any) -> None:
 
 
 class Audit(Value):
-    """The numbers of acknowledged and lost writes."""
-
-    acknowledged: int
-    lost: int
+    acknowledged: int  # number of writes
+    lost: int  # number of acknowledged writes that are missing or wrong
 
 
 async def audit(

@@ -30,7 +30,7 @@ _MULTI_KEY_COMMANDS = (
     "zunionstore zintercard zrangestore geosearchstore lmpop blmpop zmpop bzmpop blpop brpop bzpopmin bzpopmax "
     f"xread xreadgroup multi {_SCRIPT_COMMANDS}"
 )
-_NO_CLUSTER = "cannot use a Cluster: give it a deployment with `mode: sentinel`"
+_NO_CLUSTER = "cannot use a Cluster: use a deployment with `mode: sentinel`"
 #: Job queue framework -> why it fails in a Cluster.
 _FRAMEWORKS = {
     "Celery": _NO_CLUSTER,
@@ -44,7 +44,7 @@ _SHORTENED = (b" more bytes)", b" more arguments)")
 
 
 async def application_warnings(sides: Sides, sample_seconds: float) -> list[str]:
-    """Returns one line for each problem, with its fix.
+    """Returns one line for each problem, with advice.
 
     If ``sample_seconds`` is not 0, it also records the applications' commands with MONITOR for that time.
     """
@@ -62,14 +62,14 @@ async def application_warnings(sides: Sides, sample_seconds: float) -> list[str]
     for database in sides.old_primaries.databases:
         await sides.old_primaries.select(database)
         names = [name for name in await job_queues(old.client) if name in _FRAMEWORKS]
-        warnings += [f"keys {QUEUES[name]} suggest {name}, which {_FRAMEWORKS[name]}" for name in names]
+        warnings += [f"keys {QUEUES[name]} indicate {name}, which {_FRAMEWORKS[name]}" for name in names]
     calls = [(b"", entry[3]) for entry in await _call_if_available(old, "SLOWLOG", "GET", "1024")]
     if sample_seconds:
         calls += await _sample(sides, sample_seconds)
     examples = await _refused_calls(sides.new, calls)
     warnings += examples.values()
     if used := _used_commands(stats, [name for name in _MULTI_KEY_COMMANDS.split() if name not in examples]):
-        hint = "" if sample_seconds else "; --sample 10 looks for examples"
+        hint = "" if sample_seconds else "; add --sample 10 to watch the traffic for examples"
         warnings.append(f"these commands fail unless all their keys have the same {{hash tag}}: {used}{hint}")
     if used := _used_commands(stats, ["select", "move", "swapdb"]):
         warnings.append(f"most Cluster clients have only database 0, so use key prefixes instead of: {used}")
@@ -95,9 +95,9 @@ async def _sample(sides: Sides, seconds: float) -> list[_Call]:
         client = source.nodes[0].client
         await client.call("MONITOR")
         end = time.monotonic() + seconds
-        while len(calls) < _MAX_SAMPLE and (left := end - time.monotonic()) > 0:
+        while len(calls) < _MAX_SAMPLE and (seconds_left := end - time.monotonic()) > 0:
             # 1700000000.000000 [0 10.0.0.7:50000] "GET" "caf\xc3\xa9"
-            if line := await client.message(timeout=left):
+            if line := await client.message(timeout=seconds_left):
                 _, _, address, command = line.split(b" ", 3)
                 words = re.findall(rb'"((?:[^"\\]++|\\.)*+)"', command)
                 # Long words are values, which are not needed.
@@ -107,7 +107,7 @@ async def _sample(sides: Sides, seconds: float) -> list[_Call]:
 
 
 async def _refused_calls(node: Primary, calls: Sequence[_Call]) -> dict[str, str]:
-    """Returns command name -> a warning with an example that a Cluster refuses.
+    """Finds calls that a Cluster would refuse. Returns command name -> a warning that shows one such call.
 
     ``node`` is only used to ask which arguments of a command are keys.
     """

@@ -1,7 +1,7 @@
 """Swaps the roles of the old server and the new server, for ``redkeep migrate --cut-over`` and ``--back``.
 
-The swap itself is done by ``cutover.sh`` on a host. ``Migration.phase`` is stored before and after it, so that an
-interrupted run can resume.
+``cutover.sh`` does the swap on a host. ``Migration.phase`` is stored before and after, so an interrupted run can resume.
+In the phase "following", the old server is the primary; in "moved", the new one is. "cut-over" and "back" are the swaps.
 """
 
 from __future__ import annotations
@@ -64,9 +64,7 @@ _TIMEOUT_S = 60.0
 
 
 async def cut_over(spec: Spec, file: Path, *, approve: Approve, emit: Emit) -> MigrationResult:
-    """Makes the new server the primary. A repeated call resumes an interrupted run, and lists the old server's
-    clients.
-    """
+    """Makes the new server the primary, and disconnects the old server's clients. Resumes an interrupted run."""
     async with open_sides(spec, file, approve, emit, start=False) as sides:
         await recover_new_server(sides)
         result, pause_ms = MigrationResult("following", sides.migration.source), None
@@ -104,19 +102,19 @@ async def _cut_over_copied(sides: Sides) -> MigrationResult:
     """The cutover of a migration that copies keys instead of replicating them."""
     result = MigrationResult("cut-over", sides.migration.source, way_back=False, copied=True)
     if sides.migration.phase != "moved":
-        # Copy again also after an interrupted cutover: applications may have written since then.
+        # Copy again also after an interrupted cutover: applications might have written since then.
         _, seconds = await copy_all(sides)
         await write_to_disk(sides)
         text = f"make {sides.deployment.spec.name} the primary instead of {result.source}?"
         await _confirm_swap(sides, text, copy_seconds=seconds)
         await sides.store(phase="cut-over")
-        last, pause_ms = await stop_writes_and_copy(sides)
+        final_copy, pause_ms = await stop_writes_and_copy(sides)
         await sides.store(phase="moved")
-        result = replace(result, keys=last.equal, writes_held_ms=pause_ms)
+        result = replace(result, keys=final_copy.equal, writes_held_ms=pause_ms)
     return replace(result, clients=await _disconnect_clients(sides))
 
 
-async def back(spec: Spec, file: Path, *, approve: Approve, emit: Emit) -> MigrationResult:
+async def go_back(spec: Spec, file: Path, *, approve: Approve, emit: Emit) -> MigrationResult:
     """Makes the old server the primary again without losing writes. The deployment then replicates from it."""
     async with open_sides(spec, file, approve, emit, start=False) as sides:
         await recover_new_server(sides)
@@ -138,7 +136,7 @@ async def back(spec: Spec, file: Path, *, approve: Approve, emit: Emit) -> Migra
             if not await replicate_from_new(sides) and (why_incompatible(sides) or not can_full_sync(sides)):
                 raise RefusedError(
                     why_incompatible(sides)
-                    or "the old server has missed too much, and cannot read a full copy from a newer version",
+                    or "the old server has missed too much data, and cannot load a snapshot from a newer version",
                     where=sides.old.name,
                     next="there is no way back: redkeep migrate --finish",
                 )
@@ -159,9 +157,9 @@ async def back(spec: Spec, file: Path, *, approve: Approve, emit: Emit) -> Migra
 
 async def _confirm_swap(sides: Sides, text: str, *, copy_seconds: float = 0) -> None:
     """Lists what applications must change, and asks the user. ``copy_seconds`` is the expected time of the final copy."""
-    detail = "Writes fail for a moment, and none is lost. The other server becomes a read-only replica."
-    changes = [
-        "they must use the new primary: have their new settings ready, and restart them right after this"
+    detail = "Writes fail for a moment. No acknowledged write is lost. The current primary becomes a read-only replica."
+    changes = [  # "they" are the applications
+        "they must use the new primary: prepare their new settings, and restart them right after this change"
     ]
     if sides.migration.copied:
         detail = f"Writes fail for about {max(1, round(copy_seconds))} s, until the last changes are copied."
@@ -171,8 +169,8 @@ async def _confirm_swap(sides: Sides, text: str, *, copy_seconds: float = 0) -> 
             changes.append(f"they cannot return to the old server: {reason}")
         elif not can_full_sync(sides):
             detail += (
-                f" {sides.old.engine.name} cannot read a full copy from {sides.new.engine.name}:"
-                " after a long disconnection, there is no way back."
+                f" {sides.old.engine.name} cannot load a snapshot from {sides.new.engine.name}:"
+                " if replication is interrupted for long, there is no way back."
             )
     if sides.into_cluster and not sides.old_primaries.cluster:
         changes.append("they must use a Cluster client")
@@ -180,7 +178,7 @@ async def _confirm_swap(sides: Sides, text: str, *, copy_seconds: float = 0) -> 
 
 
 async def _check_one_primary(sides: Sides) -> None:
-    """Refuses if both servers are primaries: a restart or an operator may have promoted the old one again."""
+    """Refuses if both servers are primaries: a restart or an operator might have promoted the old one again."""
     if sides.migration.phase != "following" and await is_primary(sides.old) and await is_primary(sides.new):
         raise two_primaries_error(sides, sides.new_node.name)
 
@@ -199,9 +197,7 @@ async def _check_no_failover(sides: Sides) -> None:
 
 
 async def _abort_swap(sides: Sides) -> None:
-    """Aborts an interrupted swap of roles. The former primary gets its role back, unless its replica is already
-    promoted.
-    """
+    """Aborts an interrupted swap: the former primary gets its role back, unless its replica is already promoted."""
     forward = sides.migration.phase == "cut-over"
     primary, replica = (sides.old, sides.new) if forward else (sides.new, sides.old)
     lock = shlex.quote(_lock_path(sides))
@@ -259,7 +255,7 @@ async def _swap_roles(sides: Sides, *, back: bool) -> int:
             await reset_old_settings(sides)
             await enable_failover(sides)
         raise RefusedError(
-            f"the roles are as before: {rest}",
+            f"the primary was not changed: {rest}",
             where=sides.new_node.name,
             next="wait until there are fewer writes, then try again",
         )
@@ -271,7 +267,7 @@ async def _swap_roles(sides: Sides, *, back: bool) -> int:
 
 
 def _lock_path(sides: Sides) -> str:
-    """Returns the path of the lock that ``cutover.sh`` holds while it runs."""
+    """``cutover.sh`` holds this lock while it runs."""
     return f"{sides.deployment.layout.base}/migrate.lock"
 
 
@@ -288,7 +284,7 @@ async def _prepare_old(sides: Sides) -> None:
 
 
 async def reset_old_settings(sides: Sides) -> None:
-    """Gives the old server the settings back that it had before the cutover."""
+    """Restores the settings that the old server had before the cutover."""
     if not sides.migration.settings:
         return
     await config_set(sides.old.client, sides.migration.settings)
@@ -297,8 +293,9 @@ async def reset_old_settings(sides: Sides) -> None:
 
 
 async def reset_new_settings(sides: Sides) -> None:
-    """Gives the new server its normal settings back. Its Cluster forgets the old server, or its Sentinels monitor it
-    again.
+    """Restores the new server's normal settings.
+
+    A Cluster then forgets the old server. Sentinels resume monitoring the new server.
     """
     await sides.save_settings(sides.disk_settings)
     normal = {**sides.new_node.settings, **sides.disk_settings}
@@ -329,5 +326,5 @@ async def _disconnect_clients(sides: Sides) -> list[str]:
             info = replies.client_fields(line)
             if info["id"] != own_id and not info.get("name", "").startswith("sentinel-"):
                 clients.append(info["addr"] + (f" ({info['name']})" if info.get("name") else ""))
-        await node.client.pipeline([("CLIENT", "KILL", "TYPE", "normal")])  # a managed service may refuse it
+        await node.client.pipeline([("CLIENT", "KILL", "TYPE", "normal")])  # managed services can refuse it
     return clients

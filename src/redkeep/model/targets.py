@@ -51,7 +51,7 @@ class Access(Value):
     trust_discovered: bool = False
     #: allow sending the password unencrypted to public addresses
     allow_clear_text: bool = False
-    #: the hosts from which to test whether the nodes are reachable
+    #: vantage points: the hosts from which to test whether the nodes are reachable
     vantages: tuple[str, ...] = ()
     #: the SSH logins of the nodes' hosts
     machines: tuple[str, ...] = ()
@@ -70,21 +70,21 @@ def parse_target(text: str) -> Target:
     """Parses a URL or ``host:port``. Raises ``UsageError``, which never shows the password."""
     scheme, separator, _ = text.partition("://")
     if separator and scheme not in _SCHEMES + _TLS_SCHEMES:
-        raise UsageError(f"not a target: {scheme[:20]}://", where=_WHERE, next=_FORMAT_HINT)
+        raise UsageError(f"invalid server address: {scheme[:20]}://", where=_WHERE, next=_FORMAT_HINT)
     try:
         parts = urlsplit(text if separator else f"redis://{text}")
         # an unescaped character in the password ended the host part too early
         if "@" in f"{parts.path}{parts.query}{parts.fragment}":
             raise UsageError(
-                "not a target: its password contains an unescaped character", where=_WHERE, next=_ESCAPE_HINT
+                "invalid server address: unescaped character in the password", where=_WHERE, next=_ESCAPE_HINT
             )
         port, host = parts.port, parts.hostname or ""
     except ValueError:
         raise UsageError(
-            "not a target: its host or port cannot be read", where=_WHERE, next=_FORMAT_HINT
+            "invalid server address: the host or port is invalid", where=_WHERE, next=_FORMAT_HINT
         ) from None
     if not host or not re.fullmatch(r"[\w.:-]+", host, re.ASCII) or (not separator and "@" in text):
-        raise UsageError("not a target: it has no host", where=_WHERE, next=_FORMAT_HINT)
+        raise UsageError("invalid server address: it has no valid host", where=_WHERE, next=_FORMAT_HINT)
     sentinel = parts.scheme.startswith("sentinel")
     return Target(
         Address(host, port or (_SENTINEL_PORT if sentinel else _PORT)),

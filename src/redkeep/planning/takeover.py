@@ -4,7 +4,7 @@ An *old* node is one that Redkeep has not replaced yet (``Observed.adopted``).
 
 First, Redkeep's users are added to every server and Sentinel. Old and new nodes can then authenticate to each other,
 so failover works throughout. Next, the nodes are replaced one by one (``run/steps/takeover.py``): Sentinels,
-replicas, then the primary after a switchover. Finally the original primary gets its role back, since applications may
+replicas, then the primary after a switchover. Finally the original primary gets its role back, since applications might
 use its address.
 """
 
@@ -34,7 +34,7 @@ _ADMIN_COMMANDS = frozenset(
     ("acl", "config", "replconf", "psync", "sync", "slaveof", "replicaof", "shutdown", "debug", "monitor", "failover")
 )  # fmt: skip
 
-#: Commands that ``redkeep init`` and ``check`` send (``wire/nodedetails.py``). Up to 6.2, statistics omit subcommands.
+#: Commands that ``redkeep init`` and ``check`` send (``wire/nodedetails.py``). Up to 6.2, INFO omits subcommands.
 _REDKEEP_COMMANDS = frozenset(
     ("slowlog|get", "latency|latest", "module|list", "slowlog", "latency", "module")
 )
@@ -43,7 +43,7 @@ _REDKEEP_COMMANDS = frozenset(
 def existing_members(
     spec: Spec, hosts: Mapping[str, HostFacts | Unreachable], actual_roles: Mapping[str, ObservedRole]
 ) -> StoredMembership:
-    """Returns the nodes that already listen on the deployment file's ports, as input for the placement."""
+    """Returns the nodes that already listen on the deployment file's ports, so that they keep their hosts and roles."""
     shard_of_port = {spec.port: 0} | ({spec.sentinel_port: None} if spec.mode == "sentinel" else {})
     nodes: dict[str, tuple[int | None, Role]] = {}
     for host, facts in hosts.items():
@@ -74,14 +74,14 @@ def takeover_steps(desired: Desired, observed: Observed) -> Iterator[Step]:
         if step.action == "switchover":
             reason = "the original primary gets its role back"
             switch_back = switchover_step(desired, step.args["to"], step.args["from"], reason)
-    # Once the original primary is replaced, this step can no longer be planned. So apply stores it in advance, as an
+    # Once the original primary is replaced, this step can no longer be planned. So ``apply`` stores it in advance as an
     # unfinished switchover: see final_switchover.
     if switch_back:
         yield replace(switch_back, stage="restart")
 
 
 def final_switchover(desired: Desired, observed: Observed) -> PrimaryChange | None:
-    """Returns the switchover back to the original primary, as long as an old server is the primary."""
+    """Returns the switchover that will give the original primary its role back; ``None`` if no old node is primary."""
     others = [n.name for n in desired.servers if not is_primary(observed, n)]
     for node in desired.servers:
         if desired.sentinels and others and node.name in observed.adopted and is_primary(observed, node):
@@ -145,7 +145,7 @@ def check_takeover(desired: Desired, observed: Observed) -> None:
                 "set REDKEEP_PASSWORD to the server's password",
             )
         if why := "; ".join(_takeover_obstacles(spec, node, view, observed.adopted[node.name].supervisor)):
-            raise _refused(why, node.name, "change that, and run the command again")
+            raise _refused(why, node.name, "correct this, then run the command again")
     if undecided := [name for name, unlisted in _exposed_commands(desired, observed).items() if unlisted]:
         names = ", ".join(undecided)
         raise _refused(
@@ -169,7 +169,7 @@ def _takeover_obstacles(spec: Spec, node: DesiredNode, view: NodeView, superviso
     if not view.engine.supports(Capability.SENTINEL_ACL):
         yield f"{view.engine} is too old: 6.2 or later is needed"
     if not view.acl or not (node.sentinel or view.config):
-        yield "this login may not run ACL and CONFIG, or rename-command hides them"
+        yield "this Redis user is not allowed to run ACL and CONFIG, or rename-command hides them"
         return
     our_passwords = {line.split()[1]: {w for w in line.split() if w[0] == "#"} for line in node.acl}
     for _, name, *rules in map(str.split, view.acl):
@@ -186,7 +186,7 @@ def _takeover_obstacles(spec: Spec, node: DesiredNode, view: NodeView, superviso
     if used and max(used) >= databases:
         yield f"it has keys in db{max(used)}: write settings: {{databases: {max(used) + 1}}}"
     if any(key.startswith("module:") for key in view.info) or "module" in view.info:
-        yield "it has modules"
+        yield "it has modules, which cannot be taken over"
     if view.info.get("rdb_last_bgsave_status", "ok") != "ok":
         yield "it cannot write its data to disk (see its log)"
 
@@ -208,7 +208,7 @@ def application_notes(desired: Desired, observed: Observed) -> Iterator[str]:
     if allowable := sorted(word for word in refused if not alternative_to(word)):
         yield f"to allow such a command, add to the deployment file: application: {{allow: [{', '.join(allowable)}]}}"
     if hidden := _exposed_commands(desired, observed):
-        yield f"applications can use {', '.join(hidden).upper()} from now on, which rename-command hid"
+        yield f"rename-command no longer hides {', '.join(hidden).upper()} from applications"
     yield "CONFIG, SLOWLOG and other admin commands will be refused, also in scripts and monitoring"
     for folder, data in {view.config.get("dir"): node.paths.data for node, view in old}.items():
         yield f"the data moves to {data}, and {folder} keeps an old copy: change jobs that read files there"
@@ -225,9 +225,9 @@ def _refused_commands(desired: Desired, old: Iterable[tuple[DesiredNode, NodeVie
 
 
 def _exposed_commands(desired: Desired, observed: Observed) -> dict[str, bool]:
-    """Returns the commands that ``rename-command`` hides now and that applications can use after the takeover.
+    """Finds the commands that ``rename-command`` hides now and that applications can use after the takeover.
 
-    A command's value is true if the deployment file could deny the command, but does not mention it.
+    Returns command -> whether the user must still decide: the deployment file could deny it, but does not mention it.
     """
     exposed = {}
     application = desired.spec.application
@@ -250,7 +250,7 @@ def _downtime_notes(desired: Desired, observed: Observed, node: DesiredNode) -> 
         yield f"{address} does not answer while it starts again with its data"
         return
     yield (
-        "applications that ask the Sentinels follow two switchovers. Those that have the address "
+        "applications that use Sentinel reconnect twice, once for each switchover. Those that have the address "
         f"{address} in their settings cannot write while that server is replaced"
     )
     announced = {

@@ -23,7 +23,7 @@ async def observe_for_change(deployment: Deployment) -> State:
     return state
 
 
-def check_adopted(deployment: Deployment, state: State) -> None:
+def refuse_outdated_adopted_file(deployment: Deployment, state: State) -> None:
     """Raises ``RefusedError`` if Redkeep already operates the servers with another deployment file.
 
     This applies to a file with ``adopted: true``, which describes servers that were set up by hand. Applying that file
@@ -46,10 +46,10 @@ def check_adopted(deployment: Deployment, state: State) -> None:
 def require_majority(deployment: Deployment, state: State, *, migrating: bool = False) -> None:
     """Raises ``RefusedError`` if too few hosts are reachable, or if the hosts' records conflict.
 
-    Also refuses during a migration. Only the migration itself may continue, and it passes ``migrating=True``.
+    Each host stores a record of the deployment (``Identity``). An unreachable host might have a newer record and newer
+    passwords. Hosts declared lost and hosts without a record (a new host or a new disk) do not count.
 
-    An unreachable host may have newer passwords and members. Hosts declared lost and hosts without a record (a new
-    host or a new disk) do not count.
+    Also refuses during a migration, unless the migration itself calls, with ``migrating=True``.
     """
     if not migrating:
         _refuse_during_migration(deployment)
@@ -61,10 +61,10 @@ def require_majority(deployment: Deployment, state: State, *, migrating: bool = 
     # records of hosts whose removal is certain are already excluded
     for name, others in removal_reports(records).items():
         raise RefusedError(
-            f"hosts disagree about {name}: {' and '.join(others)} has recorded that it was removed from the deployment",
+            f"hosts disagree about {name}: according to {' and '.join(others)}, it was removed from the deployment",
             where=f"{deployment.layout.identity} on these hosts",
             next=f"if {name} was removed and has come back: redkeep apply --remove {name}; "
-            f"if not, an intruder may be on {' or '.join(others)}",
+            f"if not, an intruder might be on {' or '.join(others)}",
         )
     members = newest.hosts.keys() - deployment.lost_hosts - deployment.unconfirmed_hosts
     down = {name: facts for name in sorted(members) if isinstance(facts := hosts.get(name), Unreachable)}
@@ -75,7 +75,7 @@ def require_majority(deployment: Deployment, state: State, *, migrating: bool = 
         if_lost = f"take {in_file} out of the deployment file, then {command}" if in_file else command
         raise RefusedError(
             f"{len(down)} of {len(recorded) + len(down)} hosts cannot be reached, and a change needs more than half of "
-            "them. The unreachable hosts may have newer passwords",
+            "them. The unreachable hosts might have newer passwords",
             where="; ".join(f"{name}: {facts.reason}" for name, facts in down.items()),
             next=f"bring them back; if they are lost for good, {if_lost}",
         )
@@ -121,7 +121,6 @@ def duplicate_hosts(state: State) -> list[tuple[str, str]]:
 
 
 def check_duplicate_hosts(state: State) -> None:
-    """Raises ``SpecError`` if two names refer to the same host."""
     in_file = {h.name for h in state.desired.spec.hosts}
     for first, second in duplicate_hosts(state):
         former = next((n for n in (first, second) if n not in in_file), "")
@@ -142,5 +141,5 @@ def check_hosts(state: State) -> None:
             raise RefusedError(
                 "systemd does not run on this host (or the login is not root there)",
                 where=f"{name}: {facts.system} {facts.system_version}",
-                next="use a host with systemd, and a login that is root or may sudo without a password",
+                next="use a host with systemd, and a login that is root or can use sudo without a password",
             )

@@ -31,7 +31,7 @@ from redkeep.planning.takeover import check_takeover
 from redkeep.planning.upgrade import suggested_restarts
 from redkeep.run.deployment import Deployment, State
 from redkeep.run.opening import open_deployment
-from redkeep.run.preconditions import check_adopted, check_hosts
+from redkeep.run.preconditions import check_hosts, refuse_outdated_adopted_file
 from redkeep.run.removedhosts import contact_removed
 from redkeep.run.rotation import rotation_lines
 from redkeep.run.secretsfile import CA
@@ -236,7 +236,7 @@ def check_applicable(deployment: Deployment, state: State) -> None:
     """Raises ``RefusedError`` or ``SpecError`` if the deployment file cannot be applied to what runs now."""
     check_hosts(state)
     check_takeover(state.desired, state.observed)
-    check_adopted(deployment, state)
+    refuse_outdated_adopted_file(deployment, state)
     check_identity(state.desired, state.observed, state.identity)
     check_leaving_nodes(state.desired, state.observed)
     instead = "add more shards" if state.desired.spec.mode == "cluster" else "undo the edit"

@@ -49,11 +49,11 @@ from redkeep.run.unfinished import ReshardGoal
 from redkeep.run.verify import Check, Verified, verify
 from redkeep.usecases.apply import confirm_risk
 
-#: Time to wait before the move, for servers that are starting or failing over.
+#: Maximum wait before the move, for servers that are starting or failing over.
 _HEALTHY_SECONDS = 30.0
-#: Time to wait after the move, until all servers agree on the owners of the slots.
+#: Maximum wait after the move, until all servers agree on the owners of the slots.
 _READY_SECONDS = 60.0
-#: Assumed throughput of each method, for time estimates.
+#: Assumed throughput, for time estimates. The method "atomic" moves whole slots, and "migrate" moves key by key.
 _KEYS_PER_SECOND = {"atomic": 300_000.0, "migrate": 80_000.0}
 _BYTES_PER_SECOND = {"atomic": 100e6, "migrate": 50e6}
 
@@ -61,8 +61,8 @@ _BYTES_PER_SECOND = {"atomic": 100e6, "migrate": 50e6}
 class ReshardRequest(Value):
     """The options of ``redkeep reshard``. An empty request finishes an interrupted reshard.
 
-    ``sources``, ``target``, ``empty`` and the keys of ``weights`` are node names. ``max_latency`` and ``max_pause``
-    are in seconds, see ``MoveState``.
+    ``sources``, ``target`` and the keys of ``weights`` are node names. ``empty`` names a node whose shard gives away
+    all its slots. ``max_latency`` and ``max_pause`` are in seconds, see ``MoveState``.
     """
 
     sources: tuple[str, ...] = ()
@@ -155,16 +155,16 @@ async def reshard(
         raise UsageError(
             "only a deployment with mode: cluster has hash slots",
             where=f"{file}: mode",
-            next="redkeep status shows what runs",
+            next="redkeep status shows the mode and the servers",
         )
     async with open_deployment(spec, file, save_state=True, approve=approve) as deployment:
         state = await _wait_until_healthy(deployment, emit)
-        stored = deployment.unfinished.requests
+        unfinished_before = deployment.unfinished.requests
         goal, resumed = await _goal(deployment, state, request)
         stray = await stray_slots(deployment.fleet, state.desired, state.observed)
         if not _plan(state, goal, stray):
             async with deployment.locked("reshard"):
-                _require_unchanged(deployment, stored)
+                _require_unchanged(deployment, unfinished_before)
                 await deployment.unfinished.put("reshard", None)
             return ReshardResult(MoveState(), 0.0)
         preview = await _preview(deployment, state, goal, stray, request, resumed=resumed)
@@ -175,7 +175,7 @@ async def reshard(
         )
         await confirm(approve, approval, next="redkeep status shows the slots of each shard")
         async with deployment.locked("reshard"):
-            _require_unchanged(deployment, stored)
+            _require_unchanged(deployment, unfinished_before)
             if goal.slots and not resumed:
                 await deployment.unfinished.put_reshard(goal)
             result = await _converge(deployment, goal, stray, request, approve, emit)
@@ -191,15 +191,15 @@ async def _converge(
     approve: Approve,
     emit: Emit,
 ) -> ReshardResult:
-    """Runs the loop of ``run/converge.py``. The caller holds the lock. Only the first round repairs the stray slots."""
+    """Observes, plans and moves until the goal is met; the caller holds the lock. Only round 1 repairs stray slots."""
     move_state = MoveState(request.max_latency, request.max_pause, deployment.local_state.folder)
     state: State
 
-    async def observe(after: str) -> Round[Context]:
+    async def observe(last_stage: str) -> Round[Context]:
         nonlocal state
-        state = await deployment.observe(hosts=after == "", engine=False)
+        state = await deployment.observe(hosts=last_stage == "", engine=False)
         deployment.require_all_hosts(state)
-        plan = _plan(state, goal, () if after else stray)
+        plan = _plan(state, goal, () if last_stage else stray)
         context = Context(deployment.fleet, state.desired, state.observed, approve, emit, {}, move_state)
         return Round(plan, context)
 
@@ -262,9 +262,9 @@ async def _goal(deployment: Deployment, state: State, request: ReshardRequest) -
     return ReshardGoal(str(request), planning.slots_by_target(moves)), False
 
 
-def _require_unchanged(deployment: Deployment, stored: Mapping[str, Any]) -> None:
+def _require_unchanged(deployment: Deployment, unfinished_before: Mapping[str, Any]) -> None:
     """Raises ``RefusedError`` if another command started or ended before we took the lock."""
-    if deployment.unfinished.requests != stored:
+    if deployment.unfinished.requests != unfinished_before:
         raise RefusedError(
             "another command started or ended in the meantime",
             where=deployment.spec.name,
@@ -352,7 +352,7 @@ async def _wait_until_healthy(deployment: Deployment, emit: Emit) -> State:
         await asyncio.sleep(0.3)
         state = await deployment.observe(hosts=False)
     if unreachable := ", ".join(n for n in state.observed.nodes if n not in state.observed.views):
-        emit(Note(f"warning  {unreachable}: no answer; it gets the new slot owners when it is back"))
+        emit(Note(f"warning  {unreachable}: no answer; it learns the new slot owners when it is back"))
     return state
 
 
@@ -362,11 +362,11 @@ def _why_slots_cannot_move(desired: Desired, observed: Observed) -> tuple[str, s
     unreachable = ", ".join(n for n in observed.nodes if n not in observed.views)
     if not views:
         return "no server answers", unreachable
-    down = [n for n, v in views.items() if not v.state_ok]
+    unhealthy = [n for n, v in views.items() if not v.state_ok]
     served = {slot for v in views.values() if v.me.is_primary for slot in in_ranges(v.me.slots)}
     missing = set(range(SLOTS)) - served - set(unsettled_slots(views))
     if missing and not unreachable:
         return f"{len(missing)} hash slots have no owner", ranges_text(missing)[:80]
     if missing:
-        return f"{len(missing)} hash slots have no owner that answers", unreachable
-    return ("not every server reports a healthy cluster", ", ".join(down)) if down else None
+        return f"{len(missing)} hash slots are not served by any reachable node", unreachable
+    return ("not every server reports a healthy cluster", ", ".join(unhealthy)) if unhealthy else None

@@ -1,4 +1,4 @@
-"""Restarts servers one at a time without losing writes: a primary switches over first.
+"""Restarts servers one at a time without losing writes: before a primary restarts, a replica takes over its role.
 
 The run IDs of the processes to restart are first stored on the hosts (``run/unfinished.py``). After an interruption,
 ``restart`` and ``apply`` continue with the processes that still have these IDs.
@@ -16,7 +16,7 @@ from redkeep.errors import RefusedError, UsageError
 from redkeep.model.deploymentfile.spec import Spec
 from redkeep.model.events import Approve, Emit, Note, confirm, question, these_steps
 from redkeep.model.values import Value
-from redkeep.planning.planner import plan as whole_plan
+from redkeep.planning.planner import plan as plan_all_steps
 from redkeep.run.converge import StepResult
 from redkeep.run.deployment import State
 from redkeep.run.opening import open_deployment
@@ -38,9 +38,9 @@ class RestartResult(Verified, Value):
 
 
 async def restart(
-    spec: Spec, file: Path, wanted: Sequence[str], *, approve: Approve, emit: Emit, show: ShowPlan
+    spec: Spec, file: Path, requested: Sequence[str], *, approve: Approve, emit: Emit, show: ShowPlan
 ) -> RestartResult:
-    """Restarts the ``wanted`` nodes or hosts, or all nodes if ``wanted`` is empty.
+    """Restarts the ``requested`` nodes or hosts, or all nodes if ``requested`` is empty.
 
     Raises ``RefusedError`` if the deployment also needs other changes to match its file.
     """
@@ -48,19 +48,19 @@ async def restart(
     async with open_deployment(spec, file, save_state=True, approve=approve) as deployment:
         state = await observe_for_change(deployment)
         remaining = restarts_left(deployment.unfinished, state.observed)
-        pending = [step for step in whole_plan(state.desired, state.observed) if step.stage != "restart"]
+        pending = [step for step in plan_all_steps(state.desired, state.observed) if step.stage != "restart"]
         if pending and not remaining:
             raise RefusedError(
                 f"the deployment differs from its file: {len(pending)} steps are needed first",
                 where=str(file),
                 next="redkeep apply, then redkeep restart",
             )
-        selected = _select_nodes(state, wanted)
-        stored = deployment.unfinished.requests.get("restart", {})
+        selected = _select_nodes(state, requested)
+        interrupted_run = deployment.unfinished.requests.get("restart", {})
         if remaining:
             emit(Note(f"an earlier restart was interrupted; continuing with {', '.join(remaining)}"))
             # Add only nodes that the user named, and that were not part of the interrupted run.
-            selected = [n for n in selected if wanted and n not in stored]
+            selected = [n for n in selected if requested and n not in interrupted_run]
         views = state.observed.views
         deployment.to_restart = remaining | {name: views[name].run_id for name in selected if name in views}
         state = await deployment.observe()
@@ -70,15 +70,15 @@ async def restart(
         approval = question(f"carry out {these_steps(count)}?", applications=report.applications)
         await confirm(approve, approval, next="run the command again")
         names = tuple(deployment.to_restart)
-        request = {**(stored if remaining else {}), **deployment.to_restart}
-        done, _, checks = await run_plan(deployment, approve, emit, command="restart", restarts=request)
+        run_ids = {**(interrupted_run if remaining else {}), **deployment.to_restart}
+        done, _, checks = await run_plan(deployment, approve, emit, command="restart", restarts=run_ids)
         return RestartResult(names, time.monotonic() - started, tuple(done), tuple(checks))
 
 
-def _select_nodes(state: State, wanted: Sequence[str]) -> list[str]:
+def _select_nodes(state: State, requested: Sequence[str]) -> list[str]:
     nodes = state.desired.nodes
-    for word in wanted:
+    for word in requested:
         if not any(word in (n.name, n.host) for n in nodes):
             names = ", ".join(n.name for n in nodes[:6])
             raise UsageError(f"no such node or host: {word}", where="redkeep restart", next=f"nodes: {names}")
-    return [n.name for n in nodes if not wanted or n.name in wanted or n.host in wanted]
+    return [n.name for n in nodes if not requested or n.name in requested or n.host in requested]

@@ -42,8 +42,8 @@ _HEADERS = {
 class _Listener(socket.socket):
     """A listening socket that closes its oldest connection if there are too many.
 
-    Otherwise idle clients, which need no access token, could use up the file descriptors that the watch needs for its
-    probes and messages. Uvicorn limits only the number of requests.
+    Otherwise idle clients, which need no access token, could use up the file descriptors that ``redkeep watch``
+    needs for its probes and messages. Uvicorn limits only the number of requests.
     """
 
     _accepted: tuple[socket.socket, ...] = ()
@@ -59,14 +59,14 @@ class _Listener(socket.socket):
 
 
 def serve(page: StatusPage) -> None:
-    """Starts the server. Raises ``UsageError`` if the port is in use."""
+    """Starts the web server. With TLS, it requires an access token. Raises ``UsageError`` if the port is in use."""
     try:
         listener = _Listener(fileno=socket.create_server((page.address, page.port)).detach())
     except OSError as error:
         raise UsageError(
             f"the page cannot use port {page.port} of {page.address}: {error.strerror}",
             where="redkeep watch --page",
-            next=f"another port: redkeep watch --page {page.port + 1}",
+            next=f"choose another port: redkeep watch --page {page.port + 1}",
         ) from None
     app = Starlette()
     for path in ("/", "/{name}"):

@@ -1,7 +1,7 @@
 """Probes an address without a password: does it accept connections, does it speak TLS, and what does it reply?
 
-The answers are recorded in a ``Visit``. The probe sends only PING and INFO. The connection stays open for a later
-``log_in``, so each node costs one connection.
+A ``Visit`` is the record of one such probe. The probe sends only PING and INFO. The connection stays open for a later
+``log_in``, so only one connection to each node is needed.
 """
 
 from __future__ import annotations
@@ -37,8 +37,6 @@ class Trust(Value):
 
 
 class ContactResult(Value):
-    """The result of a probe."""
-
     visit: Visit
     #: an open connection that is not authenticated yet; ``None`` if no Redis or Valkey answers
     client: Client | None = None
@@ -50,8 +48,8 @@ async def contact(
     """Tries plain TCP and TLS, in the order that ``tls_first`` sets. Server failures are returned, never raised."""
     for tls in (tls_first, not tls_first):
         result = await _connect_and_ping(opener, where, tls, trust, timeout)
-        other_protocol_may_work = result.client is None and result.visit.connects and not result.visit.tls
-        if not other_protocol_may_work:
+        other_protocol_might_work = result.client is None and result.visit.connects and not result.visit.tls
+        if not other_protocol_might_work:
             return result
         if not tls:
             plain_result = result
@@ -112,10 +110,12 @@ async def _ping(client: Client, visit: Visit) -> ContactResult:
             detail = _PROTECTED if reason.startswith("DENIED") else reason
             return ContactResult(replace(visit, ping=reason, detail=detail))
         detail = error.what
-        if detail == NO_ANSWER:  # a hung server answers neither command; a fake server may answer only PING
+        if detail == NO_ANSWER:  # a hung server answers neither command; a fake server might answer only PING
             detail = BREAKS_OFF if client.was_answered else SILENT
         elif visit.tls:
-            detail += ", after the TLS handshake: the server may require a client certificate (--cert, --key)"
+            detail += (
+                ", after the TLS handshake: the server might require a client certificate (--cert, --key)"
+            )
         return ContactResult(replace(visit, detail=detail))
     visit = replace(visit, ping=ping.what if isinstance(ping, ReplyError) else replies.text(ping)[:200])
     if isinstance(ping, ReplyError) and ping.code == "DENIED":
@@ -180,7 +180,7 @@ def _parse_certificate(der: bytes, *, trusted: bool) -> Certificate | None:
 
 
 def _not_connected(error: BaseException) -> Visit:
-    # These are problems of the host that we connect from, not of the server.
+    # The host that we connect from failed, so the server itself was not tested.
     if isinstance(error, NotForwarded | HostError):
         return Visit("untried", _describe(error))
     if isinstance(error, TimeoutError):

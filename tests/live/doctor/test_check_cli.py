@@ -154,7 +154,7 @@ def test_password_is_read_from_url_environment_or_file(run: Redkeep, tmp_path: P
 def test_usage_errors(run: Redkeep, tmp_path: Path) -> None:
     unused_port = free_port()
     run("check").error(2, "no redkeep.yaml here")
-    run("check", "http://127.0.0.1").error(2, "not a target", "redis://HOST:PORT")
+    run("check", "http://127.0.0.1").error(2, "invalid server address", "redis://HOST:PORT")
     run("check", f"127.0.0.1:{unused_port}").error(1, "refused", str(unused_port))
     run("check", "127.0.0.1", "-f", "redkeep.yaml").error(
         2, "a target and a deployment file cannot be combined"

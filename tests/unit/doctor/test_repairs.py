@@ -541,12 +541,12 @@ class TestData:
 
 class TestMachines:
     def repair_input(
-        self, *, is_here: bool = True, root: bool = True, login: str = "", **kernel: str
+        self, *, is_local: bool = True, root: bool = True, login: str = "", **kernel: str
     ) -> RepairInput:
         server = node("127.0.0.1", config={"tcp-backlog": "511"})
         facts = host_facts(root=root, kernel={k.replace("__", "."): v for k, v in kernel.items()})
         snapshot = replace(checkup(server), hosts={"127.0.0.1": HostView(facts, login=login)})
-        return RepairInput(snapshot, findings(snapshot), is_here=is_here)
+        return RepairInput(snapshot, findings(snapshot), is_local=is_local)
 
     def test_kernel_settings_are_changed_now_and_at_every_boot(self) -> None:
         planned = list(
@@ -561,7 +561,7 @@ class TestMachines:
         assert set(by_id) == plan.ids
 
     def test_remote_host_is_repaired_only_with_a_given_root_login(self) -> None:
-        options = {"is_here": False, "login": "app", "vm__overcommit_memory": "0"}
+        options = {"is_local": False, "login": "app", "vm__overcommit_memory": "0"}
         (repair,) = host_repairs(self.repair_input(**options))  # type: ignore[arg-type]
         assert (repair.node, repair.login) == ("127.0.0.1", "app")
         assert not list(host_repairs(self.repair_input(**options, root=False)))  # type: ignore[arg-type]
@@ -575,7 +575,7 @@ class TestMachines:
     @pytest.mark.parametrize(
         "more",
         [
-            {"is_here": False},  # the login of a server does not allow changes to its machine
+            {"is_local": False},  # the login of a server does not allow changes to its machine
             {"root": False},
             {"vm__overcommit_memory": "2"},  # an administrator chose this value
             {"vm__overcommit_memory": "1"},

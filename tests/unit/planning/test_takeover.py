@@ -57,7 +57,7 @@ def test_interrupted_takeover_plans_only_the_rest() -> None:
     ("change", "reason"),
     [
         ({"engine": Engine("redis", Version(6, 0, 16))}, "too old"),
-        ({"acl": ()}, "may not run ACL and CONFIG"),
+        ({"acl": ()}, "not allowed to run ACL and CONFIG"),
         ({"acl": ("user default on nopass ~* &* +@all",)}, "applications send no password"),
         ({"acl": ("user default on #12 ~* +@all", "user gate on #34 +@all")}, "it has a user gate"),
         ({"info": {"db20": "keys=1,expires=0"}}, "write settings: {databases: 21}"),
@@ -101,7 +101,7 @@ def test_renamed_commands_need_a_decision_in_the_file() -> None:
         spec = desired.spec.model_copy(update={"application": Application(**rights)})
         check_takeover(replace(desired, spec=spec), observed)
     assert any(
-        "can use FLUSHALL, KEYS" in line for line in application_notes(replace(desired, spec=spec), observed)
+        "hides FLUSHALL, KEYS" in line for line in application_notes(replace(desired, spec=spec), observed)
     )
 
 

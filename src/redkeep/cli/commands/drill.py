@@ -34,7 +34,7 @@ def drill(
         None,
         "--target",
         help="Node, host or shard to break, such as sz-1:6379, sz-1 or 'shard 2'. Default: the first node that "
-        "suits the fault.",
+        "this fault applies to.",
     ),
     runs: int = typer.Option(1, "--runs", help="Number of times to cause each fault.", min=1, max=1000),
     hold: float | None = typer.Option(
@@ -51,7 +51,7 @@ def drill(
         "--groups",
         metavar="HOSTS[/HOSTS]",
         help="For the fault 'partition': the two groups of hosts to separate, such as sz-1,sz-2/gz-1. A single "
-        "group is cut off from all other hosts.",
+        "group is separated from all other hosts.",
     ),
     client: str | None = typer.Option(
         None,
@@ -126,13 +126,13 @@ def drill(
     )
     from redkeep.cli.drillreport import report
 
-    record = Path(str(result.report))
-    path = html or record.with_suffix(".html")
-    page = report(loads(record.read_text(encoding="utf-8")), earlier_drills)
+    record_file = Path(str(result.report))
+    path = html or record_file.with_suffix(".html")
+    page = report(loads(record_file.read_text(encoding="utf-8")), earlier_drills)
     try:
         path.write_text(page, encoding="utf-8")
     except OSError as error:
-        hint = "the drill is done and recorded: redkeep drill --history"
+        hint = "the drill has finished, and its result is saved. To see it: redkeep drill --history"
         raise UsageError(
             f"the report cannot be written: {error.strerror}", where=str(path), next=hint
         ) from None
@@ -160,10 +160,10 @@ def _text(result: Drill, report: str) -> str:
         lines += ["", f"run {number}: {entry.fault} of {entry.subject}", *_run_lines(entry)]
     lines.append("")
     if len(result.runs) > 1:
-        windows = sorted(r.window_ms for r in result.runs)
+        outages_ms = sorted(r.window_ms for r in result.runs)
         lines.append(
             f"{len(result.runs)} runs: no writes for {result.median_window_ms:,.0f} ms (median), "
-            f"{windows[0]:,.0f} to {windows[-1]:,.0f}; {result.lost:,} acknowledged writes lost"
+            f"range {outages_ms[0]:,.0f} to {outages_ms[-1]:,.0f} ms; {result.lost:,} acknowledged writes lost"
         )
     lines.append(f"report: {report}")
     return "\n".join(lines)
@@ -175,7 +175,7 @@ def _run_lines(run: DrillRun) -> list[str]:
         *chart_of_writes(run),
         f"  no writes for {run.window_ms:,.0f} ms; all nodes healthy after {run.redundant_again_ms:,.0f} ms",
         f"  {run.acknowledged:,} writes acknowledged, {lost}; {run.errors:,} errors",
-        f"  {run.stale_reads:,} of {run.reads:,} reads stale, {run.reordered:,} older than an earlier read",
+        f"  {run.stale_reads:,} of {run.reads:,} reads were stale; {run.reordered:,} had older data than an earlier read",
     ]
     if run.client:
         lines += _client_lines(run.client)
@@ -188,13 +188,12 @@ def _run_lines(run: DrillRun) -> list[str]:
 
 
 def _client_lines(client: ClientImpact) -> list[str]:
-    """Formats the outage as measured with the user's client library."""
     if client.window_ms is None:
         outage = f"writes did NOT resume within {client.watched_ms / 1000:,.0f} s"
     elif client.window_ms:
         outage = f"no writes for {client.window_ms:,.0f} ms"
     else:
-        outage = "no pause of writes over 250 ms"
+        outage = "writes never paused for more than 250 ms"
     lines = [f"  {client.library} with Redkeep's settings: {outage}; {client.failed:,} operations failed"]
     return lines + [f"    {clean(e)}"[:100] for e in client.errors[:3]]
 

@@ -93,7 +93,7 @@ def migrate(
         )
     else:
         if cut_over or back:
-            action = cutover.cut_over if cut_over else cutover.back
+            action = cutover.cut_over if cut_over else cutover.go_back
         else:
             action = cleanup.finish if finish else cleanup.cancel
         result = run(

@@ -18,7 +18,7 @@ if TYPE_CHECKING:
     from redkeep.model.targets import Access
     from redkeep.sizing.size import SizingResult
 
-#: The result mentions the time of a replica's first sync if that takes longer than this.
+#: If a replica's first sync takes longer than this, the result says how long.
 _SLOW_SYNC_SECONDS = 300
 
 
@@ -80,7 +80,7 @@ def size(
     keys, value = keys or [], value or []
     usage = "redkeep size --keys 10M --value 200B, or redkeep size redis://HOST:6379"
     if len(keys) != len(value):
-        raise UsageError("each --keys needs its --value", where="redkeep size", next=usage)
+        raise UsageError("give one --value for each --keys", where="redkeep size", next=usage)
     source_is_a_size = re.fullmatch(r"(?i)[\d.]+[kmgt]i?b?", source)  # as in "redkeep size 10GB"
     if bool(keys) == bool(source) or source_is_a_size:
         raise UsageError("give either --keys and --value, or a SOURCE", where="redkeep size", next=usage)
@@ -135,17 +135,16 @@ def _text(result: SizingResult) -> str:
     if not best.fits:
         lines += [
             "",
-            wrapped(f"No server type is enough for mode {best.mode}. Nearest: {explain_layout(best)}."),
+            wrapped(f"No server type is enough for mode {best.mode}. Best match: {explain_layout(best)}."),
         ]
         if any(option.fits for option in result.options):
-            lines.append("Another mode is enough:")
+            lines.append("In another mode, a server type is enough:")
     priced = any(option.price is not None for option in result.options)
-    rows = [("servers", "mode", "vCPU/GiB", "a month", "enough for")]
+    rows = [("servers", "mode", "vCPU/GiB", "price/month", "room to grow")]
     for option in result.options:
         type_ = option.type
-        bottleneck, factor = option.limits[
-            0
-        ]  # the resource that runs out first, and how much its usage can grow
+        # the resource that runs out first, and how much its usage can grow
+        bottleneck, factor = option.limits[0]
         price = "unknown" if option.price is None else f"{option.price:,.0f} {type_.currency}"
         hosts, cpu_and_memory = f"{option.hosts} x {type_.name}", f"{type_.vcpu}/{type_.memory / 2**30:g}"
         rows.append((hosts, option.mode, cpu_and_memory, price, f"{_factor_text(factor)} ({bottleneck})"))
@@ -155,7 +154,7 @@ def _text(result: SizingResult) -> str:
     lines += ["", f"Memory of one {best.type.name}, {used} of {human(best.type.memory)}:"]
     lines += [f"  {human(part):>9}  {name}" for name, part in best.memory.items() if part]
     if best.mode == "cluster":
-        lines.append(f"It has the primary of one of {best.hosts} shards, and the replica of another.")
+        lines.append(f"Each host runs the primary of one of {best.hosts} shards, and a replica of another.")
     fill = f"Data may fill 90 % of maxmemory, {human(best.maxmemory)} for each server."
     lines.append(wrapped(f"{fill} Snapshots then need {human(best.disk)} of free disk space."))
     load = f"{demand.reads:,.0f} reads and {demand.writes:,.0f} writes a second"

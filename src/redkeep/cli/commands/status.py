@@ -26,10 +26,10 @@ def status(access: Access = FROM_OPTIONS, file: FileOption = DEFAULT_FILE, json:
     """
     spec = load_spec(file)
     if spec.adopted:
-        from redkeep.doctor.adoptedstatus import status_of
+        from redkeep.doctor.adoptedstatus import adopted_status
 
         access = with_adopted_password(access, spec, file)
-        result = run(lambda approve, emit: status_of(spec, file, access, approve))
+        result = run(lambda approve, emit: adopted_status(spec, file, access, approve))
     else:
         from redkeep.usecases.status import status as use_case
 
@@ -65,13 +65,13 @@ def _text(result: Status) -> str:
         "state": [_state_cell(n, result) for n in result.nodes],
         "version": [n.version or "" for n in result.nodes],
     }
-    if len(versions) < 2:  # the version is in the first line
+    if len(versions) < 2:  # the first line of the output already shows the version
         del columns["version"]
     if not any(columns["slots"]):
         del columns["slots"]
     parts.append(table([list(columns), *zip(*columns.values(), strict=True)]))
     if (backup := result.backup) and backup.snapshot:
-        stored = f"; new writes stored {duration(time.time() - backup.writes)} ago" if backup.writes else ""
+        stored = f"; writes backed up {duration(time.time() - backup.writes)} ago" if backup.writes else ""
         parts.append(f"Backup: verified, {duration(time.time() - backup.snapshot)} old{stored}")
     elif backup:
         parts.append("Backup: none is verified yet")

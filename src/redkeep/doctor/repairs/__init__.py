@@ -51,7 +51,7 @@ def host_repairs(inputs: RepairInput) -> Iterator[HostRepair]:
     for finding in inputs.findings:
         for command in finding.changes:
             for host in command.hosts if isinstance(command, HostCommand) else ():
-                if host.facts.root and (inputs.is_here or host.login):
+                if host.facts.root and (inputs.is_local or host.login):
                     yield HostRepair(finding.rule, host.name, finding.evidence, str(command), host.login)
 
 

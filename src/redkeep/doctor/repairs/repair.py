@@ -25,7 +25,7 @@ class Secret(Value):
     ``source`` says where the password is:
     - "setting": in the setting masterauth of the server ``node``;
     - "file": in the configuration file of the Sentinel ``node``, as auth-pass of the primary ``name``;
-    - "given": the user gave it to the check.
+    - "given": the user passed it to ``redkeep check``.
     """
 
     source: Literal["setting", "file", "given"]
@@ -56,7 +56,7 @@ class Repair(Value):
     #: must become true after the repair; otherwise the commands in ``undo`` are sent
     confirmation: Condition | None = None
     undo: tuple[ServerCommand, ...] = ()
-    #: shortens the time to wait for ``confirmation``
+    #: the time to wait for ``confirmation``, if it must be shorter than the default
     timeout_s: float | None = None
 
     @property
@@ -77,10 +77,8 @@ class Repair(Value):
 
 
 class RepairInput(Value):
-    """The input for planning repairs.
-
-    ``findings`` does not include the findings that the deployment file suppresses. ``given`` is the login that the
-    user gave for all nodes.
+    """What repairs are planned from: the observations of all nodes (``checkup``), and the findings that are not
+    suppressed in the deployment file. ``given`` is the login that the user gave for all nodes.
 
     Three fields decide which nodes may receive a password: ``policy``, ``named`` (the addresses that the user gave),
     and ``own_ca`` (whether the user gave a CA certificate).
@@ -92,8 +90,8 @@ class RepairInput(Value):
     policy: PasswordPolicy = field(default_factory=PasswordPolicy)
     named: frozenset[Address] = frozenset()
     own_ca: bool = False
-    #: the deployment file has only local hosts, so the operator's computer may be changed
-    is_here: bool = False
+    #: the deployment file has only local hosts, so repairs may change the operator's computer
+    is_local: bool = False
 
     def trusts(self, node: Node) -> bool:
         """Whether this node may receive a password: it accepted the user's password before, or the policy allows it."""
@@ -104,12 +102,12 @@ class RepairInput(Value):
             return True
         if not (address := parse_ip(node.address.host)):
             return False
-        trusted = bool(visit.certificate and visit.certificate.trusted)
+        certificate_trusted = bool(visit.certificate and visit.certificate.trusted)
         peer = Peer(
             address,
             named=node.address in self.named,
             from_trusted=node.address in self._listed_by_named_nodes,
-            encrypted=trusted,
+            encrypted=certificate_trusted,
             own_ca=self.own_ca,
         )
         return not self.policy.withheld(peer)
@@ -123,7 +121,7 @@ class RepairInput(Value):
                 addresses |= {advertised.address, owner.address if owner else advertised.address}
         return frozenset(addresses)
 
-    def given_password_fits(self, server: Node) -> bool:
+    def given_password_accepted_by(self, server: Node) -> bool:
         """Whether the server accepted the given password for the user ``default``, which Sentinels use by default."""
         visit = self.checkup.visit(server)
         return bool(self.given and not self.given.user and visit and visit.login == "ok")
@@ -141,8 +139,8 @@ class RepairInput(Value):
         return login.password if login else ""
 
 
-SAVED_BY_SENTINEL = "the Sentinel keeps it in its own file"
-SAVED_IN_NODES_CONF = "the node keeps it in its nodes.conf"
+SAVED_BY_SENTINEL = "the Sentinel saves the change in its configuration file"
+SAVED_IN_NODES_CONF = "the node saves the change in its nodes.conf"
 
 
 def config_set(node: Node, *pairs: tuple[str, Word]) -> tuple[tuple[ServerCommand, ...], str]:
@@ -152,7 +150,7 @@ def config_set(node: Node, *pairs: tuple[str, Word]) -> tuple[tuple[ServerComman
     """
     commands: tuple[ServerCommand, ...] = tuple(("CONFIG", "SET", name, value) for name, value in pairs)
     if file := node.info.get("config_file"):
-        return (*commands, ("CONFIG", "REWRITE")), f"CONFIG REWRITE writes it into {file}"
+        return (*commands, ("CONFIG", "REWRITE")), f"CONFIG REWRITE writes the change into {file}"
     how_saved = "until the next restart only: the server has no configuration file, so add the setting to its start command"
     return commands, how_saved
 
@@ -169,7 +167,7 @@ class HostRepair(Value):
     commands_text: str
     #: the SSH login that the user gave; empty for the operator's computer
     login: str = ""
-    how_saved: str = "a file in /etc sets it again at every boot"
+    how_saved: str = "a file in /etc applies the change again at every boot"
 
     @property
     def script(self) -> str:

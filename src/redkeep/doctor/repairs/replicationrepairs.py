@@ -58,7 +58,7 @@ def _change_login(
 
 
 def log_in_sentinel(refused: RefusedSentinel, inputs: RepairInput) -> Repairs:
-    if inputs.given_password_fits(refused.server) and inputs.trusts(refused.sentinel):
+    if inputs.given_password_accepted_by(refused.server) and inputs.trusts(refused.sentinel):
         command: ServerCommand = ("SENTINEL", "SET", refused.name, "auth-pass", Secret("given"))
         why = f"let it log in to the servers of {refused.name}"
         yield Repair("replication-auth", refused.sentinel.name, why, (command,), SAVED_BY_SENTINEL)
@@ -79,5 +79,5 @@ def save_replicaof(node: Node, inputs: RepairInput) -> Repairs:
         and not any(setting_differences(node))
     ):
         why = f"keep it a replica of {view.primary} after a restart"
-        how_saved = f"CONFIG REWRITE writes it into {node.process.config_file}"
+        how_saved = f"CONFIG REWRITE writes the change into {node.process.config_file}"
         yield Repair("replication-not-persisted", node.name, why, (("CONFIG", "REWRITE"),), how_saved)

@@ -167,7 +167,7 @@ def _sentinel_login(
             return {}
         return (
             {"auth-pass": Secret("given")}
-            if inputs.given_password_fits(primary) and inputs.trusts(node)
+            if inputs.given_password_accepted_by(primary) and inputs.trusts(node)
             else None
         )
     user = sentinel_setting(node, "auth-user", entry.name)

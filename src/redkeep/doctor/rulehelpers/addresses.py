@@ -46,7 +46,7 @@ def listens_on_all_addresses(node: Node) -> bool:
 
 
 def _bind_addresses(node: Node) -> list[str]:
-    """Returns the addresses in ``bind``; none if it is unknown. An empty value means all addresses."""
+    """Returns the addresses in the setting ``bind``, or [] if it is unknown. An empty setting means all addresses."""
     bind = listen_setting(node, "bind")
     if bind is None:
         return []
@@ -62,7 +62,7 @@ def announcing_peers(checkup: Checkup, node: Node) -> list[Node]:
 
 
 def parse_ip(host: str) -> str:
-    """Returns the usual spelling of an IP address; empty for a host name."""
+    """Returns an IP address in its canonical form, or "" for a host name."""
     try:
         return str(ipaddress.ip_address(host))
     except ValueError:

@@ -14,7 +14,7 @@ from redkeep.doctor.rulehelpers.commands import (
 )
 from redkeep.doctor.rulehelpers.dataloss import newest_copy
 from redkeep.doctor.rulehelpers.logins import grant_fix, missing_sentinel_rights, refused_sentinels
-from redkeep.doctor.rulehelpers.sentinelfixes import repoint_fix, sentinel_failover, sentinel_password_fix
+from redkeep.doctor.rulehelpers.sentinelfixes import failover_fix, repoint_fix, sentinel_password_fix
 from redkeep.doctor.rulehelpers.sentinelgroups import SentinelAndEntry
 from redkeep.doctor.rulehelpers.timeouts import down_after_ms, node_timeout_ms
 from redkeep.model.checkup import Checkup, Node, number
@@ -187,7 +187,7 @@ def replace_primary_fix(checkup: Checkup, primary: Node) -> tuple[str, ...]:
         force = () if primary.live_view else ("FORCE",)
         return (cli(checkup, replica, "CLUSTER", "FAILOVER", *force),)
     if sentinels := checkup.sentinels_of(primary):
-        return sentinel_failover(checkup, *sentinels[0])
+        return failover_fix(checkup, *sentinels[0])
     return promote_and_repoint(checkup, replica, replicas)
 
 
@@ -203,7 +203,7 @@ def promotion_obstacle(checkup: Checkup, node: Node, sentinel: Node, entry: Sent
     The SENTINEL commands in the fix go to ``sentinel``. ``entry`` is that Sentinel's entry for the primary.
     """
     failover = cli(checkup, sentinel, "SENTINEL", "FAILOVER", entry.name)
-    retried_failover = sentinel_failover(checkup, sentinel, entry)
+    retried_failover = failover_fix(checkup, sentinel, entry)
     # if the server refuses the Sentinel's commands, the failover waits; REPLICAOF NO ONE completes it
     forced_failover = (failover, cli(checkup, node, "REPLICAOF", "NO", "ONE"))
     if missing := renamed_commands(checkup, node):

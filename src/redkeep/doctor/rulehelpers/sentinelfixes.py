@@ -1,4 +1,4 @@
-"""Commands for Sentinels that several fixes use."""
+"""Sentinel commands that several fixes share. An *entry* is what one Sentinel stores about a monitored primary."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from redkeep.model.topology import SentinelEntry
 
 #: The fix for missing Sentinels in deployments that Redkeep manages.
 SENTINELS_BY_APPLY = (
-    "this starts Sentinels that are down, and removes those that are gone:",
+    "this starts Sentinels that are down, and removes those that no longer exist:",
     Command("redkeep apply"),
 )
 
@@ -28,8 +28,8 @@ def quorum_fix(checkup: Checkup, group: SentinelGroup, nodes: list[Node]) -> tup
         return SENTINELS_BY_APPLY
     if group.down:
         return (
-            f"first start {listed(group.down)}, or remove Sentinels that are gone for good (sentinel-ghost), then "
-            "check again: the majority is counted from all listed Sentinels",
+            f"first start {listed(group.down)}, or remove Sentinels that no longer exist (sentinel-ghost), then "
+            "check again: the majority depends on all known Sentinels, including those that are down",
         )
     return sentinel_set(checkup, nodes, group.name, "quorum", str(group.majority))
 
@@ -65,7 +65,7 @@ def monitor_fix(checkup: Checkup, sentinel: Node, entry: SentinelEntry, primary:
         command("MONITOR", entry.name, checkup.ip_of(primary), str(primary.address.port), str(entry.quorum)),
         Command(command("SET", entry.name, *settings) + password),
         *(
-            f"this Sentinel may log in as {user}: if so, set its auth-user and auth-pass again"
+            f"this Sentinel might log in as {user}: if so, set its auth-user and auth-pass again"
             for user in sorted(primary.details.sentinel_users - {"default", user_of_check(checkup, primary)})
         ),
     )
@@ -97,23 +97,23 @@ def sentinel_password_fix(
 ) -> tuple[str, ...]:
     commands = dict.fromkeys(cli(checkup, sentinel, "SENTINEL", "SET", name) for sentinel in sentinels)
     return (
-        "give the Sentinels the login of this check (the password is read from REDISCLI_AUTH; if they have a user "
+        "give the Sentinels the login that this check used (the password is read from REDISCLI_AUTH; if they have a user "
         "of their own, set its auth-user and auth-pass instead):",
         *(Command(f"{command} {_sentinel_login(checkup, server)}") for command in commands),
     )
 
 
-def sentinel_failover(checkup: Checkup, sentinel: Node, entry: SentinelEntry) -> tuple[str, ...]:
+def failover_fix(checkup: Checkup, sentinel: Node, entry: SentinelEntry) -> tuple[str, ...]:
     """Returns a shell loop that repeats SENTINEL FAILOVER until it is accepted, or the primary has changed.
 
     A Sentinel answers NOGOODSLAVE until it gets the next INFO from the replicas, which takes up to ten seconds.
     """
-    ask = partial(cli, checkup, sentinel, "SENTINEL")
-    old = shlex.quote(f"{entry.address.host} {entry.address.port}")
+    command = partial(cli, checkup, sentinel, "SENTINEL")
+    old_primary = shlex.quote(f"{entry.address.host} {entry.address.port}")
     return (
         Command("for i in $(seq 20); do"),
-        Command(f"{ask('GET-MASTER-ADDR-BY-NAME', entry.name)} |"),
-        Command(f"xargs | grep -qxF {old} || break"),
-        Command(f"{ask('FAILOVER', entry.name)} |"),
+        Command(f"{command('GET-MASTER-ADDR-BY-NAME', entry.name)} |"),
+        Command(f"xargs | grep -qxF {old_primary} || break"),
+        Command(f"{command('FAILOVER', entry.name)} |"),
         Command("grep OK && break; sleep 1; done"),
     )

@@ -11,24 +11,24 @@ from redkeep.model.topology import Address
 
 def overwrite_warning(replicas: Iterable[Node] = ()) -> str:
     return (
-        f"{listed(replicas) or 'a replica'} may have the only copy of the data, and a primary that starts empty or "
+        f"{listed(replicas) or 'a replica'} might have the only copy of the data, and a primary that starts empty or "
         "from an old snapshot overwrites its replicas"
     )
 
 
 def start_risks_data(checkup: Checkup, addresses: Sequence[Address]) -> bool:
-    """Whether replicas may lose keys when these servers start.
+    """Whether replicas might lose keys when these servers start.
 
     If Redkeep manages the deployment, its start script gate.sh prevents that loss.
     """
     if checkup.spec:
         return False
     primaries = [view.primary for _, view in checkup.replicas if view.keys and view.primary]
-    for _, view in checkup.sentinels:  # replicas that could not be asked may have keys too
+    for _, view in checkup.sentinels:  # replicas that could not be queried might have keys too
         replicas = {entry.name: [checkup.at(a) for a in entry.replicas] for entry in view.monitored}
         all_asked = {name for name, nodes in replicas.items() if all(n and n.live_view for n in nodes)}
         primaries += [address for name, address in view.monitored_addresses.items() if name not in all_asked]
-    # Replicas and Sentinels may use another address for a server than this check does.
+    # Replicas and Sentinels might have a different address for a server than the one this check used.
     return any((node.address if (node := checkup.at(a)) else a) in addresses for a in primaries)
 
 
@@ -59,7 +59,7 @@ def how_to_start(checkup: Checkup, addresses: Iterable[Address]) -> str:
     parts = []
     if hosts_off := by_failure.get("host off"):
         parts.append(
-            f"switch host {listed(a.host for a in hosts_off)} on, or let this computer connect to it"
+            f"power on host {listed(a.host for a in hosts_off)}, or allow connections to it from this computer"
         )
     if unknown := by_failure.get("unknown name"):
         parts.append(
@@ -68,14 +68,14 @@ def how_to_start(checkup: Checkup, addresses: Iterable[Address]) -> str:
         )
     if stopped := by_failure.get("refused"):
         inspected = all(a.host in checkup.hosts and checkup.hosts[a.host].live_facts for a in stopped)
-        bind = "" if inspected else " (if it runs, add this address to its bind setting)"
+        bind = "" if inspected else " (if the server already runs, add this address to its bind setting)"
         parts.append(
             f"start the server at {listed(stopped)}: its host is up, but nothing listens there{bind}"
         )
     if hanging := by_failure.get("hangs"):
         parts.append(
             f"restart the server at {listed(hanging)}: it accepts connections but does not reply. Its log and "
-            "dmesg may say why"
+            "dmesg might show why"
         )
     if other := by_failure.get("other"):
         parts.append(f"start the server at {listed(other)}")

@@ -33,8 +33,8 @@ def _close_connections_fix(checkup: Checkup, node: Node) -> Fix:
     client_addresses = f'ss -Htn {port} | grep -o "[^ ]*:[0-9]* *$" | sed "s/:[0-9]* *$//"'
     busiest_address = f'{client_addresses} | sort | uniq -c | sort -n | tail -1 | grep -o "[^ ]*$"'
     return (
-        f"as root on {node.host}, close the connections of the address that has most. All clients from that address, "
-        "also replicas and Sentinels, must connect again:",
+        f"as root on {node.host}, close the connections of the busiest client address. All clients at that address, "
+        "including replicas and Sentinels, must connect again:",
         on_host(checkup, node, f'ss -HKtn dst "$({busiest_address})" {port} | tail -3'),
         "then fix the connection leak of the application at that address. If nothing is closed:",
         explain_command("maxclients-reached"),

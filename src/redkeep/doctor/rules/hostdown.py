@@ -26,7 +26,7 @@ from redkeep.doctor.rulehelpers.promotion import (
     why_ineligible,
 )
 from redkeep.doctor.rulehelpers.registry import FindingDraft, Fix, rule
-from redkeep.doctor.rulehelpers.sentinelfixes import reset_fix, sentinel_failover
+from redkeep.doctor.rulehelpers.sentinelfixes import failover_fix, reset_fix
 from redkeep.doctor.rulehelpers.sentinelgroups import sentinel_nodes
 from redkeep.doctor.rulehelpers.startadvice import (
     how_to_start,
@@ -189,7 +189,7 @@ def _sentinel_outage(checkup: Checkup, shard: DownShard, addresses: list[Address
         return why, fix("wait for the failover, or promote a replica by hand:", explain_command("host-down"))
     # Use the Sentinel that reaches the most other Sentinels.
     sentinel, entry = max(shard.sentinels, key=lambda pair: votes(pair[1])[0])
-    by_hand, newest = sentinel_failover(checkup, sentinel, entry), newest_copy(shard.replicas)
+    by_hand, newest = failover_fix(checkup, sentinel, entry), newest_copy(shard.replicas)
     if newest is None:
         return _outage_without_copy(checkup, shard, addresses, sentinel, entry)
     peers = [peer for _, e in shard.sentinels for peer in e.replica_details]

@@ -49,7 +49,7 @@ def _wrong_names(checkup: Checkup) -> Iterator[FindingDraft]:
             continue
         owner, clients_use_it = checkup.at(address), address in advertised or checkup.spec is not None
         if not clients_use_it and owner and owner.name in advertised_nodes:
-            continue  # clients use a different address than this check
+            continue  # clients reach this server at another address
         usage = "the server is advertised as" if clients_use_it else "the server was contacted as"
         yield FindingDraft(
             str(owner or address),
@@ -70,15 +70,15 @@ def _mixed_tls(checkup: Checkup) -> Iterator[FindingDraft]:
         yield FindingDraft(
             "deployment",
             f"TLS on {listed(by_tls[True])}; clear text on {listed(by_tls[False])}",
-            "set tls-port and certificates from one CA on every server. Close the plain port (port 0) only when all "
-            "applications, replicas and Sentinels use the TLS port, and never in a Cluster",
+            "set tls-port and certificates from one CA on every server. Close the plain port (set port to 0) only when all "
+            "applications, replicas and Sentinels use the TLS port. In a Cluster, never close it",
             why="A client uses TLS for all nodes or for none. It fails when a failover or a redirection sends it to a node "
-            "that differs.",
+            "with the opposite TLS setting.",
         )
 
 
 def _valid_for(certificate: Certificate, host: str) -> bool:
-    """Whether the certificate is for this address or name; ``*.example.com`` covers one label."""
+    """Whether the certificate is for this address or name; ``*.a.com`` covers ``b.a.com``, but not ``c.b.a.com``."""
     if ip := parse_ip(host):
         return ip in map(parse_ip, certificate.names)
     return any(
@@ -97,8 +97,8 @@ def certificate_expiring(checkup: Checkup) -> Iterator[FindingDraft]:
             continue
         node, expired = checkup.at(address), certificate.not_after <= checkup.time
         when = f"{certificate.not_after:%Y-%m-%d %H:%M} UTC"
-        load = set_now(checkup, node, "tls-cert-file", "FILE") if node else "CONFIG SET tls-cert-file FILE"
-        by_hand = "issue a new certificate, replace the old files, and load it without a restart:", load
+        reload = set_now(checkup, node, "tls-cert-file", "FILE") if node else "CONFIG SET tls-cert-file FILE"
+        by_hand = "issue a new certificate, replace the old files, and load it without a restart:", reload
         yield FindingDraft(
             str(node or address),
             f"its certificate expired on {when}, issued by {certificate.issuer}"

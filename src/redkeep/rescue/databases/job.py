@@ -1,6 +1,6 @@
 """Finds a data directory on the old disk, starts a temporary database server on a copy of it, and dumps the data.
 
-The job runs in a separate process (``rescue/isolation.py``). It writes these files in the output directory:
+``run`` is called in a separate process (``rescue/isolation.py``). It writes these files in the output directory:
 
     data/SCHEMA.sql        tables that are known to be complete and unchanged ("exact")
     uncertain/SCHEMA.sql   all other tables
@@ -39,7 +39,7 @@ from redkeep.rescue.inspection.index import Index, build_index
 from redkeep.rescue.intrusion.traces import NOTE_NAME
 from redkeep.rescue.output import lock_output, refuse_inside, require_space, write_atomic, write_json
 
-#: Kind of database -> its server, and the function that dumps it.
+#: Kind of database -> the class that runs its server, and the function that dumps its data.
 KINDS: dict[str, tuple[type[DatabaseServer], Any]] = {
     "mysql": (mysql.MySQL, mysqldump.dump),
     "postgres": (postgres.Postgres, postgres.dump),
@@ -55,11 +55,11 @@ class Options(Value):
     kind: str
     source: str
     partition: str
-    #: the path of the data directory on the old disk; if it is empty, the disk is searched
+    #: the path of the data directory on the old disk; "" means that the disk is searched
     datadir: str
     #: the output directory
     out: str
-    #: the folder of an unpacked database server; if it is empty, the installed server is used
+    #: the folder with the programs of a database server; "" means the installed server
     server: str
     #: the seconds without activity after which the server is killed
     patience: float
@@ -67,8 +67,8 @@ class Options(Value):
     again: bool
 
 
-def job(emit: Emit, **arguments: Any) -> dict[str, Any]:
-    """Takes the fields of ``Options``, and returns the report that ``--json`` prints."""
+def run(emit: Emit, **arguments: Any) -> dict[str, Any]:
+    """Takes the fields of ``Options``. Returns the JSON report; an earlier run's report has "again" set to true."""
     began, options = time.monotonic(), Options(**arguments)
     out_dir = Path(options.out).absolute()
     with open_disk(Path(options.source), partition=options.partition) as disk:
@@ -77,7 +77,7 @@ def job(emit: Emit, **arguments: Any) -> dict[str, Any]:
         data = _find_datadir(disk, options.datadir, server_class, emit)
         server_class.select_files(disk.tree, data)
         files = b"".join(b"%d %d %b\0" % (file.size, file.mtime, file.name) for file in data.files)
-        # ``lock_output`` uses this to refuse an output directory that holds the rescue of other data.
+        # ``lock_output`` uses this to refuse an output directory that has dumps of a different source.
         identity = {
             "source": absolute_source(disk.where),
             "datadir": text_of(data.path) or "/",
@@ -117,7 +117,7 @@ def _rescue(
     """Runs the server's crash recovery on a copy of the data, dumps the data, and returns most of the report."""
     server_class, dump = KINDS[options.kind]
     description = data.description
-    # The version is untrusted, and shown in a command.
+    # The version comes from the untrusted disk, and will be part of a printed command.
     if not re.fullmatch(r"\d+(\.\d+)*", description["version"]):
         description["version"] = ""
     command = ["redkeep", "rescue", options.kind, options.source, "--out", options.out]
@@ -129,9 +129,9 @@ def _rescue(
     folders = server_class.program_folders(description, options.server)
     if not folders:
         if options.server:
-            what = f"{written_by}, and no server that reads them is in this folder"
+            what = f"{written_by}, and this folder has no server that can read them"
         else:
-            what = f"{written_by}, and no server that reads them is installed"
+            what = f"{written_by}, and no installed server can read them"
         raise EngineError(what, where=options.server or text_of(data.path) or "/", next=hint)
     server = server_class(out_dir / "work", data, folders, options.patience, emit)
     result = DumpResult(out_dir, left_out=[(text_of(file.path), file.why) for file in data.left_out])
@@ -151,11 +151,9 @@ def _rescue(
     tables = [(schema, table) for schema in result.schemas for table in schema.tables]
     for schema, table in tables:
         if NOTE_NAME.search(os.fsencode(f"{schema.name}/{table.name}")):
-            result.to_review.append(
-                (f"table {schema.name}.{table.name}", "its name looks like a ransom note")
-            )
-    root_dir = disk.where / "files" if disk.form == "bundle" else disk.where
-    logs = binlog_command(description["binary_logs"], str(root_dir) if root_dir.is_dir() else "bundle/files")
+            result.to_review.append((f"table {schema.name}.{table.name}", "its name suggests a ransom note"))
+    root = disk.where / "files" if disk.form == "bundle" else disk.where
+    replay = binlog_command(description["binary_logs"], str(root) if root.is_dir() else "bundle/files")
     states = [table.state for _, table in tables]
     old_version = f"{description['flavor']} {description['version']}"
     same_version = version.split(".")[:2] == old_version.split(".")[:2]
@@ -170,7 +168,7 @@ def _rescue(
         "schemas": [schema.as_json() for schema in result.schemas],
         "look_at": [{"what": display_name(what), "why": display_name(why)} for what, why in result.to_review],
         "left_out": [{"what": display_name(what), "why": display_name(why)} for what, why in result.left_out],
-        "binary_logs": logs,
+        "binary_logs": replay,
         "load": server_class.LOAD,
         "verify": server_class.VERIFY,
     }
@@ -196,8 +194,8 @@ def _find_datadir(
         if (description := server_class.describe(scan, path))
     ]
     if not candidates:
-        hint = "if you know its path on the old server, add --datadir PATH"
-        raise UsageError("no data directory of this database", where=where, next=hint)
+        hint = "if you know its path on the old host, add --datadir PATH"
+        raise UsageError("no data directory was found for this kind of database", where=where, next=hint)
     if len(candidates) > 1:
         listing = ", ".join(f"{text_of(data.path)} ({data.description['state']})" for data in candidates[:10])
         what = f"{len(candidates)} data directories: {listing}"

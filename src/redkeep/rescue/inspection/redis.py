@@ -319,7 +319,7 @@ def _describe_file(scan: DiskScan, path: bytes, keys: KeyCounter, multipart: boo
 def _describe_aof(content: Content, keys: KeyCounter) -> dict[str, Any]:
     """Describes an append-only file, which may begin with an RDB preamble."""
     preamble = read_rdb(content, on_record=keys.add_record) if is_rdb(content.read(0, 9)) else None
-    reader = AofReader(keys, seconds=20)
+    reader = AofReader(keys, timeout_s=20)
     if preamble is None or preamble.reached_end:
         reader.read(content, preamble.end if preamble else 0, "")
     else:

@@ -50,7 +50,7 @@ def describe_services(scan: DiskScan) -> list[dict[str, Any]]:
 
 
 def _service(name: str, kind: str, command: str, enabled: bool | None, file: bytes) -> dict[str, Any]:
-    """Returns an entry for the report. ``enabled`` is None if it is unknown."""
+    """``enabled`` is None if it is unknown. Secrets in the command are masked."""
     return {
         "name": name,
         "kind": kind,
@@ -137,7 +137,7 @@ _SCHEDULE = re.compile(r"(?:@\w+|(?:[\w*/,~?-]+\s+){4}[\w*/,~?-]+|\d+\s+\d+\s+[\
 
 
 def _crontab_lines(scan: DiskScan, path: bytes) -> Iterator[tuple[bytes, str]]:
-    """Yields valid lines only, as cron does. If an intruder made Redis save here, the binary data is skipped."""
+    """Yields valid lines only, as cron does. This skips the binary data of an RDB file that an intruder saved here."""
     for line in scan.lines(path):
         if _SCHEDULE.match(stripped := line.strip()):
             yield path, stripped[:500]

@@ -1,7 +1,7 @@
 """Reads append-only files without a server, to count keys and to find flushes and damage. Can also copy the files.
 
 The copy has only the write commands, byte for byte, and none of the damaged parts. Other commands are left out,
-because a forged file may contain CONFIG, MODULE, REPLICAOF or DEBUG, and a server runs whatever it reads there.
+because a forged file might contain CONFIG, MODULE, REPLICAOF or DEBUG, and a server runs whatever it reads there.
 """
 
 from __future__ import annotations
@@ -44,16 +44,16 @@ _HARMLESS_COMMANDS = frozenset({"publish", "spublish", "ping", "replconf"})
 
 
 class KeyCounter:
-    """Estimates the number of keys in the files of a data set.
+    """Estimates the number of keys in a data set: the RDB and append-only files of one server.
 
     Keys that have expired are still counted, and so are lists or sets whose last element was removed.
     """
 
     def __init__(self) -> None:
         self._keys: dict[int, set[int]] = {}
-        #: database -> the number of keys of an RDB file whose names were not read
+        #: database -> the number of keys in an RDB file that were counted without reading their names
         self.unnamed: Counter[int] = Counter()
-        #: false if the files may have more keys than were counted
+        #: false if the files might have more keys than were counted
         self.count_complete = True
         #: the largest number of keys that one flush removed
         self.most_flushed = 0
@@ -63,13 +63,11 @@ class KeyCounter:
         return self.unnamed.total() + sum(map(len, self._keys.values()))
 
     def add_record(self, record: RdbRecord) -> None:
-        """Counts a record of an RDB file, if the record is a key."""
         if record.kind in ("key", "module key"):
-            # A very long key has no name here, so its offset stands for it.
+            # The record omits a very long key name, so use the key's offset as its name.
             self._add(record.database, record.name or b"%d" % record.begin)
 
     def add_command(self, database: int, name: str, words: list[bytes]) -> None:
-        """Counts the keys of a write command."""
         if name in ("del", "unlink"):
             self._keys.setdefault(database, set()).difference_update(map(hash, words[1:]))
         elif name in ("mset", "msetnx"):
@@ -127,10 +125,10 @@ def commands(content: Content, begin: int, state: ParseState) -> Iterator[tuple[
                 raise ValueError
             words = [_read_word(reader) for _ in range(count)]
         except UnexpectedEnd:
-            state.problem = f"{TRUNCATED} that begins at {offset}"
+            state.problem = f"{TRUNCATED} that begins at byte {offset}"
             return
         except ValueError:
-            state.problem = f"damaged at {offset}"
+            state.problem = f"damaged at byte {offset}"
             return
         yield offset, reader.at, words
 
@@ -151,7 +149,7 @@ def _read_word(reader: Reader) -> bytes:
 
 @dataclass(frozen=True)
 class Flush:
-    """A FLUSHALL or FLUSHDB in an append-only file."""
+    """A FLUSHALL or FLUSHDB in an append-only file. The field names are keys in the JSON report."""
 
     number: int  # the first flush has the number 1
     name: str
@@ -166,12 +164,12 @@ class Flush:
 
 @dataclass
 class AofSummary:
-    """Totals for all files of a data set."""
+    """Totals for all files of a data set. The field names are keys in the JSON report."""
 
     commands: int = 0
     #: command name -> the number of such commands that were not copied
     left_out: dict[str, int] = field(default_factory=dict)
-    #: the damaged byte ranges
+    #: the damaged byte ranges; "database_unsure" is true if the range might contain a SELECT
     damaged: list[dict[str, Any]] = field(default_factory=list)
     damaged_bytes: int = 0
     #: the size of the incomplete commands at the ends of files
@@ -184,8 +182,9 @@ class AofSummary:
     #: the highest selected database, plus one
     databases: int = 0
     scripts_and_functions: int = 0
-    #: a description of the first damage
+    #: a description of the first damage, or of the exceeded time limit
     problem: str = ""
+    #: keys that an intruder might have written
     suspects: list[Suspect] = field(default_factory=list)
 
 
@@ -201,8 +200,8 @@ class AofReader:
     #: whether scripts and functions are copied
     with_scripts: bool = False
     on_progress: Callable[[int], object] = lambda done: None
-    #: the time limit for each file
-    seconds: float = float("inf")
+    #: for each file
+    timeout_s: float = float("inf")
     summary: AofSummary = field(default_factory=AofSummary)
     _database: int = 0
     _copied_bytes: int = 0
@@ -212,7 +211,7 @@ class AofReader:
         self._content, self._file_name = content, name
         self._pending_ranges: list[tuple[int, int]] = []  # byte ranges to keep, not written yet
         self._transaction_ranges: list[tuple[int, int]] | None = None  # None outside of MULTI ... EXEC
-        at, deadline = begin, time.monotonic() + self.seconds
+        at, deadline = begin, time.monotonic() + self.timeout_s
         while True:
             state = ParseState()
             for offset, end, words in commands(content, at, state):
@@ -316,7 +315,7 @@ class AofReader:
             self._transaction_ranges = None
 
     def _record_damage(self, begin: int, end: int) -> None:
-        self.summary.problem = self.summary.problem or f"damaged at {begin}"
+        self.summary.problem = self.summary.problem or f"damaged at byte {begin}"
         self.summary.damaged_bytes += end - begin
         if len(self.summary.damaged) < _MAX_LISTED:
             piece = self._content.read(begin, min(end - begin, 1 << 16)).lower()

@@ -56,7 +56,7 @@ def command(kind: str, name: str) -> Callable[..., int]:
             "patience": patience,
             "again": again,
         }
-        result = run_job("redkeep.rescue.databases.job:job", source, partition, mount, kind=kind, **options)
+        result = run_job("redkeep.rescue.databases.job:run", source, partition, mount, kind=kind, **options)
         show(result, json, _text)
         return 0 if result["complete"] else INCOMPLETE
 
