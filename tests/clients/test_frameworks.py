@@ -23,7 +23,7 @@ from typing import cast
 import pytest
 
 from redkeep.clients.libraries import find
-from redkeep.drill.clientprograms import cache
+from redkeep.drill.clientprograms import cache_folder
 from tests.clients.stage import Mode, Stage, staged, until
 
 pytestmark = [pytest.mark.live, pytest.mark.clients, pytest.mark.timeout(1500)]
@@ -133,7 +133,7 @@ def running(project: Project, stage: Stage, folder: Path) -> Iterator[Running]:
     for name, text in stage.printed(project.library or project.name).items():
         (folder / name).parent.mkdir(parents=True, exist_ok=True)
         (folder / name).write_text(text.replace(ca, str(both)) if ca else text)
-    kept = cache() / "projects"
+    kept = cache_folder() / "projects"
     environment = stage.environment() | {
         "KEPT": str(kept),
         "CARGO_TARGET_DIR": str(kept / "cargo"),

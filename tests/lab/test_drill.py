@@ -95,7 +95,7 @@ def test_partition_between_two_groups_of_hosts(cluster: Site) -> None:
 
 def test_disk_that_cannot_be_slowed_is_reported(cluster: Site) -> None:
     """The lab's disks are in memory."""
-    cluster.run("drill", "slow-disk", "--yes").error(4, "the data is on tmpfs", "drill this fault on hosts")
+    cluster.run("drill", "slow-disk", "--yes").error(4, "the data is on tmpfs", "run this drill on hosts")
     assert "redkeep-drill" not in cluster.lab.exec(SIX[0], "systemctl list-timers --all --no-legend").stdout
 
 

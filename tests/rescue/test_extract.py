@@ -71,8 +71,8 @@ def test_only_selected_paths_are_extracted(run: Redkeep, root: Path, tmp_path: P
     assert "/home/app/shop.jar" not in manifest(tmp_path / "one")
     run("rescue", "extract", str(root), "two", "--only", "/etc/nginx", "--only", "/home/app/shop.jar").ok()
     assert {p.split("/")[1] for p in manifest(tmp_path / "two")} == {"etc", "home"}
-    run("rescue", "extract", str(root), "three", "--only", "etc").error(2, "not a path")
-    run("rescue", "extract", str(root), "three", "--only", "/nothing").error(2, "nothing there")
+    run("rescue", "extract", str(root), "three", "--only", "etc").error(2, "not an absolute path")
+    run("rescue", "extract", str(root), "three", "--only", "/nothing").error(2, "nothing to extract")
 
 
 def test_later_runs_add_to_the_bundle(run: Redkeep, root: Path, tmp_path: Path) -> None:

@@ -27,10 +27,10 @@ from redkeep.observe.vantages import HostSelection, vantage_points
 from redkeep.run import condaforge
 from redkeep.wire.client import Opener
 
-#: Port of the first server that is started for a test; the second one has the next port.
+#: Port of the first temporary server. In a comparison, the second server has the next port.
 PORT = 16379
 _CONNECTIONS = 50
-#: Seconds that a measurement may overrun its duration.
+#: Seconds to wait for a result after the planned end of a measurement.
 _GRACE_SECONDS = 60.0
 #: Starts Python, which reads the source code of ``load.py`` from the first line of standard input (a JSON string) and
 #: runs it. ``load.py`` then reads its settings and requests from the following lines.
@@ -42,7 +42,7 @@ conf=; while IFS= read -r line && [ "$line" ]; do conf="$conf$line
 "; done
 [ "$(id -u)" != 0 ] || as='setpriv --reuid=65534 --regid=65534 --clear-groups'
 printf '%s' "$conf" | $as {server} - >log 2>&1 & pid=$!
-trap 'kill $pid; wait $pid; rm -rf "$d" {copy}' EXIT; trap exit HUP INT TERM
+trap 'kill $pid; wait $pid; rm -rf "$d" {program_folder}' EXIT; trap exit HUP INT TERM
 for i in $(seq 50); do
   sleep 0.3; grep -q 'Ready to accept' log && echo ready && break
   kill -0 $pid || {{ tail -n 1 log; break; }}
@@ -54,7 +54,7 @@ cat >/dev/null
 class BenchOptions(Value):
     access: Access
     value_bytes: int = 100
-    #: the fraction of operations that are writes
+    #: the fraction of operations that are writes, from 0 to 1
     writes: float = 0.2
     #: test the server even if it already has keys (--with-data)
     allow_keys: bool = False
@@ -82,8 +82,8 @@ class BenchTarget:
         line = await self.session.line(timeout=seconds + _GRACE_SECONDS)
         reply: dict[str, Any] = json.loads(line or '{"error": "no answer"}')
         if "error" in reply:
-            what = f"the load from {self.source} stopped: {reply['error']}"
-            hint = f"install Python 3 on {self.source}, and allow it to reach this port in the security group"
+            what = f"the load generator on {self.source} stopped: {reply['error']}"
+            hint = f"install Python 3 on {self.source}, and open this port to that host in the security group"
             if reply["error"].split(" ")[0].isupper():  # an error code of the server, such as NOPERM or OOM
                 hint = "use a server with free memory, and a user that may run GET, SET, MSET, DEL and INFO"
             raise WireError(what, where=self.address, next=hint)
@@ -97,12 +97,12 @@ def _is_server_address(name: str) -> bool:
 
 @contextlib.asynccontextmanager
 async def open_target(
-    name: str, load_host: str, options: BenchOptions, approve: Approve, emit: Emit, *, number: int = 0
+    name: str, load_host: str, options: BenchOptions, approve: Approve, emit: Emit, *, index: int = 0
 ) -> AsyncIterator[BenchTarget]:
     """Prepares the server and starts the load generator on ``load_host``.
 
     If ``load_host`` is empty, the generator runs on the target host, or on the operator's computer if ``name`` is a
-    server's address. ``number`` is 1 for the second target of a comparison.
+    server's address. ``index`` is 1 for the second target of a comparison.
     """
     metrics: dict[str, Any] = {}
     async with contextlib.AsyncExitStack() as stack:
@@ -114,7 +114,7 @@ async def open_target(
         else:
             host = await _connect_host(name, approve, stack) if load_host else source
             engine, config, metrics = await _start_server(
-                host, PORT + number, stack, remote=bool(load_host), emit=emit
+                host, PORT + index, stack, remote=bool(load_host), emit=emit
             )
             if load_host:
                 emit(Note(f"Measuring the network from {source.name} to {host.name}."))
@@ -145,9 +145,9 @@ async def _connect_host(login: str, approve: Approve, stack: contextlib.AsyncExi
 async def _connect_server(
     url: str, options: BenchOptions, source: Host, stack: contextlib.AsyncExitStack
 ) -> tuple[str, dict[str, Any]]:
-    """Returns a running server's engine, and the settings for ``load.py``.
+    """Returns a running server's name and version, and the settings for ``load.py``.
 
-    In a Cluster, only one primary is tested: all test keys get a hash tag that belongs to it.
+    In a Cluster, only one primary is tested: all test keys get a hash tag that maps to that primary.
     """
     access = options.access
 
@@ -162,9 +162,9 @@ async def _connect_server(
             next="use an empty server, or add --with-data if no application needs this server now",
         )
     target = parse_target(url)
-    number = next((i for i, node in enumerate(primaries.nodes) if node.name == str(target.address)), 0)
-    node = primaries.nodes[number]
-    tag = hash_tag(primaries.slots.index(number) if primaries.cluster else None)
+    index = next((i for i, node in enumerate(primaries.nodes) if node.name == str(target.address)), 0)
+    node = primaries.nodes[index]
+    tag = hash_tag(primaries.slots.index(index) if primaries.cluster else None)
     address = parse_target(node.name).address
     user, password = (target.user, target.password) if target.password else (access.user, access.password)
     config = {
@@ -209,13 +209,13 @@ async def _start_server(
     password = secrets.token_hex(16)
     settings = [f"port {port}", f"bind {address}", f"requirepass {password}", 'save ""', "appendonly no"]
     session = await host.start(
-        _SERVER_SCRIPT.format(server=shlex.quote(f"{folder}/bin/valkey-server"), copy=base)
+        _SERVER_SCRIPT.format(server=shlex.quote(f"{folder}/bin/valkey-server"), program_folder=base)
     )
     stack.push_async_callback(session.close)
     await session.send("\n".join([*settings, "", ""]).encode())
     first_line = await session.line(timeout=20)
     if first_line != "ready":
-        what = f"the server for the test does not start: {first_line or 'no output'}"
+        what = f"the temporary server does not start: {first_line or 'no output'}"
         raise EngineError(
             what, where=host.name, next=f"if another program uses port {port} there, stop it: ss -ltnp"
         )

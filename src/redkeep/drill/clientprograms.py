@@ -24,8 +24,7 @@ from redkeep.model.values import Value
 BUILD_TIMEOUT_S = 900.0
 
 
-def cache() -> Path:
-    """Returns the user's download cache folder."""
+def cache_folder() -> Path:
     base = os.environ.get("XDG_CACHE_HOME") or str(Path.home() / ".cache")
     return Path(base) / "redkeep" / "clients"
 
@@ -61,8 +60,7 @@ class ClientProgram(Value):
         return f"redis-py {metadata.version('redis')}" if self.name == "redis-py" else ""
 
     def build(self, settings: Mapping[str, str], folder: Path) -> BuiltProgram:
-        """Creates ``folder`` and builds the program there. Raises ``RedkeepError`` if a download or the compiler
-        fails.
+        """Creates ``folder`` and builds the program there. Raises ``RedkeepError`` if a download or the build fails.
 
         ``settings`` has the name and the text of each file that ``redkeep client`` prints.
         """
@@ -98,7 +96,7 @@ PROGRAMS = (
 
 
 def require_program(name: str) -> ClientProgram:
-    """Returns the program for a library's full name. Raises ``RefusedError`` if its tools are not installed."""
+    """Returns the test program of the library ``name``. Raises ``RefusedError`` if its tools are not installed."""
     program = next(p for p in PROGRAMS if p.name == name)
     if reason := program.missing():
         raise RefusedError(
@@ -115,20 +113,20 @@ def _build_java(name: str, folder: Path) -> BuiltProgram:
     sources = [str(p) for p in folder.rglob("*.java")]
     _run(["javac", "-nowarn", "-parameters", "-d", str(folder), "-cp", classes, *sources], folder)
     low_footprint = ("-Xmx256m", "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC")
-    opens = "--add-opens=java.base/java.lang=ALL-UNNAMED"  # old frameworks need this on newer Java
-    return BuiltProgram(("java", *low_footprint, opens, "-cp", classes, "com.example.demo.Main"), folder)
+    add_opens = "--add-opens=java.base/java.lang=ALL-UNNAMED"  # old frameworks need this on newer Java
+    return BuiltProgram(("java", *low_footprint, add_opens, "-cp", classes, "com.example.demo.Main"), folder)
 
 
 def class_path(name: str, folder: Path) -> str:
     """Returns the Java class path for the ``pom.xml`` in ``folder``. Maven downloads the libraries if necessary."""
     pom = (folder / "pom.xml").read_bytes()
-    cached = cache() / f"{name}-{hashlib.sha256(pom).hexdigest()[:16]}.classpath"
+    cached = cache_folder() / f"{name}-{hashlib.sha256(pom).hexdigest()[:16]}.classpath"
     with _tool_lock("maven"):
         if not cached.exists() or not all(Path(p).exists() for p in cached.read_text().split(":")):
-            work = cache() / f"{cached.name}.work"
+            work = cache_folder() / f"{cached.name}.work"
             work.mkdir(parents=True, exist_ok=True)
             (work / "pom.xml").write_bytes(pom)
-            output = work / "made"
+            output = work / "classpath"
             build = ["mvn", "-B", "-ntp", "-q", "dependency:build-classpath", f"-Dmdep.outputFile={output}"]
             _run(build, work)
             output.replace(cached)
@@ -137,7 +135,7 @@ def class_path(name: str, folder: Path) -> str:
 
 def _build_node(name: str, folder: Path) -> BuiltProgram:
     lock = (folder / "package-lock.json").read_bytes()
-    cached = cache() / f"{name}-{hashlib.sha256(lock).hexdigest()[:16]}"
+    cached = cache_folder() / f"{name}-{hashlib.sha256(lock).hexdigest()[:16]}"
     with _tool_lock("npm"):
         if not (cached / "complete").exists():
             cached.mkdir(parents=True, exist_ok=True)
@@ -178,8 +176,8 @@ def _run(argv: Sequence[str], folder: Path) -> None:
 @contextmanager
 def _tool_lock(tool: str) -> Iterator[None]:
     """Locks a build tool's shared folders against other processes, such as parallel tests."""
-    cache().mkdir(parents=True, exist_ok=True)
-    cache().chmod(0o700)  # otherwise another user could hold a lock forever
-    with (cache() / f"{tool}.lock").open("w") as lock:
+    cache_folder().mkdir(parents=True, exist_ok=True)
+    cache_folder().chmod(0o700)  # otherwise another user could hold a lock forever
+    with (cache_folder() / f"{tool}.lock").open("w") as lock:
         fcntl.flock(lock, fcntl.LOCK_EX)
         yield

@@ -18,17 +18,17 @@ from redkeep.run.deployment import Deployment, State
 
 
 class PreparedFault(Value):
-    """A fault that is ready to be caused, on one host or at once on several."""
+    """A fault that is ready to be caused, on one host or on several hosts at the same time."""
 
     deployment: Deployment
     #: host -> the scripts that cause and undo the fault there
     scripts: Mapping[str, FaultScripts]
-    #: a unique name for the undo timer and for whatever the fault creates
+    #: a unique name for what the fault creates on a host, and for the timer that undoes the fault if Redkeep cannot
     name: str
     #: the planned duration of the fault
     seconds: float
     #: hosts on which the fault script has finished, successfully or not
-    finished: set[str] = field(default_factory=set)
+    finished_hosts: set[str] = field(default_factory=set)
 
     async def cause(self) -> None:
         """Causes the fault on all hosts or none.
@@ -47,20 +47,20 @@ class PreparedFault(Value):
         )
         try:
             await self.deployment.fleet.hosts[host].run(script, timeout=120.0)
-            self.finished.add(host)
+            self.finished_hosts.add(host)
         except CommandFailed as error:
-            self.finished.add(host)
+            self.finished_hosts.add(host)
             output = error.output or error.what
             if faults.REFUSED in output:
                 raise RefusedError(
                     output.rpartition(faults.REFUSED)[2],
                     where=host,
-                    next="nothing is broken; drill this fault on hosts that support it",
+                    next="no fault remains; run this drill on hosts that support the fault",
                 ) from error
             raise HostError(
                 f"the fault could not be caused: {output}",
                 where=host,
-                next="nothing stays broken; fix this error, then repeat the drill",
+                next="no fault remains; fix this error, then repeat the drill",
             ) from error
 
     async def undo(self) -> None:
@@ -73,7 +73,7 @@ class PreparedFault(Value):
                 raise result
 
     async def _undo_on(self, host: str) -> None:
-        fault, finished = self.scripts[host], host in self.finished
+        fault, finished = self.scripts[host], host in self.finished_hosts
         if fault.undo:
             systemd, folder = self.deployment.systemd, self.deployment.layout.base
             script = undo_script(fault, name=self.name, systemd=systemd, folder=folder, finished=finished)
@@ -98,7 +98,7 @@ def prepare(deployment: Deployment, state: State, target: FaultTarget) -> Prepar
 def _scripts_for_host(
     deployment: Deployment, state: State, target: FaultTarget, host: str, name: str
 ) -> FaultScripts:
-    desired, views = state.desired, state.observed.views  # all nodes answer, or the drill was refused
+    desired, views = state.desired, state.observed.views  # a drill starts only if all nodes answer
     processes = [Process(int(views[n].info["process_id"]), desired.node(n).paths.data) for n in target.nodes]
     match target.fault:
         case "primary-kill" | "replica-kill" | "sentinel-kill":
@@ -125,7 +125,7 @@ def _scripts_for_host(
                 raise RefusedError(
                     "the data is on the system disk of this computer, which other programs also need",
                     where=node.paths.data,
-                    next="drill a full disk on hosts over SSH, or on a deployment whose data has a disk of its own",
+                    next="run this drill on remote hosts, or on a deployment whose data has a disk of its own",
                 )
             return faults.full_disk(node.paths.data, name=name, user=deployment.layout.user)
 

@@ -1,6 +1,6 @@
 """Reads facts about running servers from their host: limits, supervisor, configuration files and software package.
 
-One script covers all servers of a host, which may run hundreds of servers. Starting processes is the main cost, so the
+One script covers all servers of a host, which might run hundreds of servers. Starting processes is the main cost, so the
 script runs each tool once and prefers shell builtins. Data that is unreadable or needs a missing tool is omitted.
 """
 
@@ -52,7 +52,7 @@ folders=$(grep -shiE '^[[:space:]]*dir[[:space:]]' "$@" $includes /dev/null | tr
 echo @folders; [ -z "$folders" ] || stat -L -c '%d:%i %n' $folders 2>/dev/null
 """
 
-#: The main script. ``echo @NAME`` starts a section of the output, and ``script`` replaces the upper-case placeholders.
+#: The main script. ``echo @NAME`` starts a section of the output, and ``script()`` fills the upper-case placeholders.
 #: The first loop collects the parent processes, the systemd units and the users (UID:GID) of the servers.
 _SCRIPT = r"""
 export LC_ALL=C PATH="$PATH:/usr/sbin:/sbin"
@@ -124,33 +124,33 @@ echo @end
 
 #: Only programs in these folders are looked up in the package database.
 _SYSTEM_FOLDERS = ("/usr/bin/", "/usr/sbin/", "/bin/", "/sbin/")
-#: Among the services of ``systemd --user``, only those with such a name count. The others run a terminal or a desktop.
+#: A ``systemd --user`` service counts as a supervisor only if its name matches. Others run a terminal or a desktop.
 _SERVER_NAME = re.compile("redis|valkey|keydb|sentinel")
-_STARTS_AT_BOOT = ("enabled", "enabled-runtime", "static", "generated", "linked")
+_ENABLED_STATES = ("enabled", "enabled-runtime", "static", "generated", "linked")
 
 
 async def processes(
-    host: Host, wanted: Sequence[ServerProcess], *, root: bool = True
+    host: Host, servers: Sequence[ServerProcess], *, root: bool = True
 ) -> dict[int, ProcessFacts]:
     """Returns facts by process ID, omitting processes that do not exist or are not servers. Raises ``HostError``."""
-    result = await host.run(script(wanted), check=False, root=root)
-    return parse(result.stdout, wanted)
+    result = await host.run(script(servers), check=False, root=root)
+    return parse(result.stdout, servers)
 
 
-def script(wanted: Sequence[ServerProcess]) -> str:
+def script(servers: Sequence[ServerProcess]) -> str:
     # For each server, a line that adds its configuration files to the arguments if the server runs as the user $u.
     files = (
-        f'case $servers in *" {w.pid}:$u "*) set -- "$@" {shlex.join(_unique((w.config_file, *w.extra_files)))} ;; esac'
-        for w in wanted
+        f'case $servers in *" {s.pid}:$u "*) set -- "$@" {shlex.join(_unique((s.config_file, *s.extra_files)))} ;; esac'
+        for s in servers
     )
     return fill_script(
         _SCRIPT,
-        PIDS=" ".join(str(w.pid) for w in wanted),
+        PIDS=" ".join(str(s.pid) for s in servers),
         FILES="\n  ".join(files),
         READ=shlex.quote(_READ_CONFIG_FILES),
-        FOLDERS=shlex.join(_unique(w.folder for w in wanted)),
+        FOLDERS=shlex.join(_unique(s.folder for s in servers)),
         EXECUTABLES=shlex.join(
-            _unique(w.executable for w in wanted if w.executable.startswith(_SYSTEM_FOLDERS))
+            _unique(s.executable for s in servers if s.executable.startswith(_SYSTEM_FOLDERS))
         ),
     )
 
@@ -160,7 +160,7 @@ def _unique(values: Iterable[str]) -> list[str]:
     return [v for v in dict.fromkeys(values) if v]
 
 
-def parse(output: str, wanted: Sequence[ServerProcess]) -> dict[int, ProcessFacts]:
+def parse(output: str, servers: Sequence[ServerProcess]) -> dict[int, ProcessFacts]:
     parts = sections(output, _SCRIPT + _READ_CONFIG_FILES)
     host = _HostState(
         proc=_proc_files(parts["processes"]),
@@ -169,9 +169,9 @@ def parse(output: str, wanted: Sequence[ServerProcess]) -> dict[int, ProcessFact
         inodes={path: inode for inode, _, path in (line.partition(" ") for line in parts["folders"])},
         disks=_disks(parts["disks"]),
         packages=_packages(parts["packages"]),
-        oom_killed=_oom_kills(parts["killed"]),
+        oom_kill_ages=_oom_kill_ages(parts["killed"]),
     )
-    return {w.pid: facts for w in wanted if (facts := _facts(w, host)) is not None}
+    return {s.pid: facts for s in servers if (facts := _facts(s, host)) is not None}
 
 
 class _HostState(Value):
@@ -185,7 +185,7 @@ class _HostState(Value):
     inodes: Mapping[str, str]
     disks: Mapping[str, Disk]
     packages: Mapping[str, Package]
-    oom_killed: Mapping[str, float]
+    oom_kill_ages: Mapping[str, float]
 
 
 def _proc_files(lines: Iterable[str]) -> dict[tuple[int, str], list[str]]:
@@ -214,7 +214,7 @@ def _facts(server: ServerProcess, host: _HostState) -> ProcessFacts | None:
     unit_file_state = unit.get("UnitFileState")
     swapped = re.search(r"(\d+) kB", status.get("VmSwap", ""))
     cgroup_paths = re.findall(r"(/.+)$", cgroups, re.MULTILINE)
-    oom_kills = [host.oom_killed[path] for path in cgroup_paths if path in host.oom_killed]
+    kill_ages = [host.oom_kill_ages[path] for path in cgroup_paths if path in host.oom_kill_ages]
     return ProcessFacts(
         pid=server.pid,
         config_file=server.config_file,
@@ -227,12 +227,12 @@ def _facts(server: ServerProcess, host: _HostState) -> ProcessFacts | None:
         huge_pages={"1": True, "0": False}.get(status.get("THP_enabled", "").strip()),
         supervisor=supervisor,
         restart=unit.get("Restart", ""),
-        restart_seconds=seconds(unit.get("RestartUSec", "")),
-        starts_at_boot=unit_file_state in _STARTS_AT_BOOT if unit_file_state else None,
-        gate=_gate(unit, supervisor, parent),
+        restart_seconds=parse_time_span(unit.get("RestartUSec", "")),
+        starts_at_boot=unit_file_state in _ENABLED_STATES if unit_file_state else None,
+        gate=_gate_command(unit, supervisor, parent),
         disk=host.disks.get(server.folder),
         package=host.packages.get(server.executable),
-        oom_killed=oom_kills[0] if oom_kills else None,
+        oom_killed=kill_ages[0] if kill_ages else None,
     )
 
 
@@ -269,11 +269,8 @@ def _other_supervisor(cgroups: str, parent: str, parent_pid: int) -> str:
     return name[0] if name else ""
 
 
-def _gate(unit: Mapping[str, str], supervisor: str, parent: str) -> str:
-    """Returns the command that runs the gate for this server, or an empty string if nothing runs the gate.
-
-    The gate (``gate.sh``) is the script that Redkeep installs to check a server before each start.
-    """
+def _gate_command(unit: Mapping[str, str], supervisor: str, parent: str) -> str:
+    """Returns the command that runs ``gate.sh``, Redkeep's check before each server start; empty if there is none."""
     if match := re.search(r"path=(\S+/bin/gate) ", unit.get("ExecStartPre", "")):
         return f"ExecStartPre={match[1]}"
     if supervisor == "bin/supervise":
@@ -281,13 +278,13 @@ def _gate(unit: Mapping[str, str], supervisor: str, parent: str) -> str:
     return ""
 
 
-_UNIT_SECONDS = {"us": 1e-6, "ms": 1e-3, "s": 1.0, "min": 60.0, "h": 3600.0, "d": 86400.0, "w": 604800.0}
+_SECONDS_PER_UNIT = {"us": 1e-6, "ms": 1e-3, "s": 1.0, "min": 60.0, "h": 3600.0, "d": 86400.0, "w": 604800.0}
 
 
-def seconds(text: str) -> float | None:
+def parse_time_span(text: str) -> float | None:
     """Parses a systemd time span (``100ms``, ``1min 30s``). Returns ``None`` if it is infinite or missing."""
     parts = re.findall(r"([\d.]+)(us|ms|s|min|h|d|w)\b", text)
-    return sum(float(number) * _UNIT_SECONDS[unit] for number, unit in parts) if parts else None
+    return sum(float(number) * _SECONDS_PER_UNIT[unit] for number, unit in parts) if parts else None
 
 
 def _disks(lines: Sequence[str]) -> dict[str, Disk]:
@@ -302,7 +299,7 @@ def _disks(lines: Sequence[str]) -> dict[str, Disk]:
     return disks
 
 
-def _oom_kills(lines: Sequence[str]) -> dict[str, float]:
+def _oom_kill_ages(lines: Sequence[str]) -> dict[str, float]:
     """Returns control group -> seconds since the last OOM kill of a server in it.
 
     The first line is the host's uptime. Each kernel message begins with the uptime at which it was logged.
@@ -312,7 +309,7 @@ def _oom_kills(lines: Sequence[str]) -> dict[str, float]:
 
 
 def _packages(lines: Sequence[str]) -> dict[str, Package]:
-    """Returns executable -> its package. If a package has a changelog, ``@fixes`` and its CVE numbers follow it."""
+    """Returns executable -> its package. In ``lines``, ``@fixes`` starts the CVE numbers from a package's changelog."""
     packages = {}
     for header, rest in split_at_marks("\n".join(lines), "@package "):
         if len(words := header.split("\t")) == 4:

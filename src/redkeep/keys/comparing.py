@@ -1,7 +1,7 @@
-"""Compares two deployments key by key, by value and expiry.
+"""Compares two deployments key by key: the value and the expiry of each key.
 
 Most values are compared by digests that the servers compute (``digests.py``). Redkeep reads the other values and
-compares them itself (``values.py``). These include large values, and all values on servers that forbid scripts.
+compares them itself (``values.py``). It does so for large values, and on servers that forbid scripts, for example.
 """
 
 from __future__ import annotations
@@ -36,7 +36,7 @@ class Difference:
 
 @dataclass
 class CompareResult:
-    """The numbers of compared keys."""
+    """How many keys were equal, different or gone."""
 
     equal: int = 0
     different: int = 0
@@ -63,8 +63,8 @@ async def compare(
     database; by default, each database is compared with the database of the same number. If ``extra`` is true, keys
     that only the target has are differences too. The function ``each`` is called with every difference.
 
-    A differing key is read again up to ``retries`` times, because an expiring key may briefly exist on one side only.
-    A key that is written during the comparison may still be reported: pause writes, or compare that key again.
+    A differing key is read again up to ``retries`` times, because an expiring key might briefly exist on one side only.
+    A key that is written during the comparison might still be reported: pause writes, or compare that key again.
 
     Raises ``WireError`` and ``RefusedError``.
     """
@@ -90,15 +90,15 @@ async def compare(
         await target.select(target_database)
 
         async def compare_batch(node: Primary, keys: list[bytes], database: int = database) -> None:
-            suspects = await digest_mismatches(node, target, keys, features)
-            result.equal += len(keys) - len(suspects)
-            differing = await _differing(node, target, suspects, features)
+            unconfirmed = await digest_mismatches(node, target, keys, features)
+            result.equal += len(keys) - len(unconfirmed)
+            differing = await _differing(node, target, unconfirmed, features)
             for _ in range(retries):
                 if not differing or result.different >= _MAX_LISTED_DIFFERENCES:
                     break
                 await asyncio.sleep(0.05)
                 differing = await _differing(node, target, list(differing), features)
-            result.equal += len(suspects) - len(differing)
+            result.equal += len(unconfirmed) - len(differing)
             record(database, differing)
             progress.add(len(keys))
 
@@ -118,7 +118,7 @@ def common_features(source: Primaries, target: Primaries) -> ValueFeatures:
     has_field_expiry = all(side.supports(Capability.FIELD_TTL) for side in (source, target))
     return ValueFeatures(
         fields_expire=has_field_expiry and (source.fields_expire or target.fields_expire),
-        # The stream counters came in the same version as PEXPIRETIME, 7.0.
+        # A stream's counters, such as entries-added, exist since 7.0, like PEXPIRETIME.
         stream_counters=all(side.supports(Capability.EXPIRETIME) for side in (source, target)),
         target_is_replica=any(node.info.get("role") == "slave" for node in target.nodes),
     )
@@ -132,9 +132,9 @@ async def _differing(
         return {}
     infos = await key_infos(node, keys)
     differing = {key: "gone" for key, info in zip(keys, infos, strict=True) if info is None}
-    for portion in split_by_size(infos):
-        results = await differences(node, target, portion, features)
-        differing |= {info.key: what for info, what in zip(portion, results, strict=True) if what}
+    for batch in split_by_size(infos):
+        results = await differences(node, target, batch, features)
+        differing |= {info.key: what for info, what in zip(batch, results, strict=True) if what}
     return differing
 
 
@@ -149,7 +149,7 @@ async def differences(
 
     async def read_target(owner: Primary, indexes: list[int]) -> list[_TargetKey]:
         target_infos = await key_infos(owner, [infos[i].key for i in indexes])
-        # Use the source's size, so that both sides read the same keys in pieces.
+        # Large keys are read in pieces. Use the size in the source, so that both sides agree on which keys are large.
         same_type = [
             KeyInfo(info.key, info.kind, info.expires, infos[i].memory)
             for i, info in zip(indexes, target_infos, strict=True)
@@ -183,7 +183,7 @@ def _difference(info: KeyInfo, value: HashedValue | None, target: _TargetKey) ->
 async def _missing(source: Primaries, keys: list[bytes]) -> list[bytes]:
     """Returns the keys that the source does not have."""
 
-    async def ask() -> list[bytes]:
+    async def find_missing() -> list[bytes]:
         missing = []
         for node, indexes in source.by_node(keys):
             node_keys = [keys[i] for i in indexes]
@@ -194,4 +194,4 @@ async def _missing(source: Primaries, keys: list[bytes]) -> list[bytes]:
             missing += [key for key, exists in zip(node_keys, answers, strict=True) if not exists]
         return missing
 
-    return await source.retry_redirects(ask)
+    return await source.retry_redirects(find_missing)

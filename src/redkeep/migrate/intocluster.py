@@ -1,4 +1,4 @@
-"""Migration into a Cluster: one new server replicates from the old server, and has all slots until the others join.
+"""Migration into a Cluster: one new server replicates from the old server, then owns all slots until other nodes join.
 
 Cluster mode refuses REPLICAOF. But a server replicates from the primary that its ``nodes.conf`` lists, even if that
 primary is in no Cluster. This is undocumented, so ``tests/live/migrate/test_migrate.py`` tests it with every engine.
@@ -26,7 +26,7 @@ async def replicate_in_cluster(sides: Sides) -> None:
         for other in sides.state.desired.servers:
             if other != node:
                 await context.fleet.call(other, "CLUSTER", "RESET", "HARD")
-        await new.client.call("CLUSTER", "RESET", "HARD")  # refused if there are keys by now
+        await new.client.call("CLUSTER", "RESET", "HARD")  # fails if keys were written since DBSIZE
     new_id = replies.text(await new.client.call("CLUSTER", "MYID"))
     old_id = secrets.token_hex(20)  # the old server has no Cluster node ID, so invent one
     address, _ = local_addresses(sides)
@@ -40,9 +40,9 @@ async def replicate_in_cluster(sides: Sides) -> None:
         "vars currentEpoch 1 lastVoteEpoch 0\n",
     )
     await stop(context, node)
-    servers_user = sides.state.desired.hosts[node.host].layout.user
+    server_user = sides.state.desired.hosts[node.host].layout.user
     await sides.new_host.write(
-        [RemoteFile(node.paths.nodes_conf, "\n".join(nodes_conf).encode(), 0o644)], user=servers_user
+        [RemoteFile(node.paths.nodes_conf, "\n".join(nodes_conf).encode(), 0o644)], user=server_user
     )
     await sides.save_settings(sides.replica_settings)
     await start(context, Step("start", "start", node.host, node.name))
@@ -53,7 +53,7 @@ async def promote_in_cluster(sides: Sides) -> None:
     """Makes the new server take over all hash slots and accept writes."""
     client = sides.new.client
     await client.call("CONFIG", "SET", "min-replicas-to-write", 0)
-    with contextlib.suppress(ReplyError):  # it is a primary already
+    with contextlib.suppress(ReplyError):  # fails if the server is already a primary
         await client.call("CLUSTER", "FAILOVER", "TAKEOVER")
 
 

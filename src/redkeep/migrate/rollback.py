@@ -1,4 +1,4 @@
-"""After the cutover, the old server replicates from the new server, so that ``redkeep migrate --back`` loses no write."""
+"""After clients have moved, the old server replicates from the new one, so that ``migrate --back`` loses no write."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from redkeep.planning.hostfiles.acl import REPLICATION
 #: Timeout of the MIGRATE command that tests the connection. It is short, because MIGRATE blocks the old server's
 #: clients.
 _TIMEOUT_MS = 300
-#: Seconds for the old server to connect: it tries once a second.
+#: Seconds to wait for the old server's replication link. The server tries to connect once a second.
 _LINK_SECONDS = 5.0
 #: A user name that exists on no server, so that a login with it fails.
 _INVALID_USER = "nobody-until-redkeep-migrate"
@@ -43,9 +43,9 @@ def replication_login(sides: Sides) -> dict[str, str]:
 
 
 async def why_no_rollback(sides: Sides) -> str:
-    """Tests before the cutover whether the old server could replicate from the new server.
+    """Tests, before clients move, whether the old server could replicate from the new server.
 
-    Returns the reason if it could not, and otherwise an empty string.
+    Returns the reason if it could not, or else an empty string. The test writes a short-lived key on the old server.
     """
     if reason := why_incompatible(sides):
         return reason
@@ -62,10 +62,10 @@ async def why_no_rollback(sides: Sides) -> str:
         if error.code == "IOERR":
             if sides.old_uses_tls:
                 return (
-                    f"the old server does not reach {address}, or does not trust its CA "
+                    f"the old server cannot reach {address}, or does not trust its CA "
                     "(add .redkeep/*/pki/ca.crt to its tls-ca-cert-file)"
                 )
-            return f"the old server does not reach {address}"
+            return f"the old server cannot reach {address}"
     finally:
         if sides.old_uses_tls:
             await client.call("CONFIG", "SET", "tls-cluster", "no")
@@ -75,7 +75,7 @@ async def why_no_rollback(sides: Sides) -> str:
 async def replicate_from_new(sides: Sides) -> bool:
     """Makes the old server replicate from the deployment's current primary. Returns whether it now does.
 
-    The old server may be unable to load that primary's snapshots. Once it falls too far behind, it would then request
+    The old server might be unable to load that primary's snapshots. Once it falls too far behind, it would then request
     about ten full synchronizations a second. So in that case its credentials are made invalid after it has connected,
     and it cannot reconnect by itself.
     """
@@ -109,7 +109,7 @@ def _can_partial_sync(old: dict[str, str], new: dict[str, str]) -> bool:
 
 
 async def save_old_config(sides: Sides) -> None:
-    """Saves the old server's settings, if it has a configuration file."""
+    """Runs CONFIG REWRITE on the old server, if it has a configuration file."""
     try:
         await sides.old.client.call("CONFIG", "REWRITE")
     except ReplyError as error:

@@ -1,6 +1,6 @@
 """The server commands (``commands.txt``), and which of them a list of ACL rules allows.
 
-Rules use aclfile syntax: ``+@all``, ``-@dangerous``, ``+client|list``. ``client`` includes its subcommands.
+Rules use aclfile syntax: ``+@all``, ``-@dangerous``, ``+client|list``. ``+client`` covers all subcommands.
 """
 
 from __future__ import annotations
@@ -31,21 +31,21 @@ def command_categories(engine: Engine | None = None) -> Mapping[str, frozenset[s
     available = {}
     for name, since, categories in _command_table():
         redis, _, valkey = since.partition("/")
-        first = valkey if valkey and engine.flavor == "valkey" else redis
-        if first != "-" and Version.parse(first) <= engine.version:
+        first_version = valkey if valkey and engine.flavor == "valkey" else redis
+        if first_version != "-" and Version.parse(first_version) <= engine.version:
             available[name] = categories
     return available
 
 
 @cache
-def commands_in(word: str, engine: Engine | None = None) -> frozenset[str]:
+def commands_in(selector: str, engine: Engine | None = None) -> frozenset[str]:
     """Returns the commands that ``@category``, ``command`` or ``command|subcommand`` covers; empty if it is unknown."""
     known = command_categories(engine)
-    if word == "@all":
+    if selector == "@all":
         return frozenset(known)
-    if word.startswith("@"):
-        return frozenset(name for name, categories in known.items() if word[1:] in categories)
-    return frozenset(name for name in known if name == word or name.startswith(f"{word}|"))
+    if selector.startswith("@"):
+        return frozenset(name for name, categories in known.items() if selector[1:] in categories)
+    return frozenset(name for name in known if name == selector or name.startswith(f"{selector}|"))
 
 
 def allowed_commands(rules: Iterable[str], engine: Engine | None = None) -> frozenset[str]:

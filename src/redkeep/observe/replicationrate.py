@@ -5,9 +5,9 @@ from __future__ import annotations
 from redkeep.model.checkup import Node, number
 from redkeep.model.topology import NodeView
 
-#: Bytes that may be in flight to a replica before it counts as lagging.
+#: The maximum number of bytes that a replica may be behind its primary without counting as lagging.
 MAX_LAG_BYTES = 1024**2
-#: Seconds of writes that a backlog should hold.
+#: Seconds of writes that the replication backlog should hold.
 BACKLOG_S = 60
 
 
@@ -15,7 +15,7 @@ def needs_second_sample(view: NodeView) -> bool:
     """Whether a second INFO sample of this primary could reveal replica lag or a backlog that is too small."""
     if not view.replicas:
         return False
-    behind = max(view.offset - line.offset for line in view.replicas)
+    behind = max(view.offset - replica.offset for replica in view.replicas)
     backlog = number(view.info.get("repl_backlog_size"))
     return behind > MAX_LAG_BYTES or _average_write_rate(view) * BACKLOG_S > backlog
 

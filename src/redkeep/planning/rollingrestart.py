@@ -2,8 +2,8 @@
 
 For each shard: restart the replicas, do a switchover, restart the former primary. Sentinels come last.
 
-A primary without a replica is restarted in place, and the plan states the downtime. The same holds in standalone
-mode, where applications use one address and would write to a replica after a switchover.
+A primary without a replica is restarted in place, and the plan states the downtime. A standalone primary is also
+restarted in place: applications use its address, so after a switchover they would write to a replica.
 """
 
 from __future__ import annotations
@@ -28,15 +28,17 @@ def rolling_restart(desired: Desired, observed: Observed, reasons: Mapping[str, 
     """Yields the steps that restart running nodes. ``reasons`` maps each node to restart to the reason."""
     if not reasons:
         return
-    current = [n for n in desired.servers if is_primary(observed, n)]
-    primaries = sorted((*current, *switchover_candidates(desired, observed).values()), key=lambda n: n.shard)
+    current_primaries = [n for n in desired.servers if is_primary(observed, n)]
+    primaries = sorted(
+        (*current_primaries, *switchover_candidates(desired, observed).values()), key=lambda n: n.shard
+    )
     remaining = [n for n in desired.servers if n.name in reasons]
     final_primaries = {n.name: n for n in primaries}  # updated with each planned switchover
     for primary in primaries:
-        # Nodes of the shard that are new or down count as replicas too, because an earlier stage starts them.
+        # Nodes of the shard that are new or down count as replicas too, because earlier steps of the plan start them.
         attached = replicas_of(desired, observed, primary)
-        expected = [n for n in desired.servers if n.shard == primary.shard and not is_primary(observed, n)]
-        replicas = tuple(n for n in desired.servers if n in attached or (n in expected and n != primary))
+        in_shard = [n for n in desired.servers if n.shard == primary.shard and not is_primary(observed, n)]
+        replicas = tuple(n for n in desired.servers if n in attached or (n in in_shard and n != primary))
         yield from (n.step("restart", "restart", reasons[n.name]) for n in replicas if n.name in reasons)
         if primary.name in reasons:
             why = reasons[primary.name]
@@ -75,6 +77,6 @@ def _switchover_before_restart(
     step = switchover_step(desired, primary.name, candidate.name, "switchover before the primary restarts")
     view = observed.views.get(primary.name)
     if view is not None and not view.engine.loads_from(candidate.engine):
-        # The old version cannot sync from the new one, but it is upgraded before it has to.
+        # The old primary cannot load the candidate's snapshots. This is safe, because its restart upgrades it.
         step = replace(step, args={**step.args, "one_way": True})
     return replace(step, stage="restart")

@@ -1,4 +1,4 @@
-"""``rescue extract``: copies files from the old disk into a bundle (``disk/bundle.py``), and verifies the copies."""
+"""``rescue extract``: copies the old disk's files into a folder, the bundle (``disk/bundle.py``), and verifies them."""
 
 from __future__ import annotations
 
@@ -41,7 +41,7 @@ _FATAL_ERRNOS = (errno.ENOSPC, errno.EDQUOT, errno.EROFS)
 _BYTES_PER_ENTRY = 600
 
 
-def job(
+def extract_bundle(
     source: str, bundle: str, only: list[str], also: list[str], partition: str, emit: Emit
 ) -> dict[str, Any]:
     """Runs in the isolated process (``isolation.py``), and returns the ``--json`` document.
@@ -55,7 +55,7 @@ def job(
     for wanted in (*only, *also):
         if not wanted.startswith("/"):
             where = "--only" if wanted in only else "--also"
-            raise UsageError(f"not a path on that disk: {wanted}", where=where, next="use an absolute path")
+            raise UsageError(f"not an absolute path: {wanted}", where=where, next="start the path with /")
     command = ["redkeep", "rescue", "extract", *(absolute_source(Path(place)) for place in (source, bundle))]
     command += [word for wanted in only for word in ("--only", wanted)]
     with open_disk(Path(source), partition=partition) as disk:
@@ -69,13 +69,13 @@ def job(
             for path in dict.fromkeys(scan.to_extract):
                 extractor.add_path(path)
             not_finished = scan.not_finished
-        return _extract(disk, extractor, command + disk.options, not_finished)
+        return _copy_and_verify(disk, extractor, command + disk.options, not_finished)
 
 
-def _extract(
+def _copy_and_verify(
     disk: OldDisk, extractor: _Extractor, command: list[str], not_finished: list[str]
 ) -> dict[str, Any]:
-    """Copies and verifies the files, and returns the ``--json`` document.
+    """Returns the ``--json`` document.
 
     ``command`` is the command line that repeats this extraction. ``not_finished`` lists the files that the inspection
     skipped because they took too long to read.
@@ -84,13 +84,13 @@ def _extract(
     extractor.entries.pop(b"/", None)
     if not extractor.entries:
         hint = "redkeep rescue inspect shows what is on the disk; --only /PATH extracts any path"
-        raise UsageError("nothing there to extract", where=disk.tree.where, next=hint)
+        raise UsageError("found nothing to extract", where=disk.tree.where, next=hint)
     # Identify the disk by its file system UUIDs, or by its machine ID if the source is a directory.
     disk_id = " ".join(partition.uuid for partition in disk.partitions if partition.uuid)
     with suppress(OSError):
         disk_id = disk_id or read_text(disk.tree, b"/etc/machine-id").strip()
     identity: dict[str, Any] = {"source": absolute_source(disk.where), "disk": disk_id or disk.form}
-    if disk.journal:  # so that commands on the bundle also warn about the journal
+    if disk.journal:  # so that commands on the bundle also warn about the file system's journal
         identity["unreplayed_journal"] = disk.journal["partitions"]
     is_new = not (bundle.directory / MARKER).exists()
     try:
@@ -153,7 +153,7 @@ class _Extractor:
             entry = tree.stat(real, follow=False)
         except OSError as error:
             is_added = path.rstrip(b"/") in self.entries  # a link without a target was added above
-            # A missing path is no problem if only a configuration file of the old disk refers to it.
+            # A missing path is reported only if the user requested it, not if an old configuration file names it.
             if (requested or error.errno != errno.ENOENT) and not is_added:
                 self.problems.append(Skipped(path, error_text(error)))
             return
@@ -164,7 +164,7 @@ class _Extractor:
             excluded: frozenset[bytes] = frozenset() if requested else EXCLUDED_PATHS | RUNTIME_DIRS
             children = walk(tree, real, skipped=self.problems.append, enter=lambda p, _: p not in excluded)
             for child_path, child in children:
-                if child.kind == "directory" or child_path not in excluded:  # an excluded file is a swap file
+                if child.kind == "directory" or child_path not in excluded:  # skips swap files
                     self._add(child_path, child)
 
     def _add(self, path: bytes, entry: Stat) -> None:
@@ -173,7 +173,7 @@ class _Extractor:
             self.entries[path] = ManifestEntry(path, *metadata)
 
     def files_to_copy(self, earlier_entries: Mapping[bytes, ManifestEntry]) -> list[ManifestEntry]:
-        """Returns the files that are missing or outdated in the bundle. Keeps the entries of earlier runs."""
+        """Returns the files that are missing or outdated in the bundle. Also merges ``earlier_entries`` into ``entries``."""
         to_copy = []
         for path, entry in self.entries.items():
             earlier = earlier_entries.get(path)
@@ -195,8 +195,8 @@ class _Extractor:
                 needed += (file.size + 4095) & ~4095  # rounded up to whole blocks of 4 KiB
                 continue
             with suppress(OSError), self._tree.open(file.path) as content:
-                # A large file may have holes, so count only its data segments. On a forged disk, segments
-                # may overlap. All of them count, because each segment is written.
+                # A large file might be sparse, so count only its data segments. On a manipulated disk, segments
+                # might overlap. All of them count, because each segment is written.
                 needed += sum(length for _, length in content.segments())
         return needed
 
@@ -267,7 +267,7 @@ def _progress_bytes(file: ManifestEntry) -> int:
 
 
 def _copy_file(tree: Tree, file: ManifestEntry, target: Path) -> ManifestEntry:
-    """Copies a file, keeping the holes that it has on the old disk."""
+    """Copies a file, and returns its entry with the hash. A sparse file stays sparse."""
     with tree.open(file.path) as content, open_private(target) as out:
 
         def write(offset: int, data: bytes) -> None:
@@ -276,7 +276,7 @@ def _copy_file(tree: Tree, file: ManifestEntry, target: Path) -> ManifestEntry:
 
         digest, unreadable_bytes = hash_content(content, write)
         if unreadable_bytes and unreadable_bytes == content.size:
-            raise OSError(errno.EIO, "nothing of it can be read")
+            raise OSError(errno.EIO, "the whole file is unreadable")
         out.truncate(content.size)
-        problem = f"{unreadable_bytes:,} bytes of it cannot be read; they are zeros in the bundle"
+        problem = f"{unreadable_bytes:,} bytes of the file cannot be read; they are zeros in the bundle"
         return replace(file, size=content.size, hash=digest, problem=problem if unreadable_bytes else "")

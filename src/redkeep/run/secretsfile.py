@@ -1,4 +1,4 @@
-"""``secrets.json``: a deployment's ID and passwords, as the operator's computer and every host store them."""
+"""``secrets.json``: a deployment's ID and passwords. The operator's computer and every host have a copy."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from redkeep.errors import RefusedError
 from redkeep.model.values import Value
 from redkeep.planning.hostfiles.acl import ROLES
 
-#: The phases of a rotation, which ``rotation.py`` explains.
+#: The phases of a rotation (the replacement of a password or of the CA), which ``rotation.py`` explains.
 ACCEPT, WAIT, USE, END, DONE = "accept", "wait", "use", "end", "done"
 #: The key in ``phases`` for the rotation of the certificate authority. The CA's private keys are in separate files.
 CA = "ca"
@@ -62,9 +62,9 @@ class SecretsFile(Value):
             document = json.loads(text)
             if (version := document["version"]) != _FORMAT:
                 raise RefusedError(
-                    f"the secrets file has format {version!r}, but this Redkeep reads {_FORMAT}",
+                    f"the secrets file has format {version!r}, but this Redkeep version needs format {_FORMAT}",
                     where=where,
-                    next="use the Redkeep that wrote it, or a newer one",
+                    next="use the Redkeep version that wrote the file, or a newer one",
                 )
             name, deployment_id = document["name"], document["deployment_id"]
             passwords, previous = document["passwords"], document["previous"]

@@ -13,17 +13,16 @@ from redkeep.model.values import Value
 KINDS = ("string", "hash", "set", "zset", "list", "stream")
 #: Estimated bytes per element for pointers, field names and scores. Only used to limit the sample size.
 _OVERHEAD_BYTES = 50
-#: Elements per command.
-_BATCH = 1000
+_ELEMENTS_PER_COMMAND = 1000
 #: Expiry of sample keys: 1 January 2100, in Unix milliseconds.
 _EXPIRY_MS = 4_102_444_800_000
 #: A Unix time, which is the usual score in sorted sets. A smaller score would need less memory.
 _SCORE = 1_800_000_000
-_VALUE = re.compile(r"(?:(?P<kind>[a-z]+):)?(?:(?P<elements>[^x]+)x)?(?P<size>[^x]+)")
+_VALUE_SYNTAX = re.compile(r"(?:(?P<kind>[a-z]+):)?(?:(?P<elements>[^x]+)x)?(?P<size>[^x]+)")
 
 
 class Shape(Value):
-    """A group of keys that all look the same.
+    """A group of keys with the same type and size.
 
     There are ``keys`` keys of the data type ``kind``. Each has ``elements`` elements of ``size`` bytes, and a name
     that is ``name_bytes`` long.
@@ -38,7 +37,7 @@ class Shape(Value):
 
     @property
     def approximate_bytes(self) -> int:
-        """Bytes of one key, roughly."""
+        """The memory that one key and its value need."""
         return _OVERHEAD_BYTES + self.name_bytes + self.elements * (self.size + _OVERHEAD_BYTES)
 
     def key(self, number: int, tag: bytes = b"") -> bytes:
@@ -55,8 +54,8 @@ class Shape(Value):
                 yield ("XADD", key, f"{_EXPIRY_MS + 10 * i}-0", b"data", self._element(i))
         else:
             command = {"hash": "HSET", "set": "SADD", "zset": "ZADD", "list": "RPUSH"}[self.kind]
-            for start in range(first, end, _BATCH):
-                numbers = range(start, min(end, start + _BATCH))
+            for start in range(first, end, _ELEMENTS_PER_COMMAND):
+                numbers = range(start, min(end, start + _ELEMENTS_PER_COMMAND))
                 if self.kind == "hash":
                     yield (command, key, *(w for i in numbers for w in (b"field%05d" % i, self._element(i))))
                 elif self.kind == "zset":
@@ -67,7 +66,7 @@ class Shape(Value):
             yield ("PEXPIREAT", key, _EXPIRY_MS)
 
     def _element(self, number: int) -> bytes:
-        """Returns a distinct value that is not an integer: servers store integers in less memory."""
+        """Returns a different value for each ``number``. It is not an integer, because integers need less memory."""
         width = min(self.size, 5)
         return b"m" * (self.size - width) + number.to_bytes(8, "big")[8 - width :]
 
@@ -82,7 +81,7 @@ def parse_count(text: str) -> int:
 def parse(keys: str, value: str, *, name_bytes: int = 20, expires: bool = False) -> Shape:
     """Parses --keys (``10M``) and --value (``200B``, ``hash:10x50B``). Raises ``UsageError``."""
     where = f"--keys {keys} --value {value}"
-    match = _VALUE.fullmatch(value.strip().lower())
+    match = _VALUE_SYNTAX.fullmatch(value.strip().lower())
     kind = (match and match["kind"]) or "string"
     try:
         if match is None:

@@ -33,7 +33,7 @@ _HELLO_CHANNEL = "__sentinel__:hello"
 _DANGEROUS_COMMANDS = ("config", "module", "debug", "replicaof", "shutdown")
 
 #: ACL permission -> a command that a Sentinel needs to monitor a server or change its role. A role change is one
-#: transaction (sentinelSendReplicaOf in sentinel.c), so a single denied command keeps every failover from finishing.
+#: transaction (sentinelSendReplicaOf in sentinel.c), so a single denied command makes every failover fail.
 NEEDED_BY_SENTINELS: dict[str, tuple[str, ...]] = {
     "ping": ("PING",),
     "info": ("INFO",),
@@ -61,23 +61,23 @@ _QUERIES: dict[str, tuple[str, ...]] = {
     "slow": ("SLOWLOG", "GET", "128"),
     "calls": ("INFO", "commandstats"),
 }
-#: The commands to send for ``examine``. The first four queries are left out, because ``nodeview.py`` sends them.
+#: The commands whose replies ``examine`` needs, except the first four queries, which ``nodeview.py`` always sends.
 COMMANDS = (*list(_QUERIES.values())[4:], _SLOTS, _SENTINEL_ID)
 
-#: Keys that the known attacks use (honeypot reports; Redis exploits that write cron and SSH files).
+#: Key names that known attacks use. Sources: honeypot reports, and exploits that write cron and SSH files.
 _ATTACK_KEYS = (
     "backup1", "backup2", "backup3", "backup4", "crackit", "crackit_key", "weaponized", "trojan1", "trojan2", "trojan3",
     "trojan4", "1", "x", "xx", "xxx", "ssh_key", "sshkey", "kinsing", "watchdog", "bash1", "bash2", "bash3",
 )  # fmt: skip
 
-#: The number of other keys in which to look for an attacker's values.
+#: The number of keys, besides ``_ATTACK_KEYS``, whose values are searched for signs of an attack.
 _SAMPLED_KEYS = 200
 #: Only values in this size range are read, because a cron line or an SSH key has such a size.
 _MIN_VALUE_BYTES, _MAX_VALUE_BYTES = 16, 4096
 #: Only the beginning of each value is read.
 _PREFIX_BYTES = 1024
 
-#: Key patterns of programs that keep jobs in Redis, from their source code.
+#: Job queue library -> the pattern of its keys, taken from its source code.
 QUEUES = {"BullMQ": "bull:*:meta", "Sidekiq": "queue:*", "Celery": "_kombu.binding.*", "RQ": "rq:queue*"}
 #: Keys per SCAN call (a few ms each), and the maximum number of calls.
 _SCAN_COUNT, _SCAN_CALLS = 5_000, 20
@@ -103,9 +103,9 @@ async def examine(client: Client, view: NodeView, answers: Mapping[tuple[str, ..
     refused = {name: a.what for name, a in results.items() if isinstance(a, ReplyError)}
     acl_log = tuple(map(_acl_log_entry, _items(results["refusals"])))
     # Sentinels name their connections like this: sentinel-1a2b3c4d-pubsub
-    connected = [c for c in _clients(results["clients"]) if c.get("name", "").startswith("sentinel-")]
+    sentinels = [c for c in _clients(results["clients"]) if c.get("name", "").startswith("sentinel-")]
     denied = [e for e in acl_log if e.reason == "command" and e.client.startswith("sentinel-")]
-    sentinel_users = frozenset([*(c.get("user", "default") for c in connected), *(e.user for e in denied)])
+    sentinel_users = frozenset([*(c.get("user", "default") for c in sentinels), *(e.user for e in denied)])
     samples, read_error = ((), "") if is_sentinel else await _sample_values(client, view)
     flush_count = _flush_count(results["calls"])
     return Details(
@@ -113,7 +113,7 @@ async def examine(client: Client, view: NodeView, answers: Mapping[tuple[str, ..
         modules=_module_names(results["modules"]),
         samples=samples,
         commands=_command_names(results["commands"]),
-        stalls=_stalls(results["latency"]),
+        stalls=_longest_latencies(results["latency"]),
         sentinel_users=sentinel_users,
         missing_sentinel_rights=await _missing_rights(client, sentinel_users),
         acl_log=acl_log,
@@ -145,22 +145,22 @@ async def _large_clients(client: Client, view: NodeView) -> tuple[dict[str, str]
 
 
 async def _evictable_queues(client: Client, view: NodeView) -> tuple[str, ...]:
-    """Returns the job queue programs that have keys in any database, if the server has evicted keys."""
+    """Returns the job queue libraries that have keys in any database; none if the server has never evicted a key."""
     if view.info.get("evicted_keys", "0") == "0":
         return ()
-    programs = await job_queues(client)
+    libraries = await job_queues(client)
     other_databases = [key[2:] for key in view.info if key[:2] == "db" and number(key[2:]) > 0]
     for database in other_databases[:_MAX_DATABASES]:
         await client.pipeline([("SELECT", database)])
-        programs += await job_queues(client)
+        libraries += await job_queues(client)
         await client.pipeline([("SELECT", "0")])
-    return tuple(dict.fromkeys(programs))
+    return tuple(dict.fromkeys(libraries))
 
 
 async def job_queues(client: Client) -> tuple[str, ...]:
-    """Returns the job queue programs that have keys in the selected database. Scans only a part of a large database."""
-    programs = []
-    for program, pattern in QUEUES.items():
+    """Returns the job queue libraries that have keys in the selected database. Scans only part of a large database."""
+    libraries = []
+    for library, pattern in QUEUES.items():
         cursor: Any = "0"
         for _ in range(_SCAN_CALLS):
             (reply,) = await client.pipeline([("SCAN", cursor, "MATCH", pattern, "COUNT", _SCAN_COUNT)])
@@ -168,10 +168,10 @@ async def job_queues(client: Client) -> tuple[str, ...]:
                 break
             cursor, keys = reply
             if keys:
-                programs.append(program)
+                libraries.append(library)
             if keys or cursor == b"0":
                 break
-    return tuple(programs)
+    return tuple(libraries)
 
 
 def _slot_owners(reply: Any) -> tuple[SlotOwner, ...]:
@@ -181,13 +181,13 @@ def _slot_owners(reply: Any) -> tuple[SlotOwner, ...]:
         for server in _items(entry)[2:]:
             match server:
                 case [bytes() | None as host, int(port), bytes(node_id), *_]:
-                    owners[host, port, node_id] = _owner(host, port, node_id)
+                    owners[host, port, node_id] = _cached_owner(host, port, node_id)
     return tuple(owners.values())
 
 
 @lru_cache(maxsize=1 << 14)
-def _owner(host: bytes | None, port: int, node_id: bytes) -> SlotOwner:
-    """Cached, so that identical entries from different nodes share one object."""
+def _cached_owner(host: bytes | None, port: int, node_id: bytes) -> SlotOwner:
+    """Identical entries from different nodes share one object, which saves memory."""
     return SlotOwner(Address(replies.text(host or b""), port), replies.text(node_id), host is None)
 
 
@@ -203,10 +203,10 @@ async def resample_replication(client: Client, details: Details, since: float) -
     await asyncio.sleep(max(0.0, _RESAMPLE_SECONDS - (time.monotonic() - since)))
     seconds = time.monotonic() - since
     try:
-        again = replies.info(await client.call("INFO", "replication"))
+        sample = replies.info(await client.call("INFO", "replication"))
     except (WireError, ValueError):
         return details
-    return replace(details, second_sample=again, sample_seconds=seconds)
+    return replace(details, second_sample=sample, sample_seconds=seconds)
 
 
 def _module_names(reply: Any) -> tuple[str, ...]:
@@ -287,7 +287,7 @@ def _flush_count(reply: Any) -> int:
 
 
 def _recent_flushes(reply: Any) -> tuple[SlowCommand, ...]:
-    """Returns the flushes that were a client's last command. The client's idle time gives their age."""
+    """Returns each FLUSHALL or FLUSHDB that is a client's last command. Its age is the client's idle time."""
     return tuple(
         SlowCommand(name, _without_port(c.get("addr", "")), 0.0, float(c.get("idle", 0)))
         for c in _clients(reply)
@@ -295,15 +295,15 @@ def _recent_flushes(reply: Any) -> tuple[SlowCommand, ...]:
     )
 
 
-def _stalls(reply: Any) -> dict[str, int]:
-    """Returns event -> longest latency in ms. An entry of LATENCY LATEST has name, time, latest and longest."""
+def _longest_latencies(reply: Any) -> dict[str, int]:
+    """Returns event -> longest latency in ms. An entry of LATENCY LATEST is: event, time, latest, longest."""
     return {replies.text(e[0]): e[3] for e in _items(reply) if len(_items(e)) >= 4 and isinstance(e[3], int)}
 
 
 async def _sample_values(client: Client, view: NodeView) -> tuple[tuple[Sample, ...], str]:
     """Reads the first bytes of small strings: those in ``_ATTACK_KEYS``, and those that one SCAN returns.
 
-    Returns the samples, and the server's error reply if it does not allow reading them.
+    Returns the samples, and the server's error reply if it denies the read commands.
     """
     if not view.keys:
         return (), ""
@@ -343,9 +343,9 @@ async def hello_sentinels(client: Client) -> tuple[SentinelHello, ...]:
             return ()
     sentinels: dict[str, SentinelHello] = {}
     deadline = time.monotonic() + _HELLO_SECONDS
-    while len(sentinels) < count and (left := deadline - time.monotonic()) > 0:
+    while len(sentinels) < count and (remaining := deadline - time.monotonic()) > 0:
         try:
-            message = await client.message(timeout=left)
+            message = await client.message(timeout=remaining)
         except NodeUnreachable:
             break
         if len(_items(message)) == 3:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from redkeep.hosts.processes import ServerProcess, parse, script, seconds
+from redkeep.hosts.processes import ServerProcess, parse, parse_time_span, script
 from redkeep.model.process import Disk, Package, ProcessFacts
 
 DEBIAN = r"""@processes
@@ -146,4 +146,4 @@ def test_file_names_are_quoted_in_the_script() -> None:
     [("100ms", 0.1), ("1min 30s", 90.0), ("5s", 5.0), ("infinity", None), ("", None)],
 )
 def test_systemd_time_spans_are_parsed(text: str, expected: float | None) -> None:
-    assert seconds(text) == expected
+    assert parse_time_span(text) == expected

@@ -75,7 +75,7 @@ def bench(
             servers = []
             for number, name in enumerate(names):
                 load_host = load_hosts[number % len(load_hosts)]
-                server = open_target(name, load_host, options, approve, emit, number=number)
+                server = open_target(name, load_host, options, approve, emit, index=number)
                 servers.append(await stack.enter_async_context(server))
             if comparing:
                 return (await compare(servers[0], servers[1], emit)).as_json()

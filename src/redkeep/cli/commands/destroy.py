@@ -35,9 +35,9 @@ def destroy(
         out_json(result.as_json())
     else:
         for host, data_folder in sorted(result.kept.items()):
-            out(f"{host}: servers removed" + (f"; its data is in {data_folder}" if data_folder else ""))
+            out(f"{host}: servers removed" + (f"; their data is in {data_folder}" if data_folder else ""))
         for host, folders in sorted(result.earlier.items()):
             out(f"{host}: data of servers that were removed earlier is still in {', '.join(folders)}")
         for host, reason in sorted(result.unreached.items()):
-            out(f"{host}: not reached ({reason}); run redkeep destroy again when it is back")
+            out(f"{host}: not reached ({reason}); run redkeep destroy again when the host is back")
     return 1 if result.unreached else 0

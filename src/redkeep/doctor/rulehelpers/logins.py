@@ -45,7 +45,7 @@ def acl_users(node: Node) -> dict[str, AclUser]:
 
 
 def refuses_password(checkup: Checkup, node: Node) -> bool:
-    """Whether the node refused the password of this check."""
+    """Whether the node refused the password that ``redkeep check`` used."""
     visit = checkup.visit(node)
     return visit is not None and visit.login_detail.startswith(("WRONGPASS", "ERR invalid password"))
 
@@ -53,7 +53,7 @@ def refuses_password(checkup: Checkup, node: Node) -> bool:
 def missing_sentinel_rights(node: Node) -> dict[str, Sequence[str]]:
     """Returns the missing permissions of each user that Sentinels use.
 
-    Servers report them since 7.0. For older versions, they are computed from ACL LIST.
+    Since 7.0, ACL DRYRUN reports the missing permissions. For older versions, they are computed from ACL LIST.
     """
     reported = node.details.missing_sentinel_rights
     lacking = {
@@ -96,18 +96,18 @@ def why_login_refused(node: Node, login: ReplicaLogin) -> str:
 class RefusedSentinel(Value):
     """A Sentinel that cannot log in to a server.
 
-    ``name`` is the name under which the Sentinel monitors the primary. ``milliseconds`` is the time since the last
+    ``name`` is the name under which the Sentinel monitors the primary. ``last_ok_ms`` is the time since the last
     valid reply of the server.
     """
 
     sentinel: Node
     name: str
     server: Node
-    milliseconds: int
+    last_ok_ms: int
 
 
 #: If the last valid PING reply is this much older than the last reply, the server is answering with errors.
-_REFUSED_MS = 1000
+_MAX_REPLY_GAP_MS = 1000
 
 
 def refused_sentinels(checkup: Checkup) -> Iterator[RefusedSentinel]:
@@ -126,7 +126,7 @@ def refused_sentinels(checkup: Checkup) -> Iterator[RefusedSentinel]:
                 continue
             visit = checkup.visit(server)
             has_password = visit and visit.connects and not visit.allows_anonymous
-            if has_password and last_ok - number(fields.get("last-ping-reply")) > _REFUSED_MS:
+            if has_password and last_ok - number(fields.get("last-ping-reply")) > _MAX_REPLY_GAP_MS:
                 yield RefusedSentinel(sentinel, entry.name, server, last_ok)
 
 
@@ -139,10 +139,10 @@ def sentinel_setting(node: Node, directive: str, name: str) -> str | None:
     return value.strip("\"'") if lines and "\\" not in value else None
 
 
-def locked_by_protected_mode(node: Node) -> bool:
+def protected_mode_would_lock_out(node: Node) -> bool:
     """Whether the server is secured by ACL users, and protected mode would lock out its remote clients.
 
-    Protected mode refuses all remote users while the user ``default`` has no password. That is so even if ``default``
+    Protected mode refuses all remote users while the user ``default`` has no password. It does so even if ``default``
     is switched off or limited to health checks.
     """
     default = acl_users(node).get("default")
@@ -160,10 +160,10 @@ def replication_login_error(checkup: Checkup, node: Node) -> str:
     visit = checkup.visit(primary)
     if primary.live_view is None and visit and visit.ping.startswith("NOAUTH") and not login.password:
         return "it asks for a password (NOAUTH)"
-    # The replica accepted the password of this check, so that password is its requirepass. If its masterauth is
-    # the same, and the primary refused this check, then the primary also refuses the replica.
-    own_login = ReplicaLogin("", node.setting("requirepass") or "")
-    same_as_check = login == own_login and not user_of_check(checkup, node)
+    # Redkeep logged in to the replica with the replica's requirepass. If masterauth is the same password, and the
+    # primary refused Redkeep's login, then the primary also refuses the replica.
+    requirepass_login = ReplicaLogin("", node.setting("requirepass") or "")
+    same_as_check = login == requirepass_login and not user_of_check(checkup, node)
     if same_as_check and login.password and refuses_password(checkup, primary):
         return PASSWORD_REFUSED
     return why_login_refused(primary, login)

@@ -10,7 +10,7 @@ from collections.abc import Iterator
 
 from redkeep.doctor.rulehelpers.addresses import address_suffix, listens_on_all_addresses
 from redkeep.doctor.rulehelpers.commands import set_and_save
-from redkeep.doctor.rulehelpers.logins import acl_users, locked_by_protected_mode
+from redkeep.doctor.rulehelpers.logins import acl_users, protected_mode_would_lock_out
 from redkeep.doctor.rulehelpers.registry import FindingDraft, rule
 from redkeep.model.checkup import Checkup
 from redkeep.model.finding import by_key, listed
@@ -20,7 +20,7 @@ from redkeep.model.privateranges import is_public
 @rule("protected-mode-off", "warning", needs=("config",))
 def protected_mode_off(checkup: Checkup) -> Iterator[FindingDraft]:
     for node, _ in checkup.servers:
-        if node.setting("protected-mode") != "no" or locked_by_protected_mode(node):
+        if node.setting("protected-mode") != "no" or protected_mode_would_lock_out(node):
             continue
         visit, facts = checkup.visit(node), checkup.facts_of(node)
         default_user = acl_users(node).get("default")

@@ -13,9 +13,9 @@ from redkeep.model.sizes import duration, human
 from redkeep.model.topology import NodeView
 from redkeep.planning.placing.preflight import MEMORY_SHARE
 
-#: Warn from this fraction of maxmemory: at typical growth, a few days are left.
+#: Warn at this fraction of maxmemory or more. At typical growth, memory is full a few days later.
 _NEARLY_FULL = 0.9
-#: From this fraction of maxmemory, a server counts as full if it has already refused a write.
+#: At this fraction of maxmemory or more, a server counts as full if it has already refused a write.
 _FULL = 0.95
 #: Minimum ratio of a suggested limit to the memory in use. A tight limit would refuse writes or evict keys.
 _HEADROOM = 1.5
@@ -35,25 +35,25 @@ def memory_full(checkup: Checkup) -> Iterator[FindingDraft]:
         used = view.memory - number(view.info.get("mem_not_counted_for_evict"))
         if not limit or used < limit * _NEARLY_FULL:
             continue
-        evicts, no_ttl = policy != "noeviction" and view.keys > 0, ""
+        evicts, ttl_note = policy != "noeviction" and view.keys > 0, ""
         if policy.startswith("volatile-"):
             databases = [text for name, text in view.info.items() if name.startswith("db")]
             evicts = any("expires=" in text and "expires=0" not in text for text in databases)
-            no_ttl = ". This policy evicts only keys with a TTL, and none has one"
+            ttl_note = ". This policy evicts only keys with a TTL, and no key has a TTL"
         threshold = limit // 2 if evicts else limit // 4
-        overhead, fix = _non_key_memory(checkup, node, threshold)
+        evidence, fix = _non_key_memory(checkup, node, threshold)
         if evicts:
-            if overhead:
-                why = "Keys are evicted to make room for this. When none is left, writes are refused (OOM)."
-                yield FindingDraft(node.name, f"maxmemory is {human(limit)}{overhead}", fix, why, "warning")
+            if evidence:
+                why = "Keys are evicted to free this memory. When no key is left, writes are refused (OOM)."
+                yield FindingDraft(node.name, f"maxmemory is {human(limit)}{evidence}", fix, why, "warning")
             continue
-        # buffers of the refused writes are free again, so a full server shows a little less than its limit
+        # A full server frees the buffers of refused writes, so it reports a little less than its limit.
         full = used >= limit or (used >= limit * _FULL and "errorstat_OOM" in view.info)
         state = "Memory is full" if full else f"Memory is {used / limit:.0%} full"
         yield FindingDraft(
             node.name,
             f"{state}: {human(used)} of maxmemory {human(limit)}, "
-            f"maxmemory-policy {policy} (INFO memory){no_ttl}{overhead}",
+            f"maxmemory-policy {policy} (INFO memory){ttl_note}{evidence}",
             fix or _raise_limit_fix(checkup, node),
             severity=None if full else "warning",
             why="All writes that need memory are refused: OOM command not allowed when used memory > 'maxmemory'. Reads "
@@ -71,10 +71,10 @@ def _non_key_memory(checkup: Checkup, node: Node, threshold: int) -> tuple[str, 
     if largest <= threshold:
         return "", ()
     if largest == backlog:
-        smaller = set_and_save(checkup, node, "repl-backlog-size", str(threshold // 2))
-        by_hand = "raise maxmemory, or make the backlog smaller:", smaller
+        shrink = set_and_save(checkup, node, "repl-backlog-size", str(threshold // 2))
+        manual_fix = "raise maxmemory, or make the backlog smaller:", shrink
         evidence = f". The replication backlog holds {human(largest)}"
-        return evidence, _raise_limit_fix(checkup, node) if checkup.spec else by_hand
+        return evidence, _raise_limit_fix(checkup, node) if checkup.spec else manual_fix
     if largest == scripts:
         return f". {node.info.get('number_of_cached_scripts')} cached Lua scripts hold {human(largest)}", (
             "empty the script cache. Clients that use EVALSHA get NOSCRIPT and must load their scripts again:",
@@ -124,11 +124,11 @@ def _available_bytes(checkup: Checkup, nodes: list[Node]) -> int:
     """
     shares = []
     for host in {n.host for n in nodes}:
-        here = [(n, v) for n, v in checkup.servers if n.host == host]
+        on_host = [(n, v) for n, v in checkup.servers if n.host == host]
         facts = checkup.hosts[host].live_facts if host in checkup.hosts else None
-        memory = facts.memory if facts else max(number(v.info.get("total_system_memory")) for _, v in here)
-        others = [_maxmemory(n) for n, _ in here if n not in nodes]
-        shares.append((memory * MEMORY_SHARE - sum(others)) / (len(here) - len(others)))
+        memory = facts.memory if facts else max(number(v.info.get("total_system_memory")) for _, v in on_host)
+        other_limits = [_maxmemory(n) for n, _ in on_host if n not in nodes]
+        shares.append((memory * MEMORY_SHARE - sum(other_limits)) / (len(on_host) - len(other_limits)))
     return int(min(shares))
 
 
@@ -140,7 +140,7 @@ def evicting_jobs(checkup: Checkup) -> Iterator[FindingDraft]:
             continue
         yield FindingDraft(
             node.name,
-            f"{evicted} keys evicted since its start, maxmemory-policy {policy} (INFO); keys of "
+            f"{evicted} keys evicted since the server started, maxmemory-policy {policy} (INFO); keys of "
             f"{listed(node.details.queues)} are on this server (SCAN)",
             _stop_evicting_fix(checkup, node, view),
         )
@@ -175,7 +175,7 @@ def _stop_evicting_fix(checkup: Checkup, node: Node, view: NodeView) -> Fix:
 
 #: Maximum age of an OOM kill that is reported.
 _MAX_KILL_AGE_S = 86_400
-#: Maximum time between the kill and the server's start. A later start had another cause.
+#: Maximum time between the kill and the server's start. A later start is not counted as a result of the kill.
 _MAX_RESTART_DELAY_S = 600
 
 
@@ -226,7 +226,7 @@ def _set_limit_fix(checkup: Checkup, nodes: list[Node], limit: int) -> Sequence[
     with_primaries = [*nodes, *(p for n in nodes if (p := checkup.primary_of(n)))]
     used, mib = max(n.live_view.memory for n in with_primaries if n.live_view), limit // 1024**2
     if limit < used * _HEADROOM:
-        room = f"there is room for {human(limit)}" if limit > 0 else "there is no room for it"
+        room = f"there is room for {human(limit)}" if limit > 0 else "there is no room for this server"
         return [
             f"add memory to the host, or store less data: {human(used)} are used, and {room}. A limit near current usage "
             "refuses writes or evicts keys"
@@ -247,6 +247,6 @@ def maxmemory_over_host(checkup: Checkup) -> Iterator[FindingDraft]:
         yield FindingDraft(
             host.name,
             f"maxmemory of {len(limits)} server{'s' * (len(limits) != 1)} adds up to {human(total)} (CONFIG GET); the "
-            f"host has {human(host.facts.memory)} (/proc/meminfo), of which a quarter is for forks and buffers",
+            f"host has {human(host.facts.memory)} (/proc/meminfo), of which a quarter must stay free for forks and buffers",
             _set_limit_fix(checkup, limited, int(host.facts.memory * MEMORY_SHARE / max(1, len(limited)))),
         )

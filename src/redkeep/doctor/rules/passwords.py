@@ -7,7 +7,7 @@ from collections.abc import Iterator
 
 from redkeep.doctor.rulehelpers.addresses import address_suffix, listen_setting, listens_beyond_loopback
 from redkeep.doctor.rulehelpers.commands import NEW_PASSWORD, config_file_of, loop_cli, shell_loop
-from redkeep.doctor.rulehelpers.logins import acl_users, locked_by_protected_mode
+from redkeep.doctor.rulehelpers.logins import acl_users, protected_mode_would_lock_out
 from redkeep.doctor.rulehelpers.registry import FindingDraft, Fix, rule
 from redkeep.model.checkup import Checkup, Node
 from redkeep.model.engine import Capability
@@ -20,7 +20,7 @@ from redkeep.observe.passwordstrength import COMMON_DIGESTS, weakness
 def no_password(checkup: Checkup) -> Iterator[FindingDraft]:
     for node in checkup.nodes:
         visit = checkup.visit(node)
-        if visit is None or not visit.allows_anonymous or locked_by_protected_mode(node):
+        if visit is None or not visit.allows_anonymous or protected_mode_would_lock_out(node):
             continue
         is_sentinel, settings = node.role == "sentinel", ""
         if is_loopback(checkup.ip_of(node)):
@@ -82,7 +82,7 @@ def weak_password(checkup: Checkup) -> Iterator[FindingDraft]:
 def _weak_password_fix(checkup: Checkup, reason: str) -> Fix:
     if checkup.spec:
         return "set a stronger password under `passwords` in the deployment file, then run redkeep apply"
-    if reason.startswith("user ") or any(locked_by_protected_mode(n) for n, _ in checkup.servers):
+    if reason.startswith("user ") or any(protected_mode_would_lock_out(n) for n, _ in checkup.servers):
         return (
             "add a new password on every server:",
             "ACL SETUSER NAME >NEW-PASSWORD",

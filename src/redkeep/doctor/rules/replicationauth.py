@@ -162,7 +162,7 @@ def _refused_sentinels_finding(checkup: Checkup, refusals: list[RefusedSentinel]
     return FindingDraft(
         listed(sentinels),
         f"these Sentinels cannot log in to {listed(r.server for r in refusals)}: no valid reply for "
-        f"{max(r.milliseconds for r in refusals) // 1000} s (last-ok-ping-reply of SENTINEL MASTER {name})",
+        f"{max(r.last_ok_ms for r in refusals) // 1000} s (last-ok-ping-reply of SENTINEL MASTER {name})",
         f"{server} refuses the password of this check too. Repeat the check with its new password"
         if refuses_password(checkup, server)
         else sentinel_password_fix(checkup, sentinels, name, server),

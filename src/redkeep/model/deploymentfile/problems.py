@@ -9,17 +9,17 @@ from typing import Any, get_args
 from redkeep.model.deploymentfile.yamltext import KeyPath, Problem
 from redkeep.model.engine import Flavor, Source
 
-#: A value below this key may be a password that was written by mistake, so messages never show it.
+#: A value below this key might be a password that the user wrote there by mistake, so messages never show it.
 _SECRET_KEY = "passwords"
 
 #: Maximum number of known keys that a message lists.
 _MAX_LISTED = 8
 
 #: A whole number in a notation that the deployment file does not accept: ``007``, ``1_000``, ``3.0``.
-_NUMBER = re.compile(r"0*(\d[\d_]{0,18})(?:\.0*)?", re.ASCII)
-#: A single word, which the user may have meant as a list with one item.
+_REJECTED_NUMBER = re.compile(r"0*(\d[\d_]{0,18})(?:\.0*)?", re.ASCII)
+#: A single word, which the user might have meant as a list with one item.
 _WORD = re.compile(r"[\w.:@/-]{1,60}", re.ASCII)
-#: Value that users write directly after ``engine:`` -> the key of that section which takes this value.
+#: A value that users wrongly write as ``engine: valkey`` -> the key that it belongs under, such as ``flavor``.
 _ENGINE_KEYS = dict.fromkeys(get_args(Flavor), "flavor") | dict.fromkeys(get_args(Source), "source")
 
 #: Type of a pydantic error -> the description of the expected value.
@@ -54,11 +54,7 @@ class Conflicts(ValueError):
 def problems_of(
     errors: Iterable[Mapping[str, Any]], valid_keys: Mapping[str, Iterable[str]]
 ) -> Iterator[Problem]:
-    """Converts pydantic's errors.
-
-    ``valid_keys`` maps the path of each section to its keys. Paths have no list indexes, and the top level has the
-    empty path.
-    """
+    """``valid_keys`` maps each section's dotted path, without list indexes, to its keys. The top level is ``""``."""
     for error in errors:
         path: KeyPath = tuple(error["loc"])
         cause = (error.get("ctx") or {}).get("error")
@@ -82,8 +78,8 @@ def _problem(path: KeyPath, error: Mapping[str, Any], valid_keys: Mapping[str, I
         allowed = (
             str(ctx.get("expected", "")).replace("'", "").replace("True", "true").replace("False", "false")
         )
-        quoted = ", without quotes" if error["input"] in ("true", "false") and "true" in allowed else ""
-        return Problem(path, f"not a valid value for {name}{value_suffix}", f"write {allowed}{quoted}")
+        quotes_hint = ", without quotes" if error["input"] in ("true", "false") and "true" in allowed else ""
+        return Problem(path, f"not a valid value for {name}{value_suffix}", f"write {allowed}{quotes_hint}")
     if kind in _EXPECTED_TYPES:
         return Problem(
             path,
@@ -100,7 +96,7 @@ def _problem(path: KeyPath, error: Mapping[str, Any], valid_keys: Mapping[str, I
 def _suggestion(path: KeyPath, kind: str, value: Any) -> str:
     """Returns the correct spelling of a value if it can be guessed, or else the expected type."""
     if path and path[0] != _SECRET_KEY and isinstance(value, str):
-        if kind == "int_type" and (number := _NUMBER.fullmatch(value)):
+        if kind == "int_type" and (number := _REJECTED_NUMBER.fullmatch(value)):
             return f"{number[1].replace('_', '')} as a plain number, without quotes"
         if kind == "bool_type" and value in ("true", "false"):
             return f"{value} without quotes"

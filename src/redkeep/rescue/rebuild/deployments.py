@@ -1,4 +1,4 @@
-"""Generates a deployment file for each Redis on the old disk: the same topology and limits, but with secure access."""
+"""Generates a deployment file for each Redis on a rescued disk: the same topology and limits, but secure access."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ _DEPLOYMENT_NAME = re.compile(r"[a-z][a-z0-9-]{0,24}", re.ASCII)
 _MAX_DEPLOYMENTS = 20
 #: Accepted range for the setting ``maxmemory``, in bytes. A value outside it was not meant as a real limit.
 _MIN_MAXMEMORY, _MAX_MAXMEMORY = 1 << 20, 1 << 50
-#: Settings that affect applications and are safe to carry over.
+#: Settings that affect applications and are safe to copy into the new deployment.
 _KEPT_SETTINGS = ("databases", "hz", "maxclients", "notify-keyspace-events", "tcp-keepalive", "timeout")
 _NO_CONFIGURATION: Configuration = {"path": "", "open": "", "settings": []}
 
@@ -41,12 +41,12 @@ class RescuedDeployment:
     changes: list[str] = field(default_factory=list)
     #: for each old server, the data set with the most keys
     data: list[DataSet] = field(default_factory=list)
-    #: data sets that the user must choose from
+    #: the data sets that the user must choose from, if the right one is unclear
     undecided: list[DataSet] = field(default_factory=list)
     #: the name and the content of the deployment file
     file: str = ""
     text: str = ""
-    #: set if another deployment already uses the original port
+    #: replaces the old port if another deployment uses that port, or if the server had only a Unix socket; otherwise 0
     new_port: int = 0
 
     @property
@@ -130,19 +130,19 @@ def _assign_ports(
     configuration is kept, because each container has its own ports.
     """
     by_port: dict[int, RescuedDeployment] = {}
-    # The deployments that have a port come first, so that they can keep it.
+    # Servers with only a Unix socket come last, so that the other servers can keep their ports.
     for deployment in sorted(planned, key=lambda deployment: not deployment.port):
         path, other = one_line(deployment.main_config["path"]), by_port.get(deployment.port)
         if deployment.port and not other:
             by_port[deployment.port] = deployment
             continue
         if other and not data_bytes(deployment) and not deployment.main_config.get("container"):
-            other.notes.append(f"{path} also uses port {deployment.port}, and has no data: it is left out")
+            other.notes.append(f"{path} is left out: it has no data, and also uses port {deployment.port}")
             continue
         if other:
             other_path = one_line(other.main_config["path"])
             deployment.notes.append(
-                f"{path} gets a new port, because {other_path} also uses {deployment.port}: change it in applications"
+                f"{path} gets a new port, because {other_path} also uses {deployment.port}: update the applications"
             )
         deployment.new_port = next(
             port for port in range(deployment.port or 6379, 1 << 16) if port not in by_port
@@ -152,9 +152,9 @@ def _assign_ports(
 
 
 def _assign_data(datasets: Sequence[DataSet], planned: Sequence[RescuedDeployment]) -> None:
-    """Assigns each old server its data set with the most keys.
+    """Sets ``data`` to each old server's data set with the most keys, or fills ``undecided`` if that is unclear.
 
-    If there is only one server, all data sets are candidates, because an intruder may have changed the configured path.
+    If there is only one server, all data sets are candidates, because an intruder might have changed ``dir``.
     """
     # Each item has a deployment and configuration paths. The servers of a Cluster hold different keys, so each gets
     # its own item. The servers of other deployments hold the same keys, and share one item.
@@ -200,7 +200,6 @@ def _assign_data(datasets: Sequence[DataSet], planned: Sequence[RescuedDeploymen
 
 
 def _group_configurations(redis: Mapping[str, Any]) -> Iterator[RescuedDeployment]:
-    """Groups the configurations into deployments."""
     ungrouped = list(redis["configurations"])
     if members := [config for config in ungrouped if _last_value(config, "cluster-enabled") == "yes"]:
         notes = [
@@ -217,16 +216,16 @@ def _group_configurations(redis: Mapping[str, Any]) -> Iterator[RescuedDeploymen
             if sentinel["port"] in (str(_port(config)), _primary_address(config)[1])
         ]
         ungrouped = [config for config in ungrouped if config not in monitored]
-        notes = [f"{one_line(sentinel['path'])} watched it: a replica and 3 Sentinels are planned"]
+        notes = [f"{one_line(sentinel['path'])} monitored this server: a replica and 3 Sentinels are planned"]
         yield RescuedDeployment("sentinel", monitored, replicas=1, name=sentinel["name"], notes=notes)
     for config in ungrouped:
         host, port = _primary_address(config)
-        note = f"this server was a replica of {host} {port}: if it still runs, it has newer data and was exposed too"
+        note = f"this server was a replica of {host} {port}, which was exposed too, and has newer data if it still runs"
         notes = [note] if host else []
         yield RescuedDeployment("standalone", [config], replicas=1 if host else 0, notes=notes)
 
 
-def _setting_values(config: Configuration, key: str) -> list[str]:
+def _safe_values(config: Configuration, key: str) -> list[str]:
     """Returns the values of a setting, except secrets and values with unsafe characters."""
     values = [
         str(setting["value"])
@@ -237,10 +236,10 @@ def _setting_values(config: Configuration, key: str) -> list[str]:
 
 
 def _last_value(config: Configuration, key: str) -> str:
-    return (_setting_values(config, key) or [""])[-1]
+    return (_safe_values(config, key) or [""])[-1]
 
 
-def _number(config: Configuration, key: str) -> int:
+def _int_value(config: Configuration, key: str) -> int:
     """Returns the value of a setting, or 0 if it is not a number."""
     value = _last_value(config, key)
     return int(value) if re.fullmatch(r"\d{1,9}", value) else 0
@@ -250,7 +249,7 @@ def _port(config: Configuration) -> int:
     """Returns the port, or 0 if the server listened only on a Unix socket."""
     has_socket = any(setting["key"] == "unixsocket" for setting in config["settings"])
     only_socket = has_socket and _last_value(config, "port") == "0"
-    return _number(config, "port") or _number(config, "tls-port") or (0 if only_socket else 6379)
+    return _int_value(config, "port") or _int_value(config, "tls-port") or (0 if only_socket else 6379)
 
 
 def _primary_address(config: Configuration) -> tuple[str, str]:
@@ -274,7 +273,7 @@ def _persistence(config: Configuration, *, has_aof: bool = False) -> str:
     ``has_aof`` is true if an append-only file exists. If the configuration then has no ``appendonly`` line, AOF was
     enabled on the command line.
     """
-    saves = _setting_values(config, "save")
+    saves = _safe_values(config, "save")
     rdb = not saves or any(value.strip() for value in saves)
     aof = (_last_value(config, "appendonly") or ("yes" if has_aof else "no")) == "yes"
     if rdb:
@@ -285,13 +284,12 @@ def _persistence(config: Configuration, *, has_aof: bool = False) -> str:
 def _file_lines(
     deployment: RescuedDeployment, hosts: Sequence[dict[str, str]], *, has_aof: bool
 ) -> Iterator[str]:
-    """Yields the lines of the deployment file."""
     config, port = deployment.main_config, deployment.port
     sources = ", ".join(deployment.config_paths)
     if not sources and deployment.mode == "sentinel":
         sources = "a Sentinel's configuration"
     elif not sources:
-        sources = "its data alone; it had no configuration file"
+        sources = "the data files only; there was no configuration file"
     yield f"# The Redis that was on the rescued disk, with access secured. From: {one_line(sources)}"
     yield "# What changed, and what applications must change: REBUILD.md. `redkeep plan` shows what will be done."
     yield f"\nname: {scalar(deployment.name)}"
@@ -320,7 +318,7 @@ def _file_lines(
     settings = {key: _last_value(config, key) for key in _KEPT_SETTINGS if _last_value(config, key)}
     if deployment.mode == "cluster":
         settings.pop("databases", None)
-    save_numbers = " ".join(_setting_values(config, "save")).split()
+    save_numbers = " ".join(_safe_values(config, "save")).split()
     all_numeric = all(re.fullmatch(r"\d{1,9}", word) for word in save_numbers)
     if save_numbers and all_numeric and len(save_numbers) % 2 == 0:  # pairs of seconds and changes
         settings["save"] = " ".join(save_numbers)
@@ -330,7 +328,7 @@ def _file_lines(
             yield f"  {key}: {value if re.fullmatch(r'[0-9]{1,15}', value) else scalar(value)}"
         yield ""
     if not hosts:
-        yield "# Fill in the NEW hosts: user@address. Add the keys `private` and `public` for undetected addresses."
+        yield "# Fill in the NEW hosts: user@address. Add `private` or `public` if Redkeep cannot detect that address."
         host_count = deployment.replicas + 1 if deployment.mode == "standalone" else 3
         hosts = [{"name": f"h{n}", "ssh": f"root@fill-in-{n}.invalid"} for n in range(1, host_count + 1)]
     yield host_lines(tuple(hosts))
@@ -344,13 +342,13 @@ clients: private              # or `public`, if applications connect over the in
 tls: auto
 """
 
-#: Settings that are not carried over (several are separated by spaces) -> the effect on applications.
+#: Names of settings that are not copied, separated by spaces -> the effect on applications.
 _DROPPED_SETTINGS = {
-    "requirepass": "its password was exposed: applications get a new one",
-    "aclfile user": "its users are not carried over: applications authenticate as the user `default`, with only a password",
-    "rename-command": "renamed commands have their own names again; applications may use them if their ACL allows it",
-    "loadmodule": "modules are not loaded: an intruder may have installed them. Keys of module types need their module",
-    "unixsocket": "it had a Unix socket; applications that used it need the address and port",
+    "requirepass": "the password was exposed: applications get a new one",
+    "aclfile user": "ACL users are not copied: applications authenticate as the user `default`, with only a password",
+    "rename-command": "renamed commands have their original names again; applications may use them if their ACL allows it",
+    "loadmodule": "modules are not loaded: an intruder might have installed them. Keys of a module's type need that module",
+    "unixsocket": "the Unix socket is gone: applications that used it must connect to the address and port",
 }
 
 
@@ -366,13 +364,13 @@ def _add_notes(deployment: RescuedDeployment, files: Sequence[Mapping[str, Any]]
             f"{where}: {text}" for keys, text in _DROPPED_SETTINGS.items() if present & set(keys.split())
         ]
         if _persistence(configuration) == "none":
-            notes.append("it did not save its data to disk: set `persistence: rdb` unless it is only a cache")
+            notes.append("the old server saved nothing: set `persistence: rdb` unless it is only a cache")
         if not _maxmemory(configuration):
-            notes.append("it had no maxmemory, so it could exhaust the host's memory: set one")
+            notes.append("the old server had no maxmemory: set one, to protect the host's memory")
     if any(file.get("flushes") for file in files):
-        notes.append("its append-only file holds a FLUSHALL or FLUSHDB, from a worm or from the application")
+        notes.append("the append-only file holds a FLUSHALL or FLUSHDB, from malware or from the application")
     if versions := [int(file["rdb_version"]) for file in files if file.get("rdb_version")]:
         notes.append(
-            f"its data is RDB version {max(versions)}, so the new engine must read that version; "
-            "redkeep rescue redis lists such engines"
+            f"the data is RDB version {max(versions)}, so the new engine must read that version; "
+            "the command `redkeep rescue redis` lists such engines"
         )

@@ -17,7 +17,7 @@ from typing import Any
 import rattler
 
 #: The oldest system that the programs and libraries must run on.
-_SYSTEM = {"__glibc": "2.17", "__linux": "3.10", "__unix": "0"}
+_OLDEST_SYSTEM = {"__glibc": "2.17", "__linux": "3.10", "__unix": "0"}
 
 
 async def _newest(name: str) -> list[rattler.RepoDataRecord]:
@@ -25,10 +25,10 @@ async def _newest(name: str) -> list[rattler.RepoDataRecord]:
     results = await rattler.Gateway().query(
         ["conda-forge"], [rattler.Subdir.current()], [name], recursive=False
     )
-    series = {}
+    by_series = {}
     for record in sorted(results[0], key=lambda r: r.version):
-        series[name if name == "rclone" else ".".join(str(record.version).split(".")[:2])] = record
-    return list(series.values())[::-1]
+        by_series[name if name == "rclone" else ".".join(str(record.version).split(".")[:2])] = record
+    return list(by_series.values())[::-1]
 
 
 async def _install(program: rattler.RepoDataRecord, prefix: Path) -> list[rattler.RepoDataRecord]:
@@ -37,7 +37,7 @@ async def _install(program: rattler.RepoDataRecord, prefix: Path) -> list[rattle
         rattler.GenericVirtualPackage(
             rattler.PackageName(name), rattler.Version(version), rattler.BuildString("0")
         )
-        for name, version in _SYSTEM.items()
+        for name, version in _OLDEST_SYSTEM.items()
     ]
     wanted = f"{program.name.normalized} =={program.version}"
     records = await rattler.solve(["conda-forge"], [wanted], virtual_packages=system)
@@ -46,7 +46,7 @@ async def _install(program: rattler.RepoDataRecord, prefix: Path) -> list[rattle
 
 
 def _pin(program: rattler.RepoDataRecord) -> dict[str, Any]:
-    """Returns a program's entry. ``files`` lists the server, its client and aliases, and their libraries."""
+    """Returns a program's JSON entry. Each package's ``files`` lists only the needed executables and libraries."""
     name = program.name.normalized
     packages = []
     with tempfile.TemporaryDirectory() as folder:
@@ -57,14 +57,14 @@ def _pin(program: rattler.RepoDataRecord) -> dict[str, Any]:
             for path in (prefix / "bin").glob(f"{name.removesuffix('-server')}*")
             if "benchmark" not in path.name
         ]
-        used = {f"bin/{path.name}" for path in programs}
+        needed = {f"bin/{path.name}" for path in programs}
         for path in programs:
             output = subprocess.run(["ldd", path], capture_output=True, text=True, check=False).stdout
             libraries = [line.split()[2] for line in output.splitlines() if f"=> {folder}/" in line]
-            used |= {f"lib/{Path(library).name}" for library in libraries}
+            needed |= {f"lib/{Path(library).name}" for library in libraries}
         for record in records:
             metadata = prefix / f"conda-meta/{record.name.normalized}-{record.version}-{record.build}.json"
-            if files := sorted(used & set(json.loads(metadata.read_text(encoding="utf-8"))["files"])):
+            if files := sorted(needed & set(json.loads(metadata.read_text(encoding="utf-8"))["files"])):
                 assert record.sha256
                 packages.append(
                     {
@@ -82,4 +82,4 @@ if __name__ == "__main__":
     pinned = [_pin(program) for name in names for program in asyncio.run(_newest(name))]
     path = Path(__file__).with_name(f"{os.uname().machine}.json")
     path.write_text(json.dumps(pinned, indent=1) + "\n", encoding="utf-8")
-    os._exit(0)  # py-rattler may crash Python at a normal exit
+    os._exit(0)  # py-rattler might crash Python at a normal exit

@@ -13,9 +13,9 @@ from redkeep.model.engine import Engine, EngineRequest, Installed
 from redkeep.model.topology import HostFacts
 from redkeep.model.values import Value
 
-#: Shows the operator a one-line message.
+#: A function that shows the operator a one-line message.
 Notify = Callable[[str], None]
-#: Asks the operator for a confirmation.
+#: A function that asks the operator for a confirmation.
 Ask = Callable[[str], Awaitable[bool]]
 
 #: The exit status of the installers' scripts if the server is not installed.
@@ -65,7 +65,7 @@ class Installation(Value):
         return f"host {self.host.name} ({self.facts.system} {self.facts.system_version})"
 
     def failure(self, what: str, hint: str = "") -> EngineError:
-        """Returns an error that suggests ``hint``, and then the other sources."""
+        """Returns an error that suggests ``hint``, and then the other values of ``engine.source``."""
         return EngineError(what, where=self.where, next=hint + other_sources_hint(self.request))
 
 
@@ -73,14 +73,14 @@ def install_folder(host: Host, facts: HostFacts) -> str:
     """Returns the installation folder: system-wide, or in the home folder for a local user without root."""
     if facts.root or not host.is_local:
         return "/opt/redkeep/engines"
-    return os.path.expanduser("~/.local/share/redkeep/engines")  # noqa: PTH111 - text for a shell
+    return os.path.expanduser("~/.local/share/redkeep/engines")  # noqa: PTH111 - scripts need a str
 
 
 async def identify_server(host: Host, path: str, *, glob: str = "", guard: str = "") -> Installed | None:
     """Returns the version and TLS support of the server program at ``path``.
 
     If ``glob`` is given, this shell pattern is appended to the path, and the first matching file is used.
-    The script ``guard`` runs first. Returns ``None`` if it exits with ``ABSENT``, or if the file is missing. Raises
+    The script ``guard`` runs first. Returns ``None`` if ``guard`` exits with ``ABSENT`` or the file is missing. Raises
     ``EngineError`` if the file cannot be run or is not a server.
     """
     pattern = shlex.quote(path) + glob
@@ -159,7 +159,7 @@ def version_matches(requested: str, version: str) -> bool:
 def other_sources_hint(request: EngineRequest) -> str:
     """Returns a hint that lists the other values of ``engine.source``."""
     if request.source == "tarball":
-        return "use the sources of a newer release"
+        return "use the source archive of a newer release"
     hints = {
         "package": "`source: package`",
         "bundled": "`source: bundled`",

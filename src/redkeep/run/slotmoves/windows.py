@@ -27,7 +27,7 @@ if TYPE_CHECKING:
 
 #: Limits for the number of slots and keys in a window.
 _MAX_SLOTS, _MAX_KEYS = 64, 5000
-#: Seconds that one key may block all clients without the user's confirmation.
+#: In seconds. If moving one key would block all clients for longer, the user must confirm the move.
 DEFAULT_MAX_PAUSE = 0.1
 #: Maximum number of large keys that the confirmation question lists.
 _MAX_LISTED = 5
@@ -36,24 +36,24 @@ _MAX_LISTED = 5
 async def move_in_windows(
     context: Context, source: DesiredNode, target: DesiredNode, slots: Sequence[int], stop: asyncio.Event
 ) -> None:
-    """Moves the slots to the target. If ``stop`` is set, returns after finishing the open windows."""
+    """Moves the slots to the target. If ``stop`` is set, returns after finishing the windows that are already marked."""
     move_state, fleet = context.move_state, context.fleet
     async with open_node(fleet, source) as sender, open_node(fleet, target) as receiver:
         await wait_for_cluster_ok(receiver)
         async with throttled(fleet, source, move_state.max_latency) as throttle:
-            counts = await sender.counts(slots)
-            large_keys = await find_large_keys(sender, counts)
+            key_counts = await sender.counts(slots)
+            large_keys = await find_large_keys(sender, key_counts)
             await confirm_large_keys(context, source, large_keys)
             throttle.set_baseline()
             mover = KeyMover(fleet, Transfer(sender, receiver, fleet.login), throttle, move_state)
             mover.move_separately(key for key in large_keys if key.pause > move_state.max_latency / 4)
-            await _move_windows(context, mover, counts, stop)
+            await _move_windows(context, mover, key_counts, stop)
 
 
 async def _move_windows(
-    context: Context, mover: KeyMover, counts: Mapping[int, int], stop: asyncio.Event
+    context: Context, mover: KeyMover, key_counts: Mapping[int, int], stop: asyncio.Event
 ) -> None:
-    transfer, windows = mover.transfer, group_slots(counts, _MAX_KEYS, _MAX_SLOTS)
+    transfer, windows = mover.transfer, group_slots(key_counts, _MAX_KEYS, _MAX_SLOTS)
     marking: asyncio.Task[None] | None = asyncio.create_task(transfer.mark(windows[0]))
     assigning: asyncio.Task[None] | None = None
     try:
@@ -63,7 +63,7 @@ async def _move_windows(
             await marking
             has_next = index + 1 < len(windows) and not stop.is_set()
             marking = asyncio.create_task(transfer.mark(windows[index + 1])) if has_next else None
-            await mover.move({slot: counts[slot] for slot in window})
+            await mover.move({slot: key_counts[slot] for slot in window})
             if assigning is not None:
                 await assigning
             assigning = asyncio.create_task(transfer.assign(window))
@@ -77,33 +77,33 @@ async def _move_windows(
 async def confirm_large_keys(context: Context, source: DesiredNode, large: Sequence[LargeKey]) -> None:
     """Asks before moving keys that block the server for a long time. Raises ``RefusedError`` if declined."""
     limit = context.move_state.max_pause or DEFAULT_MAX_PAUSE
-    slow = sorted((key for key in large if key.pause > limit), key=lambda key: -key.pause)
-    if not slow:
+    blocking = sorted((key for key in large if key.pause > limit), key=lambda key: -key.pause)
+    if not blocking:
         return
     heading = (
         f"{source.name} serves no clients while one of these keys moves, because a key moves as a whole:"
     )
-    lines = [heading, *(f"  {key}" for key in slow[:_MAX_LISTED])]
-    lines += [f"  and {len(slow) - _MAX_LISTED} more"] if len(slow) > _MAX_LISTED else []
+    lines = [heading, *(f"  {key}" for key in blocking[:_MAX_LISTED])]
+    lines += [f"  and {len(blocking) - _MAX_LISTED} more"] if len(blocking) > _MAX_LISTED else []
     question = Approval(
-        "ordinary", f"move {len(slow)} such keys from {source.name} anyway?", "\n".join(lines)
+        "ordinary", f"move {len(blocking)} such keys from {source.name} anyway?", "\n".join(lines)
     )
     if not await context.approve(question):
         raise RefusedError(
             f"nothing was moved from {source.name}: moving its large keys was not confirmed",
-            where=str(slow[0]),
+            where=str(blocking[0]),
             next="split such keys, or leave their hash slots where they are",
         )
 
 
-def group_slots(counts: Mapping[int, int], max_keys: int, max_slots: int = SLOTS) -> list[list[int]]:
-    """Splits the slots into groups, in ascending order. ``counts`` has the number of keys in each slot."""
+def group_slots(key_counts: Mapping[int, int], max_keys: int, max_slots: int = SLOTS) -> list[list[int]]:
+    """Splits the slots into groups, in ascending order. A single slot with more than ``max_keys`` keys is a group too."""
     groups: list[list[int]] = [[]]
-    keys = 0
-    for slot, count in sorted(counts.items()):
-        if groups[-1] and (len(groups[-1]) >= max_slots or keys + count > max_keys):
+    key_total = 0
+    for slot, count in sorted(key_counts.items()):
+        if groups[-1] and (len(groups[-1]) >= max_slots or key_total + count > max_keys):
             groups.append([])
-            keys = 0
+            key_total = 0
         groups[-1].append(slot)
-        keys += count
+        key_total += count
     return groups

@@ -28,27 +28,27 @@ from redkeep.run.steps.validate import validate_settings
 from redkeep.run.tasks import becomes_true
 
 #: Stops the old service, copies its data, and starts the new service. After a failure, starts the old one again.
-#: ``old`` and ``new`` are the two units, and ``own`` is the new node's own configuration file.
+#: ``old`` and ``new`` are the two systemd units. ``config`` is the file that decides which unit can start.
 _SCRIPT = """\
 set -eu
-old={old} new={new} folder={folder} own={own}
+old={old} new={new} folder={folder} config={config}
 as_new() {{ {as_new}"$@"; }}
 read_old() {{ setpriv $(stat -c '--reuid=%u --regid=%g' "$1") --clear-groups cat "$1"; }}
 mkdir -p "/etc/systemd/system/$old.d"
-rule="/etc/systemd/system/$old.d/redkeep.conf"
-cat >"$rule" <<END
+dropin="/etc/systemd/system/$old.d/redkeep.conf"
+cat >"$dropin" <<END
 # Written by Redkeep: $new has taken over.
 [Unit]
-ConditionPathExists=!$own
+ConditionPathExists=!$config
 [Service]
 TimeoutStopSec=infinity
 END
 systemctl daemon-reload
 systemctl enable -q "$new"
-trap '[ -e "$own" ] || systemctl start "$old"' EXIT
+trap '[ -e "$config" ] || systemctl start "$old"' EXIT
 systemctl stop "$old"
 cd "$folder"
-{data}
+{copy_script}
 find data.new -exec sync {{}} +
 mv -T data.new data
 sync .
@@ -58,11 +58,10 @@ systemctl start --no-block "$new"
 
 #: Copies the snapshot that the old server wrote at shutdown. An older snapshot would lack the last writes.
 _COPY_DATA = """\
-[ {dump} -nt "$rule" ] || {{ echo "$old has not saved its data"; exit 1; }}
+[ {dump} -nt "$dropin" ] || {{ echo "$old has not saved its data"; exit 1; }}
 read_old {dump} | as_new sh -c 'cat >data.new/{name}'"""
-#: Copies a Sentinel's ID and epochs.
 _COPY_EPOCHS = """\
-read_old {file} | grep -E '^sentinel ({words}) ' | as_new sh -c 'cat >>data.new/sentinel.conf'"""
+read_old {file} | grep -E '^sentinel ({directives}) ' | as_new sh -c 'cat >>data.new/sentinel.conf'"""
 
 
 async def add_users(context: Context, step: Step) -> None:
@@ -129,9 +128,9 @@ async def take_over(context: Context, step: Step) -> None:
         old=shlex.quote(process.supervisor),
         new=node.paths.unit,
         folder=shlex.quote(node.paths.folder),
-        own=shlex.quote(node.paths.own_config),
+        config=shlex.quote(node.paths.own_config),
         as_new=as_user(user),
-        data=copy_script,
+        copy_script=copy_script,
     )
     context.fleet.drop(node)
     unit = TAKEOVER_UNIT.format(context.spec.name, node.port)
@@ -143,7 +142,7 @@ async def take_over(context: Context, step: Step) -> None:
     )
     if not result.ok:
         raise EngineError(
-            f"{node.name} could not be replaced, and runs as before: {' '.join(result.stdout.split())[-300:]}",
+            f"{node.name} could not be replaced; the old service still runs: {' '.join(result.stdout.split())[-300:]}",
             where=f"{node.host}: {process.supervisor}",
             next="fix that, and run redkeep apply again",
         )
@@ -170,9 +169,9 @@ async def _copy_epochs_script(context: Context, node: DesiredNode, file: str) ->
         *(context.fleet.call(n, "SENTINEL", "MYID") for n in context.desired.sentinels),
         return_exceptions=True,
     )
-    unique = Counter(map(str, ids))[str(ids[context.desired.sentinels.index(node)])] == 1
-    words = "myid|current-epoch|leader-epoch" if unique else "current-epoch|leader-epoch"
-    return _COPY_EPOCHS.format(file=shlex.quote(file), words=words)
+    is_unique = Counter(map(str, ids))[str(ids[context.desired.sentinels.index(node)])] == 1
+    directives = "myid|current-epoch|leader-epoch" if is_unique else "current-epoch|leader-epoch"
+    return _COPY_EPOCHS.format(file=shlex.quote(file), directives=directives)
 
 
 async def _copy_data_script(context: Context, node: DesiredNode, view: NodeView) -> str:
@@ -185,8 +184,8 @@ async def _copy_data_script(context: Context, node: DesiredNode, view: NodeView)
     facts, spec = context.observed.facts[node.host], context.spec
     if facts.disk_free < 2 * view.memory:
         raise RefusedError(
-            "there is not enough disk space for its data",
-            where=f"{node.host}: {facts.disk_free // 1024**2} MiB free, {view.memory // 1024**2} MiB of data, needed twice",
+            "there is not enough disk space to copy the server's data",
+            where=f"{node.host}: {facts.disk_free // 1024**2} MiB free, {2 * view.memory // 1024**2} MiB needed",
             next="free disk space, and run redkeep apply again",
         )
     if context.desired.sentinels and await reports_primary(context, node):

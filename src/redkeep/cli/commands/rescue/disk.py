@@ -77,7 +77,7 @@ def extract(
     from redkeep.rescue.notextracted import missing_data
 
     options = {"bundle": str(bundle), "only": only or [], "also": also or []}
-    result = run_job("redkeep.rescue.extract:job", source, partition, mount, **options)
+    result = run_job("redkeep.rescue.extract:extract_bundle", source, partition, mount, **options)
     show(result, json, extracted_text)
     if not result["complete"]:
         return INCOMPLETE

@@ -1,4 +1,4 @@
-"""``rescue plan`` and ``rescue runbook``: instructions for rebuilding a host. Text from its disk is escaped."""
+"""``rescue plan`` and ``rescue runbook``: how to rebuild a host. Text from the old disk is untrusted, so it is escaped."""
 
 from __future__ import annotations
 
@@ -58,7 +58,7 @@ def plan(
     from redkeep.rescue import plan as rescue_plan
     from redkeep.rescue.notextracted import missing_data
 
-    planned = run(
+    result = run(
         lambda approve, emit: rescue_plan.plan(
             source,
             out,
@@ -70,11 +70,11 @@ def plan(
             emit=emit,
         )
     )
-    show(planned, json, _planned_text)
-    undecided = any(instance["undecided"] for instance in planned["redis"])
-    if planned["unreplayed_journal"] or undecided or missing_data(planned["not_taken"]):
+    show(result, json, _plan_summary)
+    undecided = any(deployment["undecided"] for deployment in result["redis"])
+    if result["unreplayed_journal"] or undecided or missing_data(result["not_taken"]):
         return ERRORS_FOUND
-    return INCOMPLETE if planned["not_finished"] else 0
+    return INCOMPLETE if result["not_finished"] else 0
 
 
 def runbook(
@@ -114,18 +114,17 @@ def runbook(
     show(result, json, _runbook_text)
 
 
-def _planned_text(plan: dict[str, Any]) -> str:
-    """Formats a summary; details are in REBUILD.md."""
+def _plan_summary(plan: dict[str, Any]) -> str:
     from redkeep.cli.commands.rescue.report import missing_data_text, paragraphs
 
     written = f"{len(plan['written'])} written" if plan["written"] else "all of them were there already"
     lines = [f"{clean(plan['out'])}: {len(plan['files'])} files ({written}); begin with REBUILD.md"]
-    for instance in plan["redis"]:
-        data = f", data of {', '.join(instance['data'])}" if instance["data"] else ""
-        lines.append(f"{instance['file']}: {instance['mode']}, port {instance['port']}{clean(data)}")
-        if instance["undecided"]:
+    for deployment in plan["redis"]:
+        data = f", data from {', '.join(deployment['data'])}" if deployment["data"] else ""
+        lines.append(f"{deployment['file']}: {deployment['mode']}, port {deployment['port']}{clean(data)}")
+        if deployment["undecided"]:
             lines.append("  STOP: choose the data first (REBUILD.md, section 4):")
-            lines += [f"    {clean(path)}" for path in instance["undecided"]]
+            lines += [f"    {clean(path)}" for path in deployment["undecided"]]
     lines.append(f"nginx lines to review: {len(plan['look_at'])}. Secrets to replace: {len(plan['rotate'])}.")
     if plan["not_finished"]:
         lines.append("Reading these files took too long, so their settings and data are not in the plan:")

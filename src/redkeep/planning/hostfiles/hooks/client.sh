@@ -1,4 +1,4 @@
-# ---------------------------------------------------------------- client.sh: queries to servers, and gate.env
+# ---------------------------------------------------------------- client.sh: server queries and node settings
 # Included in every script that sends commands to servers. SELF is that script's file, NODE the node's folder.
 # Addresses are written HOST,PORT, because IPv6 addresses contain colons.
 
@@ -16,8 +16,8 @@ append_request() {
 }
 
 # raw_query HOST PORT COMMAND...: sets REPLY to the raw reply, without starting a process. Connecting blocks until the
-# kernel gives up, so the caller needs its own timeout. A final invalid request makes the server disconnect, because a
-# Valkey Sentinel has no QUIT.
+# kernel gives up, so the caller needs its own timeout. An invalid request is sent last to make the server disconnect,
+# because a Valkey Sentinel has no QUIT.
 raw_query() {
     local fd REQUESTS=
     REPLY=
@@ -96,15 +96,15 @@ has_slots() {
     return 1
 }
 
-# may_be_replica_of ID WORD...: true if this line of nodes.conf is a replica of the primary ID. Also true for a
-# primary without slots, since nodes.conf may still list one of our replicas that way.
+# may_be_replica_of ID WORD...: true if this line of nodes.conf describes a replica of the primary ID. Also true for a
+# primary without slots, since nodes.conf might still list a replica of ID as such a primary.
 may_be_replica_of() {
     [ "${5-}" != "$1" ] || return 0
     [[ ,${4-}, == *,master,* && ,${4-}, != *,myself,* ]] && ! has_slots "${@:2}"
 }
 
-# load_settings WORD...: reads NODE/conf/gate.env, which the server's user may be unable to open. So root only opens the
-# file, and then runs the hook again as that user, with the same WORDs and the open file.
+# load_settings WORD...: reads the node's settings from NODE/conf/gate.env. The server's user might be unable to open
+# that file. So root opens it, and then runs this script again as that user, with the same WORDs and the open file.
 load_settings() {
     local owner group text=
     if [ -z "${GATE_SETTINGS_OPEN-}" ]; then

@@ -1,10 +1,10 @@
 #!/usr/bin/env bash
 # supervise N COMMAND...: keeps the server of node folder N running without systemd (local deployments, demos).
 #
-# Returns as soon as the supervisor has detached. The supervisor runs gate.sh, then COMMAND in N/data. When the
-# server exits, it repeats both after 1 s, or up to 5 s if the server keeps failing. It logs to N/data/supervisor.log.
-# On SIGTERM it runs switchover.sh, stops the server (with SIGKILL after 20 s) and exits. The supervisor's process ID
-# is in N/data/supervisor.pid.
+# Returns as soon as the supervisor has detached. The supervisor runs gate.sh, which waits until a start is safe, and
+# then COMMAND in N/data. When the server exits, the supervisor repeats both after 1 s, or up to 5 s if the server keeps
+# failing. On SIGTERM the supervisor runs switchover.sh, stops the server (with SIGKILL after 20 s) and exits.
+# It writes supervisor.log and supervisor.pid in N/data.
 #
 # Needs bash, coreutils, and util-linux (flock, setsid).
 set -u
@@ -37,7 +37,7 @@ unset SUPERVISOR_STARTS
 log() { printf '%(%F %T)T supervise: %s\n' -1 "$*" >&2; }
 
 CHILD=0
-# run COMMAND...: runs it as a child that does not inherit the lock and that can be stopped while we wait.
+# run COMMAND...: runs the command in the background and waits, so that signals are handled. It does not inherit the lock.
 run() {
     "$@" 9>&- &
     CHILD=$!
@@ -68,7 +68,7 @@ stop() {
 }
 trap stop TERM INT HUP
 
-# A server may outlive its supervisor: wait until it exits. Check its working directory, since pids are reused.
+# A server might outlive its supervisor: wait until it exits. Check its working directory, since pids are reused.
 if [ -e server.pid ] && CHILD=$(<server.pid) && [ -n "$CHILD" ] && [ "/proc/$CHILD/cwd" -ef . ]; then
     log "the server already runs as process $CHILD"
     while kill -0 "$CHILD" 2>/dev/null; do sleep_for 0.2; done
