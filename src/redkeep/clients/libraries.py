@@ -11,9 +11,9 @@ from typing import Final
 
 from redkeep.errors import UsageError
 
-#: The environment variable that the settings read the password from.
+#: The environment variable from which the generated client code reads the password.
 PASSWORD_VARIABLE: Final = "REDIS_PASSWORD"
-#: The expression that reads this variable, by language.
+#: Programming language -> the expression that reads this variable.
 _GETENV = {
     "dotnet": f'Environment.GetEnvironmentVariable("{PASSWORD_VARIABLE}")',
     "go": f'os.Getenv("{PASSWORD_VARIABLE}")',

@@ -1,4 +1,4 @@
-"""``redkeep demo``: runs a drill on a temporary local deployment."""
+"""``redkeep demo``: runs a drill (a failure test) on a temporary deployment on this computer."""
 
 from __future__ import annotations
 

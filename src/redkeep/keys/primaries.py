@@ -25,7 +25,7 @@ from redkeep.wire.client import Client, direct
 
 #: Timeout for one batch of commands.
 _TIMEOUT_SECONDS = 60.0
-#: Error codes of a node that does not own the key, or does not own it yet.
+#: Error codes with which a Cluster node says: send this command to another node, or send it later.
 REDIRECTED = frozenset({"MOVED", "ASK", "TRYAGAIN", "CLUSTERDOWN"})
 #: Maximum number of attempts for a command while its hash slot moves, and the time between attempts.
 _MAX_ATTEMPTS, _RETRY_SECONDS = 100, 0.1
@@ -57,7 +57,7 @@ class Primary:
 
     @property
     def exact_expiry(self) -> bool:
-        """Whether the node has PEXPIRETIME (absolute time), and not only PTTL (remaining time)."""
+        """Whether the node can report exact expiry times (PEXPIRETIME), and not only the remaining time (PTTL)."""
         return self.engine.supports(Capability.EXPIRETIME)
 
     @property
@@ -156,7 +156,7 @@ class Primaries:
                     hint = "--db N copies one database into database 0; repeat it for each one if no key names overlap"
                 else:
                     what = f"there are keys in database {database}, but this server has no such database: {error.what}"
-                    hint = f"raise `databases` there above {database} and restart it, or copy one database: --db N"
+                    hint = f"set `databases` to more than {database} and restart the server, or copy one database: --db N"
                 raise RefusedError(what, where=node.name, next=hint) from None
             node.database = database
 
@@ -168,14 +168,14 @@ class Primaries:
             except ReplyError as error:
                 if error.code not in REDIRECTED:
                     raise
-                refused = error
+                last_error = error
             await asyncio.sleep(_RETRY_SECONDS)
             seed = next((node for node in self.nodes if not node.client.closed), None)
             if seed and self.connect_peer:
                 database = seed.database
                 self.nodes, self.slots = await _slot_owners(seed, self.connect_peer, self.nodes)
                 await self.select(database)
-        what = f"the Cluster's hash slots keep moving: {refused.what}"
+        what = f"the Cluster's hash slots keep moving: {last_error.what}"
         raise WireError(what, where=self.title, next="run the command again when no hash slots are moving")
 
 
@@ -190,7 +190,7 @@ async def primaries_at_url(
     Raises ``UsageError``, ``WireError`` and ``RefusedError``.
     """
     target = parse_target(url)
-    # The visitor (observe/visits.py) connects to an address, detects TLS, and logs in if that is safe.
+    # The visitor connects to an address, detects TLS, and logs in if that is safe. A visit is the result of that.
     visitor = visitor_for([target], access)
     visitor.route = route
     async with contextlib.AsyncExitStack() as stack:
@@ -202,7 +202,7 @@ async def primaries_at_url(
                 raise WireError(visit.detail, where=name, next="is the server running, and is that its port?")
             # "withheld" means that sending the password was unsafe. The detail says which option allows it anyway.
             if visit.login == "withheld":
-                hint = "pass that option if you accept the risk"
+                hint = "if you accept the risk, add the option that this error names"
                 raise RefusedError(visit.login_detail, where=name, next=hint)
             if visit.tls and not (visit.certificate and visit.certificate.trusted):
                 hint = "give the CA that signed the certificate with --ca FILE"
@@ -224,14 +224,14 @@ async def primaries_at_url(
         first = await connect(address)
         if write and first.info.get("role") == "slave" and first.info.get("cluster_enabled") != "1":
             host, port = first.info.get("master_host", "?"), first.info.get("master_port", "?")
-            what, hint = "that is a replica, which takes no writes", f"specify its primary, {host}:{port}"
+            what, hint = "that is a replica, which accepts no writes", f"specify its primary, {host}:{port}"
             raise UsageError(what, where=str(target.address), next=hint)
         yield await _connect_all(str(target), first, connect_peer)
 
 
 @contextlib.asynccontextmanager
 async def primaries_of_file(spec: Spec, file: Path, approve: Approve) -> AsyncIterator[Primaries]:
-    """Connects to the deployment of a deployment file, through the sessions with its hosts.
+    """Connects to the deployment of a deployment file, through the SSH connections to its hosts.
 
     Raises ``UsageError`` if no primary is running, and any error from opening the deployment.
     """
@@ -282,7 +282,6 @@ def _running_nodes(state: State) -> list[tuple[DesiredNode, NodeView]]:
 
 
 async def primaries_of_client(title: str, client: Client) -> Primaries:
-    """Wraps an existing connection to a single server."""
     return Primaries(title, [await _read_primary(client, title)])
 
 

@@ -1,8 +1,8 @@
-"""Keeps a crash of the new server from losing the migrated keys.
+"""Protects the migrated keys against a crash of the new server.
 
 A full synchronization leaves no snapshot on disk. After a crash, the new server would start empty, and the old server
-would replicate the empty dataset. So the keys are written to disk before the cutover. Also, a new server without
-replicas keeps an append-only file until the migration ends (``Sides.disk_settings``).
+would replicate the empty dataset. So the keys are written to disk before the servers swap roles. Also, a new server
+without replicas keeps an append-only file until the migration ends (``Sides.disk_settings``).
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ from redkeep.run.steps.processes import stop
 from redkeep.wire import replies
 
 #: The fields of INFO that show whether a snapshot or an append-only file is being written.
-_WRITING = ("rdb_bgsave_in_progress", "aof_rewrite_in_progress", "aof_rewrite_scheduled")
+_BUSY_FIELDS = ("rdb_bgsave_in_progress", "aof_rewrite_in_progress", "aof_rewrite_scheduled")
 
 
 async def write_to_disk(sides: Sides) -> None:
@@ -32,8 +32,8 @@ async def write_to_disk(sides: Sides) -> None:
     async def wait(node: DesiredNode) -> dict[str, str]:
         while True:
             info = replies.info(await fleet.call(node, "INFO", "persistence"))
-            # A failed rewrite stays scheduled.
-            if info["aof_last_bgrewrite_status"] != "ok" or all(info[name] == "0" for name in _WRITING):
+            # After a failed rewrite, aof_rewrite_scheduled stays 1, so do not wait for it.
+            if info["aof_last_bgrewrite_status"] != "ok" or all(info[name] == "0" for name in _BUSY_FIELDS):
                 return info
             await asyncio.sleep(0.02)
 
@@ -44,7 +44,7 @@ async def write_to_disk(sides: Sides) -> None:
             await (await fleet.client(node)).pipeline([("BGSAVE", "SCHEDULE")])
             info = await wait(node)
         if {info["rdb_last_bgsave_status"], info["aof_last_bgrewrite_status"]} != {"ok"}:
-            hint = "make room on its disk (redkeep log shows the error), then repeat the command"
+            hint = "make room on the server's disk (redkeep log shows the error), then repeat the command"
             raise EngineError("the server cannot write its keys to disk", where=node.name, next=hint)
 
     running_nodes = sides.state.observed.views
@@ -63,8 +63,8 @@ async def recover_new_server(sides: Sides) -> None:
     """Starts the new server if it is down. If it crashed while the servers swapped roles, also chooses a primary.
 
     After such a crash, the start script ``gate.sh`` delays the server's start until a failover. That failover never
-    comes, because the Sentinels are not monitoring. So this function makes the server with the newest writes the
-    primary. That is the old server, unless another server of the deployment has a higher replication offset.
+    comes, because the Sentinels do not monitor during the swap. So this function makes the server with the newest writes
+    the primary. That is the old server, unless another server of the deployment has a higher replication offset.
     """
     node, desired, fleet = sides.new_node, sides.state.desired, sides.deployment.fleet
     others = [n for n in desired.servers if n != node and n.name in sides.state.observed.views]
@@ -88,7 +88,7 @@ async def recover_new_server(sides: Sides) -> None:
         set_role = (
             f"sed -i '/^replicaof /d' node.conf && echo replicaof {shlex.quote(host)} {port} >>node.conf"
         )
-        # With the file gate.returns, gate.sh would make this server the primary again.
+        # If the file gate.returns remained, gate.sh would make this server the primary again.
         await _in_data_folder(sides, f"{set_role} && rm -f gate.returns")
         for other in others:
             upstream = ("NO", "ONE") if other == primary else primary.announced

@@ -15,10 +15,10 @@ from redkeep.model.process import Package
 from redkeep.model.values import Value
 
 #: A release line: major and minor version.
-Line = tuple[int, int]
+ReleaseLine = tuple[int, int]
 
 #: The last day on which a release line gets fixes; ``None``: not known yet.
-_ENDS: dict[Flavor, dict[Line, date | None]] = {
+_END_OF_LIFE: dict[Flavor, dict[ReleaseLine, date | None]] = {
     # Redis maintains the three newest lines, plus those in its security policy: 6.2, 7.2 and 7.4 had fixes in August
     # 2026, 8.0 had none after February.
     "redis": {
@@ -45,18 +45,18 @@ _ENDS: dict[Flavor, dict[Line, date | None]] = {
 class Vulnerability(Value):
     """A vulnerability that can be exploited over the network.
 
-    ``fixed`` has the patch release with the fix, for each release line. Newer lines are not affected, and other lines
-    that are not listed have no fix. ``tls`` is true if only servers with a TLS port are affected. ``pre_auth`` is
+    ``fixed`` has the patch release with the fix, for each release line. Lines newer than all of these are not affected.
+    Other unlisted lines have no fix. ``tls`` is true if only servers with a TLS port are affected. ``pre_auth`` is
     true if an attacker needs no password.
     """
 
     id: str
     what: str
-    fixed: Mapping[Flavor, Mapping[Line, int]]
+    fixed: Mapping[Flavor, Mapping[ReleaseLine, int]]
     tls: bool = False
     pre_auth: bool = False
 
-    def fix(self, engine: Engine) -> str | None:
+    def fixed_in(self, engine: Engine) -> str | None:
         """Returns the release with the fix, ``""`` if the engine's line has none, or ``None`` if it is not affected."""
         lines = self.fixed.get(engine.flavor)
         line = (engine.version.major, engine.version.minor)
@@ -72,7 +72,7 @@ VULNERABILITIES = (
     # Advisory and releases of October 2025; Redis 8.4 and Valkey 9.0 came after it.
     Vulnerability(
         "CVE-2025-49844",
-        "anyone who may run a script can run code on the host",
+        "anyone with permission to run a script can run code on the host",
         {
             "redis": {(6, 2): 20, (7, 2): 11, (7, 4): 6, (8, 0): 4, (8, 2): 2},
             "valkey": {(7, 2): 11, (8, 0): 6, (8, 1): 4},
@@ -97,10 +97,10 @@ VULNERABILITIES = (
         tls=True,
         pre_auth=True,
     ),
-    # Release notes of July 2026. They do not mention the fixed 7.2 release, so 7.2 is not checked (patch 0).
+    # Release notes of July 2026. They name no fixed release of 7.2, so patch 0 makes all of 7.2 count as fixed.
     Vulnerability(
         "CVE-2026-56684",
-        "a client that may kill other connections can run code on the host through the TLS port",
+        "a client with permission to kill other connections can run code on the host through the TLS port",
         {"valkey": {(7, 2): 0, (8, 0): 10, (8, 1): 9, (9, 0): 5, (9, 1): 1}},
         tls=True,
     ),
@@ -131,21 +131,21 @@ _DISTRIBUTIONS: dict[tuple[str, str], date] = {
 }
 
 #: Vendors that package upstream releases, so that the package version is the server's real version.
-_UPSTREAM = re.compile(r"redis\.(?:com|io)|redis ?labs|remi|percona|bitnami", re.IGNORECASE)
+_UPSTREAM_VENDORS = re.compile(r"redis\.(?:com|io)|redis ?labs|remi|percona|bitnami", re.IGNORECASE)
 
 
-def end_of_fixes(engine: Engine) -> date | None:
+def engine_end_of_life(engine: Engine) -> date | None:
     """Returns the end-of-life date, if known. Versions older than the table get the date of its oldest line."""
-    ends = _ENDS[engine.flavor]
+    ends = _END_OF_LIFE[engine.flavor]
     line = (engine.version.major, engine.version.minor)
     return ends[min(ends)] if line < min(ends) else ends.get(line)
 
 
-def end_of_distribution(system: str, version: str) -> date | None:
+def distribution_end_of_life(system: str, version: str) -> date | None:
     """Returns the end of support for the ID and VERSION_ID of os-release, or ``None`` if unknown."""
     return _DISTRIBUTIONS.get((system, version)) or _DISTRIBUTIONS.get((system, version.partition(".")[0]))
 
 
 def is_distro_package(package: Package) -> bool:
     """Whether a distribution built the package. Distributions backport fixes without changing the version number."""
-    return not _UPSTREAM.search(f"{package.vendor} {package.version}")
+    return not _UPSTREAM_VENDORS.search(f"{package.vendor} {package.version}")

@@ -14,7 +14,7 @@ from redkeep.model.values import Value
 
 StepStatus = Literal["done", "failed"]
 
-#: Kinds of questions. ``--yes`` answers only ``ordinary`` ones. The others need an interactive answer, a specific
+#: ``--yes`` answers only ``ordinary`` questions. The others need an interactive answer, a specific
 #: option, or a line in the deployment file. The kind ``applications`` is for a change after which applications lose
 #: access unless they are reconfigured.
 ApprovalKind = Literal["ordinary", "host-key", "risk", "clear-text", "applications"]
@@ -38,7 +38,7 @@ class StepDone(Value):
 
 
 class Note(Value):
-    """One line that a person should see."""
+    """One line of text for the user."""
 
     text: str
 

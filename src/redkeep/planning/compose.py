@@ -33,7 +33,7 @@ class HostCertificate(Value):
 
 
 class ComposeInputs(Value):
-    """The inputs of ``compose``. ``installed`` and ``certificates`` are by host, and omit hosts that have none yet."""
+    """The inputs of ``compose``. The keys of ``installed`` and ``certificates`` are the hosts that have one already."""
 
     spec: Spec
     membership: Membership
@@ -48,10 +48,10 @@ class ComposeInputs(Value):
     installed: Mapping[str, Installed]
     certificates: Mapping[str, HostCertificate]
     systemd: bool
-    #: announced host and port of the current primary; ``None``: use the planned primary
+    #: the address that the current primary gives to other nodes; ``None``: use the planned primary
     primary: tuple[str, int] | None
     secrets_file: bytes = field(repr=False)
-    #: node -> the engine that it keeps running until it is restarted, although the host's package was upgraded
+    #: node -> the old version that it still runs after an upgrade of the host's package, until its next restart
     retained_engines: Mapping[str, Engine] = field(default_factory=dict)
     #: node -> the run ID of the process that is to be restarted
     to_restart: Mapping[str, str] = field(default_factory=dict)
@@ -160,7 +160,7 @@ def _desired_node(inputs: ComposeInputs, placed: PlacedNode) -> DesiredNode:
     sentinel = placed.kind == "sentinel"
     paths = layout.node(placed.port, sentinel=sentinel)
     installed = inputs.installed.get(placed.host)
-    if installed is None:  # use a placeholder; only the paths of a package are known before it is installed
+    if installed is None:  # assume a package's paths until the installation shows the real ones
         expected = inputs.expected_engine
         cli = f"/usr/bin/{expected.cli}" if inputs.engine_request.source == "package" else None
         installed = Installed(f"/usr/bin/{expected.server}", cli, expected)
@@ -235,7 +235,7 @@ def _gate_settings(inputs: ComposeInputs, placed: PlacedNode, installed: Install
         mode=spec.mode,
         address=host.announce,
         port=placed.port,
-        # Sorted, because the placement order changes when a node turns out to be in another shard.
+        # Sorted, because the order of the servers changes when one moves to another shard, and the file must not change.
         peers=tuple(sorted(inputs.announced(n) for n in inputs.all_nodes.servers if n != placed)),
         server=installed.server,
         aliases=tuple(sorted({host.private, host.public, host.client_announce} - {host.announce, ""})),

@@ -17,9 +17,9 @@ from redkeep.planning.takeover import takeover_steps
 
 
 def steps_left(desired: Desired, observed: Observed) -> tuple[Step, ...]:
-    """Returns the steps that ``apply`` would run. Empty if a host or node is unreachable.
+    """Returns the steps that ``apply`` would run. Empty if a host or node does not answer (a refused login is an answer).
 
-    Raises ``RedkeepError`` if the deployment file asks for something that is refused.
+    Raises ``RedkeepError`` if the deployment file asks for a change that Redkeep refuses.
     """
     answers = [*observed.hosts.values(), *observed.nodes.values()]
     if any(isinstance(a, Unreachable) and not has_other_credentials(a) for a in answers):
@@ -31,11 +31,11 @@ def plan(desired: Desired, observed: Observed) -> Plan:
     """Returns the remaining steps. If they are interrupted at any point, planning again returns the rest."""
     steps = [*close_connection_steps(desired, observed)]
     steps += provision_steps(desired, observed)
-    if observed.adopted:  # nodes that were set up by hand; the rest is planned after their takeover
+    if observed.adopted:  # nodes that Redkeep did not create: take them over, and plan the rest later
         return Plan.of([*steps, *takeover_steps(desired, observed)])
     if desired.spec.mode == "cluster":
         steps += cluster_steps(desired, observed)
-        if desired.final:  # interrupted slot moves are repaired only while nodes leave or shards join
+        if desired.final:  # repair interrupted slot moves only while nodes leave or shards join
             steps += settle_steps(desired, observed)
         steps += scaling_steps(desired, observed)
     else:

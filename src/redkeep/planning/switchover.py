@@ -18,7 +18,7 @@ from redkeep.model.values import Value
 from redkeep.planning.desired import Desired, DesiredNode
 from redkeep.planning.placing.placement import majority
 
-#: No server listens at this address. A replica of this address accepts no writes, and keeps its data.
+#: An address where no server listens. A server that replicates from it accepts no writes, and keeps its data.
 NOWHERE = Address("127.0.0.1", 1)
 #: Maximum replication lag of a candidate: the amount that it can catch up while writes are paused.
 MAX_LAG_BYTES = 16 * 1024**2
@@ -29,7 +29,7 @@ _LAG_UNIT_BYTES = 1024**2
 
 
 class PrimaryChange(Value):
-    """A primary and the replica that takes over, by name."""
+    """The node names of a primary and of the replica that replaces it."""
 
     shard: int
     primary: str
@@ -57,14 +57,12 @@ def primary_of_shard(desired: Desired, observed: Observed, shard: int) -> Desire
 
 
 def replica_to_promote(desired: Desired, observed: Observed) -> DesiredNode | None:
-    """Returns the server to promote if all servers are replicas and no failover will come.
+    """Returns the server to promote if all servers that answer are replicas and no automatic failover is expected.
 
-    Normally this is the replica with the highest offset. The result is ``None`` if a primary may still exist: a
-    replica's primary is unreachable but not declared lost, or it is a server outside the deployment that may still
-    send data.
+    Normally this is the replica with the highest offset. The result is ``None`` if a primary might still exist: a
+    replica's primary is unreachable but not declared lost (--lost), or is outside the deployment and might still run.
 
-    There is one exception. If a switchover was interrupted and its candidate is unreachable, the old primary is
-    returned.
+    Exception: if a switchover was interrupted and its candidate is unreachable, the result is the old primary.
     """
     views = desired.answering_servers(observed)
     if any(view.primary is None for _, view in views):
@@ -110,7 +108,7 @@ def is_writable(desired: Desired, observed: Observed) -> bool:
 
 
 def check_roles_known(desired: Desired, observed: Observed, nodes: Iterable[DesiredNode]) -> None:
-    """Raises ``RefusedError`` for a node that does not answer and may still be the primary."""
+    """Raises ``RefusedError`` for a node that does not answer and might still be the primary."""
     for node in nodes:
         shard_servers = [n for n in desired.servers if n.shard == node.shard]
         if observed.views.get(node.name) is None and not any(is_primary(observed, n) for n in shard_servers):
@@ -151,7 +149,7 @@ def choose_candidate(
 
     - ``to`` is the name of the only replica to consider.
     - ``elsewhere`` excludes the replicas on the primary's host.
-    - ``one_way`` accepts a replica with a newer engine, from which the old primary cannot do a full sync afterwards.
+    - ``one_way`` accepts a replica with a newer version, although the old primary cannot load that version's data.
     """
     shard = f"shard {primary.shard + 1}"
     if blockers := "; ".join(_shard_obstacles(desired, observed, primary)):
@@ -214,8 +212,8 @@ def promotion_obstacles(
 ) -> Iterator[str]:
     """Yields the reasons why this replica cannot be promoted, as phrases that follow its name.
 
-    ``named`` is true if the user asked for this replica, which overrides the settings that only apply to automatic
-    failovers. ``choose_candidate`` explains ``one_way``.
+    ``named`` is true if the user asked for this replica; settings that only restrict automatic failovers are then
+    ignored. ``choose_candidate`` explains ``one_way``.
     """
     view, primary_view = observed.views.get(replica.name), observed.views.get(primary.name)
     if view is None:
@@ -244,7 +242,7 @@ def promotion_obstacles(
         old_primary = view.cluster.me.primary_id
         up = [n for n in voters if n.id == old_primary or (n.link_up and not n.flags & {"fail", "fail?"})]
         if len(up) < majority(len(voters)):
-            yield f"sees {len(up)} of {len(voters)} primaries, and a majority has to vote"
+            yield f"reaches only {len(up)} of {len(voters)} primaries, and a majority has to vote"
 
 
 def setting_against_promotion(desired: Desired, replica: NodeView, *, named: bool = False) -> str:
@@ -304,21 +302,21 @@ def restoring_switchovers(desired: Desired, observed: Observed) -> tuple[Primary
 
 
 def _primary_imbalance(desired: Desired, observed: Observed) -> str:
-    """Returns a note if a host or zone has more primaries than planned. Otherwise empty."""
+    """Returns a note if a host or zone has more primaries than the planned maximum, or else an empty string."""
     if not restoring_switchovers(desired, observed):
         return ""
-    now = [n for n in desired.servers if is_primary(observed, n)]
+    current = [n for n in desired.servers if is_primary(observed, n)]
     planned = [n for n in desired.servers if n.initial_role == "primary"]
     hosts = desired.spec.hosts
     for kind, group_of in (
         ("host", {h.name: h.name for h in hosts}),
         ("zone", {h.name: h.zone for h in hosts}),
     ):
-        counts = Counter(group_of[n.host] for n in now if group_of[n.host])
+        counts = Counter(group_of[n.host] for n in current if group_of[n.host])
         planned_counts = Counter(group_of[n.host] for n in planned if group_of[n.host])
         for name, count in counts.most_common(1):
             if count > max(planned_counts.values(), default=0):
-                return f"{kind} {name} has {count} of {len(now)} primaries"
+                return f"{kind} {name} has {count} of {len(current)} primaries"
     return ""
 
 
@@ -330,8 +328,8 @@ def nodes_exist(desired: Desired, change: PrimaryChange) -> bool:
 def needs_new_approval(desired: Desired, observed: Observed, change: PrimaryChange) -> bool:
     """Whether an interrupted switchover needs new approval.
 
-    In standalone mode, applications use the primary's address. So if the old primary still has its role, only the user
-    may change that.
+    In standalone mode, applications use the primary's address. So if the replica was not promoted yet, the user must
+    confirm the switchover again.
     """
     return desired.spec.mode == "standalone" and not is_primary(observed, desired.node(change.replica))
 
@@ -339,14 +337,14 @@ def needs_new_approval(desired: Desired, observed: Observed, change: PrimaryChan
 def primary_hints(
     desired: Desired, observed: Observed, unfinished: Sequence[PrimaryChange] = ()
 ) -> tuple[str, ...]:
-    """Returns hints about a blocked or missing primary, interrupted switchovers, and unevenly spread primaries."""
+    """Returns hints about a primary that is missing or waits to start, interrupted switchovers, and uneven primaries."""
     for node in desired.all_servers:
         facts = observed.facts.get(node.host)
         if facts and node.paths.name in facts.awaiting_majority:
             unreachable = [host for host in observed.hosts if host not in observed.facts]
             options = " ".join(f"--lost {host}" for host in unreachable)
             hosts = ", ".join(unreachable) or "other hosts"
-            hint = f"{node.name} was the primary, and does not start: {hosts} may have newer writes. Start those hosts"
+            hint = f"{node.name} was the primary, and does not start: {hosts} might have newer data. Start those hosts"
             if unreachable:
                 hint += (
                     ". If they are lost for good, replace them in the deployment file, "
@@ -359,7 +357,7 @@ def primary_hints(
             "promotes the replica with the newest data",
         )
     hints = [
-        f"a switchover was interrupted ({change}) before the primary changed; redkeep switchover begins it again"
+        f"a switchover was interrupted ({change}) before the primary changed; redkeep switchover starts it again"
         if needs_new_approval(desired, observed, change)
         else f"a switchover was interrupted ({change}); redkeep apply continues it"
         for change in unfinished

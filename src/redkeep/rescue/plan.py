@@ -1,4 +1,4 @@
-"""``rescue plan``: writes REBUILD.md and the files that it refers to. ``rebuild/`` creates their text."""
+"""``rescue plan``: writes REBUILD.md and the files that it refers to. The modules in ``rebuild/`` create their text."""
 
 from __future__ import annotations
 
@@ -32,8 +32,8 @@ async def plan(
 ) -> dict[str, Any]:
     """Writes the plan into the directory ``out``, and returns the ``--json`` document.
 
-    ``hosts`` are the new hosts, in the syntax of ``redkeep init``. ``ssh_from`` is the address that the new security
-    group allows to connect by SSH. A rerun overwrites edited files only if ``force`` is true.
+    ``hosts`` are the new hosts, in the syntax of ``redkeep init``. The new security group allows SSH from the address
+    ``ssh_from``. A rerun overwrites edited files only if ``force`` is true.
 
     Raises ``UsageError``, ``UnreadableData`` and ``RefusedError`` (``out`` is inside the old disk, or a file was
     edited).

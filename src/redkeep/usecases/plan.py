@@ -50,7 +50,7 @@ class PlanReport(Value):
     survives: tuple[Survival, ...]
     #: the rules that the cloud's security group needs
     firewall_rules: tuple[InboundRule, ...]
-    #: which addresses the servers announce, and why
+    #: which addresses the servers give to other nodes, and why
     address_reason: str
     #: "on" or "off", followed by the reason
     tls: str
@@ -62,7 +62,7 @@ class PlanReport(Value):
     suggestions: tuple[str, ...]
     #: changes that applications must adapt to
     applications: tuple[str, ...]
-    #: estimated data to move between shards, and to copy to new replicas
+    #: estimated amount of data that moves between shards (``moves``), and that new replicas copy (``copies``)
     moves: TransferSize
     copies: TransferSize
     #: the servers of each shard, beginning with the primary; empty unless the deployment is new
@@ -119,8 +119,8 @@ async def plan(spec: Spec, file: Path, *, approve: Approve, adopt: str | None = 
 async def observe_with_restarts(deployment: Deployment) -> State:
     """Observes the deployment, and adds the remaining nodes of an interrupted restart to the desired state."""
     state = await deployment.observe()
-    if left := restarts_left(deployment.unfinished, state.observed):
-        deployment.to_restart = left
+    if remaining := restarts_left(deployment.unfinished, state.observed):
+        deployment.to_restart = remaining
         state = await deployment.observe()
     return state
 
@@ -132,10 +132,10 @@ def plan_report(deployment: Deployment, state: State, removed_hosts: Sequence[st
     """
     spec, desired, observed = deployment.spec, state.desired, state.observed
     steps = whole_plan(desired, observed)
-    # After ``redkeep release`` the hosts have no identity file, so running servers also count as a deployment.
+    # After ``redkeep release`` the hosts have no record of the deployment, so also look for running servers.
     existing = stored_membership(observed.hosts) is not None or bool(observed.views)
     hosts_with_old_servers = (*deployment.returned_hosts, *removed_hosts)
-    # A takeover of existing servers stores its last step as an unfinished switchover. Do not report that one.
+    # A takeover of existing servers stores its last step as an unfinished switchover, but nothing was interrupted.
     switchovers = () if observed.adopted else deployment.unfinished.switchover
     roles = _roles_after_plan(state, steps) or None
     return PlanReport(
@@ -178,17 +178,17 @@ def _notes(
     for name, facts in observed.facts.items():
         kernel = facts.kernel  # in a container, the kernel's settings are read-only
         if kernel.get("vm.overcommit_memory") == "0" and "vm.overcommit_memory:read-only" in kernel:
-            yield f"{name}: vm.overcommit_memory is 0, and Redkeep cannot change it. Snapshots may fail when memory is low"
+            yield f"{name}: vm.overcommit_memory is 0, and Redkeep cannot change it. Snapshots might fail when memory is low"
     for name, facts in observed.facts.items():
         if facts.root and facts.systemd and "nft" not in facts.tools and not state.tls.on:
             yield (
                 f"{name}: nft does not work there. While a server is stopped, any user of that host can listen on its port "
-                "and gets the passwords that are sent to it. Install nftables there, or use an engine with TLS"
+                "and read the passwords that are sent to it. Install nftables there, or use an engine with TLS"
             )
     yield from deployment.local_state.notes
     yield from unreachable_host_notes(state.desired, observed)
     if existing and not identities(observed.hosts) and not observed.adopted:
-        yield "these servers run without Redkeep (redkeep release): redkeep apply operates them again"
+        yield "these servers run without Redkeep (redkeep release): redkeep apply manages them again"
     for host in hosts_with_old_servers:
         yield (
             f"{host} could not be reached when it was removed from the deployment: apply stops its old servers first, and "
@@ -213,15 +213,15 @@ def _notes(
             )
             break
     yield unused_hosts(with_network_zones(spec, observed.hosts), deployment.placement)
-    if evicted := eviction_risk(memory_overflows(state.desired, observed)):
-        yield evicted.what
+    if risk := eviction_risk(memory_overflows(state.desired, observed)):
+        yield risk.what
     yield engine.warning()
     if spec.mode == "sentinel":
         yield publishing_note(engine)
 
 
 def application_impact(deployment: Deployment, state: State, plan: Plan) -> tuple[str, ...]:
-    """Returns the changes that applications must adapt to. Omits a rotation in progress, which was already approved."""
+    """Returns the changes that applications must adapt to. Omits those of a password or CA rotation that has begun."""
     rotating = deployment.secrets_file.phases
     lines = application_changes(state.desired, state.observed, plan, rotating=rotating)
     ca_pairs = _ca_pairs(state)
@@ -259,7 +259,7 @@ def _roles_after_plan(state: State, plan: Plan) -> dict[str, Role]:
 
 
 def _unresponsive(state: State, plan: Plan) -> Iterator[Finding]:
-    """Yields a warning for each node that may be running but does not answer. Its steps cannot be planned."""
+    """Yields a warning for each node that might be running but does not answer. Its steps cannot be planned."""
     starting = {s.node for s in plan if s.action in ("start", "start-anew", "restart")}
     for node in state.desired.nodes:
         view = state.observed.nodes.get(node.name)

@@ -17,7 +17,7 @@ from redkeep.watch.incidents import NO_WRITES_ALERT_S, Incident
 
 #: Seconds for which writes are paused: long enough for an alert.
 _PAUSE_S = NO_WRITES_ALERT_S + 2
-#: Seconds to wait for the recovery message. Recent incidents delay it.
+#: Seconds to wait for the recovery message. After recent incidents, redkeep watch sends that message later.
 _TIMEOUT_S = 900.0
 
 
@@ -31,13 +31,13 @@ async def drill(spec: Spec, file: Path, *, approve: Approve, emit: Emit) -> Inci
         raise RefusedError(
             f"the Sentinels would treat a pause of {_PAUSE_S:.0f} s as a failure",
             where=f"{file}: failover",
-            next="redkeep watch --test sends a message without a fault",
+            next="redkeep watch --test sends a test message, and pauses nothing",
         )
-    _, watched = history.read(file, spec.name, now() - MAX_SILENCE_S)
-    _, last_alive = watched[-1] if watched else (0.0, 0.0)
+    _, periods = history.read(file, spec.name, now() - MAX_SILENCE_S)
+    _, last_alive = periods[-1] if periods else (0.0, 0.0)
     if now() - last_alive > MAX_SILENCE_S / 2:
         raise RefusedError(
-            "redkeep watch does not run", where=str(file), next="start it: redkeep watch --install"
+            "redkeep watch is not running", where=str(file), next="start it: redkeep watch --install"
         )
     if spec.alerts is None or not spec.alerts.to:
         raise RefusedError(
@@ -61,9 +61,7 @@ async def drill(spec: Spec, file: Path, *, approve: Approve, emit: Emit) -> Inci
         began = now()
         await deployment.fleet.call(node, "CLIENT", "PAUSE", int(_PAUSE_S * 1000), "WRITE")
         emit(
-            Note(
-                f"{node.name} pauses writes for {_PAUSE_S:.0f} s; the second message comes after the recovery"
-            )
+            Note(f"{node.name} pauses writes for {_PAUSE_S:.0f} s; expect an alert, then a recovery message")
         )
     missing = recipients = [to.env for to in spec.alerts.to]
     while now() - began < _TIMEOUT_S:
@@ -77,5 +75,5 @@ async def drill(spec: Spec, file: Path, *, approve: Approve, emit: Emit) -> Inci
     raise RedkeepError(
         f"messages did not arrive within {_TIMEOUT_S / 60:.0f} minutes",
         where=f"alerts.to: {', '.join(missing)}",
-        next=f"why: journalctl -u redkeep-watch-{spec.name} -n 20; then redkeep watch --test",
+        next=f"see why: journalctl -u redkeep-watch-{spec.name} -n 20; then redkeep watch --test",
     )

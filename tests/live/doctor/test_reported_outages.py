@@ -224,7 +224,7 @@ def test_recreated_sentinels(binary: Binary, tmp_path: Path) -> None:
         diagnose = partial(doctor, f"sentinel://127.0.0.1:{kept.port}/shop")
         until(lambda: diagnose().findings[0].rule == "host-down")
         finding = first_finding(diagnose(), "host-down")
-        assert "Writes: going on." in finding.evidence
+        assert "Writes: working." in finding.evidence
         run_fix(finding)
         until(lambda: len(list_other_sentinels("shop")) == 2, seconds=30)
         until(lambda: not diagnose().of("host-down"), seconds=30)

@@ -82,7 +82,7 @@ def test_host_down_without_quorum(binary: Binary, tmp_path: Path) -> None:
         until(lambda: "1 of 3 Sentinels answer" in doctor(target).of("host-down")[0].why)
         run_fix(doctor(target).only("host-down"))
         until(lambda: role(replica) == "master", seconds=30)
-        until(lambda: all("Writes: going on" in f.evidence for f in doctor(target).of("host-down")))
+        until(lambda: all("Writes: working" in f.evidence for f in doctor(target).of("host-down")))
 
 
 @pytest.mark.report("https://github.com/redis/redis/issues/4723")

@@ -76,5 +76,5 @@ def test_commands_of_other_versions_are_left_out() -> None:
     application = parse_application("deny: [hexpire, commandlog]")
     assert not {"-hexpire", "-commandlog"} & {*application.rules(REDIS_70)}
     assert {"-hexpire", "-commandlog"} <= {*application.rules(VALKEY_91)}
-    with pytest.raises(UsageError, match="limit single commands"):
+    with pytest.raises(UsageError, match="deny individual subcommands"):
         application.rules(REDIS_62)

@@ -173,7 +173,7 @@ INVALID_FILES = [
         "keep one",
     ),
     ("mode: standalone\nhosts: [{name: a, name: b}]", 2, "hosts[0].name", "duplicate key", ""),
-    ("mode: &m cluster\nname: *m\n" + LOCAL, 2, "name", "aliases", "write the value out"),
+    ("mode: &m cluster\nname: *m\n" + LOCAL, 2, "name", "aliases", "repeat the value here"),
     (
         "mode: cluster\nname: !!python/name:os.system x\n" + LOCAL,
         2,

@@ -8,8 +8,8 @@ import pytest
 
 from redkeep.model.endoflife import (
     VULNERABILITIES,
-    end_of_distribution,
-    end_of_fixes,
+    distribution_end_of_life,
+    engine_end_of_life,
     is_distro_package,
 )
 from redkeep.model.engine import Engine, Flavor, Version
@@ -31,8 +31,8 @@ def engine(flavor: Flavor, text: str) -> Engine:
         ("valkey", "9.1.2", None),
     ],
 )
-def test_end_of_fixes_depends_on_the_version(flavor: Flavor, version: str, expected: date | None) -> None:
-    assert end_of_fixes(engine(flavor, version)) == expected
+def test_end_of_life_depends_on_the_version(flavor: Flavor, version: str, expected: date | None) -> None:
+    assert engine_end_of_life(engine(flavor, version)) == expected
 
 
 @pytest.mark.parametrize(
@@ -56,19 +56,19 @@ def test_lua_vulnerability_names_the_version_that_fixes_it(
     flavor: Flavor, version: str, fix: str | None
 ) -> None:
     lua = next(f for f in VULNERABILITIES if f.id == "CVE-2025-49844")
-    assert lua.fix(engine(flavor, version)) == fix
+    assert lua.fixed_in(engine(flavor, version)) == fix
 
 
 def test_vulnerability_applies_to_one_flavor_only() -> None:
     tls = next(f for f in VULNERABILITIES if f.id == "CVE-2026-81934")
-    assert tls.fix(engine("redis", "8.0.6")) == ""
-    assert tls.fix(engine("valkey", "8.0.6")) is None
+    assert tls.fixed_in(engine("redis", "8.0.6")) == ""
+    assert tls.fixed_in(engine("valkey", "8.0.6")) is None
 
 
 def test_distributions_have_end_dates_and_their_packages_are_recognized() -> None:
-    assert end_of_distribution("debian", "11") == date(2026, 8, 31)
-    assert end_of_distribution("rocky", "9.4") == date(2032, 5, 31)
-    assert end_of_distribution("arch", "") is None
+    assert distribution_end_of_life("debian", "11") == date(2026, 8, 31)
+    assert distribution_end_of_life("rocky", "9.4") == date(2032, 5, 31)
+    assert distribution_end_of_life("arch", "") is None
     assert is_distro_package(Package("redis-server", "5:7.0.15-1~deb12u10", "Chris Lamb <lamby@debian.org>"))
     assert not is_distro_package(Package("redis", "7.2.4-1.el9.remi", "Remi's RPM repository"))
     assert not is_distro_package(Package("redis-server", "6:7.4.6-1rl1", "Redis Packages <redis@redis.com>"))

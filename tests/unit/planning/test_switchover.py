@@ -214,7 +214,7 @@ def test_interrupted_switchover_is_suggested_again() -> None:
     """Without Sentinels, applications still use the old primary's address, so apply does not change the primary."""
     desired, observed = desired_of(STANDALONE, UP["standalone"]), observation(STANDALONE)
     for replica, next_step in (
-        (TWO, "before the primary changed; redkeep switchover begins it again"),
+        (TWO, "before the primary changed; redkeep switchover starts it again"),
         (ONE, "redkeep apply continues it"),
     ):
         (line,) = primary_hints(desired, observed, [PrimaryChange(0, ONE, replica)])

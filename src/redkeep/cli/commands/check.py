@@ -98,7 +98,7 @@ def check(
         return _fix(source, yes=yes, json=json)
     if watch:
         return _watch(source, watch)
-    gc.disable()  # the process exits after one check, so collecting garbage is not worth its time
+    gc.disable()  # the process exits after one check, so garbage collection would only cost time
     checked = _check_once(source)
     from redkeep.cli.checkreport import checked_text
 
@@ -161,7 +161,7 @@ def _fix(source: OpenSource, *, yes: bool, json: bool) -> int:
 
 
 def _finish(checked: CheckResult, *, json: bool) -> int:
-    """Prints the errors of hosts that could not be used, and returns the exit status."""
+    """Prints an error for each host that the check could not use, and returns the exit status."""
     for error in checked.failed:
         if not json:
             show_error(error, as_json=False)

@@ -1,4 +1,4 @@
-"""Figures of the ``redkeep explain`` pages ``gossip``, ``election``, ``quorum`` and ``consistency``.
+"""Figures (sentences with a deployment's own numbers) for ``redkeep explain`` gossip, election, quorum and consistency.
 
 Each call of ``figure`` fills the sentence with that key in ``pages/<language>/figures.txt``.
 
@@ -112,7 +112,7 @@ def _shard_election(shape: DeploymentShape, primary: ServerSummary) -> Iterator[
 
 
 def _winning_criterion(shape: DeploymentShape, candidates: list[ServerSummary]) -> str:
-    """Returns the criterion by which the first candidate wins."""
+    """Returns why the first candidate wins, as the last part of a key in figures.txt."""
     if len(candidates) == 1:
         return "only"
     if shape.source != "seen":
@@ -132,8 +132,8 @@ def _election_time(shape: DeploymentShape) -> Iterator[Figure]:
     needed = majority(voters) if voters else 0
     if shape.mode == "cluster":
         key = "election.cluster-time" if shape.source == "seen" else "election.cluster-time-planned"
-        first = 0 if shape.elects_at_once else _WAIT_MS
-        yield figure(key, timeout=timeout, first=first, soonest=timeout + first, needed=needed, voters=voters)
+        delay = 0 if shape.elects_at_once else _WAIT_MS
+        yield figure(key, timeout=timeout, first=delay, soonest=timeout + delay, needed=needed, voters=voters)
     else:
         must_agree = shape.quorum or needed
         yield figure(

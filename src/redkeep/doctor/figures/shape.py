@@ -21,7 +21,7 @@ if TYPE_CHECKING:
 
 
 class Figure(Value):
-    """``key`` selects a sentence in figures.txt. ``values`` fill the placeholders of that sentence."""
+    """A sentence for ``redkeep explain``. ``key`` selects it in figures.txt, and ``values`` fill its placeholders."""
 
     key: str
     values: Mapping[str, object] = field(default_factory=dict)
@@ -38,9 +38,9 @@ def percent(fraction: float) -> str:
 #: Where a shape comes from: running servers ("seen"), the deployment file ("planned"), or the function ``example``.
 ShapeSource = Literal["seen", "planned", "example"]
 
-#: Both engines' default of replica-priority.
+#: The default of replica-priority in Redis and Valkey.
 _DEFAULT_PRIORITY = 100
-#: Both engines' default failure detection times in milliseconds: (cluster-node-timeout, down-after-milliseconds).
+#: The defaults of cluster-node-timeout and down-after-milliseconds in Redis and Valkey.
 _CLUSTER_DEFAULT_MS, _SENTINEL_DEFAULT_MS = DETECTION_MS["patient"]
 
 
@@ -67,8 +67,6 @@ class ServerSummary(Value):
 
 
 class DeploymentShape(Value):
-    """The facts about a deployment from which figures are computed."""
-
     name: str
     mode: Literal["standalone", "sentinel", "cluster"]
     source: ShapeSource
@@ -78,9 +76,9 @@ class DeploymentShape(Value):
     #: cluster-node-timeout or down-after-milliseconds
     detection_ms: int
     quorum: int = 0
-    #: the best replica in a Cluster asks for votes without a delay
+    #: whether the best replica in a Cluster asks for votes without a delay
     elects_at_once: bool = False
-    #: a crash of a server process starts a failover at once
+    #: whether a crash of a server process starts a failover at once
     crash_failover: bool = False
     settings: Mapping[str, str] = field(default_factory=dict)
 
@@ -149,7 +147,7 @@ def observed_shape(
     members = tuple(_summarize(n, v, numbers[n.name], in_cluster=in_cluster) for n, v in servers)
     monitored = [m for _, v in sentinels for m in v.monitored]
     voters = {n.name: n.host for n, _ in sentinels}
-    # the longest timeout counts, because a majority must agree
+    # Use the longest timeout, because a failover needs the agreement of several nodes.
     timeouts = [number(m.settings.get("down-after-milliseconds"), _SENTINEL_DEFAULT_MS) for m in monitored]
     if in_cluster:
         timeouts = [number(v.config.get("cluster-node-timeout"), _CLUSTER_DEFAULT_MS) for _, v in servers]

@@ -10,12 +10,12 @@ from redkeep.model.checkup import Checkup, Node, number
 from redkeep.model.topology import NodeView, SentinelPeer, Unreachable
 from redkeep.model.values import Value
 
-#: Older replies do not prove that a node is up: Sentinels ping every second, primaries every ten seconds.
+#: Maximum age of a reply that proves a node is up: to a Sentinel (pings every second), and from a primary (every 10 s).
 _RECENT_MS, _RECENT_S = 3000, 10
 
 
 def down_nodes(checkup: Checkup) -> list[Node]:
-    """Returns the nodes that answer neither this check nor any other node. Returns none if no node answered at all."""
+    """Returns the nodes that answer neither this check nor any other node. Empty if no node answered at all."""
     return checkup.cached(_find_down_nodes)
 
 
@@ -24,7 +24,7 @@ def _find_down_nodes(checkup: Checkup) -> list[Node]:
 
 
 def down_replicas(checkup: Checkup, primary: NodeView) -> list[Node]:
-    """Returns the servers that are down and would follow this primary, including a former primary."""
+    """Returns the servers that are down and should replicate from this primary. A former primary counts as one."""
     nodes = down_nodes(checkup)
     if cluster := primary.cluster:
         others = {n.address for n in cluster.nodes if n.primary_id not in ("", cluster.my_id)}
@@ -38,12 +38,12 @@ def _is_down(checkup: Checkup, node: Node) -> bool:
         return False
     visit, host = checkup.visit(node), checkup.hosts.get(node.host)
     if visit is None or visit.outcome == "untried":
-        silent = node.view.refused or (host is not None and host.live_facts is None)
+        no_connection = node.view.refused or (host is not None and host.live_facts is None)
     else:
         if visit.silent:
-            return True  # it hangs; the other nodes notice that later
-        silent = not visit.connects
-    return silent and not _peers_reach(checkup, node)
+            return True  # it accepts connections but does not reply; the other nodes notice that only later
+        no_connection = not visit.connects
+    return no_connection and not _peers_reach(checkup, node)
 
 
 def _peers_reach(checkup: Checkup, node: Node) -> bool:

@@ -1,4 +1,4 @@
-"""The hosts that a check has inspected, with their servers."""
+"""The hosts whose facts (kernel settings, disks, processes) a check has read, with their servers."""
 
 from __future__ import annotations
 

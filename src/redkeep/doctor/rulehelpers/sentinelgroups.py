@@ -23,8 +23,8 @@ SentinelAndEntry = tuple[Node, SentinelEntry]
 class SentinelGroup(Value):
     """The Sentinels that monitor one primary under one name. Another group may use the same name.
 
-    ``entries`` has the Sentinels that answered. ``voters`` also has the Sentinels that they list: it maps the name or
-    address of each Sentinel to its host.
+    ``entries`` has the Sentinels that answered. ``voters`` maps a Sentinel's name or address to its host. It has
+    the Sentinels that answered, and all other Sentinels that those list.
     """
 
     name: str
@@ -64,7 +64,7 @@ def peer_node(checkup: Checkup, peer: SentinelPeer) -> Node | None:
 def stale_peers(checkup: Checkup, entry: SentinelEntry) -> Iterator[tuple[str, SentinelPeer, str]]:
     """Yields each replica or Sentinel (a *peer*) that this entry should no longer list.
 
-    The values are the kind of peer ("replica" or "Sentinel"), the peer, and the reason.
+    Each result has the kind of peer ("replica" or "Sentinel"), the peer, and the reason.
     """
     for kind, peers in (("replica", entry.replica_details), ("Sentinel", entry.sentinel_details)):
         for peer in peers:
@@ -73,7 +73,7 @@ def stale_peers(checkup: Checkup, entry: SentinelEntry) -> Iterator[tuple[str, S
 
 
 def monitored_primaries(checkup: Checkup, group: SentinelGroup) -> list[tuple[Node, list[SentinelAndEntry]]]:
-    """Returns each running primary with the Sentinels that monitor it. A healthy group has one."""
+    """Returns each running primary with the Sentinels that monitor it. A healthy group has one primary."""
     entries = by_key((str(checkup.at(e.address)), (n, e)) for n, e in group.entries)
     return [(node, entries[node.name]) for node, _ in checkup.primaries if node.name in entries]
 

@@ -25,7 +25,7 @@ def disk_low(checkup: Checkup) -> Iterator[FindingDraft]:
                 yield FindingDraft(
                     host.name,
                     f"{human(disk.free)} of {human(disk.size)} are free in {disk.folder}; the next snapshots or "
-                    f"rewrites of {listed(n for n, _, _ in servers)} may take {human(needed)}",
+                    f"rewrites of {listed(n for n, _, _ in servers)} might need {human(needed)}",
                     (
                         "use a larger disk, or delete other files (the servers need dump.rdb, appendonlydir and "
                         "nodes.conf). The largest files:",
@@ -46,7 +46,7 @@ def disk_slow(checkup: Checkup) -> Iterator[FindingDraft]:
             continue
         yield FindingDraft(
             node.name,
-            f"its disk was too slow {delayed} times in {duration(uptime)}: it waited more than 2 s for an fsync "
+            f"its disk was too slow {delayed} times in {duration(uptime)}: the server waited more than 2 s for an fsync "
             "(aof_delayed_fsync of INFO persistence)",
             "use a faster disk. Until then, write `appendfsync: no` into the deployment file (if the host fails, up to 30 s "
             "of writes are lost), and run redkeep apply"

@@ -45,8 +45,8 @@ from redkeep.planning.quorum import votes
 
 @rule("host-down", "error")
 def host_down(checkup: Checkup) -> Iterator[FindingDraft]:
-    # Primaries come first, for two reasons: the first finding counts as the cause of deployment-wide findings, and
-    # the first node of a finding determines its fix.
+    # Primaries come first, for two reasons: the first finding is reported as the cause of findings about the whole
+    # deployment, and the first node of a finding determines its fix.
     primaries_first = sorted(down_nodes(checkup), key=lambda node: down_shard(checkup, node) is None)
     for host, down in by_key((node.host, node) for node in primaries_first).items():
         nodes = []
@@ -72,19 +72,19 @@ def _listens_only_on_loopback(checkup: Checkup, node: Node) -> FindingDraft | No
     bound = [listener.address for listener in facts.listeners if listener.port == node.address.port]
     if not bound or not all(map(is_loopback, bound)):
         return None
-    address, local = checkup.ip_of(node), f"redis-cli -h {bound[0]} -p {node.address.port}"
+    address, local_cli = checkup.ip_of(node), f"redis-cli -h {bound[0]} -p {node.address.port}"
     if node in sentinel_nodes(checkup):  # a Sentinel has no CONFIG SET
         advice = (
             f"add {address} to the bind line of this Sentinel's file, and restart it. It then needs a password "
-            "(requirepass, the same on all Sentinels), or it refuses remote clients. This shows the file:"
+            "(requirepass, the same on all Sentinels), or it refuses remote clients. This shows the file's path:"
         )
-        command = f"{local} INFO server | grep config_file"
+        command = f"{local_cli} INFO server | grep config_file"
     else:
         advice = (
             "make the server listen on this address too. It then needs a password (requirepass), or it "
             "refuses remote clients:"
         )
-        command = f'{local} CONFIG SET bind "{bound[0]} {address}" && {local} CONFIG REWRITE'
+        command = f'{local_cli} CONFIG SET bind "{bound[0]} {address}" && {local_cli} CONFIG REWRITE'
     return FindingDraft(
         node.name,
         f"{node.name} does not answer: it runs, but listens only on {bound[0]} (ss -ltn)",
@@ -94,7 +94,7 @@ def _listens_only_on_loopback(checkup: Checkup, node: Node) -> FindingDraft | No
 
 
 def down_finding(checkup: Checkup, subject: str, name: str, nodes: list[Node]) -> FindingDraft:
-    """Returns the finding for nodes of one host that are down. The evidence refers to them as ``name``."""
+    """Returns the finding for nodes of one host that are down. ``name`` is what its text calls them."""
     addresses, visit = [n.address for n in nodes], checkup.visit(nodes[0])
     reason = (visit.detail or visit.outcome) if visit else getattr(nodes[0].view, "reason", "")
     reason = reason.replace("no answer in time", "timeout")
@@ -142,15 +142,15 @@ def _lost_redundancy(checkup: Checkup, nodes: list[Node]) -> tuple[str, Fix]:
     why = why or f"{missing} is missing. The next failure may stop all writes."
     if checkup.spec:
         return why, _replace_host_fix(checkup, nodes[0].host, addresses)
-    listing = [
+    entries = [
         (n, e) for n, e in checkup.monitored if any(p.address in addresses for p in e.sentinel_details)
     ]
-    forget: list[str] = []
-    if only_sentinels and not any(reset_risk(checkup, entry) for _, entry in listing):
-        for name, sentinels in by_key((entry.name, node) for node, entry in listing).items():
-            forget += reset_fix(checkup, name, sentinels)
+    reset_steps: list[str] = []
+    if only_sentinels and not any(reset_risk(checkup, entry) for _, entry in entries):
+        for name, sentinels in by_key((entry.name, node) for node, entry in entries).items():
+            reset_steps += reset_fix(checkup, name, sentinels)
     advice = f"{start_advice(checkup, addresses)}. If it is gone for good:"
-    return why, (advice, *(forget or [explain_command("host-down")]))
+    return why, (advice, *(reset_steps or [explain_command("host-down")]))
 
 
 def _replace_host_fix(checkup: Checkup, host: str, addresses: list[Address]) -> Fix:
@@ -163,7 +163,7 @@ def _replace_host_fix(checkup: Checkup, host: str, addresses: list[Address]) -> 
 
 
 def _why_too_few_votes(checkup: Checkup, entries: list[SentinelEntry]) -> str:
-    """Returns an explanation if too few Sentinels are left for a failover, even before they notice it themselves."""
+    """Returns an explanation if too few Sentinels are left for a failover, even if they have not noticed that yet."""
     down = {node.address for node in down_nodes(checkup)}
     for same_name in by_key((entry.name, entry) for entry in entries).values():
         entry = max(same_name, key=lambda e: votes(e)[0])
@@ -185,7 +185,7 @@ def _sentinel_outage(checkup: Checkup, shard: DownShard, addresses: list[Address
     if not shard.sentinels:
         if renamed := renamed_sentinel_command(checkup):
             return f"The Sentinels cannot vote for a failover: {renamed.evidence}.", fix(*renamed.fix)
-        why = "The Sentinels have not promoted a replica yet (INFO sentinel). They refuse SENTINEL MASTERS to this check."
+        why = "The Sentinels have not promoted a replica yet (INFO sentinel). They refused the command SENTINEL MASTERS."
         return why, fix("wait for the failover, or promote a replica by hand:", explain_command("host-down"))
     # Use the Sentinel that reaches the most other Sentinels.
     sentinel, entry = max(shard.sentinels, key=lambda pair: votes(pair[1])[0])
@@ -198,7 +198,9 @@ def _sentinel_outage(checkup: Checkup, shard: DownShard, addresses: list[Address
             f"The Sentinels cannot promote {newest}, because they do not list it: they find replicas only through "
             "a running primary."
         )
-        advice = f"promote {newest}, and point the other nodes to it (name all of them to redkeep check):"
+        advice = (
+            f"promote {newest}, and point the other nodes to it (give all their addresses to redkeep check):"
+        )
         commands = promote_by_hand(checkup, newest, shard.replicas, shard.sentinels)
         return why, fix(advice, *commands, demote_advice(newest))
     if why := _why_too_few_votes(checkup, [entry]):
@@ -218,7 +220,7 @@ def _sentinel_outage(checkup: Checkup, shard: DownShard, addresses: list[Address
         )
         return why, fix("promote the replica, in these steps:", *reason.fix)
     after = duration(down_after_ms(entry) / 1000)
-    why = f"The Sentinels promote a replica when the primary is down for {after}. Applications that use Sentinel follow."
+    why = f"The Sentinels promote a replica when the primary is down for {after}. Sentinel clients then switch to it."
     advice = f"wait {after} and check again. If writes are still stopped then, promote a replica by hand:"
     return why, fix(advice, *by_hand)
 
@@ -229,14 +231,14 @@ def _outage_without_copy(
     """Returns the explanation and fix if the Sentinels have no replica with data to promote."""
     if shard.replicas and not checkup.spec:
         return _NO_COPY, (
-            "keep the Sentinels from promoting an empty replica, because the old primary would then copy it:",
+            "keep the Sentinels from promoting an empty replica, because the old primary would then lose its data too:",
             *(set_now(checkup, node, "replica-priority", "0") for node in shard.replicas),
             f"copy the primary's data folder, then {how_to_start(checkup, addresses)}. When the replica has "
             "its data, set replica-priority back to 100",
         )
     if not checkup.spec and not entry.replicas:
         return "The Sentinels list no replica, so writes stay stopped.", (
-            f"if the primary has replicas, do not start it yet: {overwrite_warning()}. Name them to get the commands:",
+            f"if the primary has replicas, do not start it yet: {overwrite_warning()}. For the commands, list the replicas:",
             f"redkeep check {sentinel.address} REPLICA:PORT ...",
             f"if it has none, {how_to_start(checkup, addresses)}",
         )
@@ -259,7 +261,7 @@ def _standalone_outage(checkup: Checkup, shard: DownShard, addresses: list[Addre
 
 
 def _state_of_writes(checkup: Checkup, addresses: list[Address]) -> str:
-    """Returns the words after "Writes:" in the evidence. They describe the whole deployment, not only these nodes."""
+    """Returns the words after "Writes:" in a finding. They describe the whole deployment, not only these nodes."""
     owners = {shard.node_id for node in down_nodes(checkup) if (shard := down_shard(checkup, node))}
     for cluster in clusters(checkup):
         if any(line.address in addresses for line in cluster.distinct_lines):
@@ -270,7 +272,7 @@ def _state_of_writes(checkup: Checkup, addresses: list[Address]) -> str:
             if slots:
                 return f"stopped for {slots_text(slots)}"
     refusing = [n for n, _ in checkup.primaries if lacks_replicas(n)]
-    return f"refused by {listed(refusing)}" if refusing else "going on"
+    return f"refused by {listed(refusing)}" if refusing else "working"
 
 
 def _cluster_outage(checkup: Checkup, cluster: Cluster, nodes: list[Node]) -> tuple[str, Fix]:
@@ -280,7 +282,7 @@ def _cluster_outage(checkup: Checkup, cluster: Cluster, nodes: list[Node]) -> tu
     if why := _why_no_failover(checkup, cluster, owners):
         return why, fix
     timeout = duration(node_timeout_ms(cluster.first_node) / 1000)
-    why = f"The Cluster promotes the replica when the primary is down for {timeout}. Applications follow automatically."
+    why = f"The Cluster promotes the replica when the primary is down for {timeout}. Applications then switch to it."
     return why, (f"wait {timeout} and check again. If writes are still stopped then, {fix[0]}", *fix[1:])
 
 

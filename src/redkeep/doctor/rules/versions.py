@@ -9,8 +9,8 @@ from redkeep.doctor.rulehelpers.registry import FindingDraft, rule
 from redkeep.model.checkup import Checkup, Node
 from redkeep.model.endoflife import (
     VULNERABILITIES,
-    end_of_distribution,
-    end_of_fixes,
+    distribution_end_of_life,
+    engine_end_of_life,
     is_distro_package,
 )
 from redkeep.model.engine import Engine
@@ -40,13 +40,13 @@ def version_end_of_life(checkup: Checkup) -> Iterator[FindingDraft]:
 def _problems(checkup: Checkup, node: Node, view: NodeView) -> dict[str, str]:
     """Returns the version's problems: description -> CVE number (empty for end of life)."""
     problems: dict[str, str] = {}
-    end_of_life = end_of_fixes(view.engine)
+    end_of_life = engine_end_of_life(view.engine)
     if end_of_life and end_of_life <= checkup.time.date():
         problems[f"no security fixes since {end_of_life}"] = ""
     visit = checkup.visit(node)
     has_tls = (node.setting("tls-port") or "0") != "0" or (visit is not None and visit.tls)
     for vulnerability in VULNERABILITIES:
-        fixed_in = vulnerability.fix(view.engine)
+        fixed_in = vulnerability.fixed_in(view.engine)
         if fixed_in is not None and (has_tls or not vulnerability.tls):
             fixed = f"fixed in {fixed_in}" if fixed_in else "fixed in newer release series only"
             problems[f"{vulnerability.id}, {vulnerability.what}, is {fixed}"] = vulnerability.id
@@ -58,7 +58,7 @@ def _problems_after_backports(
 ) -> tuple[list[str], str]:
     """Returns the problems that remain in a distribution's package, and why they are harmless (or "")."""
     facts, name = checkup.facts_of(node), f"{package.name} {package.version}"
-    ended = end_of_distribution(facts.system, facts.system_version) if facts else None
+    ended = distribution_end_of_life(facts.system, facts.system_version) if facts else None
     if facts and ended and ended <= checkup.time.date():
         distribution = f"{facts.system} {facts.system_version} ended on {ended}"
         return [*problems, f"the distribution is no longer supported: {distribution}"], ""

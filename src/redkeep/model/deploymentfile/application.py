@@ -20,9 +20,9 @@ from redkeep.model.deploymentfile.problems import BadValue, Conflicts, did_you_m
 from redkeep.model.deploymentfile.yamltext import Problem
 from redkeep.model.engine import Capability, Engine
 
-#: @dangerous covers commands that are slow, erase data, or manage the server. We allow the commands that only affect
-#: data, and the commands that client libraries use to find a node's role. Job queues need CLIENT LIST to list their
-#: workers.
+#: The ACL category @dangerous has commands that are slow, erase data, or manage the server. Of these, we allow
+#: those that only affect data, and those that client libraries use to find a node's role. Job queues need CLIENT LIST
+#: to list their workers.
 _DEFAULT_RULES = (
     "+@all -@dangerous +flushall +flushdb +keys +restore +sort +sort_ro +swapdb "
     "+info +role +client|list +cluster|replicas +cluster|slaves -script|debug -memory +memory|usage"
@@ -58,7 +58,7 @@ def _acl_name(word: str) -> str:
     return name
 
 
-Rights = tuple[Annotated[StrictStr, AfterValidator(_acl_name)], ...]
+AclNames = tuple[Annotated[StrictStr, AfterValidator(_acl_name)], ...]
 
 
 class Application(SpecModel):
@@ -66,8 +66,8 @@ class Application(SpecModel):
     its command, a command over its category.
     """
 
-    allow: Rights = Field(default=(), description="Additional commands to allow: client|kill, slowlog.")
-    deny: Rights = Field(default=(), description='Commands or categories to deny: flushdb, "@scripting".')
+    allow: AclNames = Field(default=(), description="Additional commands to allow: client|kill, slowlog.")
+    deny: AclNames = Field(default=(), description='Commands or categories to deny: flushdb, "@scripting".')
 
     @model_validator(mode="after")
     def _check(self) -> Application:
@@ -111,7 +111,7 @@ class Application(SpecModel):
             )
         if self.allow or self.deny:
             raise UsageError(
-                f"{engine.name} cannot limit single commands well enough",
+                f"{engine.name} cannot deny individual subcommands",
                 where="application",
                 next="remove the key `application`, or use Redis 7.0 or later",
             )

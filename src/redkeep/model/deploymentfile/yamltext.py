@@ -1,6 +1,6 @@
 """The YAML text of a deployment file: its values, and the line of each of them.
 
-Scalars follow YAML 1.2's core schema rather than PyYAML's 1.1: ``no`` stays the word that ``appendfsync: no`` means,
+Scalars follow YAML 1.2's core schema rather than PyYAML's 1.1: ``no`` in ``appendfsync: no`` does not become false,
 ``1:2:3:4:5:6:7:8`` stays an IPv6 address, and a version such as ``8.10`` does not become 8.1.
 """
 
@@ -21,12 +21,12 @@ KeyPath = tuple[str | int, ...]
 #: PyYAML's C parser is ten times as fast, but not always installed.
 _LOADER: Any = getattr(yaml, "CBaseLoader", yaml.BaseLoader)
 #: Limits in characters and nesting levels. They prevent running out of memory or stack if the wrong file is given.
-_MAX_TEXT, _MAX_DEPTH = 1_000_000, 20
+_MAX_CHARS, _MAX_DEPTH = 1_000_000, 20
 #: Maximum number of characters of one message.
 _MAX_MESSAGE = 300
 
 _INT = re.compile(r"[-+]?(0|[1-9][0-9]{0,18})")
-#: Unquoted words that are not text -> their values.
+#: Unquoted word -> its value, for the words that mean null, true or false.
 _KEYWORDS: dict[str, bool | None] = {"": None, "~": None}
 for _word, _value in (("null", None), ("true", True), ("false", False)):
     _KEYWORDS |= dict.fromkeys((_word, _word.title(), _word.upper()), _value)
@@ -34,8 +34,7 @@ _PLAIN_TAGS = frozenset(f"tag:yaml.org,2002:{kind}" for kind in ("str", "seq", "
 
 
 class Problem(Value):
-    """An error in the deployment file: its key (``path``), what is wrong (``what``), and what to write instead
-    (``next``).
+    """An error in the deployment file: its key (``path``), what is wrong, and what to write instead (``next``).
 
     ``line`` is set if the error is not on the line of the key's value, as for a duplicate key.
     """
@@ -68,14 +67,12 @@ class Document:
         return self.lines.get(path, 1)
 
     def error(self, problems: list[Problem]) -> SpecError:
-        """Returns one error for all problems. It describes the first problem in full, and each other problem in one
-        line.
-        """
+        """Returns one error that describes the first problem in full, and each other problem in one line."""
         ordered = sorted(problems, key=lambda problem: problem.line or self.line(problem.path))
         first, *rest = ((_one_line(p.what), self.where(p.path, p.line), _one_line(p.next)) for p in ordered)
         what, where, next = first
-        further = (f"also {place}: " + "; ".join(filter(None, (bad, hint))) for bad, place, hint in rest)
-        return SpecError(what, where=where, next="\n".join(filter(None, (next, *further))))
+        others = (f"also {place}: " + "; ".join(filter(None, (bad, hint))) for bad, place, hint in rest)
+        return SpecError(what, where=where, next="\n".join(filter(None, (next, *others))))
 
 
 def _one_line(text: str) -> str:
@@ -90,7 +87,7 @@ def read(text: str, filename: str) -> Document:
     Other errors, such as duplicate keys, are collected in ``Document.problems``.
     """
     document = Document(filename)
-    if len(text) > _MAX_TEXT:
+    if len(text) > _MAX_CHARS:
         raise SpecError(
             "too long for a deployment file", where=filename, next="specify the deployment file with -f FILE"
         )
@@ -137,7 +134,7 @@ class _Builder:
 
     def value(self, node: Any, path: KeyPath) -> Any:
         if id(node) in self.visited:
-            self.problem(path, "YAML aliases (*name) are not supported", "write the value out")
+            self.problem(path, "YAML aliases (*name) are not supported", "repeat the value here")
             return None
         self.visited.add(id(node))
         if node.tag not in _PLAIN_TAGS:
@@ -159,20 +156,20 @@ class _Builder:
                 self.problem(path, "a key must be a word", "write key: value")
                 continue
             name = str(key.value)
-            inner = (*path, name)
+            child_path = (*path, name)
             line = key.start_mark.line + 1
             if name in values:
-                first = self.document.lines[inner]
+                first = self.document.lines[child_path]
                 self.problem(
-                    inner, f"duplicate key: {name} is already on line {first}", "keep one of them", line
+                    child_path, f"duplicate key: {name} is already on line {first}", "keep one of them", line
                 )
                 continue
-            # Use the line of a scalar, which may be below its key. But an alias has the line of its anchor.
+            # A scalar can be on a line below its key. For an alias, use the key's line: PyYAML reports the anchor's.
             has_own_line = (
                 isinstance(child, yaml.ScalarNode) and child.value and id(child) not in self.visited
             )
-            self.document.lines[inner] = child.start_mark.line + 1 if has_own_line else line
-            values[name] = self.value(child, inner)
+            self.document.lines[child_path] = child.start_mark.line + 1 if has_own_line else line
+            values[name] = self.value(child, child_path)
         return values
 
     def problem(self, path: KeyPath, what: str, next: str, line: int | None = None) -> None:

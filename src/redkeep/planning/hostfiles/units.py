@@ -7,7 +7,7 @@ from redkeep.planning.hostfiles.layout import Layout, NodePaths
 #: The limit on open files. A server needs one for each client (``maxclients``, by default 10,000), and 32 more.
 OPEN_FILES = 65536
 
-#: Maximum length of the queue of new connections. The default since Linux 5.4; a server asks for 511 (tcp-backlog).
+#: Maximum number of pending connections. 4096 is the default since Linux 5.4. A server needs 511 (tcp-backlog).
 SOMAXCONN = 4096
 
 
@@ -54,12 +54,11 @@ KERNEL_WANTED = {
 
 
 def start_command(server: str, paths: NodePaths) -> tuple[str, ...]:
-    """Returns the command line that starts the node."""
     return (server, paths.own_config, *(("--sentinel",) if paths.sentinel else ("--include", paths.managed)))
 
 
 def node_unit(layout: Layout, paths: NodePaths, server: str, title: str, *, cluster: bool = False) -> str:
-    """Returns a node's sandboxed systemd unit. The unit of a server also runs the hooks that gate.py describes."""
+    """Returns a node's sandboxed systemd unit. A server's unit also runs scripts at start and stop (see gate.py)."""
     hook_before_start = later_hooks = ""
     if not paths.sentinel:
         hook_before_start = f"ExecStartPre=+{layout.gate} {paths.folder}\n"
@@ -163,5 +162,4 @@ WantedBy=multi-user.target
 
 
 def nftables_table_name(name: str) -> str:
-    """Returns the name of a deployment's nftables table."""
     return "redkeep_" + name.replace("-", "_")

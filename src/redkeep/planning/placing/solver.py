@@ -3,7 +3,7 @@
 Preferences, most important first:
 1. The copies of a shard (its primary and replicas) are on different hosts.
 2. After the loss of any one host, the remaining primaries are a majority.
-3. No host has more than one server above its equal share.
+3. No host has more servers than the average (rounded up) plus one.
 4. The copies of a shard are in different zones.
 5. After the loss of any one zone, the remaining primaries are a majority.
 6. All hosts have the same number of servers (even load).
@@ -44,10 +44,10 @@ class Assignment:
 
 
 class PlacementSolver:
-    """Assigns servers to hosts, and updates its counters with every move.
+    """Assigns servers to hosts. It counts the servers per host and zone, and computes costs from these counters.
 
-    Each cost component is the increase of a sum (pairs of copies on one host, primaries above the limit, pairs of
-    nodes on one host, ...). So the total does not depend on the order of moves, and the search cannot loop.
+    Each number in a ``Cost`` is how much a server adds to a total, such as the number of pairs of copies that share a
+    host. The totals depend only on the arrangement, and each move improves them, so the search cannot loop.
     """
 
     def __init__(self, spec: Spec, assignments: list[Assignment], sentinels: Iterable[int] = ()) -> None:
@@ -61,7 +61,7 @@ class PlacementSolver:
         self._max_load = ceil(len(assignments) / self._hosts) + 1
         # The number of primaries that can be lost while the rest are still a majority.
         self._max_primaries = (spec.shards - 1) // 2 if spec.mode == "cluster" else spec.shards
-        # With two zones, one always has too many primaries.
+        # With fewer than three zones, preference 5 cannot be met, so there is no limit.
         self._max_zone_primaries = self._max_primaries if len(set(self._zones)) > 2 else spec.shards
         self._max_zone_copies = ceil((1 + spec.replicas) / len(set(self._zones)))
         self._load = [0] * self._hosts
@@ -71,7 +71,7 @@ class PlacementSolver:
         self._zone_copies: dict[int, Counter[int]] = defaultdict(Counter)
 
     def arrange(self) -> None:
-        """Assigns a host to every server."""
+        """Sets ``host`` in the assignment of each new server."""
         primary_host: dict[int, int] = {}
         # (host of a primary, host of its replica) -> the number of such pairs, for preference 9
         host_pairs: Counter[tuple[int, int]] = Counter()
@@ -104,26 +104,26 @@ class PlacementSolver:
             self._zone_primaries[zone] if primary else 0,
         )
 
-    def _update_counters(self, server: Assignment, step: int) -> None:
-        """Adds the server to the counters if ``step`` is 1, or removes it if ``step`` is -1."""
+    def _update_counters(self, server: Assignment, delta: int) -> None:
+        """Adds the server to the counters if ``delta`` is 1, or removes it if ``delta`` is -1."""
         host, zone = server.host, self._zones[server.host]
-        self._load[host] += step
-        self._copies[server.shard][host] += step
-        self._zone_copies[server.shard][zone] += step
+        self._load[host] += delta
+        self._copies[server.shard][host] += delta
+        self._zone_copies[server.shard][zone] += delta
         if server.primary:
-            self._primaries[host] += step
-            self._zone_primaries[zone] += step
+            self._primaries[host] += delta
+            self._zone_primaries[zone] += delta
 
     def _improve(self) -> None:
         """Moves and swaps badly placed servers until the cost stops falling."""
-        budget = _MAX_ATTEMPTS
+        attempts_left = _MAX_ATTEMPTS
         movable = [server for server in self.assignments if not server.name]
         improved = True
-        while improved and budget > 0:
+        while improved and attempts_left > 0:
             improved = False
             for server in movable:
-                if budget > 0 and self._badly_placed(server):
-                    budget -= self._hosts + len(movable)
+                if attempts_left > 0 and self._badly_placed(server):
+                    attempts_left -= self._hosts + len(movable)
                     improved |= self._move(server) or self._swap(server, movable)
 
     def _badly_placed(self, server: Assignment) -> bool:
@@ -146,15 +146,15 @@ class PlacementSolver:
         """Moves the server to the host with the lowest cost. Returns whether it moved."""
         before = server.host
         self._update_counters(server, -1)
-        here = self._cost(server, before)[:_MAIN_PREFERENCES]
+        current_cost = self._cost(server, before)[:_MAIN_PREFERENCES]
         cost, best = min((self._cost(server, host)[:_MAIN_PREFERENCES], host) for host in range(self._hosts))
-        if cost < here:
+        if cost < current_cost:
             server.host = best
         self._update_counters(server, 1)
         return server.host != before
 
     def _swap(self, server: Assignment, others: list[Assignment]) -> bool:
-        """Swaps hosts with the server that lowers the combined cost most. Returns whether it swapped."""
+        """Swaps hosts with one of ``others``, choosing the swap that lowers the cost most. Returns whether it swapped."""
         best_change: Cost = (0,) * _MAIN_PREFERENCES
         partner: Assignment | None = None
         here = server.host

@@ -37,8 +37,8 @@ def vulnerability_risk(spec: Spec, engine: Engine, *, tls: bool) -> RefusedError
     Packages are not checked, because distributions patch them without changing the version.
     """
     for flaw in VULNERABILITIES if spec.engine.source == "bundled" else ():
-        if flaw.pre_auth and (tls or not flaw.tls) and flaw.fix(engine) is not None:
-            newer = flaw.fix(engine) or "a newer version"
+        if flaw.pre_auth and (tls or not flaw.tls) and flaw.fixed_in(engine) is not None:
+            newer = flaw.fixed_in(engine) or "a newer version"
             return RefusedError(
                 f"{engine}: {flaw.what} ({flaw.id})",
                 where="engine: source: bundled",

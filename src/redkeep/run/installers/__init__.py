@@ -24,7 +24,7 @@ _SOURCES: dict[str, Any] = {"bundled": bundled, "package": package, "tarball": t
 
 
 async def find(host: Host, facts: HostFacts | None, request: EngineRequest) -> Installed | None:
-    """Returns the requested server if it is installed. This runs one command on the host, in about 10 ms.
+    """Returns the requested server program if it is installed. This runs one command on the host, in about 10 ms.
 
     Raises ``EngineError`` if something is missing on this computer, such as the source archive.
     """
@@ -39,8 +39,7 @@ async def find_all(
 ) -> dict[str, Installed] | None:
     """Returns host name -> the requested server, for the hosts where it is installed.
 
-    The sources ``package`` and ``binary`` can be checked while the host facts are still being read. The other sources
-    need ``facts``; if none are given, the result is ``None``.
+    Without ``facts``, only the sources ``package`` and ``binary`` can be checked. For other sources, the result is ``None``.
     """
     if facts is None and request.source not in ("package", "binary"):
         return None
@@ -54,7 +53,7 @@ async def find_all(
         except HostError:
             if facts:
                 raise
-            return None  # reading the host's facts reports the same error
+            return None  # the caller gets the same error when it reads the host's facts
 
     installed = await asyncio.gather(*map(find_on, hosts))
     return {name: server for name, server in zip(hosts, installed, strict=True) if server}

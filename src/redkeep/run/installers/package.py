@@ -26,8 +26,8 @@ from redkeep.run.installers.installation import (
     version_matches,
 )
 
-#: Timeouts in seconds for listing packages, and for an installation, which may have to wait for another installation.
-_LIST_LIMIT, _INSTALL_LIMIT = 300.0, 1200.0
+#: Timeouts for listing packages, and for an installation, which might have to wait for another installation.
+_LIST_TIMEOUT_S, _INSTALL_TIMEOUT_S = 300.0, 1200.0
 
 #: Builds a package manager's scripts and parses their output. Both classes have the same methods.
 PackageManager = Apt | Dnf
@@ -51,12 +51,12 @@ async def install(job: Installation) -> Installed:
     if manager is None:
         raise job.failure(f"`source: package` is not possible: {host.name} has neither apt nor dnf")
     if not job.facts.root:
-        # on this computer, the installed package can be used without root
-        by_hand = (
+        # On this computer, the user can install the package by hand. Redkeep then needs no root access.
+        root_hint = (
             f"as root: {manager.install_command(manager.packages(flavor))}, then run redkeep apply again; "
         )
         what = f"`source: package` is not possible: {host.name} gives Redkeep no root access"
-        raise job.failure(what, by_hand if host.is_local else "")
+        raise job.failure(what, root_hint if host.is_local else "")
     installed = await find(host, job.facts, job.request)
     if installed is None:
         await _install_server(job, manager)
@@ -65,7 +65,7 @@ async def install(job: Installation) -> Installed:
         raise job.failure(f"the package is installed, but there is no /usr/bin/{flavor}-server")
     check_engine(host, job.request, installed.engine, job.note)
     if await _distribution_server_runs(job, manager):
-        job.note(f"the distribution's own {flavor} runs on {host.name} and is left alone")
+        job.note(f"the distribution's own {flavor} runs on {host.name}; Redkeep does not change it")
     return installed
 
 
@@ -73,9 +73,9 @@ async def _install_server(job: Installation, manager: PackageManager) -> None:
     flavor, version = job.request.flavor, await _choose_version(job, manager)
     if await _distribution_server_runs(job, manager):
         raise EngineError(
-            f"{flavor} runs as the distribution's own instance, which installing {version} would restart",
+            f"the distribution's own {flavor} server is running, and installing {version} would restart it",
             where=job.where,
-            next="remove the key `engine.version` to use the installed version, or stop that instance, "
+            next="remove the key `engine.version` to use the installed version, or stop that server, "
             "or use `source: tarball`",
         )
     packages = manager.packages(flavor)
@@ -89,7 +89,7 @@ async def _choose_version(job: Installation, manager: PackageManager) -> str:
     request, package = job.request, manager.packages(job.request.flavor)[0]
     for refresh in (False, True):
         listed = await job.host.run(
-            manager.versions_script(package, refresh=refresh), check=False, timeout=_LIST_LIMIT
+            manager.versions_script(package, refresh=refresh), check=False, timeout=_LIST_TIMEOUT_S
         )
         available = manager.parse_versions(listed.stdout)
         for candidate in available:
@@ -103,25 +103,25 @@ async def _choose_version(job: Installation, manager: PackageManager) -> str:
             f"{package} {request.version} is not available in {release}, only {', '.join(available)}"
         )
     errors = listed.stderr.strip().splitlines()
-    reason = f" (reading the lists: {errors[-1]})" if errors else ""
+    reason = f" (error while reading the package lists: {errors[-1]})" if errors else ""
     raise job.failure(f"{release} has no package {package}{reason}")
 
 
 async def install_build_tools(job: Installation, manager: PackageManager, packages: Sequence[str]) -> None:
-    """Installs these packages. Updates the package lists first if they lack the first package."""
+    """Installs these packages. If ``packages[0]`` is unknown, updates the package lists before that."""
     listed = await job.host.run(
-        manager.versions_script(packages[0], refresh=False), check=False, timeout=_LIST_LIMIT
+        manager.versions_script(packages[0], refresh=False), check=False, timeout=_LIST_TIMEOUT_S
     )
     if not manager.parse_versions(listed.stdout):
         await job.host.run(
-            manager.versions_script(packages[0], refresh=True), check=False, timeout=_LIST_LIMIT
+            manager.versions_script(packages[0], refresh=True), check=False, timeout=_LIST_TIMEOUT_S
         )
     await _run_installation(job, manager.install_script(packages, None, ()), " ".join(packages))
 
 
 async def _run_installation(job: Installation, script: str, subject: str, hint: str = "") -> None:
     """Raises ``EngineError`` with the package manager's message if the script fails."""
-    result = await job.host.run(script, check=False, timeout=_INSTALL_LIMIT)
+    result = await job.host.run(script, check=False, timeout=_INSTALL_TIMEOUT_S)
     if not result.ok:
         lines = [line.strip() for line in (result.stdout + result.stderr).splitlines() if line.strip()]
         errors = [line for line in lines if line.startswith(("E:", "Error", "dpkg: error"))]
