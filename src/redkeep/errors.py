@@ -1,17 +1,17 @@
 """Every error that Redkeep raises on purpose.
 
     RedkeepError
-    ├── UsageError            exit 2   the command line or the deployment file
-    │   └── SpecError                  the deployment file, with path and line
+    ├── UsageError            exit 2   invalid command line or deployment file
+    │   └── SpecError                  invalid deployment file, with path and line
     ├── RefusedError          exit 4   the user did not accept a risk or confirm a plan
-    ├── HostError             exit 1   one host
-    │   ├── HostUnreachable            no SSH: network, timeout, key, sudo
+    ├── HostError             exit 1   an error on one host
+    │   ├── HostUnreachable            SSH failed: network, timeout, host key, login or sudo
     │   └── CommandFailed              a command on a host failed
     ├── EngineError           exit 1   the server software cannot be obtained, built or run
-    ├── WireError             exit 1   one server
+    ├── WireError             exit 1   an error in the communication with one server
     │   ├── NodeUnreachable            no connection, or a timeout
     │   └── ReplyError                 the server answered with an error
-    ├── UnreadableData        exit 1   a dead server's disk is damaged or unreadable
+    ├── UnreadableData        exit 1   a disk, image or data file is damaged or unreadable
     ├── LockedError           exit 1   another operator holds the lock
     └── StuckError            exit 1   the steps of a plan had no effect
 
@@ -51,7 +51,7 @@ class SpecError(UsageError):
 
 
 class RefusedError(RedkeepError):
-    """The operation is possible, but the user did not accept its risk, or it affects something that Redkeep does not own."""
+    """The user did not accept the risk of an operation, or the operation would change what Redkeep does not own."""
 
     exit_status = 4
 
@@ -72,7 +72,7 @@ class NotForwarded(OSError):
 
 
 class ForeignListener(OSError):
-    """The port of a server on this machine is held by another user's program, which must not receive our password."""
+    """Another user's program listens on the port of a local server. That program must not receive our password."""
 
 
 class CommandFailed(HostError):
@@ -111,7 +111,7 @@ class ReplyError(WireError):
 
 
 class UnreadableData(RedkeepError):
-    """A disk, image or data file is damaged or unreadable. ``where`` is its name and the affected part."""
+    """A disk, image or data file is damaged or unreadable. ``where`` names it, and the damaged part."""
 
 
 class LockedError(RedkeepError):
@@ -119,4 +119,4 @@ class LockedError(RedkeepError):
 
 
 class StuckError(RedkeepError):
-    """The plan did not change after its steps were executed. ``where`` describes the step."""
+    """Redkeep ran the steps of a plan, but the same steps are still needed. ``where`` describes one of them."""

@@ -61,7 +61,7 @@ def test_from_redis_to_valkey_and_not_back(mode: str, tmp_path: Path) -> None:
         assert site.apply() == []
         site.engine = old
         site.write(more)
-        site.run("apply", "--yes").error(4, "cannot load the data of valkey", "these are of version 80")
+        site.run("apply", "--yes").error(4, "cannot load the data of valkey", "the data has version 80")
         assert versions(site) == {str(new.engine.version)}
     finally:
         site.destroy()

@@ -128,7 +128,7 @@ def test_a_crashed_directory_is_called_partial(run: Redkeep, crashed: Path, tmp_
     assert text_result.status == 1
     assert "written by MySQL 5.5.62, crashed" in text_result.stdout
     assert f"{crashed} --out dump --server mysql-5.5.62-*" in text_result.stdout
-    assert "PARTIAL: of 4 tables 3 uncertain, 1 incomplete" in text_result.stdout
+    assert "PARTIAL: 4 tables: 3 uncertain, 1 incomplete" in text_result.stdout
 
 
 ODD_NAMES = ["a'b\"c`d", "new\nline", "per%cent %s", "-dash", "表", "sp ace", "A\\b"]

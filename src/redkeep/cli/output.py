@@ -43,7 +43,7 @@ def out(text: str) -> None:
 def out_json(document: Any) -> None:
     import json
 
-    ascii_only = sys.stdout.encoding.lower() != "utf-8"  # only escapes keep JSON valid in other encodings
+    ascii_only = sys.stdout.encoding.lower() != "utf-8"  # JSON must be UTF-8, and ASCII is valid UTF-8
     out(json.dumps(document, indent=2, ensure_ascii=ascii_only, default=str))
 
 
@@ -65,7 +65,7 @@ def err(text: str) -> None:
 
 
 def show_error(error: RedkeepError, *, as_json: bool) -> None:
-    """Prints what happened, where, and what to do next. Programs get exactly one line for each, or JSON."""
+    """Prints what happened, where, and what to do next. Without a terminal, each part is one unlabelled line."""
     if as_json:
         out_json({"error": {"what": error.what, "where": error.where, "next": error.next}})
     elif sys.stderr.isatty():  # wrapped parts can take several lines, so they need labels
@@ -87,7 +87,7 @@ _COMMAND = re.compile(r"(?<=: )(?:redkeep|sudo|sysctl|systemctl|ssh|apt-get|redi
 
 
 def wrapped(text: str, first: str = "", rest: str = "") -> str:
-    """Wraps text at 80 columns. ``first`` and ``rest`` are the prefixes of the first and following lines.
+    """Escapes text with ``clean`` and wraps it. ``first`` prefixes the first line, and ``rest`` the other lines.
 
     Words are not broken, and a trailing command that does not fit gets its own line, so that paths and commands
     can be copied.
@@ -120,7 +120,7 @@ def bullets(lines: Iterable[str]) -> str:
 
 
 def table(rows: Sequence[Sequence[str]], *, indent: str = "") -> str:
-    """Aligns the cells in columns. The last cell of a row is wrapped, if it has at least a quarter of the line."""
+    """Aligns the cells in columns. The last cell is wrapped if at least a quarter of the line is left for it."""
     widths = [max(len(row[i]) for row in rows) for i in range(len(rows[0]) - 1)]
     lines = []
     for *cells, last in rows:

@@ -114,13 +114,12 @@ class LiveView(PlainView):
 
 
 def progress_view() -> PlainView:
-    """Returns the live view if standard error is a terminal, otherwise the plain one."""
     verbose = not {"-v", "--verbose"}.isdisjoint(sys.argv)
     return LiveView(verbose=verbose) if sys.stderr.isatty() else PlainView(verbose=verbose)
 
 
 class Confirmations:
-    """Asks the user for confirmation, unless ``--yes`` is enough. Refuses if it must ask but there is no terminal.
+    """Asks for confirmation, unless ``--yes`` is enough. Raises ``RefusedError`` if it must ask but has no terminal.
 
     With ``--applications-ready``, ``--yes`` also accepts changes that applications must adapt to.
     """
@@ -137,7 +136,7 @@ class Confirmations:
             return True
         if not (sys.stdin.isatty() and sys.stderr.isatty()):
             raise _no_terminal_error(approval, yes_is_enough=yes_is_enough)
-        async with self._prompt_lock:  # hosts are worked on in parallel; questions come one after the other
+        async with self._prompt_lock:  # parallel tasks must ask one question at a time
             self._view.stop()
             if approval.detail:
                 err(wrapped_lines(approval.detail))
@@ -156,7 +155,7 @@ def _no_terminal_error(approval: Approval, *, yes_is_enough: bool) -> RefusedErr
     """
     if approval.applications and not yes_is_enough:
         return RefusedError(
-            "applications must be changed for this, and --yes does not approve that",
+            "this change requires changes in the applications, so --yes alone is not enough",
             where=clean("; ".join(approval.applications)),
             next="when the applications are ready, run the command again with --applications-ready --yes",
         )
@@ -167,7 +166,7 @@ def _no_terminal_error(approval: Approval, *, yes_is_enough: bool) -> RefusedErr
     elif len(lines) == 3:
         what, where, hint = lines
     else:
-        hint = approval.file_hint or "run it at a terminal; --yes does not answer this"
+        hint = approval.file_hint or "run it at a terminal; --yes does not answer this question"
     return RefusedError(
         f"confirmation needed, but this is not an interactive terminal: {what}",
         where=where or "standard input and standard error are not both a terminal",
@@ -176,7 +175,7 @@ def _no_terminal_error(approval: Approval, *, yes_is_enough: bool) -> RefusedErr
 
 
 async def _read_line() -> str:
-    """Reads a line from standard input. Ctrl-C interrupts this at once, but would not interrupt a thread."""
+    """Reads a line from standard input. Uses no thread, because Ctrl-C would not interrupt one."""
     loop = asyncio.get_running_loop()
     answer: asyncio.Future[str] = loop.create_future()
 

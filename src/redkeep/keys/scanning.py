@@ -19,10 +19,10 @@ async def for_each_batch(
 ) -> None:
     """Calls ``work`` with each batch of matching keys in the selected database, and the node that has them.
 
-    A key appears once, unless it is written during the scan. SCAN repeats keys when the server shrinks its table, but
-    only the keys at the cursor (dict.c: dictScan), so it is enough to remember recent keys.
+    A key appears once, unless it is written during the scan. SCAN repeats keys when the server shrinks its hash table,
+    but only keys near the cursor (dict.c: dictScan). So remembering the recent keys is enough to skip repeats.
     """
-    # With a pattern, most keys may be skipped, so ask for more. A server checks 10,000 keys in about a millisecond.
+    # A pattern might match few keys, so use a higher COUNT. A server checks 10,000 keys in about a millisecond.
     options = ("COUNT", BATCH_KEYS) if match == "*" else ("MATCH", match, "COUNT", 10_000)
 
     async def process(node: Primary, keys: list[bytes], semaphore: asyncio.Semaphore) -> None:
@@ -38,11 +38,11 @@ async def for_each_batch(
         cursor = b"0"
         while True:
             cursor, keys = await node.client.call("SCAN", cursor, *options)
-            fresh = [key for key in dict.fromkeys(keys) if key not in recent]
-            recent |= dict.fromkeys(fresh)
+            new_keys = [key for key in dict.fromkeys(keys) if key not in recent]
+            recent |= dict.fromkeys(new_keys)
             if len(recent) > 8 * BATCH_KEYS:
                 recent = dict.fromkeys(list(recent)[-2 * BATCH_KEYS :])
-            batch += fresh
+            batch += new_keys
             while batch and (len(batch) >= BATCH_KEYS or cursor == b"0"):
                 await semaphore.acquire()
                 # SCAN often returns a few more keys than requested. Keep them in the same batch.
@@ -60,17 +60,17 @@ async def for_each_batch(
 
 
 def split_by_size(infos: Sequence[KeyInfo | None]) -> Iterator[list[KeyInfo]]:
-    """Yields the keys that still exist, in groups of at most ``BATCH_BYTES``. A larger key is a group of its own."""
-    portion: list[KeyInfo] = []
+    """Yields groups of at most ``BATCH_BYTES``. A larger key is a group of its own. Skips ``None`` (a deleted key)."""
+    group: list[KeyInfo] = []
     size = 0
     for info in filter(None, infos):
-        if portion and size + info.memory > BATCH_BYTES:
-            yield portion
-            portion, size = [], 0
-        portion.append(info)
+        if group and size + info.memory > BATCH_BYTES:
+            yield group
+            group, size = [], 0
+        group.append(info)
         size += info.memory
-    if portion:
-        yield portion
+    if group:
+        yield group
 
 
 async def map_databases(

@@ -1,6 +1,6 @@
-"""A system call filter for servers that read hostile data. It denies calls that only an attack on the kernel needs.
+"""A system call filter for servers that load untrusted data. It denies calls that only an attacker would need.
 
-``program`` returns classic BPF for ``bwrap --seccomp`` and prctl(2); see seccomp(2).
+``program`` returns the filter as classic BPF code, for ``bwrap --seccomp`` and prctl(2); see seccomp(2).
 """
 
 from __future__ import annotations
@@ -10,7 +10,7 @@ import platform
 import struct
 
 #: Architecture -> its column in ``_DENIED``, and its AUDIT_ARCH value (linux/audit.h).
-_MACHINES = {"x86_64": (1, 0xC000003E), "aarch64": (2, 0xC00000B7)}
+_ARCHITECTURES = {"x86_64": (1, 0xC000003E), "aarch64": (2, 0xC00000B7)}
 #: The denied system calls. Each has its name, its number on x86_64, and its number on aarch64 (asm/unistd.h).
 _DENIED = """
 ptrace 101 117, process_vm_readv 310 270, process_vm_writev 311 271, pidfd_getfd 438 438, kcmp 312 272,
@@ -29,20 +29,20 @@ _RETURN_ERRNO, _RETURN_ALLOW = 0x50000, 0x7FFF0000  # linux/seccomp.h
 
 def program() -> bytes:
     """Returns the filter, or no bytes on an unsupported architecture."""
-    if platform.machine() not in _MACHINES:
+    if platform.machine() not in _ARCHITECTURES:
         return b""
-    column, architecture = _MACHINES[platform.machine()]
+    column, architecture = _ARCHITECTURES[platform.machine()]
 
     def instruction(code: int, value: int, skip_if_true: int = 0, skip_if_false: int = 0) -> bytes:
         return struct.pack("=HBBI", code, skip_if_true, skip_if_false, value)
 
     def when(test: int, value: int, *then: bytes) -> bytes:
-        """Runs the instructions ``then`` only if the loaded word passes the test against ``value``."""
+        """Runs the instructions ``then`` only if ``test`` is true for the last loaded number and ``value``."""
         body = b"".join(then)
         return instruction(test, value, skip_if_false=len(body) // 8) + body
 
     def on_call(call: str, *then: bytes) -> bytes:
-        """Runs the instructions ``then`` for one system call, which is written as in ``_DENIED``."""
+        """Runs the instructions ``then`` for one system call. ``call`` has the format of an entry in ``_DENIED``."""
         return when(_EQUAL, int(call.split()[column]), *then)
 
     allow = instruction(_RETURN, _RETURN_ALLOW)

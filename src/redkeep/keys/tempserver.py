@@ -32,8 +32,8 @@ _SOCKET, _LOG = "engine.sock", "log"
 #: The timeout for a reply, long enough for SAVE of a large data set.
 _TIMEOUT_SECONDS = 6 * 3600.0
 _MIB = 1 << 20
-#: If loading fails, the server checks the file and logs the exact offset of the error in this form. The offset that it
-#: logs before that check is only accurate to two megabytes (rdb.c: rdbReportError, redis-check-rdb.c: rdbCheckError).
+#: If loading fails, the server checks the file and logs the exact offset of the error in this form. An earlier log
+#: line has an offset too, but it can be wrong by 2 MB (rdb.c: rdbReportError, redis-check-rdb.c: rdbCheckError).
 _ERROR_OFFSET = re.compile(r"--- RDB ERROR DETECTED ---\s*\[offset (\d+)\]")
 _ERROR_WORDS = re.compile(
     r"error|can't|cannot|wrong|unknown|fatal|corrupt|fail|bad file|unexpected|short read|module|version|terminat|exiting|"
@@ -48,21 +48,21 @@ _ROUTINE_LINE = re.compile(
 
 @dataclass(frozen=True)
 class Binary:
-    """A server binary on this machine."""
+    """A redis-server or valkey-server program on this computer."""
 
     path: Path
     engine: Engine
 
 
 async def binary_at(path: Path | None, emit: Emit, flavor: Flavor = "valkey") -> Binary:
-    """Returns the binary at ``path``, or else the newest version of ``flavor``, downloaded if needed.
+    """Returns the binary at ``path``. If ``path`` is ``None``, downloads the newest ``flavor``, unless it is cached.
 
     Raises ``EngineError``.
     """
     if path is None:
         build = await bundled.on_this_computer(lambda text: emit(Note(text)), flavor)
         return Binary(Path(build.server), build.engine)
-    # Do not resolve links: the binary chooses its mode by its name (redis-check-rdb).
+    # Do not resolve links: redis-server can link to redis-check-rdb, and the name decides what the program does.
     path = path.expanduser().absolute()  # noqa: ASYNC240
     hint = "give the path of a redis-server with --server PATH"
     if not path.is_file() or not os.access(path, os.X_OK):
@@ -138,7 +138,7 @@ class TemporaryServer:
                 await self.process.wait()
 
     async def primaries(self) -> Primaries:
-        """Returns the server as a source or target for ``copy`` and ``compare``."""
+        """Returns the server in the form that is needed to copy or compare keys."""
         return await primaries_of_client(SERVER_TITLE, await self.client())
 
     async def save(self, into: Path) -> None:
@@ -146,7 +146,7 @@ class TemporaryServer:
         try:
             await (await self.client()).call("SAVE")
         except ReplyError as error:
-            hint = "check the free disk space, and the file `log` in that folder"
+            hint = "check that the disk is not full, and read the file `log` in that folder"
             what = f"the temporary server cannot save: {error.what}"
             raise RedkeepError(what, where=str(self.folder), next=hint) from None
         path = self.folder / "dump.rdb"
@@ -175,7 +175,7 @@ class TemporaryServer:
         status = self.process.returncode or 0
         reason = _failure_reason(log)
         if status < 0:
-            what = f"the temporary server died of {signal.Signals(-status).name}: {reason}"
+            what = f"the temporary server was killed by {signal.Signals(-status).name}: {reason}"
         elif "Out Of Memory" in log:
             what = f"the temporary server needed more memory than this machine has free: {reason}"
         else:
@@ -211,7 +211,7 @@ async def run_temporary_server(
     descriptor = os.open(folder, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
     try:
         (folder / _SOCKET).unlink(missing_ok=True)
-        user = _give_to_nobody(folder) if os.geteuid() == 0 else 0
+        user = _chown_to_nobody(folder) if os.geteuid() == 0 else 0
         log_start = (folder / _LOG).lstat().st_size if (folder / _LOG).exists() else 0
         process = await _start(folder, binary, user, _configuration(binary.engine, load))
         server = TemporaryServer(folder, binary, process, descriptor, log_start)
@@ -230,11 +230,8 @@ async def run_temporary_server(
         os.close(descriptor)
 
 
-def _give_to_nobody(folder: Path) -> int:
-    """Makes the system user ``nobody`` the owner of the folder, and returns that user's UID.
-
-    The parent folder stays private, so the server cannot leave ``folder``.
-    """
+def _chown_to_nobody(folder: Path) -> int:
+    """Returns the UID of the user ``nobody``. The parent folder stays private, so the server cannot leave ``folder``."""
     try:
         user = pwd.getpwnam("nobody").pw_uid
     except KeyError:
@@ -276,7 +273,7 @@ def _configuration(engine: Engine, load: LoadOptions) -> str:
 async def _start(folder: Path, binary: Binary, user: int, configuration: str) -> asyncio.subprocess.Process:
     """Starts the server through ``confine.py``, as the UID ``user``, or as the current user if ``user`` is 0.
 
-    The configuration is passed on standard input, because the server's user may not have access to a file.
+    The configuration is passed on standard input, because the server's user might be unable to read a file.
     """
     flags = os.O_WRONLY | os.O_CREAT | os.O_APPEND | os.O_NOFOLLOW
     with binary.path.open("rb") as program, os.fdopen(os.open(folder / _LOG, flags, 0o600), "ab") as log:
@@ -300,7 +297,7 @@ async def _start(folder: Path, binary: Binary, user: int, configuration: str) ->
 def free_memory() -> int:
     """Returns the bytes of available memory on this machine, plus a margin of 256 MiB.
 
-    A temporary server is limited to this amount, so that forged data cannot use up the machine's memory.
+    A temporary server is limited to this amount, so that malicious data cannot use up the machine's memory.
     """
     unlimited = 1 << 46
     try:

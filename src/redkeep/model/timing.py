@@ -6,17 +6,15 @@ from redkeep.model.values import Value
 
 
 class Timing(Value):
-    """The timeouts of automatic failover."""
-
     #: time until a silent primary counts as down: cluster-node-timeout, or a Sentinel's down-after-milliseconds
     detection_ms: int
     #: a Sentinel's failover-timeout, which decides how soon a failed failover is tried again
     failover_timeout_ms: int
 
 
-#: Preset -> detection time in milliseconds, as (in a Cluster, with Sentinels). ``fast`` is safe within one data centre.
-#: ``balanced`` tolerates the network pauses of 1-2 s that are common between clouds. ``patient`` is near the engines'
-#: defaults.
+#: Preset -> detection time in milliseconds: (Cluster, Sentinel). ``fast`` is safe within one data centre.
+#: ``balanced`` tolerates the network pauses of 1-2 s that are common between clouds. ``patient`` is close to the
+#: defaults of Redis and Valkey.
 DETECTION_MS: dict[str, tuple[int, int]] = {
     "fast": (2_000, 1_000),
     "balanced": (5_000, 5_000),
@@ -27,9 +25,7 @@ _FAILOVER_TIMEOUT_FACTOR, _MIN_FAILOVER_TIMEOUT_MS = 3, 10_000
 
 
 def timing_of(failover: str | int, *, cluster: bool) -> Timing:
-    """Returns the timeouts for the key ``failover`` of the deployment file: a preset in ``DETECTION_MS``, or
-    milliseconds.
-    """
+    """``failover`` is from the deployment file: a preset in ``DETECTION_MS``, or a detection time in milliseconds."""
     if isinstance(failover, int):
         detection = failover
     else:

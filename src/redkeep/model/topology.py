@@ -59,7 +59,7 @@ class ClusterNode(Value):
     config_epoch: int
     link_up: bool
     slots: tuple[SlotRange, ...]
-    #: slot -> ID of the destination or source node; only in a node's own line
+    #: slot -> ID of the target (``migrating``) or source (``importing``); only in a node's own line
     migrating: Mapping[int, str] = field(default_factory=dict)
     importing: Mapping[int, str] = field(default_factory=dict)
     hostname: str = ""
@@ -127,7 +127,7 @@ class SentinelEntry(Value):
     config_epoch: int
     replicas: tuple[Address, ...]
     sentinels: tuple[Address, ...]
-    settings: Mapping[str, str]  # down-after-milliseconds, failover-timeout, parallel-syncs, ... as shown
+    settings: Mapping[str, str]  # down-after-milliseconds, failover-timeout, parallel-syncs, ... as text
     replica_details: tuple[SentinelPeer, ...] = ()
     sentinel_details: tuple[SentinelPeer, ...] = ()
 
@@ -162,21 +162,21 @@ class NodeView(Value):
     #: the lines of ACL LIST, in which passwords are SHA-256 digests
     acl: tuple[str, ...] = ()
     keys: int = 0
-    certificate: str = ""  # SHA-256 of the certificate (DER) it presented to us; empty without TLS
+    certificate: str = ""  # SHA-256 of the certificate (DER) that the node presented; empty without TLS
     peer_password: str = ""  # SHA-256 of a Sentinel's sentinel-pass; empty if the Sentinel reports none
 
     @property
     def monitored_addresses(self) -> dict[str, Address]:
         """For a Sentinel: name -> address of each primary that it monitors.
 
-        This reads INFO, so it works even if we may not run the SENTINEL command.
+        This reads INFO, so it works even if the Sentinel denies us the SENTINEL command.
         """
         lines = (re.match(r"name=(\S+),status=\w+,address=([^,]+):(\d{1,5}),", v) for v in self.info.values())
         return {line[1]: Address(line[2], int(line[3])) for line in lines if line}
 
     @property
     def cluster_hidden(self) -> bool:
-        """Whether the node is in Cluster mode, but our user may not read the Cluster's state."""
+        """Whether the node is in Cluster mode, but denies our user access to the Cluster's state."""
         return self.cluster is None and self.info.get("cluster_enabled") == "1"
 
     @property
@@ -203,21 +203,21 @@ class HostFacts(Value):
     family: str  # apt | dnf | other
     architecture: str  # x86_64, aarch64
     libc: str  # glibc 2.36 | musl | ""
-    systemd: bool  # systemd runs, and we may use it
-    root: bool  # we may run commands as root
+    systemd: bool  # whether systemd is running and Redkeep is allowed to use it
+    root: bool  # whether Redkeep can run commands as root
     memory: int
     disk_free: int  # on the file system of the deployment's folder
     clock_offset: float  # seconds that the host's clock is ahead of ours
     clock_uncertainty: float  # the maximum error of clock_offset: half of the time that the query took
     addresses: tuple[str, ...]  # interface addresses, except loopback and container bridges
     outgoing_address: str  # the source address of its default route
-    #: kernel setting -> its value; has an additional key "NAME:read-only" if we may not change the setting NAME
+    #: kernel setting -> its value; has an additional key "NAME:read-only" if Redkeep cannot change the setting NAME
     kernel: Mapping[str, str]
     listeners: tuple[Listener, ...]
-    tools: frozenset[str]  # which of the programs that Redkeep may need are installed
+    tools: frozenset[str]  # which of the programs that Redkeep might need are installed
     digests: Mapping[str, str]  # absolute path -> SHA-256, of the files that Redkeep writes
-    existing_paths: frozenset[str]  # which of the paths that the servers write exist
-    #: Redkeep's units (without systemd: its node folders) -> active | inactive | activating | failed
+    existing_paths: frozenset[str]  # the paths that the servers write to, if they exist already
+    #: Redkeep's systemd units (without systemd: its node folders) -> active | inactive | activating | failed
     services: Mapping[str, str]
     enabled_units: frozenset[str]  # Redkeep's units that start at boot
     #: the text of the file ``identity`` in the deployment's folder: see planning/identity.py
@@ -226,17 +226,17 @@ class HostFacts(Value):
     lock_holder: str = ""
     #: the node folders (``6379``, ``sentinel-26379``) whose nodes have been started at least once
     started_folders: frozenset[str] = frozenset()
-    #: node folder -> "ADDRESS PORT" that its server replicates from after the next start; empty for a primary
+    #: node folder -> "ADDRESS PORT" that the server will replicate from after its next start; empty for a primary
     saved_primaries: Mapping[str, str] = field(default_factory=dict)
     unknown_files: tuple[str, ...] = ()  # files in the data folders of nodes that were never started
-    #: the folders of former primaries that gate.sh does not start until most hosts answer, because another primary may
-    #: exist
+    #: the folders of former primaries that the start script gate.sh holds back until most hosts answer, because
+    #: another server might be the primary now
     awaiting_majority: frozenset[str] = frozenset()
     #: ``bash``, and ``systemd`` if we use it -> its version as (major, minor)
     versions: Mapping[str, tuple[int, int]] = field(default_factory=dict)
     boot_id: str = ""
     acl_lines: tuple[str, ...] = field(default=(), repr=False)  # lines of the nodes' aclfiles: PATH:user ...
-    certificates: str = ""  # current PEM files: the CA certificate and the servers' certificate
+    certificates: str = ""  # the CA certificate and the servers' certificate on the host, as PEM text
 
 
 class Observed(Value):
@@ -244,7 +244,7 @@ class Observed(Value):
 
     hosts: Mapping[str, HostFacts | Unreachable]
     nodes: Mapping[str, NodeView | Unreachable]
-    #: processes of nodes that Redkeep has not taken over yet (``planning/takeover.py``)
+    #: processes of nodes that were set up without Redkeep, and are not taken over yet (``planning/takeover.py``)
     adopted: Mapping[str, ProcessFacts] = field(default_factory=dict)
 
     @cached_property

@@ -1,7 +1,7 @@
 """Guesses the real addresses of nodes that are announced with a loopback address.
 
-If a server announces ``127.0.0.1:6379``, that node is on the same host as the server. A Sentinel that announces a
-loopback address may be on the host of any server. A guess is accepted only if the node there has the announced ID.
+If a server lists another node at ``127.0.0.1:6379``, both are on the same host. A Sentinel with a loopback address
+might be on the host of any server. A guess is accepted only if the node at the guessed address has the announced ID.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ from redkeep.model.topology import Address, NodeView
 from redkeep.observe.advertised import AdvertisedAddress
 from redkeep.observe.visits import NodeReport
 
-#: Maximum number of guessed addresses. A broken or hostile server may invent Sentinels.
+#: Maximum number of guessed addresses. A broken or hostile server might list any number of Sentinels.
 _MAX_GUESSES = 500
 
 
@@ -25,7 +25,7 @@ _MAX_GUESSES = 500
 class Guesses:
     """The guessed addresses of one discovery (``discovery.py``), and the node IDs that are expected there."""
 
-    #: the port and ID of each Sentinel whose announced address may be unreachable from this computer
+    #: the port and ID of each Sentinel whose announced address might be unreachable from this computer
     sentinels: set[tuple[int, str]] = field(default_factory=set)
     #: the nodes at guessed addresses that did not have an expected ID
     unconfirmed: dict[Address, NodeReport] = field(default_factory=dict)
@@ -41,7 +41,7 @@ class Guesses:
             self.sentinels.add((advertised.address.port, advertised.identity))
 
     def pending(self, nodes: Iterable[Node], visited: Mapping[Address, Visit]) -> dict[Address, bool]:
-        """Returns the untried addresses, each with whether a trusted node runs on the same host."""
+        """Returns new guesses, and marks them as tried: address -> whether its host is trusted with the password."""
         views = [(n, n.view) for n in nodes if isinstance(n.view, NodeView)]
         for node in (n for n, v in views if v.role != "sentinel"):
             for port, identity in self.sentinels:

@@ -170,8 +170,8 @@ def _desired_node(inputs: ComposeInputs, placed: PlacedNode) -> DesiredNode:
     gate_rules = gate_acl_rules(engine, spec.mode, sentinel=sentinel)
     settings: dict[str, str] = {}
     if sentinel:
-        open_to_all = spec.sentinel_auth == "none"
-        users = acl.sentinel_users(engine, secrets, gate_rules=gate_rules, open_to_all=open_to_all)
+        passwordless = spec.sentinel_auth == "none"
+        users = acl.sentinel_users(engine, secrets, gate_rules=gate_rules, passwordless=passwordless)
         initial_config = redisconf.sentinel_file(
             spec,
             network,

@@ -1,8 +1,8 @@
 """Handles a change of engine version, flavor or source: finds the servers to restart, and refuses unsafe changes.
 
 Servers are restarted only if the user asked for another engine: by changing the key ``flavor`` or ``version``, or by
-providing another tarball, binary or bundled server. If the host's package manager upgraded the package, the server
-keeps its files, and a restart is only suggested.
+providing another tarball, binary or bundled server. If the host's package manager upgraded the package, the server's
+configuration files stay as they are, and Redkeep only suggests a restart.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ from redkeep.planning.placing.placement import host_of
 def retained_engines(
     request: EngineRequest, installed: Mapping[str, Installed], observed: Observed
 ) -> dict[str, Engine]:
-    """Returns node -> the engine that it runs now, for nodes that need no restart if the host's package was upgraded."""
+    """Returns node -> its running engine, for nodes that keep this engine even if the host's package was upgraded."""
     if request.source != "package" or request.version is not None:
         return {}
     engines = {}
@@ -32,7 +32,7 @@ def retained_engines(
 
 
 def upgrade_reason(host: DesiredHost, node: DesiredNode, view: NodeView) -> str:
-    """Returns why the server needs a restart for an installed or planned engine. Empty if it needs none."""
+    """Returns why the server must restart with another engine (installed or not yet), or an empty string."""
     running, request = view.engine, host.engine_request
     if host.engine is None and running.flavor != request.flavor:
         return f"it runs {running}, and {request} is wanted"
@@ -54,9 +54,9 @@ def _same_version(engine: Engine, other: Engine) -> bool:
 
 
 def awaits_engine(desired: Desired, observed: Observed, node: DesiredNode) -> bool:
-    """Whether the node runs an engine that will be replaced, so that its files are written during the restart.
+    """Whether the node's engine will be replaced. Its new configuration files are then written only at that restart.
 
-    If the node crashes before then, it starts again with the old engine and the old files.
+    So if the node crashes earlier, it starts again with the old engine and the old files.
     """
     view = observed.views.get(node.name)
     return view is not None and bool(upgrade_reason(desired.hosts[node.host], node, view))
@@ -86,7 +86,7 @@ def check_upgrade(desired: Desired, observed: Observed) -> None:
             continue
         raise RefusedError(
             f"{node.engine} cannot load the data of {view.engine}: it reads snapshots up to RDB version "
-            f"{node.engine.reads_rdb_of(view.engine)}, and these are of version {view.engine.rdb_version}",
+            f"{node.engine.reads_rdb_of(view.engine)}, but the data has version {view.engine.rdb_version}",
             where=f"{node.name}: engine in the deployment file",
             next="keep or upgrade the engine. To downgrade, create a new deployment and copy the keys; nothing was changed",
         )

@@ -17,7 +17,7 @@ _FOLDER = "drills"
 
 
 def save_drill(state_folder: Path, drill: Drill, began: datetime) -> Drill:
-    """Saves the drill, and returns it with the path of the saved file. ``state_folder`` is ``.redkeep/NAME``."""
+    """Saves the drill, and returns it with ``report`` set to the file's path. ``state_folder`` is ``.redkeep/NAME``."""
     folder = state_folder / _FOLDER
     folder.mkdir(mode=0o700, parents=True, exist_ok=True)
     path = folder / f"{began:%Y%m%d-%H%M%S}-{drill.fault}.json"
@@ -41,13 +41,13 @@ def saved_drills(state_folder: Path) -> list[dict[str, Any]]:
             document = json.loads(path.read_text(encoding="utf-8"))
         except (OSError, ValueError):
             continue
-        if _is_record(document):
+        if _is_valid_drill(document):
             drills.append(document)
     return drills
 
 
-def _is_record(document: Any) -> bool:
-    """Whether the document has all fields that the list of drills shows."""
+def _is_valid_drill(document: Any) -> bool:
+    """Whether the document has all fields that are needed to list the drill."""
     strings, numbers = ("began", "fault", "mode"), ("median_window_ms", "longest_window_ms", "lost")
     return (
         isinstance(document, dict)

@@ -26,12 +26,12 @@ if TYPE_CHECKING:
     from redkeep.model.deploymentfile.spec import Spec
     from redkeep.model.events import Approve
 
-#: Commands that are recorded in unfinished.json while they run.
+#: Commands that continue after an interruption. While they run, the hosts record them in unfinished.json.
 RESUMABLE_COMMANDS = ("apply", "restart", "reshard", "restore", "switchover")
 
 
 class Alerts(Value):
-    """The alert settings. The fields ``to`` and ``heartbeat`` have the names of environment variables that hold URLs."""
+    """The alert settings. The values of ``to`` and ``heartbeat`` are names of environment variables that hold URLs."""
 
     to: Sequence[str] = ()
     heartbeat: str = ""
@@ -46,11 +46,7 @@ class Alerts(Value):
 
 
 class WatchedDeployment(Value):
-    """A deployment is either managed or external.
-
-    Redkeep created a managed deployment, which has a ``description``. An external deployment is given by URLs, which
-    are in ``targets``.
-    """
+    """A managed deployment (created by Redkeep; has a ``description``) or an external one (has ``targets``)."""
 
     name: str
     file: Path
@@ -61,8 +57,8 @@ class WatchedDeployment(Value):
     access: Access = field(default_factory=Access)
     #: the result of ``describe``
     description: Mapping[str, Any] = field(default_factory=dict, repr=False)
-    #: The digest of a host's records just before the description was made, if known (``Changes`` in
-    #: ``connections.py``).
+    #: a digest that changes whenever a command changes the deployment, read just before the description was made;
+    #: empty if unknown (``Changes.version`` in ``connections.py``)
     version: str = ""
 
     @property
@@ -72,12 +68,12 @@ class WatchedDeployment(Value):
 
     @property
     def check_command(self) -> str:
-        """The only command that messages suggest for an external deployment. Empty for a managed deployment."""
+        """The ``redkeep check`` command that alerts suggest for an external deployment. Empty for a managed one."""
         return f"redkeep check {' '.join(self.arguments)}" if self.targets else ""
 
 
 def managed(file: Path, description: Mapping[str, Any], version: str = "") -> WatchedDeployment:
-    """Returns the managed deployment for a result of ``describe``."""
+    """Builds a managed deployment from a result of ``describe``."""
     return WatchedDeployment(
         description["name"],
         file,
@@ -106,7 +102,7 @@ async def describe(spec: Spec, file: Path, approve: Approve) -> dict[str, Any]:
     check_owner(state.desired, state.observed, state.identity)
     facts = {name: host for name, host in state.observed.hosts.items() if isinstance(host, HostFacts)}
     if len(facts) == len(state.observed.hosts) and not any(host.started_folders for host in facts.values()):
-        raise RefusedError("nothing runs yet", where=str(file), next="redkeep apply")
+        raise RefusedError("no server has been started yet", where=str(file), next="redkeep apply")
     shards: dict[int, dict[str, tuple[str, int]]] = {}
     for node in state.desired.servers:
         shards.setdefault(node.shard, {})[node.name] = node.host, node.port
@@ -122,7 +118,7 @@ async def describe(spec: Spec, file: Path, approve: Approve) -> dict[str, Any]:
         "password": deployment.secrets.watch,
         "ca": (deployment.local_state.read("pki/ca.crt") or b"").decode() if state.tls.on else "",
         "certificates": {name: facts[name].certificates for name in deployment.fleet.host_tls},
-        # The unfinished command that most hosts have recorded. A host that was down may have a stale record.
+        # The unfinished command that most hosts have recorded. A host that was down might have a stale record.
         "unfinished": next(
             (name for name in RESUMABLE_COMMANDS if name in deployment.unfinished.requests), ""
         ),
@@ -149,7 +145,8 @@ async def run_redkeep(
         document: dict[str, Any] = json.loads((await process.communicate())[0])
     except (OSError, ValueError) as failure:
         raise RedkeepError(
-            f"redkeep {arguments[0]} gave no result: {failure}", next="does this machine have free memory?"
+            f"redkeep {arguments[0]} gave no result: {failure}",
+            next="check that this machine has free memory",
         ) from failure
     finally:
         if process is not None and process.returncode is None:  # cancelled

@@ -1,6 +1,6 @@
 """Tries writes on one shard, as a client would.
 
-An outage lasts from the first write without an answer to the next one with an answer.
+An outage lasts from the first write that fails to the next write that succeeds.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ from redkeep.wire.client import Client
 
 #: Seconds between writes.
 WRITE_INTERVAL_S = 0.1
-#: A write without an answer has failed after this time. Then all servers of the shard are tried.
+#: A write counts as failed if it has no answer after this time. Then all servers of the shard are tried.
 WRITE_TIMEOUT_S = 1.0
 #: The timeout of a first write, which must also open SSH sessions and connections.
 FIRST_WRITE_TIMEOUT_S = 3.0
@@ -29,8 +29,8 @@ FIRST_WRITE_TIMEOUT_S = 3.0
 _INFO_INTERVAL_S = 1.0
 #: A replica that lags more than this is no longer in sync.
 _MAX_LAG_S = 10
-#: Seconds within which healthy servers answer.
-_ANSWER_TIME_S = 2.0
+#: Hosts count as unreachable only after an outage has lasted this long.
+_UNREACHABLE_AFTER_S = 2.0
 #: Prefixes of the errors that mean "the host did not answer" and "the server did not answer".
 _HOST_SILENT = ("host: ", "no answer in time", "connection failed")
 _SERVER_SILENT = (*_HOST_SILENT, "no server listens")
@@ -44,7 +44,7 @@ class _Primary:
 
 
 class Probe:
-    """Probes one shard. ``run`` continues until cancelled. Between runs, ``nodes`` and ``connect`` may change."""
+    """Probes one shard. ``run`` continues until cancelled. The caller sets ``nodes`` and ``connect`` before it."""
 
     def __init__(self, shard: int) -> None:
         self.shard = shard
@@ -58,12 +58,12 @@ class Probe:
         self.primary = ""
         #: the time since which no replica is in sync; ``None`` if a replica is in sync, or if the shard has no replicas
         self.no_replica_since: float | None = None
-        #: the number of replicas that the shard should have, and that are not in sync
+        #: the number of expected replicas minus the number of replicas in sync
         self.missing_replicas = 0
         self.commands_per_second = 0
         #: the primary's used memory and its limit, in bytes; a limit of 0 means that there is none
         self.memory = self.maxmemory = 0
-        #: whether the server is a cache, for which full memory is normal
+        #: whether the primary can evict any key (a cache), in which case full memory is normal
         self.evicts = False
         #: ``monitor.py`` resets this to 0 each minute
         self.slowest_write_s = 0.0
@@ -97,9 +97,9 @@ class Probe:
 
     @property
     def unreachable(self) -> bool:
-        """Whether all hosts of the shard have been silent for a while."""
-        lasts = self._outage is not None and now() - self._outage.began >= _ANSWER_TIME_S
-        return lasts and self.silent_hosts == self.hosts
+        """Whether all hosts of the shard are silent, and the outage has lasted ``_UNREACHABLE_AFTER_S``."""
+        long_enough = self._outage is not None and now() - self._outage.began >= _UNREACHABLE_AFTER_S
+        return long_enough and self.silent_hosts == self.hosts
 
     @property
     def has_candidate(self) -> bool:
@@ -112,7 +112,7 @@ class Probe:
 
     @property
     def state_known(self) -> bool:
-        """Whether the probe has found out if writes work, and if the replicas are in sync."""
+        """Whether the probe has found out whether writes work and whether the replicas are in sync."""
         return self.down or (self._has_written and (len(self.nodes) == 1 or self._info_time > 0))
 
     async def run(self) -> None:
@@ -130,7 +130,7 @@ class Probe:
                         self._errors = {primary.name: text}
                         primary.client.close()
                         failed_primary, primary = primary.name, None
-                        # A timeout proves nothing if this process itself was delayed.
+                        # A timeout proves nothing if this process itself was suspended or overloaded.
                         surely_down = not text.startswith("no answer") or clock.own_delay == own_delay
                 if primary is None and not surely_down:
                     primary = await self._find_primary(began, failed_primary)
@@ -201,15 +201,15 @@ class Probe:
 
     async def _search(self) -> _Primary:
         """Tries all servers of the shard in parallel until one accepts a write, and returns it."""
-        tries = [asyncio.create_task(self._try_until_writable(node)) for node in self.nodes]
+        tasks = [asyncio.create_task(self._try_until_writable(node)) for node in self.nodes]
         first: asyncio.Task[_Primary] | None = None
         try:
-            done, _ = await asyncio.wait(tries, return_when=asyncio.FIRST_COMPLETED)
+            done, _ = await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)
             first = done.pop()
             self.primary = first.result().name
             return first.result()
         finally:
-            for task in tries:
+            for task in tasks:
                 if not task.cancel() and task is not first and not task.exception():
                     task.result().client.close()
 
@@ -234,10 +234,9 @@ class Probe:
                 client.close()
 
     async def _key(self, client: Client, node: str) -> str:
-        """Returns a key that the server owns.
+        """Returns the key for the test write.
 
-        In a Cluster, its slot is chosen at random: writes to a migrating slot are redirected, so the next try needs
-        another.
+        In a Cluster, the key is in a random slot of this server, so that a retry can avoid a slot that is migrating.
         """
         if not self.cluster:
             return "redkeep:probe"
@@ -252,7 +251,7 @@ async def _empty_write(client: Client, key: str) -> None:
     try:
         await client.call("SETRANGE", key, 0, "")
     except ReplyError as error:
-        # The application can create this key. A server checks the type only after all reasons to refuse writes.
+        # The application might have created this key. WRONGTYPE is a success, because a server checks the type last.
         if error.code != "WRONGTYPE":
             raise
 

@@ -49,8 +49,8 @@ def explain(
     about: str | None = typer.Argument(
         None,
         metavar="[FILE|ADDRESS]",
-        help="Deployment whose numbers the page shows: a deployment file, or the URL of a server. Only the pages "
-        "slots, gossip, election, quorum, consistency and consistent-hashing have such numbers. Default: "
+        help="Deployment for which the page computes numbers: a deployment file, or the URL of a server. Only for the "
+        "pages slots, gossip, election, quorum, consistency and consistent-hashing. Default: "
         "redkeep.yaml, if it exists.",
     ),
     file: OptionalFileOption = None,
@@ -116,14 +116,14 @@ def _figures(topic: str, target: str | None, file: Path | None, access: Access, 
 
 
 def _is_path(target: str) -> bool:
-    """Whether the argument is meant as a file, which may not exist, and not as a URL or HOST:PORT."""
+    """Whether the argument looks like a file path, and not like a URL or HOST:PORT. The file need not exist."""
     if not target or "://" in target:
         return False
     return target.endswith((".yaml", ".yml")) or "/" in target or Path(target).exists()
 
 
 def _figures_text(figures: Figures | None) -> str:
-    """Formats the figures as a Markdown section of 80 columns."""
+    """Formats the figures as a Markdown section, wrapped at 80 columns."""
     if figures is None:
         return ""
     lines = [f"## {figures.heading}", _wrap(clean(figures.about)), ""]
@@ -133,7 +133,7 @@ def _figures_text(figures: Figures | None) -> str:
 
 
 def _wrap(text: str, prefix: str = "") -> str:
-    """Wraps text to the right of ``prefix``. A Chinese character takes two columns, and a line may end after it."""
+    """Wraps text. ``prefix`` starts the first line, and the others are indented. Chinese characters count double."""
     lines = [""]
     for word in _words(text):
         columns = sum(2 if _is_wide(character) else 1 for character in lines[-1] + word.rstrip())

@@ -26,8 +26,8 @@ def restore(
         "",
         "--at",
         metavar="TIME",
-        help="Restore the keys as they were at the end of this second, such as 'yesterday 14:03', 14:03:05 or "
-        "2026-12-24T14:03:05. The time is local, unless you add an offset such as +08:00.",
+        help="Restore the keys as they were at this time, such as 'yesterday 14:03', 14:03:05 or "
+        "2026-12-24T14:03:05. Writes in that second are included. Local time, unless you add an offset like +08:00.",
     ),
     keys: str = typer.Option(
         "",
@@ -66,14 +66,14 @@ def restore(
     mode or number of shards.
 
     If the deployment file has a backup schedule (the key 'every'), Redkeep also stores the writes between two backups.
-    Use --at to restore the data of a given time. Without --at, these writes are restored only if all hosts were lost
-    and you give no ID.
+    Use --at to restore the data of a given time. Without --at, Redkeep restores these writes only if all hosts were
+    lost and you give no backup ID.
     """
     spec = load_spec(file)
     from redkeep.backup.backups import local_time
     from redkeep.backup.chains import parse_time
     from redkeep.backup.restore import RestoreOptions
-    from redkeep.backup.restore import restore as use_case
+    from redkeep.backup.restore import restore as restore_backup
 
     if at and backup_id:
         raise UsageError("an ID and --at cannot be combined", where=backup_id, next="leave one of them out")
@@ -90,33 +90,35 @@ def restore(
     point_in_time = parse_time(at, date.today()) if at else None
     other_deployment = (load_spec(into), into) if into else None
     options = RestoreOptions(backup_id, point_in_time, keys, prefix, other_deployment, output, server)
-    result = run(lambda approve, emit: use_case(spec, file, options, approve=approve, emit=emit), yes=yes)
+    result = run(
+        lambda approve, emit: restore_backup(spec, file, options, approve=approve, emit=emit), yes=yes
+    )
     no_key_matched = bool(keys) and not result.keys
     status = 1 if result.different or no_key_matched else 0
     if json:
         out_json(result.as_json())
         return status
     if no_key_matched:
-        out(f"The backup of {local_time(result.backup.time)} has no key {keys}. Nothing was changed.")
+        out(
+            f"The backup of {local_time(result.backup.time)} has no key that matches {keys}. Nothing was changed."
+        )
         return status
     if result.different:
         out(f"FAILED: {result.different:,} of {result.keys:,} keys differ from the backup {result.backup.id}")
     else:
         count = "1 key" if result.keys == 1 else f"{result.keys:,} keys"
-        out(f"Restored and compared {count} of {local_time(result.backup.time)}, in {result.seconds:.0f} s")
+        out(f"Restored and compared {count} from {local_time(result.backup.time)}, in {result.seconds:.0f} s")
     server_option = f" --server {quote(str(result.server))}" if result.server else ""
     if output:
         out(
             f"To load them: redkeep rescue redis {quote(str(output))} --into {quote(str(file))}{server_option}"
         )
-    if (
-        result.replaced_keys_copy
-    ):  # the keys from before the restore: the ID of a backup, or the path of an RDB file
-        changed = quote(str(into or file))
-        undo = f"restore {result.replaced_keys_copy} -f {changed}"
+    if result.replaced_keys_copy:  # the ID of a backup, or the path of an RDB file
+        target_file = quote(str(into or file))
+        undo = f"restore {result.replaced_keys_copy} -f {target_file}"
         if result.replaced_keys_copy.endswith(".rdb"):
             rdb_file = quote(os.path.relpath(result.replaced_keys_copy))
-            undo = f"rescue redis {rdb_file} --into {changed} --replace{server_option}"
+            undo = f"rescue redis {rdb_file} --into {target_file} --replace{server_option}"
             undo += "" if keys else " --with-functions"
-        out(f"To get the keys back that were there before: redkeep {undo}")
+        out(f"To undo the restore: redkeep {undo}")
     return status

@@ -34,7 +34,7 @@ if TYPE_CHECKING:
     from redkeep.model.events import Approve
     from redkeep.model.targets import Access, Target
 
-_PAGES: Final[Mapping[str, Callable[[DeploymentShape], Iterator[Figure]]]] = {
+_FIGURES_BY_PAGE: Final[Mapping[str, Callable[[DeploymentShape], Iterator[Figure]]]] = {
     "slots": slots,
     "consistent-hashing": hashing,
     "gossip": gossip,
@@ -42,14 +42,14 @@ _PAGES: Final[Mapping[str, Callable[[DeploymentShape], Iterator[Figure]]]] = {
     "quorum": quorum,
 }
 #: The pages that have figures.
-TOPICS: Final = (*_PAGES, "consistency")
+TOPICS: Final = (*_FIGURES_BY_PAGE, "consistency")
 
 
 def figures(
     topic: str, shape: DeploymentShape, drills: Sequence[Mapping[str, Any]] = ()
 ) -> tuple[Figure, ...]:
     """Returns the figures of a page. Raises ``KeyError`` for a page without figures."""
-    return tuple(consistency(shape, drills) if topic == "consistency" else _PAGES[topic](shape))
+    return tuple(consistency(shape, drills) if topic == "consistency" else _FIGURES_BY_PAGE[topic](shape))
 
 
 class Figures(Value):
@@ -71,7 +71,7 @@ def check_topic(topic: str) -> None:
         raise UsageError(
             f"the page {topic!r} has no figures",
             where="redkeep explain",
-            next=f"redkeep explain {topic}; these have figures: {', '.join(TOPICS)}",
+            next=f"redkeep explain {topic}; pages with figures: {', '.join(TOPICS)}",
         )
 
 
@@ -88,7 +88,7 @@ async def of_targets(topic: str, targets: Sequence[Target], access: Access, lang
 
 
 async def of_file(topic: str, spec: Spec, file: Path, access: Access, approve: Approve, lang: str) -> Figures:
-    """Returns the figures for the running deployment, or for the planned one if it is unreachable."""
+    """Returns the figures for the running deployment. If it is unreachable, computes them from the deployment file."""
     from redkeep.run import drillrecord
     from redkeep.run.localstate import LocalState
 
@@ -112,9 +112,9 @@ async def _observe_managed(spec: Spec, file: Path, approve: Approve) -> Deployme
 
     async with open_deployment(spec, file, save_state=False, approve=approve) as deployment:
         state = await deployment.observe()
-        views, unasked = state.observed.nodes, Unreachable("not asked")
+        views, no_view = state.observed.nodes, Unreachable("not asked")
         nodes = [
-            Node(n.name, n.announced, n.host, views.get(n.name, unasked)) for n in state.desired.all_nodes
+            Node(n.name, n.announced, n.host, views.get(n.name, no_view)) for n in state.desired.all_nodes
         ]
         shape = observed_shape(spec.name, nodes, crash_failover=spec.crash_failover)
         return shape and replace(shape, mode=spec.mode)
@@ -123,7 +123,7 @@ async def _observe_managed(spec: Spec, file: Path, approve: Approve) -> Deployme
 def _shape_of(checkup: Checkup, name: str) -> DeploymentShape:
     shape = observed_shape(name, checkup.nodes)
     if shape is None:
-        what = "no server answered, so there is nothing to compute from"
+        what = "no server answered, so the figures cannot be computed"
         raise RedkeepError(what, where=name, next="redkeep check shows why")
     return shape
 

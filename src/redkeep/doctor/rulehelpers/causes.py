@@ -29,7 +29,7 @@ _EFFECTS_OF_BROKEN_LINK = {
     "replication-lag",
 }
 
-#: For each rule, the rules that also report a node because of the same problem. The first matching cause wins.
+#: Rule of a cause -> rules of its effects on the same nodes. If several causes match, the first one wins.
 #: "NOREPLICAS" is not a rule: see the function ``kind`` below.
 _EFFECTS = {
     "signs-of-intrusion": {
@@ -68,43 +68,40 @@ _GLOBAL_EFFECTS = {"no-eligible-replica", "no-replica", "quorum-unreachable"}
 
 def with_causes(checkup: Checkup, findings: list[Finding]) -> list[Finding]:
     """Returns the findings, with ``cause`` set on those that result from another finding."""
-    names = {str(node.address): node.name for node in checkup.nodes}
-    names |= {str(address): name for address, name in checkup.aliases.items()}
+    name_by_address = {str(node.address): node.name for node in checkup.nodes}
+    name_by_address |= {str(address): name for address, name in checkup.aliases.items()}
 
     def nodes(finding: Finding) -> frozenset[str]:
-        return frozenset(names.get(key, key) for key in finding.about or (finding.subject,))
+        return frozenset(name_by_address.get(key, key) for key in finding.about or (finding.subject,))
 
     def kind(finding: Finding) -> str:
         """Returns the finding's key in ``_EFFECTS``, which is usually its rule.
 
-        Two findings of server-refuses have another key: servers answer MASTERDOWN or NOREPLICAS if a link is broken.
+        The errors MASTERDOWN and NOREPLICAS (rule server-refuses) get other keys, because a broken link causes them.
         """
         if finding.evidence.startswith("NOREPLICAS"):
             return "NOREPLICAS"
         return "replication-broken" if finding.evidence.startswith("MASTERDOWN") else finding.rule
 
     causes = [(f, _EFFECTS[rule], nodes(f)) for rule in _EFFECTS for f in findings if kind(f) == rule]
-    down = next((f for rule in ("start-failed", "host-down") for f in findings if f.rule == rule), None)
-    down = down or next((f for f in findings if f.evidence.startswith("BUSY")), None)
+    outage = next((f for rule in ("start-failed", "host-down") for f in findings if f.rule == rule), None)
+    outage = outage or next((f for f in findings if f.evidence.startswith("BUSY")), None)
 
     def cause_of(finding: Finding) -> Finding | None:
         about = nodes(finding)
         for cause, effects, cause_nodes in causes:
             if kind(finding) in effects and cause is not finding and about & cause_nodes:
                 return cause
-        return down if finding.rule in _GLOBAL_EFFECTS else None
+        return outage if finding.rule in _GLOBAL_EFFECTS else None
 
-    refusals = [(f, cause_of(f)) for f in findings if kind(f) == "NOREPLICAS"]
+    noreplicas_errors = [(f, cause_of(f)) for f in findings if kind(f) == "NOREPLICAS"]
 
     def with_cause(finding: Finding) -> Finding:
-        """Sets the cause of the finding.
-
-        The report shows only the rule of an effect. So the cause of a NOREPLICAS error also gets that error's fix.
-        """
+        """Also adds the fix for a NOREPLICAS error to its cause, because the report hides the fixes of effects."""
         cause, why, fix = cause_of(finding), finding.why, finding.fix
-        for refusal in (f for f, its_cause in refusals if its_cause is finding):
+        for refusal in (f for f, its_cause in noreplicas_errors if its_cause is finding):
             why = f"{refusal.subject} refuses all writes (NOREPLICAS). {why}"
-            if finding.rule != "replication-auth":  # its fix restores the link at once
+            if finding.rule != "replication-auth":  # that rule's own fix restores the link at once
                 fix += "\nto accept writes with fewer copies until then:\n" + refusal.fix.partition("\n")[2]
         return replace(finding, why=why, fix=fix, cause=f"{cause.rule} {cause.subject}" if cause else "")
 

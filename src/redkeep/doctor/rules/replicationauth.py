@@ -1,4 +1,4 @@
-"""Rules on replicas, former primaries and Sentinels that cannot log in to a server."""
+"""Finds replicas and Sentinels that cannot log in to a server, and primaries that could not after a failover."""
 
 from __future__ import annotations
 
@@ -37,19 +37,19 @@ def primary_cannot_rejoin(checkup: Checkup) -> Iterator[FindingDraft]:
         login = replication_login(primary)
         if login is None or not checkup.has_replicas(primary):
             continue
-        # replicas that could not be asked usually have the same settings as their primary
+        # If no replica answered, test the login on the primary: its replicas usually have the same settings.
         for successor in checkup.shard_of(primary)[1:] or [primary]:
             if reason := why_login_refused(successor, login):
                 groups[str(login), reason].append((primary, successor))
                 break
     for (login_text, reason), pairs in groups.items():
         primaries = [primary for primary, _ in pairs]
-        refusing = f"{listed(successor for _, successor in pairs)}, the next primary"
+        refused_by = f"{listed(successor for _, successor in pairs)}, the next primary"
         if all(successor is primary for primary, successor in pairs):
-            refusing = "its replicas could not be asked, but the server itself would refuse this login"
+            refused_by = "its replicas could not be asked, but the server itself would refuse this login"
         yield FindingDraft(
             listed(primaries),
-            f"{login_text} (CONFIG GET masterauth); {refusing}: {reason}",
+            f"{login_text} (CONFIG GET masterauth); {refused_by}: {reason}",
             _login_fix(checkup, primaries, reason),
             repairs=[partial(log_in_to_next_primary, primary) for primary in primaries],
         )
@@ -72,14 +72,14 @@ def _login_fix(checkup: Checkup, nodes: list[Node], reason: str) -> Fix:
         )
     if checkup.spec or any(not n.setting("port") for n in nodes):  # no port: CONFIG GET was refused
         return set_on_each(checkup, nodes, "masterauth", "PASSWORD")
-    fix = ["give the server the login of this check (the password is read from REDISCLI_AUTH):"]
+    fix = ["give the server the login that this check used (the password is read from REDISCLI_AUTH):"]
     for node in nodes:
-        # that password is valid only for the user of this check
+        # The password in REDISCLI_AUTH is valid only for the user that this check logged in as.
         login, user = replication_login(node), user_of_check(checkup, node) or "default"
         if login and (login.user or "default") != user:
             fix.append(set_now(checkup, node, "masteruser", user))
         save = cli(checkup, node, "CONFIG", "REWRITE")
-        fix.append(Command(f"{_set_to_password_of_check(checkup, node, 'masterauth')} && {save}"))
+        fix.append(Command(f"{_set_password_from_env(checkup, node, 'masterauth')} && {save}"))
     return fix
 
 
@@ -101,20 +101,20 @@ def replication_auth(checkup: Checkup) -> Iterator[FindingDraft]:
             repairs=[partial(log_in_to_primary, node, primary) for node, primary in pairs],
         )
     refusals = list(refused_sentinels(checkup))
-    explained: list[Node] = []
+    reported: list[Node] = []
     for primary, view in checkup.primaries:
         if replicas := _replicas_with_old_password(checkup, primary, view):
             shard = [primary, *replicas]
-            explained += shard
+            reported += shard
             yield FindingDraft(
                 primary.name,
-                "its password was changed on one side: it has no connected replica (INFO replication), and "
-                f"{listed(replicas)} refused the password that it accepts (WRONGPASS)",
+                "its password was changed, but not on its replicas: it has no connected replica (INFO replication), and "
+                f"{listed(replicas)} refused the primary's password (WRONGPASS)",
                 _copy_password_fix(checkup, primary, replicas),
                 about=shard,
                 repairs=[partial(log_in_sentinel, r) for r in refusals if r.server in shard],
             )
-    for same_primary in by_key((r.name, r) for r in refusals if r.server not in explained).values():
+    for same_primary in by_key((r.name, r) for r in refusals if r.server not in reported).values():
         yield _refused_sentinels_finding(checkup, same_primary)
 
 
@@ -130,30 +130,33 @@ def _replicas_with_old_password(checkup: Checkup, primary: Node, view: NodeView)
     elif sentinels := checkup.sentinels_of(primary):
         addresses = [address for _, entry in sentinels for address in entry.replicas]
     else:  # a server has a backlog only if it had replicas
-        alone = len(checkup.primaries) == 1 and view.info.get("repl_backlog_active") == "1"
-        addresses = [n.address for n in checkup.nodes if alone and n not in sentinel_nodes(checkup)]
+        only_primary = len(checkup.primaries) == 1 and view.info.get("repl_backlog_active") == "1"
+        addresses = [n.address for n in checkup.nodes if only_primary and n not in sentinel_nodes(checkup)]
     return [n for n in checkup.nodes if n.address in addresses and refuses_password(checkup, n)]
 
 
 def _copy_password_fix(checkup: Checkup, primary: Node, replicas: list[Node]) -> Fix:
     """Returns commands that give the primary's new password to its replicas and Sentinels."""
-    login, old = replication_login(primary), "first put the old password into the shell variable OLD"
+    login, set_old = replication_login(primary), "first put the old password into the shell variable OLD"
     if login and login.password not in ("", primary.setting("requirepass")):
-        old = Command(f"OLD=$({cli(checkup, primary, 'CONFIG', 'GET', 'masterauth')} | tail -1)")
-    fix = ["give the replicas the new password too. Applications that read there then need it:", old]
+        set_old = Command(f"OLD=$({cli(checkup, primary, 'CONFIG', 'GET', 'masterauth')} | tail -1)")
+    fix = [
+        "give the replicas the new password too. Applications that read from replicas will need it:",
+        set_old,
+    ]
     for node in replicas:
         for name in ("masterauth", "requirepass"):
-            # the shell expands the argument before it sets the variable
-            fix.append(Command(f"REDISCLI_AUTH=$OLD {_set_to_password_of_check(checkup, node, name)}"))
+            # The argument "$REDISCLI_AUTH" is still the new password: the shell expands it before the assignment.
+            fix.append(Command(f"REDISCLI_AUTH=$OLD {_set_password_from_env(checkup, node, name)}"))
         fix.append(cli(checkup, node, "CONFIG", "REWRITE"))
-    fix += [_set_to_password_of_check(checkup, primary, "masterauth"), *save_role_commands(checkup, primary)]
+    fix += [_set_password_from_env(checkup, primary, "masterauth"), *save_role_commands(checkup, primary)]
     sentinels_by_name = by_key((entry.name, node) for node, entry in checkup.sentinels_of(primary))
     for name, sentinels in sentinels_by_name.items():
         fix += sentinel_password_fix(checkup, sentinels, name, primary)
     return fix
 
 
-def _set_to_password_of_check(checkup: Checkup, node: Node, name: str) -> Command:
+def _set_password_from_env(checkup: Checkup, node: Node, name: str) -> Command:
     return Command(f'{cli(checkup, node, "CONFIG", "SET", name)} "$REDISCLI_AUTH"')
 
 

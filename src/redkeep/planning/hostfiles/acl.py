@@ -18,7 +18,7 @@ only as SHA-256. Every line begins with ``reset``, so it works both in an aclfil
 ``acl_changes`` compares the lines with ACL LIST. Since 7.2, a server prints the command rules as given, except those
 that a later rule overrides. Up to 7.0, it stores a bitmap and derives new rules from that (``ACLDescribe...Rules`` in
 acl.c). So we compare the commands that the rules allow. For 6.2 and older, we write the rules as the server prints
-them. Selectors (7.0 or later) are printed last, in parentheses.
+them. A selector (7.0 or later) is an additional set of rules; the server prints it last, in parentheses.
 """
 
 from __future__ import annotations
@@ -63,13 +63,13 @@ class Secrets(Value):
 
 
 #: Sentinels trust every message on this channel of a monitored server (``sentinelProcessHelloMessage`` in sentinel.c).
-#: A forged message can announce another primary, which then gets all replicas and passwords. It can also announce
-#: an epoch that blocks failovers.
+#: A forged message can announce another primary, to which the replicas then connect and send their password. It can
+#: also announce an epoch that blocks failovers.
 HELLO = "__sentinel__:hello"
 
 #: An ACL rule cannot exclude a channel. So these patterns match every channel except HELLO: names that differ from
-#: HELLO in a character, longer names, and its prefixes.
-_NOT_HELLO = " ".join(
+#: HELLO in a character, names that begin with HELLO but are longer, and the prefixes of HELLO.
+_ALL_BUT_HELLO = " ".join(
     (
         *(f"&{HELLO[:i]}[^{c}]*" for i, c in enumerate(HELLO)),
         f"&{HELLO}?*",
@@ -136,9 +136,9 @@ def server_users(
     # With Sentinels, the application must not publish on the channel HELLO.
     if mode == "sentinel" and engine.supports(Capability.ACL_SELECTORS):
         if "publish" in allowed_commands(rules, engine):
-            app_rules += f" -publish (resetchannels {_NOT_HELLO} -@all +publish)"
+            app_rules += f" -publish (resetchannels {_ALL_BUT_HELLO} -@all +publish)"
     elif mode == "sentinel":
-        channels = f"resetchannels {_NOT_HELLO} {_KEYSPACE_EVENTS}"
+        channels = f"resetchannels {_ALL_BUT_HELLO} {_KEYSPACE_EVENTS}"
     sentinel_rules = _SENTINEL_ON_SERVER_RULES
     if engine.supports(Capability.SENTINEL_COORDINATED):
         # With SENTINEL FAILOVER name COORDINATED, the primary does the switchover (seen in the ACL LOG of Valkey 9.1).
@@ -168,17 +168,17 @@ def publishing_note(engine: Engine) -> str:
     if engine.supports(Capability.PUBSUB_ACL):
         return (
             f"{engine.name}: the application's user cannot PSUBSCRIBE, except to keyspace events, and apply disconnects "
-            "clients that did. This version has no other way to block forged Sentinel messages. SUBSCRIBE and PUBLISH "
+            "clients that use it. This version has no other way to block forged Sentinel messages. SUBSCRIBE and PUBLISH "
             "work. Redis 7.0 and later have no such limit"
         )
     return (
-        f"{engine.name}: anyone who reaches a server with the application's password, or a Sentinel, can replace the "
-        "primary by a server of their own. Use Redis 7.0 or later"
+        f"{engine.name}: anyone who can connect to a Sentinel, or to a server with the application's password, can "
+        "replace the primary with their own server. Use Redis 7.0 or later"
     )
 
 
 def sentinel_users(
-    engine: Engine, secrets: Secrets, *, gate_rules: str, open_to_all: bool = False
+    engine: Engine, secrets: Secrets, *, gate_rules: str, passwordless: bool = False
 ) -> tuple[str, ...]:
     """Returns the lines of a Sentinel's aclfile. Empty for Redis 6.0, whose Sentinel only has ``requirepass``."""
     if not engine.supports(Capability.SENTINEL_ACL):
@@ -189,7 +189,7 @@ def sentinel_users(
     if engine.supports(Capability.PRIMARY_NAMES):
         discovery += " +sentinel|get-primary-addr-by-name +sentinel|primaries +sentinel|primary"
         peer += " +sentinel|is-primary-down-by-addr"
-    user = partial(_user_line, engine, replace(secrets, app=None) if open_to_all else secrets)
+    user = partial(_user_line, engine, replace(secrets, app=None) if passwordless else secrets)
     return (
         user(APP, discovery, channels="&*"),
         user(ADMIN, "+@all", keys="~*", channels="&*"),
@@ -235,7 +235,7 @@ def acl_changes(wanted: Iterable[str], listed: Iterable[str], engine: Engine) ->
     """Returns the ACL SETUSER arguments that give a server the ``wanted`` users. ``listed`` is its ACL LIST.
 
     Other users are kept: see ``unmanaged_users``. We avoid ACL LOAD, because up to Redis 7.0 it closes the connections
-    of all users except ``default``, and so those of replicas, Sentinels and Redkeep (measured on 6.0.20, 6.2.14 and
+    of all users except ``default``, including those of replicas, Sentinels and Redkeep (measured on 6.0.20, 6.2.14 and
     7.0.15).
     """
     wanted_users = {line.split()[1]: line for line in wanted}
@@ -271,7 +271,6 @@ def revoked_rights(user: str, wanted: Iterable[str], listed: Iterable[str], engi
 
 
 def needs_no_password(user: str, lines: Iterable[str]) -> bool:
-    """Whether a user needs no password."""
     return any("nopass" in line.split() for line in lines if line.split()[1] == user)
 
 
@@ -293,7 +292,7 @@ _IGNORED_WORDS = frozenset(("reset", "resetchannels", "resetkeys", "sanitize-pay
 _SYNONYMS = {"allkeys": "~*", "allchannels": "&*", "allcommands": "+@all", "nocommands": "-@all"}
 
 
-#: A Sentinel has few commands, so up to 7.0 it describes users by these categories (seen on 6.2.14 and 7.0.15).
+#: A Sentinel has few commands, so up to 7.0 its ACL LIST shows them as these categories (seen on 6.2.14 and 7.0.15).
 _SENTINEL_CATEGORIES = {
     "@pubsub": ("publish", "subscribe", "unsubscribe", "psubscribe", "punsubscribe"),
     "@fast": ("publish", "role", "ping", "auth", "hello"),
@@ -350,7 +349,7 @@ def users_to_keep(
 
     A new node gets the users of an existing node of the same kind.
     """
-    kept: dict[str, tuple[str, ...]] = {}
+    node_users: dict[str, tuple[str, ...]] = {}
     new_nodes = []
     for node in nodes:
         facts, view = hosts[node.host], views.get(node.name)
@@ -358,11 +357,13 @@ def users_to_keep(
         saved = [user for path, _, user in lines if path == node.paths.acl]
         listed = view.acl if isinstance(view, NodeView) else saved
         if users := unmanaged_users(listed, saved):
-            kept[node.name] = users
+            node_users[node.name] = users
         elif not listed:
             new_nodes.append(node)
     for node in new_nodes:
-        users_of_same_kind = (kept[n.name] for n in nodes if n.name in kept and n.sentinel == node.sentinel)
-        if users := next(users_of_same_kind, ()):
-            kept[node.name] = users
-    return kept
+        same_kind = (
+            node_users[n.name] for n in nodes if n.name in node_users and n.sentinel == node.sentinel
+        )
+        if users := next(same_kind, ()):
+            node_users[node.name] = users
+    return node_users

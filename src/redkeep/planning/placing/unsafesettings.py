@@ -24,7 +24,7 @@ def one_way_failover_risk(engines: Mapping[str, Engine]) -> RefusedError | None:
         for other, newer in engines.items():
             if not engine.loads_from(newer):
                 return RefusedError(
-                    f"{engine} cannot load a copy from {newer}: after a failover to {other}, {host} could not rejoin",
+                    f"{engine} cannot load the data of {newer}: after a failover to {other}, {host} could not rejoin",
                     where=f"hosts: {host} ({engine}), {other} ({newer})",
                     next="use one version on all hosts (engine: version or source), or write accept_risk: true",
                 )
@@ -32,7 +32,7 @@ def one_way_failover_risk(engines: Mapping[str, Engine]) -> RefusedError | None:
 
 
 def vulnerability_risk(spec: Spec, engine: Engine, *, tls: bool) -> RefusedError | None:
-    """Returns an error if the bundled server can be exploited without a password.
+    """Returns an error if the server that Redkeep downloads (``bundled``) can be exploited without a password.
 
     Packages are not checked, because distributions patch them without changing the version.
     """
@@ -52,7 +52,7 @@ def check_firewall(
 ) -> None:
     """Raises ``RefusedError`` if a host needs Redkeep's firewall and cannot run it.
 
-    A Cluster bus on private addresses does not need it: the cloud's security group protects the bus.
+    A Cluster bus on private addresses needs no firewall: the cloud's security group protects the bus.
     """
     spec = desired.spec
     tls = any(node.network.tls for node in desired.nodes)
@@ -74,7 +74,7 @@ def check_firewall(
             raise RefusedError(
                 f"{what} needs a firewall on the host, but nft does not work there",
                 where=f"host {name}",
-                next="install nftables there (apt-get install nftables) and try nft list tables, or use an engine with TLS",
+                next="install nftables (apt-get install nftables) and test it (nft list tables), or use an engine with TLS",
             )
 
 

@@ -1,4 +1,4 @@
-"""A read-only tree of the old host's files, and functions to read them.
+"""A read-only tree of the files on the disk of the old (lost or hacked) host, and functions to read them.
 
 Paths are absolute bytes (``b"/etc/passwd"``); names may contain any byte except ``/`` and NUL. Symbolic links always
 resolve inside the old host's root, or raise ``OSError``. An ``OSError`` (``FileNotFoundError``, ``NotADirectoryError``,
@@ -26,14 +26,14 @@ from redkeep.rescue.disk.mountedfiles import Stat as Stat
 _MAX_LINKS = 40
 #: Maximum number of names in a path that are still to be resolved. Each link can add more names.
 _MAX_PENDING_NAMES = 4096
-#: Deeper directories are reported and skipped.
+#: ``walk`` reports and skips directories that are nested deeper than this.
 _MAX_DEPTH = 128
-#: Size limit for configuration files.
+#: Default size limit for a file that is read whole, such as a configuration file.
 MAX_TEXT_BYTES = 4 << 20
 
 
 class Tree:
-    """The old host's file systems as one tree. ``where`` is the name of the source in messages.
+    """The old host's file systems as one tree. ``where`` names the disk or folder in messages.
 
     The tree converts each path of the old host to a *mounted path*, which ``MountedFiles`` can read. For example,
     ``/data/a`` becomes ``/2/a`` if the old host had mounted the second partition at /data.
@@ -47,7 +47,7 @@ class Tree:
         ``mounts`` maps each mount point of the old host to the mounted path of the file system that belongs there.
         """
         self.where = where
-        #: ``TimeLimit`` sets this callback. It gets the path before a file is opened, and b"" before a directory is read.
+        #: Called with the path before a file is opened, and with b"" before a directory is read. Set by ``TimeLimit``.
         self.on_access: Callable[[bytes], object] = lambda path: None
         self._files, self._root = files, root
         self._directory_cache: dict[bytes, bytes] = {}
@@ -136,7 +136,7 @@ class Tree:
         return mounted_paths[-1], real_names
 
     def _child(self, directory: bytes, name: bytes, path: bytes) -> bytes:
-        """Returns the mounted path of a name in a directory, and crosses mount points. ``path`` is only for errors."""
+        """Returns the mounted path of a name in a directory, following mount points. ``path`` is only for errors."""
         if self._files.stat(directory).kind != "directory":
             raise NotADirectoryError(errno.ENOTDIR, "not a directory", os.fsdecode(path))
         if name not in self._files.children(directory):
@@ -155,8 +155,6 @@ def directory_tree(directory: Path) -> Tree:
 
 @dataclass(frozen=True, slots=True)
 class Skipped:
-    """A path that was skipped or unreadable, and the reason."""
-
     path: bytes
     why: str
 
@@ -281,7 +279,7 @@ def chunks(content: Content, begin: int, end: int) -> Iterator[bytes]:
         begin += len(data)
 
 
-#: If the holes of a sparse file are larger than this, only its non-zero blocks are hashed. The zeros could take hours.
+#: If a sparse file has more bytes in holes, only its non-zero blocks are hashed: hashing the zeros could take hours.
 MAX_HOLE_BYTES = 1 << 30
 _BLOCK_BYTES = 4096
 _ZEROS = bytes(_BLOCK_BYTES)
@@ -294,7 +292,7 @@ def hash_content(
 
     Usually the hash begins with ``sha256:`` and covers the whole content, with holes as zeros. If the holes exceed
     ``MAX_HOLE_BYTES``, the hash begins with ``sha256-blocks:`` and covers only the non-zero blocks of 4096 bytes, each
-    after its offset (8 bytes, big-endian).
+    preceded by its offset (8 bytes, big-endian).
 
     ``on_chunk`` is called with the offset and data of every chunk, in order.
     """

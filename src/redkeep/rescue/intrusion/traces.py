@@ -1,6 +1,6 @@
 """Finds signs that an intruder left: programs, accounts, settings, ransom notes, wiped logs and immutable files.
 
-Accounts and settings that the owner may have created are reported as ``info``, with the file's date.
+Accounts and settings that the host's owner might have created are reported as ``info``, with the file's date.
 """
 
 from __future__ import annotations
@@ -44,7 +44,7 @@ def setuid_programs(scan: DiskScan) -> Iterator[Sign]:
         runs_as_root = entry.mode & stat.S_ISUID and entry.uid == 0
         if runs_as_root and (is_tool or path.startswith(_USER_DIRS)):
             what = "an interpreter or tool" if is_tool else "a program"
-            yield Sign("suid", path, f"{what} that runs as root for everybody (mode {entry.mode:04o})")
+            yield Sign("suid", path, f"{what} that any user can run as root (mode {entry.mode:04o})")
 
 
 def programs_in_tmp(scan: DiskScan, containers: list[dict[str, Any]]) -> Iterator[Sign]:
@@ -101,7 +101,7 @@ def ssh_keys(scan: DiskScan, users: list[dict[str, Any]]) -> Iterator[Sign]:
 
 
 def system_settings(scan: DiskScan) -> Iterator[Sign]:
-    """Reports the lines that match ``_REPORTED_LINES``. An intruder or the owner may have written them."""
+    """Reports the lines that match ``_REPORTED_LINES``. They might be legitimate."""
     for rule, (pattern, *locations) in _REPORTED_LINES.items():
         for location in locations:
             for path in scan.files(location) if scan.is_directory(location) else [location]:
@@ -112,12 +112,12 @@ def system_settings(scan: DiskScan) -> Iterator[Sign]:
 
 def _with_date(scan: DiskScan, path: bytes, what: str) -> str:
     try:
-        return f"{what} (file of {time.strftime('%Y-%m-%d', time.gmtime(scan.tree.stat(path).mtime))})"
+        return f"{what} (file modified {time.strftime('%Y-%m-%d', time.gmtime(scan.tree.stat(path).mtime))})"
     except (OSError, ValueError, OverflowError):  # invalid date
         return what
 
 
-#: Tables with such names are searched for a ransom note.
+#: A table is searched for a ransom note if its name or its schema's name matches.
 _SUSPICIOUS_TABLE = re.compile(rb"read_?me|recover|restore|warning|ransom|hacked|btc|bitcoin", re.IGNORECASE)
 #: Only the start of a table's file is searched.
 _SEARCHED_BYTES = 1 << 20
@@ -146,7 +146,7 @@ _LOGS = (b"wtmp", b"btmp", b"lastlog", b"secure", b"auth.log", b"messages", b"sy
 def immutable_files(
     scan: DiskScan, users: list[dict[str, Any]], reported_paths: list[bytes]
 ) -> Iterator[Sign]:
-    """Reports immutable and append-only files. Checks the usual targets, and the ``reported_paths`` of other signs."""
+    """Reports immutable and append-only files. Checks files that intruders often change, and ``reported_paths``."""
     paths = [
         *_OFTEN_IMMUTABLE,
         *_CRON_DIRS,
@@ -167,7 +167,7 @@ def wiped_logs(scan: DiskScan, users: list[dict[str, Any]]) -> Iterator[Sign]:
     for path in (*logs, *histories):
         with suppress(OSError):
             if scan.tree.target(path) == b"/dev/null":
-                yield Sign("wiped-log", path, "it leads to /dev/null")
+                yield Sign("wiped-log", path, "it is a link to /dev/null")
     empty_logs = [path for path in logs if is_file(scan.tree, path) and not scan.tree.stat(path).size]
     uses_rsyslog = scan.text(b"/etc/rsyslog.conf") and not list_names(scan.tree, b"/var/log/journal")
     empty_login_logs = {b"/var/log/secure", b"/var/log/auth.log"} & set(empty_logs)
@@ -186,7 +186,9 @@ def ransom_notes(scan: DiskScan, databases: list[dict[str, Any]]) -> Iterator[Si
         data_dir = to_bytes(database["path"])
         if database["flavor"] == "MongoDB":
             if note := NOTE_NAME.search(_read_start(scan, data_dir + b"/_mdb_catalog.wt")):
-                yield Sign("ransom", data_dir + b"/_mdb_catalog.wt", f"a collection {text_of(note[0][:80])}")
+                yield Sign(
+                    "ransom", data_dir + b"/_mdb_catalog.wt", f"a collection named {text_of(note[0][:80])}"
+                )
             continue
         for schema in list_names(scan.tree, data_dir):
             for name in list_names(scan.tree, data_dir + b"/" + schema):
@@ -197,8 +199,8 @@ def ransom_notes(scan: DiskScan, databases: list[dict[str, Any]]) -> Iterator[Si
                 if line := payload_in(_read_start(scan, path)):
                     yield Sign("ransom", path, line)
                 elif NOTE_NAME.search(schema + b"/" + name):
-                    # After a crash, the note's text may be only in the redo log, so the name alone is reported.
-                    what = "its name looks like a ransom note; redkeep rescue mysql reads it"
+                    # After a crash, the note's text might be only in the redo log, so the name alone is reported.
+                    what = "its name looks like a ransom note; to read the table, use redkeep rescue mysql"
                     yield Sign("ransom", path, what)
 
 

@@ -1,6 +1,6 @@
 """``source: bundled``: conda-forge's build of the server, downloaded to this computer and copied to the hosts.
 
-The demo runs it from the download cache. Services use a copy, so they still work after the cache is cleared.
+``redkeep demo`` runs the server from the download cache. Other deployments use a copy, in case the cache is cleared.
 """
 
 from __future__ import annotations
@@ -30,37 +30,37 @@ async def find(host: Host, facts: HostFacts, request: EngineRequest) -> Installe
     program = _newest(request, facts.architecture)
     if program is None:
         return None
-    copy = f"{install_folder(host, facts)}/{program.folder}"
-    installed = _installed(program, str(condaforge.cache_path(program)) if request.in_place else copy)
+    copy_folder = f"{install_folder(host, facts)}/{program.folder}"
+    installed = _installed(program, str(condaforge.cache_path(program)) if request.in_place else copy_folder)
     return installed if (await host.run(f"[ -x {shlex.quote(installed.server)} ]", check=False)).ok else None
 
 
-async def install(job: Installation) -> Installed:
+async def install(installation: Installation) -> Installed:
     """Copies the server to the host, and checks that it runs there."""
-    host, facts, request = job.host, job.facts, job.request
+    host, facts, request = installation.host, installation.facts, installation.request
     program = _newest(request, facts.architecture)
     if program is None:
         if available := ", ".join(map(str, _servers(request, facts.architecture))):
-            raise job.failure(
+            raise installation.failure(
                 f"{request} was requested, but for {facts.architecture} there is only {available}"
             )
-        raise job.failure(f"{request} was requested, but for {facts.architecture} there is none")
+        raise installation.failure(f"{request} was requested, but there is no build for {facts.architecture}")
     glibc = re.fullmatch(r"glibc (\d+)\.(\d+).*", facts.libc)
     if not glibc or (int(glibc[1]), int(glibc[2])) < MIN_GLIBC:
-        raise job.failure(
+        raise installation.failure(
             f"the bundled server needs glibc {MIN_GLIBC[0]}.{MIN_GLIBC[1]} or later, and the host has "
             f"{facts.libc or 'an unknown C library'}"
         )
-    check_engine(host, request, _engine(program), job.note)
+    check_engine(host, request, _engine(program), installation.note)
     if request.in_place:
-        folder = str(await condaforge.fetch(program, job.note))
+        folder = str(await condaforge.fetch(program, installation.note))
     else:
-        folder = await condaforge.copy(program, host, install_folder(host, facts), job.note)
+        folder = await condaforge.copy(program, host, install_folder(host, facts), installation.note)
     installed = _installed(program, folder)
     result = await host.run(f"{shlex.quote(installed.server)} --version", check=False)
     if not result.ok:
         reason = (result.stderr.strip() or "no output").splitlines()[-1]
-        raise job.failure(f"the bundled server does not run there: {reason}")
+        raise installation.failure(f"the bundled server does not run there: {reason}")
     return installed
 
 
@@ -77,7 +77,7 @@ async def on_this_computer(note: Notify, flavor: Flavor = "valkey") -> Installed
 
 
 def expected(request: EngineRequest) -> Engine:
-    """Returns the engine that would be installed, or the newest if the requested version is not available."""
+    """Returns the flavor and version that ``install`` would choose. If none matches the request, returns the newest."""
     return _engine(_newest(request, "x86_64") or _servers(request, "x86_64")[0])
 
 

@@ -2,7 +2,7 @@
 
 A connection sends one batch at a time, together with the query for the next keys: a longer pipeline would block
 clients. The TIME commands before and after a batch measure how long the batch blocked the server. A batch covers a few
-slots, with one MIGRATE per slot, as Cluster requires. If the round trip is slow, several connections take turns.
+slots, with one MIGRATE per slot, as Cluster requires. If the round trip is slow, several connections send batches.
 """
 
 from __future__ import annotations
@@ -28,8 +28,7 @@ from redkeep.wire.replies import seconds, text
 _SLOTS_PER_BATCH = 4
 #: Timeout of one MIGRATE command. If the target hangs, a batch blocks the source for the sum of its timeouts.
 _TIMEOUT_MS = 500
-#: Seconds to wait for an unreachable target.
-_TARGET_LIMIT = 20.0
+_TARGET_WAIT_SECONDS = 20.0
 #: Maximum number of consecutive network errors, and of consecutive rounds in which no key moves.
 _MAX_FAILURES = 5
 #: Maximum number of connections. One connection is added for each ``_RTT_PER_CONNECTION`` seconds of round-trip time.
@@ -51,7 +50,7 @@ class _SlotShare(NamedTuple):
 
     slot: int
     keys_to_move: int
-    keys_left: int
+    keys_left: int  # including ``keys_to_move``
 
 
 @dataclass
@@ -62,7 +61,7 @@ class KeyMover:
     transfer: Transfer
     throttle: Throttle
     move_state: MoveState
-    #: if both nodes have a key, the value on the slot's owner is kept
+    #: whether the source still owns the slots; if both nodes have a key, the owner's value is kept
     owner_is_source: bool = True
     _large_keys: dict[int, dict[bytes, LargeKey]] = field(default_factory=dict)
     _failures: int = 0
@@ -113,22 +112,22 @@ class KeyMover:
         """Moves batches until the queue is empty. Each entry of the queue is a slot and its number of keys."""
         batch: list[tuple[int, list[bytes]]] = []  # slots, each with the keys to move
         while queue or batch:
-            wanted = self._take_batch(queue)
+            next_shares = self._take_batch(queue)
             commands = [self.transfer.migrate(keys, timeout_ms=_TIMEOUT_MS) for _, keys in batch]
             queries = [
                 ("CLUSTER", "GETKEYSINSLOT", slot, keys_to_move + len(self._large_keys.get(slot, ())))
-                for slot, keys_to_move, _ in wanted
+                for slot, keys_to_move, _ in next_shares
             ]
             began, *answers = await client.pipeline(
                 [("TIME",), *commands, ("TIME",), *queries], timeout=COMMAND_TIMEOUT
             )
             moved, ended, listed = answers[: len(batch)], answers[len(batch)], answers[len(batch) + 1 :]
             if batch:
-                blocked = seconds(ended) - seconds(began)
-                self.throttle.record_batch(sum(len(keys) for _, keys in batch), blocked)
+                blocked_seconds = seconds(ended) - seconds(began)
+                self.throttle.record_batch(sum(len(keys) for _, keys in batch), blocked_seconds)
             for (slot, keys), answer in zip(batch, moved, strict=True):
                 await self._handle_reply(slot, keys, answer)
-            batch = await self._next_batch(wanted, listed)
+            batch = await self._next_batch(next_shares, listed)
             if self.throttle.pause:
                 await asyncio.sleep(self.throttle.pause)
 
@@ -149,15 +148,17 @@ class KeyMover:
         return taken
 
     async def _next_batch(
-        self, wanted: Sequence[_SlotShare], answers: Sequence[Any]
+        self, next_shares: Sequence[_SlotShare], answers: Sequence[Any]
     ) -> list[tuple[int, list[bytes]]]:
-        """Returns the keys of the next batch, without the large keys."""
+        """Returns the keys in the ``answers`` to GETKEYSINSLOT, by slot. Large keys are set aside to move separately."""
         batch = []
-        for (slot, _, keys_left), answer in zip(wanted, answers, strict=True):
+        for (slot, _, keys_left), answer in zip(next_shares, answers, strict=True):
             if isinstance(answer, ReplyError):
                 raise answer
             keys = [key for key in answer if key not in self._large_keys.get(slot, ())]
-            if keys_left > SCAN_LIMIT and keys:  # the initial scan did not cover all keys of this slot
+            if (
+                keys_left > SCAN_LIMIT and keys
+            ):  # the first search for large keys covered only SCAN_LIMIT keys
                 self.move_separately(await filter_large_keys(self.transfer.source, slot, keys))
                 keys = [key for key in keys if key not in self._large_keys.get(slot, ())]
             if keys:
@@ -185,10 +186,10 @@ class KeyMover:
         elif message.startswith("CLUSTERDOWN"):
             await wait_for_cluster_ok(self.transfer.target)
         elif message.startswith("IOERR"):
-            # The target may have stored the keys anyway. The next attempt then gets BUSYKEY.
+            # The target might have stored the keys anyway. The next attempt then gets BUSYKEY.
             self._failures += 1
             if self._failures > _MAX_FAILURES or not await answers_within(
-                self.fleet, self.transfer.target, seconds=_TARGET_LIMIT
+                self.fleet, self.transfer.target, seconds=_TARGET_WAIT_SECONDS
             ):
                 raise EngineError(
                     f"{self.transfer.target.name} no longer accepts keys ({message})",
@@ -206,21 +207,21 @@ class KeyMover:
     async def _resolve_duplicates(self, slot: int, keys: Sequence[bytes]) -> None:
         """For keys that exist on both nodes, keeps the value on the slot's owner. Fails if the owner has changed."""
         source, target = self.transfer.source, self.transfer.target
-        both = await duplicates.existing_keys(target, keys)
-        if not both:
+        on_both = await duplicates.existing_keys(target, keys)
+        if not on_both:
             return
         view = await source.view()
         source_owns_slot = any(slot in slot_range for slot_range in view.me.slots)
         if source_owns_slot != self.owner_is_source:
             raise EngineError(
-                f"hash slot {slot} changed its owner meanwhile",
+                f"the owner of hash slot {slot} changed during the move",
                 where=source.name,
                 next="run the command again to continue with the new owners",
             )
         if not self.owner_is_source:
-            await duplicates.save(self.move_state, both, winner=target, loser=source)
-            await duplicates.drop(source, both)
+            await duplicates.save(self.move_state, on_both, winner=target, loser=source)
+            await duplicates.drop(source, on_both)
             return
-        await duplicates.save(self.move_state, both, winner=source, loser=target)
-        command = self.transfer.migrate(both, timeout_ms=_TIMEOUT_MS * 10, replace=True)
-        await self._migrate_alone(slot, both, command, COMMAND_TIMEOUT)
+        await duplicates.save(self.move_state, on_both, winner=source, loser=target)
+        command = self.transfer.migrate(on_both, timeout_ms=_TIMEOUT_MS * 10, replace=True)
+        await self._migrate_alone(slot, on_both, command, COMMAND_TIMEOUT)

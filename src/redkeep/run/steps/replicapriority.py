@@ -15,12 +15,12 @@ from redkeep.run.steps.context import Context
 
 
 @contextlib.asynccontextmanager
-async def prefer_replica(context: Context, new: DesiredNode) -> AsyncIterator[None]:
-    """Gives ``new`` the best replica priority while the block runs, if there are several replicas."""
+async def prefer_replica(context: Context, new_primary: DesiredNode) -> AsyncIterator[None]:
+    """Gives ``new_primary`` the best replica priority inside the ``with`` block, if there are several replicas."""
     if len(context.desired.all_servers) < 3:  # a primary and at most one replica
         yield
         return
-    await _set_priorities(context, new)
+    await _set_priorities(context, new_primary)
     try:
         yield
     finally:
@@ -36,7 +36,7 @@ async def _set_priorities(context: Context, preferred: DesiredNode | None) -> No
 
     async def set_priority(node: DesiredNode) -> None:
         wanted = "1" if node == preferred else node.settings.get(name, "100")
-        for last_try in (False, True):  # Sentinels close all connections of a server whose role they change
+        for last_try in (False, True):  # retry: a role change by a Sentinel closes all client connections
             try:
                 await context.fleet.call(node, "CONFIG", "SET", name, wanted)
                 return

@@ -10,7 +10,7 @@ rescue = typer.Typer(
     name="rescue",
     help="Recover data from the disk of a lost or hacked host.\n\n"
     "Example: redkeep rescue inspect root@203.0.113.9:/dev/vdb\n\n"
-    "Redkeep runs no program from the disk. Mounting can change a disk, so use a copy and not the original.",
+    "Redkeep runs no program from the disk. Mounting a disk can change it, so work on a copy of the disk.",
     rich_markup_mode=None,
     pretty_exceptions_enable=False,
     add_completion=False,

@@ -18,8 +18,8 @@ from redkeep.model.sizes import human
 _MAX_LINES = 40
 
 
-def command(kind: str, name: str) -> Callable[..., int]:
-    """Builds the command ``rescue mysql`` or ``rescue postgres``, as ``kind`` says. The help shows ``name``."""
+def command(kind: str, product_name: str) -> Callable[..., int]:
+    """Builds the command ``rescue KIND``, where ``kind`` is ``mysql`` or ``postgres``."""
 
     def dump(
         source: SourceArgument,
@@ -60,7 +60,7 @@ def command(kind: str, name: str) -> Callable[..., int]:
         show(result, json, _text)
         return 0 if result["complete"] else INCOMPLETE
 
-    dump.__doc__ = f"""Dump {name} databases from a copy of their files.
+    dump.__doc__ = f"""Dump {product_name} databases from a copy of their files.
 
     Example: redkeep rescue {kind} /mnt/old --out dumps
 
@@ -81,14 +81,16 @@ def _text(document: dict[str, Any]) -> str:
             f"  {document['verify']}",
         ]
     if any(schema["uncertain_dump"] for schema in document["schemas"]):
-        advice.append("Tables in uncertain/ are not exact: check them before you load them.")
+        advice.append(
+            "Tables in uncertain/ might have missing or wrong rows: check them before you load them."
+        )
     parts = [
         missing_data_text(document),
         _heading(document),
         *map(_schema_text, document["schemas"]),
         _titled_list("LEFT OUT", document["left_out"]),
         _titled_list(
-            "READ BEFORE YOU LOAD: an intruder may have added or changed these", document["look_at"]
+            "READ BEFORE YOU LOAD: an intruder might have added or changed these", document["look_at"]
         ),
         binary_logs_text([document["binary_logs"]]),
         "\n".join(advice),
@@ -100,7 +102,7 @@ def _heading(document: dict[str, Any]) -> str:
     original = document["was"]  # describes the server that wrote the files
     tables_by_state = document["tables"]
     total = sum(tables_by_state.values())
-    # "way" says how the server had to be started, such as its recovery level
+    # "way" says how Redkeep had to start the server, for example with which recovery level
     server = f"{clean(document['server'])} {document['way']}".rstrip()
     lines = [
         f"{clean(document['datadir'])}: written by {original['flavor']} {clean(original['version'])}, "
@@ -109,21 +111,21 @@ def _heading(document: dict[str, Any]) -> str:
     ]
     reasons = dict.fromkeys(attempt["why"] for attempt in document["refused"])
     lines += [f"  the server did not start at a lower recovery level: {clean(why)}" for why in reasons]
-    exact = f"all {total} tables are exact" if total else "no table was found"
+    summary = f"all {total} tables are exact" if total else "no table was found"
     if document["complete"]:
-        lines.append(f"COMPLETE: {exact}")
+        lines.append(f"COMPLETE: {summary}")
     elif tables_by_state["exact"] == total:
-        lines.append(f"PARTIAL: {exact}, but other data could not be read (see below)")
+        lines.append(f"PARTIAL: {summary}, but other data could not be read (see below)")
     else:
         states = ", ".join(f"{number} {state}" for state, number in tables_by_state.items() if number)
-        lines.append(f"PARTIAL: of {total} tables {states}")
+        lines.append(f"PARTIAL: {total} tables: {states}")
     lines += [f"hint: {clean(document['hint'])}"] if document["hint"] else []
-    lines += ["this dump exists already; --again repeats it"] if document["again"] else []
+    lines += ["this dump exists already; use --again to make a new one"] if document["again"] else []
     return "\n".join(lines)
 
 
 def _schema_text(schema: dict[str, Any]) -> str:
-    """Lists the tables of one database. Tables that were not recovered exactly come first."""
+    """Lists the tables of one database. The "exact" tables (known to be complete and unchanged) come last."""
     tables = sorted(schema["tables"], key=lambda table: table["state"] == "exact")
     exact_rows = sum(table["rows"] or 0 for table in tables if table["state"] == "exact")
     lines = [f"{clean(schema['name'])}: {len(tables)} tables, {exact_rows:,} rows in exact tables"]
