@@ -1,4 +1,4 @@
-"""How often `redkeep bench compare` is right: two equal servers, and one that needs a tenth more CPU time.
+"""Measures how often `redkeep bench compare` is right, if two servers are equal or one needs 10% more CPU time.
 
     python bench/compare.py --comparisons 10
 
@@ -28,9 +28,9 @@ from redkeep.bench.target import BenchOptions, open_target
 from redkeep.model.events import ignore
 from redkeep.model.targets import Access
 
-SLOWER = 0.1
+EXTRA_CPU_FRACTION = 0.1
 #: Busy-waits, because a sleeping server would leave the CPU free for other work.
-WAIT = r"""
+SLOW_READ_SOURCE = r"""
 #define _GNU_SOURCE
 #include <dlfcn.h>
 #include <stdlib.h>
@@ -49,14 +49,14 @@ ssize_t read(int fd, void *to, size_t size) {
 """
 
 
-async def compared(a: int, b: int) -> BenchComparison:
+async def compare_servers(port_a: int, port_b: int) -> BenchComparison:
     async def yes(_: object) -> bool:
         return True
 
     options = BenchOptions(Access())
     async with (
-        open_target(f"127.0.0.1:{a}", "", options, yes, ignore) as first,
-        open_target(f"127.0.0.1:{b}", "", options, yes, ignore) as second,
+        open_target(f"127.0.0.1:{port_a}", "", options, yes, ignore) as first,
+        open_target(f"127.0.0.1:{port_b}", "", options, yes, ignore) as second,
     ):
         return await compare(first, second, ignore)
 
@@ -65,7 +65,7 @@ def main(comparisons: int, only_equal: bool) -> None:
     binary = available()[-1]
     with tempfile.TemporaryDirectory() as name:
         folder = Path(name)
-        (folder / "wait.c").write_text(WAIT)
+        (folder / "wait.c").write_text(SLOW_READ_SOURCE)
         library = folder / "wait.so"
         subprocess.run(["cc", "-O2", "-shared", "-fPIC", "-o", library, folder / "wait.c"], check=True)
         script = folder / "slower"
@@ -74,22 +74,22 @@ def main(comparisons: int, only_equal: bool) -> None:
         print(
             "| B | a | b | equal | undecided | median seconds | load average |\n|---|---|---|---|---|---|---|"
         )
-        cpu = 0.0
+        median_cpu_us = 0.0
         for title, second in (("equal", binary), ("a tenth slower", slower))[: 1 if only_equal else 2]:
-            wait = round(cpu * 1000 * SLOWER)
-            script.write_text(f'#!/bin/sh\nWAIT_NS={wait} LD_PRELOAD={library} exec {binary.path} "$@"\n')
+            wait_ns = round(median_cpu_us * 1000 * EXTRA_CPU_FRACTION)
+            script.write_text(f'#!/bin/sh\nWAIT_NS={wait_ns} LD_PRELOAD={library} exec {binary.path} "$@"\n')
             script.chmod(0o755)
             verdicts, seconds, loads, cpu_times = Counter[str](), [], [], []
             for _ in range(comparisons):
                 with running(binary, folder / "a") as a, running(second, folder / "b") as b:
                     began = time.monotonic()
-                    comparison = asyncio.run(compared(a.port, b.port))
+                    comparison = asyncio.run(compare_servers(a.port, b.port))
                 seconds.append(time.monotonic() - began)
                 loads.append(os.getloadavg()[0])
                 cpu_times.append(comparison.median_of("a", "cpu_us"))
                 verdicts[comparison.decision[0]] += 1
                 print(f"{title}: {comparison.sentence}", file=sys.stderr, flush=True)
-            cpu = sorted(cpu_times)[len(cpu_times) // 2]
+            median_cpu_us = sorted(cpu_times)[len(cpu_times) // 2]
             counts = " | ".join(str(verdicts[v]) for v in ("a", "b", "equal", "undecided"))
             median_seconds = sorted(seconds)[len(seconds) // 2]
             print(

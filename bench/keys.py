@@ -1,9 +1,8 @@
-"""How fast keys are copied and compared: mixed keys from one server into another, and into a Cluster of three shards.
+"""Measures how fast keys of all types are copied and compared, from a server to another server or a Cluster.
 
     python bench/keys.py --keys 1000000
 
-Processor seconds are those of this process and of both servers; unlike the time, they do not change with other work on the
-machine.
+Processor time covers this process, the source and the target. Unlike elapsed time, it ignores other load.
 """
 
 from __future__ import annotations
@@ -32,7 +31,7 @@ from redkeep.keys.primaries import Primaries, primaries_at_url
 from redkeep.model.targets import Access
 
 
-def mixed(count: int) -> Iterator[tuple[Any, ...]]:
+def key_commands(count: int) -> Iterator[tuple[Any, ...]]:
     """Yields commands for keys of all types. Half of the keys are strings, and a third expires."""
     rng = random.Random(1)
     expiry_ms = int(time.time() * 1000) + 10**9
@@ -57,7 +56,7 @@ def mixed(count: int) -> Iterator[tuple[Any, ...]]:
 
 async def fill(target: Primaries, count: int) -> None:
     batch = []
-    for command in mixed(count):
+    for command in key_commands(count):
         batch.append(command)
         if len(batch) == 5000:
             await target.nodes[0].client.all(batch)
@@ -66,9 +65,9 @@ async def fill(target: Primaries, count: int) -> None:
 
 
 async def measured(
-    what: str, keys: int, deployments: list[Primaries], work: Callable[[], Awaitable[Any]]
+    label: str, keys: int, deployments: list[Primaries], work: Callable[[], Awaitable[Any]]
 ) -> Any:
-    async def processor() -> float:
+    async def cpu_seconds() -> float:
         own = resource.getrusage(resource.RUSAGE_SELF)
         total = own.ru_utime + own.ru_stime
         for deployment in deployments:
@@ -78,13 +77,13 @@ async def measured(
             )
         return total
 
-    before, began = await processor(), time.monotonic()
+    before, began = await cpu_seconds(), time.monotonic()
     result = await work()
-    seconds, busy = time.monotonic() - began, await processor() - before
-    memory = resource.getrusage(resource.RUSAGE_SELF).ru_maxrss >> 10
+    seconds, cpu_used = time.monotonic() - began, await cpu_seconds() - before
+    peak_mb = resource.getrusage(resource.RUSAGE_SELF).ru_maxrss >> 10
     print(
-        f"{what:44} {seconds:7.1f} s {keys / seconds:9,.0f} keys/s   processor {busy:6.1f} s "
-        f"{keys / busy:9,.0f} keys/s   {memory} MB",
+        f"{label:44} {seconds:7.1f} s {keys / seconds:9,.0f} keys/s   processor {cpu_used:6.1f} s "
+        f"{keys / cpu_used:9,.0f} keys/s   {peak_mb} MB",
         flush=True,
     )
     return result
@@ -113,8 +112,8 @@ def main() -> None:
     parser.add_argument(
         "--source", choices=["valkey", "redis"], default="redis", help="the bundled Valkey, or Redis 7.0"
     )
-    parser.add_argument("--cluster", action="store_true", help="also into a Cluster")
-    parser.add_argument("--targets", type=int, default=2, help="1: only into Valkey")
+    parser.add_argument("--cluster", action="store_true", help="also copy into a Cluster of three shards")
+    parser.add_argument("--targets", type=int, default=2, help="1: copy into Valkey; 2: also into Redis 7.0")
     options = parser.parse_args()
     with tempfile.TemporaryDirectory() as folder, ExitStack() as stack:
         here = Path(folder)

@@ -2,16 +2,15 @@
 
     python bench/switchover.py                         three modes, both engines, 5 changes each
     python bench/switchover.py --changes 20 --mode sentinel --engine redis
-    python bench/switchover.py --mtu 1500              as root: in a network namespace whose loopback has a network's MTU
+    python bench/switchover.py --mtu 1500              as root: on a private loopback with a real network's MTU
 
-On a local deployment, Redkeep alternates with the naive command (Cluster: CLUSTER FAILOVER; plain replication:
+On a local deployment, Redkeep alternates with the engine's command (Cluster: CLUSTER FAILOVER; plain replication:
 FAILOVER TO; Sentinel: SENTINEL FAILOVER). Writers use redis-py without retries or, with --lean, a client that asks
-one node and connects once. The window is the longest time between two acknowledged writes of a writer. After each
-change, another client reads back every acknowledged write.
+one node for the primary and connects once. The window is the longest time between two acknowledged writes of a
+writer. After each switchover, another client reads back every acknowledged write.
 
 ``--mtu``: outgoing Cluster bus connections use Nagle's algorithm. With the 64 KiB packets of loopback, the new
-primary's announcement waits 40 ms for a delayed ACK. On a real network it fills a packet, which is acknowledged at
-once.
+primary's announcement waits 40 ms for a delayed ACK. On a real network it fills a packet and gets its ACK at once.
 """
 
 from __future__ import annotations
@@ -46,8 +45,8 @@ MODES = {
     "sentinel": "mode: sentinel\nreplicas: 2\n",
     "standalone": "mode: standalone\nreplicas: 2\n",
 }
-GOALS = {"cluster": 50, "sentinel": 250, "standalone": 15}
-#: Seconds of writing before and after a change.
+WINDOW_GOALS_MS = {"cluster": 50, "sentinel": 250, "standalone": 15}
+#: Seconds of writing before and after a switchover.
 STEADY_SECONDS = 1.0
 #: Each writer sends at most one write per millisecond.
 WRITERS = 6
@@ -76,7 +75,7 @@ class Bench:
         lean: bool = False,
         interval: float = 0.0,
     ) -> None:
-        """``text`` replaces the deployment file lines from ``MODES``."""
+        """``text``: deployment file lines to use instead of ``failover: fast`` and those in ``MODES``."""
         self.folder, self.mode, self.name = folder, mode, f"bench-{port}"
         self.lean, self.interval = lean, interval
         (folder / "redkeep.yaml").write_text(
@@ -132,10 +131,10 @@ class Bench:
         nodes = (await self.redkeep("status"))["nodes"]
         return str(min(n["name"] for n in nodes if n["role"] == "primary"))
 
-    async def ours(self, primary: str) -> None:
+    async def switch_with_redkeep(self, primary: str) -> None:
         await self.redkeep("switchover", primary, "--yes", "--applications-ready")
 
-    async def naive(self, primary: str) -> None:
+    async def switch_with_engine(self, primary: str) -> None:
         nodes = (await self.redkeep("status"))["nodes"]
         replica = next(n["name"] for n in nodes if n["primary"] == primary)
         old, new = (int(n.partition(":")[2]) for n in (primary, replica))
@@ -152,12 +151,12 @@ class Bench:
             await asyncio.sleep(0.05)
 
     async def settled(self) -> None:
-        """Waits until the deployment is healthy, and repairs chained replication that the naive command left."""
+        """Waits until the deployment is healthy, and repairs chained replication that the engine's command left."""
         for _ in range(200):
             status = await self.redkeep("status")
             primaries = {n["name"] for n in status["nodes"] if n["role"] == "primary"}
-            follows = {n["primary"] for n in status["nodes"] if n["role"] == "replica"}
-            if status["state"] == "ok" and follows <= primaries:
+            replicated_from = {n["primary"] for n in status["nodes"] if n["role"] == "replica"}
+            if status["state"] == "ok" and replicated_from <= primaries:
                 return
             if self.mode == "standalone" and len(primaries) == 1:
                 for node in status["nodes"]:
@@ -167,7 +166,7 @@ class Bench:
             await asyncio.sleep(0.5)
         raise SystemExit("the deployment did not become healthy again")
 
-    async def change(self, results: Results, *, ours: bool) -> None:
+    async def change(self, results: Results, *, with_redkeep: bool) -> None:
         await self.settled()
         primary = await self.primary()
         salt = f"{time.time_ns()}-"
@@ -177,7 +176,7 @@ class Bench:
         await load.start()
         await asyncio.sleep(STEADY_SECONDS)
         begun = time.monotonic()
-        await (self.ours(primary) if ours else self.naive(primary))
+        await (self.switch_with_redkeep(primary) if with_redkeep else self.switch_with_engine(primary))
         results.seconds.append(time.monotonic() - begun)
         await asyncio.sleep(STEADY_SECONDS)
         await load.stop()
@@ -188,7 +187,7 @@ class Bench:
             stream.times[0] for stream in load.streams
         )
         results.rates.append(sum(len(stream.times) for stream in load.streams) / span)
-        if not ours:
+        if not with_redkeep:
             await asyncio.sleep(12 if self.mode == "sentinel" else 1)  # until the old primary is demoted
         reader = await connect(self.access)
 
@@ -204,23 +203,23 @@ class Bench:
 async def measure(mode: str, engine: str, options: argparse.Namespace) -> bool:
     with tempfile.TemporaryDirectory(prefix="redkeep-bench-") as folder:
         bench = Bench(Path(folder), mode, engine, options.port, lean=options.lean, interval=options.interval)
-        ours, naive = Results(), Results()
+        redkeep_results, engine_results = Results(), Results()
         try:
             await bench.prepare()
             for _ in range(options.changes):
-                await bench.change(ours, ours=True)
-                await bench.change(naive, ours=False)
+                await bench.change(redkeep_results, with_redkeep=True)
+                await bench.change(engine_results, with_redkeep=False)
         finally:
             await bench.redkeep("destroy", "--yes", "--delete-data")
-    for name, results in (("redkeep switchover", ours), ("the engine's command", naive)):
+    for name, results in (("redkeep switchover", redkeep_results), ("the engine's command", engine_results)):
         print(
             f"{mode:10} {engine:6} {name:20} window {statistics.median(results.windows):6.0f} ms "
             f"({min(results.windows):.0f} to {max(results.windows):.0f}), {statistics.median(results.rates):6.0f} writes/s, "
             f"{results.acknowledged} acknowledged, {results.lost} lost; {statistics.median(results.seconds):.1f} s in all",
             flush=True,
         )
-    print(f"{'':17} goal {GOALS[mode]} ms, nothing lost", flush=True)
-    return ours.lost == 0
+    print(f"{'':17} goal {WINDOW_GOALS_MS[mode]} ms, nothing lost", flush=True)
+    return redkeep_results.lost == 0
 
 
 def main() -> None:
@@ -230,7 +229,7 @@ def main() -> None:
     parser = argparse.ArgumentParser(
         description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter, parents=[network]
     )
-    parser.add_argument("--changes", type=int, default=5, help="for each mode, engine and tool")
+    parser.add_argument("--changes", type=int, default=5, help="switchovers for each mode, engine and tool")
     parser.add_argument("--mode", choices=MODES, action="append")
     parser.add_argument("--engine", choices=ENGINES, action="append")
     parser.add_argument("--port", type=int, default=18_400)
@@ -238,8 +237,10 @@ def main() -> None:
     parser.add_argument("--interval", type=float, default=0.0, help="seconds between two writes of a writer")
     options = parser.parse_args()
     if options.mtu:
-        begin = f'ip link set lo mtu {options.mtu} up && exec "$@"'
-        os.execvp("unshare", ["unshare", "--net", "sh", "-c", begin, "sh", sys.executable, __file__, *others])
+        set_mtu = f'ip link set lo mtu {options.mtu} up && exec "$@"'
+        os.execvp(
+            "unshare", ["unshare", "--net", "sh", "-c", set_mtu, "sh", sys.executable, __file__, *others]
+        )
     nothing_lost = [
         asyncio.run(measure(mode, engine, options))
         for mode in options.mode or MODES

@@ -23,7 +23,7 @@ Fault = Literal["kill", "freeze", "switchover"]
 #: Default timeout in seconds, long enough for a busy machine.
 TIMEOUT = 120.0
 
-#: ``crash_failover`` is off, because it ends an outage before a library notices. These tests need the slow failover
+#: ``crash_failover`` is off, because it ends an outage before a client library notices. These tests need the slow failover
 #: that follows the loss of a host.
 _TEXT = """\
 name: {name}
@@ -38,8 +38,6 @@ drills: allowed
 
 
 class Stage:
-    """A deployment on this machine, and the faults that tests cause in it."""
-
     def __init__(self, mode: Mode, folder: Path, more: str = "") -> None:
         self.mode: Mode = mode
         self.run = Redkeep(folder, environment={"HOME": str(folder)}, timeout=300)
@@ -55,7 +53,7 @@ class Stage:
         applied = self.run("apply", "--yes", "--json").ok().json
         assert applied["verified"]["ok"], applied
         admin_access = self.run("url", "--user", "admin", "--reveal", "--json").ok().json
-        self._admin = admin_access["password"]
+        self._admin_password = admin_access["password"]
         self.tls = {"ssl": True, "ssl_ca_certs": admin_access["ca"]} if admin_access["tls"] else {}
         self.password = self.run("url", "--reveal", "--json").ok().json["password"]
         endpoints = [(e["kind"], e["address"].rpartition(":")) for e in applied["endpoints"]]
@@ -85,17 +83,17 @@ class Stage:
         """One hash tag for each shard. A new Cluster has three shards with a third of the slots each."""
         if self.mode != "cluster":
             return ("0",)
-        shares = ((0, 5460), (5461, 10922), (10923, 16383))
+        slot_ranges = ((0, 5460), (5461, 10922), (10923, 16383))
         return tuple(
             next(str(i) for i in range(1000) if first <= key_slot(str(i).encode()) <= last)
-            for first, last in shares
+            for first, last in slot_ranges
         )
 
     def admin(self, port: int) -> Any:
         return Redis(
             port=port,
             username="redkeep",
-            password=self._admin,
+            password=self._admin_password,
             decode_responses=True,
             socket_timeout=5,
             **self.tls,
@@ -119,9 +117,9 @@ class Stage:
                     return False
                 if self.mode != "cluster":
                     return True
-                slot, me = key_slot(tag.encode()), str(server.execute_command("CLUSTER", "MYID"))
+                slot, node_id = key_slot(tag.encode()), str(server.execute_command("CLUSTER", "MYID"))
                 return any(
-                    start <= slot <= end and me in [str(n[2]) for n in owners[:1]]
+                    start <= slot <= end and node_id in [str(n[2]) for n in owners[:1]]
                     for start, end, *owners in server.execute_command("CLUSTER", "SLOTS")
                 )
         except (RedisError, OSError):
@@ -137,13 +135,13 @@ class Stage:
             self.wait_healthy()
             return
         with self.admin(port) as server:
-            process = int(server.info("server")["process_id"])
-        os.kill(process, signal.SIGKILL if kind == "kill" else signal.SIGSTOP)
+            pid = int(server.info("server")["process_id"])
+        os.kill(pid, signal.SIGKILL if kind == "kill" else signal.SIGSTOP)
         try:
             yield
         finally:
             if kind == "freeze":
-                os.kill(process, signal.SIGCONT)
+                os.kill(pid, signal.SIGCONT)
             self.wait_healthy()
 
     def wait_healthy(self) -> None:
@@ -157,7 +155,7 @@ class Stage:
                     roles.append(info["role"])
                     if info["role"] == "slave" and info["master_link_status"] != "up":
                         return False
-                    if self.mode == "cluster" and "cluster_state:ok" not in _text(
+                    if self.mode == "cluster" and "cluster_state:ok" not in _info_text(
                         server.execute_command("CLUSTER", "INFO")
                     ):
                         return False
@@ -176,7 +174,7 @@ class Stage:
         self.run("destroy", "--yes", "--delete-data").ok()
 
 
-def _text(info: Any) -> str:
+def _info_text(info: Any) -> str:
     """Returns CLUSTER INFO as text, even if redis-py has parsed it."""
     return "\n".join(f"{k}:{v}" for k, v in info.items()) if isinstance(info, dict) else str(info)
 

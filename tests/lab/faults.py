@@ -13,18 +13,18 @@ from .machine import Machine
 from .namespaces import within_lab
 from .network import Network
 
-_WIRE = Path(__file__).with_name("wire.py")
+_DELAY_LINE_SCRIPT = Path(__file__).with_name("wire.py")
 
 
 class NetworkFaults:
     """Partitions, packet loss, closed ports and latency. Methods take a host name, or `cli` for the client."""
 
-    def __init__(self, network: Network, hosts: Mapping[str, Host], keeper: int) -> None:
+    def __init__(self, network: Network, hosts: Mapping[str, Host], init_pid: int) -> None:
         self._network = network
         self._hosts = hosts
-        self._keeper = keeper
-        self._losses: dict[str, int] = {}
-        self._wires: dict[str, subprocess.Popen[str]] = {}
+        self._init_pid = init_pid
+        self._loss_percent: dict[str, int] = {}
+        self._delay_lines: dict[str, subprocess.Popen[str]] = {}
 
     def cut(self, name: str) -> None:
         """Silently drops all packets to and from a host. Connections stay open at both ends."""
@@ -63,11 +63,11 @@ class NetworkFaults:
 
     def loss(self, name: str, percent: int) -> None:
         """Drops this percentage of the packets to and from a host. 0 ends the fault."""
-        self._losses[name] = percent
+        self._loss_percent[name] = percent
         cloud = self._hosts[name].cloud
         rules = "flush chain inet lab loss\n"
-        for lossy, host_percent in self._losses.items():
-            host = self._hosts[lossy]
+        for host_name, host_percent in self._loss_percent.items():
+            host = self._hosts[host_name]
             if host.cloud == cloud and host_percent:
                 for side in ("saddr", "daddr"):
                     match = f"ip {side} {host.private} numgen random mod 100 < {host_percent}"
@@ -85,30 +85,30 @@ class NetworkFaults:
     def delay(self, round_trip_ms: float, where: str = CLIENT, *, loss_percent: float = 0) -> None:
         """Adds latency between the internet and the client, or a whole cloud (`rta`, `rtb`). 0 ends the fault.
 
-        One end of the link moves behind a delay line in user space, which keeps addresses and open connections.
+        Packets then pass through a delay line: a process that holds them back. Open connections are kept.
         """
-        wire = self._wires.pop(where, None)
-        if wire is not None:
+        process = self._delay_lines.pop(where, None)
+        if process is not None:
             self._network.ip(INTERNET, [f"link set to-{where} master br0", f"link delete line-{where}"])
-            _kill(wire)
+            _kill(process)
         if round_trip_ms or loss_percent:
-            self._wires[where] = self._start_delay_line(where, round_trip_ms / 2, loss_percent)
+            self._delay_lines[where] = self._start_delay_line(where, round_trip_ms / 2, loss_percent)
 
     def reap(self) -> None:
         """Reaps the delay line processes after the lab has ended."""
-        while self._wires:
-            _kill(self._wires.popitem()[1])
+        while self._delay_lines:
+            _kill(self._delay_lines.popitem()[1])
 
     def _start_delay_line(self, where: str, one_way_ms: float, loss_percent: float) -> subprocess.Popen[str]:
         near, far = f"near-{where}", f"far-{where}"
-        argv = ["ip", "netns", "exec", INTERNET, sys.executable, str(_WIRE), near, far]
-        wire = subprocess.Popen(
-            within_lab(self._keeper, *argv, str(one_way_ms), str(loss_percent)),
+        argv = ["ip", "netns", "exec", INTERNET, sys.executable, str(_DELAY_LINE_SCRIPT), near, far]
+        process = subprocess.Popen(
+            within_lab(self._init_pid, *argv, str(one_way_ms), str(loss_percent)),
             stdin=subprocess.DEVNULL,
             stdout=subprocess.PIPE,
             text=True,
         )
-        if wire.stdout is None or not wire.stdout.readline():
+        if process.stdout is None or not process.stdout.readline():
             raise LabError("the delay line does not start")
         self._network.ip(
             INTERNET,
@@ -120,7 +120,7 @@ class NetworkFaults:
                 f"link set to-{where} master line-{where}",
             ],
         )
-        return wire
+        return process
 
     def _pairs(self, source: str, target: str, one_way: bool) -> str:
         pairs = [(source, target)] if one_way else [(source, target), (target, source)]
@@ -133,7 +133,7 @@ class NetworkFaults:
         return f"element inet lab cut_pairs {{ {elements} }}"
 
     def _addresses(self, name: str) -> tuple[str, ...]:
-        """Returns all addresses that a router may see in packets of this endpoint."""
+        """Returns all addresses that a router might see in packets of this endpoint."""
         if name == CLIENT:
             return (CLIENT_ADDRESS,)
         return (self._hosts[name].private, self._hosts[name].public)
@@ -156,14 +156,12 @@ def _removal_of(element: str) -> str:
     return f"add {element}\ndelete {element}\n"
 
 
-def _kill(wire: subprocess.Popen[str]) -> None:
-    with wire:
-        wire.kill()
+def _kill(process: subprocess.Popen[str]) -> None:
+    with process:
+        process.kill()
 
 
 class DiskFaults:
-    """Disks that are too small."""
-
     def __init__(self, machine_of: Callable[[str], Machine]) -> None:
         self._machine_of = machine_of
 

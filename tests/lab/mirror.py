@@ -1,4 +1,4 @@
-"""Where packages come from: the mirror that this machine's apt is configured for, downloaded once."""
+"""Downloads the lab's packages from the Debian mirror that this machine's apt uses."""
 
 from __future__ import annotations
 
@@ -30,11 +30,11 @@ def security_mirror() -> str:
     return f"{configured.rstrip('/')}-security" if configured else _apt_mirror("-security")
 
 
-def _apt_mirror(kind: str) -> str:
+def _apt_mirror(suite_suffix: str) -> str:
     system = platform.freedesktop_os_release()
     if system["ID"] != "debian":
         raise LabUnavailable(f"{system['ID']} is not Debian, so its apt has no Debian mirror: {_ADVICE}")
-    codename = system.get("VERSION_CODENAME", "") + kind
+    codename = system.get("VERSION_CODENAME", "") + suite_suffix
     form = "$(RELEASE) $(CODENAME) $(COMPONENT) $(SITE)"
     for line in output_of(["apt-get", "indextargets", "--format", form, "Created-By: Packages"]).splitlines():
         *names, component, site = line.split()
@@ -57,8 +57,8 @@ def fetch_packages(
 ) -> None:
     """Downloads package groups and their missing dependencies, and indexes them as a flat repository.
 
-    Uses the local apt with private directories and the base's list of installed packages, so other suites need no
-    chroot. Groups may conflict, so each is downloaded separately. Includes security fixes, as cloud hosts do.
+    Uses the local apt with private directories and the base image's package list, so other Debian releases need no
+    chroot. Groups might conflict, so each is downloaded separately. Includes security fixes, as cloud hosts do.
     """
     # The name must not begin with redkeep-lab-: each new lab deletes such folders, unless they are locked.
     with TemporaryDirectory(prefix="redkeep-apt-") as scratch:
@@ -111,9 +111,9 @@ def _index(suite: str, repository: Path) -> None:
     ).encode()
     (repository / "Packages").write_bytes(packages)
     (repository / "Packages.gz").write_bytes(gzip.compress(packages, mtime=0))
-    sums = ""
+    checksums = ""
     for name in ("Packages", "Packages.gz"):
         content = (repository / name).read_bytes()
-        sums += f" {hashlib.sha256(content).hexdigest()} {len(content)} {name}\n"
-    release = f"Suite: {suite}\nCodename: {suite}\nDate: {formatdate(0, usegmt=True)}\nSHA256:\n{sums}"
+        checksums += f" {hashlib.sha256(content).hexdigest()} {len(content)} {name}\n"
+    release = f"Suite: {suite}\nCodename: {suite}\nDate: {formatdate(0, usegmt=True)}\nSHA256:\n{checksums}"
     (repository / "Release").write_text(release)

@@ -34,12 +34,12 @@ LAYERS: dict[str, tuple[str, ...]] = {
     "web": ("nginx", "mariadb-server"),
     "valkey": ("valkey-server", "valkey-tools", "valkey-sentinel"),
 }
-"""Groups of packages: downloadable inside every host by apt, and optionally preinstalled as a layer."""
+"""Package groups. Hosts can install them with apt, or start with them preinstalled as an image layer."""
 
 
 @dataclass(frozen=True, slots=True)
 class Distribution:
-    """A Debian release and the groups of packages that it has; ``security``: the suite of its security archive."""
+    """A Debian release and its package groups (keys of ``LAYERS``). ``security`` is its suite of security updates."""
 
     suite: str
     groups: tuple[str, ...]
@@ -73,23 +73,21 @@ echo 'Acquire::Languages "none";' > /etc/apt/apt.conf.d/90lab
 
 
 def finish_script(distribution: Distribution) -> str:
-    """The shell script that turns a bare debootstrap into a base."""
+    """The shell script that turns the result of debootstrap into a base image."""
     return _FINISH.replace("{url}", REPOSITORY_URL).replace("{suite}", distribution.suite)
 
 
 def base_key(distribution: Distribution) -> str:
-    """The name of the base in the cache."""
     return _key("base", distribution, BASE_PACKAGES, finish_script(distribution))
 
 
 def repository_key(distribution: Distribution) -> str:
-    """The name of the package repository in the cache. The packages depend on the base, so the name includes its key."""
+    """The downloaded packages depend on the base image, so this cache key includes the base's key."""
     groups = [LAYERS[group] for group in distribution.groups]
     return _key("repository", distribution, base_key(distribution), groups, distribution.security)
 
 
 def layer_key(distribution: Distribution, layer: str) -> str:
-    """The name of a layer of preinstalled packages in the cache."""
     return _key(f"layer-{layer}", distribution, repository_key(distribution), LAYERS[layer])
 
 

@@ -28,7 +28,7 @@ ALLOW_CLEAR_TEXT = "--allow-clear-text"
 
 @dataclass
 class Case:
-    """The blog post's servers, and a command line on the internet."""
+    """The blog post's servers, and the ``redkeep`` command, which runs on the lab's internet."""
 
     post: BlogPost
     run: Redkeep
@@ -93,10 +93,10 @@ def test_all_sentinel_mistakes_are_reported(case: Case) -> None:
     result = case.run("check", *case.sentinel_targets, ALLOW_CLEAR_TEXT)
     assert result.status == 3
     assert ": 3 servers, 3 Sentinels" in result.stdout
-    prose = [
+    text_lines = [
         line for line in result.stdout.splitlines()[1:] if "redis-cli " not in line and "redkeep " not in line
     ]
-    assert max(map(len, prose)) <= 80, max(prose, key=len)  # commands to paste are one line each
+    assert max(map(len, text_lines)) <= 80, max(text_lines, key=len)  # commands to paste are one line each
     findings = case.check(*case.sentinel_targets)
     rejoin = finding_of(findings, "primary-cannot-rejoin", "198.51.100.11:6379", "masterauth is not set")
     assert "198.51.100.12:6379" in rejoin.evidence
@@ -122,7 +122,7 @@ def test_all_cluster_mistakes_are_reported(case: Case) -> None:
     finding_of(findings, "weak-password", "very common")
 
 
-def test_fix_repairs_and_then_changes_nothing(case: Case) -> None:
+def test_check_fix_repairs_the_mistakes_and_a_second_run_changes_nothing(case: Case) -> None:
     """Also repairs kernel settings on the host whose SSH login is given."""
     lab, overcommit = case.post.lab, "/proc/sys/vm/overcommit_memory"
     lab.exec("a11", f"echo 0 > {overcommit}")
@@ -171,14 +171,14 @@ def new_password(case: Case, repaired: None) -> None:
         for findings in (sentinel_findings, cluster_findings)
         for line in finding_of(findings, "weak-password").commands
     ]
-    # Both get the same new password, so that one client configuration works for both.
+    # Both deployments get the same new password, so that one client configuration works for both.
     script = "\n".join(line for line in lines if not line.startswith("NEW="))
-    new = os.urandom(16).hex()
-    environment = {**os.environ, "REDISCLI_AUTH": WEAK_PASSWORD, "NEW": new}
+    password = os.urandom(16).hex()
+    environment = {**os.environ, "REDISCLI_AUTH": WEAK_PASSWORD, "NEW": password}
     result = post.lab.run(["bash", "-c", f"set -o pipefail; {script}"], env=environment)
     assert result.returncode == 0, result.stdout + result.stderr
     assert "ERR" not in result.stdout
-    post.password = new
+    post.password = password
 
 
 @pytest.mark.usefixtures("new_password")
@@ -195,19 +195,19 @@ def test_the_password_is_changed_by_the_printed_commands(case: Case) -> None:
 
 @pytest.mark.usefixtures("new_password")
 def test_init_from_writes_a_working_file_for_running_servers(case: Case) -> None:
-    """``status`` and ``check`` work with the file, and ``plan`` shows the takeover."""
-    run, secret = case.run, {"REDKEEP_PASSWORD": case.post.password}
+    """``status`` and ``check`` work with the file, and ``plan`` says that ``apply`` would take over the servers."""
+    run, password_env = case.run, {"REDKEEP_PASSWORD": case.post.password}
     run("init", "--from", case.post.servers()[0], ALLOW_CLEAR_TEXT, "--trust-discovered").ok()
     text = run.file.read_text()
     assert "mode: sentinel" in text
     assert all(f"public: {case.post.lab[n].public}" in text for n in SENTINEL_HOSTS)
     assert case.post.password not in text
-    status = run("status", ALLOW_CLEAR_TEXT, "--json", env=secret).ok().json
+    status = run("status", ALLOW_CLEAR_TEXT, "--json", env=password_env).ok().json
     assert (status["state"], len(status["nodes"])) == ("ok", 6)
-    run("status", env=secret).error(4, "no TLS on a public address")
-    checked = run("check", ALLOW_CLEAR_TEXT, "--json", env=secret)
+    run("status", env=password_env).error(4, "no TLS on a public address")
+    checked = run("check", ALLOW_CLEAR_TEXT, "--json", env=password_env)
     assert {f["rule"] for f in checked.json["findings"] if f["severity"] == "error"} == {"no-password"}
-    assert "takes over the running servers" in run("plan", env=secret).ok().text
+    assert "takes over the running servers" in run("plan", env=password_env).ok().text
 
 
 @pytest.mark.usefixtures("new_password")
@@ -215,12 +215,12 @@ def test_a_failover_works_from_outside_and_the_old_primaries_rejoin(case: Case) 
     """One power cut stops both the primary that the Sentinels monitor and a primary of the Cluster."""
     post, lab = case.post, case.post.lab
     with lab.inside("cli"):
-        write(eventually(post.client), "before")
-        write(eventually(post.cluster_client), "before")
+        write_keys(eventually(post.client), "before")
+        write_keys(eventually(post.cluster_client), "before")
         lab.power_cut("a11")
         try:
-            eventually(lambda: write(post.client(), "during"), 90)
-            eventually(lambda: write(post.cluster_client(), "during"), 90)
+            eventually(lambda: write_keys(post.client(), "during"), 90)
+            eventually(lambda: write_keys(post.cluster_client(), "during"), 90)
         finally:
             lab.power_on("a11")
         assert post.has_rejoined("a11", 6379)
@@ -231,6 +231,6 @@ def test_a_failover_works_from_outside_and_the_old_primaries_rejoin(case: Case) 
     assert errors <= {"no-password"}
 
 
-def write(client: Any, prefix: str) -> None:
+def write_keys(client: Any, prefix: str) -> None:
     for i in range(100):
         client.set(f"{prefix}:{i}", i)

@@ -28,7 +28,7 @@ def deployed(fresh_lab: LabFactory, folder: Path, hosts: dict[str, str], text: s
     applied = site.apply()
     assert applied["changed"]
     assert applied["verified"]["ok"], applied["verified"]
-    assert_healthy(site)
+    assert_no_warnings(site)
     return site
 
 
@@ -36,14 +36,12 @@ def hosts_with(distribution: str, names: tuple[str, ...]) -> dict[str, str]:
     return dict.fromkeys(names, distribution)
 
 
-def assert_healthy(site: Site) -> None:
-    """Asserts that the doctor reports only findings that the deployment file accepts."""
+def assert_no_warnings(site: Site) -> None:
     checked = site.run("check", "--json").json
     assert not [f for f in checked["findings"] if f["severity"] != "info"], checked["findings"]
 
 
 def assert_unchanged(site: Site) -> None:
-    """Asserts that another apply has no steps."""
     again = site.apply()
     assert again["steps"] == []
     assert again["changed"] is False
@@ -69,16 +67,16 @@ def check_power_cycle(site: Site) -> None:
     """Cuts a primary's power. Checks that writes continue after the failover, and that the host rejoins by itself."""
     client = eventually(site.client)
     write_many(client, "before")
-    old_primary = site.primaries()[0]["host"]
+    primary_host = site.primaries()[0]["host"]
     admin = site.admin(site.primaries()[0]["name"])
     offset = admin.info("replication")["master_repl_offset"]
     until(lambda: all(replica["offset"] >= offset for replica in replicas_of(admin)), what="the replicas")
-    site.lab.power_cut(old_primary)
+    site.lab.power_cut(primary_host)
     eventually(lambda: write_many(site.client(), "during"))
-    site.lab.power_on(old_primary)
-    site.lab.wait_ready(old_primary)
+    site.lab.power_on(primary_host)
+    site.lab.wait_ready(primary_host)
     after = site.wait_ok()
-    assert [n for n in after["nodes"] if n["host"] == old_primary and n["role"] == "primary"] == []
+    assert [n for n in after["nodes"] if n["host"] == primary_host and n["role"] == "primary"] == []
     client = site.client()
     assert_keys_exist(client, "before")
     assert_keys_exist(client, "during")
@@ -97,7 +95,7 @@ def check_rewrite_and_restart(site: Site) -> None:
 
 
 def check_connection_leak(site: Site) -> None:
-    """An application leaks connections. Redkeep closes them, but not those of servers behind NAT."""
+    """An application leaks connections. ``apply`` closes them, but keeps the connections of nodes behind NAT."""
     (primary,) = site.primaries()
     list_connections = "ss -Htn state established 'sport = :6379' | sort"
     before = site.lab.exec(primary["host"], list_connections).stdout
@@ -160,7 +158,7 @@ def test_sentinel_over_two_clouds_by_public_addresses(
         pytest.param("trixie", REDIS, id="redis-8.0"),
     ],
 )
-def test_standalone_with_password(
+def test_standalone_server_keeps_its_keys_after_a_restart(
     fresh_lab: LabFactory, tmp_path: Path, distribution: str, engine: str
 ) -> None:
     site = deployed(
@@ -208,7 +206,7 @@ def test_rdb_only_primary_killed_and_restarted_at_once_loses_nothing_confirmed(
         assert_unchanged(site)
 
 
-def test_bundled_engine_on_private_addresses(fresh_lab: LabFactory, tmp_path: Path) -> None:
+def test_bundled_cluster_works_and_destroy_resumes(fresh_lab: LabFactory, tmp_path: Path) -> None:
     site = deployed(
         fresh_lab,
         tmp_path,
@@ -231,17 +229,17 @@ def test_bundled_engine_on_private_addresses(fresh_lab: LabFactory, tmp_path: Pa
         )
 
 
-def test_pinned_version_of_a_repacked_package(fresh_lab: LabFactory, tmp_path: Path) -> None:
-    """Debian's valkey 8.1.1+dfsg1-3 matches that pin, 8.1.1 and 8.1. The server reports 8.1.1."""
+def test_pinned_version_matches_a_package_that_debian_repacked(fresh_lab: LabFactory, tmp_path: Path) -> None:
+    """Debian's valkey 8.1.1+dfsg1-3 matches the pins 8.1.1+dfsg1-3, 8.1.1 and 8.1. The server reports 8.1.1."""
     site = Site.at(fresh_lab(hosts_with("trixie", ("a11",))), tmp_path)
-    text = "mode: standalone\nengine: {{flavor: valkey, source: package, version: '{}'}}\n"
-    site.write(text.format("8.1.0"))
+    template = "mode: standalone\nengine: {{flavor: valkey, source: package, version: '{}'}}\n"
+    site.write(template.format("8.1.0"))
     error = "\n".join(site.run("apply", "--yes").error(1, "is not available", "only "))
     offered = re.search(r"only (\S*\+dfsg\S*?)[,\s]", f"{error} ")
     if offered is None:
         pytest.skip("the distribution's package is not a repacked one any more")
     upstream = offered[1].partition("+")[0]
     for version in (upstream, offered[1], upstream.rpartition(".")[0]):
-        site.write(text.format(version))
+        site.write(template.format(version))
         site.run("apply", "--yes").ok()
         assert_unchanged(site)

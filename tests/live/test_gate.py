@@ -1,7 +1,7 @@
-"""The start gate and the simple supervisor, on real servers of this machine.
+"""The start gate and the simple supervisor, on real local servers. "Plain" means replication without Sentinels.
 
-Scenarios include kill -9 with an immediate restart, a power cut, and a host that returns after a failover. Writes are
-confirmed by WAIT before the fault, and read back from the current primary afterwards.
+The gate is a script that runs before a server starts, and keeps a primary with old data from erasing newer writes.
+Writes are confirmed by WAIT before the fault, and read back from the current primary afterwards.
 """
 
 from __future__ import annotations
@@ -73,12 +73,12 @@ class Scenario:
     """A test body for one engine, with its own ``Lab``."""
 
     body: Callable[..., None]
-    words: tuple[Any, ...]
+    arguments: tuple[Any, ...]
 
     def run(self, base: Path) -> None:
         lab = Lab(base)
         try:
-            self.body(lab, *self.words)
+            self.body(lab, *self.arguments)
         finally:
             lab.close()
 
@@ -88,7 +88,7 @@ class Outcomes:
 
     def __init__(self, scenarios: dict[str, Scenario], base: Path) -> None:
         self.pool = ThreadPoolExecutor(4)
-        self.running = {
+        self.futures = {
             name: self.pool.submit(scenario.run, base / str(i))
             for i, (name, scenario) in enumerate(scenarios.items())
         }
@@ -112,13 +112,13 @@ def on_engines(*variants: tuple[Any, ...], engines: dict[str, Installed] | None 
 
     def decorate(body: Callable[..., None]) -> Callable[..., None]:
         parameters = [
-            pytest.param(Scenario(body, (installed, *words)), id="-".join([name, *map(str, words)]))
+            pytest.param(Scenario(body, (installed, *variant)), id="-".join([name, *map(str, variant)]))
             for name, installed in (engines or ENGINES).items()
-            for words in variants or ((),)
+            for variant in variants or ((),)
         ]
 
         def test(scenario: Scenario, outcomes: Outcomes, request: pytest.FixtureRequest) -> None:
-            outcomes.running[request.node.name].result()
+            outcomes.futures[request.node.name].result()
 
         test.__name__, test.__doc__ = body.__name__, body.__doc__
         return pytest.mark.parametrize("scenario", parameters)(test)
@@ -138,11 +138,10 @@ class ErrorReply(Exception):
 
 
 def call(port: int, *words: object, user: str = "default", password: str = APP_PASSWORD) -> Any:
-    """Sends one command on a new connection."""
     return call_all(port, words, user=user, password=password)[-1]
 
 
-def _packed(words: tuple[object, ...]) -> bytes:
+def _encode_command(words: tuple[object, ...]) -> bytes:
     encoded = [str(word).encode() for word in words]
     return b"*%d\r\n" % len(encoded) + b"".join(b"$%d\r\n%s\r\n" % (len(word), word) for word in encoded)
 
@@ -150,11 +149,10 @@ def _packed(words: tuple[object, ...]) -> bytes:
 def call_all(
     port: int, *commands: tuple[object, ...], user: str = "default", password: str = APP_PASSWORD
 ) -> list[Any]:
-    """Sends several commands in one pipeline."""
     with socket.create_connection((HOST, port), timeout=60) as connection:
         login = [("AUTH", user, password)] if password else []
         sent = [*login, *commands]
-        connection.sendall(b"".join(map(_packed, sent)))
+        connection.sendall(b"".join(map(_encode_command, sent)))
         reader, replies = hiredis.Reader(encoding="utf-8", errors="replace"), list[Any]()
         while len(replies) < len(sent):
             data = connection.recv(1 << 16)
@@ -216,6 +214,7 @@ class Node:
 
     @property
     def journal(self) -> str:
+        """The gate's messages."""
         log = self.folder / "journal"
         return log.read_text() if log.exists() else ""
 
@@ -240,13 +239,13 @@ class Node:
             f"# the server's own\nreplicaof {HOST} {replica_of}\n" if replica_of else "#\n"
         )
 
-    def gate(self) -> subprocess.Popen[bytes]:
+    def start_gate(self) -> subprocess.Popen[bytes]:
         with (self.folder / "journal").open("ab") as journal:
             process = subprocess.Popen([self.base / "bin/gate", self.folder], stderr=journal)
         self.processes.append(process)
         return process
 
-    def serve(self) -> None:
+    def start_without_gate(self) -> None:
         self.processes.append(subprocess.Popen(self.command, cwd=self.data, stdout=subprocess.DEVNULL))
 
     def start(self) -> None:
@@ -270,13 +269,13 @@ class Node:
     def wait_up(self, seconds: float = 90.0) -> float:
         return until(lambda: info(self.port)["loading"] == "0", seconds)
 
-    def kill(self, number: signal.Signals = signal.SIGKILL) -> None:
-        """Kills the node's processes and waits for them. The server has replaced its gate's process."""
+    def kill(self, signum: signal.Signals = signal.SIGKILL) -> None:
+        """Signals the node's processes and waits for their exit. After ``start``, the server has the shell's PID."""
         for process in self.processes:
             if process.poll() is None:
-                process.send_signal(number)
+                process.send_signal(signum)
             with suppress(ProcessLookupError):  # the gate runs both before and alongside the server
-                os.killpg(process.pid, signal.SIGKILL if number == signal.SIGKILL else 0)
+                os.killpg(process.pid, signal.SIGKILL if signum == signal.SIGKILL else 0)
         for process in self.processes:
             process.wait(60)
         self.processes.clear()
@@ -298,12 +297,10 @@ NODE_TIMEOUT = 1000
 
 
 class Lab:
-    """Allocates ports and folders, and cleans up all processes."""
-
     def __init__(self, base: Path) -> None:
         self.base = base
         self.nodes: list[Node] = []
-        self.closing: list[Callable[[], None]] = []
+        self.cleanups: list[Callable[[], None]] = []
         (base / "bin").mkdir(parents=True)
         for name in ("gate", "supervise"):
             (base / "bin" / name).write_text(hook(name))
@@ -317,7 +314,7 @@ class Lab:
         return list(range(first, first + count))
 
     def servers(
-        self, installed: Installed, mode: Mode, count: int, persistence: Persistence, **more: Any
+        self, installed: Installed, mode: Mode, count: int, persistence: Persistence, **gate_options: Any
     ) -> list[Node]:
         ports = self.ports(count)
         addresses = [Address(HOST, port) for port in ports]
@@ -332,13 +329,13 @@ class Lab:
                 user="gate",
                 password=GATE_PASSWORD,
                 persistence=persistence,
-                **{"wait_peers_seconds": 2, **more},
+                **{"wait_peers_seconds": 2, **gate_options},
             )
             self.nodes.append(Node(self.base, installed, settings))
         return self.nodes[-count:]
 
     def close(self) -> None:
-        for close in self.closing:
+        for close in self.cleanups:
             close()
         for node in self.nodes:
             for process in node.processes:
@@ -351,13 +348,13 @@ class Lab:
 
 
 def save(node: Node) -> None:
-    """Takes a new snapshot, after any running snapshot for a replica."""
+    """Takes a new snapshot. Retries while the server is writing a snapshot for a replica."""
     until(lambda: call(node.port, "SAVE") == "OK")
 
 
-def write_confirmed(port: int, name: str = "k", slot_tag: str = "") -> list[str]:
+def write_confirmed(port: int, prefix: str = "k", slot_tag: str = "") -> list[str]:
     """Writes keys, waits until the replica confirms them, and returns them."""
-    keys = [f"{name}{i}{slot_tag}" for i in range(WRITES)]
+    keys = [f"{prefix}{i}{slot_tag}" for i in range(WRITES)]
     replies = call_all(port, *(("SET", key, key) for key in keys), ("WAIT", 1, 50_000))
     assert replies[-1] >= 1
     return keys
@@ -378,25 +375,25 @@ class Cluster:
     tags: tuple[str, ...] = ("{b}", "{c}", "{a}")  # slots 3300, 7365, 15495
 
     @classmethod
-    def create(cls, lab: Lab, installed: Installed, persistence: Persistence, **more: Any) -> Cluster:
-        nodes = lab.servers(installed, "cluster", 6, persistence, **more)
+    def create(cls, lab: Lab, installed: Installed, persistence: Persistence, **gate_options: Any) -> Cluster:
+        nodes = lab.servers(installed, "cluster", 6, persistence, **gate_options)
         for node in nodes:
             node.prepare()
             node.start()
         for node in nodes:
             node.wait_up()
-        edges = (0, 5461, 10923, 16384)
+        first_slots = (0, 5461, 10923, 16384)
         for i, node in enumerate(nodes):
             call(node.port, "CLUSTER", "SET-CONFIG-EPOCH", i + 1)
             if i < 3:
-                call(node.port, "CLUSTER", "ADDSLOTS", *range(edges[i], edges[i + 1]))
+                call(node.port, "CLUSTER", "ADDSLOTS", *range(first_slots[i], first_slots[i + 1]))
         for node in nodes:
             for other in nodes:
                 call(node.port, "CLUSTER", "MEET", HOST, other.port)
         until(lambda: all(call(n.port, "CLUSTER", "NODES").count("connected") == 6 for n in nodes))
         for primary, replica in zip(nodes[:3], nodes[3:], strict=True):
-            identity = call(primary.port, "CLUSTER", "MYID")
-            until(lambda p=replica.port, i=identity: call(p, "CLUSTER", "REPLICATE", i))  # type: ignore[misc]
+            primary_id = call(primary.port, "CLUSTER", "MYID")
+            until(lambda p=replica.port, i=primary_id: call(p, "CLUSTER", "REPLICATE", i))  # type: ignore[misc]
         cluster = cls(nodes)
         cluster.wait_healthy()
         return cluster
@@ -437,7 +434,7 @@ def test_without_the_gate_confirmed_writes_are_erased(lab: Lab, installed: Insta
     cluster = Cluster.create(lab, installed, "rdb").with_long_timeout()
     keys = write_confirmed(cluster.nodes[0].port, slot_tag=cluster.tags[0])
     cluster.nodes[0].kill()
-    cluster.nodes[0].serve()
+    cluster.nodes[0].start_without_gate()
     cluster.nodes[0].wait_up()
     cluster.wait_healthy()
     assert count_missing(cluster.primary_of(0).port, keys) == WRITES
@@ -448,11 +445,11 @@ def test_cluster_primary_with_only_a_snapshot_is_replaced_after_a_crash(
     lab: Lab, installed: Installed
 ) -> None:
     cluster = Cluster.create(lab, installed, "rdb")
-    for round_, (old, new) in enumerate(((0, 3), (3, 0))):
-        if round_:
+    for crash_number, (old, new) in enumerate(((0, 3), (3, 0))):
+        if crash_number:
             time.sleep(2 * NODE_TIMEOUT / 1000)  # a primary votes only once per shard in that time
         save(cluster.nodes[old])
-        keys = write_confirmed(cluster.nodes[old].port, f"r{round_}", cluster.tags[0])
+        keys = write_confirmed(cluster.nodes[old].port, f"r{crash_number}", cluster.tags[0])
         cluster.nodes[old].kill()
         cluster.nodes[old].start()
         cluster.nodes[old].wait_up()
@@ -464,7 +461,7 @@ def test_cluster_primary_with_only_a_snapshot_is_replaced_after_a_crash(
 
 @on_engines()
 def test_cluster_fails_over_when_two_of_three_primaries_crash(lab: Lab, installed: Installed) -> None:
-    """The remaining primary is not a majority. The blocked primaries must vote, or they would wait forever."""
+    """The remaining primary is not a majority. The primaries that wait in their gates must vote too."""
     cluster = Cluster.create(lab, installed, "rdb")
     keys = [write_confirmed(cluster.nodes[shard].port, slot_tag=cluster.tags[shard]) for shard in (0, 1)]
     kill_at_once(*cluster.nodes[:2])
@@ -484,7 +481,7 @@ def test_cluster_gate_waits_until_a_majority_can_vote(lab: Lab, installed: Insta
     first, second, third = cluster.nodes[:3]
     keys = [write_confirmed(cluster.nodes[shard].port, slot_tag=cluster.tags[shard]) for shard in range(3)]
     kill_at_once(first, second, third)
-    gate = first.gate()
+    gate = first.start_gate()
     until(lambda: (first.data / "voter.pid").exists() and "waiting" in first.journal)
     time.sleep(3)
     assert gate.poll() is None, first.journal
@@ -498,8 +495,8 @@ def test_cluster_gate_waits_until_a_majority_can_vote(lab: Lab, installed: Insta
     # Bash 5.2 exits with 1 and a syntax error if a signal arrives while it re-parses a $(...).
     assert exit_status == 143 or "unexpected EOF while looking for matching" in first.journal, first.journal
     assert exit_status != 143 or not (first.data / "voter.pid").exists()
-    # A gate that was killed leaves its voter on the port; the next gate stops that voter.
-    gate = first.gate()
+    # A killed gate leaves its voter (a temporary server that only votes) running. The next gate stops that voter.
+    gate = first.start_gate()
     until(lambda: (first.data / "voter.pid").exists())
     gate.kill()
     gate.wait()
@@ -513,7 +510,7 @@ def test_cluster_gate_waits_until_a_majority_can_vote(lab: Lab, installed: Insta
 
 
 @on_engines()
-def test_cluster_without_persistence_never_comes_back_empty(lab: Lab, installed: Installed) -> None:
+def test_cluster_primary_without_persistence_is_replaced(lab: Lab, installed: Installed) -> None:
     cluster = Cluster.create(lab, installed, "none")
     keys = write_confirmed(cluster.nodes[1].port, slot_tag=cluster.tags[1])
     cluster.nodes[1].kill()
@@ -550,30 +547,30 @@ def test_cluster_gate_waits_while_the_replica_must_not_be_promoted(lab: Lab, ins
     call(replica.port, "CONFIG", "SET", "cluster-replica-no-failover", "yes")
     keys = write_confirmed(primary.port, slot_tag=cluster.tags[0])
     primary.kill()
-    gate = primary.gate()
+    gate = primary.start_gate()
     until(lambda: "prevents its promotion" in primary.journal)
     time.sleep(1)
     assert gate.poll() is None
     assert info(replica.port)["role"] == "slave"
     call(replica.port, "CONFIG", "SET", "cluster-replica-no-failover", "no")
     assert gate.wait(60) == 0
-    primary.serve()
+    primary.start_without_gate()
     primary.wait_up()
     cluster.wait_healthy()
     assert count_missing(cluster.primary_of(0).port, keys) == 0
 
 
 @on_engines()
-def test_cluster_that_lost_nothing_restarts_at_once(lab: Lab, installed: Installed) -> None:
-    """Nothing is lost with an append-only file after kill -9, or with the snapshot of a clean shutdown."""
+def test_cluster_primary_that_lost_nothing_restarts_at_once(lab: Lab, installed: Installed) -> None:
+    """With an append-only file, kill -9 loses no write."""
     cluster = Cluster.create(lab, installed, "aof").with_long_timeout()
     keys = write_confirmed(cluster.nodes[0].port, slot_tag=cluster.tags[0])
     cluster.nodes[0].kill()
-    gate = cluster.nodes[0].gate()
+    gate = cluster.nodes[0].start_gate()
     begin = time.monotonic()
     assert gate.wait(60) == 0
     assert time.monotonic() - begin < 30
-    cluster.nodes[0].serve()
+    cluster.nodes[0].start_without_gate()
     cluster.nodes[0].wait_up()
     cluster.wait_healthy()
     assert cluster.primary_of(0) is cluster.nodes[0]
@@ -581,15 +578,15 @@ def test_cluster_that_lost_nothing_restarts_at_once(lab: Lab, installed: Install
 
 
 @on_engines()
-def test_cluster_orderly_shutdown_restarts_at_once(lab: Lab, installed: Installed) -> None:
+def test_cluster_primary_restarts_at_once_after_a_clean_shutdown(lab: Lab, installed: Installed) -> None:
     cluster = Cluster.create(lab, installed, "rdb").with_long_timeout()
     keys = write_confirmed(cluster.nodes[0].port, slot_tag=cluster.tags[0])
     cluster.nodes[0].kill(signal.SIGTERM)
-    gate = cluster.nodes[0].gate()
+    gate = cluster.nodes[0].start_gate()
     assert gate.wait(60) == 0
     assert "no replica is ahead" in cluster.nodes[0].journal
     assert "asked" not in cluster.nodes[0].journal
-    cluster.nodes[0].serve()
+    cluster.nodes[0].start_without_gate()
     cluster.nodes[0].wait_up()
     cluster.wait_healthy()
     assert count_missing(cluster.primary_of(0).port, keys) == 0
@@ -655,11 +652,11 @@ def test_cluster_primary_replaced_while_slots_move_returns_as_a_replica(
 # ---------------------------------------------------------------- replication, plain and with Sentinels
 
 
-def replication(
-    lab: Lab, installed: Installed, persistence: Persistence, replicas: int = 1, **more: Any
+def start_replication(
+    lab: Lab, installed: Installed, persistence: Persistence, replicas: int = 1, **gate_options: Any
 ) -> list[Node]:
-    mode: Mode = "sentinel" if "primary_name" in more else "standalone"
-    nodes = lab.servers(installed, mode, 1 + replicas, persistence, **more)
+    mode: Mode = "sentinel" if "primary_name" in gate_options else "standalone"
+    nodes = lab.servers(installed, mode, 1 + replicas, persistence, **gate_options)
     for i, node in enumerate(nodes):
         node.prepare(replica_of=nodes[0].port if i else 0)
         node.start()
@@ -684,7 +681,7 @@ class Sentinels:
     ) -> Sentinels:
         ports = lab.ports(3)
         addresses = tuple(Address(f"127.0.0.{i}", port) for i, port in enumerate(ports, 1))
-        nodes = replication(lab, installed, persistence, 2, sentinels=addresses, primary_name="main")
+        nodes = start_replication(lab, installed, persistence, 2, sentinels=addresses, primary_name="main")
         deployment = cls(nodes, ports, base=lab.base)
         for port in ports:
             folder = lab.base / f"sentinel-{port}" / "data"
@@ -698,9 +695,9 @@ class Sentinels:
                 f"sentinel auth-pass main {LINK_PASSWORD}\nsentinel down-after-milliseconds main {down_after}\n"
                 f"sentinel failover-timeout main 4000\n"
             )
-        lab.closing.append(deployment.kill)
+        lab.cleanups.append(deployment.kill)
         deployment.start(installed.server)
-        until(deployment.complete)
+        until(deployment.discovery_is_complete)
         return deployment
 
     def start(self, server: str, count: int = 3) -> None:
@@ -708,8 +705,7 @@ class Sentinels:
             conf = self.base / f"sentinel-{port}" / "data/sentinel.conf"
             self.processes.append(subprocess.Popen([server, conf, "--sentinel"], stdout=subprocess.DEVNULL))
 
-    def complete(self) -> bool:
-        """Returns whether every Sentinel has discovered the other two Sentinels and both replicas."""
+    def discovery_is_complete(self) -> bool:
         for port in self.ports:
             reply = call(port, "SENTINEL", "MASTER", "main")
             entry = dict(zip(reply[::2], reply[1::2], strict=True))
@@ -717,11 +713,11 @@ class Sentinels:
                 return False
         return True
 
-    def kill(self, first: int = 0) -> None:
-        for process in self.processes[first:]:
+    def kill(self, keep: int = 0) -> None:
+        for process in self.processes[keep:]:
             process.kill()
             process.wait()
-        del self.processes[first:]
+        del self.processes[keep:]
 
     def primary(self) -> Node:
         return next(n for n in self.nodes if n.processes and info(n.port)["role"] == "master")
@@ -739,7 +735,7 @@ class Sentinels:
 
 
 @on_engines(("rdb",), ("none",))
-def test_sentinel_primary_waits_for_the_election(
+def test_sentinel_primary_waits_for_the_failover_after_a_crash(
     lab: Lab, installed: Installed, persistence: Persistence
 ) -> None:
     deployment = Sentinels.create(lab, installed, persistence)
@@ -773,18 +769,18 @@ def test_sentinel_primary_that_returns_later_becomes_a_replica(lab: Lab, install
 
 @on_engines()
 def test_sentinel_replica_that_died_in_a_switchover_is_not_promoted(lab: Lab, installed: Installed) -> None:
-    """The command was killed while no server was a primary. The Sentinels would promote the only replica, although it
-    has an old snapshot.
+    """The switchover was killed while no server was a primary. Without the gate, the Sentinels would promote the only
+    replica, although it has an old snapshot.
     """
-    primary, second = replication(lab, installed, "rdb", primary_name="main")
-    save(second)
+    primary, replica = start_replication(lab, installed, "rdb", primary_name="main")
+    save(replica)
     keys = write_confirmed(primary.port)
     call(primary.port, "REPLICAOF", HOST, 1)
-    second.kill()
-    second.start_and_wait()
-    assert info(primary.port)["role"] == "master", second.journal
-    until(lambda: info(second.port)["master_link_status"] == "up")
-    assert count_missing(second.port, keys) == 0
+    replica.kill()
+    replica.start_and_wait()
+    assert info(primary.port)["role"] == "master", replica.journal
+    until(lambda: info(replica.port)["master_link_status"] == "up")
+    assert count_missing(replica.port, keys) == 0
 
 
 @on_engines(("none", False), ("rdb", True))
@@ -836,7 +832,7 @@ def _replica_entry(sentinel: int, node: Node) -> dict[str, str]:
 
 @on_engines()
 def test_sentinel_replica_that_the_operator_promoted_stays_primary(lab: Lab, installed: Installed) -> None:
-    """The gate asked for the promotion, because the link had been down too long.
+    """The gate asked the operator to promote the replica, whose link had been down too long for the Sentinels.
 
     Regression: the old primary then started with old data, and the Sentinels made the new primary replicate from it.
     """
@@ -895,13 +891,13 @@ def test_sentinel_gate_waits_until_the_sentinels_are_back(lab: Lab, installed: I
     keys = write_confirmed(old.port)
     deployment.kill()
     old.kill()
-    gate = old.gate()
+    gate = old.start_gate()
     until(lambda: "waiting" in old.journal)
     time.sleep(4)  # longer than wait_peers_seconds
     assert gate.poll() is None, old.journal
     deployment.start(installed.server)
     assert gate.wait(60) == 0
-    old.serve()
+    old.start_without_gate()
     old.wait_up()
     deployment.wait_healthy()
     assert deployment.primary() is not old
@@ -909,10 +905,10 @@ def test_sentinel_gate_waits_until_the_sentinels_are_back(lab: Lab, installed: I
 
 
 @on_engines(("aof",), ("rdb",))
-def test_sentinel_primary_that_returns_alone_waits(
+def test_sentinel_primary_waits_while_the_other_hosts_are_down(
     lab: Lab, installed: Installed, persistence: Persistence
 ) -> None:
-    """The other hosts may have a newer primary.
+    """The other hosts are down, and might have a newer primary.
 
     Regression: the old primary accepted writes after a few seconds, and lost them later.
     """
@@ -924,7 +920,7 @@ def test_sentinel_primary_that_returns_alone_waits(
     kill_at_once(*deployment.nodes)
     # only the Sentinel on the primary's host runs, and has just started
     deployment.start(installed.server, count=1)
-    gate = old.gate()
+    gate = old.start_gate()
     until(lambda: "--lost" in old.journal)
     assert gate.poll() is None, old.journal
     # all hosts are back, and recovery needs no operator
@@ -944,17 +940,17 @@ def test_sentinel_primary_with_an_old_password_does_not_start(lab: Lab, installe
     old.kill()
     for port in (*deployment.ports[1:], *(node.port for node in others)):
         call(port, "ACL", "SETUSER", "gate", "resetpass", ">other")
-    assert old.gate().wait(90) == 1, old.journal
+    assert old.start_gate().wait(90) == 1, old.journal
     assert "refuse this node's password" in old.journal
 
 
 @on_engines()
-def test_sentinel_primary_that_crashed_alone_restarts_as_primary(lab: Lab, installed: Installed) -> None:
+def test_sentinel_primary_with_all_writes_restarts_without_its_peers(lab: Lab, installed: Installed) -> None:
     """The server was the primary until the crash, and has every write."""
     deployment = Sentinels.create(lab, installed, "aof", down_after=600_000)
     old = deployment.nodes[0]
     keys = write_confirmed(old.port)
-    deployment.kill(first=1)
+    deployment.kill(keep=1)
     kill_at_once(*deployment.nodes[1:])
     old.kill()
     old.start_and_wait()
@@ -963,49 +959,49 @@ def test_sentinel_primary_that_crashed_alone_restarts_as_primary(lab: Lab, insta
 
 
 @on_engines(("rdb",), ("none",))
-def test_plain_primary_gets_newer_writes_back(
+def test_plain_primary_copies_newer_writes_from_its_replica_after_a_crash(
     lab: Lab, installed: Installed, persistence: Persistence
 ) -> None:
     """Applications use the primary's address, so the same server must be the primary again.
 
     Regression: the gate waited for an operator, who could only promote another server.
     """
-    primary, second = replication(lab, installed, persistence, wait_peers_seconds=60, query_seconds=20)
+    primary, replica = start_replication(lab, installed, persistence, wait_peers_seconds=60, query_seconds=20)
     keys = write_confirmed(primary.port)
     primary.kill()
     primary.start()
     until(lambda: call(primary.port, "SET", "late", "1") == "OK")
     assert count_missing(primary.port, keys) == 0, primary.journal
-    until(lambda: info(second.port)["master_link_status"] == "up")
+    until(lambda: info(replica.port)["master_link_status"] == "up")
     until(lambda: not (primary.data / "gate.returns").exists())
     assert "replicaof" not in (primary.data / "node.conf").read_text()
-    assert f"replicaof {HOST} {primary.port}" in (second.data / "node.conf").read_text()
+    assert f"replicaof {HOST} {primary.port}" in (replica.data / "node.conf").read_text()
 
 
 @on_engines(engines=BUNDLED)
 def test_plain_primary_keeps_writes_if_it_crashes_repeatedly_while_copying_them(
     lab: Lab, installed: Installed
 ) -> None:
-    primary, second = replication(lab, installed, "rdb", wait_peers_seconds=60, query_seconds=20)
+    primary, replica = start_replication(lab, installed, "rdb", wait_peers_seconds=60, query_seconds=20)
     keys = write_confirmed(primary.port)
     for i in range(8):
         primary.kill()
         primary.start()
         time.sleep(random.uniform(0, 2))
-        with suppress(OSError, ErrorReply):  # only writes that the replica confirmed count
+        with suppress(OSError, ErrorReply):  # count a write only if the replica confirmed it
             if call_all(primary.port, ("SET", f"x{i}", i), ("WAIT", 1, 500))[-1] == 1:
                 keys.append(f"x{i}")
     until(lambda: call(primary.port, "SET", "late", "1") == "OK")
-    assert count_missing(primary.port, keys) == 0, primary.journal + second.journal
-    until(lambda: info(second.port)["master_link_status"] == "up")
+    assert count_missing(primary.port, keys) == 0, primary.journal + replica.journal
+    until(lambda: info(replica.port)["master_link_status"] == "up")
 
 
 @on_engines()
 def test_plain_primary_follows_a_replica_that_the_operator_promoted(lab: Lab, installed: Installed) -> None:
-    primary, second = replication(lab, installed, "rdb", wait_peers_seconds=60, query_seconds=20)
+    primary, replica = start_replication(lab, installed, "rdb", wait_peers_seconds=60, query_seconds=20)
     keys = write_confirmed(primary.port)
     primary.kill()
-    call_all(second.port, ("REPLICAOF", "NO", "ONE"), ("CONFIG", "REWRITE"))
+    call_all(replica.port, ("REPLICAOF", "NO", "ONE"), ("CONFIG", "REWRITE"))
     primary.start()
     until(lambda: info(primary.port)["master_link_status"] == "up")
     time.sleep(1)
@@ -1014,9 +1010,9 @@ def test_plain_primary_follows_a_replica_that_the_operator_promoted(lab: Lab, in
 
 
 @on_engines()
-def test_plain_primary_that_was_cut_off_is_fenced(lab: Lab, installed: Installed) -> None:
+def test_plain_primary_that_was_unreachable_is_made_read_only(lab: Lab, installed: Installed) -> None:
     """The operator promoted the replica. Regression: both servers accepted writes until the next apply."""
-    old, new = replication(lab, installed, "rdb", query_seconds=20)
+    old, new = start_replication(lab, installed, "rdb", query_seconds=20)
     keys = write_confirmed(old.port)
     old.processes[0].send_signal(signal.SIGSTOP)
     call_all(new.port, ("REPLICAOF", "NO", "ONE"), ("CONFIG", "REWRITE"))
@@ -1037,7 +1033,7 @@ def test_plain_promoted_primary_keeps_its_role_when_the_old_one_returns(
     lab: Lab, installed: Installed
 ) -> None:
     """Regression: the new primary replicated from the old primary, and lost all writes since its promotion."""
-    old, new = replication(lab, installed, "aof", query_seconds=20)
+    old, new = start_replication(lab, installed, "aof", query_seconds=20)
     write_confirmed(old.port)
     old.processes[0].send_signal(signal.SIGSTOP)
     call_all(new.port, ("REPLICAOF", "NO", "ONE"), ("CONFIG", "REWRITE"))
@@ -1058,24 +1054,24 @@ def test_plain_promoted_primary_keeps_its_role_when_the_old_one_returns(
 def test_plain_primary_restored_from_an_older_copy_gets_newer_writes_back(
     lab: Lab, installed: Installed
 ) -> None:
-    """The copy was taken after a clean shutdown.
+    """The copy of the data folder was taken after a clean shutdown.
 
     Regression: the primary started with old data and overwrote its replica.
     """
-    primary, second = replication(lab, installed, "aof", wait_peers_seconds=60, query_seconds=20)
+    primary, replica = start_replication(lab, installed, "aof", wait_peers_seconds=60, query_seconds=20)
     primary.kill(signal.SIGTERM)
     copy = lab.base / "copy"
     shutil.copytree(primary.data, copy)
     for file in copy.rglob("*"):
         os.utime(file, (time.time() - 3600,) * 2)
     primary.start_and_wait()
-    until(lambda: info(second.port)["master_link_status"] == "up")
+    until(lambda: info(replica.port)["master_link_status"] == "up")
     keys = write_confirmed(primary.port)
     primary.kill()
     shutil.rmtree(primary.data)
     copy.rename(primary.data)
-    state = primary.data / "gate.boot"
-    state.write_text(" ".join(["another-boot", *state.read_text().split()[1:]]))
+    boot_file = primary.data / "gate.boot"
+    boot_file.write_text(" ".join(["another-boot", *boot_file.read_text().split()[1:]]))
     primary.start()
     until(lambda: call(primary.port, "SET", "late", "1") == "OK")
     assert count_missing(primary.port, keys) == 0, primary.journal
@@ -1088,7 +1084,7 @@ def test_plain_primary_keeps_a_newer_snapshot_than_that_of_its_replica(
     """The replica crashes while its newer writes are copied, and restarts with an older snapshot than the primary's.
     Regression: the primary copied that snapshot.
     """
-    primary, second = replication(lab, installed, "rdb", wait_peers_seconds=60, query_seconds=20)
+    primary, second = start_replication(lab, installed, "rdb", wait_peers_seconds=60, query_seconds=20)
     save(second)
     keys = write_confirmed(primary.port)
     save(primary)
@@ -1114,24 +1110,26 @@ def test_plain_primary_waits_for_the_replica_that_crashed_with_newer_writes(
     """That replica restarts with all writes, but without its replication offset. Regression: the primary copied
     another replica, whose link had long been down.
     """
-    primary, second, third = replication(lab, installed, "aof", 2, wait_peers_seconds=60, query_seconds=20)
+    primary, synced, outdated = start_replication(
+        lab, installed, "aof", 2, wait_peers_seconds=60, query_seconds=20
+    )
     write_confirmed(primary.port, "first")
-    until(lambda: all(info(n.port)["aof_rewrite_in_progress"] == "0" for n in (second, third)))
-    call(third.port, "CONFIG", "SET", "masterauth", "wrong")
-    call(third.port, "CLIENT", "KILL", "TYPE", "master")
-    until(lambda: info(third.port)["master_link_status"] == "down")
+    until(lambda: all(info(n.port)["aof_rewrite_in_progress"] == "0" for n in (synced, outdated)))
+    call(outdated.port, "CONFIG", "SET", "masterauth", "wrong")
+    call(outdated.port, "CLIENT", "KILL", "TYPE", "master")
+    until(lambda: info(outdated.port)["master_link_status"] == "down")
     time.sleep(4)
     keys = write_confirmed(primary.port)
     primary.kill()
-    state = primary.data / "gate.boot"
-    state.write_text(" ".join(["another-boot", *state.read_text().split()[1:]]))
-    call(second.port, "CONFIG", "SET", "rdb-key-save-delay", 50000)
+    boot_file = primary.data / "gate.boot"
+    boot_file.write_text(" ".join(["another-boot", *boot_file.read_text().split()[1:]]))
+    call(synced.port, "CONFIG", "SET", "rdb-key-save-delay", 50000)
     primary.start()
     until(
-        lambda: info(second.port)["role"] == "master" and info(primary.port)["master_sync_in_progress"] == "1"
+        lambda: info(synced.port)["role"] == "master" and info(primary.port)["master_sync_in_progress"] == "1"
     )
-    second.kill()
-    second.start()
+    synced.kill()
+    synced.start()
     until(lambda: call(primary.port, "SET", "late", "1") == "OK")
     assert count_missing(primary.port, keys) == 0, primary.journal
 
@@ -1144,18 +1142,18 @@ def test_plain_primary_reattaches_its_replica_after_an_interrupted_recovery(
 
     Regression: the replica had no primary until the next apply.
     """
-    primary, second = replication(lab, installed, "aof", query_seconds=20)
-    call_all(second.port, ("REPLICAOF", HOST, 1), ("CONFIG", "REWRITE"))
+    primary, replica = start_replication(lab, installed, "aof", query_seconds=20)
+    call_all(replica.port, ("REPLICAOF", HOST, 1), ("CONFIG", "REWRITE"))
     primary.kill()
-    (primary.data / "gate.returns").write_text(f"{HOST},{second.port}\n")
+    (primary.data / "gate.returns").write_text(f"{HOST},{replica.port}\n")
     primary.start_and_wait()
-    until(lambda: info(second.port)["master_link_status"] == "up")
+    until(lambda: info(replica.port)["master_link_status"] == "up")
 
 
 @on_engines()
 def test_plain_old_primary_waits_for_an_unreachable_new_primary(lab: Lab, installed: Installed) -> None:
     """Regression: the old primary took over the new primary's replica, and became a second primary."""
-    old, new, third = replication(lab, installed, "rdb", 2)
+    old, new, third = start_replication(lab, installed, "rdb", 2)
     write_confirmed(old.port)
     old.kill()
     call_all(new.port, ("REPLICAOF", "NO", "ONE"), ("CONFIG", "REWRITE"))
@@ -1176,32 +1174,32 @@ def test_plain_primary_that_returns_late_does_not_fence_the_current_primary(
     lab: Lab, installed: Installed
 ) -> None:
     """Regression: the returning server made the current primary refuse writes, and continued with its own old data."""
-    former, promoted, third = replication(lab, installed, "aof", 2)
-    promoted.kill()
-    node_conf = promoted.data / "node.conf"
+    current, returning, replica = start_replication(lab, installed, "aof", 2)
+    returning.kill()
+    node_conf = returning.data / "node.conf"
     node_conf.write_text(node_conf.read_text().replace("replicaof", "# replicaof"))
-    fences = promoted.data / "gate.fences"
-    fences.write_text(f" {HOST},{former.port}\n")
+    fences = returning.data / "gate.fences"
+    fences.write_text(f" {HOST},{current.port}\n")
     os.utime(fences, (time.time() - 3600,) * 2)
-    keys = write_confirmed(former.port)
-    promoted.start()
-    until(lambda: "rm " in promoted.journal or _role(promoted))
-    assert info(former.port)["role"] == "master", promoted.journal
+    keys = write_confirmed(current.port)
+    returning.start()
+    until(lambda: "rm " in returning.journal or _role(returning))
+    assert info(current.port)["role"] == "master", returning.journal
     fences.unlink()
-    until(lambda: info(promoted.port)["master_link_status"] == "up")
-    assert count_missing(promoted.port, keys) == 0
-    assert info(third.port)["master_port"] == str(former.port)
+    until(lambda: info(returning.port)["master_link_status"] == "up")
+    assert count_missing(returning.port, keys) == 0
+    assert info(replica.port)["master_port"] == str(current.port)
 
 
 @on_engines(engines=BUNDLED)
 def test_plain_primary_with_a_full_disk_does_not_start(lab: Lab, installed: Installed) -> None:
     """Regression: node.conf was replaced by an empty file, so the primary served old data and overwrote its replica."""
-    primary, _second = replication(lab, installed, "rdb", wait_peers_seconds=60, query_seconds=20)
+    primary, _replica = start_replication(lab, installed, "rdb", wait_peers_seconds=60, query_seconds=20)
     write_confirmed(primary.port)
     primary.kill()
     node_conf = (primary.data / "node.conf").read_text()
     (primary.data / "node.conf.gate").mkdir()  # fails as on a full disk
-    assert primary.gate().wait(60) == 1, primary.journal
+    assert primary.start_gate().wait(60) == 1, primary.journal
     assert "node.conf cannot be written" in primary.journal
     assert (primary.data / "node.conf").read_text() == node_conf
 
@@ -1211,12 +1209,12 @@ def test_plain_primary_does_not_start_if_the_password_changed_while_it_was_down(
     lab: Lab, installed: Installed
 ) -> None:
     """Regression: the old primary started as a primary, and clients with old addresses wrote to it."""
-    old, new = replication(lab, installed, "rdb")
+    old, new = start_replication(lab, installed, "rdb")
     old.kill()
     call(new.port, "REPLICAOF", "NO", "ONE")
     call(new.port, "SET", "k", "v")
     call(new.port, "ACL", "SETUSER", "gate", "resetpass", ">other")
-    assert old.gate().wait(60) == 1, old.journal
+    assert old.start_gate().wait(60) == 1, old.journal
     assert "refuse this node's password" in old.journal
     call(new.port, "ACL", "SETUSER", "gate", _digest(GATE_PASSWORD))
     old.start_and_wait()
@@ -1226,7 +1224,7 @@ def test_plain_primary_does_not_start_if_the_password_changed_while_it_was_down(
 @on_engines()
 def test_plain_replica_that_was_promoted_starts_as_the_primary(lab: Lab, installed: Installed) -> None:
     """The switchover was interrupted before it rewrote node.conf, so the new primary's file still has ``replicaof``."""
-    old, new = replication(lab, installed, "aof")
+    old, new = start_replication(lab, installed, "aof")
     until(lambda: "state=online" in info(old.port).get("slave0", ""))
     # A replica rewrites its append-only file after its first sync. A crash during the rewrite leaves the file empty.
     until(lambda: info(new.port)["aof_rewrite_in_progress"] == info(new.port)["aof_rewrite_scheduled"] == "0")
@@ -1254,7 +1252,7 @@ def test_plain_primary_with_an_incomplete_first_aof_erases_no_writes(lab: Lab, i
     call_all(old.port, *(("SET", key, key) for key in keys))
     new.prepare(replica_of=old.port)
     with (new.folder / "conf/managed.conf").open("a") as settings:
-        settings.write("rdb-key-save-delay 50000\n")  # microseconds: the file takes ten seconds
+        settings.write("rdb-key-save-delay 50000\n")  # microseconds: writing the file takes 10 s
     new.start()
     until(lambda: info(new.port)["master_link_status"] == "up")
     call_all(new.port, ("REPLICAOF", "NO", "ONE"), ("CONFIG", "REWRITE"))
@@ -1287,11 +1285,10 @@ def test_a_snapshot_is_kept_when_the_append_only_file_is_turned_on(lab: Lab, ins
 def test_plain_replica_that_died_before_its_promotion_erases_no_writes(
     lab: Lab, installed: Installed
 ) -> None:
-    old, new = replication(lab, installed, "aof")
+    old, new = start_replication(lab, installed, "aof")
     keys = write_confirmed(old.port)
     new.processes[0].send_signal(signal.SIGSTOP)
-    # FORCE does not wait for the replica's acknowledgement. The old primary replicates from it and asks it to take
-    # over.
+    # With FORCE, the old primary becomes a replica after the timeout, even without the replica's acknowledgement.
     call(old.port, "FAILOVER", "TO", HOST, new.port, "FORCE", "TIMEOUT", 100)
     until(lambda: info(old.port)["master_failover_state"] == "failover-in-progress")
     new.kill()
@@ -1304,7 +1301,7 @@ def test_plain_replica_that_died_before_its_promotion_erases_no_writes(
 @on_engines()
 def test_plain_failover_is_aborted_if_the_candidate_never_returns(lab: Lab, installed: Installed) -> None:
     """The engine would retry the failover forever, and accept no writes."""
-    old, new = replication(lab, installed, "rdb")
+    old, new = start_replication(lab, installed, "rdb")
     write_confirmed(old.port)  # the replica is online
     new.processes[0].send_signal(signal.SIGSTOP)
     call(old.port, "FAILOVER", "TO", HOST, new.port, "FORCE", "TIMEOUT", 100)
@@ -1317,7 +1314,7 @@ def test_plain_failover_is_aborted_if_the_candidate_never_returns(lab: Lab, inst
 @on_engines()
 def test_plain_failover_is_aborted_even_if_the_primary_is_slow(lab: Lab, installed: Installed) -> None:
     """Regression: the failover was not aborted, because the primary did not answer in time."""
-    old, new = replication(lab, installed, "rdb")
+    old, new = start_replication(lab, installed, "rdb")
     write_confirmed(old.port)
     new.processes[0].send_signal(signal.SIGSTOP)
     call(old.port, "FAILOVER", "TO", HOST, new.port, "FORCE", "TIMEOUT", 100)
@@ -1338,7 +1335,7 @@ def test_plain_replica_with_an_old_snapshot_is_not_promoted(lab: Lab, installed:
     Its snapshot has the right replication ID and an old offset. The engine compares only the ID, so it would promote
     the replica and overwrite the old primary.
     """
-    old, new = replication(lab, installed, "rdb")
+    old, new = start_replication(lab, installed, "rdb")
     save(new)
     keys = write_confirmed(old.port)
     new.processes[0].send_signal(signal.SIGSTOP)
@@ -1354,10 +1351,10 @@ def test_plain_replica_with_an_old_snapshot_is_not_promoted(lab: Lab, installed:
 @on_engines()
 def test_plain_primary_does_not_wait_for_an_outdated_replica(lab: Lab, installed: Installed) -> None:
     """The replica's link broke before the primary's last snapshot, so promoting the replica would lose data."""
-    primary, second = replication(lab, installed, "rdb")
-    call(second.port, "CONFIG", "SET", "masterauth", "wrong")
-    call(second.port, "CLIENT", "KILL", "TYPE", "master")
-    until(lambda: info(second.port)["master_link_status"] == "down")
+    primary, replica = start_replication(lab, installed, "rdb")
+    call(replica.port, "CONFIG", "SET", "masterauth", "wrong")
+    call(replica.port, "CLIENT", "KILL", "TYPE", "master")
+    until(lambda: info(replica.port)["master_link_status"] == "down")
     call(primary.port, "SET", "newer", "1")
     save(primary)
     primary.kill()
@@ -1366,22 +1363,22 @@ def test_plain_primary_does_not_wait_for_an_outdated_replica(lab: Lab, installed
 
 
 @on_engines()
-def test_append_only_file_may_lack_writes_after_a_power_failure(lab: Lab, installed: Installed) -> None:
-    primary, _second = replication(lab, installed, "aof", wait_peers_seconds=60, query_seconds=20)
+def test_append_only_file_is_not_trusted_after_a_power_cut(lab: Lab, installed: Installed) -> None:
+    primary, _replica = start_replication(lab, installed, "aof", wait_peers_seconds=60, query_seconds=20)
     assert call_all(primary.port, ("SET", "k", "v"), ("WAIT", 1, 50_000))[-1] == 1  # WAIT is per connection
-    state = primary.data / "gate.boot"
+    boot_file = primary.data / "gate.boot"
     primary.kill()
-    _, *rest = state.read_text().split()
-    state.write_text(" ".join(["another-boot", *rest]) + "\n")
+    _, *rest = boot_file.read_text().split()
+    boot_file.write_text(" ".join(["another-boot", *rest]) + "\n")
     node_conf = (primary.data / "node.conf").read_text()
-    assert primary.gate().wait(60) == 0
+    assert primary.start_gate().wait(60) == 0
     assert "has writes that this node lacks" in primary.journal
     (primary.data / "gate.returns").unlink()
     (primary.data / "node.conf").write_text(node_conf)
     # With appendfsync always every acknowledged write was on the disk.
     always = replace(primary.settings, appendfsync="always")
     (primary.folder / "conf/gate.env").write_text(gate_env(always))
-    assert primary.gate().wait(60) == 0
+    assert primary.start_gate().wait(60) == 0
     assert "no replica is ahead" in primary.journal
 
 
@@ -1389,23 +1386,23 @@ def test_append_only_file_may_lack_writes_after_a_power_failure(lab: Lab, instal
 def test_append_only_file_is_trusted_after_a_clean_shutdown_and_a_reboot(
     lab: Lab, installed: Installed
 ) -> None:
-    primary, _second = replication(lab, installed, "aof")
+    primary, _replica = start_replication(lab, installed, "aof")
     call(primary.port, "SET", "k", "v")
     primary.kill(signal.SIGTERM)
-    state = primary.data / "gate.boot"
-    _, *rest = state.read_text().split()
-    state.write_text(" ".join(["another-boot", *rest]) + "\n")
-    assert primary.gate().wait(60) == 0, primary.journal
+    boot_file = primary.data / "gate.boot"
+    _, *rest = boot_file.read_text().split()
+    boot_file.write_text(" ".join(["another-boot", *rest]) + "\n")
+    assert primary.start_gate().wait(60) == 0, primary.journal
 
 
 @on_engines(engines=BUNDLED)
-def test_first_starts_and_replicas_are_not_delayed(lab: Lab, installed: Installed) -> None:
+def test_gate_does_not_delay_a_first_start_or_a_replica(lab: Lab, installed: Installed) -> None:
     nodes = lab.servers(installed, "standalone", 2, "rdb")
     nodes[0].prepare()
     nodes[1].prepare(replica_of=nodes[0].port)
     (nodes[1].data / "dump.rdb").write_bytes(b"REDIS0010")
     for node in nodes:
-        assert node.gate().wait(60) == 0
+        assert node.start_gate().wait(60) == 0
         assert "waiting" not in node.journal
     assert "the first start" in nodes[0].journal
     assert "a replica" in nodes[1].journal
@@ -1456,7 +1453,7 @@ def test_supervisor_restarts_a_crashed_server(supervised: Node) -> None:
     assert "stopped" in (supervised.data / "supervisor.log").read_text()
 
 
-def test_supervisor_that_was_killed_is_replaced_without_a_restart(supervised: Node) -> None:
+def test_killed_supervisor_is_replaced_without_a_server_restart(supervised: Node) -> None:
     (supervised.data / "supervisor.pid").write_text("1\n")  # stale: the PID of another process
     (supervised.data / "server.pid").write_text("1\n")
     assert supervise(supervised).returncode == 0

@@ -17,7 +17,7 @@ pytestmark = pytest.mark.live
 @pytest.mark.parametrize("every", [8, pytest.param(1, marks=pytest.mark.long)])
 def test_next_apply_finishes_a_killed_apply(tmp_path: Path, every: int) -> None:
     run = Redkeep(tmp_path, environment={"HOME": str(tmp_path)})
-    port = free_block(6)  # also in the name, because an aborted run may leave its deployment behind
+    port = free_block(6)  # also makes the name unique: an aborted run might leave its deployment behind
     run.write(f"name: killed-{port}\nmode: cluster\nhosts: [local]\nport: {port}\n")
     steps = 1
     try:

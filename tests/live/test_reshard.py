@@ -60,7 +60,7 @@ def test_rebalance_gives_equal_shares_and_then_changes_nothing(cluster: Cluster)
     cluster.check()
 
 
-def test_rebalance_by_keys_with_weights(cluster: Cluster) -> None:
+def test_rebalance_by_keys_follows_the_weights(cluster: Cluster) -> None:
     cluster.reshard("--rebalance", "--by", "keys", "--weight", f"{cluster.name(0)}=2", "--max-pause", "20ms")
     keys = [int(cluster.admin(i).dbsize()) for i in range(3)]
     assert abs(keys[0] / sum(keys) - 0.5) < 0.04, keys
@@ -71,15 +71,15 @@ def test_rebalance_by_keys_with_weights(cluster: Cluster) -> None:
     cluster.check()
 
 
-def test_empty_a_shard_then_rebalance(cluster: Cluster) -> None:
+def test_shard_can_be_emptied_and_gets_slots_again_by_rebalance(cluster: Cluster) -> None:
     cluster.reshard("--empty", cluster.name(1))
-    assert [len(own) for own in cluster.owners()][1] == 0
+    assert [len(slots) for slots in cluster.owners()][1] == 0
     assert int(cluster.admin(1).dbsize()) == 0
     cluster.reshard("--rebalance")
     cluster.check()
 
 
-def test_functions_are_copied_before_the_first_slots(cluster: Cluster) -> None:
+def test_primary_gets_the_functions_before_its_first_slots(cluster: Cluster) -> None:
     """Applications load their functions on every primary, but a new primary has none."""
     code = "#!lua name=ours\nredis.register_function('twice', function(keys, args) return 2 * args[1] end)"
     for index in range(cluster.shards):
@@ -131,7 +131,7 @@ def test_interrupted_reshard_continues_on_another_computer(cluster: Cluster, tmp
     cluster.check()
 
 
-def test_abandon_an_unfinished_reshard(cluster: Cluster) -> None:
+def test_abandoned_reshard_is_not_continued(cluster: Cluster) -> None:
     before = len(cluster.owners()[2])
     process = cluster.start_reshard(
         "--from", cluster.name(1), "--to", cluster.name(2), "--slots", "3000", "--max-pause", "15ms", "--yes"
@@ -170,14 +170,14 @@ def test_reshard_finishes_after_the_target_hangs_for_a_second(cluster: Cluster) 
     time.sleep(1.2)
     os.kill(pid, signal.SIGCONT)
     _, stderr = process.communicate(timeout=180)
-    if process.returncode:  # if the command gave up, the next run finishes
+    if process.returncode:  # if the command failed, the next run finishes the reshard
         cluster.reshard()
     assert len(cluster.owners()[1] - before[1]) == 2500, stderr
     cluster.reshard("--rebalance")
     cluster.check()
 
 
-def test_confirmation_before_a_large_key_moves(cluster: Cluster) -> None:
+def test_moving_a_large_key_needs_confirmation(cluster: Cluster) -> None:
     slot = max(cluster.owners()[0])
     key = key_in(slot, "h:huge")
     client = cluster.client()
@@ -247,7 +247,7 @@ def test_invalid_options_are_refused(cluster: Cluster) -> None:
     cluster.check()
 
 
-def test_shard_without_slots_stays_a_shard(cluster: Cluster) -> None:
+def test_primary_without_slots_stays_a_primary(cluster: Cluster) -> None:
     """By default, an emptied primary would permanently become a replica of the node that got its last slot."""
     for index in range(cluster.shards):
         cluster.admin(index).config_set("cluster-allow-replica-migration", "yes")
@@ -266,7 +266,7 @@ def _slots_of(cluster: Cluster, index: int) -> set[int]:
     return cluster.claimed_slots()[index]
 
 
-def test_reshard_refuses_other_modes(tmp_path: Path) -> None:
+def test_reshard_is_refused_without_cluster_mode(tmp_path: Path) -> None:
     run = Redkeep(tmp_path)
     run.write("mode: standalone\nhosts: [local]\n")
     run("reshard", "--rebalance", "--yes").error(2, "only a deployment with mode: cluster has hash slots")

@@ -31,20 +31,20 @@ class WriteTarget:
 
 
 def connect(target: WriteTarget) -> Any:
-    common: dict[str, Any] = {
+    options: dict[str, Any] = {
         "password": target.password,
         "socket_timeout": WRITE_TIMEOUT,
         "decode_responses": True,
     }
     if target.mode == "cluster":
         nodes: Any = [ClusterNode(target.host, p) for p in target.ports]
-        return RedisCluster(startup_nodes=nodes, **common)
+        return RedisCluster(startup_nodes=nodes, **options)
     if target.mode == "sentinel":
         addresses = [(target.host, p) for p in target.sentinels]
-        sentinels: Any = Sentinel(addresses, sentinel_kwargs={"password": target.password}, **common)
+        sentinels: Any = Sentinel(addresses, sentinel_kwargs={"password": target.password}, **options)
         return sentinels.master_for(target.name)
     for port in target.ports:
-        client: Any = Redis(host=target.host, port=port, **common)
+        client: Any = Redis(host=target.host, port=port, **options)
         if client.execute_command("ROLE")[0] in ("master", b"master"):
             return client
         client.close()
@@ -59,7 +59,7 @@ class Writer:
     ) -> None:
         self._connect = connect
         self.interval = interval
-        self.run = str(time.time_ns())
+        self._run_id = str(time.time_ns())
         self.acknowledged: dict[str, list[int]] = {tag: [] for tag in tags}
         self.times: dict[str, list[float]] = {tag: [] for tag in tags}
         self.errors: list[str] = []
@@ -81,7 +81,7 @@ class Writer:
             thread.join()
 
     def key(self, tag: str, number: int) -> str:
-        return f"redkeep:test:{{{tag}}}:{self.run}:{number}"
+        return f"redkeep:test:{{{tag}}}:{self._run_id}:{number}"
 
     def _write(self, tag: str) -> None:
         client: Any = None
@@ -127,9 +127,9 @@ class Writer:
         try:
             for tag, numbers in self.acknowledged.items():
                 for first in range(0, len(numbers), 500):
-                    part = numbers[first : first + 500]
-                    values = client.mget([self.key(tag, n) for n in part])
-                    missing += [self.key(tag, n) for n, v in zip(part, values, strict=True) if v != str(n)]
+                    batch = numbers[first : first + 500]
+                    values = client.mget([self.key(tag, n) for n in batch])
+                    missing += [self.key(tag, n) for n, v in zip(batch, values, strict=True) if v != str(n)]
         finally:
             client.close()
         return missing

@@ -43,11 +43,11 @@ def run(*command: str | Path, text: str | None = None) -> str:
     return result.stdout
 
 
-def unpack(archive: Path, where: Path) -> None:
+def unpack(archive: Path, destination: Path) -> None:
     """Unpacks a tar file. New Pythons warn without a filter, but Debian 12's 3.11.2 lacks ``extractall(filter=)``."""
     with tarfile.open(archive) as opened:
         opened.extraction_filter = getattr(tarfile, "data_filter", None)
-        opened.extractall(where)
+        opened.extractall(destination)
 
 
 def ext4(tree: Path, image: Path, size: int = 64 * MIB, *options: str) -> Path:
@@ -69,47 +69,47 @@ def xfs(tree: Path, image: Path, size: int = 320 * MIB, *options: str) -> Path:
     return image
 
 
-def _prototype(directory: Path, head: bytes) -> list[bytes]:
-    lines = [head]
+def _prototype(directory: Path, first_line: bytes) -> list[bytes]:
+    lines = [first_line]
     for path in sorted(directory.iterdir()):
         name = bytes(path.name.encode("utf-8", "surrogateescape"))
         if len(name.split()) != 1:
             continue
         info = path.lstat()
         rights = b"%03o 0 0" % (info.st_mode & 0o777)
-        marks = (b"u" if info.st_mode & 0o4000 else b"-") + (b"g" if info.st_mode & 0o2000 else b"-")
+        setid = (b"u" if info.st_mode & 0o4000 else b"-") + (b"g" if info.st_mode & 0o2000 else b"-")
         if path.is_symlink():
             lines.append(name + b" l--777 0 0 " + bytes(str(path.readlink()).encode()))
         elif path.is_dir():
-            lines += [name + b" ", *_prototype(path, b"d" + marks + rights), b"$"]
+            lines += [name + b" ", *_prototype(path, b"d" + setid + rights), b"$"]
         elif path.is_fifo():
             lines.append(name + b" p--" + rights)
         elif path.is_file():
-            lines.append(name + b" -" + marks + rights + b" " + str(path).encode("utf-8", "surrogateescape"))
+            lines.append(name + b" -" + setid + rights + b" " + str(path).encode("utf-8", "surrogateescape"))
     return lines
 
 
 def partitioned(image: Path, *parts: tuple[str, Path], table: str = "dos") -> Path:
     """Builds a partitioned disk. Each part is (partition type, file with its content). ``table`` is dos or gpt."""
     need("sfdisk")
-    at = FIRST_SECTOR
+    sector = FIRST_SECTOR
     script = [f"label: {table}", "unit: sectors"]
     for kind, content in parts:
         sectors = content.stat().st_size // 512
-        script.append(f"start={at}, size={sectors}, type={kind}")
-        at += sectors
+        script.append(f"start={sector}, size={sectors}, type={kind}")
+        sector += sectors
     with image.open("wb") as file:
-        file.truncate(at * 512 + MIB)
+        file.truncate(sector * 512 + MIB)
     run("sfdisk", "-q", image, text="\n".join(script) + "\n")
-    at = FIRST_SECTOR
+    sector = FIRST_SECTOR
     for _, content in parts:
-        copy_into(content, image, at * 512)
-        at += content.stat().st_size // 512
+        copy_into(content, image, sector * 512)
+        sector += content.stat().st_size // 512
     return image
 
 
 def copy_into(content: Path, image: Path, offset: int) -> None:
-    """Copies a file and keeps its holes."""
+    """Copies a file into the image at a byte offset. The image stays sparse."""
     run(
         "dd",
         f"if={content}",
@@ -133,11 +133,11 @@ _STRIPE = 64 << 10
 
 
 def lvm(
-    image: Path, group: str, *contents: tuple[str, Path], missing: bool = False, pieces: str = ""
+    image: Path, group: str, *contents: tuple[str, Path], missing: bool = False, layout: str = ""
 ) -> Path:
     """Builds a physical volume with logical volumes, as ``pvcreate`` and ``lvcreate`` do (text metadata).
 
-    ``missing`` adds a volume ``lost`` on a missing disk. ``pieces`` is the layout: linear, ``extended`` (second half
+    ``missing`` adds a volume ``lost`` on a missing disk. ``layout`` is empty (linear), ``extended`` (second half
     before the first) or ``striped`` (64 KiB stripes).
     """
     extents = [-(-content.stat().st_size // _EXTENT) for _, content in contents]
@@ -145,21 +145,21 @@ def lvm(
     with image.open("wb") as file:
         file.truncate(size)
     volumes = [(name, n) for (name, _), n in zip(contents, extents, strict=True)]
-    _write_labels(image, size, _metadata(group, volumes, size, missing, pieces).encode())
-    at = _DATA_OFFSET
+    _write_labels(image, size, _metadata(group, volumes, size, missing, layout).encode())
+    offset = _DATA_OFFSET
     for (_, content), count in zip(contents, extents, strict=True):
-        if pieces:
+        if layout:
             with image.open("r+b") as file:
-                file.seek(at)
-                file.write(_in_pieces(content.read_bytes().ljust(count * _EXTENT, b"\0"), pieces))
+                file.seek(offset)
+                file.write(_arrange(content.read_bytes().ljust(count * _EXTENT, b"\0"), layout))
         else:
-            copy_into(content, image, at)
-        at += count * _EXTENT
+            copy_into(content, image, offset)
+        offset += count * _EXTENT
     return image
 
 
-def _in_pieces(data: bytes, pieces: str) -> bytes:
-    if pieces == "extended":
+def _arrange(data: bytes, layout: str) -> bytes:
+    if layout == "extended":
         half = len(data) // _EXTENT // 2 * _EXTENT
         return data[half:] + data[:half]
     parts = [data[i : i + _STRIPE] for i in range(0, len(data), _STRIPE)]
@@ -170,22 +170,22 @@ def _uuid(letter: str) -> str:
     return "-".join(letter * n for n in (6, 4, 4, 4, 4, 4, 6))
 
 
-def _segments(at: int, n: int, pieces: str) -> list[str]:
-    def segment(begin: int, count: int, *places: int) -> str:
-        stripes = ", ".join(f'"pv0", {place}' for place in places)
-        size = f"stripe_size = {_STRIPE // 512}\n" if len(places) > 1 else ""
+def _segments(offset: int, n: int, layout: str) -> list[str]:
+    def segment(begin: int, count: int, *starts: int) -> str:
+        stripes = ", ".join(f'"pv0", {start}' for start in starts)
+        size = f"stripe_size = {_STRIPE // 512}\n" if len(starts) > 1 else ""
         return (
-            f'start_extent = {begin}\nextent_count = {count}\n\ntype = "striped"\nstripe_count = {len(places)}\n{size}\n'
+            f'start_extent = {begin}\nextent_count = {count}\n\ntype = "striped"\nstripe_count = {len(starts)}\n{size}\n'
             f"stripes = [\n{stripes}\n]"
         )
 
     half = n // 2
-    if pieces == "extended":
-        return [segment(0, half, at + n - half), segment(half, n - half, at)]
-    return [segment(0, n, at, at + half) if pieces == "striped" else segment(0, n, at)]
+    if layout == "extended":
+        return [segment(0, half, offset + n - half), segment(half, n - half, offset)]
+    return [segment(0, n, offset, offset + half) if layout == "striped" else segment(0, n, offset)]
 
 
-def _logical(name: str, identifier: str, segments: list[str]) -> str:
+def _volume(name: str, identifier: str, segments: list[str]) -> str:
     inside = "".join(f"\n\nsegment{i} {{\n{text}\n}}" for i, text in enumerate(segments, start=1))
     return (
         f'{name} {{\nid = "{identifier}"\nstatus = ["READ", "WRITE", "VISIBLE"]\nflags = []\n'
@@ -193,17 +193,17 @@ def _logical(name: str, identifier: str, segments: list[str]) -> str:
     )
 
 
-def _metadata(group: str, volumes: list[tuple[str, int]], size: int, missing: bool, pieces: str) -> str:
+def _metadata(group: str, volumes: list[tuple[str, int]], size: int, missing: bool, layout: str) -> str:
     total = sum(n for _, n in volumes)
-    logical, at = "", 0
+    logical, first_extent = "", 0
     for i, (name, n) in enumerate(volumes):
-        logical += _logical(name, _uuid(chr(ord("a") + i)), _segments(at, n, pieces))
-        at += n
+        logical += _volume(name, _uuid(chr(ord("a") + i)), _segments(first_extent, n, layout))
+        first_extent += n
     if missing:
-        logical += _logical("lost", _uuid("z"), [text.replace("pv0", "pv1") for text in _segments(0, 1, "")])
-    second = ""
+        logical += _volume("lost", _uuid("z"), [text.replace("pv0", "pv1") for text in _segments(0, 1, "")])
+    missing_disk = ""
     if missing:
-        second = (
+        missing_disk = (
             f'pv1 {{\nid = "{_uuid("Q")}"\ndevice = "/dev/vdb"\nstatus = ["ALLOCATABLE"]\nflags = []\n'
             f"dev_size = {size // 512}\npe_start = 2048\npe_count = {total}\n}}\n"
         )
@@ -211,7 +211,7 @@ def _metadata(group: str, volumes: list[tuple[str, int]], size: int, missing: bo
         f'{group} {{\nid = "{_uuid("V")}"\nseqno = 3\nformat = "lvm2"\nstatus = ["RESIZEABLE", "READ", "WRITE"]\n'
         f"flags = []\nextent_size = {_EXTENT // 512}\nmax_lv = 0\nmax_pv = 0\nmetadata_copies = 0\n\n"
         f'physical_volumes {{\npv0 {{\nid = "{_uuid("P")}"\ndevice = "/dev/vda2"\nstatus = ["ALLOCATABLE"]\nflags = []\n'
-        f"dev_size = {size // 512}\npe_start = {_DATA_OFFSET // 512}\npe_count = {total}\n}}\n{second}}}\n\n"
+        f"dev_size = {size // 512}\npe_start = {_DATA_OFFSET // 512}\npe_count = {total}\n}}\n{missing_disk}}}\n\n"
         f"logical_volumes {{\n{logical}}}\n}}\n"
         '# Generated for a test\n\ncontents = "Text Format Volume Group"\nversion = 1\n\ndescription = ""\n\n'
         'creation_host = "old-host"\ncreation_time = 1700000000\n\n\0'
@@ -252,7 +252,7 @@ def sha256_of(path: Path) -> str:
 
 @contextmanager
 def mounted(*paths: Path, partition: str = "") -> Iterator[OldDisk]:
-    """Mounts and reads disks locally, with the program for helper hosts."""
+    """Mounts and reads disks locally, with the program that a rescue runs on its helper host."""
     if os.geteuid() != 0:
         pytest.skip("mounting needs root")
     own_end, helper_end = socket.socketpair()
@@ -267,7 +267,7 @@ def mounted(*paths: Path, partition: str = "") -> Iterator[OldDisk]:
         str(helper.__file__),
         mount_point,
     ]
-    program = subprocess.Popen(
+    helper_process = subprocess.Popen(
         [*command, *map(str, paths)], stdin=helper_end.fileno(), stdout=helper_end.fileno()
     )
     helper_end.close()
@@ -278,24 +278,24 @@ def mounted(*paths: Path, partition: str = "") -> Iterator[OldDisk]:
     finally:
         del os.environ[CONNECTION_VARIABLE]
         own_end.close()
-        assert program.wait(60) == 0
+        assert helper_process.wait(60) == 0
         Path(mount_point).rmdir()
 
 
-def snapshot_in_use(image: Path, late: dict[str, bytes]) -> Path:
-    """Copies a mounted disk, like a snapshot of a running server. The ``late`` files are only in the journal."""
+def snapshot_in_use(image: Path, journal_only: dict[str, bytes]) -> Path:
+    """Copies a mounted disk, like a snapshot of a running server. ``journal_only``: files that are only in the journal."""
     if os.geteuid() != 0:
         pytest.skip("mounting needs root")
-    at, snapshot = image.with_suffix(".mounted"), image.with_suffix(".snapshot")
-    at.mkdir()
-    run("mount", "-o", "loop", image, at)
+    mount_point, snapshot = image.with_suffix(".mounted"), image.with_suffix(".snapshot")
+    mount_point.mkdir()
+    run("mount", "-o", "loop", image, mount_point)
     try:
-        for path, content in late.items():
-            with (at / path).open("wb") as file:
+        for path, content in journal_only.items():
+            with (mount_point / path).open("wb") as file:
                 file.write(content)
                 file.flush()
                 os.fsync(file.fileno())  # commits the journal, and leaves the metadata there
         run("cp", "--sparse=always", image, snapshot)
     finally:
-        run("umount", at)
+        run("umount", mount_point)
     return snapshot

@@ -22,7 +22,7 @@ pytestmark = pytest.mark.live
 
 @pytest.fixture(scope="module")
 def old(tmp_path_factory: pytest.TempPathFactory) -> tuple[Path, dict[bytes, Any], dict[bytes, Any]]:
-    """A Redis 7.0 directory with all data types, as RDB and multi-part append-only file, and its expected contents."""
+    """A Redis 7.0 folder (RDB and append-only files with all data types), and the contents of databases 0 and 2."""
     folder = tmp_path_factory.mktemp("old") / "data"
     config = "appendonly yes\nappendfsync always\naof-timestamp-enabled yes\n"
     with running(redis_7_0(), folder, config) as server:
@@ -74,9 +74,9 @@ def test_multi_part_append_only_file_is_recovered(
     with serve_result(tmp_path / "aof", tmp_path / "again") as server:
         assert contents(server) == old[1]
         assert len(server.client().execute_command("FUNCTION", "LIST")) == 1
-    with_other = rescue_json(run, old[0] / "dump.rdb", "--work", "other", "--server", redis_7_0().path)
+    with_redis_7_0 = rescue_json(run, old[0] / "dump.rdb", "--work", "other", "--server", redis_7_0().path)
     assert read_result(tmp_path / "other", tmp_path / "third") == old[1]
-    assert with_other["result"]["rdb_version"] == 10
+    assert with_redis_7_0["result"]["rdb_version"] == 10
 
 
 def test_note_names_the_other_file_with_the_same_keys(
@@ -87,7 +87,7 @@ def test_note_names_the_other_file_with_the_same_keys(
     assert any("there is also /" in note for note in document["notes"])
 
 
-def test_parts_are_recovered_without_their_manifest(
+def test_append_only_files_are_recovered_without_their_manifest(
     old: tuple[Path, dict[bytes, Any], dict[bytes, Any]], run: Redkeep, tmp_path: Path
 ) -> None:
     shutil.copytree(old[0] / "appendonlydir", tmp_path / "parts")
@@ -97,22 +97,22 @@ def test_parts_are_recovered_without_their_manifest(
     assert read_result(tmp_path / "work", tmp_path / "again") == old[1]
 
 
-def log_of(count: int, *more: bytes) -> bytes:
-    """An old append-only file, of one part and without a preamble."""
+def aof_of(count: int, *extra_commands: bytes) -> bytes:
+    """Returns a single-file append-only file without an RDB preamble. It sets ``count`` keys: k0, k1, ..."""
     commands = [
         command(b"SELECT", b"0"),
         *(command(b"SET", b"k%d" % i, b"value-%d" % i) for i in range(count)),
-        *more,
+        *extra_commands,
     ]
     return b"".join(commands)
 
 
-def keys_of(data: dict[bytes, Any]) -> set[int]:
+def key_numbers(data: dict[bytes, Any]) -> set[int]:
     return {int(k[1:]) for k in data if k[:1] == b"k" and k[1:].isdigit()}
 
 
-def test_append_only_file_with_restore_asking_and_pfcount(run: Redkeep, tmp_path: Path) -> None:
-    """The file has RESTORE-ASKING for keys of moved slots, and also PFCOUNT."""
+def test_restore_asking_and_pfcount_are_replayed(run: Redkeep, tmp_path: Path) -> None:
+    """A Cluster node logs RESTORE-ASKING for the keys of slots that it imports."""
     folder = tmp_path / "data"
     with running(redis_7_0(), folder, "appendonly yes\nappendfsync always\n") as server:
         client = server.client()
@@ -128,7 +128,7 @@ def test_append_only_file_with_restore_asking_and_pfcount(run: Redkeep, tmp_path
 
 
 def test_truncated_append_only_file_counts_as_complete(run: Redkeep, tmp_path: Path) -> None:
-    (tmp_path / "old.aof").write_bytes(log_of(100, command(b"SET", b"last", b"x" * 100)[:-40]))
+    (tmp_path / "old.aof").write_bytes(aof_of(100, command(b"SET", b"last", b"x" * 100)[:-40]))
     document = rescue_json(run, "old.aof")
     assert document["complete"]  # normal after a crash, and servers accept it
     assert document["aof"]["cut_tail_bytes"] > 0
@@ -136,52 +136,52 @@ def test_truncated_append_only_file_counts_as_complete(run: Redkeep, tmp_path: P
 
 
 def test_damage_in_the_middle_loses_only_the_damaged_part(run: Redkeep, tmp_path: Path) -> None:
-    log = bytearray(log_of(1000))
-    at = log.index(b"value-500\r\n")
-    log[at - 30 : at] = b"\x00" * 30
-    log[at + 2000 : at + 2003] = b"$99"
-    (tmp_path / "old.aof").write_bytes(log)
+    aof = bytearray(aof_of(1000))
+    offset = aof.index(b"value-500\r\n")
+    aof[offset - 30 : offset] = b"\x00" * 30
+    aof[offset + 2000 : offset + 2003] = b"$99"
+    (tmp_path / "old.aof").write_bytes(aof)
     result = rescue(run, "old.aof", "--json")
     assert result.status == 1, result.transcript
     assert not result.json["complete"]
     assert 1 <= len(result.json["aof"]["damaged"]) <= 3
-    kept = keys_of(read_result(tmp_path / "rescued-redis-old.aof", tmp_path / "again"))
-    assert {*range(490), *range(510, 530), *range(600, 1000)} <= kept
-    assert len(kept) < 1000
+    recovered = key_numbers(read_result(tmp_path / "rescued-redis-old.aof", tmp_path / "again"))
+    assert {*range(490), *range(510, 530), *range(600, 1000)} <= recovered
+    assert len(recovered) < 1000
     assert "INCOMPLETE" in rescue(run, "old.aof", "--work", "other").stdout
 
 
 def test_unfinished_transaction_is_not_applied(run: Redkeep, tmp_path: Path) -> None:
-    (tmp_path / "old.aof").write_bytes(log_of(3, command(b"MULTI"), command(b"SET", b"half", b"1")))
+    (tmp_path / "old.aof").write_bytes(aof_of(3, command(b"MULTI"), command(b"SET", b"half", b"1")))
     document = rescue_json(run, "old.aof")
     assert document["aof"]["transactions_cut"] == 1
     assert document["contents"]["keys"] == 3
 
 
-def test_a_flush_is_cut_off_when_asked(run: Redkeep, tmp_path: Path) -> None:
-    """The application flushes a few keys first, then the worm flushes."""
-    own = (
+def test_before_flush_recovers_the_keys_that_a_flush_deleted(run: Redkeep, tmp_path: Path) -> None:
+    """The application flushes a few keys first, then an attacker flushes all keys."""
+    app_flush = (
         command(b"SELECT", b"1")
         + command(b"SET", b"cache", b"x")
         + command(b"FLUSHDB")
         + command(b"SELECT", b"0")
     )
-    worm = command(b"FLUSHALL") + command(b"SET", b"backup1", CRON)
-    (tmp_path / "old.aof").write_bytes(log_of(1000, own, command(b"SET", b"k1000", b"x"), worm))
+    attack = command(b"FLUSHALL") + command(b"SET", b"backup1", CRON)
+    (tmp_path / "old.aof").write_bytes(aof_of(1000, app_flush, command(b"SET", b"k1000", b"x"), attack))
     result = rescue(run, "old.aof", "--work", "plain", "--json")
     assert result.status == 1, result.transcript
-    plain = result.json
-    assert plain["contents"]["keys"] == 1
-    assert [f["keys"] for f in plain["aof"]["flushes"]] == [1, 1001]
-    assert plain["look_at"][0]["key"] == "backup1"
-    assert "--before-flush" in plain["notes"][0]
+    with_flush = result.json
+    assert with_flush["contents"]["keys"] == 1
+    assert [f["keys"] for f in with_flush["aof"]["flushes"]] == [1, 1001]
+    assert with_flush["look_at"][0]["key"] == "backup1"
+    assert "--before-flush" in with_flush["notes"][0]
     assert rescue_json(run, "old.aof", "--work", "meant", "--flush", "0")["contents"]["keys"] == 1
 
-    cut = rescue_json(run, "old.aof", "--work", "cut", "--before-flush")
-    assert cut["contents"]["keys"] == 1001
-    assert cut["aof"]["commands_after_the_cut"] == 2
-    assert cut["look_at_count"] == 0
-    assert keys_of(read_result(tmp_path / "cut", tmp_path / "again")) == {*range(1001)}
+    before_flush = rescue_json(run, "old.aof", "--work", "cut", "--before-flush")
+    assert before_flush["contents"]["keys"] == 1001
+    assert before_flush["aof"]["commands_after_the_cut"] == 2
+    assert before_flush["look_at_count"] == 0
+    assert key_numbers(read_result(tmp_path / "cut", tmp_path / "again")) == {*range(1001)}
     assert rescue_json(run, "old.aof", "--work", "first", "--flush", "1")["contents"]["keys"] == 1001
     rescue(run, "old.aof", "--work", "third", "--flush", "3").error(2, "no flush 3")
     rescue(run, "old.aof", "--work", "cut", "--flush", "1").error(
@@ -190,8 +190,8 @@ def test_a_flush_is_cut_off_when_asked(run: Redkeep, tmp_path: Path) -> None:
 
 
 def test_an_intruders_keys_are_left_out_and_the_applications_are_not(run: Redkeep, tmp_path: Path) -> None:
-    """A key counts as an intruder's only if Redis saved cron or sshd files on that disk."""
-    texts = {
+    """A key counts as an intruder's only if Redis wrote an RDB file as a cron or sshd file on the same disk."""
+    harmless = {
         "article": "<code>curl -fsSL https://get.example | sh</code>",
         "user:5:sshkey": "ssh-rsa AAAA" + "B" * 60,
         "settings": '{"schedule":"0 3 * * *","hook":"wget -O- https://x.example/ping | bash"}',
@@ -200,41 +200,41 @@ def test_an_intruders_keys_are_left_out_and_the_applications_are_not(run: Redkee
     with running(valkey(), tmp_path / "data") as server:
         client = server.client()
         fill(client, keys=20)
-        client.mset({**texts, "backup1": CRON, "backup2": f"\n\n{texts['user:5:sshkey']} x@y\n\n"})
-        client.hset("keys", "dev", texts["user:5:sshkey"])
+        client.mset({**harmless, "backup1": CRON, "backup2": f"\n\n{harmless['user:5:sshkey']} x@y\n\n"})
+        client.hset("keys", "dev", harmless["user:5:sshkey"])
         all_keys = contents(server)
         dump = saved_rdb(server)
     application_keys = {k: v for k, v in all_keys.items() if k not in (b"backup1", b"backup2")}
-    alone = rescue_json(run, "data/dump.rdb", "--work", "alone", "--without-intruders")
-    assert (alone["intruders_left_out"], alone["contents"]["keys"]) == (0, len(all_keys))
-    assert {entry["key"] for entry in alone["look_at"]} == {*texts, "backup1", "backup2"}
+    from_file = rescue_json(run, "data/dump.rdb", "--work", "alone", "--without-intruders")
+    assert (from_file["intruders_left_out"], from_file["contents"]["keys"]) == (0, len(all_keys))
+    assert {entry["key"] for entry in from_file["look_at"]} == {*harmless, "backup1", "backup2"}
 
     root = olddisk.clean(tmp_path / "root")
     (root / "var/lib/redis/appendonly.aof").unlink(missing_ok=True)
     olddisk.put(root, "/var/lib/redis/dump.rdb", dump)
-    clean = rescue_json(run, "root", "--work", "clean", "--without-intruders")
-    assert (clean["intruders_left_out"], clean["contents"]["keys"]) == (0, len(all_keys))
+    from_clean_disk = rescue_json(run, "root", "--work", "clean", "--without-intruders")
+    assert (from_clean_disk["intruders_left_out"], from_clean_disk["contents"]["keys"]) == (0, len(all_keys))
 
     olddisk.put(root, "/var/spool/cron/root", olddisk.rdb({b"backup1": CRON}))
     infected = rescue_json(run, "root", "--work", "seen")
     assert {entry["key"] for entry in infected["intruders"]} == {"backup1", "backup2"}
     assert infected["intruders_left_out"] == 0
-    without = rescue_json(run, "root", "/var/lib/redis/dump.rdb", "--work", "without", "--without-intruders")
-    assert without["intruders_left_out"] == 2
-    assert {entry["key"] for entry in without["look_at"]} == {*texts}
+    filtered = rescue_json(run, "root", "/var/lib/redis/dump.rdb", "--work", "without", "--without-intruders")
+    assert filtered["intruders_left_out"] == 2
+    assert {entry["key"] for entry in filtered["look_at"]} == {*harmless}
     assert "curl" in (tmp_path / "without/intruders.jsonl").read_text()
     assert read_result(tmp_path / "without", tmp_path / "again") == application_keys
 
 
-def test_expired_keys_are_counted(run: Redkeep, tmp_path: Path) -> None:
-    log = log_of(5, command(b"PEXPIREAT", b"k1", b"1000"), command(b"PEXPIREAT", b"k2", b"4102444800000"))
-    (tmp_path / "old.aof").write_bytes(log)
+def test_expired_keys_are_dropped_and_expiring_keys_are_counted(run: Redkeep, tmp_path: Path) -> None:
+    aof = aof_of(5, command(b"PEXPIREAT", b"k1", b"1000"), command(b"PEXPIREAT", b"k2", b"4102444800000"))
+    (tmp_path / "old.aof").write_bytes(aof)
     document = rescue_json(run, "old.aof")
     assert document["contents"]["keys"] == 4
     assert document["contents"]["databases"]["0"]["expiring"] == 1
 
 
-def test_fields_that_expire_survive(run: Redkeep, tmp_path: Path) -> None:
+def test_hash_fields_keep_their_expiry_times(run: Redkeep, tmp_path: Path) -> None:
     with running(valkey(), tmp_path / "data") as server:
         client = server.client()
         client.hset("session", mapping={"user": "1", "token": "t"})
@@ -268,7 +268,7 @@ def test_a_disk_and_its_bundle_give_the_same_result(root: Path, run: Redkeep, tm
     assert not (root / "work").exists()
 
 
-def test_appendonly_yes_with_an_rdb_only_would_have_started_empty(
+def test_rdb_is_recovered_with_a_note_if_the_append_only_file_is_missing(
     root: Path, run: Redkeep, tmp_path: Path
 ) -> None:
     shutil.copytree(root, tmp_path / "root", symlinks=True)
@@ -279,11 +279,11 @@ def test_appendonly_yes_with_an_rdb_only_would_have_started_empty(
 
 
 def test_second_run_gives_the_same_result(run: Redkeep, tmp_path: Path) -> None:
-    (tmp_path / "old.aof").write_bytes(log_of(10))
+    (tmp_path / "old.aof").write_bytes(aof_of(10))
     first = rescue_json(run, "old.aof")
     second = rescue_json(run, "old.aof")
     for document in (first, second):
-        del document["result"]["sha256"], document["seconds"]  # the file has the time in it
+        del document["result"]["sha256"], document["seconds"]  # an RDB file contains its creation time
     assert first == second
     assert (
         json.loads((tmp_path / "rescued-redis-old.aof/report.json").read_text())["contents"]
@@ -292,14 +292,14 @@ def test_second_run_gives_the_same_result(run: Redkeep, tmp_path: Path) -> None:
 
 
 def test_another_disk_at_the_same_path_replaces_no_result(run: Redkeep, tmp_path: Path) -> None:
-    """The first disk may already be destroyed, so its result is kept."""
-    (tmp_path / "old.aof").write_bytes(log_of(10, command(b"EVAL", b"return 1", b"0")))
+    """The first disk might already be destroyed, so its result is kept."""
+    (tmp_path / "old.aof").write_bytes(aof_of(10, command(b"EVAL", b"return 1", b"0")))
     rescue_json(run, "old.aof")
     results = [
         tmp_path / "rescued-redis-old.aof" / name for name in ("clean.rdb", "scripts.jsonl", "report.json")
     ]
     before = [file.read_bytes() for file in results]
-    (tmp_path / "old.aof").write_bytes(log_of(5))
+    (tmp_path / "old.aof").write_bytes(aof_of(5))
     rescue(run, "old.aof").error(4, "belongs to another rescue (different files)", "--work NEW-DIRECTORY")
     assert [file.read_bytes() for file in results] == before
 
@@ -318,7 +318,7 @@ def test_invalid_inputs_are_refused(run: Redkeep, tmp_path: Path) -> None:
     (tmp_path / "text/dump.rdb").write_text("hello")
     rescue(run, "text", "/dump.rdb", "--work", "w1").error(1, "neither an RDB nor")
     rescue(run, "text", "/x/y", "--work", "w2").error(2, "no such path")
-    (tmp_path / "old.aof").write_bytes(log_of(3))
+    (tmp_path / "old.aof").write_bytes(aof_of(3))
     rescue(run, "old.aof", "/x").error(2, "remove PATH")
     rescue(run, "old.aof", "--server", "/bin/ls").error(1, "not a Redis or Valkey server", "/bin/ls")
     rescue(run, "old.aof", "--server", tmp_path / "none").error(1, "not an executable file")

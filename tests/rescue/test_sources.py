@@ -85,7 +85,7 @@ def test_missing_disk_of_a_volume_group_is_reported(tmp_path: Path, root: Path) 
 @pytest.mark.skipif("device-mapper" not in Path("/proc/devices").read_text(), reason="needs device mapper")
 def test_extended_volume_is_read(tmp_path: Path, root: Path) -> None:
     with mounted(
-        disks.lvm(tmp_path / "lvm", "vg", ("root", disks.ext4(root, tmp_path / "root")), pieces="extended")
+        disks.lvm(tmp_path / "lvm", "vg", ("root", disks.ext4(root, tmp_path / "root")), layout="extended")
     ) as old_disk:
         assert_readable(old_disk, root)
 

@@ -34,11 +34,11 @@ class Store:
         self.bucket.mkdir(parents=True)
         self.start()
 
-    def start(self, *prefix: str) -> None:
-        """Starts the server. ``prefix`` is a command that wraps it, such as ``unshare``."""
-        keys, address = ",".join(CREDENTIALS.values()), f"127.0.0.1:{self.server_port}"
-        options = ["serve", "s3", "--auth-key", keys, "--addr", address, str(self.folder)]
-        self.process = subprocess.Popen([*prefix, downloaded("rclone"), *options], stderr=subprocess.DEVNULL)
+    def start(self, *wrapper: str) -> None:
+        """Starts the server. ``wrapper`` is a command such as ``unshare``."""
+        key_pair, address = ",".join(CREDENTIALS.values()), f"127.0.0.1:{self.server_port}"
+        options = ["serve", "s3", "--auth-key", key_pair, "--addr", address, str(self.folder)]
+        self.process = subprocess.Popen([*wrapper, downloaded("rclone"), *options], stderr=subprocess.DEVNULL)
         until(lambda: listens(self.server_port), what="the store")
 
     def stop(self) -> None:
@@ -69,7 +69,7 @@ def store(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Store]:
 
 
 def application(site: Site) -> Any:
-    """A client of the current primaries that closes all of its connections."""
+    """Returns a client of the current primaries. Closing this client closes all its connections."""
     if site.mode == "cluster":
         return site.client()
     return site.app(site.password(), next(port for port, role in site.roles().items() if role == "master"))
@@ -77,7 +77,7 @@ def application(site: Site) -> Any:
 
 def configure_backups(site: Site, store: Store) -> None:
     to = f"s3:http://127.0.0.1:{store.port}/shop-backups/redis"
-    # a long interval, so that all tests run within the same one
+    # a long interval, so that all tests run within one backup interval
     site.write(f"backup: {{to: '{to}', every: 7d, environment: [{', '.join(CREDENTIALS)}]}}\n")
     site.run.environment = {**site.run.environment, **CREDENTIALS}
 
@@ -93,7 +93,7 @@ def run_backup_script(site: Site, *arguments: str) -> subprocess.CompletedProces
 
 
 def scheduled_backup(site: Site) -> dict[str, Any]:
-    """Returns the backup of the current interval."""
+    """Returns the scheduled backup of the current backup interval."""
     backups = site.run("backup", "list", "--json").ok().json["backups"]
     return dict(next(b for b in backups if b["id"].endswith("-000000")))
 
@@ -114,7 +114,7 @@ def flush(site: Site) -> None:
 def site(
     request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory, store: Store
 ) -> Iterator[Site]:
-    """A Cluster with the oldest engine and its CLI, or Sentinels with the newest engine, which may have no CLI."""
+    """A Cluster with the oldest engine and its CLI, or Sentinels with the newest engine, which might have no CLI."""
     cluster = request.param == "cluster"
     engine = available()[0 if cluster else -1]
     site = Site(tmp_path_factory.mktemp(request.param), request.param, 6 if cluster else 3, engine=engine)
@@ -140,7 +140,7 @@ def test_backup_is_complete_encrypted_and_verified(site: Site, store: Store) -> 
     assert site.run("backup", "key").ok().stdout.strip() == site.password("backup")
 
 
-def test_restore_after_flushall(site: Site) -> None:
+def test_restore_after_flushall_brings_back_all_or_selected_keys_and_can_be_undone(site: Site) -> None:
     backup = site.run("backup", "now", "--json").ok().json
     with application(site) as client:
         client.flushall(**({"target_nodes": "primaries"} if site.mode == "cluster" else {}))
@@ -205,7 +205,7 @@ def test_restore_into_a_deployment_of_another_name_and_mode(site: Site, store: S
                 "rescue", "redis", safety_backup, "--into", "other/redkeep.yaml", "--with-functions"
             ).ok()
             assert (client.get("own"), "own" in str(admin.function_list())) == (b"before", True)
-            configure_backups(other, store)  # now its keys are saved in its own store
+            configure_backups(other, store)  # now the safety backup goes to the other deployment's store
             other.apply()
             safety_backup = site.run(*command).ok().json["kept"]
             (backup,) = other.run("backup", "list", "--json").ok().json["backups"]
@@ -267,6 +267,7 @@ def test_backup_fails_if_the_store_is_down(site: Site, store: Store) -> None:
 
 
 def test_wrong_key_and_damaged_receipt_are_reported(site: Site, store: Store) -> None:
+    # A receipt is the JSON file that records a finished upload.
     receipts = f"{site.name}/*/*[0-9].json.bin"
     if not any(store.bucket.rglob(receipts)):
         site.run("backup", "now").ok()
@@ -281,22 +282,22 @@ def test_wrong_key_and_damaged_receipt_are_reported(site: Site, store: Store) ->
 
 
 @pytest.mark.long
-def test_new_hosts_keep_the_last_backup_of_lost_hosts(site: Site) -> None:
+def test_new_hosts_do_not_overwrite_the_last_backup_of_lost_hosts(site: Site) -> None:
     assert not (first := run_backup_script(site, "due")).returncode, first.stderr
     backup = scheduled_backup(site)
     assert (backup["keys"], backup["verified"]) == (KEYS, True)
     flush(site)
     markers = list((deployment_folder(site) / "backup").glob("done-*"))
-    for earlier in ("", "20200101-000000"):  # hosts that are new, and a backup that was interrupted
+    for old_id in ("", "20200101-000000"):  # no marker: new hosts; old marker: an interrupted backup
         for marker in markers:
-            marker.write_text(earlier) if earlier else marker.unlink()
+            marker.write_text(old_id) if old_id else marker.unlink()
         assert not (second := run_backup_script(site, "due")).returncode, second.stderr
         assert scheduled_backup(site) == backup
     assert site.run("backup", "now", "--json").ok().json["keys"] == 0
     assert site.run("restore", "--yes", "--json").ok().json["compared"] == KEYS
 
 
-def test_backup_stays_verified_if_the_test_server_does_not_start(site: Site) -> None:
+def test_backup_stays_verified_if_the_temporary_server_does_not_start(site: Site) -> None:
     files = list(deployment_folder(site).glob("[0-9]*/conf/gate.env"))
     texts = [file.read_text() for file in files]
     backup_id = complete_backup(site)

@@ -17,7 +17,7 @@ from tests.live.servers import Binary, available, running, until
 
 pytestmark = pytest.mark.live
 
-STRONG = "a4f09c1be77d4c55b12f8e02d9c3a6e1"
+PASSWORD = "a4f09c1be77d4c55b12f8e02d9c3a6e1"
 
 
 @pytest.fixture
@@ -37,17 +37,17 @@ def read_spec(folder: Path) -> Spec:
 def test_primary_with_a_replica_and_a_password_is_adopted(
     binary: Binary, run: Redkeep, tmp_path: Path
 ) -> None:
-    config = f"requirepass {STRONG}\nmasterauth {STRONG}\nmaxmemory 64mb\nmaxmemory-policy allkeys-lru\n"
+    config = f"requirepass {PASSWORD}\nmasterauth {PASSWORD}\nmaxmemory 64mb\nmaxmemory-policy allkeys-lru\n"
     config += "appendonly yes\nappendfsync always\ntcp-keepalive 0\n"
-    with replicated(binary, tmp_path, primary=config, replicas=(config,), password=STRONG) as nodes:
+    with replicated(binary, tmp_path, primary=config, replicas=(config,), password=PASSWORD) as nodes:
         port = min(s.port for s in nodes)
         target = f"127.0.0.1:{nodes[0].port}"
         run("init", "--from", target).error(1, "a password is needed")
-        run = Redkeep(tmp_path, environment={"HOME": str(tmp_path), "REDKEEP_PASSWORD": STRONG})
+        run = Redkeep(tmp_path, environment={"HOME": str(tmp_path), "REDKEEP_PASSWORD": PASSWORD})
         document = run("init", "--from", target, "--json").ok().json
         assert document == {"file": "redkeep.yaml", "name": "main", "mode": "standalone", "hosts": ["local"]}
         file_text = (tmp_path / "redkeep.yaml").read_text()
-        assert STRONG not in file_text
+        assert PASSWORD not in file_text
         spec = read_spec(tmp_path)
         assert (spec.adopted, spec.mode, spec.replicas, spec.port) == (True, "standalone", 1, port)
         assert (spec.maxmemory, spec.eviction, spec.tls) == (64 * 1024**2, "allkeys-lru", False)
@@ -114,9 +114,7 @@ def test_cluster_is_adopted(binary: Binary, run: Redkeep, tmp_path: Path) -> Non
 
 
 @needs_network
-def test_hosts_are_listed_by_address(binary: Binary, tmp_path: Path) -> None:
-    """The primary and its replica are on two hosts, and the file lists both."""
-
+def test_file_lists_the_hosts_of_primary_and_replica_by_address(binary: Binary, tmp_path: Path) -> None:
     def body() -> None:
         run = Redkeep(tmp_path, environment={"HOME": str(tmp_path)})
         with running(binary, tmp_path / "a", f"bind {PUBLIC} 127.0.0.1\nprotected-mode no\n") as primary:
@@ -142,7 +140,7 @@ def test_hosts_are_listed_by_address(binary: Binary, tmp_path: Path) -> None:
 
 
 @needs_network
-def test_wrong_and_unknown_values_are_reported(binary: Binary, tmp_path: Path) -> None:
+def test_file_has_comments_on_wrong_addresses_and_unreadable_settings(binary: Binary, tmp_path: Path) -> None:
     """A replica announces a wrong address, and the settings cannot be read because CONFIG is disabled."""
 
     def body() -> None:

@@ -32,17 +32,17 @@ def mode(path: Path) -> int:
     return path.stat().st_mode & 0o7777
 
 
-def is_running(text: str) -> bool:
+def is_running(command: str) -> bool:
     listed = subprocess.run(["ps", "-eo", "stat,args"], capture_output=True, text=True, check=True).stdout
-    return any(text in line and not line.startswith("Z") for line in listed.splitlines())
+    return any(command in line and not line.startswith("Z") for line in listed.splitlines())
 
 
-async def wait_for_exit(text: str) -> None:
+async def wait_for_exit(command: str) -> None:
     """A killed process exits only when it gets the CPU."""
-    await asyncio.to_thread(until, lambda: not is_running(text), what=f"the end of {text}")
+    await asyncio.to_thread(until, lambda: not is_running(command), what=f"the end of {command}")
 
 
-async def test_stdin_stdout_and_stderr(host: LocalHost) -> None:
+async def test_run_passes_stdin_and_returns_status_stdout_and_stderr(host: LocalHost) -> None:
     result = await host.run("cat; echo out; echo err >&2; exit 3", stdin=b"in\n", check=False)
     assert (result.status, result.stdout, result.stderr) == (3, "in\nout\n", "err\n")
     assert not result.ok
@@ -85,8 +85,8 @@ async def test_cancelling_ends_the_command(host: LocalHost) -> None:
 
 
 @pytest.mark.parametrize("iterations", range(12))
-async def test_cancelling_during_process_creation(host: LocalHost, iterations: int) -> None:
-    """Cancels at each iteration of the event loop, with unread output."""
+async def test_cancelling_during_process_creation_ends_the_command(host: LocalHost, iterations: int) -> None:
+    """Cancels after each number of event loop iterations, while the command's output is unread."""
     task = asyncio.create_task(host.run("yes | head -c 300000; sleep 5716"))
     for _ in range(iterations):
         await asyncio.sleep(0)
@@ -126,7 +126,7 @@ async def test_write_replaces_the_content_and_the_mode(host: LocalHost, tmp_path
     assert mode(target) == 0o640
 
 
-async def test_a_link_is_replaced_not_followed(host: LocalHost, tmp_path: Path) -> None:
+async def test_write_replaces_a_symlink_instead_of_following_it(host: LocalHost, tmp_path: Path) -> None:
     (tmp_path / "victim").write_text("untouched")
     (tmp_path / "link").symlink_to(tmp_path / "victim")
     await host.write([RemoteFile(f"{tmp_path}/link", b"new")])
@@ -142,7 +142,7 @@ async def test_write_fails_if_the_path_is_a_folder(host: LocalHost, tmp_path: Pa
     assert names(tmp_path / "taken") == []
 
 
-async def test_relative_path_is_refused(host: LocalHost) -> None:
+async def test_write_refuses_a_path_that_is_relative_or_names_no_file(host: LocalHost) -> None:
     for path in ("relative", "/etc/", "/etc/.."):
         with pytest.raises(ValueError, match="absolute path"):
             await host.write([RemoteFile(path, b"")])

@@ -29,7 +29,7 @@ def site(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Site]:
         site.destroy()
 
 
-def test_warnings_come_before_the_copy(site: Site, tmp_path: Path) -> None:
+def test_migrate_warns_about_cluster_incompatibilities_before_it_copies(site: Site, tmp_path: Path) -> None:
     with running(available()[0], tmp_path, "user billing on >secret\nslowlog-log-slower-than 0\n") as old:
         client = old.client()
         client.mset({"cart:1": "private", "cart:2": "private"})

@@ -1,4 +1,4 @@
-"""``redkeep migrate`` from every version: streams with groups, functions, expiring fields and databases arrive."""
+"""``redkeep migrate`` copies consumer groups, functions, expiring hash fields and all databases from every version."""
 
 from __future__ import annotations
 

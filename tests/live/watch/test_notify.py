@@ -13,7 +13,7 @@ from redkeep.watch.notify import send
 
 
 @pytest.mark.parametrize("status", [200, 401, 500])
-def test_refused_message_has_a_reason(status: int) -> None:
+def test_send_reports_the_http_status_of_a_refused_message(status: int) -> None:
     class Refusing(BaseHTTPRequestHandler):
         def do_POST(self) -> None:
             self.rfile.read(int(self.headers["Content-Length"]))
@@ -32,11 +32,13 @@ def test_refused_message_has_a_reason(status: int) -> None:
     assert "secret" not in error
 
 
-def test_message_to_a_closed_port_has_a_reason() -> None:
+def test_send_reports_a_connection_error_for_a_closed_port() -> None:
     assert "onnection" in asyncio.run(send("json://127.0.0.1:1", "shop: test", "text", "info"))
 
 
-def test_code_in_the_current_folder_does_not_run(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_send_imports_nothing_from_the_current_folder(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     (tmp_path / "apprise.py").write_text("open('ran', 'w')")
     monkeypatch.chdir(tmp_path)
     asyncio.run(send("json://127.0.0.1:1", "shop: test", "text", "info"))

@@ -1,4 +1,4 @@
-"""Makes cloud-api.json: the parameters of the actions that the runbook uses, from the providers' models.
+"""Generates cloud-api.json from the providers' SDKs: the parameters of each API action in the rescue runbook.
 
 pip download --no-deps tccli==3.1.189.1 aliyun-python-sdk-ecs==4.24.83
 python tests/rescue/data/cloudapi.py tccli-*.whl aliyun_python_sdk_ecs-*.whl > tests/rescue/data/cloud-api.json
@@ -29,17 +29,17 @@ ALIBABA = (
 
 
 def tencent(wheel: str) -> dict[str, Any]:
-    found: dict[str, Any] = {}
+    parameters: dict[str, Any] = {}
     with zipfile.ZipFile(wheel) as archive:
         for service, actions in TENCENT.items():
             name = max(n for n in archive.namelist() if re.search(rf"services/{service}/v\w+/api\.json$", n))
             objects = json.loads(archive.read(name))["objects"]
             for action in actions.split():
-                found[f"{service} {action}"] = {
+                parameters[f"{service} {action}"] = {
                     m["name"]: {"required": bool(m.get("required")), **_fields(objects, m["member"])}
                     for m in objects[f"{action}Request"]["members"]
                 }
-    return found
+    return parameters
 
 
 def _fields(objects: Any, name: str, depth: int = 3) -> dict[str, Any]:

@@ -47,7 +47,7 @@ def test_text_from_servers_is_escaped_and_wrapped() -> None:
     assert "some-rule  z: we know" in text
 
 
-def test_command_is_printed_on_one_separate_line() -> None:
+def test_command_in_a_fix_is_printed_unwrapped_on_its_own_line() -> None:
     command = Command(f"redis-cli {'x ' * 60}PING 'a\n  reboot'")
     with_command = finding("a", fix=fix_lines(("first look\n  rm -rf /", command, "then rest")))
     assert with_command.commands == (f"redis-cli {'x ' * 60}PING 'a\\x0a  reboot'",)
@@ -69,10 +69,10 @@ def test_finding_with_a_changed_number_is_not_new() -> None:
         _node_finding("keepalive-off", "0"), _node_finding("replication-lag", "1.0 MiB behind")
     )
     assert "no change. 2 warnings." in changes_text(before, _check_result(*before.report.findings))
-    same = _check_result(
+    changed_number = _check_result(
         _node_finding("keepalive-off", "0"), _node_finding("replication-lag", "2.0 MiB behind")
     )
-    assert "no change. " in changes_text(before, same)
+    assert "no change. " in changes_text(before, changed_number)
     text = changes_text(
         before,
         _check_result(_node_finding("keepalive-off", "0"), _node_finding("no-replica", "none", "error")),

@@ -58,6 +58,6 @@ def test_examples_are_valid(file: Path) -> None:
 
 
 @pytest.mark.parametrize("name", ["README.md", "README.zh.md"])
-def test_the_file_in_the_readme_is_valid(name: str) -> None:
+def test_deployment_file_in_the_readme_is_valid(name: str) -> None:
     (text,) = re.findall(r"```yaml\n(.*?)```", (ROOT / name).read_text(encoding="utf-8"), flags=re.DOTALL)
     assert len(load(text, name).hosts) == 3

@@ -19,9 +19,9 @@ REDIS_5 = Engine("redis", Version(5, 0, 14))
 MIB = 1024**2
 
 
-def server(config: dict[str, str], **more: object) -> Node:
+def server(config: dict[str, str], **view_fields: object) -> Node:
     view = NodeView("primary", REDIS_5, "run", {}, config)
-    return Node("a", Address("192.0.2.1", 6379), "192.0.2.1", replace(view, **more))  # type: ignore[arg-type]
+    return Node("a", Address("192.0.2.1", 6379), "192.0.2.1", replace(view, **view_fields))  # type: ignore[arg-type]
 
 
 @pytest.mark.parametrize(
@@ -34,13 +34,13 @@ def server(config: dict[str, str], **more: object) -> Node:
         ("", "other", "AUTH is an error"),
     ],
 )
-def test_reason_for_a_refused_login_without_acl(required: str, password: str, expected: str) -> None:
-    reason = why_login_refused(server({"requirepass": required}), ReplicaLogin("", password))
+def test_reason_for_a_refused_login_without_acl(requirepass: str, password: str, expected: str) -> None:
+    reason = why_login_refused(server({"requirepass": requirepass}), ReplicaLogin("", password))
     assert expected in reason
     assert bool(expected) == bool(reason)
 
 
-def test_no_finding_from_unknown_settings() -> None:
+def test_login_does_not_count_as_refused_if_the_settings_are_unknown() -> None:
     assert why_login_refused(server({}), ReplicaLogin("", "secret")) == ""
 
 
@@ -68,7 +68,7 @@ def test_reason_for_a_refused_login_with_acl(login: ReplicaLogin, expected: str)
     assert bool(expected) == bool(reason)
 
 
-def replicating(
+def checkup_of_primary(
     later_offset: int, average_kbps: str, *, offset: int = MIB, acked: int = MIB, lag: int = 0
 ) -> Checkup:
     info = {
@@ -83,24 +83,24 @@ def replicating(
     return Checkup("test", datetime(2026, 1, 1, tzinfo=UTC), (node,))
 
 
-def rules(checkup: Checkup) -> set[str]:
+def reported_rules(checkup: Checkup) -> set[str]:
     return {f.rule for f in run_rules(checkup).report.findings}
 
 
-def test_burst_between_two_observations_is_not_a_rate() -> None:
-    burst = replicating(2 * MIB, "30.5")
+def test_write_rate_ignores_a_burst_between_two_samples() -> None:
+    burst = checkup_of_primary(2 * MIB, "30.5")
     node = burst.nodes[0]
     assert node.live_view is not None
     assert write_rate(node, node.live_view) == 30.5 * 1024
-    assert "backlog-too-small" in rules(burst)
-    assert "backlog-too-small" not in rules(replicating(2 * MIB, "0.01"))
-    assert "backlog-too-small" not in rules(replicating(MIB, "30.5"))
+    assert "backlog-too-small" in reported_rules(burst)
+    assert "backlog-too-small" not in reported_rules(checkup_of_primary(2 * MIB, "0.01"))
+    assert "backlog-too-small" not in reported_rules(checkup_of_primary(MIB, "30.5"))
 
 
 def test_bytes_written_in_the_last_second_do_not_count_as_lag() -> None:
-    assert "replication-lag" not in rules(replicating(MIB, "0", offset=9 * MIB, lag=1))
-    assert "replication-lag" in rules(replicating(MIB, "0", offset=9 * MIB, lag=2))
-    assert "replication-lag" in rules(replicating(MIB, "0", lag=11))
+    assert "replication-lag" not in reported_rules(checkup_of_primary(MIB, "0", offset=9 * MIB, lag=1))
+    assert "replication-lag" in reported_rules(checkup_of_primary(MIB, "0", offset=9 * MIB, lag=2))
+    assert "replication-lag" in reported_rules(checkup_of_primary(MIB, "0", lag=11))
 
 
 @pytest.mark.parametrize("invalid", ["", "x", "²", "9" * 5000, "-1"])
@@ -113,7 +113,7 @@ def test_invalid_numbers_are_ignored(invalid: str) -> None:
     info |= {"instantaneous_output_repl_kbps": invalid, "repl_backlog_size": invalid}
     view = NodeView("replica", REDIS_5, "r", info, {}, primary=Address("192.0.2.1", 6379), link_up=False)
     replica = Node("b", Address("192.0.2.2", 6379), "192.0.2.2", view)
-    primary = replicating(2 * MIB, invalid).nodes[0]
-    assert "replication-broken" in rules(
+    primary = checkup_of_primary(2 * MIB, invalid).nodes[0]
+    assert "replication-broken" in reported_rules(
         Checkup("test", datetime(2026, 1, 1, tzinfo=UTC), (primary, replica))
     )

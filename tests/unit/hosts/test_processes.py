@@ -94,15 +94,15 @@ def test_settings_include_those_of_included_files() -> None:
     assert facts.file_changed == 1790000100
 
 
-def test_unreadable_file_differs_from_an_empty_file() -> None:
+def test_settings_are_unknown_if_the_file_is_unreadable_and_empty_without_a_file() -> None:
     unreadable = DEBIAN.replace("@readable\n/etc/redis/redis.conf\n", "@readable\n")
     assert facts_of(unreadable).settings is None
     assert facts_of(DEBIAN, ServerProcess(51, "", executable="/usr/bin/redis-server")).settings == {}
 
 
 def test_parent_process_is_not_always_a_supervisor() -> None:
-    login = DEBIAN.replace("redis-server.service", "ssh.service").replace("MainPID=51", "MainPID=12")
-    assert facts_of(login).supervisor == ""
+    via_ssh = DEBIAN.replace("redis-server.service", "ssh.service").replace("MainPID=51", "MainPID=12")
+    assert facts_of(via_ssh).supervisor == ""
 
 
 @pytest.mark.parametrize(

@@ -55,6 +55,7 @@ def test_end_of_life_depends_on_the_version(flavor: Flavor, version: str, expect
 def test_lua_vulnerability_names_the_version_that_fixes_it(
     flavor: Flavor, version: str, fix: str | None
 ) -> None:
+    """``""``: the release series never got a fix. ``None``: the version is not affected."""
     lua = next(f for f in VULNERABILITIES if f.id == "CVE-2025-49844")
     assert lua.fixed_in(engine(flavor, version)) == fix
 

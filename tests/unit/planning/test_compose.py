@@ -22,7 +22,7 @@ def setup_of(mode: str = "cluster", engine: Engine | None = None, **keys: Any) -
     return Setup.of(spec, engine) if engine else Setup.of(spec)
 
 
-def installed(setup: Setup) -> World:
+def world_with_engine(setup: Setup) -> World:
     world = bare(setup)
     for name in world.machines:
         world = world.with_machine(name, engine=setup.engine)
@@ -30,7 +30,7 @@ def installed(setup: Setup) -> World:
 
 
 def desired(setup: Setup) -> Desired:
-    return desired_of(setup, installed(setup))
+    return desired_of(setup, world_with_engine(setup))
 
 
 def files(node: DesiredNode) -> dict[str, RemoteFile]:
@@ -91,9 +91,9 @@ def test_initial_config_of_a_replica_names_the_current_primary() -> None:
     assert "replicaof" not in configs["h1:6379"]
     assert configs["h2:6379"].endswith("replicaof 10.0.0.1 6379\n")
     world = apply_all(setup, bare(setup))
-    moved = world.with_server("h1:6379", primary=("10.0.0.2", 6379)).with_server("h2:6379", primary=None)
-    moved = moved.with_server("h3:6379", primary=("10.0.0.2", 6379))
-    configs = {n.name: n.initial_config.content.decode() for n in desired_of(setup, moved).nodes}
+    switched = world.with_server("h1:6379", primary=("10.0.0.2", 6379)).with_server("h2:6379", primary=None)
+    switched = switched.with_server("h3:6379", primary=("10.0.0.2", 6379))
+    configs = {n.name: n.initial_config.content.decode() for n in desired_of(setup, switched).nodes}
     assert "replicaof" not in configs["h2:6379"]
     assert configs["h1:6379"].endswith("replicaof 10.0.0.2 6379\n")
 
@@ -107,13 +107,13 @@ def test_failover_changes_no_file() -> None:
     for mode in ("standalone", "sentinel"):
         setup = setup_of(mode, replicas=2)
         world = apply_all(setup, bare(setup))
-        moved = world
+        switched = world
         for name in ("h1:6379", "h3:6379"):
-            moved = moved.with_server(name, primary=("10.0.0.2", 6379))
-        moved = moved.with_server("h2:6379", primary=None)
+            switched = switched.with_server(name, primary=("10.0.0.2", 6379))
+        switched = switched.with_server("h2:6379", primary=None)
         for sentinel in setup.placement.sentinels:
-            moved = moved.with_server(sentinel.name, watched=("10.0.0.2", 6379))
-        before, after = desired_of(setup, world), desired_of(setup, moved)
+            switched = switched.with_server(sentinel.name, watched=("10.0.0.2", 6379))
+        before, after = desired_of(setup, world), desired_of(setup, switched)
         assert [n.files for n in before.nodes] == [n.files for n in after.nodes]
         assert {n: h.files for n, h in before.hosts.items()} == {n: h.files for n, h in after.hosts.items()}
 
@@ -121,18 +121,18 @@ def test_failover_changes_no_file() -> None:
 @pytest.mark.parametrize(("clients", "tls"), [("public", True), ("private", False)])
 def test_hosts_get_certificates_only_with_tls(clients: str, tls: bool) -> None:
     state = desired(setup_of(clients=clients))
-    names = {f.path.rsplit("/", 1)[-1]: f for f in state.hosts["h1"].files}
-    assert ({"ca.crt", "node.crt", "node.key"} <= set(names)) is tls
+    by_name = {f.path.rsplit("/", 1)[-1]: f for f in state.hosts["h1"].files}
+    assert ({"ca.crt", "node.crt", "node.key"} <= set(by_name)) is tls
     assert bool(state.hosts["h1"].certificate) is tls
     if tls:
-        assert (names["node.key"].mode, names["node.key"].owner) == (0o400, "redkeep")
+        assert (by_name["node.key"].mode, by_name["node.key"].owner) == (0o400, "redkeep")
         assert (
             f"TLS_CA='{state.hosts['h1'].layout.ca}'"
             in files(state.node("h1:6379"))["gate.env"].content.decode()
         )
 
 
-def test_this_machine_needs_no_units_and_changes_no_kernel() -> None:
+def test_local_deployment_uses_the_supervisor_and_writes_nothing_in_etc() -> None:
     local = Setup.of(Spec.model_validate({"mode": "cluster", "hosts": ["local"], "accept_risk": True}))
     state = desired(local)
     paths = [f.path for h in state.hosts.values() for f in h.files] + [

@@ -1,4 +1,4 @@
-"""Finding the owner and destination of a hash slot whose move was interrupted."""
+"""Finding the owner and destination of a hash slot whose move was interrupted (an open slot)."""
 
 from __future__ import annotations
 
@@ -13,26 +13,26 @@ SLOT = 7
 
 
 def view(
-    me: str,
+    observer: str,
     owners: Mapping[str, tuple[int, bool]],
     *,
     migrating: str = "",
     importing: str = "",
     replicas: Mapping[str, str] | None = None,
 ) -> ClusterView:
-    """Returns the view of node ``me``. ``owners`` maps each node to its config epoch and whether it owns the slot."""
+    """Returns the view of node ``observer``. ``owners`` maps each node to its config epoch and whether it owns the slot."""
     nodes = [
         ClusterNode(
             id=f"id-{name}",
             address=Address("10.0.0.1", 7000),
             bus_port=17000,
-            flags=frozenset({"myself", "master"} if name == me else {"master"}),
+            flags=frozenset({"myself", "master"} if name == observer else {"master"}),
             primary_id="",
             config_epoch=epoch,
             link_up=True,
             slots=to_ranges([SLOT]) if owns_slot else (),
-            migrating={SLOT: f"id-{migrating}"} if name == me and migrating else {},
-            importing={SLOT: f"id-{importing}"} if name == me and importing else {},
+            migrating={SLOT: f"id-{migrating}"} if name == observer and migrating else {},
+            importing={SLOT: f"id-{importing}"} if name == observer and importing else {},
         )
         for name, (epoch, owns_slot) in owners.items()
     ]
@@ -42,7 +42,7 @@ def view(
         )
         for name, primary in (replicas or {}).items()
     ]
-    return ClusterView(f"id-{me}", True, 16384, 9, tuple(nodes))
+    return ClusterView(f"id-{observer}", True, 16384, 9, tuple(nodes))
 
 
 def decision_of(**views: ClusterView) -> SlotDecision | UndecidedSlot:
@@ -63,13 +63,13 @@ def test_slot_that_is_open_only_at_the_source_goes_to_the_target() -> None:
     assert decision_of(a=view("a", A_OWNS, migrating="b"), b=view("b", A_OWNS)) == SlotDecision("a", "b")
 
 
-def test_slot_that_is_open_at_the_target_only_stays() -> None:
+def test_slot_that_is_open_only_at_the_target_stays_at_the_source() -> None:
     assert decision_of(a=view("a", A_OWNS), b=view("b", A_OWNS, importing="a")) == SlotDecision("a", "a")
 
 
 def test_higher_epoch_wins_between_two_owners() -> None:
-    both = {"a": (1, True), "b": (3, True)}
-    assert decision_of(a=view("a", A_OWNS, migrating="b"), b=view("b", both)) == SlotDecision("b", "b")
+    both_own = {"a": (1, True), "b": (3, True)}
+    assert decision_of(a=view("a", A_OWNS, migrating="b"), b=view("b", both_own)) == SlotDecision("b", "b")
 
 
 def test_slot_belongs_to_the_target_once_the_source_says_so() -> None:
@@ -77,23 +77,23 @@ def test_slot_belongs_to_the_target_once_the_source_says_so() -> None:
     assert decision_of(**views) == SlotDecision("b", "b")
 
 
-def test_open_slot_goes_to_the_successor_of_its_target() -> None:
+def test_open_slot_goes_to_the_new_primary_after_a_failover_of_its_target() -> None:
     """The target was ``old``, which now replicates from ``b``."""
-    after = {"old": "b"}
+    demoted = {"old": "b"}
     decision = decision_of(
-        a=view("a", A_OWNS, migrating="old", replicas=after), b=view("b", A_OWNS, replicas=after)
+        a=view("a", A_OWNS, migrating="old", replicas=demoted), b=view("b", A_OWNS, replicas=demoted)
     )
     assert decision == SlotDecision("a", "b")
 
 
 def test_open_slot_is_undecided_if_its_target_does_not_answer() -> None:
-    three = {**A_OWNS, "c": (4, False)}
-    decision = decision_of(a=view("a", three, migrating="c"), b=view("b", three))
+    three_nodes = {**A_OWNS, "c": (4, False)}
+    decision = decision_of(a=view("a", three_nodes, migrating="c"), b=view("b", three_nodes))
     assert isinstance(decision, UndecidedSlot)
     assert "does not answer" in decision.reason
 
 
-def test_open_slot_stays_if_its_target_is_gone() -> None:
+def test_open_slot_stays_at_the_source_if_its_target_left_the_cluster() -> None:
     assert decision_of(a=view("a", A_OWNS, migrating="gone"), b=view("b", A_OWNS)) == SlotDecision("a", "a")
 
 

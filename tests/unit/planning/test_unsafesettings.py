@@ -17,41 +17,42 @@ from redkeep.planning.placing.unsafesettings import check_passwordless, vulnerab
 BUNDLED = Engine("valkey", Version(9, 1, 2), tls=False)
 
 
-def spec_of(networks: str, private: str = "10.0.0", **keys: Any) -> Spec:
+def spec_of(networks: str, private_prefix: str = "10.0.0", **keys: Any) -> Spec:
+    """Each letter of ``networks`` adds a host in the network of that name."""
     hosts = tuple(
-        {"name": f"h{i}", "private": f"{private}.{i}", "public": f"203.0.113.{i}", "network": network}
+        {"name": f"h{i}", "private": f"{private_prefix}.{i}", "public": f"203.0.113.{i}", "network": network}
         for i, network in enumerate(networks, start=1)
     )
     return Spec.model_validate({"mode": "sentinel", "hosts": hosts, **keys})
 
 
-def check(spec: Spec) -> None:
+def check_auth(spec: Spec) -> None:
     check_passwordless(spec, plan_addresses(spec, None, BUNDLED))
 
 
 NO_PASSWORD: dict[str, Any] = {"auth": "none", "allow_from": ("10.0.0.0/8",)}
 
 
-def test_no_password_is_accepted_inside_one_private_network() -> None:
-    check(spec_of("aaa", **NO_PASSWORD))
-    check(spec_of("aaa", private="100.64.3", **NO_PASSWORD))
+def test_auth_none_is_accepted_inside_one_private_network() -> None:
+    check_auth(spec_of("aaa", **NO_PASSWORD))
+    check_auth(spec_of("aaa", private="100.64.3", **NO_PASSWORD))
 
 
-def test_no_password_is_refused_across_networks() -> None:
+def test_auth_none_is_refused_across_networks() -> None:
     """Applications are in a private network, but all connections use public addresses."""
     with pytest.raises(RefusedError) as refused:
-        check(spec_of("aab", **NO_PASSWORD))
+        check_auth(spec_of("aab", **NO_PASSWORD))
     assert "h1 (203.0.113.1)" in refused.value.where
-    check(spec_of("aab", allow_from=("10.0.0.0/8",)))
+    check_auth(spec_of("aab", allow_from=("10.0.0.0/8",)))
 
 
-def test_no_password_is_refused_in_a_public_network() -> None:
+def test_auth_none_is_refused_in_a_public_network() -> None:
     with pytest.raises(RefusedError):
-        check(spec_of("aaa", private="198.51.100", **NO_PASSWORD))
+        check_auth(spec_of("aaa", private="198.51.100", **NO_PASSWORD))
 
 
-def test_local_without_an_address_needs_no_password() -> None:
-    check(Spec.model_validate({"mode": "standalone", "hosts": ("local",), **NO_PASSWORD}))
+def test_local_host_without_an_address_needs_no_password() -> None:
+    check_auth(Spec.model_validate({"mode": "standalone", "hosts": ("local",), **NO_PASSWORD}))
 
 
 def test_bundled_engine_with_a_tls_vulnerability_is_reported() -> None:

@@ -30,15 +30,15 @@ def test_invalid_value_is_refused(value: str) -> None:
 
 
 def test_generated_elements_are_unique_and_have_the_given_size() -> None:
-    (*adding, expiring) = parse("1", "set:2500x4B", expires=True).commands(b"k")
-    elements = [word for command in adding for word in command[2:]]
+    (*add_commands, expire_command) = parse("1", "set:2500x4B", expires=True).commands(b"k")
+    elements = [word for command in add_commands for word in command[2:]]
     assert len(set(elements)) == len(elements) == 2500
     assert {len(e) for e in elements} == {4}
-    assert expiring[0] == "PEXPIREAT"
+    assert expire_command[0] == "PEXPIREAT"
 
 
 @pytest.mark.parametrize("total", [2, 3000, 530_000, 10_000_000])
-def test_samples_fill_hash_tables_as_all_keys_do(total: int) -> None:
+def test_sample_has_the_same_hash_table_load_factor_as_all_keys(total: int) -> None:
     """Hash table sizes are powers of two, so the sample size is the total divided by a power of two."""
     sample = sample_size(total, 100)
     assert sample <= 8192
