@@ -39,7 +39,7 @@ def check_cut_off(site: Site, text: str, remaining: Sequence[str], host: str) ->
         for h in (host, remaining[0])
     )
     assert old != new, "the removed host still has the replication password"
-    problem = f"{host} is not in the deployment file any more"
+    problem = f"{host} is no longer in the deployment file"
     deadline = time.monotonic() + 60  # a busy host may answer too late for the first try
     while problem not in str(site.status()["problems"]):
         assert time.monotonic() < deadline

@@ -53,7 +53,7 @@ def test_replaced_host_that_comes_back_is_recognised(fresh_lab: LabFactory, tmp_
 
     site.lab.power_on("a12")
     site.lab.wait_ready("a12")
-    assert "a12 is not in the deployment file any more" in str(site.status()["problems"])
+    assert "a12 is no longer in the deployment file" in str(site.status()["problems"])
     first = findings(site)[0]
     assert (first["rule"], first["subject"]) == ("deployment-degraded", "a12")
     assert "redkeep apply" in first["fix"]

@@ -1,4 +1,4 @@
-"""The pages of ``redkeep explain``: one for each rule of the doctor, and some on how the engines and Redkeep work.
+"""The pages of ``redkeep explain``: one for each rule of ``redkeep check``, and some on how Redis and Redkeep work.
 
 They are Markdown files, ``pages/<language>/<topic>.md``. The first line is the title, the next paragraph the summary; five
 headings follow. If a translation is missing, the English page is shown, with a note.
@@ -49,19 +49,21 @@ def page(topic: str, lang: str = _ENGLISH) -> Page:
     known = topics()
     wanted = topic.strip().lower().replace("_", "-")
     if wanted not in known:
-        near = difflib.get_close_matches(wanted, known, n=3, cutoff=0.6)
-        hint = f"did you mean {' or '.join(near)}?" if near else "redkeep explain lists the pages"
-        raise UsageError(f"no page on {topic!r}", where="redkeep explain", next=hint)
+        similar_topics = difflib.get_close_matches(wanted, known, n=3, cutoff=0.6)
+        hint = (
+            f"did you mean {' or '.join(similar_topics)}?"
+            if similar_topics
+            else "redkeep explain lists the pages"
+        )
+        raise UsageError(f"there is no page about {topic!r}", where="redkeep explain", next=hint)
     return _page(wanted, lang)
 
 
 def pages(lang: str = _ENGLISH) -> list[Page]:
-    """Returns all pages, sorted by topic."""
     return [_page(topic, lang) for topic in topics()]
 
 
 def topics() -> list[str]:
-    """Returns all topics in alphabetical order."""
     names = (entry.name for entry in files("redkeep").joinpath("pages", _ENGLISH).iterdir())
     return sorted(name.removesuffix(".md") for name in names if name.endswith(".md"))
 

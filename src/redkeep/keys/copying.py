@@ -46,12 +46,12 @@ class CopyResult:
     written: int = 0  # the target did not have the key
     replaced: int = 0  # the target had a different value, which was overwritten
     same: int = 0  # the target already had the same value
-    kept: int = 0  # the target has a different value, which was not overwritten
+    kept: int = 0  # the target had a different value, and keeps it
     gone: int = 0  # the key expired or was deleted in the source during the copy
-    #: Pending entries of consumer groups that had been deleted from their stream. No command can recreate them.
+    #: Stream entries that were deleted but are still pending in a consumer group. No command can recreate them.
     pending_lost: int = 0
-    #: False if the target does not allow RESTORE, so that ordinary write commands were used instead.
-    restored: bool = True
+    #: If false, ordinary write commands were used instead.
+    restore_allowed: bool = True
 
 
 async def copy(
@@ -100,7 +100,7 @@ async def copy_keys(source: Primaries, target: Primaries, node: Primary, keys: S
 
 
 async def copy_functions(source: Primaries, target: Primaries, *, replace: bool) -> dict[str, str]:
-    """Copies every function library to every primary. Returns name -> the target's error, empty on success."""
+    """Copies every function library to every primary. Returns library -> the target's error, or ""."""
     codes = {}
     try:
         for node in source.nodes:
@@ -119,7 +119,7 @@ async def copy_functions(source: Primaries, target: Primaries, *, replace: bool)
 
 
 def require_memory(memory: float, target: Primaries, *, emptied: bool = False) -> None:
-    """Raises ``RefusedError`` if, by a rough estimate, ``memory`` more bytes would cause OOM errors or evictions.
+    """Raises ``RefusedError`` if, by a rough estimate, adding ``memory`` bytes would cause OOM errors or evictions.
 
     ``emptied`` means that the target's keys will be deleted before the copy.
     """
@@ -147,18 +147,18 @@ class _Copier:
         self.has_pxat = target.supports(Capability.EXPIRETIME)
 
     async def copy(self, node: Primary, keys: Sequence[bytes]) -> None:
-        """Tries RESTORE first, then pipelined write commands, and builds the remaining keys one by one."""
+        """Tries RESTORE first, then pipelined write commands. Writes the remaining keys one by one, in pieces."""
         infos = await key_infos(node, keys)
         self.result.gone += infos.count(None)
         for portion in split_by_size(infos):
             small = [info for info in portion if not info.large]
-            remaining = await self._restore(node, small) if self.result.restored else small
+            remaining = await self._restore(node, small) if self.result.restore_allowed else small
             simple = [info for info in remaining if info.kind in READ_COMMANDS]
             one_by_one = await self._write_by_commands(node, simple)
             one_by_one += [info for info in remaining if info.kind not in READ_COMMANDS]
             one_by_one += [info for info in portion if info.large]
             for info in one_by_one:
-                await self._build(node, info)
+                await self._copy_in_pieces(node, info)
 
     async def _restore(self, node: Primary, infos: Sequence[KeyInfo]) -> list[KeyInfo]:
         """Writes keys with RESTORE. Returns the keys that must be written with other commands."""
@@ -185,7 +185,7 @@ class _Copier:
             elif answer.code == "BUSYKEY":
                 existing.append(payload)
             else:
-                self._raise_if_fatal(payload[0], answer)
+                self._handle_restore_error(payload[0], answer)
                 refused.append(payload[0])
         if not existing:
             return refused
@@ -198,16 +198,16 @@ class _Copier:
             return refused
         for (info, _), answer in zip(differing, await self._send_restores(differing, "REPLACE"), strict=True):
             if isinstance(answer, ReplyError):
-                self._raise_if_fatal(info, answer)
+                self._handle_restore_error(info, answer)
                 refused.append(info)
             else:
                 self.result.replaced += 1
         return refused
 
-    def _raise_if_fatal(self, info: KeyInfo, error: ReplyError) -> None:
-        """Handles an error reply to RESTORE. Raises ``WireError``, unless other commands can still write the key."""
+    def _handle_restore_error(self, info: KeyInfo, error: ReplyError) -> None:
+        """Raises ``WireError``, unless commands other than RESTORE can still write the key."""
         if error.what.startswith(_NO_RESTORE):
-            self.result.restored = False  # do not try RESTORE again
+            self.result.restore_allowed = False  # do not try RESTORE again
         elif not error.what.startswith(_BAD_PAYLOAD):
             raise _write_error(error, info.key)
 
@@ -236,7 +236,7 @@ class _Copier:
         return answers
 
     async def _write_by_commands(self, node: Primary, infos: Sequence[KeyInfo]) -> list[KeyInfo]:
-        """Writes small values with pipelined commands. Returns the keys that must be built one by one."""
+        """Writes small values with pipelined commands. Returns the keys that must be written one by one."""
         if not infos:
             return []
         writes: list[tuple[KeyInfo, list[tuple[Any, ...]]]] = []  # each key with the commands that write it
@@ -266,16 +266,16 @@ class _Copier:
         await asyncio.gather(*(write_to(owner, indexes) for owner, indexes in self.target.by_node(keys)))
         return one_by_one
 
-    async def _build(self, node: Primary, info: KeyInfo) -> None:
-        """Builds the value in pieces under a temporary name, then renames it."""
+    async def _copy_in_pieces(self, node: Primary, info: KeyInfo) -> None:
+        """Writes the value to a temporary key, then renames that key."""
         try:
             await self.target.retry_redirects(
-                lambda: self._build_on(node, self.target.node_of(info.key).client, info)
+                lambda: self._copy_in_pieces_to(node, self.target.node_of(info.key).client, info)
             )
         except ReplyError as error:
             raise _write_error(error, info.key) from None
 
-    async def _build_on(self, node: Primary, target: Client, info: KeyInfo) -> None:
+    async def _copy_in_pieces_to(self, node: Primary, target: Client, info: KeyInfo) -> None:
         temporary = temporary_key(info.key)
         exists, _ = await target.all([("EXISTS", info.key), ("UNLINK", temporary)])
         if exists:

@@ -34,7 +34,7 @@ def with_rdb_version(payload: bytes, version: int) -> bytes:
 
 @cache
 def _crc64(two_bytes: int) -> int:
-    """Returns the CRC-64 of a message that is all zeros except its last two bytes. The polynomial is from crc64.c."""
+    """Returns the CRC-64 of a message that is all zeros except its last ``two_bytes``. The polynomial is from crc64.c."""
     checksum = two_bytes
     for _ in range(16):
         checksum = checksum >> 1 ^ (0x95AC9329AC4BC9B5 if checksum & 1 else 0)
@@ -80,7 +80,7 @@ def temporary_key(key: bytes) -> bytes:
 async def write_pieces(
     source: Client, target: Client, info: KeyInfo, temporary: bytes, *, fields_expire: bool
 ) -> None:
-    """Builds a large value under the key ``temporary``, piece by piece."""
+    """Copies a value to the key ``temporary``, piece by piece. ``fields_expire``: also copy hash field expiries."""
     if info.kind not in READ_COMMANDS:
         raise WireError(
             f"the key {info.key[:60]!r} has the type {info.kind}, which the target does not accept",

@@ -1,4 +1,4 @@
-"""Checks before a migration starts, so that it does not fail halfway."""
+"""Checks before a migration starts, to keep it from failing halfway."""
 
 from __future__ import annotations
 
@@ -16,25 +16,27 @@ _MAX_ADDRESS_LENGTH = 45
 
 
 async def check_before_start(sides: Sides) -> str:
-    """Returns why keys must be copied instead of replicated, or an empty string.
+    """Returns why keys must be copied one by one, or an empty string if replication can be used.
 
     Raises ``RefusedError`` if the migration cannot work. Changes nothing.
     """
     old, new = sides.old, sides.new
     if old.info.get("run_id") == new.info.get("run_id"):
         raise RefusedError(
-            "that is the same server as the new one",
+            "this address leads to the new server, not the old one",
             where=old.name,
             next="give the address of the old server",
         )
     if old.info.get("redis_mode") == "sentinel":
         raise RefusedError(
-            "that is a Sentinel",
+            "the node at this address is a Sentinel",
             where=old.name,
-            next=f"redkeep migrate sentinel://{old.name}/NAME (the name under which it watches the primary)",
+            next=f"redkeep migrate sentinel://{old.name}/NAME (NAME: the primary's name in SENTINEL MASTERS)",
         )
     if old.info.get("role") != "master":
-        raise RefusedError("that is a replica", where=old.name, next="give the address of its primary")
+        raise RefusedError(
+            "the old server is a replica", where=old.name, next="give the address of its primary"
+        )
     copy_reason = await _why_no_replication(sides) or _check_memory(sides)
     if not copy_reason and sides.into_cluster and len(sides.old_address.host) > _MAX_ADDRESS_LENGTH:
         raise RefusedError(
@@ -44,7 +46,7 @@ async def check_before_start(sides: Sides) -> str:
         )
     await _check_databases(sides)
     await check_empty(sides)
-    await _check_modules(sides, copied=bool(copy_reason))
+    await _check_modules(sides, by_copy=bool(copy_reason))
     if not copy_reason:
         await _check_sentinels(sides)
     return copy_reason
@@ -59,14 +61,14 @@ async def _why_no_replication(sides: Sides) -> str:
         return f"{old.name} is too old"
     if not new.loads_from(old):
         return f"{new.name} cannot read snapshots of {old.name}"
-    # Without arguments, these commands only return an error, which shows whether they exist.
+    # Without arguments, these commands change nothing. The error reply shows whether they exist.
     names = ("PSYNC", "REPLICAOF", "CONFIG")
     answers = await sides.old.client.pipeline([(name,) for name in names])
     missing = [n for n, a in zip(names, answers, strict=True) if "unknown command" in str(a).lower()]
     return f"it does not have {' and '.join(missing)}" if missing else ""
 
 
-async def _check_modules(sides: Sides, *, copied: bool) -> None:
+async def _check_modules(sides: Sides, *, by_copy: bool) -> None:
     try:
         old_modules, new_modules = [
             {str(replies.flat_map(module)["name"]) for module in await node.client.call("MODULE", "LIST")}
@@ -78,11 +80,11 @@ async def _check_modules(sides: Sides, *, copied: bool) -> None:
         await _check_no_vector_sets(sides)
     # Redis 8 and Valkey 9.1 list built-in parts as modules. If keys are copied, the copy reports each key
     # whose module is missing.
-    if not copied and (missing := sorted(old_modules - new_modules - {"vectorset", "lua"})):
+    if not by_copy and (missing := sorted(old_modules - new_modules - {"vectorset", "lua"})):
         raise RefusedError(
             f"the old server has modules that the new one lacks: {', '.join(missing)}",
             where=sides.old.name,
-            next="install them on the new hosts, or, if no key uses them, MODULE UNLOAD on the old server",
+            next="install them on the new hosts, or, if no key uses them, run MODULE UNLOAD on the old server",
         )
 
 
@@ -157,7 +159,7 @@ async def _check_no_keys(sides: Sides, client: Client) -> None:
 
 
 async def _check_sentinels(sides: Sides) -> None:
-    """Requires a sentinel:// URL if Sentinels monitor the old server: they would fail over after the cutover."""
+    """Requires a sentinel:// URL if Sentinels monitor the old server: they would start a failover after the cutover."""
     if sides.migration.source.startswith("sentinel"):
         return
     clients = replies.text(await sides.old.client.call("CLIENT", "LIST"))
@@ -168,5 +170,5 @@ async def _check_sentinels(sides: Sides) -> None:
             raise RefusedError(
                 "Sentinels watch this server, so the migration needs their address",
                 where=sides.old.name,
-                next=f"redkeep migrate sentinel://{host}:26379/NAME (the name under which they watch it)",
+                next=f"redkeep migrate sentinel://{host}:26379/NAME (NAME: the primary's name in SENTINEL MASTERS)",
             )

@@ -28,7 +28,7 @@ SLICE_MS = 50
 #: A one-line description of each fault.
 FAULTS: dict[FaultKind, str] = {
     "primary-kill": "kill -9 of a primary; the process is then restarted automatically",
-    "primary-hang": "a primary is frozen (SIGSTOP); when it continues, a replica may have replaced it",
+    "primary-hang": "a primary is frozen (SIGSTOP); when it continues, a replica might have replaced it",
     "replica-kill": "kill -9 of a replica",
     "sentinel-kill": "kill -9 of a Sentinel",
     "host-loss": "every process of a host is killed, and the host is cut off from the network, except for SSH",
@@ -46,7 +46,7 @@ HOST_FAULTS: frozenset[FaultKind] = frozenset({"host-loss", "partition", "full-d
 
 
 class FaultTarget(Value):
-    """What one run injects its fault into."""
+    """The nodes and hosts that get the fault in one run."""
 
     fault: FaultKind
     nodes: tuple[str, ...]
@@ -56,7 +56,7 @@ class FaultTarget(Value):
     shards: tuple[int, ...]
     #: how long the fault lasts, in seconds
     hold: float
-    #: for a partition, the hosts that are cut off from ``hosts``
+    #: for a partition, the hosts that can no longer reach ``hosts``
     other_side: tuple[str, ...] = ()
 
     @property
@@ -78,15 +78,14 @@ class ShardImpact(Value):
 
     shard: str
     window_ms: float
-    longest_gap_ms: float
+    longest_gap_ms: float  # between two acknowledged writes
     acknowledged: int
     lost: int
     errors: int
-    #: The test client sent ``sent`` keys, whose names are this prefix followed by 0, 1, 2, ... With these fields, the
-    #: user can verify the counts.
+    #: the prefix of the written keys, which end in 0, 1, 2, ...; reported so that the user can verify the counts
     keys: str = ""
-    sent: int = 0
-    #: the numbers of the keys whose writes were not acknowledged
+    sent: int = 0  # the number of writes
+    #: the final numbers in the names of the keys whose writes were not acknowledged
     unacknowledged: tuple[int, ...] = ()
     #: for each time slice: (its start, acknowledged writes, their highest latency in milliseconds, errors)
     series: tuple[tuple[float, int, float, int], ...] = ()
@@ -105,14 +104,12 @@ class ClientImpact(Value):
     window_ms: float | None
     #: the number of failed operations
     failed: int
-    watched_ms: float
+    watched_ms: float  # how long the client was observed
     #: the first error of each kind
     errors: tuple[str, ...] = ()
 
 
 class DrillRun(Value):
-    """One fault and the recovery from it."""
-
     fault: FaultKind
     subject: str
     impacts: tuple[ShardImpact, ...]
@@ -122,7 +119,7 @@ class DrillRun(Value):
     voted_ms: float | None
     #: time from the fault until all nodes were healthy
     redundant_again_ms: float
-    stale_reads: int
+    stale_reads: int  # the number of reads that missed an acknowledged write
     #: the number of reads that missed a value which an earlier read had returned
     reordered: int
     reads: int

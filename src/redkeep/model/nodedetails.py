@@ -49,7 +49,6 @@ class AclLogEntry(Value):
     seconds_ago: float
 
 
-#: Commands that delete all keys.
 FLUSH = ("FLUSHALL", "FLUSHDB")
 
 
@@ -63,17 +62,15 @@ class SlowCommand(Value):
 
 
 class Details(Value):
-    """Data about a node in addition to its ``NodeView``."""
-
     slot_owners: tuple[SlotOwner, ...] = ()
     modules: tuple[str, ...] = ()
     samples: tuple[Sample, ...] = ()
     sentinel_id: str = ""
-    #: those of the administrative commands we asked about that are not renamed or disabled; ``None`` if unknown
+    #: the tested administrative commands that exist (not renamed or disabled); ``None`` if unknown
     commands: frozenset[str] | None = None
     #: event -> longest stall in milliseconds (LATENCY LATEST)
     stalls: Mapping[str, int] = field(default_factory=dict)
-    #: command that the server denied to us -> the server's error
+    #: what Redkeep was not allowed to read -> the server's error
     refused: Mapping[str, str] = field(default_factory=dict)
     #: users that connected Sentinels authenticate as (CLIENT LIST)
     sentinel_users: frozenset[str] = frozenset()
@@ -84,7 +81,7 @@ class Details(Value):
     slowlog: tuple[SlowCommand, ...] = ()
     #: the number of FLUSHALL and FLUSHDB commands since the server started
     flush_count: int = 0
-    #: the flushes that are the last command of a connected client
+    #: each FLUSHALL or FLUSHDB that CLIENT LIST shows as a client's last command
     recent_flushes: tuple[SlowCommand, ...] = ()
     #: slot -> number of keys, for slots that this node is migrating or importing
     open_slot_keys: Mapping[int, int] = field(default_factory=dict)
@@ -100,9 +97,7 @@ class Details(Value):
 
 
 class ServerLog(Value):
-    """The last lines of a server's log. The fields after ``lines`` help to explain why a stopped server does not
-    start.
-    """
+    """The last lines of a server's log, and other facts that can explain why the server does not start."""
 
     file: str
     lines: tuple[str, ...] = ()

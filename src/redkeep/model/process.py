@@ -1,4 +1,4 @@
-"""A server's process, program and disk, as its host shows them."""
+"""Facts about a server that are read on its host: its process, package and disk."""
 
 from __future__ import annotations
 
@@ -32,14 +32,14 @@ class ProcessFacts(Value):
 
     pid: int = 0
     config_file: str = ""
-    #: directives of the configuration file, includes resolved; a directive may have several values
+    #: directives of the configuration file and the files it includes; a directive can have several values
     settings: Mapping[str, tuple[str, ...]] | None = field(default=None, repr=False)
     open_files: int | None = None  # the limit on open files
-    supervisor: str = ""  # the unit or container of the process
+    supervisor: str = ""  # the systemd unit or container that runs the process
     restart: str = ""  # the supervisor's restart policy
     starts_at_boot: bool | None = None
     restart_seconds: float | None = None  # the supervisor's delay before a restart
-    #: how the start gate (gate.sh: delays a start that could lose data) is run; empty if the server has no gate
+    #: the command that runs gate.sh, the script that delays a start which could lose data; empty if there is none
     gate: str = ""
     rewritten: frozenset[str] = frozenset()  # directives that the server wrote with CONFIG REWRITE
     file_changed: float | None = None  # when the configuration file last changed: Unix time on the host

@@ -7,7 +7,7 @@ import hashlib
 #: Shorter passwords can be brute-forced: a server checks several hundred thousand per second.
 _MIN_LENGTH = 12
 
-#: From lists of leaked passwords, tutorials, images and honeypots of Redis.
+#: Collected from lists of leaked passwords, and from Redis tutorials, container images and honeypots.
 _COMMON = """
     123456 1234567 12345678 123456789 1234567890 12345 1234 123 111111 000000 666666 888888 654321 123123 123321 112233
     password passw0rd p@ssw0rd p@ssword password1 password123 passwd pass pass123 secret changeme changeit letmein welcome
@@ -27,7 +27,7 @@ COMMON_DIGESTS = frozenset(hashlib.sha256(word.encode()).hexdigest() for word in
 
 
 def weakness(password: str) -> str:
-    """Returns why the password is weak, as the end of a sentence. Empty if no weakness is known."""
+    """Returns why the password is weak, as words that can follow "it is". Empty if no weakness is known."""
     if password.lower() in COMMON:
         return "very common"
     if len(password) < _MIN_LENGTH:

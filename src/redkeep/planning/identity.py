@@ -31,7 +31,7 @@ class Identity(Value):
     id: str
     name: str
     mode: str
-    #: stored so that nodes stay where they are when hosts are reordered or added
+    #: node -> its shard and initial role; stored so that reordering or adding hosts moves no node
     nodes: NodeRoles
     hosts: Mapping[str, HostEntry]
     tls: bool = False
@@ -43,9 +43,9 @@ class Identity(Value):
     ports: tuple[int, int] = (0, 0)
     #: increases with each change of this record, to show which hosts are outdated
     serial: int = 0
-    #: host -> addresses, for hosts that were removed while unreachable and may still run servers
+    #: host -> addresses, for hosts that were removed while unreachable and might still run servers
     retired: Mapping[str, Sequence[str]] = field(default_factory=dict)
-    #: which addresses servers announce (``AddressPlan.address_mode``)
+    #: the kind of address that the servers announce (``AddressPlan.address_mode``)
     address_mode: str = ""
     #: the value of the key ``clients`` in the deployment file when ``address_mode`` was decided
     clients: str = ""
@@ -88,15 +88,15 @@ class Identity(Value):
         record["places"], record["way"] = record.pop("nodes"), record.pop("address_mode")  # stored key names
         return json.dumps(record, default=sorted, sort_keys=True)  # sets become sorted lists
 
-    def after(
-        self, former: Iterable[Identity], lost: Iterable[str], cleaned: Collection[str] = ()
+    def as_successor_of(
+        self, stored: Iterable[Identity], lost: Iterable[str], cleaned: Collection[str] = ()
     ) -> Identity:
-        """Returns this identity as the successor of the ``former`` ones, with a higher serial if something changed.
+        """Returns this identity with ``serial`` and ``retired`` continued from the newest of the ``stored`` ones.
 
         ``lost`` are the hosts that are being removed and are unreachable. ``cleaned`` are the removed hosts whose old
         servers have been stopped.
         """
-        newest = max(former, key=attrgetter("serial"), default=None)
+        newest = max(stored, key=attrgetter("serial"), default=None)
         if newest is None:
             return replace(self, serial=1)
         hosts = {h: _keep_public_address(entry, newest.hosts.get(h, {})) for h, entry in self.hosts.items()}
@@ -131,7 +131,7 @@ class Identity(Value):
 
 
 def _keep_public_address(entry: HostEntry, before: HostEntry) -> HostEntry:
-    """Returns the entry with the public address of the earlier entry, if servers do not announce that address.
+    """Returns ``entry`` with the public address from ``before``, unless the servers announce the public address.
 
     Otherwise a public address that the cloud reassigns would count as a change.
     """
@@ -154,7 +154,7 @@ def stored_membership(hosts: Mapping[str, HostFacts | Unreachable]) -> StoredMem
 
 
 def merge_identities(records: Iterable[Identity]) -> StoredMembership | None:
-    """Merges the hosts' records, which may differ after an interrupted change. Returns ``None`` if there are none."""
+    """Merges the hosts' records, which can differ after an interrupted change. Returns ``None`` if there are none."""
     nodes: dict[str, tuple[int | None, Role]] = {}
     entries: dict[str, HostEntry] = {}
     leaving: set[str] = set()
@@ -195,9 +195,9 @@ def hosts_with_old_servers(
     hosts: Mapping[str, HostFacts | Unreachable],
     confirmed: Collection[str] = (),
 ) -> frozenset[str]:
-    """Returns the ``former`` hosts that still have their old servers.
+    """Returns those of the removed hosts (``former``) that still have their old servers.
 
-    Skips a machine that is also among the current ``hosts`` under another name, because its servers are in use.
+    Skips a machine that is also among the current ``hosts`` under another name, because the deployment uses its servers.
     """
 
     def machine(facts: HostFacts) -> tuple[str, frozenset[str]]:
@@ -213,9 +213,9 @@ def hosts_with_old_servers(
 def former_members(records: Mapping[str, Identity], confirmed: Collection[str] = ()) -> frozenset[str]:
     """Returns the hosts that were removed but still have an outdated record.
 
-    More hosts must report the removal than still list the host as a member. Otherwise one compromised host could make
-    Redkeep stop the other servers, or adopt its passwords and CA. ``confirmed`` are the hosts whose removal the
-    operator or the local state confirms. For these hosts, one report is enough.
+    The records that list a host as removed must outnumber those that list it as a member. Otherwise one compromised
+    host could make Redkeep stop the other servers, or use that host's passwords and CA. One record is enough for the
+    ``confirmed`` hosts, whose removal the user or the local state confirms.
     """
     former = set()
     for name, reporters in removal_reports(records).items():
@@ -302,7 +302,8 @@ def check_identity(desired: Desired, observed: Observed, wanted: Identity) -> No
                 unit in facts.enabled_units or facts.services.get(unit) == "active" for unit in units
             ):
                 raise RefusedError(
-                    f"the servers of {wanted.name} on this host were released, and their passwords are not on this computer",
+                    f"the servers of {wanted.name} on this host were released (redkeep release), "
+                    "and their passwords are not on this computer",
                     where=f"{host}: {unknown}",
                     next="copy the deployment file and the folder .redkeep from the computer that ran redkeep release, then "
                     "redkeep apply. Do not move the data: these servers use it",
@@ -321,7 +322,7 @@ def check_identity(desired: Desired, observed: Observed, wanted: Identity) -> No
 
 
 def _unknown_path(desired: Desired, host: str, facts: HostFacts, *, known: bool) -> str:
-    """Returns the first path in our folders that this deployment did not create, or an empty string.
+    """Returns a path in a node's folder that this deployment did not create, or an empty string.
 
     If a node's folder has data but no configuration file, that data is not ours. A configuration file is ours only if
     the host is ``known`` to belong to this deployment.
@@ -355,9 +356,9 @@ def _check_change(host: str, old: Identity, new: Identity) -> None:
     if old.tls != new.tls:
         # Servers with and without TLS cannot talk to each other, so a rolling restart is impossible.
         if old.tls:
-            raise _unsupported("TLS would be turned off", host, "write tls: true")
+            raise _unsupported("TLS would be turned off", host, "set tls: true in the deployment file")
         hint = (
-            "write tls: false (traffic over public addresses is then not encrypted), or restore the old values of "
+            "set tls: false (traffic over public addresses is then not encrypted), or restore the old values of "
             "the keys `clients` and `hosts`"
         )
         raise _unsupported("TLS would be turned on", host, hint)

@@ -446,7 +446,7 @@ class Deployment:
             addresses=plan,
             tls=tls,
             secrets=self.secrets,
-            identity=identity.after(
+            identity=identity.as_successor_of(
                 identities(self._facts).values(), unreachable_removed, self.cleaned_hosts
             ),
             layout=self.layout,

@@ -1,5 +1,5 @@
 #!/bin/sh
-# Creates a security group for the new server with aliyun: ports 80 and 443 for all addresses, SSH for one address.
+# Creates a security group with the aliyun CLI for the new host: ports 80 and 443 for all addresses, SSH for one address.
 # It has no rules for Redis. `redkeep plan` prints the rules that the nodes need to reach each other.
 set -eu
 : "${REGION:?the region of the new server}" "${INSTANCE:?the id of the new server, such as i-bp1abc}"

@@ -53,7 +53,7 @@ from redkeep.usecases.plan import (
     plan_report,
 )
 from redkeep.usecases.preflight import raise_for_errors, run_preflight
-from redkeep.usecases.status import problems_of
+from redkeep.usecases.status import runtime_problems
 from redkeep.usecases.url import Endpoint, application_lines, endpoints
 
 #: Seconds to wait after the last step for elections, initial syncs and Sentinel discovery.
@@ -243,7 +243,7 @@ def _result(
         endpoints(deployment, state),
         application_lines(deployment, state),
         tuple(sorted(deployment.unfinished.requests.keys() & {"reshard", "switchover"})),
-        tuple(problems_of(state.observed)),
+        tuple(runtime_problems(state.observed)),
     )
 
 

@@ -90,16 +90,16 @@ class Status(Value):
     engine: str
     state: Health
     nodes: tuple[NodeStatus, ...]
-    #: problems that can prevent a failover, each with its fix
+    #: problems that can stop writes or prevent a failover, each with its fix
     problems: tuple[str, ...] = ()
-    #: optional actions; Redkeep does not run them automatically
+    #: notes and optional next steps for the user
     suggestions: tuple[str, ...] = ()
     #: None if the hosts take no scheduled backups
     backup: BackupTimes | None = None
 
 
 async def status(spec: Spec, file: Path, *, approve: Approve) -> Status:
-    """Queries every host and node, and lists unreachable ones as such.
+    """Queries every host and node, and includes unreachable nodes in the result.
 
     Raises ``RefusedError`` if the hosts belong to another deployment, whose servers would wrongly appear to be down.
     Raises ``HostUnreachable`` if no host answers.
@@ -117,13 +117,13 @@ async def status(spec: Spec, file: Path, *, approve: Approve) -> Status:
         nodes = tuple(_node_status(n, desired, observed) for n in desired.all_nodes)
         migration = migration_status(deployment.unfinished, observed)
         # A migration can change the servers' roles on purpose. Then differences from the deployment file are expected.
-        reshaped = migration is not None and migration.reshaped
-        problems = [*second_primary(spec, observed), *problems_of(observed)]
+        roles_changed = migration is not None and migration.reshaped
+        problems = [*several_primaries(spec, observed), *runtime_problems(observed)]
         problems += [
-            fault for _, fault in failover_conditions(desired, observed.nodes) if fault and not reshaped
+            fault for _, fault in failover_conditions(desired, observed.nodes) if fault and not roles_changed
         ]
         problems += [
-            f"{host} is not in the deployment file any more, and its old servers run: redkeep apply stops them"
+            f"{host} is no longer in the deployment file, but its old servers still run: redkeep apply stops them"
             for host in await removed.with_old_servers(state)
         ]
         _, holder = lock_holder(observed)
@@ -132,13 +132,13 @@ async def status(spec: Spec, file: Path, *, approve: Approve) -> Status:
         pending = "" if holder or migration else _pending_steps(state)
         if pending and not deployment.unfinished.was_applied(spec):
             advice.append(f"the deployment file was changed since the last apply: redkeep plan ({pending})")
-        elif pending and not problems:  # otherwise the problems explain the steps
+        elif pending and not problems:  # an existing problem already explains why steps are pending
             problems.append(f"the deployment differs from its file: redkeep apply ({pending})")
-        if not reshaped:
+        if not roles_changed:
             advice += primary_hints(desired, observed, deployment.unfinished.switchover)
         advice += unfinished_lines(deployment.unfinished, observed)
         health = "down" if any(p.refused for p in write_warnings(observed)) else _health(desired, observed)
-        if migration and reshaped and len(observed.views) == len(nodes):
+        if migration and roles_changed and len(observed.views) == len(nodes):
             health = "migrating" if migration.healthy else "down"
         elif migration and health == "ok":
             health = "migrating" if migration.healthy else "degraded"
@@ -150,17 +150,17 @@ async def status(spec: Spec, file: Path, *, approve: Approve) -> Status:
         return Status(spec.name, spec.mode, engine, health, nodes, tuple(problems), tuple(advice), backup)
 
 
-def second_primary(spec: Spec, observed: Observed) -> Iterator[str]:
+def several_primaries(spec: Spec, observed: Observed) -> Iterator[str]:
     """Yields a problem if a deployment that is not a Cluster has several primaries."""
     names = [name for name, view in observed.views.items() if view.role == "primary"]
     if spec.mode != "cluster" and len(names) > 1:
         yield (
-            f"{listed(names)} are all primaries, and there should be one. The others lose their writes when they become "
+            f"{listed(names)} are all primaries, but only one should be. The others lose their writes when they become "
             "replicas again. For the fix: redkeep check"
         )
 
 
-def problems_of(observed: Observed) -> Iterator[str]:
+def runtime_problems(observed: Observed) -> Iterator[str]:
     """Yields problems that can stop writes or applications even if the deployment matches its file."""
     yield from (p.text for p in write_warnings(observed))
     yield from _expiring_certificates(observed)
@@ -181,11 +181,11 @@ def _expiring_certificates(observed: Observed) -> Iterator[str]:
 
 
 def _pending_steps(state: State) -> str:
-    """Returns the number of steps that ``apply`` would run, as text. Empty if there are none."""
+    """Returns a text such as "3 steps" for what ``apply`` would run. Empty if it would run nothing."""
     try:
         steps = steps_left(state.desired, state.observed)
     except RedkeepError:  # the deployment file is refused; redkeep plan shows why
-        return "refused until the file is corrected"
+        return "the deployment file must be corrected first"
     if not steps:
         return ""
     return "1 step" if len(steps) == 1 else f"{len(steps)} steps"
@@ -214,7 +214,7 @@ def _health(desired: Desired, observed: Observed) -> Health:
     views = [v for n in desired.all_servers if (v := observed.views.get(n.name))]
     linked = all((v := observed.views.get(n.name)) and v.link_up for n in desired.nodes)
     if desired.spec.mode == "cluster":
-        # Count the replicas of each shard: after an interrupted change, one may belong to another shard.
+        # Count the replicas of each shard: after an interrupted change, a replica might follow the wrong primary.
         members = [v.cluster.me for v in views if v.cluster]
         replicas = Counter(m.primary_id for m in members if not m.is_primary)
         complete = all(replicas[m.id] >= desired.spec.replicas for m in members if m.is_primary and m.slots)

@@ -18,7 +18,7 @@ from redkeep.run.localstate import LocalState
 from redkeep.run.opening import open_deployment
 
 User = Literal["app", "admin", "watch"]
-_LOGINS: dict[User, str] = {"app": APP, "admin": ADMIN, "watch": WATCH}
+_ACL_USERS: dict[User, str] = {"app": APP, "admin": ADMIN, "watch": WATCH}
 
 
 class Endpoint(Value):
@@ -45,7 +45,7 @@ class Urls(Value):
     #: the role of each server, or ``no answer``
     roles: tuple[str, ...]
     sentinels: tuple[Address, ...]
-    #: the name under which the Sentinels know the primary; empty without Sentinels
+    #: the primary's name in the Sentinels' configuration; empty without Sentinels
     primary_name: str
     #: path of the CA file; empty without TLS
     ca: str
@@ -76,7 +76,6 @@ class Urls(Value):
 
 
 def endpoints(deployment: Deployment, state: State) -> tuple[Endpoint, ...]:
-    """Returns the client addresses of all servers and Sentinels."""
     hosts = state.addresses
     return tuple(
         Endpoint(n.name, n.kind, Address(hosts[n.host].for_clients, n.port))
@@ -87,11 +86,11 @@ def endpoints(deployment: Deployment, state: State) -> tuple[Endpoint, ...]:
 def _servers(nodes: Sequence[Endpoint], state: State) -> list[Endpoint]:
     """Returns the servers that clients should connect to.
 
-    Outside a Cluster the primary comes first, because a standalone client uses only the first server.
+    Outside a Cluster the primary comes first, because a client without Sentinel support uses only the first server.
     """
     servers = [e for e in nodes if e.kind == "server"]
     if state.desired.spec.mode == "cluster":
-        # Skip servers that have not joined the Cluster. A client that starts at such a server would find no keys.
+        # Skip servers that have not joined the Cluster. A client that connects to one first would find no keys.
         views = {name: view.cluster for name, view in state.observed.views.items() if view.cluster}
         alone = {name for name, view in views.items() if len(view.nodes) == 1 and not view.me.slots}
         return [e for e in servers if e.node not in alone] or servers
@@ -122,7 +121,7 @@ def application_lines(deployment: Deployment, state: State) -> tuple[str, ...]:
 
 
 async def url(spec: Spec, file: Path, *, approve: Approve, user: User = "app", reveal: bool = False) -> Urls:
-    """Returns how ``user`` connects. Raises ``UsageError`` before the first ``apply``, which creates the passwords."""
+    """Returns the URLs for ``user``. Raises ``UsageError`` before the first ``apply``, which creates the passwords."""
     async with open_deployment(spec, file, save_state=False, approve=approve) as deployment:
         deployment.require_created()
         deployment.local_state.ensure()  # the CA file must exist, because its path is printed
@@ -133,7 +132,7 @@ async def url(spec: Spec, file: Path, *, approve: Approve, user: User = "app", r
         nodes = [e for e in endpoints(deployment, state) if e.address.host]
         secrets, servers, views = deployment.secrets, _servers(nodes, state), state.observed.views
         return Urls(
-            user=_LOGINS[user],
+            user=_ACL_USERS[user],
             password={"app": secrets.app, "admin": secrets.admin, "watch": secrets.watch}[user],
             revealed=reveal,
             mode=spec.mode,

@@ -1,6 +1,6 @@
 """``redkeep watch --prometheus``: writes a scrape configuration, alert rules and a Grafana dashboard.
 
-These files work in every mode: no rule counts primaries, and redis_exporter scrapes each server by name.
+The files are alike for all deployment modes: no alert counts primaries, and redis_exporter scrapes each server directly.
 """
 
 from __future__ import annotations
@@ -20,8 +20,7 @@ from redkeep.watch.deployments import WatchedDeployment
 from redkeep.watch.page import PORT
 from redkeep.watch.probe import Probe
 
-#: Where redis_exporter listens.
-_EXPORTER = "127.0.0.1:9121"
+_EXPORTER_ADDRESS = "127.0.0.1:9121"
 #: alert -> (severity, duration, expression, summary)
 _RULES = {
     "NoWrites": (
@@ -40,13 +39,13 @@ _RULES = {
         "warning",
         "10m",
         "redkeep_shard_memory_full_seconds < 86400",
-        "the memory of shard {{ $labels.shard }} is full in {{ $value | humanizeDuration }}",
+        "the memory of shard {{ $labels.shard }} will be full in {{ $value | humanizeDuration }}",
     ),
     "WatchStopped": (
         "critical",
         "1m",
         'up{job="redkeep"} == 0 or time() - redkeep_watch_last_look_seconds > 60',
-        "redkeep watch on {{ $labels.instance }} does not watch",
+        "redkeep watch on {{ $labels.instance }} has stopped monitoring",
     ),
 }
 _SHARD, _SERVER = "shard {{shard}}", "{{instance}}"
@@ -58,7 +57,7 @@ _PANELS = (
     ("Commands per second", "ops", _SERVER, "rate(redis_commands_processed_total{%s}[1m])"),
     ("Memory", "bytes", _SERVER, "redis_memory_used_bytes{%s}"),
     (
-        "Memory used, of the limit",
+        "Memory used, in percent of maxmemory",
         "percentunit",
         _SERVER,
         "redis_memory_used_bytes{%s} / (redis_memory_max_bytes{%s} > 0)",
@@ -101,7 +100,7 @@ async def write(
         "prometheus.yml": (scrape_config, "start Prometheus with it, or copy its jobs"),
         "redkeep-rules.yml": (_yaml(_rules()), "alert rules"),
         "dashboard.json": (json.dumps(_dashboard(), indent=1), "import it in Grafana"),
-        "exporter.env": (environment, "environment of redis_exporter, with a password"),
+        "exporter.env": (environment, "environment variables for redis_exporter; contains a password"),
     }
     try:
         folder.mkdir(parents=True, exist_ok=True)  # noqa: ASYNC240
@@ -129,7 +128,7 @@ def _scrape_config(name: str, targets: list[str], page_port: int) -> dict[str, A
                 "relabel_configs": [
                     {"source_labels": ["__address__"], "target_label": "__param_target"},
                     {"source_labels": ["__address__"], "regex": "rediss?://(.*)", "target_label": "instance"},
-                    {"target_label": "__address__", "replacement": _EXPORTER},
+                    {"target_label": "__address__", "replacement": _EXPORTER_ADDRESS},
                 ],
             },
         ],
@@ -170,7 +169,7 @@ def _dashboard() -> dict[str, Any]:
     states = {"0": {"text": "no writes", "color": "red"}, "1": {"text": "writes", "color": "green"}}
     panels[0]["type"] = "state-timeline"
     panels[0]["fieldConfig"]["defaults"]["mappings"] = [{"type": "value", "options": states}]
-    deployment = "label_values(redkeep_shard_writable, deployment)"
+    deployments_query = "label_values(redkeep_shard_writable, deployment)"
     return {
         "title": "Redkeep",
         "uid": "redkeep",
@@ -185,7 +184,7 @@ def _dashboard() -> dict[str, Any]:
                     "label": "Deployment",
                     "type": "query",
                     "datasource": source,
-                    "query": {"query": deployment, "refId": "deployment"},
+                    "query": {"query": deployments_query, "refId": "deployment"},
                     "refresh": 2,
                 },
             ]

@@ -14,7 +14,7 @@ from redkeep.model.plan import Step
 from redkeep.model.topology import Address
 from redkeep.planning.writewarnings import write_warnings
 from redkeep.usecases.apply import ApplyResult
-from redkeep.usecases.status import problems_of
+from redkeep.usecases.status import runtime_problems
 from redkeep.usecases.url import Endpoint
 
 
@@ -23,8 +23,8 @@ def test_apply_reports_a_full_disk_like_status() -> None:
     full = replace(
         healthy, hosts={name: replace(facts, disk_free=-1) for name, facts in healthy.facts.items()}
     )
-    assert list(problems_of(healthy)) == []
-    problems = tuple(problems_of(full))
+    assert list(runtime_problems(healthy)) == []
+    problems = tuple(runtime_problems(full))
     assert problems == tuple(p.text for p in write_warnings(full)) != ()
     endpoint = Endpoint("h1:6379", "server", Address("10.0.0.1", 6379))
     output = _text(ApplyResult(False, 1.0, (), (), (endpoint,), problems=problems), "shop")

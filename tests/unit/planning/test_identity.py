@@ -190,8 +190,8 @@ def test_an_address_that_no_server_announces_may_move() -> None:
         return replace(IDENTITY, hosts={"h1": entry}, serial=0)
 
     first = replace(with_public("203.0.113.1", "10.0.0.1"), serial=3)
-    assert with_public("", "10.0.0.1").after([first], ()) == first
-    assert with_public("203.0.113.2", "203.0.113.2").after([first], ()).serial == 4
+    assert with_public("", "10.0.0.1").as_successor_of([first], ()) == first
+    assert with_public("203.0.113.2", "203.0.113.2").as_successor_of([first], ()).serial == 4
 
 
 def test_leaving_host_is_not_mistaken_for_a_returned_one() -> None:
@@ -200,7 +200,9 @@ def test_leaving_host_is_not_mistaken_for_a_returned_one() -> None:
     """
     entries: dict[str, dict[str, Any]] = {"h1": {"entry": {}}, "h2": {"entry": {}}}
     old = replace(IDENTITY, hosts=entries, serial=1)
-    leaving = replace(IDENTITY, hosts=entries, leaving={"h1:6379": (0, "primary")}).after([old], ["h1"])
+    leaving = replace(IDENTITY, hosts=entries, leaving={"h1:6379": (0, "primary")}).as_successor_of(
+        [old], ["h1"]
+    )
     gone = replace(IDENTITY, hosts={"h2": entries["h2"]}, retired=leaving.retired, serial=leaving.serial + 1)
     base = observation().hosts["h1"]
     assert isinstance(base, HostFacts)
@@ -216,7 +218,7 @@ def test_removed_host_may_connect_from_an_address_that_is_not_in_the_file() -> N
     assert isinstance(facts, HostFacts)
     plan = plan_addresses(spec, {f"h{i}": replace(facts, addresses=(f"10.0.0.{i}",)) for i in (1, 2)})
     before = Identity.of(spec, Membership(place(spec)), "d-1", plan)
-    assert before.after([before], ["h2"]).retired == {"h2": ["10.0.0.2"]}
+    assert before.as_successor_of([before], ["h2"]).retired == {"h2": ["10.0.0.2"]}
 
 
 def test_a_removed_host_that_is_in_the_file_under_another_name_is_in_use() -> None:

@@ -6,7 +6,7 @@ from redkeep.cli.commands.status import _text
 from redkeep.model.deploymentfile.spec import Spec
 from redkeep.model.engine import Engine, Version
 from redkeep.model.topology import NodeView, Observed
-from redkeep.usecases.status import NodeStatus, Status, second_primary
+from redkeep.usecases.status import NodeStatus, Status, several_primaries
 
 REDIS = Engine("redis", Version(7, 0, 15))
 
@@ -16,9 +16,9 @@ def test_two_primaries_are_a_problem() -> None:
     spec = Spec.model_validate(
         {"mode": "sentinel", "hosts": [{"name": "h1"}, {"name": "h2"}, {"name": "h3"}]}
     )
-    (problem,) = second_primary(spec, Observed({}, views))
+    (problem,) = several_primaries(spec, Observed({}, views))
     assert problem.startswith("h1:6379, h2:6379 are all primaries")
-    assert not list(second_primary(spec, Observed({}, {"h1:6379": views["h1:6379"]})))
+    assert not list(several_primaries(spec, Observed({}, {"h1:6379": views["h1:6379"]})))
     nodes = tuple(NodeStatus.of(name, name[:2], name, view) for name, view in views.items())
     text = _text(Status("shop", "sentinel", "redis 7.0.15", "degraded", nodes))
     assert text.count("one of 2 primaries") == 2, text

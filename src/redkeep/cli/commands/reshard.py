@@ -52,7 +52,7 @@ def reshard(
     max_pause: str = typer.Option(
         "",
         metavar="TIME",
-        help="Longest pause allowed for a shard during a move. If you set less than 200ms, keys move in small "
+        help="Longest time that a move may block a shard. If you set less than 200ms, keys move in small "
         "batches, and the reshard takes longer. Default: no limit.",
     ),
     probe: ProbeOption = False,
@@ -124,7 +124,7 @@ def _show_preview(preview: ReshardPreview) -> None:
         slots, keys = sum(e.move.count for e in estimates), sum(e.keys for e in estimates)
         size = human(int(sum(e.size for e in estimates)))
         seconds = max(1.0, sum(e.seconds for e in estimates))
-        err(f"{name}: {slots} hash slots with {keys} keys ({size}) move, in about {seconds:.0f} s")
+        err(f"{name}: {slots} hash slots with {keys} keys ({size}) will move in about {seconds:.0f} s")
         rows = [
             [
                 clean(e.move.source),
@@ -153,11 +153,11 @@ def _text(result: ReshardResult) -> str:
         audit = result.probed.audit
         lines.append(
             f"a client's longest pause was {result.probed.window_ms:.0f} ms; "
-            f"of {audit.acknowledged} writes {audit.lost} were lost"
+            f"{audit.lost} of {audit.acknowledged} writes were lost"
         )
     if moves.duplicate_keys:
         lines.append(
-            f"{moves.duplicate_keys} keys existed in both shards: the owner's value was kept, and both values "
+            f"{moves.duplicate_keys} keys existed in both shards: the value in the slot's owner was kept, and both values "
             f"are saved in {moves.duplicates_file}"
         )
     lines += [clean(c.failure) for c in result.checks if not c.ok]

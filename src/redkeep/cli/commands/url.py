@@ -22,7 +22,7 @@ def url(
         help="Redis user in the URLs: 'app' for applications, 'admin' for administration, or 'watch' for monitoring.",
     ),
     reveal: bool = typer.Option(
-        False, "--reveal", help="Show the password. Default: the URLs have the word PASSWORD in its place."
+        False, "--reveal", help="Show the password. Default: the URLs show the word PASSWORD instead."
     ),
     file: FileOption = DEFAULT_FILE,
     json: JsonOption = False,

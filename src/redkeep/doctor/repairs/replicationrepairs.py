@@ -1,4 +1,4 @@
-"""Repairs of replication: the logins of replicas and Sentinels, and a ``replicaof`` that is not saved."""
+"""Replication repairs: the logins (user and password) of replicas and Sentinels, and a ``replicaof`` that is not saved."""
 
 from __future__ import annotations
 
@@ -17,15 +17,15 @@ from redkeep.doctor.rulehelpers.settingdifferences import setting_differences
 from redkeep.model.checkup import Node
 
 
-def log_in_to_next_primary(primary: Node, inputs: RepairInput) -> Repairs:
-    """Gives a primary a login that its replicas accept. It needs that login when it is a replica after a failover."""
+def repair_primary_login(primary: Node, inputs: RepairInput) -> Repairs:
+    """Gives a primary a login that its replicas accept. It needs the login after a failover, as a replica."""
     replicas = [node for node, _ in inputs.checkup.replicas_of(primary)]
     if change := _change_login(inputs, primary, replicas, accepted_by=replicas):
         why = "let it log in to the next primary, with the login that its replicas use"
         yield Repair("primary-cannot-rejoin", primary.name, why, *change)
 
 
-def log_in_to_primary(replica: Node, primary: Node, inputs: RepairInput) -> Repairs:
+def repair_replica_login(replica: Node, primary: Node, inputs: RepairInput) -> Repairs:
     replicas = [node for node, _ in inputs.checkup.replicas_of(primary)]
     if change := _change_login(inputs, replica, replicas, accepted_by=[primary]):
         confirmation = None if replica.cluster else LinkUp(replica.name, primary.name)
@@ -36,7 +36,7 @@ def log_in_to_primary(replica: Node, primary: Node, inputs: RepairInput) -> Repa
 def _change_login(
     inputs: RepairInput, node: Node, replicas: list[Node], accepted_by: list[Node]
 ) -> tuple[tuple[ServerCommand, ...], str] | None:
-    """Returns ``config_set`` for a login that all servers in ``accepted_by`` accept, or ``None``.
+    """Returns the result of ``config_set`` that gives ``node`` a login which all of ``accepted_by`` accept, or ``None``.
 
     It tries the logins of the ``replicas`` first, then the login that the user gave.
     """
@@ -57,7 +57,7 @@ def _change_login(
     return None
 
 
-def log_in_sentinel(refused: RefusedSentinel, inputs: RepairInput) -> Repairs:
+def repair_sentinel_login(refused: RefusedSentinel, inputs: RepairInput) -> Repairs:
     if inputs.given_password_accepted_by(refused.server) and inputs.trusts(refused.sentinel):
         command: ServerCommand = ("SENTINEL", "SET", refused.name, "auth-pass", Secret("given"))
         why = f"let it log in to the servers of {refused.name}"
@@ -67,7 +67,7 @@ def log_in_sentinel(refused: RefusedSentinel, inputs: RepairInput) -> Repairs:
 def save_replicaof(node: Node, inputs: RepairInput) -> Repairs:
     """Saves a replica's role with CONFIG REWRITE, if its primary is trusted (``RepairInput.trusts``).
 
-    That command saves all settings, so it runs only if no other setting differs from the configuration file.
+    CONFIG REWRITE saves all settings, so it runs only if no other setting differs from the configuration file.
     """
     view, primary = node.live_view, inputs.checkup.primary_of(node)
     if (

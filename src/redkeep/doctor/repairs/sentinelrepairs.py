@@ -14,7 +14,7 @@ from redkeep.doctor.repairs.repair import (
     Word,
 )
 from redkeep.doctor.rulehelpers.addresses import reachable_address
-from redkeep.doctor.rulehelpers.dataloss import may_come_back, reset_risk
+from redkeep.doctor.rulehelpers.dataloss import might_come_back, reset_risk
 from redkeep.doctor.rulehelpers.logins import sentinel_setting
 from redkeep.doctor.rulehelpers.sentinelfixes import ENTRY_SETTINGS
 from redkeep.doctor.rulehelpers.sentinelgroups import MIN_SENTINELS, SentinelGroup, peer_node, stale_peers
@@ -99,7 +99,7 @@ def _needs_reset(checkup: Checkup, entry: SentinelEntry) -> bool:
     return any(
         kind == "Sentinel"
         or primary is None
-        or not (_would_reappear(checkup, entry, primary, peer) or may_come_back(checkup, peer))
+        or not (_would_reappear(checkup, entry, primary, peer) or might_come_back(checkup, peer))
         for kind, peer, _ in stale_peers(checkup, entry)
     )
 

@@ -13,7 +13,6 @@ from redkeep.model.topology import SentinelEntry, SentinelPeer
 
 
 def forget_risk(cluster: Cluster, node_id: str) -> str:
-    """Returns why CLUSTER FORGET of this node is unsafe."""
     lines = [line for line, _ in cluster.reports_by_id.get(node_id, [])]
     if node_id in cluster.members_by_id:
         return "it is up"
@@ -22,17 +21,17 @@ def forget_risk(cluster: Cluster, node_id: str) -> str:
     if node_id in cluster.replicated_ids:
         return "it has replicas"
     if any("" in slot_map.owners for slot_map in cluster.slot_maps):
-        return "some slots have no owner, and it may hold their keys"
+        return "some slots have no owner, and it might hold their keys"
     for primary_id in {line.primary_id for line in lines} - {""}:
         if not any(
             node.role == "primary" and node.keys for node in cluster.members_by_id.get(primary_id, [])
         ):
-            return "its primary is down or has no keys, so this may be the last copy"
+            return "its primary is down or has no keys, so it might have the last copy of the data"
     return ""
 
 
 def newest_copy(replicas: Iterable[Node]) -> Node | None:
-    """Returns the replica with the newest data, but never one that started empty and has not reached its primary since.
+    """Returns the replica with the newest data, but never an empty one that has not connected to its primary yet.
 
     A replica with keys is preferred even if its offset is lower, because a server has no offset after it has loaded
     an append-only file.
@@ -46,7 +45,7 @@ def newest_copy(replicas: Iterable[Node]) -> Node | None:
 
 
 def replicaof_risk(node: Node, primary: Node) -> str:
-    """Returns why ``node`` may lose data if it becomes a replica of ``primary``."""
+    """Returns why ``node`` might lose data if it becomes a replica of ``primary``."""
     if node.live_view is None or primary.live_view is None:
         return "the key count of at least one server is unknown"
     if not node.keys or _has_all_writes(primary, node):
@@ -77,16 +76,16 @@ def _has_all_writes(primary: Node, node: Node) -> bool:
 def meet_risk(node: Node) -> str:
     """Returns why CLUSTER MEET between this node and a Cluster that does not list it is unsafe."""
     if node.cluster is None:
-        return "it could not be asked"
+        return "its Cluster state could not be read"
     if others := len(node.cluster.nodes) - 1:
-        return f"it knows {others} other nodes, and both Clusters would become one"
+        return f"it is in a Cluster with {others} other nodes, and the two Clusters would merge"
     if node.keys:
         return f"it has {node.keys} keys, and would delete the keys in slots that other nodes own"
     return ""
 
 
 def contested_slots(cluster: Cluster, node_id: str) -> int:
-    """Counts the slots that this node claims and other views assign to another node. One side will lose those keys."""
+    """Counts the slots that this node claims but other nodes assign differently. One owner will lose its keys."""
     claimed = {
         s for _, view in cluster.members if view.my_id == node_id for part in view.me.slots for s in part
     }
@@ -100,12 +99,12 @@ def reset_risk(checkup: Checkup, entry: SentinelEntry) -> str:
     """
     if entry.flags & {"s_down", "o_down", "failover_in_progress"}:
         return "the primary is down, and its replicas can only be found through it"
-    down = [str(peer.address) for peer in entry.replica_details if may_come_back(checkup, peer)]
+    down = [str(peer.address) for peer in entry.replica_details if might_come_back(checkup, peer)]
     return f"{', '.join(down)} would come back as a second primary" if down else ""
 
 
-def may_come_back(checkup: Checkup, replica: SentinelPeer) -> bool:
-    """Whether the replica is down and may start again at this address. That is not so if it runs at another address."""
+def might_come_back(checkup: Checkup, replica: SentinelPeer) -> bool:
+    """Whether the replica is down and might start again at this address. False if it runs at another address."""
     node, visit = checkup.at(replica.address), checkup.visits.get(replica.address)
-    silent = (node is None or node.live_view is None) and (visit is None or not visit.connects)
-    return silent and "s_down" in replica.flags and checkup.by_id(replica.run_id) is None
+    unreachable = (node is None or node.live_view is None) and (visit is None or not visit.connects)
+    return unreachable and "s_down" in replica.flags and checkup.by_id(replica.run_id) is None

@@ -1,9 +1,9 @@
-"""The doctor's rules: pure functions from an observation to findings.
+"""The rules of ``redkeep check``: pure functions that turn what was observed into findings.
 
 Each file of this folder has the rules on one subject. Code that rules share is in ``doctor/rulehelpers``.
 
-A new rule is a function in any file of this folder, a page ``pages/en/RULE.md`` and a test. Users write its ID into
-their deployment files, so the ID must not change::
+A new rule is a function in any file of this folder, a page ``pages/en/RULE.md`` and a test. Users write rule IDs into
+their deployment files, so an ID must never change::
 
     @rule("keepalive-off", "warning", needs=("config",))
     def keepalive_off(checkup: Checkup) -> Iterator[FindingDraft]:
@@ -17,16 +17,16 @@ their deployment files, so the ID must not change::
                 )
 
 The finding takes its explanation from the first paragraph of "What it means" on that page. Many nodes with the same
-problem are one finding: group them with ``by_key``, and list them with ``listed``. If the deployment file can accept
-the risk, add the reason to rulehelpers/acceptedrisks.py.
+problem are one finding: group them with ``by_key``, and list them with ``listed``. If a choice in the deployment file
+makes the risk acceptable, add the reason to rulehelpers/acceptedrisks.py.
 
 ``checkup.spec`` is set only if Redkeep manages the deployment. The fix is then usually ``redkeep apply``.
 
 Rules do no I/O. ``Checkup`` (model/checkup.py) has everything that was observed. To observe more, extend
 observe/discovery.py or wire/nodedetails.py.
 
-A rule's test (tests/live/doctor/test_rules_*.py) makes the mistake on real servers (tests/live/deployments.py has the usual
-deployments), checks the finding, applies its fix, and checks that the finding is gone::
+A rule's test (tests/live/doctor/test_rules_*.py) causes the problem on real servers (see tests/live/deployments.py),
+checks the finding, applies its fix, and checks that the finding is gone::
 
     with running(binary, tmp_path / "a", "tcp-keepalive 0\\n") as server:
         finding = doctor(server).only("keepalive-off")
@@ -58,7 +58,7 @@ if TYPE_CHECKING:
     from redkeep.model.deploymentfile.spec import Spec
 
 
-for _module in iter_modules(__path__):  # each registers its rules
+for _module in iter_modules(__path__):  # importing a module registers its rules
     import_module(f"{__name__}.{_module.name}")
 
 #: Rules whose errors already affect applications or lose data, the worst first. They are listed before all others.
@@ -103,15 +103,13 @@ _RULES_DURING_MIGRATION = (
 
 
 class CheckResult(Value):
-    """The result of a check."""
-
     report: Report
     #: the numbers of servers and Sentinels that were found
     servers: int
     sentinels: int
     #: findings that the deployment file suppresses, each with the reason
     suppressed: tuple[tuple[Finding, str], ...] = ()
-    #: the hosts from which connections were tested
+    #: the hosts from which connections were tested; "here" is this computer
     vantages: tuple[str, ...] = ("here",)
     #: errors from connecting to the hosts that the user gave
     failed: tuple[RedkeepError, ...] = ()
@@ -140,24 +138,24 @@ def run_rules(checkup: Checkup, adopted_spec: Spec | None = None) -> CheckResult
     reshaped = checkup.migration is not None and checkup.migration.reshaped
     rules = [RULES[name] for name in (_RULES_DURING_MIGRATION if reshaped else RULES)]
     findings = [finding for rule in rules for finding in _run_rule(rule, checkup)]
-    kept, suppressed = [], []
+    reported, suppressed = [], []
     for finding in with_causes(checkup, [*findings, *not_checked(checkup, rules)]):
         of_this_rule = (s for s in (spec.suppress if spec else ()) if s.rule == finding.rule)
         if suppression := next((s for s in of_this_rule if fnmatchcase(finding.subject, s.subject)), None):
             suppressed.append((finding, suppression.because))
         else:
-            kept.append(finding)
-    report = Report(checkup.target, tuple(sorted(kept, key=_importance)))
+            reported.append(finding)
+    report = Report(checkup.target, tuple(sorted(reported, key=_sort_key)))
     sentinels = len(sentinel_nodes(checkup))
     servers = len(checkup.nodes) - sentinels
-    password = not checkup.spec and any(visit.login == "ok" for visit in checkup.visits.values())
+    needs_password = not checkup.spec and any(visit.login == "ok" for visit in checkup.visits.values())
     return CheckResult(
-        report, servers, sentinels, tuple(suppressed), tuple(checkup.vantages), needs_password=password
+        report, servers, sentinels, tuple(suppressed), tuple(checkup.vantages), needs_password=needs_password
     )
 
 
-def _importance(finding: Finding) -> tuple[int, bool, int, str, str]:
-    """The sort key of findings. Within each severity, causes come before their effects."""
+def _sort_key(finding: Finding) -> tuple[int, bool, int, str, str]:
+    """Within each severity, causes come before their effects."""
     order = (*URGENT, "any other rule", *_PLACEMENT_RULES)
     place = order.index(finding.rule) if finding.rule in order else len(URGENT)
     severity = ("error", "warning", "info").index(finding.severity)
@@ -165,7 +163,7 @@ def _importance(finding: Finding) -> tuple[int, bool, int, str, str]:
 
 
 def _run_rule(rule: Rule, checkup: Checkup) -> list[Finding]:
-    """Runs one rule. If it fails on an unexpected reply, that is reported as ``not-checked``, and other rules go on."""
+    """Runs one rule. If an unexpected reply makes it raise an error, returns a ``not-checked`` finding instead."""
     try:
         drafts = list(rule.check(checkup))
     except (ValueError, ArithmeticError, LookupError, TypeError, AttributeError) as error:

@@ -27,22 +27,22 @@ _NEEDS: dict[Need, tuple[str, str]] = {
     ),
     "latency": ("LATENCY LATEST", "use a user with +latency|latest"),
     "vantage": (
-        "connections from where clients are",
-        "run the check there, or name a host with --from USER@HOST",
+        "connections from the clients' hosts",
+        "run the check on such a host, or specify one with --from USER@HOST",
     ),
-    "host": ("the host", "name its login with --ssh USER@HOST, or run the check there"),
+    "host": ("the host", "add --ssh USER@HOST, or run the check on that host"),
     "process": (
         "the server's process",
-        "name the login of its host with --ssh USER@HOST, or run the check there as root",
+        "add --ssh USER@HOST for its host, or run the check there as root",
     ),
     "restart": (
         "the server's restart policy",
-        "check by hand: docker inspect -f '{{.HostConfig.RestartPolicy.Name}}' CONTAINER; always and unless-stopped "
-        "restart the server at once, no and on-failure may leave it down",
+        "check by hand: docker inspect -f '{{.HostConfig.RestartPolicy.Name}}' CONTAINER; 'always' and 'unless-stopped' "
+        "restart the server at once, 'no' and 'on-failure' might leave it down",
     ),
     "file": (
         "the server's configuration file",
-        "name the login of its host with --ssh USER@HOST (root, or sudo without a password), or run the check there as root",
+        "add --ssh USER@HOST for its host (root, or sudo without a password), or run the check there as root",
     ),
 }
 
@@ -54,7 +54,7 @@ def not_checked(checkup: Checkup, rules: Sequence[Rule]) -> Iterator[Finding]:
         if isinstance(node.view, Unreachable)
     )
     for reason, names in unreachable.items():
-        why = "These nodes are only known from what others report. They were not checked."
+        why = "These nodes are known only from the replies of other nodes. They were not checked."
         yield Finding(
             NOT_CHECKED, "info", listed(names), reason, why, _unreachable_fix(reason), about=frozenset(names)
         )
@@ -63,7 +63,7 @@ def not_checked(checkup: Checkup, rules: Sequence[Rule]) -> Iterator[Finding]:
             NOT_CHECKED,
             "info",
             "deployment",
-            f"nodes list {checkup.unqueried} more addresses; only {len(checkup.visits)} were asked",
+            f"{len(checkup.visits)} addresses were queried, and the nodes list {checkup.unqueried} more addresses",
             "No deployment is that large: a node lists false addresses. The remaining addresses were not checked.",
             "see what the nodes list: CLUSTER NODES, INFO replication, SENTINEL REPLICAS",
         )
@@ -133,7 +133,7 @@ def _why_missing(checkup: Checkup, node: Node, need: Need) -> str:
 def _why_missing_on_host(checkup: Checkup, node: Node, need: Need) -> str:
     host = checkup.hosts.get(node.host)
     if host is None:
-        return "no access: it is not this computer, and --ssh does not name it"
+        return "no access: the host is not this computer, and was not given with --ssh"
     if isinstance(host.facts, Unreachable):
         return host.facts.reason
     if need == "process" and node.live_view and node.process is None:

@@ -13,7 +13,7 @@ from redkeep.model.finding import Command, by_key, listed
 from redkeep.model.sizes import human
 from redkeep.planning.placing.preflight import clock_skew
 
-#: Minimum swap use of a server to report. A smaller amount is usually pages that it never needs again.
+#: Minimum swap use of a server to report. Less is usually memory that the server never needs again.
 _MIN_SWAP_BYTES = 4 * 1024**2
 #: The default of maxclients, and the number of file descriptors that a server reserves for itself.
 _MAXCLIENTS, _RESERVED_FDS = 10_000, 32
@@ -35,13 +35,12 @@ def overcommit(checkup: Checkup) -> Iterator[FindingDraft]:
 
 @rule("transparent-huge-pages", "warning", needs=("host",))
 def transparent_huge_pages(checkup: Checkup) -> Iterator[FindingDraft]:
-    def opts_out(node: Node) -> bool:
-        """Servers can switch huge pages off for themselves."""
+    def disables_huge_pages(node: Node) -> bool:
         return bool(node.process and node.process.huge_pages is False) or node.setting("disable-thp") == "yes"
 
     name, file = "transparent_hugepage", "/sys/kernel/mm/transparent_hugepage/enabled"
     enabled = [host for host in inspected_hosts(checkup) if host.facts.kernel.get(name) == "always"]
-    affected = [host for host in enabled if not all(opts_out(node) for node, _ in host.servers)]
+    affected = [host for host in enabled if not all(disables_huge_pages(node) for node, _ in host.servers)]
     script = f"echo madvise >{file}; echo w {file} - - - - madvise >/etc/tmpfiles.d/redkeep-check.conf"
     yield from _kernel_findings(checkup, name, file, affected, script, f"then {RESTART_ORDER}")
 
@@ -49,7 +48,7 @@ def transparent_huge_pages(checkup: Checkup) -> Iterator[FindingDraft]:
 def _kernel_findings(
     checkup: Checkup, name: str, file: str, affected: list[InspectedHost], script: str, next_step: str = ""
 ) -> Iterator[FindingDraft]:
-    """Reports the kernel setting ``name`` on the ``affected`` hosts. It was read from ``file``, and ``script`` sets it."""
+    """Reports the kernel setting ``name`` on the ``affected`` hosts. ``file`` holds its value; ``script`` corrects it."""
     groups = by_key(
         ((host.facts.kernel[name], host.facts.root and f"{name}:read-only" in host.facts.kernel), host)
         for host in affected
@@ -87,7 +86,9 @@ def listen_backlog(checkup: Checkup) -> Iterator[FindingDraft]:
         if capped:
             largest = max(wanted.values())
             script = f"sysctl -q -w {name}={largest}; echo {name} = {largest} >/etc/sysctl.d/90-redkeep-check-backlog.conf"
-            next_step = f"then {RESTART_ORDER}. Or write tcp-backlog {limit} into their files"
+            next_step = (
+                f"then {RESTART_ORDER}. Or set tcp-backlog {limit} in the servers' configuration files"
+            )
             yield FindingDraft(
                 host.name,
                 f"{name} {limit} (/proc/sys/net/core/somaxconn), and tcp-backlog {largest} of {listed(capped)} (CONFIG GET)",
@@ -100,15 +101,17 @@ def listen_backlog(checkup: Checkup) -> Iterator[FindingDraft]:
 def file_limit(checkup: Checkup) -> Iterator[FindingDraft]:
     groups: dict[tuple[int, int, int], list[Node]] = defaultdict(list)
     for node, _ in checkup.servers:
-        process, running = node.process, number(node.setting("maxclients"), -1)
-        if process is None or process.open_files is None or running < 0:
+        process, actual = node.process, number(node.setting("maxclients"), -1)
+        if process is None or process.open_files is None or actual < 0:
             continue
         values = node.file_values("maxclients")
         wanted = number(values[-1], _MAXCLIENTS) if values else _MAXCLIENTS
-        if running < wanted and process.open_files < wanted + _RESERVED_FDS:
-            groups[process.open_files, running, wanted].append(node)
+        if actual < wanted and process.open_files < wanted + _RESERVED_FDS:
+            groups[process.open_files, actual, wanted].append(node)
     for (files, lowered, asked), nodes in groups.items():
-        unit = next((n.process.supervisor for n in nodes if n.process and n.process.supervisor), "its unit")
+        unit = next(
+            (n.process.supervisor for n in nodes if n.process and n.process.supervisor), "the systemd unit"
+        )
         yield FindingDraft(
             listed(nodes),
             f"{files} open files allowed (/proc/PID/limits), so maxclients is {lowered} (CONFIG GET) instead of {asked}",
@@ -121,11 +124,10 @@ def file_limit(checkup: Checkup) -> Iterator[FindingDraft]:
 def clocks(checkup: Checkup) -> Iterator[FindingDraft]:
     if skew := clock_skew({host.name: host.facts for host in inspected_hosts(checkup)}):
         fix = f"on {skew.fast} and {skew.slow}, use chrony or run:", Command("timedatectl set-ntp true")
-        yield FindingDraft(skew.fast, f"{skew} (date on both)", fix)
+        yield FindingDraft(skew.fast, f"{skew} (output of date on both hosts)", fix)
 
 
 def _as_root_fix(checkup: Checkup, hosts: Sequence[InspectedHost], script: str, next_step: str = "") -> Fix:
-    """Returns a fix that runs the script as root on these hosts."""
     command = HostCommand(script)
     command.hosts = hosts
     by_apply = "redkeep apply does this; by hand, " if checkup.spec and not checkup.spec.is_local else ""

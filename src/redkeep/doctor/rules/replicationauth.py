@@ -7,9 +7,9 @@ from collections.abc import Iterator
 from functools import partial
 
 from redkeep.doctor.repairs.replicationrepairs import (
-    log_in_sentinel,
-    log_in_to_next_primary,
-    log_in_to_primary,
+    repair_primary_login,
+    repair_replica_login,
+    repair_sentinel_login,
 )
 from redkeep.doctor.rulehelpers.commands import cli, save_role_commands, set_now, set_on_each, user_of_check
 from redkeep.doctor.rulehelpers.logins import (
@@ -51,7 +51,7 @@ def primary_cannot_rejoin(checkup: Checkup) -> Iterator[FindingDraft]:
             listed(primaries),
             f"{login_text} (CONFIG GET masterauth); {refused_by}: {reason}",
             _login_fix(checkup, primaries, reason),
-            repairs=[partial(log_in_to_next_primary, primary) for primary in primaries],
+            repairs=[partial(repair_primary_login, primary) for primary in primaries],
         )
 
 
@@ -98,7 +98,7 @@ def replication_auth(checkup: Checkup) -> Iterator[FindingDraft]:
             f"{login_text} (CONFIG GET masterauth); its primary {listed(p for _, p in pairs)}: {reason}; {state}",
             _login_fix(checkup, nodes, reason),
             about=nodes,
-            repairs=[partial(log_in_to_primary, node, primary) for node, primary in pairs],
+            repairs=[partial(repair_replica_login, node, primary) for node, primary in pairs],
         )
     refusals = list(refused_sentinels(checkup))
     reported: list[Node] = []
@@ -112,7 +112,7 @@ def replication_auth(checkup: Checkup) -> Iterator[FindingDraft]:
                 f"{listed(replicas)} refused the primary's password (WRONGPASS)",
                 _copy_password_fix(checkup, primary, replicas),
                 about=shard,
-                repairs=[partial(log_in_sentinel, r) for r in refusals if r.server in shard],
+                repairs=[partial(repair_sentinel_login, r) for r in refusals if r.server in shard],
             )
     for same_primary in by_key((r.name, r) for r in refusals if r.server not in reported).values():
         yield _refused_sentinels_finding(checkup, same_primary)
@@ -172,5 +172,5 @@ def _refused_sentinels_finding(checkup: Checkup, refusals: list[RefusedSentinel]
         why="Sentinels that cannot log in regard healthy servers as down. They start needless failovers, or their votes "
         "are missing when a failover is needed.",
         about=sentinels,
-        repairs=[partial(log_in_sentinel, r) for r in refusals],
+        repairs=[partial(repair_sentinel_login, r) for r in refusals],
     )

@@ -8,7 +8,7 @@ from functools import partial
 
 from redkeep.doctor.repairs.sentinelrepairs import reset_sentinel
 from redkeep.doctor.rulehelpers.commands import cli, explain_command
-from redkeep.doctor.rulehelpers.dataloss import may_come_back, replicaof_risk, reset_risk
+from redkeep.doctor.rulehelpers.dataloss import might_come_back, replicaof_risk, reset_risk
 from redkeep.doctor.rulehelpers.logins import sentinel_setting
 from redkeep.doctor.rulehelpers.registry import FindingDraft, Fix, rule
 from redkeep.doctor.rulehelpers.sentinelfixes import monitor_fix, quorum_fix, reset_fix, sentinel_set
@@ -236,7 +236,7 @@ def _stale_peer_fix(checkup: Checkup, kind: str, address: Address, entries: list
         advice = "this starts the node if it belongs to the deployment, and otherwise removes it from the Sentinels' lists:"
         return advice, Command("redkeep apply")
     replicas = [peer for _, entry in entries for peer in entry.replica_details if peer.address == address]
-    if kind == "replica" and any(may_come_back(checkup, peer) for peer in replicas):
+    if kind == "replica" and any(might_come_back(checkup, peer) for peer in replicas):
         advice = f"{start_advice(checkup, [address])}. If it is gone for good:"
         return advice, explain_command("sentinel-ghost")
     if risk := next((r for _, entry in entries if (r := reset_risk(checkup, entry))), ""):

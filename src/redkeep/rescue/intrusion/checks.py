@@ -28,9 +28,9 @@ def find_signs(scan: DiskScan, report: dict[str, Any]) -> list[dict[str, Any]]:
         *traces.suspicious_accounts(scan, users),
         *traces.setuid_programs(scan),
         *traces.programs_in_tmp(scan, report["containers"]),
-        *openports.redis_files(report["redis"]["files"], redis_configs),
+        *openports.redis_file_signs(report["redis"]["files"], redis_configs),
         *openports.containers_with_host_access(report["containers"]),
-        *openports.redis_configurations(redis_configs),
+        *openports.redis_config_signs(redis_configs),
         *traces.ransom_notes(scan, report["databases"]),
         *traces.wiped_logs(scan, users),
     ]
@@ -42,8 +42,8 @@ def find_signs(scan: DiskScan, report: dict[str, Any]) -> list[dict[str, Any]]:
         signs += traces.ssh_keys(scan, users)
     if broken_into:
         signs += autostart.local_services(scan, services)
-    signs += openports.open_redis(redis_configs, broken_into)
-    signs += openports.open_docker(scan, services, broken_into)
+    signs += openports.open_redis_signs(redis_configs, broken_into)
+    signs += openports.open_docker_signs(scan, services, broken_into)
     signs += traces.system_settings(scan)
     scan.not_looked_at += _NOT_CHECKED
     scan.mark_to_extract(*dict.fromkeys(sign.path for sign in signs))

@@ -1,7 +1,7 @@
 """Finds signs of an attack through an open Redis port or Docker API.
 
 An open port alone is a warning. If other signs show an intrusion (``broken_into``), it is an error: the intruder
-probably came in there.
+probably used that port.
 """
 
 from __future__ import annotations
@@ -33,9 +33,9 @@ def containers_with_host_access(containers: list[dict[str, Any]]) -> Iterator[Si
             yield Sign("container", to_bytes(container["configuration"]), what)
 
 
-def open_docker(scan: DiskScan, services: list[dict[str, Any]], broken_into: bool) -> Iterator[Sign]:
+def open_docker_signs(scan: DiskScan, services: list[dict[str, Any]], broken_into: bool) -> Iterator[Sign]:
     """Reports a Docker API without TLS. Checks the key ``hosts`` in daemon.json, and dockerd's option ``-H``."""
-    settings = []  # the path of a file, and a text from it that may contain the address
+    settings = []  # the path of a file, and a text from it that might contain the address
     try:
         daemon = json.loads(scan.text(_DAEMON_JSON) or "{}")
         if not daemon.get("tlsverify"):
@@ -47,7 +47,7 @@ def open_docker(scan: DiskScan, services: list[dict[str, Any]], broken_into: boo
             settings.append((to_bytes(service["file"]), service["runs"]))
     for path, text in settings:
         if address := _REMOTE_LISTENER.search(text):
-            why = f"This is a likely way in. {RULES['docker-api'][1]}"
+            why = f"The intruder might have entered here. {RULES['docker-api'][1]}"
             sign = Sign("docker-api", path, f"the Docker API listens on {address[0]} without TLS")
             yield replace(sign, severity="error", why=why) if broken_into else sign
 
@@ -56,7 +56,7 @@ def open_docker(scan: DiskScan, services: list[dict[str, Any]], broken_into: boo
 _MODULE_DIRS = ("/usr/", "/opt/", "/snap/", "/www/server/")
 
 
-def redis_files(files: list[dict[str, Any]], configs: list[dict[str, Any]]) -> Iterator[Sign]:
+def redis_file_signs(files: list[dict[str, Any]], configs: list[dict[str, Any]]) -> Iterator[Sign]:
     """Reports data files in suspicious directories, keys that an intruder may have written, and flushes.
 
     ``files`` and ``configs`` come from ``inspection/redis.py``.
@@ -65,7 +65,7 @@ def redis_files(files: list[dict[str, Any]], configs: list[dict[str, Any]]) -> I
     for file in files:
         path = to_bytes(file["path"])
         if file["strange_place"]:
-            what = f"a file of Redis among cron jobs, SSH keys, start scripts or web pages ({file['bytes']} bytes)"
+            what = f"a Redis data file among cron jobs, SSH keys, start scripts or web pages ({file['bytes']} bytes)"
             yield Sign("redis-file", path, what)
         suspects = file.get("suspects", [])
         emptied = (file["keys"] or 0) <= len(suspects)  # only suspicious keys are left
@@ -83,7 +83,7 @@ def redis_files(files: list[dict[str, Any]], configs: list[dict[str, Any]]) -> I
             yield Sign("redis-flush", path, what)
 
 
-def redis_configurations(configs: list[dict[str, Any]]) -> Iterator[Sign]:
+def redis_config_signs(configs: list[dict[str, Any]]) -> Iterator[Sign]:
     for config in configs:
         path = to_bytes(config["path"])
         if in_suspicious_dir(to_bytes(config["dir"])):
@@ -97,9 +97,9 @@ def redis_configurations(configs: list[dict[str, Any]]) -> Iterator[Sign]:
                 yield Sign("redis-primary", path, f"{key} {value}")
 
 
-def open_redis(configs: list[dict[str, Any]], broken_into: bool) -> Iterator[Sign]:
+def open_redis_signs(configs: list[dict[str, Any]], broken_into: bool) -> Iterator[Sign]:
     for config in configs:
         if config["open"]:
-            why = f"This is the likely way in. {RULES['open-redis'][1]}"
+            why = f"The intruder probably entered here. {RULES['open-redis'][1]}"
             sign = Sign("open-redis", to_bytes(config["path"]), config["open"])
             yield replace(sign, severity="error", why=why) if broken_into else sign

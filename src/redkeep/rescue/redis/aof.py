@@ -15,7 +15,7 @@ from typing import Any
 
 from redkeep.model.commands import commands_in
 from redkeep.rescue.disk.tree import CHUNK, Content, chunks, text_of
-from redkeep.rescue.redis.rdb import TOO_LONG, RdbRecord
+from redkeep.rescue.redis.rdb import COUNT_TIMED_OUT, RdbRecord
 from redkeep.rescue.redis.reader import Reader, UnexpectedEnd
 from redkeep.rescue.redis.suspects import Suspect, add_suspect
 
@@ -220,7 +220,7 @@ class AofReader:
                 if self.summary.commands % 4096 == 0:
                     self.on_progress(end)
                     if time.monotonic() > deadline:
-                        self.summary.problem = TOO_LONG
+                        self.summary.problem = COUNT_TIMED_OUT
                         return
             if not state.problem:
                 break

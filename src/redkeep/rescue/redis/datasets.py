@@ -1,7 +1,7 @@
-"""Groups the Redis files on an old server's disk into data sets, and chooses the one with the owner's data.
+"""Groups the Redis files on an old host's disk into data sets, and chooses the one with the user's real data.
 
-The number of keys decides, not the configuration. An intruder changes the settings ``dir`` and ``dbfilename`` (with
-CONFIG SET and CONFIG REWRITE), while the owner's file stays in place. Keys that an intruder seems to have written are
+It chooses by the number of keys, not by the configuration: an intruder changes ``dir`` and ``dbfilename`` (with
+CONFIG SET and CONFIG REWRITE), while the user's file stays in place. Keys that an intruder seems to have written are
 not counted.
 """
 
@@ -39,7 +39,7 @@ class DataSet:
     #: "rdb" or "aof"
     kind: str
     keys: int = 0
-    #: false if the data set may have more keys than were counted
+    #: whether all keys were counted
     whole: bool = True
     #: the largest number of keys that one FLUSHALL or FLUSHDB removed; an append-only file still has these keys
     before_flush: int = 0
@@ -58,12 +58,12 @@ class DataSet:
 
     @property
     def recoverable(self) -> int:
-        """The number of the owner's keys that can be recovered."""
+        """The number of the user's keys that can be recovered."""
         return max(self.keys, self.before_flush)
 
     @property
     def flushed(self) -> bool:
-        """Whether one flush removed more keys than the data set has at its end."""
+        """Whether one flush removed more keys than the data set has after its last command."""
         return self.before_flush > self.keys
 
     @property
@@ -80,10 +80,9 @@ class DataSet:
 
 
 def choose(datasets: Iterable[DataSet]) -> list[DataSet]:
-    """Returns the data set with the most keys, followed by the alternatives that the user must decide on.
+    """Returns the data set with the most keys, followed by the alternatives that the user must choose from.
 
     The alternatives are newer data sets with fewer keys, and data sets whose keys could not all be counted.
-
     Among data sets with the same number of keys, one in a normal directory wins, then one that a configuration file
     refers to, then the newest.
     """
@@ -105,10 +104,10 @@ def choose(datasets: Iterable[DataSet]) -> list[DataSet]:
 
 
 def default_dataset(datasets: Sequence[DataSet], where: str) -> DataSet:
-    """Returns the owner's data set when no path is given. Raises ``UsageError`` if the user must choose."""
+    """Returns the user's data set when no path is given. Raises ``UsageError`` if the user must choose."""
     if not datasets:
         hint = "redkeep rescue inspect shows what is on the disk. To use a specific file: redkeep rescue redis SOURCE /PATH"
-        raise UsageError("no data of Redis or Valkey there", where=where, next=hint)
+        raise UsageError("no data of Redis or Valkey was found", where=where, next=hint)
     chosen = choose(datasets)
     configurations = {d.configuration for d in datasets if d.recoverable and not d.strange_place} - {""}
     if len(configurations) > 1:  # the disk has the data of several servers
@@ -116,7 +115,7 @@ def default_dataset(datasets: Sequence[DataSet], where: str) -> DataSet:
     if len(chosen) > 1:
         titles = ", ".join(d.title for d in chosen[:9])
         raise UsageError(
-            f"data of {len(chosen)} servers or points in time: {titles}",
+            f"found {len(chosen)} data sets, from different servers or times: {titles}",
             where=where,
             next=f"choose one, for example: redkeep rescue redis {quote(where)} {quote(chosen[0].path)}",
         )
@@ -124,12 +123,11 @@ def default_dataset(datasets: Sequence[DataSet], where: str) -> DataSet:
 
 
 #: A line of a manifest (Redis 7.0, aof.c), such as ``file appendonly.aof.1.base.rdb seq 1 type b``. The type is ``b``
-#: for the base file, ``i`` for an increment, and ``h`` for a file that is no longer used.
+#: for the base file, ``i`` for an incremental file, and ``h`` for a file that is no longer used.
 _MANIFEST_LINE = re.compile(
     r"file (?P<name>\"(?:[^\"\\]|\\.)*\"|\S+) seq (?P<seq>\d+) type (?P<type>[bhi])\b.*"
 )
-#: The name of one part of an append-only file.
-_PART = re.compile(rb"(?P<stem>.+)\.(?P<seq>\d+)\.(?P<type>base\.rdb|base\.aof|incr\.aof)")
+_AOF_PART_NAME = re.compile(rb"(?P<stem>.+)\.(?P<seq>\d+)\.(?P<type>base\.rdb|base\.aof|incr\.aof)")
 _MAX_PARTS = 10_000
 
 
@@ -143,7 +141,7 @@ def _dataset(kind: str, path: bytes, files: Iterable[bytes], notes: Iterable[str
 
 
 def is_redis_file(where: Path) -> bool:
-    """Whether the source is a single Redis file, for example from a backup, rather than a disk."""
+    """Whether ``where`` is a single Redis file, for example from a backup, rather than a disk."""
     try:
         with where.open("rb") as file:
             header = file.read(9)
@@ -160,12 +158,12 @@ def dataset_at(tree: Tree, path: bytes) -> DataSet:
     try:
         kind = tree.stat(path).kind
     except OSError as error:
-        raise UsageError(f"no such path there: {error_text(error)}", where=where, next=hint) from None
+        raise UsageError(f"no such path on the disk: {error_text(error)}", where=where, next=hint) from None
     if kind == "directory":
         datasets = list(_from_directory(tree, path))
         if len(datasets) > 1:
             paths = ", ".join(d.path for d in datasets[:8]) + (" ..." if len(datasets) > 8 else "")
-            what = f"data of {len(datasets)} servers or points in time"
+            what = f"found {len(datasets)} data sets, from different servers or times"
             raise UsageError(what, where=where, next=f"choose one: {paths}")
         return default_dataset(datasets, where)
     if path.endswith(b".manifest"):
@@ -181,20 +179,19 @@ def dataset_at(tree: Tree, path: bytes) -> DataSet:
         raise UnreadableData("the file is empty", where=where, next=hint)
     if append_only and (is_rdb(header) or is_aof(header)):
         note = "this is one part of a data set of several files; give the path of its manifest or directory to get all parts"
-        return _dataset("aof", path, [path], [note] if _is_part(path) else [])
+        return _dataset("aof", path, [path], [note] if _is_aof_part(path) else [])
     if is_rdb(header):
         return _dataset("rdb", path, [path])
     what = "neither an RDB nor an append-only file of Redis or Valkey"
     raise UnreadableData(what, where=where, next=f"{hint}; a compressed backup must be unpacked first")
 
 
-def _is_part(path: bytes) -> bool:
-    """Whether the file is named like a part of an append-only file."""
-    return bool(_PART.fullmatch(path.rpartition(b"/")[2]))
+def _is_aof_part(path: bytes) -> bool:
+    return bool(_AOF_PART_NAME.fullmatch(path.rpartition(b"/")[2]))
 
 
 def group_files(tree: Tree, paths: Sequence[bytes]) -> Iterator[DataSet]:
-    """Groups files into data sets, because an append-only file may have several parts.
+    """Groups files into data sets, because an append-only file can have several parts.
 
     The content of a single file is not read here, so it gets the kind "rdb" even if it is an append-only file.
     """
@@ -204,9 +201,9 @@ def group_files(tree: Tree, paths: Sequence[bytes]) -> Iterator[DataSet]:
     for path in manifests:
         with suppress(UnreadableData):  # none of the manifest's files exists
             datasets.append(_from_manifest(tree, path))
-    directories = {path.rpartition(b"/")[0] for path in ungrouped if _is_part(path)}
+    directories = {path.rpartition(b"/")[0] for path in ungrouped if _is_aof_part(path)}
     for directory in sorted(directories - {path.rpartition(b"/")[0] for path in manifests}):
-        if data := _without_manifest(tree, directory):
+        if data := _from_parts(tree, directory):
             datasets.append(data)
     for data in datasets:
         yield data
@@ -216,7 +213,7 @@ def group_files(tree: Tree, paths: Sequence[bytes]) -> Iterator[DataSet]:
 
 
 def is_aof_file(content: Content, path: bytes) -> bool:
-    """Whether the file is an append-only file. It may start like an RDB file, whose metadata then has ``aof-preamble``."""
+    """Also recognizes an append-only file that starts like an RDB file, by ``aof-preamble`` in its metadata."""
     header = content.read(0, 32)
     if path.endswith(b".aof") or is_aof(header):
         return True
@@ -226,7 +223,7 @@ def is_aof_file(content: Content, path: bytes) -> bool:
 def _from_directory(tree: Tree, directory: bytes) -> Iterator[DataSet]:
     """Yields the data sets in a server's directory.
 
-    Skips parts that the manifest does not list. A rewrite of the append-only file may leave such parts behind.
+    Skips parts that the manifest does not list. A rewrite of the append-only file can leave such parts behind.
     """
     places = [directory.rstrip(b"/"), directory.rstrip(b"/") + b"/appendonlydir"]
     paths = [place + b"/" + name for place in places for name in list_names(tree, place)]
@@ -235,7 +232,7 @@ def _from_directory(tree: Tree, directory: bytes) -> Iterator[DataSet]:
         has_parts = len(data.files) > 1 or data.path != text_of(data.files[0])
         if has_parts:
             yield data
-        elif not _is_part(data.files[0]):
+        elif not _is_aof_part(data.files[0]):
             yield dataset_at(tree, data.files[0])
 
 
@@ -255,7 +252,7 @@ def _from_manifest(tree: Tree, path: bytes) -> DataSet:
             continue
         name = to_bytes(match["name"].strip('"'))
         if b"/" in name or name in (b"", b".", b".."):
-            notes.append(f"a name in the manifest that leads elsewhere: {line[:80]}")
+            notes.append(f"ignored a path in the manifest that is not a plain file name: {line[:80]}")
         elif match["type"] == "b":
             base.append(directory + b"/" + name)
         elif match["type"] == "i":
@@ -266,18 +263,18 @@ def _from_manifest(tree: Tree, path: bytes) -> DataSet:
     files = [f for f in files if f not in missing]
     if files:
         return _dataset("aof", path, files, notes)
-    if data := _without_manifest(tree, directory):
+    if data := _from_parts(tree, directory):
         return _dataset("aof", path, data.files, (*notes, *data.notes))
     where, hint = f"{tree.where}: {text_of(path)}", "give the path of the RDB file, if there is one"
     raise UnreadableData("none of the manifest's files exists", where=where, next=hint)
 
 
-def _without_manifest(tree: Tree, directory: bytes) -> DataSet | None:
-    """Builds a data set from parts without a manifest: the newest base, then the increments."""
+def _from_parts(tree: Tree, directory: bytes) -> DataSet | None:
+    """Builds a data set from parts without a manifest: the newest base file, then the incremental files."""
     bases: list[tuple[int, bytes]] = []
     increments: list[tuple[int, bytes]] = []
     for name in list_names(tree, directory):
-        if match := _PART.fullmatch(name):
+        if match := _AOF_PART_NAME.fullmatch(name):
             (increments if match["type"] == b"incr.aof" else bases).append((int(match["seq"]), name))
     files = [directory + b"/" + name for _, name in sorted(bases)[-1:] + sorted(increments)]
     note = "the manifest is missing or unusable; the files are read in the order of their numbers"

@@ -26,9 +26,9 @@ _HEADER = re.compile(rb"REDIS(\d{4})|VALKEY(\d{3})")
 #: Values up to this size are checked for suspicious content.
 _MAX_CHECKED_BYTES = 64 << 10
 _MAX_MODULES = 50
-#: The code of a longer script or function is skipped.
+#: Maximum size of a script or function whose code is read. Longer code is skipped.
 _MAX_SCRIPT_BYTES = 16 << 20
-#: A module ID consists of a name and a 10-bit version. The name has nine characters of 6 bits from this list (module.c).
+#: A module ID consists of a name and a 10-bit version. The name is nine 6-bit indexes into this list (module.c).
 _MODULE_NAME_CHARACTERS = "ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_"
 #: The highest value type that means the same in Redis and Valkey.
 _LAST_COMMON_TYPE = 21
@@ -57,14 +57,14 @@ _TYPE_STRING, _TYPE_MODULE = 0, 7
 #: A parsed layout. Each element is a function that skips one item, or a nested layout that repeats.
 ValueLayout = tuple[Any, ...]
 
-#: Opcodes (RDB_OPCODE_* in rdb.h). A byte below ``_SLOT_INFO`` in their place is a value type, and starts a key.
+#: Opcodes (RDB_OPCODE_* in rdb.h). A byte below ``_SLOT_INFO`` is not an opcode, but the value type of a key.
 _SLOT_INFO, _FUNCTION, _MODULE_AUX, _IDLE, _FREQUENCY, _AUX = 0xF4, 0xF5, 0xF7, 0xF8, 0xF9, 0xFA
 _RESIZE_DB, _EXPIRY_MS, _EXPIRY_SECONDS, _SELECT_DB, _EOF = 0xFB, 0xFC, 0xFD, 0xFE, 0xFF
 
 #: The latest RDB versions whose types are all supported here.
 _KNOWN_VERSIONS = {"redis": 13, "valkey": 80}
 
-TOO_LONG = "not counted to the end: it took too long"
+COUNT_TIMED_OUT = "not all keys were counted, because reading took too long"
 
 RecordKind = Literal["key", "module key", "function", "module", "script", "database", "other"]
 
@@ -97,7 +97,7 @@ class Rdb:
     #: why reading stopped before the end of the file
     problem: str = ""
     suspects: list[Suspect] = field(default_factory=list)
-    #: database -> the number of keys that the file announces at the start of the database
+    #: database -> the number of keys that the file declares at the start of the database
     declared_keys: dict[int, int] = field(default_factory=dict)
     #: the offset at which reading stopped
     end: int = 0
@@ -107,12 +107,12 @@ class Rdb:
 
     @property
     def written_by(self) -> str:
-        """The server's version, or "" if the file does not record it."""
+        """The version of the server that wrote the file, or "" if the file does not record it."""
         return self.aux.get("valkey-ver") or self.aux.get("redis-ver") or ""
 
     @property
     def newer_format(self) -> bool:
-        """Whether the version is newer than supported. Apparent damage may then be a new feature."""
+        """Whether the RDB version is newer than this parser. What looks like damage might then be a new feature."""
         return self.version > _KNOWN_VERSIONS[self.flavor]
 
     @property
@@ -123,8 +123,8 @@ class Rdb:
 
     @property
     def may_have_more_keys(self) -> bool:
-        """Whether a server may find more keys than were counted. False for a damaged file."""
-        return not self.reached_end and (self.newer_format or self.problem == TOO_LONG)
+        """Whether a server might find more keys than were counted. False for a damaged file."""
+        return not self.reached_end and (self.newer_format or self.problem == COUNT_TIMED_OUT)
 
     @property
     def uncounted_keys(self) -> Counter[int]:
@@ -160,7 +160,7 @@ def read_rdb(
 ) -> Rdb:
     """Reads an RDB file for at most ``seconds``. Raises ``DamagedRdb`` if the file has no RDB header.
 
-    Damage after the header is not raised: the result then has a ``problem``, and the counts up to the damage.
+    Damage after the header raises no error: the result then has a ``problem``, and counts the keys before the damage.
     ``on_record`` is called in order with every complete record after the header.
     """
     reader = Reader(content, 0)
@@ -177,8 +177,6 @@ def read_rdb(
 
 
 class _BodyParser:
-    """Parses everything after the header."""
-
     def __init__(self, reader: Reader, rdb: Rdb, on_record: Callable[[RdbRecord], None] | None) -> None:
         self._reader, self._rdb, self._on_record = reader, rdb, on_record
         self._database = 0
@@ -211,7 +209,7 @@ class _BodyParser:
         reader, rdb = self._reader, self._rdb
         for count in itertools.count(1):
             if count % 4096 == 0 and time.monotonic() > deadline:
-                rdb.problem = TOO_LONG
+                rdb.problem = COUNT_TIMED_OUT
                 return
             code = reader.byte()
             if code == _EOF:
@@ -231,7 +229,7 @@ class _BodyParser:
             elif code in self._layouts:
                 self._skip(self._layouts[code])
             else:
-                what = f"values of type {code}, whose format differs between servers, at {reader.at}"
+                what = f"values of type {code}, whose format Redkeep does not know, at byte {reader.at}"
                 raise DamagedRdb(what)
             if code > _LAST_COMMON_TYPE:
                 rdb.flavor_types.add(code)
@@ -272,7 +270,7 @@ class _BodyParser:
                 reader.count()
             self._end_record("other")
         else:
-            raise DamagedRdb(f"an unknown opcode {code:#x}, at {reader.at}")
+            raise DamagedRdb(f"an unknown opcode {code:#x}, at byte {reader.at}")
 
     def _read_script(self, kind: RecordKind) -> None:
         self._end_record(kind, self._reader.string(_MAX_SCRIPT_BYTES if self._on_record else 0) or b"")
@@ -307,35 +305,35 @@ class _BodyParser:
             elif code == 5:
                 reader.skip_string()
             else:
-                raise DamagedRdb(f"an invalid module value, at {reader.at}")
+                raise DamagedRdb(f"an invalid module value, at byte {reader.at}")
         return name
 
 
 def select_ranges(content: Content, keep: Callable[[RdbRecord], bool]) -> tuple[Rdb, list[tuple[int, int]]]:
     """Returns the file's summary and the byte ranges to keep. Raises ``DamagedRdb`` if it is not an RDB file."""
-    kept: list[tuple[int, int]] = [(0, 9)]  # the header
+    ranges: list[tuple[int, int]] = [(0, 9)]  # the header
 
     def on_record(record: RdbRecord) -> None:
         if keep(record):
-            if kept[-1][1] == record.begin:
-                kept[-1] = (kept[-1][0], record.end)
+            if ranges[-1][1] == record.begin:
+                ranges[-1] = (ranges[-1][0], record.end)
             else:
-                kept.append((record.begin, record.end))
+                ranges.append((record.begin, record.end))
 
-    return read_rdb(content, seconds=float("inf"), on_record=on_record), kept
+    return read_rdb(content, seconds=float("inf"), on_record=on_record), ranges
 
 
-def write_ranges(file: IO[bytes], content: Content, rdb: Rdb, kept: Sequence[tuple[int, int]]) -> None:
+def write_ranges(file: IO[bytes], content: Content, rdb: Rdb, ranges: Sequence[tuple[int, int]]) -> None:
     """Writes the ranges, an end marker and a zero checksum, which a server treats as "checksum disabled"."""
-    for begin, end in kept:
+    for begin, end in ranges:
         file.writelines(chunks(content, begin, end))
     file.write(b"\xff" + (bytes(8) if rdb.version >= 5 else b""))
 
 
-def without_key(work: str, file: str, offset: int, emit: Emit) -> dict[str, Any]:
-    """Removes from the copy the key at ``offset``, which the temporary server failed to load.
+def remove_key_at(work: str, file: str, offset: int, emit: Emit) -> dict[str, Any]:
+    """Rewrites ``file`` in the folder ``work`` without the key at ``offset``. The temporary server failed to load it.
 
-    Returns the key and its database, or {} if there is no key at that offset. Runs through ``rescue/isolation.py``.
+    Returns the key and its database, or {} if there is no key at that offset. Called by ``rescue/isolation.py``.
     """
     path = Path(work) / file
     content = directory_tree(path.parent).open(b"/" + path.name.encode())
@@ -347,12 +345,12 @@ def without_key(work: str, file: str, offset: int, emit: Emit) -> dict[str, Any]
             dropped.append(record)
         return not damaged
 
-    rdb, kept = select_ranges(content, keep)
+    rdb, ranges = select_ranges(content, keep)
     if not dropped:
         return {}
     new = path.with_name(path.name + ".new")
     with open_private(new) as copy:
-        write_ranges(copy, content, rdb, kept)
+        write_ranges(copy, content, rdb, ranges)
         copy.writelines(chunks(content, rdb.end, content.size))
     new.replace(path)
     return {"database": dropped[0].database, "key": text_of(dropped[0].name)}

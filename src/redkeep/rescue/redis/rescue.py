@@ -116,7 +116,7 @@ async def _load_copy(
                 raise
             file = "engine/appendonly.aof" if loading.options.aof else "engine/dump.rdb"
             arguments = {"work": str(work), "file": file, "offset": failed.offset}
-            dropped = await run_isolated("redkeep.rescue.redis.rdb:without_key", arguments, emit)
+            dropped = await run_isolated("redkeep.rescue.redis.rdb:remove_key_at", arguments, emit)
             if not dropped:
                 raise
             loading.refused.append(dropped | {"why": failed.reason})
@@ -318,7 +318,7 @@ async def _import_keys(
         "target": target.title,
         "engine": ", ".join(sorted({str(n.engine) for n in target.nodes})),
         "nodes": [n.name for n in target.nodes],
-        "method": "RESTORE" if copied.restored else "type by type",
+        "method": "RESTORE" if copied.restore_allowed else "type by type",
         "copied_now": copied.written + copied.replaced,
         "already_there": copied.same,
         "replaced": copied.replaced,

@@ -10,13 +10,13 @@ from redkeep.hosts.shell import fill_script
 from redkeep.run.installers.installation import ABSENT
 
 #: A folder that exists only during an installation. It holds the original policy-rc.d and the units to disable afterwards.
-_STATE = "/var/lib/redkeep-apt"
+_STATE_DIR = "/var/lib/redkeep-apt"
 _POLICY = "/usr/sbin/policy-rc.d"
 
-#: A script that reports the server as absent if an installation was interrupted, so that the installation is resumed.
-UNFINISHED = f"[ ! -e {_STATE} ] || exit {ABSENT}\n"
+#: After an interrupted installation, this script reports "not installed". Redkeep then resumes the installation.
+EXIT_IF_INTERRUPTED = f"[ ! -e {_STATE_DIR} ] || exit {ABSENT}\n"
 
-_HEAD = """\
+_PREAMBLE = """\
 set -eu
 export LC_ALL=C DEBIAN_FRONTEND=noninteractive
 trap 'exit 130' HUP INT TERM
@@ -77,7 +77,7 @@ install() {
   apt-get install -y -q --no-install-recommends -o DPkg::Lock::Timeout=600 -o Dpkg::Use-Pty=0 \\
     -o Dpkg::Options::=--force-confold PACKAGES >>"$log" 2>&1 </dev/null
 }
-# Outdated package lists may refer to files that the mirror has deleted. If so, update the lists and try again.
+# Outdated package lists might refer to files that the mirror has deleted. If so, update the lists and try again.
 install || { grep -q 'Failed to fetch' "$log" && (REFRESH) >>"$log" 2>&1 && install; }
 """
 
@@ -92,7 +92,7 @@ class Apt:
     def versions_script(self, package: str, *, refresh: bool) -> str:
         """Returns a script that lists the available versions. ``refresh`` updates the package lists first."""
         name = shlex.quote(package)
-        return f"{_HEAD}{_REFRESH if refresh else ''}apt-cache policy {name}; apt-cache madison {name}"
+        return f"{_PREAMBLE}{_REFRESH if refresh else ''}apt-cache policy {name}; apt-cache madison {name}"
 
     def parse_versions(self, output: str) -> tuple[str, ...]:
         """Returns the available versions. The first is the one that apt would install by default."""
@@ -103,17 +103,17 @@ class Apt:
     def install_script(self, packages: Sequence[str], version: str | None, units: Sequence[str]) -> str:
         """Returns the installation script. If the script fails, it prints the end of its log."""
         wanted = [f"{package}={version}" if version else package for package in packages]
-        return _HEAD + fill_script(
+        return _PREAMBLE + fill_script(
             _INSTALL,
             PACKAGES=shlex.join(wanted),
             UNITS=shlex.join(units),
-            STATE=_STATE,
+            STATE=_STATE_DIR,
             POLICY=_POLICY,
             REFRESH=_REFRESH,
         )
 
     def packages_for_tools(self, names: Sequence[str]) -> tuple[str, ...]:
-        """Returns the packages that provide these build tools."""
+        """Returns the packages with these build tools, and the packages that every build needs."""
         known = {"cc": "gcc", "c++": "g++", "make": "make", "openssl": "libssl-dev"}
         return tuple(dict.fromkeys(["libc6-dev", "pkg-config", *(known[name] for name in names)]))
 

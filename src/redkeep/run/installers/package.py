@@ -15,7 +15,7 @@ from redkeep.errors import EngineError
 from redkeep.hosts.base import Host
 from redkeep.model.engine import Engine, EngineRequest, Installed, Version
 from redkeep.model.topology import HostFacts
-from redkeep.run.installers.apt import UNFINISHED, Apt
+from redkeep.run.installers.apt import EXIT_IF_INTERRUPTED, Apt
 from redkeep.run.installers.dnf import Dnf
 from redkeep.run.installers.installation import (
     Installation,
@@ -42,7 +42,7 @@ def package_manager(facts: HostFacts) -> PackageManager | None:
 
 async def find(host: Host, _facts: HostFacts | None, request: EngineRequest) -> Installed | None:
     """Returns the packaged server if it is fully installed and has the requested version."""
-    return await find_usable(host, request, f"/usr/bin/{request.flavor}-server", guard=UNFINISHED)
+    return await find_usable(host, request, f"/usr/bin/{request.flavor}-server", guard=EXIT_IF_INTERRUPTED)
 
 
 async def install(job: Installation) -> Installed:

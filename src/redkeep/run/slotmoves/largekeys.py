@@ -14,7 +14,6 @@ from redkeep.model.values import Value
 from redkeep.run.slotmoves.transfer import MoveNode
 from redkeep.wire.replies import text
 
-#: Minimum size of a large key.
 _LARGE_BYTES = 64 * 1024
 #: Maximum number of keys per script call. Each key blocks the server for about a microsecond.
 SCAN_LIMIT = 2000
@@ -35,8 +34,8 @@ for _, key in ipairs(%s) do
 end
 return found
 """
-_IN_SLOT = _SCRIPT % "redis.call('CLUSTER', 'GETKEYSINSLOT', ARGV[2], ARGV[3])"
-_AMONG_KEYS = _SCRIPT % "KEYS"
+_SLOT_SCRIPT = _SCRIPT % "redis.call('CLUSTER', 'GETKEYSINSLOT', ARGV[2], ARGV[3])"
+_KEYS_SCRIPT = _SCRIPT % "KEYS"
 
 
 class LargeKey(Value):
@@ -49,7 +48,7 @@ class LargeKey(Value):
 
     @property
     def pause(self) -> float:
-        """The estimated number of seconds for which moving this key blocks the source."""
+        """The estimated number of seconds for which moving this key blocks the source server."""
         return self.elements * _SECONDS_PER_ELEMENT + self.size * _SECONDS_PER_BYTE
 
     def __str__(self) -> str:
@@ -65,15 +64,16 @@ async def find_large_keys(source: MoveNode, counts: Mapping[int, int]) -> list[L
     slots = [slot for slot, count in counts.items() if count]
     for start in range(0, len(slots), _SLOTS_PER_PIPELINE):
         batch = slots[start : start + _SLOTS_PER_PIPELINE]
-        calls = [("EVAL", _IN_SLOT, 0, _LARGE_BYTES, slot, min(counts[slot], SCAN_LIMIT)) for slot in batch]
+        calls = [
+            ("EVAL", _SLOT_SCRIPT, 0, _LARGE_BYTES, slot, min(counts[slot], SCAN_LIMIT)) for slot in batch
+        ]
         for slot, answer in zip(batch, await source.client.pipeline(calls), strict=True):
             large += _parse(slot, answer)
     return large
 
 
 async def filter_large_keys(source: MoveNode, slot: int, keys: Sequence[bytes]) -> list[LargeKey]:
-    """Returns the large keys among these keys of one slot."""
-    (answer,) = await source.client.pipeline([("EVAL", _AMONG_KEYS, len(keys), *keys, _LARGE_BYTES)])
+    (answer,) = await source.client.pipeline([("EVAL", _KEYS_SCRIPT, len(keys), *keys, _LARGE_BYTES)])
     return _parse(slot, answer)
 
 

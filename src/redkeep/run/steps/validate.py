@@ -1,7 +1,7 @@
 """Validates the deployment file's settings with the server's own parser, before they are written to a host.
 
 Otherwise an invalid setting would fail only at the next start, perhaps after a crash. The parser stops at the first
-invalid line. Redkeep appends a line that is invalid on purpose, so the server never starts.
+invalid line. Redkeep appends an invalid line on purpose, to keep the server from starting.
 """
 
 from __future__ import annotations
@@ -36,7 +36,7 @@ async def validate_settings(context: Context, node: DesiredNode) -> None:
     lines = [line for line in managed.splitlines() if line.split(" ", 1)[0] in settings]
     if not lines:
         return
-    # Run it as the server's user, because some settings make the server open files.
+    # Run the server as its usual system user, because some settings make it open files.
     command = f"cd / && {as_user(context.fleet.layout.user)}timeout 10 {shlex.quote(node.command[0])} -"
     config = "\n".join([*lines, _INVALID_LINE, ""])
     result = await context.host(node.host).run(command, stdin=config.encode(), check=False)

@@ -21,7 +21,7 @@ from redkeep.rescue.notextracted import (
     missing_data,
 )
 
-#: Maximum number of lines per list. ``--json`` has all entries.
+#: Maximum number of entries in a printed list. ``--json`` has all entries.
 _MAX_LINES = 20
 #: Maximum number of rows in a section of the output of ``rescue inspect``.
 _MAX_ROWS = 40
@@ -43,7 +43,7 @@ def paragraphs(parts: Iterable[str]) -> str:
 
 
 def missing_data_text(document: dict[str, Any]) -> str:
-    """Returns a warning if the file system journal was not replayed or a disk is missing, otherwise an empty string."""
+    """Returns a warning if the file system journal was not replayed or a disk is missing, or else ""."""
     text = ""
     if journal := document["unreplayed_journal"]:
         text = f"DATA MAY BE MISSING. {journal['what']}\n{journal['next']}\n"
@@ -65,12 +65,12 @@ def extracted_text(document: dict[str, Any]) -> str:
         lines += [f"  {clean(problem['path'])}: {clean(problem['why'])}" for problem in problems[:_MAX_LINES]]
         if len(problems) > _MAX_LINES:
             lines.append(f"  and {len(problems) - _MAX_LINES} more, in --json and the manifest")
-    lines += _not_finished_lines(document["not_finished"])
+    lines += _timed_out_lines(document["not_finished"])
     lines += _not_taken_lines(document["not_taken"])
     return paragraphs([missing_data_text(document), "\n".join(lines)])
 
 
-def _not_finished_lines(files: list[str]) -> list[str]:
+def _timed_out_lines(files: list[str]) -> list[str]:
     title = "\nReading these files took too long, so their settings and data are not in the result:"
     return [title, *(f"  {clean(file)}" for file in files)] if files else []
 
@@ -101,20 +101,20 @@ def inspected_text(document: dict[str, Any]) -> str:
         _heading(document),
         *(_section(title, rows) for title, rows in _sections(document).items() if rows),
         binary_logs_text(binlog_command(db["binary_logs"], "bundle/files") for db in document["databases"]),
-        "\n".join(_not_finished_lines(document["not_finished"])).strip(),
+        "\n".join(_timed_out_lines(document["not_finished"])).strip(),
     ]
     return paragraphs(parts)
 
 
 def binary_logs_text(commands: Iterable[str]) -> str:
     lines = [f"  {clean(command)}" for command in commands if command]
-    about = "MySQL's binary logs have all changes, even to databases that were dropped. To list them:"
+    about = "MySQL's binary logs have all changes, even to databases that were dropped. To list the changes:"
     return "\n".join([about, *lines]) if lines else ""
 
 
 def _heading(document: dict[str, Any]) -> str:
     system = document["system"]
-    name = clean(system["name"] or "no known system")
+    name = clean(system["name"] or "unknown operating system")
     lines = [f"{clean(document['source'])} ({document['form']}): {name}"]
     if "files" in system:
         seconds = document["seconds"]
@@ -144,7 +144,7 @@ def _section(title: str, rows: list[list[str]]) -> str:
 
 
 def _sections(report: dict[str, Any]) -> dict[str, list[list[str]]]:
-    """Returns the rows for each title. The text is not escaped yet."""
+    """Returns section title -> rows. The text is not escaped yet."""
     packages, redis = report["system"]["packages"], report["redis"]
     certain_signs: list[list[str]] = []
     possible_signs: list[list[str]] = []
@@ -159,7 +159,7 @@ def _sections(report: dict[str, Any]) -> dict[str, list[list[str]]]:
         "SIGNS OF A BREAK-IN": certain_signs,
         "CHECK THESE: yours, or an intruder's": possible_signs,
         "PARTITIONS": [_partition_row(partition) for partition in report["partitions"]],
-        "ACCOUNTS THAT LOG IN": [
+        "ACCOUNTS WITH A LOGIN SHELL": [
             _user_row(user) for user in report["system"]["users"] if user.get("logs_in")
         ],
         "PACKAGES": [installed] if packages["manager"] else [],
@@ -173,7 +173,7 @@ def _sections(report: dict[str, Any]) -> dict[str, list[list[str]]]:
         "REDIS": [*map(_redis_config_row, redis["configurations"]), *map(_redis_file_row, redis["files"])],
         "REDIS DATA, MOST KEYS FIRST": [_redis_data_row(data) for data in redis["data"]],
         "NOT TAKEN BY EXTRACT, unless you add --also PATH": _skipped_rows(report["not_taken"]),
-        "NOT LOOKED AT": [[line] for line in report["not_looked_at"]],
+        "NOT INSPECTED": [[line] for line in report["not_looked_at"]],
     }
 
 
@@ -201,9 +201,9 @@ def _user_row(user: dict[str, Any]) -> list[str]:
 def _site_rows(site: dict[str, Any]) -> Iterator[list[str]]:
     yield [", ".join(site["names"]) or "(no name)", f"listens on {', '.join(site['listens'])}", site["file"]]
     yield from (["", f"root {path}"] for path in site["roots"])
-    yield from (["", f"{alias['location']} is {alias['path']}"] for alias in site["aliases"])
+    yield from (["", f"{alias['location']} is served from {alias['path']}"] for alias in site["aliases"])
     yield from (
-        ["", f"{proxy['location']} goes to {', '.join(proxy['servers'])}"] for proxy in site["proxies"]
+        ["", f"{proxy['location']} is proxied to {', '.join(proxy['servers'])}"] for proxy in site["proxies"]
     )
 
 
@@ -227,9 +227,9 @@ def _container_rows(container: dict[str, Any]) -> Iterator[list[str]]:
     yield [container["name"], container["image"]]
     if container["compose"]:
         yield ["", f"from {container['compose']}"]
-    yield from (["", f"{mount['at']} is {mount['from']}"] for mount in container["mounts"])
+    yield from (["", f"{mount['at']} is mounted from {mount['from']}"] for mount in container["mounts"])
     if container["files"]:
-        yield ["", f"/ is {container['files']}"]
+        yield ["", f"its root directory is {container['files']}"]
 
 
 def _redis_config_row(config: dict[str, Any]) -> list[str]:
@@ -248,5 +248,5 @@ def _redis_file_row(file: dict[str, Any]) -> list[str]:
 def _redis_data_row(data: dict[str, Any]) -> list[str]:
     keys = f"{data['keys']:,} keys" if data["whole"] else f"at least {data['keys']:,} keys"
     flushed = f"{data['before_flush']:,} before a flush" if data["before_flush"] > data["keys"] else ""
-    suspects = f"{data['suspects']} more are an intruder's" if data["suspects"] else ""
+    suspects = f"{data['suspects']} more keys seem to be an intruder's" if data["suspects"] else ""
     return [data["path"], ", ".join(filter(None, [keys, flushed, suspects])), data["configuration"]]
