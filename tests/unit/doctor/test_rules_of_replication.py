@@ -34,8 +34,8 @@ def server(config: dict[str, str], **view_fields: object) -> Node:
         ("", "other", "AUTH is an error"),
     ],
 )
-def test_reason_for_a_refused_login_without_acl(requirepass: str, password: str, expected: str) -> None:
-    reason = why_login_refused(server({"requirepass": requirepass}), ReplicaLogin("", password))
+def test_reason_for_a_refused_login_without_acl(required: str, password: str, expected: str) -> None:
+    reason = why_login_refused(server({"requirepass": required}), ReplicaLogin("", password))
     assert expected in reason
     assert bool(expected) == bool(reason)
 

@@ -35,7 +35,7 @@ NO_PASSWORD: dict[str, Any] = {"auth": "none", "allow_from": ("10.0.0.0/8",)}
 
 def test_auth_none_is_accepted_inside_one_private_network() -> None:
     check_auth(spec_of("aaa", **NO_PASSWORD))
-    check_auth(spec_of("aaa", private="100.64.3", **NO_PASSWORD))
+    check_auth(spec_of("aaa", private_prefix="100.64.3", **NO_PASSWORD))
 
 
 def test_auth_none_is_refused_across_networks() -> None:
@@ -48,7 +48,7 @@ def test_auth_none_is_refused_across_networks() -> None:
 
 def test_auth_none_is_refused_in_a_public_network() -> None:
     with pytest.raises(RefusedError):
-        check_auth(spec_of("aaa", private="198.51.100", **NO_PASSWORD))
+        check_auth(spec_of("aaa", private_prefix="198.51.100", **NO_PASSWORD))
 
 
 def test_local_host_without_an_address_needs_no_password() -> None:
