@@ -583,6 +583,8 @@ def test_sites_of_apache_are_copied(run: Redkeep, tmp_path: Path) -> None:
     text = (tmp_path / "rebuild/REBUILD.md").read_text()
     assert "/bundle /var/www/a | ssh" in commands(text, "The sites' files")
     assert "/bundle /etc/apache2/sites-available/a.conf | ssh" in commands(text, "nginx")
+    run("rescue", "extract", "root", "bundle").ok()
+    assert [path.read_text() for path in (tmp_path / "bundle").rglob("index.html")] == ["page"]
 
 
 def test_commands_create_owners_and_load_nginx_modules(run: Redkeep, tmp_path: Path) -> None:

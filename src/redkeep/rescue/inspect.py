@@ -22,7 +22,7 @@ from redkeep.rescue.inspection.docker import describe_containers
 from redkeep.rescue.inspection.index import build_index
 from redkeep.rescue.inspection.redis import describe_redis
 from redkeep.rescue.inspection.services import describe_services
-from redkeep.rescue.inspection.sites import apache_sites, nginx_sites
+from redkeep.rescue.inspection.sites import web_sites
 from redkeep.rescue.inspection.system import describe_system
 from redkeep.rescue.inspection.timelimit import TimeLimitExceeded
 from redkeep.rescue.intrusion.checks import find_signs
@@ -57,7 +57,7 @@ def inspect_disk(disk: OldDisk, emit: Emit) -> tuple[dict[str, Any], DiskScan]:
     for section, build_section, fallback in (
         ("system", describe_system, _NO_SYSTEM),
         ("services", describe_services, []),
-        ("sites", lambda scan: [*nginx_sites(scan), *apache_sites(scan)], []),
+        ("sites", web_sites, []),
         ("applications", describe_applications, []),
         ("databases", describe_databases, []),
         ("dumps", _database_dumps, []),

@@ -36,16 +36,22 @@ def _guess_prefix(scan: DiskScan, main_file: bytes) -> bytes:
     return default_prefix if not has_html and scan.is_directory(default_prefix + b"/html") else directory
 
 
-def nginx_sites(scan: DiskScan) -> list[dict[str, Any]]:
-    sites: list[dict[str, Any]] = []
-    for config in nginx_configurations(scan):
-        sites += [_describe_site(block, config) for block in config.server_blocks[: _MAX_SITES - len(sites)]]
-        scan.mark_to_extract(*(path for path in config.files if is_file(scan.tree, path)))
+def web_sites(scan: DiskScan) -> list[dict[str, Any]]:
+    """Describes the sites of nginx and Apache, and marks their files for extraction."""
+    sites = [*_nginx_sites(scan), *_apache_sites(scan)]
     for site in sites:
         for path in filter(None, [*site["roots"], *(alias["path"] for alias in site["aliases"])]):
             if scan.is_directory(to_bytes(path)) and path.count("/") > 1:  # not a top-level directory
                 scan.mark_to_extract(to_bytes(path))
         scan.mark_to_extract(*map(to_bytes, (*site["certificates"], *site["keys"])))
+    return sites
+
+
+def _nginx_sites(scan: DiskScan) -> list[dict[str, Any]]:
+    sites: list[dict[str, Any]] = []
+    for config in nginx_configurations(scan):
+        sites += [_describe_site(block, config) for block in config.server_blocks[: _MAX_SITES - len(sites)]]
+        scan.mark_to_extract(*(path for path in config.files if is_file(scan.tree, path)))
     return sites
 
 
@@ -242,7 +248,7 @@ _APACHE_DIRS = (
 _VIRTUAL_HOST = re.compile(r"<VirtualHost\s([^>\n]*)>(.*?)</VirtualHost>", re.DOTALL | re.IGNORECASE)
 
 
-def apache_sites(scan: DiskScan) -> Iterator[dict[str, Any]]:
+def _apache_sites(scan: DiskScan) -> Iterator[dict[str, Any]]:
     for path in (file for directory in _APACHE_DIRS for file in scan.files(directory)):
         for listens, block in _VIRTUAL_HOST.findall(scan.text(path, 1 << 20)):
             directives = re.findall(r"^[ \t]*+(\w+)[ \t]++(\S[^\n]*)", block, re.MULTILINE)
@@ -250,7 +256,7 @@ def apache_sites(scan: DiskScan) -> Iterator[dict[str, Any]]:
             names = f"{values.get('servername', '')} {values.get('serveralias', '')}".split()
             certificates = [values["sslcertificatefile"]] if "sslcertificatefile" in values else []
             keys = [values["sslcertificatekeyfile"]] if "sslcertificatekeyfile" in values else []
-            scan.mark_to_extract(path, *(to_bytes(file) for file in certificates + keys))
+            scan.mark_to_extract(path)
             yield {
                 "server": "apache",
                 "names": names,
