@@ -1,16 +1,16 @@
 """Counts the false failovers of a failover profile under load, and measures its safety margin.
 
     python -m bench.soak                              an hour of `failover: fast`
-    python -m bench.soak --minutes 5 --profile 1500   milliseconds, as in the deployment file
+    python -m bench.soak --minutes 5 --profile 1500   five minutes with a timeout of 1500 ms
 
 Runs a local Cluster (3+3), and a primary with two replicas and three Sentinels. The load is a writer on each shard, a
 snapshot (fork) every few seconds, large hashes, and a process that uses a whole core for 30 s of each minute. No
 fault is injected, so every failover is false.
 
-The margin is the timeout compared with the maximum of these ages, sampled 20 times a second:
+The margin compares the timeout with the maximum age of the last ping reply, sampled 20 times a second:
 - Cluster: ``pong-recv`` of CLUSTER NODES, for links that are up. A node is pinged at least every half node timeout.
 - Sentinel: ``last-ok-ping-reply``. Sentinels ping every second, or every down-after-milliseconds if that is less.
-  The timeout counts from an unanswered ping, so this age may exceed it by a second.
+  The timeout counts from an unanswered ping, so this age can exceed the timeout by a second.
 """
 
 from __future__ import annotations
@@ -36,84 +36,82 @@ from redkeep.wire.replies import text
 
 MODES = {"cluster": "mode: cluster\nshards: 3\nreplicas: 1\n", "sentinel": "mode: sentinel\nreplicas: 2\n"}
 SAMPLE_SECONDS = 0.05
-_BUSY = "import time\nend = time.time() + 30\nwhile time.time() < end: pass"
+_BUSY_LOOP = "import time\nend = time.time() + 30\nwhile time.time() < end: pass"
 
 
 @dataclass
 class SoakResult:
-    """``gap``: the maximum age in milliseconds. ``failovers``: their number. ``suspicions``: samples with a node in PFAIL
-    or SDOWN.
-    """
+    """``suspicions`` counts how often a node was seen in PFAIL or SDOWN."""
 
-    timeout: int = 0
-    gap: int = 0
+    timeout_ms: int = 0
+    max_age_ms: int = 0
     failovers: int = 0
     suspicions: int = 0
     samples: int = 0
     slowest_sample: float = 0.0
-    lines: list[str] = field(default_factory=list)
+    failover_log: list[str] = field(default_factory=list)
 
 
-async def watch_cluster(bench: Bench, result: SoakResult, until: float) -> None:
+async def watch_cluster(bench: Bench, result: SoakResult, deadline: float) -> None:
     clients = {port: bench.admin(port) for port in bench.servers}
-    result.timeout = int(
+    result.timeout_ms = int(
         (await clients[bench.servers[0]].config_get("cluster-node-timeout"))["cluster-node-timeout"]
     )
     owners: dict[str, str] = {}
-    while (begun := time.monotonic()) < until:
+    while (started := time.monotonic()) < deadline:
         for port, client in clients.items():
             now = time.time() * 1000
-            nodes = await client.execute_command("CLUSTER", "NODES")  # as two words, to avoid parsing
+            nodes = await client.execute_command("CLUSTER", "NODES")  # two words: redis-py returns raw text
             for line in nodes.splitlines():
                 name, _, flags, _, _, pong, _, link, *slots = line.split()
                 if "myself" not in flags and link == "connected":
-                    result.gap = max(result.gap, int(now) - int(pong))
+                    result.max_age_ms = max(result.max_age_ms, int(now) - int(pong))
                 result.suspicions += "fail?" in flags
                 if "myself" in flags and slots:
                     if owners.get(slots[0], name) != name:
                         result.failovers += 1
-                        result.lines.append(f"{time.strftime('%H:%M:%S')} {port} took {slots[0]}")
+                        result.failover_log.append(f"{time.strftime('%H:%M:%S')} {port} took {slots[0]}")
                     owners[slots[0]] = name
-        await _next(result, begun)
+        await _finish_sample(result, started)
 
 
-async def watch_sentinels(bench: Bench, result: SoakResult, until: float) -> None:
+async def watch_sentinels(bench: Bench, result: SoakResult, deadline: float) -> None:
     clients = {port: bench.admin(port) for port in bench.sentinels}
     primary = ""
-    while (begun := time.monotonic()) < until:
+    while (started := time.monotonic()) < deadline:
         for client in clients.values():
             primaries = await client.execute_command("SENTINEL", "MASTERS", NEVER_DECODE=True)
             fields = {text(k): text(v) for k, v in primaries[0].items()}
-            result.timeout = int(fields["down-after-milliseconds"])
-            result.gap = max(result.gap, int(fields["last-ok-ping-reply"]))
+            result.timeout_ms = int(fields["down-after-milliseconds"])
+            result.max_age_ms = max(result.max_age_ms, int(fields["last-ok-ping-reply"]))
             result.suspicions += "_down" in fields["flags"]
             address = f"{fields['ip']}:{fields['port']}"
             if primary not in ("", address):
                 result.failovers += 1
-                result.lines.append(f"{time.strftime('%H:%M:%S')} {address} is the primary")
+                result.failover_log.append(f"{time.strftime('%H:%M:%S')} {address} is the primary")
             primary = address
-        await _next(result, begun)
+        await _finish_sample(result, started)
 
 
-async def _next(result: SoakResult, begun: float) -> None:
+async def _finish_sample(result: SoakResult, started: float) -> None:
     result.samples += 1
-    result.slowest_sample = max(result.slowest_sample, time.monotonic() - begun)
-    await asyncio.sleep(max(0.0, SAMPLE_SECONDS - (time.monotonic() - begun)))
+    result.slowest_sample = max(result.slowest_sample, time.monotonic() - started)
+    await asyncio.sleep(max(0.0, SAMPLE_SECONDS - (time.monotonic() - started)))
 
 
-async def forks(bench: Bench, until: float) -> None:
-    """A snapshot of one server after the other."""
-    while time.monotonic() < until:
+async def snapshots(bench: Bench, deadline: float) -> None:
+    """Starts BGSAVE on a random server every four seconds."""
+    while time.monotonic() < deadline:
         with contextlib.suppress(RedisError):
             await bench.admin(random.choice(bench.servers)).bgsave()  # fails if a save is already running
         await asyncio.sleep(4)
 
 
-async def large_keys(bench: Bench, until: float) -> None:
+async def large_keys(bench: Bench, deadline: float) -> None:
     """Writes a hash of 50,000 fields in small batches, reads it whole, and deletes it."""
     stream = Load(lambda _: connect(bench.access), {"large": hash_tag(7)}).streams[0]
     client = await connect(bench.access)
-    while time.monotonic() < until:
+    while time.monotonic() < deadline:
         with contextlib.suppress(RedisError, TimeoutError, OSError):
             for start in range(0, 50_000, 2_000):
                 await client.hset(
@@ -126,36 +124,38 @@ async def large_keys(bench: Bench, until: float) -> None:
     await client.aclose()
 
 
-async def cpu_hog(until: float) -> None:
+async def cpu_hog(deadline: float) -> None:
     """Runs a process that uses a whole core for 30 s of each minute."""
-    while time.monotonic() < until:
-        process = await asyncio.create_subprocess_exec(sys.executable, "-c", _BUSY)
+    while time.monotonic() < deadline:
+        process = await asyncio.create_subprocess_exec(sys.executable, "-c", _BUSY_LOOP)
         await process.wait()
         await asyncio.sleep(30)
 
 
 async def soak(bench: Bench, result: SoakResult, minutes: float) -> None:
     await bench.prepare()
-    for port in bench.servers:  # something for snapshots to write
+    for port in bench.servers:  # add keys, so that snapshots are not empty
         with contextlib.suppress(RedisError):
             await bench.admin(port).execute_command("DEBUG", "POPULATE", 50_000)
-    until = time.monotonic() + minutes * 60
+    deadline = time.monotonic() + minutes * 60
     tags = {f"shard {n}": hash_tag(n * 5462 + 9) for n in range(3)}
     load = Load(lambda _: connect(bench.access), tags, interval=0.005)
     await load.start()
     watch = watch_cluster if bench.mode == "cluster" else watch_sentinels
-    await asyncio.gather(watch(bench, result, until), forks(bench, until), large_keys(bench, until))
+    await asyncio.gather(
+        watch(bench, result, deadline), snapshots(bench, deadline), large_keys(bench, deadline)
+    )
     await load.stop()
     errors = sum(len(stream.errors) for stream in load.streams)
     written = sum(len(stream.acknowledged) for stream in load.streams)
     print(
-        f"{bench.mode:9} {minutes:g} min, timeout {result.timeout} ms: {result.failovers} false failovers, largest gap "
-        f"{result.gap} ms, suspected at {result.suspicions} of {result.samples} samples "
+        f"{bench.mode:9} {minutes:g} min, timeout {result.timeout_ms} ms: {result.failovers} false failovers, largest gap "
+        f"{result.max_age_ms} ms, suspected at {result.suspicions} of {result.samples} samples "
         f"(the slowest took {result.slowest_sample * 1000:.0f} ms), "
         f"{written:,} writes, {errors} failed",
         flush=True,
     )
-    for line in result.lines:
+    for line in result.failover_log:
         print(f"          {line}")
 
 

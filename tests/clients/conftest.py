@@ -1,4 +1,4 @@
-"""The deployment and the client programs, shared by all faults.
+"""The deployment and the client programs, shared by the tests of all faults.
 
 Fixtures with package scope must be in conftest.py. If they are in another file, pytest keeps them until all tests
 end.
@@ -17,7 +17,7 @@ from redkeep.drill.clientwatch import RunningClient, run_client
 from tests.clients.stage import Mode, Stage, staged, until
 
 
-# The scope is wider than that of the faults, so pytest runs all faults on one deployment before it creates the next.
+# With package scope, pytest tests all faults on one deployment before it creates the next deployment.
 @pytest.fixture(
     scope="package", params=["cluster", "sentinel-tls", pytest.param("sentinel", marks=pytest.mark.long)]
 )
@@ -38,10 +38,8 @@ def programs(stage: Stage, commands: dict[str, BuiltProgram]) -> Iterator[list[R
     """The programs keep running through all faults, because starting them takes longer than a failover."""
     with ExitStack() as stack:
         running = []
-        for (
-            name,
-            command,
-        ) in commands.items():  # one at a time: Lettuce times out while other JVMs take the CPU
+        # Start one at a time: Lettuce times out while other JVMs use the CPU.
+        for name, command in commands.items():
             running.append(stack.enter_context(run_client(name, command, "settings", stage.environment())))
             until(lambda: bool(running[-1].ok) or running[-1].process.poll() is not None, f"start of {name}")
         yield running

@@ -10,7 +10,7 @@ from pathlib import Path
 
 
 def cache_directory() -> Path:
-    """Where bases and packages are kept between runs."""
+    """Returns the directory that keeps root file systems and packages between runs."""
     configured = os.environ.get("REDKEEP_LAB_CACHE")
     return Path(configured) if configured else Path.home() / ".cache" / "redkeep-lab"
 

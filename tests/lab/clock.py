@@ -23,15 +23,15 @@ def set_clock(root: Path, seconds: float) -> None:
     library, offset, preload = (root / name for name in (_LIBRARY, _OFFSET, _PRELOAD))
     if not preload.exists():
         offset.write_bytes(bytes(8))
-        library.write_bytes(_library().read_bytes())
+        library.write_bytes(_build_library().read_bytes())
         library.chmod(0o755)
         preload.write_text(f"/{_LIBRARY}\n")
     with offset.open("r+b", buffering=0) as mapped:  # never truncate the file: programs have it mapped
         mapped.write(struct.pack("q", round(seconds * 1e9)))
 
 
-def _library() -> Path:
-    """The library, built with the oldest distribution's compiler and C library, so that it loads in all."""
+def _build_library() -> Path:
+    """Builds with the oldest distribution's compiler and libc, so that every distribution can load the result."""
     oldest_distribution = next(iter(DISTRIBUTIONS))
     layer, base = layer_of(oldest_distribution, "builder"), base_of(oldest_distribution)
     digest = hashlib.sha256(_SOURCE.read_bytes() + layer.name.encode()).hexdigest()

@@ -28,7 +28,7 @@ from . import Lab
 def run_doctor(
     lab: Lab, names: Sequence[str], port: int, password: str, *, where: str, keys: Path
 ) -> list[Finding]:
-    """Returns the findings for this port on these hosts, checked from the network of ``where``."""
+    """Checks ``port`` on the hosts ``names`` from the host ``where``. ``keys`` is a file for SSH host keys."""
     findings = lab.call(lambda: asyncio.run(_run_doctor(lab, names, port, password, keys)), where)
     return list(findings)
 

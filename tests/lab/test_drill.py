@@ -1,4 +1,4 @@
-"""Drills over SSH: each fault on real hosts, with reports verified by another client."""
+"""``redkeep drill`` injects each fault on real hosts over SSH. An independent client verifies the reports."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ def cluster(lab_factory: LabFactory, tmp_path_factory: pytest.TempPathFactory) -
 
 
 def count_lost_writes(client: Any, run: dict[str, Any]) -> int:
-    """Counts the missing acknowledged writes with redis-py."""
+    """Uses redis-py to count the acknowledged writes that are missing."""
     missing = 0
     for shard in run["shards"]:
         unacknowledged = set(shard["unacknowledged"])
@@ -64,13 +64,13 @@ def test_kills_and_host_loss_lose_no_writes(cluster: Site, fault: str) -> None:
 
 
 def test_a_partition_loses_what_the_smaller_side_acknowledged(cluster: Site) -> None:
-    """Clients still reach the primary that is cut off, and it acknowledges until its node timeout is over."""
+    """Clients still reach the isolated primary, which acknowledges writes until its node timeout expires."""
     run = run_drill(cluster, "partition", "--hold", "8")
     assert run["lost"] > 0
     assert run["voted_ms"] is not None
 
 
-def test_partition_between_two_groups_of_hosts(cluster: Site) -> None:
+def test_partition_into_groups_runs_only_if_one_group_survives(cluster: Site) -> None:
     """Isolates a primary and another shard's replica. Then tries a partition that neither side would survive."""
     nodes = cluster.status()["nodes"]
     primaries = [n for n in nodes if n["role"] == "primary"]
@@ -86,11 +86,11 @@ def test_partition_between_two_groups_of_hosts(cluster: Site) -> None:
     for host in isolated:
         assert "redkeep" not in cluster.lab.exec(host, "nft list tables").stdout
     successor = next(n["host"] for n in nodes if n["primary"] == primaries[0]["name"])
-    halves = [primaries[0]["host"], primaries[1]["host"], successor]
-    other = [h for h in SIX if h not in halves]
-    cluster.run("drill", "partition", "--groups", f"{','.join(halves)}/{','.join(other)}", "--yes").error(
-        4, "would not survive partition", "neither side can continue alone"
-    )
+    first_half = [primaries[0]["host"], primaries[1]["host"], successor]
+    second_half = [h for h in SIX if h not in first_half]
+    cluster.run(
+        "drill", "partition", "--groups", f"{','.join(first_half)}/{','.join(second_half)}", "--yes"
+    ).error(4, "would not survive partition", "neither side can continue alone")
 
 
 def test_disk_that_cannot_be_slowed_is_reported(cluster: Site) -> None:
@@ -124,14 +124,14 @@ def test_a_hang_is_undone_by_the_host_when_redkeep_was_killed(cluster: Site) -> 
                 break
         node = line.split()[1]
         host, _, port = node.partition(":")
-        eventually(lambda: _assert_state(cluster, host, port, "T"))
+        eventually(lambda: _assert_process_state(cluster, host, port, "T"))
         process.send_signal(signal.SIGKILL)
-    eventually(lambda: _assert_state(cluster, host, port, "S"))
+    eventually(lambda: _assert_process_state(cluster, host, port, "S"))
     cluster.wait_ok()
     assert "redkeep-drill" not in cluster.lab.exec(host, "systemctl list-timers --all --no-legend").stdout
 
 
-def _assert_state(site: Site, host: str, port: str, letter: str) -> None:
+def _assert_process_state(site: Site, host: str, port: str, letter: str) -> None:
     state = site.lab.exec(
         host, f"ps -o stat= -p $(systemctl show -p MainPID --value {unit(int(port))})"
     ).stdout

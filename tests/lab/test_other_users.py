@@ -43,7 +43,7 @@ def start_as(site: Site, user: str, *command: str, host: str = "a11") -> None:
     site.lab.exec(host, f"until journalctl -u of-{user} -o cat | grep -q ready; do sleep 0.1; done")
 
 
-def test_other_users_of_a_host_get_no_files_of_root(fresh_lab: LabFactory, tmp_path: Path) -> None:
+def test_other_users_cannot_read_or_change_files_of_root(fresh_lab: LabFactory, tmp_path: Path) -> None:
     site = Site.at(fresh_lab({"a11": "trixie"}), tmp_path)
     lab = site.lab
     site.write(f"mode: standalone\n{BUNDLED}\nclients: public\naccept_risk: true\n")
@@ -63,12 +63,12 @@ def test_other_users_of_a_host_get_no_files_of_root(fresh_lab: LabFactory, tmp_p
     assert secret_is_intact()
     lab.exec("a11", f"systemctl stop of-{USER} {unit(6379)}; find {DATA} -mindepth 1 -delete")
 
-    # an ordinary account locks all that it can open
+    # an ordinary account locks every file that it can open
     start_as(site, "nosudo", "bash", "-c", LOCK_ATTACK, "locks", BASE)
     assert site.apply()["verified"]["ok"]
     assert lab.exec("a11", f"find {BASE} -name '*lock' -printf '%f %m\n'").stdout == "operator.lock 600\n"
 
-    # Symlinks replace the server's files. Redkeep reads and writes them as their owner.
+    # Symlinks replace the server's files. Redkeep opens these files as the server's user, not as root.
     lab.exec("a11", f"ln -sf {SECRET}/node.conf {DATA}/node.conf", user=USER)
     report = site.run("check", "--json").stdout
     assert "7mb" not in report
@@ -77,7 +77,7 @@ def test_other_users_of_a_host_get_no_files_of_root(fresh_lab: LabFactory, tmp_p
     assert secret_is_intact()
 
 
-def test_the_bus_is_closed_to_other_users_of_a_host(fresh_lab: LabFactory, tmp_path: Path) -> None:
+def test_the_cluster_bus_is_closed_to_other_users_of_a_host(fresh_lab: LabFactory, tmp_path: Path) -> None:
     """Regression: the bus has no password, so a CLUSTER MEET with a high epoch took all slots and the replication
     password.
     """
@@ -92,7 +92,7 @@ def test_the_bus_is_closed_to_other_users_of_a_host(fresh_lab: LabFactory, tmp_p
 
 
 def test_host_cannot_change_the_ssh_address_of_another_host(fresh_lab: LabFactory, tmp_path: Path) -> None:
-    """Regression: a forged identity file listed a foreign machine as a leaving host, and Redkeep logged in there."""
+    """Regression: a forged identity file listed another machine as a host to remove, and Redkeep logged in there."""
     site = Site.at(fresh_lab(["a11", "a12", "a13", "a14"]), tmp_path)
     site.write("mode: sentinel\naccept_risk: true\n", only=("a11", "a12", "a13"))
     site.apply()

@@ -15,18 +15,18 @@ from .test_deploy import assert_unchanged
 
 pytestmark = pytest.mark.long
 
-FIVE = ("a11", "a12", "a13", "a14", "a15")
+HOSTS = ("a11", "a12", "a13", "a14", "a15")
 CLUSTER = "mode: cluster\nclients: public\ntls: false\naccept_risk: true\nfailover: fast\n"
 
 
 def cluster_views(site: Site, host: str) -> str:
-    """Returns the Cluster views of all nodes on a host."""
+    """Returns the joined output of CLUSTER NODES from all nodes on a host."""
     names = [n["name"] for n in site.status()["nodes"] if n["host"] == host]
     with site.lab.inside("cli"):
         return "".join(str(site.admin(name).execute_command("CLUSTER", "NODES")) for name in names)
 
 
-def assert_nothing_left(site: Site, host: str) -> None:
+def assert_no_redkeep_files(site: Site, host: str) -> None:
     listing = site.lab.exec(host, f"ls -d /var/lib/redkeep/{NAME} /etc/systemd/system/redkeep-*", check=False)
     assert listing.stdout == ""
 
@@ -37,9 +37,9 @@ def assert_no_write_lost(load: Writing) -> None:
 
 
 @pytest.mark.timeout(600)
-def test_hosts_of_a_cluster_are_replaced_and_one_moves(fresh_lab: LabFactory, tmp_path: Path) -> None:
-    site = Site.at(fresh_lab(FIVE), tmp_path)
-    site.write(CLUSTER, only=FIVE[:3])
+def test_cluster_survives_new_hosts_and_a_new_address(fresh_lab: LabFactory, tmp_path: Path) -> None:
+    site = Site.at(fresh_lab(HOSTS), tmp_path)
+    site.write(CLUSTER, only=HOSTS[:3])
     assert site.apply()["verified"]["ok"]
 
     with writing(access_of(site.run), call=lambda f: site.lab.call(f)) as load:
@@ -48,7 +48,7 @@ def test_hosts_of_a_cluster_are_replaced_and_one_moves(fresh_lab: LabFactory, tm
         assert applied["verified"]["ok"], applied["verified"]
     assert not [s for s in applied["steps"] if s["action"] == "move-slots"]
     assert_no_write_lost(load)
-    assert_nothing_left(site, "a13")
+    assert_no_redkeep_files(site, "a13")
     assert site.lab["a13"].public not in cluster_views(site, "a11")
     assert_unchanged(site)
 
@@ -87,7 +87,7 @@ def test_sentinels_and_servers_announce_the_new_address_of_their_host(
     fresh_lab: LabFactory, tmp_path: Path
 ) -> None:
     """The primary's host gets a new public address. Nothing is deleted, and no node lists the old address."""
-    site = Site.at(fresh_lab(FIVE[:3]), tmp_path)
+    site = Site.at(fresh_lab(HOSTS[:3]), tmp_path)
     site.write(SENTINEL)
     assert site.apply()["verified"]["ok"]
     host = site.primaries()[0]["host"]

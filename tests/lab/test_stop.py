@@ -30,8 +30,8 @@ def test_stop_and_reboot_of_a_primary_lose_nothing(
     site = Site.at(fresh_lab(dict.fromkeys(hosts, "bookworm")), tmp_path)
     site.write(f"{text}\nengine: {{flavor: redis, source: package}}\nclients: public\nfailover: patient\n")
     assert site.apply()["verified"]["ok"]
-    cluster = site.access()["mode"] == "cluster"
-    tags = [hash_tag(slot) for slot in (0, 8000, 16000)] if cluster else ["a"]
+    is_cluster = site.access()["mode"] == "cluster"
+    tags = [hash_tag(slot) for slot in (0, 8000, 16000)] if is_cluster else ["a"]
     with site.lab.inside("cli"), Writer(lambda: eventually(site.client), tags) as writer:
         primary = site.primaries()[0]
         writer.wait_for_writes()
@@ -52,7 +52,7 @@ def test_stop_and_reboot_of_a_primary_lose_nothing(
     with site.lab.inside("cli"):
         assert writer.lost() == []
     assert writer.longest_gap() < MAX_OUTAGE_SECONDS
-    if cluster:
+    if is_cluster:
         assert any("--restore" in line for line in site.status()["suggestions"])
         site.run("switchover", "--restore", "--yes").ok()
         assert site.status()["suggestions"] == []
@@ -60,7 +60,7 @@ def test_stop_and_reboot_of_a_primary_lose_nothing(
 
 @pytest.mark.long
 def test_apply_promotes_the_old_primary_if_the_other_host_died(fresh_lab: LabFactory, tmp_path: Path) -> None:
-    """A switchover is interrupted after the old primary became a replica, and the only other server's host fails.
+    """A switchover is interrupted after the old primary became a replica, and then the other server's host fails.
     Sentinels have no replica to promote, and nothing else can be planned while a host is missing.
     """
     site = Site.at(fresh_lab(["a11", "a12", "a13"]), tmp_path)

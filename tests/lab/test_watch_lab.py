@@ -19,7 +19,7 @@ pytestmark = [pytest.mark.timeout(500), pytest.mark.long]
 HOSTS = ("a11", "a12", "a13")
 
 
-def deployed(lab: Lab, folder: Path) -> Site:
+def deploy_with_alerts(lab: Lab, folder: Path) -> Site:
     site = Site.at(lab, folder)
     text = "mode: sentinel\nengine: {flavor: redis, source: package}\nclients: public\nfailover: fast\n"
     site.write(f"{text}alerts: {{to: [{{env: SHOP_ALERTS}}]}}", only=HOSTS)
@@ -29,7 +29,7 @@ def deployed(lab: Lab, folder: Path) -> Site:
 
 def test_watch_service_reports_a_lost_host(fresh_lab: LabFactory, tmp_path: Path) -> None:
     lab = fresh_lab([*HOSTS, "b21"])
-    site = deployed(lab, tmp_path)
+    site = deploy_with_alerts(lab, tmp_path)
     watcher = Watcher(lab, site, "b21")
     assert f"journalctl -u {UNIT}" in watcher.redkeep("watch --install")
 
@@ -46,7 +46,7 @@ def test_watch_service_reports_a_lost_host(fresh_lab: LabFactory, tmp_path: Path
 
 def test_watch_service_recovers_from_its_own_faults(fresh_lab: LabFactory, tmp_path: Path) -> None:
     lab = fresh_lab([*HOSTS, "b21"])
-    watcher = Watcher(lab, deployed(lab, tmp_path), "b21")
+    watcher = Watcher(lab, deploy_with_alerts(lab, tmp_path), "b21")
     lab.disk.shrink("b21", "/root/.redkeep")
     watcher.redkeep("watch --install")
 
@@ -69,10 +69,10 @@ def test_watch_service_recovers_from_its_own_faults(fresh_lab: LabFactory, tmp_p
     lab.network.heal("b21")
 
     def assert_delivered() -> None:
-        disk, first, second = watcher.messages
-        assert "the history cannot be written" in disk["title"]
-        assert "none of its hosts can be reached" in first["title"]
-        assert "recovered" in second["title"]
+        disk_alert, outage_alert, recovery_alert = watcher.messages
+        assert "the history cannot be written" in disk_alert["title"]
+        assert "none of its hosts can be reached" in outage_alert["title"]
+        assert "recovered" in recovery_alert["title"]
 
     eventually(assert_delivered)
     assert "None of its hosts could be reached" in watcher.redkeep("history")
@@ -82,23 +82,23 @@ def test_restart_of_the_watch_service_during_an_outage_keeps_one_incident(
     fresh_lab: LabFactory, tmp_path: Path
 ) -> None:
     lab = fresh_lab([*HOSTS, "b21"])
-    site = deployed(lab, tmp_path)
+    site = deploy_with_alerts(lab, tmp_path)
     watcher = Watcher(lab, site, "b21")
     watcher.redkeep("watch --install")
     (primary,) = (node["host"] for node in site.primaries())
-    cut = [primary, next(host for host in HOSTS if host != primary)]
-    for host in cut:
+    isolated = [primary, next(host for host in HOSTS if host != primary)]
+    for host in isolated:
         lab.network.cut(host)
     eventually(lambda: watcher.messages[0])
     watcher.exec(f"systemctl restart {UNIT}")
-    for host in cut:
+    for host in isolated:
         lab.network.heal(host)
 
     def assert_delivered() -> None:
-        first, second = watcher.messages
-        assert "redkeep check" in first["message"]
-        assert "should take over by itself" not in first["message"]
-        assert "recovered. The primary took no writes" in second["title"]
+        outage_alert, recovery_alert = watcher.messages
+        assert "redkeep check" in outage_alert["message"]
+        assert "should take over by itself" not in outage_alert["message"]
+        assert "recovered. The primary took no writes" in recovery_alert["title"]
 
     eventually(assert_delivered)
     report = watcher.redkeep("history")
@@ -106,7 +106,7 @@ def test_restart_of_the_watch_service_during_an_outage_keeps_one_incident(
     assert "not over" not in report
 
 
-def test_outage_ends_when_the_network_is_back(fresh_lab: LabFactory, tmp_path: Path) -> None:
+def test_recorded_outage_ends_as_soon_as_the_network_is_back(fresh_lab: LabFactory, tmp_path: Path) -> None:
     lab = fresh_lab(["a11"])
     site = Site.at(lab, tmp_path)
     site.write("mode: standalone\nengine: {flavor: redis, source: package}\nclients: public")

@@ -9,8 +9,8 @@ from pathlib import Path
 
 from tests.live.servers import Binary, Server, running, until
 
-#: Looks like a server for remote clients, but listens only on loopback: the second address is optional and does not
-#: exist.
+#: Settings that appear to accept remote clients. The server listens only on loopback, because the second address
+#: does not exist, and the minus sign makes it optional.
 REMOTE_ACCESS = "bind 127.0.0.1 -203.0.113.99\nprotected-mode no\n"
 
 #: Start a full sync without waiting for more replicas.
@@ -62,8 +62,8 @@ def replicated(
 def clustered(binary: Binary, folder: Path, *, extra: str = "") -> Iterator[tuple[Server, Server]]:
     """Yields a Cluster of two primaries."""
     with ExitStack() as stack:
-        text = f"cluster-enabled yes\ncluster-node-timeout 3000\n{extra}"
-        a, b = (stack.enter_context(running(binary, folder / name, text)) for name in "ab")
+        config = f"cluster-enabled yes\ncluster-node-timeout 3000\n{extra}"
+        a, b = (stack.enter_context(running(binary, folder / name, config)) for name in "ab")
         for server, first, last in ((a, 0, 8191), (b, 8192, 16383)):
             server.client().execute_command("CLUSTER", "ADDSLOTS", *range(first, last + 1))
         a.client().execute_command("CLUSTER", "MEET", "127.0.0.1", b.port)
@@ -76,10 +76,10 @@ def clustered(binary: Binary, folder: Path, *, extra: str = "") -> Iterator[tupl
 def one_sentinel(
     binary: Binary, folder: Path, primary: Server, *, name: str = "shop", extra: str = ""
 ) -> Iterator[Server]:
-    """With a shorter detection time, a pause of a busy machine would start a failover."""
-    text = (
+    """Yields a Sentinel with quorum 1. With a timeout below 2 s, a stall of a busy machine would start a failover."""
+    config = (
         f"sentinel monitor {name} 127.0.0.1 {primary.port} 1\n"
         f"sentinel down-after-milliseconds {name} 2000\n{extra}"
     )
-    with running(binary, folder, text, sentinel=True) as sentinel:
+    with running(binary, folder, config, sentinel=True) as sentinel:
         yield sentinel

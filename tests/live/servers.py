@@ -50,7 +50,7 @@ class Binary:
 
 @functools.cache
 def downloaded(name: str) -> str:
-    """The path of a program that Redkeep downloads: ``rclone``, or the newest server of a line such as ``redis-7.2``."""
+    """The path of a program that Redkeep downloads: ``rclone``, or the newest server of a series such as ``redis-7.2``."""
     program = next(p for p in condaforge.pinned(os.uname().machine) if p.folder.startswith(name))
     with ThreadPoolExecutor(1) as thread:  # the current thread may already run an event loop
         folder = thread.submit(asyncio.run, condaforge.fetch(program, print)).result()
@@ -60,21 +60,21 @@ def downloaded(name: str) -> str:
 @functools.cache
 def available() -> tuple[Binary, ...]:
     """Returns the servers on this machine, one per version, sorted by flavor and version."""
-    named = [n for n in os.environ.get("REDKEEP_TEST_SERVERS", "").split(":") if n]
+    requested = [n for n in os.environ.get("REDKEEP_TEST_SERVERS", "").split(":") if n]
     paths = [downloaded("valkey"), shutil.which("redis-server"), shutil.which("valkey-server")]
-    paths += [name if "/" in name else downloaded(name) for name in named]
+    paths += [name if "/" in name else downloaded(name) for name in requested]
     binaries: dict[str, Binary] = {}
     for path in paths:
         if path and Path(path).exists():
             banner = subprocess.run(
                 [path, "--version"], check=True, capture_output=True, text=True, timeout=60
             )
-            binary = Binary(path, replace(Engine.from_banner(banner.stdout), tls=_can_tls(path)))
+            binary = Binary(path, replace(Engine.from_banner(banner.stdout), tls=_supports_tls(path)))
             binaries.setdefault(str(binary), binary)
     return tuple(sorted(binaries.values(), key=lambda b: (b.engine.flavor, b.engine.version)))
 
 
-def _can_tls(path: str) -> bool:
+def _supports_tls(path: str) -> bool:
     """Returns whether the server was built with TLS. Only such a build complains about a missing certificate."""
     result = subprocess.run(
         [path, "--port", "0", "--tls-port", str(free_port())],
@@ -93,7 +93,7 @@ def free_port() -> int:
 
 @dataclass
 class Server:
-    """A running server; ``client`` arguments are redis-py's."""
+    """A running server. ``defaults`` are the redis-py arguments that ``client()`` uses for every client."""
 
     binary: Binary
     folder: Path
@@ -105,15 +105,15 @@ class Server:
     def log(self) -> str:
         return (self.folder / "log").read_text(errors="replace")
 
-    def client(self, user: str | None = None, password: str | None = None, **more: Any) -> Any:
-        """Returns a client without retries, which would hide errors from the test."""
+    def client(self, user: str | None = None, password: str | None = None, **overrides: Any) -> Any:
+        """Returns a client that never retries, because retries would hide errors from the test."""
         no_retry = Retry(NoBackoff(), 0)
         arguments = {
             "socket_timeout": 30,
             "decode_responses": True,
             "retry": no_retry,
             **self.defaults,
-            **more,
+            **overrides,
         }
         if self.binary.engine.version.major < 6:
             arguments.setdefault("protocol", 2)  # no HELLO before Redis 6
@@ -188,7 +188,7 @@ TIMEOUT_FACTOR = 5
 def until(condition: Callable[[], Any], *, seconds: float = 15.0, what: str = "") -> Any:
     """Waits until ``condition`` returns a true value, and returns that value. Ignores connection and server errors.
 
-    ``seconds`` is the maximum time on an idle machine.
+    ``seconds`` is the time limit for an idle machine. The actual limit is ``TIMEOUT_FACTOR`` times longer.
     """
     started, last_error = time.monotonic(), None
     while (waited := time.monotonic() - started) < seconds * TIMEOUT_FACTOR:

@@ -59,9 +59,9 @@ class Sshd:
         log = (self.folder / "sshd.log").open("ab")
         with log:
             command = [shutil.which("sshd") or "/usr/sbin/sshd", "-D", "-e", "-f", str(config)]
-            inside = ["nsenter", f"--net={self.network}"] if self.network else []
+            enter_namespace = ["nsenter", f"--net={self.network}"] if self.network else []
             self._process = subprocess.Popen(
-                [*inside, *command], stdin=subprocess.DEVNULL, stdout=log, stderr=log
+                [*enter_namespace, *command], stdin=subprocess.DEVNULL, stdout=log, stderr=log
             )
         deadline = time.monotonic() + 60
         while time.monotonic() < deadline:
@@ -78,7 +78,7 @@ class Sshd:
             self._process = None
 
     def new_host_key(self, kind: str = "ed25519") -> None:
-        """Simulates a reinstalled machine or a man-in-the-middle attack."""
+        """Restarts sshd with a new host key, as after a reinstallation or in a man-in-the-middle attack."""
         self.stop()
         keygen(self.host_key, kind)
         self.start()

@@ -63,7 +63,7 @@ def redkeep(*arguments: str, cwd: Path, code: str = COMMAND) -> subprocess.Compl
     )
 
 
-def use_case(kind: str, *arguments: str, cwd: Path) -> subprocess.CompletedProcess[str]:
+def run_use_case(kind: str, *arguments: str, cwd: Path) -> subprocess.CompletedProcess[str]:
     return redkeep(*arguments, cwd=cwd, code=f"KIND = {kind!r}\n{USE_CASE}")
 
 
@@ -124,7 +124,7 @@ def test_init_without_a_terminal_names_the_missing_options(tmp_path: Path) -> No
 
 
 def test_init_prompts_at_a_terminal(tmp_path: Path) -> None:
-    """A terminal prompt accepts an abbreviation, and repeats after an invalid answer."""
+    """A prompt accepts an abbreviation, and is shown again after an invalid answer."""
     keyboard, terminal = pty.openpty()
     command = [sys.executable, "-c", COMMAND, "init"]
     with subprocess.Popen(command, cwd=tmp_path, stdin=terminal, stderr=terminal, stdout=terminal) as process:
@@ -151,7 +151,7 @@ def test_unknown_option_is_a_usage_error(tmp_path: Path) -> None:
     ]
 
 
-def test_errors_are_printed_as_json(tmp_path: Path) -> None:
+def test_errors_are_printed_as_json_with_the_json_option(tmp_path: Path) -> None:
     result = redkeep("nonsense", "--json", cwd=tmp_path)
     assert (result.returncode, result.stderr) == (2, "")
     error = json.loads(result.stdout)["error"]
@@ -197,12 +197,12 @@ def test_errors_in_the_deployment_file_name_their_location(tmp_path: Path) -> No
 
 
 def test_events_are_printed_as_lines(tmp_path: Path) -> None:
-    assert use_case("ordinary", "--yes", cwd=tmp_path).stderr.splitlines() == [
+    assert run_use_case("ordinary", "--yes", cwd=tmp_path).stderr.splitlines() == [
         "start servers: sz-1:6379",
         "copying  12/12 MiB",
         "half way",
     ]
-    result = use_case("ordinary", "--yes", "-v", cwd=tmp_path)
+    result = run_use_case("ordinary", "--yes", "-v", cwd=tmp_path)
     assert (result.returncode, result.stdout) == (0, "worked\n")
     assert result.stderr.splitlines() == [
         "start servers: sz-1:6379",
@@ -224,7 +224,7 @@ def test_events_are_printed_as_lines(tmp_path: Path) -> None:
 def test_confirmation_without_a_terminal_fails_with_a_hint(
     kind: str, yes: bool, hint: str, tmp_path: Path
 ) -> None:
-    result = use_case(kind, *(["--yes"] if yes else []), cwd=tmp_path)
+    result = run_use_case(kind, *(["--yes"] if yes else []), cwd=tmp_path)
     assert result.returncode == 4
     assert result.stderr.splitlines()[-3:] == [
         "confirmation needed, but this is not an interactive terminal: Go on?",
@@ -257,7 +257,7 @@ def test_confirmation_without_a_terminal_fails_with_a_hint(
 def test_question_of_several_lines_becomes_an_error_of_three_lines(
     kind: str, error: list[str], tmp_path: Path
 ) -> None:
-    result = use_case(kind, "--far", cwd=tmp_path)
+    result = run_use_case(kind, "--far", cwd=tmp_path)
     assert result.returncode == 4
     lines = result.stderr.splitlines()
     assert lines[lines.index("half way") + 1 :] == error
@@ -317,18 +317,18 @@ def test_interrupt_tells_the_user_to_run_the_command_again(tmp_path: Path) -> No
 
 
 def test_closed_output_pipe_ends_the_command_silently(tmp_path: Path) -> None:
-    reading, writing = os.pipe()
-    os.close(reading)
+    read_end, write_end = os.pipe()
+    os.close(read_end)
     try:
         result = subprocess.run(
             [sys.executable, "-c", COMMAND, "schema"],
             cwd=tmp_path,
-            stdout=writing,
+            stdout=write_end,
             stderr=subprocess.PIPE,
             timeout=30,
         )
     finally:
-        os.close(writing)
+        os.close(write_end)
     assert (result.returncode, result.stderr) == (141, b"")
 
 
@@ -348,7 +348,7 @@ def test_output_to_a_full_disk_is_an_error(arguments: tuple[str, ...], tmp_path:
     assert len(result.stderr.splitlines()) == 3
 
 
-def test_output_works_with_a_limited_encoding(tmp_path: Path) -> None:
+def test_unicode_output_works_with_ascii_and_latin_1_encodings(tmp_path: Path) -> None:
     (tmp_path / "redkeep.yaml").write_text(
         "mode: \u201cstandalone\u201d\U0001f600\u00e9\nhosts: [local]\n", encoding="utf-8"
     )
@@ -379,10 +379,10 @@ def test_unusable_secrets_folder_is_named_in_the_error(kind: str, tmp_path: Path
         (folder / "main/secrets.json").mkdir(parents=True)
     result = redkeep("status", cwd=tmp_path)
     assert result.returncode == 1
-    what, where, next = result.stderr.splitlines()
+    what, where, next_step = result.stderr.splitlines()
     assert "system error on this computer" in what
     assert str(folder) in where
-    assert "permissions" in next
+    assert "permissions" in next_step
 
 
 def test_closed_standard_input_is_not_a_terminal(tmp_path: Path) -> None:
@@ -406,7 +406,7 @@ def test_deleted_working_directory_is_named_in_the_error(tmp_path: Path) -> None
     ]
 
 
-def test_the_list_of_client_libraries_needs_no_file(tmp_path: Path) -> None:
+def test_listing_client_libraries_needs_no_deployment_file(tmp_path: Path) -> None:
     result = redkeep("client", "--json", cwd=tmp_path)
     assert result.returncode == 0
     names = [library["name"] for library in json.loads(result.stdout)["libraries"]]
@@ -419,7 +419,7 @@ def test_unknown_client_library_is_reported_before_the_missing_file(tmp_path: Pa
     assert "did you mean lettuce?" in result.stderr
 
 
-def test_client_settings_before_the_first_apply_suggest_apply(tmp_path: Path) -> None:
+def test_client_command_suggests_apply_if_nothing_is_deployed(tmp_path: Path) -> None:
     (tmp_path / "redkeep.yaml").write_text("mode: standalone\nhosts: [local]\n")
     result = redkeep("client", "jedis", cwd=tmp_path)
     assert result.returncode == 2
@@ -428,7 +428,7 @@ def test_client_settings_before_the_first_apply_suggest_apply(tmp_path: Path) ->
 
 def test_no_warning_of_a_library_reaches_the_user(tmp_path: Path) -> None:
     """Regression: importing asyncssh made cryptography print 20 lines before every command that uses SSH."""
-    noisy = "import warnings; from redkeep.cli import commandline\n"
-    noisy += "def run(arguments): import redkeep.hosts.ssh; warnings.warn('old', UserWarning); return 0\n"
-    result = redkeep("status", cwd=tmp_path, code=noisy + "commandline.run = run\n" + COMMAND)
+    code = "import warnings; from redkeep.cli import commandline\n"
+    code += "def run(arguments): import redkeep.hosts.ssh; warnings.warn('old', UserWarning); return 0\n"
+    result = redkeep("status", cwd=tmp_path, code=code + "commandline.run = run\n" + COMMAND)
     assert (result.returncode, result.stderr) == (0, "")

@@ -1,4 +1,4 @@
-"""``keys/``: copies between deployments of any shape and version, and comparisons that find every difference."""
+"""``keys/``: copies between deployments of any mode and version, and comparisons that find every difference."""
 
 from __future__ import annotations
 
@@ -48,15 +48,15 @@ def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Fleet]:
 
 
 def copy_and_compare(
-    source: str, target: str, *, copying: bool = True, **more: Any
+    source: str, target: str, *, copying: bool = True, **opts: Any
 ) -> tuple[CopyResult | None, CompareResult]:
 
     async def run() -> tuple[CopyResult | None, CompareResult]:
         async with AsyncExitStack() as stack:
             source_primaries = await stack.enter_async_context(primaries_at_url(source, Access()))
             target_primaries = await stack.enter_async_context(primaries_at_url(target, Access(), write=True))
-            copied = await copy(source_primaries, target_primaries, **more) if copying else None
-            return copied, await compare(source_primaries, target_primaries, databases=more.get("databases"))
+            copied = await copy(source_primaries, target_primaries, **opts) if copying else None
+            return copied, await compare(source_primaries, target_primaries, databases=opts.get("databases"))
 
     return asyncio.run(run())
 
@@ -76,7 +76,7 @@ def test_all_keys_are_copied_between_any_engines(
     assert again == CopyResult(same=len(expected))
 
 
-def test_every_difference_is_named(servers: dict[str, Server]) -> None:
+def test_comparison_reports_every_difference(servers: dict[str, Server]) -> None:
     source, target = servers["valkey"], servers["empty redis"]
     target.client().flushall()
     copy_and_compare(url(source), url(target))
@@ -133,7 +133,7 @@ def test_keys_are_copied_into_a_cluster_and_back(servers: dict[str, Server], clu
     assert contents(servers["empty valkey"]) == expected
 
 
-def test_loaded_files_have_the_digest_of_their_server(tmp_path: Path) -> None:
+def test_temporary_server_has_the_same_digest_as_the_original(tmp_path: Path) -> None:
     """Loads an RDB file and an append-only directory. An expired key counts in the digest, but is not compared."""
     config = "appendonly yes\nappendfsync always\nenable-debug-command local\n"
     with running(valkey(), tmp_path / "old", config) as server:
@@ -149,11 +149,11 @@ def test_loaded_files_have_the_digest_of_their_server(tmp_path: Path) -> None:
         expected = contents(server)  # reading an expired key removes it
 
         async def load(folder: Path, options: LoadOptions) -> None:
-            async with run_temporary_server(folder, await binary_at(None, ignore), options, ignore) as engine:
-                source = await engine.primaries()
+            async with run_temporary_server(folder, await binary_at(None, ignore), options, ignore) as loaded:
+                source = await loaded.primaries()
                 assert (await source.nodes[0].client.call("DEBUG", "DIGEST")).decode() == digest
-                async with primaries_at_url(url(server), Access()) as other:
-                    assert await compare(source, other) == CompareResult(equal=len(expected))
+                async with primaries_at_url(url(server), Access()) as original:
+                    assert await compare(source, original) == CompareResult(equal=len(expected))
 
         settings = ("enable-debug-command local", "replicaof 127.0.0.1 1")  # a replica keeps expired keys
         asyncio.run(load(tmp_path / "rdb", LoadOptions(settings=settings)))

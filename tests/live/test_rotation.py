@@ -28,16 +28,16 @@ def sentinel_site(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempP
         site.run("destroy", "--yes", "--delete-data").ok()
 
 
-def test_all_passwords_change_and_no_connection_is_refused_or_cut(sentinel_site: Site) -> None:
-    old, links = sentinel_site.password(), sentinel_site.links()
+def test_rotating_all_passwords_disturbs_no_connection(sentinel_site: Site) -> None:
+    old, link_states = sentinel_site.password(), sentinel_site.links()
     old_admin = sentinel_site.password("admin")
-    sentinel = sentinel_site.port + 3
+    sentinel_port = sentinel_site.port + 3
     with redis.Redis(port=sentinel_site.port, password=old) as listener:
         channel = listener.pubsub()
         channel.subscribe("news")
         assert channel.get_message(timeout=5)
-        held = {"held": lambda: sentinel_site.app(old)}
-        with Traffic(held, {"fresh": lambda: sentinel_site.app(old)}) as traffic:
+        long_lived = {"held": lambda: sentinel_site.app(old)}
+        with Traffic(long_lived, {"fresh": lambda: sentinel_site.app(old)}) as traffic:
             result = sentinel_site.rotate("all")
             new = sentinel_site.run("url", "--reveal", "--json").ok().json["password"]
             with sentinel_site.app(new) as client:
@@ -46,14 +46,14 @@ def test_all_passwords_change_and_no_connection_is_refused_or_cut(sentinel_site:
     assert traffic.errors == []
     assert new != old
     assert traffic.lost(sentinel_site.app(new)) == []
-    assert sentinel_site.links() == links
+    assert sentinel_site.links() == link_states
     assert (set(result["roles"]), result["waiting"]) == (
         {"app", "admin", "replication", "sentinel", "gate", "watch"},
         ["app"],
     )
     assert sentinel_site.refuses(old_admin, user="redkeep")
     assert not sentinel_site.refuses(old)
-    assert not sentinel_site.refuses(old, port=sentinel)
+    assert not sentinel_site.refuses(old, port=sentinel_port)
     assert sentinel_site.run("apply", "--yes", "--json").ok().json["changed"] is False
     with Traffic(
         {"held": lambda: sentinel_site.app(old)}, {"fresh": lambda: sentinel_site.app(new)}
@@ -61,12 +61,12 @@ def test_all_passwords_change_and_no_connection_is_refused_or_cut(sentinel_site:
         assert sentinel_site.rotate("app", "--finish")["finished"] is True
     assert traffic.errors == []  # including the connection that was opened with the old password
     assert sentinel_site.refuses(old)
-    assert sentinel_site.refuses(old, port=sentinel)
+    assert sentinel_site.refuses(old, port=sentinel_port)
     assert sentinel_site.rotate("app", "--finish")["roles"] == []
-    assert sentinel_site.links() == links
+    assert sentinel_site.links() == link_states
 
 
-def test_replicas_and_sentinels_come_back_with_the_new_passwords(sentinel_site: Site) -> None:
+def test_replicas_and_sentinels_reconnect_with_the_new_passwords(sentinel_site: Site) -> None:
     """Existing connections stay authenticated, so the test closes them."""
     sentinel_site.rotate("replication", "sentinel")
     for port in sentinel_site.servers:
@@ -108,7 +108,7 @@ def set_passwords(site: Site, app: str, admin: str) -> None:
 
 
 def test_apply_rotates_a_password_whose_source_changed(pair: Site) -> None:
-    links = pair.links()
+    link_states = pair.links()
     with Traffic({"held": lambda: pair.app("app-1")}, {"fresh": lambda: pair.app("app-1")}) as traffic:
         set_passwords(pair, "app-2", "admin-2")
         planned = pair.run("plan", "--json").ok().json
@@ -127,7 +127,7 @@ def test_apply_rotates_a_password_whose_source_changed(pair: Site) -> None:
     assert pair.rotate("--finish")["roles"] == ["app"]
     assert pair.refuses("app-1")
     assert pair.run("apply", "--yes", "--json").ok().json["changed"] is False
-    assert pair.links() == links
+    assert pair.links() == link_states
 
 
 def test_killed_rotation_resumes(pair: Site) -> None:

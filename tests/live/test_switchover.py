@@ -49,14 +49,14 @@ YES = ("--yes", "--applications-ready")
 class Deployment:
     """A deployment on this machine."""
 
-    def __init__(self, folder: Path, mode: str, engine: str, more: str = "failover: patient\n") -> None:
+    def __init__(self, folder: Path, mode: str, engine: str, extra_yaml: str = "failover: patient\n") -> None:
         self.mode, self.engine, self.port = mode, engine, free_block(12)
         self.name = f"over-{self.port}"
         self.admins: dict[str, Any] = {}
         self.run = Redkeep(folder, environment={"HOME": str(folder)}, timeout=240)
         self.run.write(
             f"name: {self.name}\nhosts: [local]\nport: {self.port}\nsentinel_port: {self.port + 8}\n"
-            f"drills: allowed\n{more}{MODES[mode]}{ENGINES[engine]}"
+            f"drills: allowed\n{extra_yaml}{MODES[mode]}{ENGINES[engine]}"
         )
         self.run("apply", "--yes").ok()
         self.passwords = {
@@ -113,7 +113,7 @@ class Deployment:
         return Writer(lambda: connect(target), target.tags)
 
     def assert_settled(self) -> None:
-        """Asserts that nothing is left to do and no switchover is running."""
+        """Asserts that the plan is empty and no switchover is running."""
         assert self.run("plan", "--json").ok().json["steps"] == []
         assert StoredRequests(self.admin(self.primary())).requests == {}
 
@@ -124,7 +124,7 @@ class Deployment:
         logs = [(folder / f"sentinel-{port}" / "data/supervisor.log").read_text() for port in ports]
         return [log.count("Executing user requested FAILOVER") for log in logs]
 
-    def supervisor(self, node: str) -> int:
+    def supervisor_pid(self, node: str) -> int:
         folder = Path(self.admin(node).config_get("dir")["dir"])
         return int((folder / "supervisor.pid").read_text())
 
@@ -139,7 +139,7 @@ def deployment(request: Any, tmp_path_factory: pytest.TempPathFactory) -> Iterat
         deployed.close()
 
 
-def test_no_write_is_lost(deployment: Deployment) -> None:
+def test_switchover_loses_no_write(deployment: Deployment) -> None:
     """Switches to a replica, and then back to the original primary by name."""
     first = deployment.primary()
     with deployment.writer() as writer:
@@ -190,7 +190,7 @@ def test_repeated_switchover_does_not_switch_back(deployment: Deployment) -> Non
     assert deployment.run("switchover", "--restore", *YES, "--json").ok().json["changed"] is False
 
 
-def test_the_probe_measures_and_cleans_up(deployment: Deployment) -> None:
+def test_probe_measures_the_outage_and_deletes_its_keys(deployment: Deployment) -> None:
     result = deployment.run("switchover", "1", "--probe", *YES, "--json").ok().json
     assert result["lost"] == 0
     assert result["acknowledged"] > 10
@@ -199,11 +199,11 @@ def test_the_probe_measures_and_cleans_up(deployment: Deployment) -> None:
         assert list(deployment.admin(node["name"]).scan_iter("redkeep:drill*")) == []
 
 
-def test_killed_switchover_continues(deployment: Deployment) -> None:
-    """Kills the command at several moments. Writes do not stay paused, and the next run finishes the switchover."""
+def test_next_run_finishes_a_killed_switchover(deployment: Deployment) -> None:
+    """Kills the command at several moments. Writes do not stay paused, and none is lost."""
     skip_valkey_sentinel(deployment)
     with deployment.writer() as writer:
-        for delay, by_apply in ((0.05, False), (0.3, True)):
+        for delay, with_apply in ((0.05, False), (0.3, True)):
             first = deployment.primary()
             stored = StoredRequests(deployment.admin(first))
             process = subprocess.Popen(
@@ -223,12 +223,12 @@ def test_killed_switchover_continues(deployment: Deployment) -> None:
                 os.killpg(process.pid, signal.SIGKILL) if process.poll() is None else None
                 process.wait()
             writer.wait_for_writes()
-            if by_apply:
+            if with_apply:
                 before = deployment.primary()
                 deployment.run("apply", *YES).ok()
                 if deployment.mode == "standalone":  # applications use the primary's address
                     assert deployment.primary() == before
-            if not by_apply or deployment.mode == "standalone":
+            if not with_apply or deployment.mode == "standalone":
                 deployment.run("switchover", first, *YES).ok()
             assert first not in {n["name"] for n in deployment.nodes("primary")}
             writer.wait_for_writes()
@@ -249,8 +249,8 @@ def test_connections_to_the_old_primary_are_closed(deployment: Deployment) -> No
         assert client.client_id() != before  # redis-py had to reconnect
 
 
-def test_refused_when_the_replica_is_cut_off(deployment: Deployment) -> None:
-    """No replica has a link. Nothing changes, and writes do not stay paused."""
+def test_switchover_is_refused_if_no_replica_has_a_link(deployment: Deployment) -> None:
+    """Nothing changes, and writes do not stay paused."""
     first = deployment.primary()
     replicas = deployment.replicas_of(first)
     # Disable the user instead of denying PSYNC. Otherwise replicas would fall back to SYNC, and a replica that
@@ -264,7 +264,7 @@ def test_refused_when_the_replica_is_cut_off(deployment: Deployment) -> None:
             assert time.monotonic() < deadline
             time.sleep(0.1)
         with deployment.writer() as writer:
-            # no link, or still copying
+            # each replica has no link, or is still in a full sync
             deployment.run("switchover", first, *YES).error(4, "can take over", "shard 1")
             writer.wait_for_writes()
         assert writer.longest_gap() < 30
@@ -279,8 +279,8 @@ def test_refused_when_the_replica_is_cut_off(deployment: Deployment) -> None:
 
 
 @pytest.mark.long
-def test_refused_while_another_replica_cannot_sync(deployment: Deployment) -> None:
-    """If the candidate died during the switchover, that replica could be promoted without the latest writes."""
+def test_switchover_is_refused_while_another_replica_cannot_sync(deployment: Deployment) -> None:
+    """If the candidate died during the switchover, the other replica could be promoted without the latest writes."""
     if deployment.mode != "sentinel":
         pytest.skip("only Sentinels can promote a replica other than the candidate")
     first = deployment.primary()
@@ -316,11 +316,11 @@ def test_stopping_a_primary_switches_over_first(deployment: Deployment) -> None:
     Plain replication does not switch over, because clients use the primary's address.
     """
     first = deployment.primary()
-    supervisor = deployment.supervisor(first)
+    pid = deployment.supervisor_pid(first)
     log = Path(deployment.admin(first).config_get("dir")["dir"], "supervisor.log")
     if deployment.mode == "standalone":
-        os.kill(supervisor, signal.SIGTERM)
-        _wait_for_exit(supervisor)
+        os.kill(pid, signal.SIGTERM)
+        _wait_for_exit(pid)
         assert deployment.nodes("primary") == []
         deployment.run("apply", "--yes").ok()
         assert deployment.primary() == first
@@ -333,8 +333,8 @@ def test_stopping_a_primary_switches_over_first(deployment: Deployment) -> None:
         time.sleep(12)
     with deployment.writer() as writer:
         writer.wait_for_writes()
-        os.kill(supervisor, signal.SIGTERM)
-        _wait_for_exit(supervisor)
+        os.kill(pid, signal.SIGTERM)
+        _wait_for_exit(pid)
         writer.wait_for_writes()
     assert writer.lost() == []
     deployment.run("apply", "--yes").ok()
@@ -351,10 +351,10 @@ def test_roles_survive_a_restart_after_a_switchover(deployment: Deployment) -> N
     new = deployment.run("switchover", first, *YES, "--json").ok().json["to"]
     for node in (first, new):
         server = deployment.admin(node)
-        before = server.info("server")["run_id"]
+        old_run_id = server.info("server")["run_id"]
         os.kill(server.info("server")["process_id"], signal.SIGTERM)
         deadline = time.monotonic() + 90
-        while not _restarted(deployment, node, before):
+        while not _has_restarted(deployment, node, old_run_id):
             assert time.monotonic() < deadline
             time.sleep(0.1)
     deadline = time.monotonic() + 90
@@ -364,9 +364,9 @@ def test_roles_survive_a_restart_after_a_switchover(deployment: Deployment) -> N
     assert first in deployment.replicas_of(new)
 
 
-def _restarted(deployment: Deployment, node: str, before: str) -> bool:
+def _has_restarted(deployment: Deployment, node: str, old_run_id: str) -> bool:
     try:
-        return bool(deployment.admin(node).info("server")["run_id"] != before)
+        return bool(deployment.admin(node).info("server")["run_id"] != old_run_id)
     except Exception:  # down or loading
         return False
 
@@ -378,7 +378,7 @@ def _wait_for_exit(pid: int) -> None:
     assert not Path(f"/proc/{pid}").exists()
 
 
-def test_no_write_is_lost_if_killed_while_the_sentinels_promote(tmp_path: Path) -> None:
+def test_no_write_is_lost_if_redkeep_is_killed_during_the_promotion(tmp_path: Path) -> None:
     """The old primary accepts no writes while another server is promoted, even though Redkeep no longer runs."""
     deployment = Deployment(tmp_path, "sentinel", "redis", "")
     try:
@@ -392,9 +392,9 @@ def test_no_write_is_lost_if_killed_while_the_sentinels_promote(tmp_path: Path) 
                 env=deployment.run.variables(),
                 stdout=subprocess.DEVNULL,
                 stderr=subprocess.DEVNULL,
-            ) as tool:
-                until(lambda: any(_promotes(s, deployment.name) for s in sentinels), what="the failover")
-                tool.kill()
+            ) as process:
+                until(lambda: any(_in_failover(s, deployment.name) for s in sentinels), what="the failover")
+                process.kill()
             # if the old primary were only paused, it would then accept writes until the Sentinels demote it
             until(lambda: old.info("replication")["role"] == "slave", seconds=60, what="one primary")
             writer.wait_for_writes()
@@ -406,7 +406,7 @@ def test_no_write_is_lost_if_killed_while_the_sentinels_promote(tmp_path: Path) 
         deployment.close()
 
 
-def _promotes(sentinel: Any, name: str) -> bool:
+def _in_failover(sentinel: Any, name: str) -> bool:
     return "failover_in_progress" in str(sentinel.execute_command("SENTINEL", "MASTER", name))
 
 
@@ -429,7 +429,7 @@ def test_switchover_waits_until_the_cluster_knows_a_new_replica(tmp_path: Path) 
         deployment.close()
 
 
-def test_apply_finishes_a_change_of_the_primary(tmp_path: Path) -> None:
+def test_apply_finishes_a_manual_change_of_the_primary(tmp_path: Path) -> None:
     """Plain replication: FAILOVER changes roles in memory only, and a restart in between makes both servers replicas."""
     site = Site(tmp_path, "standalone", 2)
     site.write("replicas: 1\n")
@@ -454,7 +454,7 @@ def test_apply_finishes_a_change_of_the_primary(tmp_path: Path) -> None:
 
 
 def test_apply_succeeds_while_a_crashed_primary_recovers_newer_writes(tmp_path: Path) -> None:
-    """The start gate makes both servers replicas for a moment, and changes roles at the same time as ``apply``."""
+    """The gate (a script that runs before a server starts) briefly makes both servers replicas while ``apply`` runs."""
     site = Site(tmp_path, "standalone", 2)
     site.write("replicas: 1\n")
     try:
@@ -506,8 +506,8 @@ def test_promotion_is_noticed_while_another_replica_hangs(tmp_path: Path) -> Non
         site.destroy()
 
 
-def test_a_former_primary_that_was_cut_off_stays_fenced(tmp_path: Path) -> None:
-    """Only the server that the operator promoted fences the old primary. The switchover demotes that server."""
+def test_unreachable_former_primary_is_still_demoted_after_a_switchover(tmp_path: Path) -> None:
+    """Only the promoted server fences the former primary (blocks its writes). The switchover demotes that server."""
     site = Site(tmp_path, "standalone", 3)
     site.write("replicas: 2\n")
     try:

@@ -60,7 +60,7 @@ def with_tls_clients(server: Server) -> Server:
     return server
 
 
-def test_clients_verify_the_server(binary: Binary, pki: Pki, tmp_path: Path) -> None:
+def test_clients_connect_only_with_tls_and_the_right_ca(binary: Binary, pki: Pki, tmp_path: Path) -> None:
     folder = tmp_path / "one"
     with running(binary, folder, settings(pki, folder, "sz-1"), tls=True) as started:
         server = with_tls_clients(started)
@@ -86,7 +86,7 @@ def test_clients_verify_the_server(binary: Binary, pki: Pki, tmp_path: Path) -> 
 async def test_idle_connection_that_the_server_closed_is_not_usable(
     binary: Binary, pki: Pki, tmp_path: Path
 ) -> None:
-    """The server sends a TLS alert before it closes the connection, so there is something to read."""
+    """The server sends a TLS alert before it closes the connection, so the socket has data although it is closed."""
     with running(binary, tmp_path, settings(pki, tmp_path, "sz-1"), tls=True) as server:
         context = tls_context(tmp_path / "ca.crt")
         async with await Client.open(direct("127.0.0.1", server.port), where="sz-1", tls=context) as client:
@@ -117,8 +117,8 @@ def test_replication_works_when_client_certificates_are_required(
         primary = with_tls_clients(
             stack.enter_context(running(binary, a, settings(pki, a, "a", clients="yes"), tls=True))
         )
-        text = settings(pki, b, "b", clients="yes") + f"replicaof 127.0.0.1 {primary.port}\n"
-        replica = with_tls_clients(stack.enter_context(running(binary, b, text, tls=True)))
+        config = settings(pki, b, "b", clients="yes") + f"replicaof 127.0.0.1 {primary.port}\n"
+        replica = with_tls_clients(stack.enter_context(running(binary, b, config, tls=True)))
         client_certificate = {"ssl_certfile": f"{b}/host.crt", "ssl_keyfile": f"{b}/host.key"}
         client = stack.enter_context(replica.client(**client_certificate))
         until(lambda: client.info("replication")["master_link_status"] == "up", what="the link")
@@ -131,8 +131,8 @@ def test_doctor_fixes_a_replica_that_replicates_without_tls(binary: Binary, pki:
     """The printed fix uses the CA that was passed to the doctor."""
     a, b = tmp_path / "a", tmp_path / "b"
     with running(binary, a, settings(pki, a, "a"), tls=True) as primary:
-        text = settings(pki, b, "b").replace("tls-replication yes", "tls-replication no")
-        with running(binary, b, f"{text}replicaof 127.0.0.1 {primary.port}\n", tls=True) as replica:
+        config = settings(pki, b, "b").replace("tls-replication yes", "tls-replication no")
+        with running(binary, b, f"{config}replicaof 127.0.0.1 {primary.port}\n", tls=True) as replica:
             diagnose = partial(doctor, f"rediss://127.0.0.1:{replica.port}", ca=b / "ca.crt")
             until(lambda: "accepts only TLS" in str(diagnose().of("replication-broken")))
             assert diagnose().findings[0].rule == "replication-broken"
@@ -148,10 +148,10 @@ def test_doctor_fixes_a_replica_that_replicates_without_tls(binary: Binary, pki:
 def test_doctor_finds_sentinels_without_tls(binary: Binary, pki: Pki, tmp_path: Path) -> None:
     folder = tmp_path / "a"
     with running(binary, folder, settings(pki, folder, "a"), tls=True) as primary:
-        watch = (
+        monitor_config = (
             f"sentinel monitor shop 127.0.0.1 {primary.port} 1\nsentinel down-after-milliseconds shop 1000\n"
         )
-        with running(binary, tmp_path / "s", watch, sentinel=True) as sentinel:
+        with running(binary, tmp_path / "s", monitor_config, sentinel=True) as sentinel:
             diagnose = partial(doctor, f"sentinel://127.0.0.1:{sentinel.port}/shop", ca=folder / "ca.crt")
             until(lambda: "the primary accepts only TLS" in str(diagnose().of("failover-blocked")))
             assert diagnose().findings[0].rule == "failover-blocked"
@@ -162,11 +162,11 @@ def test_cluster_forms_over_tls(binary: Binary, pki: Pki, tmp_path: Path) -> Non
     with ExitStack() as stack:
         nodes = []
         for folder in folders:
-            text = (
+            config = (
                 settings(pki, folder, folder.name)
                 + "tls-cluster yes\ncluster-enabled yes\ncluster-node-timeout 2000\n"
             )
-            nodes.append(with_tls_clients(stack.enter_context(running(binary, folder, text, tls=True))))
+            nodes.append(with_tls_clients(stack.enter_context(running(binary, folder, config, tls=True))))
         clients = [stack.enter_context(node.client()) for node in nodes]
         for index, client in enumerate(clients):
             client.execute_command(
@@ -188,20 +188,20 @@ def test_sentinels_fail_over_with_tls(binary: Binary, pki: Pki, tmp_path: Path) 
     a, b = tmp_path / "a", tmp_path / "b"
     with ExitStack() as stack:
         primary = with_tls_clients(stack.enter_context(running(binary, a, settings(pki, a, "a"), tls=True)))
-        text = settings(pki, b, "b") + f"replicaof 127.0.0.1 {primary.port}\n"
-        replica = with_tls_clients(stack.enter_context(running(binary, b, text, tls=True)))
+        config = settings(pki, b, "b") + f"replicaof 127.0.0.1 {primary.port}\n"
+        replica = with_tls_clients(stack.enter_context(running(binary, b, config, tls=True)))
         ports = [free_port() for _ in range(3)]
         for index, port in enumerate(ports):
             folder = tmp_path / f"s{index}"
-            watch = (
+            monitor_config = (
                 f"sentinel monitor shop 127.0.0.1 {primary.port} 2\nsentinel down-after-milliseconds shop 800\n"
                 f"sentinel failover-timeout shop 4000\n"
             )
-            text = settings(pki, folder, f"s{index}") + watch
-            stack.enter_context(running(binary, folder, text, sentinel=True, tls=True, port=port))
-        trust = {"ssl": True, "ssl_ca_certs": str(a / "ca.crt"), "socket_timeout": 5}
+            config = settings(pki, folder, f"s{index}") + monitor_config
+            stack.enter_context(running(binary, folder, config, sentinel=True, tls=True, port=port))
+        tls_options = {"ssl": True, "ssl_ca_certs": str(a / "ca.crt"), "socket_timeout": 5}
         sentinel_client = CLIENTS.Sentinel(
-            [("127.0.0.1", port) for port in ports], sentinel_kwargs=trust, **trust
+            [("127.0.0.1", port) for port in ports], sentinel_kwargs=tls_options, **tls_options
         )
         sentinels = sentinel_client.sentinels
         until(
@@ -222,12 +222,12 @@ def test_sentinels_fail_over_with_tls(binary: Binary, pki: Pki, tmp_path: Path) 
 
 def test_renewed_certificate_is_loaded_without_a_restart(binary: Binary, pki: Pki, tmp_path: Path) -> None:
     folder = tmp_path / "one"
-    text = settings(pki, folder, "sz-1", now=NOW - VALID + RENEW_BEFORE)
-    with running(binary, folder, text, tls=True) as started:
+    config = settings(pki, folder, "sz-1", now=NOW - VALID + RENEW_BEFORE)
+    with running(binary, folder, config, tls=True) as started:
         server = with_tls_clients(started)
         with server.client() as client:
             assert client.ping()
-            settings(pki, folder, "sz-1")
+            settings(pki, folder, "sz-1")  # writes a renewed certificate
             assert client.config_set("tls-cert-file", f"{folder}/host.crt")
         with server.client() as client:
             client.ping()

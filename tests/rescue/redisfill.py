@@ -66,10 +66,10 @@ def write_streams(client: Any) -> None:
 
 def contents(server: Any, database: int = 0, password: str | None = None) -> dict[bytes, Any]:
     """Returns the type, value and expiry of every key, read with redis-py. Expiry times need Redis 7.0 or later."""
-    return everything(server.client(password=password, decode_responses=False, db=database))
+    return read_all_keys(server.client(password=password, decode_responses=False, db=database))
 
 
-def everything(client: Any) -> dict[bytes, Any]:
+def read_all_keys(client: Any) -> dict[bytes, Any]:
     return {key: read_key(client, key) for key in client.scan_iter(count=1000)}
 
 
@@ -88,11 +88,11 @@ def read_key(client: Any, key: bytes) -> Any:
     elif kind == b"zset":
         value = client.zrange(key, 0, -1, withscores=True)
     else:
-        value = _stream(client, key)
+        value = _read_stream(client, key)
     return kind, value, expiry
 
 
-def _stream(client: Any, key: bytes) -> Any:
+def _read_stream(client: Any, key: bytes) -> Any:
     info = client.xinfo_stream(key)
     groups = []
     for group in client.xinfo_groups(key):
@@ -110,7 +110,7 @@ def _stream(client: Any, key: bytes) -> Any:
 
 
 def saved_rdb(server: Any) -> bytes:
-    """The RDB file of a running server."""
+    """Runs SAVE, and returns the content of the RDB file."""
     client = server.client()
     client.execute_command("SAVE")
     data = (server.folder / "dump.rdb").read_bytes()
@@ -118,13 +118,13 @@ def saved_rdb(server: Any) -> bytes:
     return bytes(data)
 
 
-def wait_for_rewrite(client: Any) -> None:
-    """Waits until the rewrite of the append-only file has finished."""
+def rewrite_aof(client: Any) -> None:
+    """Runs BGREWRITEAOF, and waits until the rewrite has finished."""
     client.bgrewriteaof()
-    until = time.monotonic() + 60
+    deadline = time.monotonic() + 60
     while True:
         info = client.info("persistence")
         if not (info["aof_rewrite_in_progress"] or info["aof_rewrite_scheduled"]):
             return
-        assert time.monotonic() < until
+        assert time.monotonic() < deadline
         time.sleep(0.02)

@@ -11,7 +11,7 @@ import pytest
 
 from tests.cli import Redkeep
 from tests.rescue import disks
-from tests.rescue.databases import MariaDB, assert_dump_loads, conda, mariadb
+from tests.rescue.databases import MariaDB, assert_dump_loads, install_from_conda, mariadb
 
 MYSQL = """
 CREATE DATABASE shop DEFAULT CHARACTER SET utf8mb4; USE shop;
@@ -72,7 +72,7 @@ def rows(server: MariaDB) -> list[bytes]:
 def test_dump_has_every_row_that_mysql_recovers(tmp_path: Path, version: str, options: list[str]) -> None:
     """The binary log determines whether the last transactions are committed."""
     disks.need("bwrap")
-    unpacked = conda("mysql", version)
+    unpacked = install_from_conda("mysql", version)
     options = ["--log-bin=mysql-bin", "--server-id=1", *options]
     with mariadb(tmp_path / "old", *options, unpacked=unpacked) as server:
         server.sql(MYSQL)
@@ -100,7 +100,7 @@ def test_dump_has_every_row_that_mysql_recovers(tmp_path: Path, version: str, op
 def test_directory_copied_while_mysql_wrote_is_reported(tmp_path: Path) -> None:
     """The redo log is copied before the tables. Some tables lack the writes in between, and no server detects it."""
     disks.need("bwrap")
-    unpacked, copy = conda("mysql", "8.4.2"), tmp_path / "copy"
+    unpacked, copy = install_from_conda("mysql", "8.4.2"), tmp_path / "copy"
     with mariadb(tmp_path / "old", unpacked=unpacked) as server:
         server.sql(MYSQL)
         shutil.copytree(server.data / "#innodb_redo", copy / "#innodb_redo")

@@ -239,7 +239,7 @@ def test_required_settings_are_read_from_the_disk(run: Redkeep, tmp_path: Path) 
 
 @pytest.mark.long
 def test_an_old_server_recovers_what_a_new_one_refuses(run: Redkeep, crashed: Path, tmp_path: Path) -> None:
-    old = str(databases.old_server(tmp_path / "old"))
+    old = str(databases.download_mysql56(tmp_path / "old"))
     result = run("rescue", "mysql", str(crashed), "--out", "dump", "--server", old, "--json")
     by_name = tables(result)
     assert result.json["server"].startswith("MySQL 5.6."), result.transcript
@@ -392,7 +392,7 @@ def test_dump_continues_after_the_server_hangs_or_dies(
             assert process.poll() is None
             assert time.monotonic() < until
             time.sleep(0.005)
-        for server in (server_pids := databases.servers(process.pid)):
+        for server in (server_pids := databases.descendant_server_pids(process.pid)):
             os.kill(server, how)
         stdout, stderr = process.communicate(timeout=200)
     result = CliResult(arguments, process.returncode, stdout, stderr)
@@ -434,7 +434,7 @@ def test_no_server_is_left_behind(run: Redkeep, clean: Path, tmp_path: Path, how
     )
     with process:
         until = time.monotonic() + 120
-        while not (server_pids := databases.servers(process.pid)):
+        while not (server_pids := databases.descendant_server_pids(process.pid)):
             assert process.poll() is None
             assert time.monotonic() < until
             time.sleep(0.02)

@@ -1,4 +1,4 @@
-"""The output of ``rescue plan`` is valid, works, contains no secrets, and is safe from injection by the disk."""
+"""The output of ``rescue plan`` is valid, works, and contains no secrets. Text on the old disk cannot inject code."""
 
 from __future__ import annotations
 
@@ -36,37 +36,37 @@ SECRETS = (
 @pytest.fixture(scope="module")
 def root(tmp_path_factory: pytest.TempPathFactory) -> Path:
     """The disk of olddisk.py, with more content that a plan must not copy."""
-    top = olddisk.infected(olddisk.clean(tmp_path_factory.mktemp("old") / "root"))
-    (top / "usr/share/nginx/html/pic.jpg").write_bytes(b"\xff\xd8\xff rescued")
-    olddisk.put(top, "/data/upload/shell.php", "<?php evil")
+    disk = olddisk.infected(olddisk.clean(tmp_path_factory.mktemp("old") / "root"))
+    (disk / "usr/share/nginx/html/pic.jpg").write_bytes(b"\xff\xd8\xff rescued")
+    olddisk.put(disk, "/data/upload/shell.php", "<?php evil")
     olddisk.put(
-        top,
+        disk,
         "/etc/redis.conf",
         f"bind 0.0.0.0\nport 6399\nprotected-mode no\nrequirepass {olddisk.REDIS_SECRET}\n"
         "rename-command CONFIG renamed-away\ndir /var/lib/redis\nmaxmemory 64mb\nmaxmemory-policy allkeys-lru\n"
         "appendonly yes\nsave 900 1\nsave 300 10\nloadmodule /tmp/exp.so\nhz 20\n"
         f'slowlog-max-len {EVIL.splitlines()[0]}"x\ndatabases 4\n',
     )
-    olddisk.put(top, "/srv/cloud/.env", f"OSS_ACCESS_KEY_ID={ACCESS_KEY}\nOSS_ACCESS_KEY_SECRET=hunter2\n")
+    olddisk.put(disk, "/srv/cloud/.env", f"OSS_ACCESS_KEY_ID={ACCESS_KEY}\nOSS_ACCESS_KEY_SECRET=hunter2\n")
     olddisk.put(
-        top,
+        disk,
         "/srv/django/settings.py",
         "SECRET_KEY = 'djangosecret'\nDATABASES = {'default': {'PASSWORD': 'hunter2'}}\n",
     )
-    olddisk.put(top, "/root/.ssh/id_rsa", "-----BEGIN OPENSSH PRIVATE KEY-----\nhunter2\n", 0o600)
-    olddisk.put(top, "/root/.aliyun/config.json", '{"access_key_secret": "hunter2"}')
-    available = olddisk.put(top, "/etc/nginx/sites-available/blog", _BLOG)
-    (top / "etc/nginx/sites-enabled").mkdir()
-    (top / "etc/nginx/sites-enabled/blog").symlink_to(available.relative_to(top).as_posix().join(("/", "")))
-    main = top / "etc/nginx/nginx.conf"
-    main.write_text(
+    olddisk.put(disk, "/root/.ssh/id_rsa", "-----BEGIN OPENSSH PRIVATE KEY-----\nhunter2\n", 0o600)
+    olddisk.put(disk, "/root/.aliyun/config.json", '{"access_key_secret": "hunter2"}')
+    available = olddisk.put(disk, "/etc/nginx/sites-available/blog", _BLOG)
+    (disk / "etc/nginx/sites-enabled").mkdir()
+    (disk / "etc/nginx/sites-enabled/blog").symlink_to(available.relative_to(disk).as_posix().join(("/", "")))
+    nginx_conf = disk / "etc/nginx/nginx.conf"
+    nginx_conf.write_text(
         "load_module modules/evil.so;\nuser root;\n"
-        + main.read_text().replace(
+        + nginx_conf.read_text().replace(
             "http {", "http {\n  include /etc/nginx/sites-enabled/*;\n  include /tmp/evil.conf;\n", 1
         )
     )
-    olddisk.put(top, "/tmp/evil.conf", "server { listen 80; server_name evil.example; root /etc; }\n")
-    return top
+    olddisk.put(disk, "/tmp/evil.conf", "server { listen 80; server_name evil.example; root /etc; }\n")
+    return disk
 
 
 _BLOG = """\
@@ -97,7 +97,7 @@ def bundle(root: Path, tmp_path_factory: pytest.TempPathFactory) -> Path:
 
 @pytest.fixture(scope="module")
 def planned(bundle: Path, tmp_path_factory: pytest.TempPathFactory) -> tuple[Path, Any]:
-    """The plan's directory, and the document of ``--json``."""
+    """Returns the plan's directory and the output of ``--json``."""
     run = Redkeep(tmp_path_factory.mktemp("plan"))
     options = ("--ssh-from", "203.0.113.7", "--json")
     return run.folder / "rebuild", run("rescue", "plan", str(bundle), *options).ok().json
@@ -129,10 +129,10 @@ def test_deployment_file_restricts_access(planned: tuple[Path, Any]) -> None:
 
 
 def test_files_that_show_the_break_in_are_named_first(planned: tuple[Path, Any]) -> None:
-    begin = (planned[0] / "REBUILD.md").read_text().partition("\n## ")[0]
-    assert "It was broken into" in begin
+    introduction = (planned[0] / "REBUILD.md").read_text().partition("\n## ")[0]
+    assert "It was broken into" in introduction
     for path in ("/etc/ld.so.preload", "/etc/systemd/system/bot.service", "/usr/bin/bash"):
-        assert f"- `{path}`: " in begin
+        assert f"- `{path}`: " in introduction
 
 
 def test_host_options_go_into_the_deployment_file(run: Redkeep, bundle: Path) -> None:
@@ -184,7 +184,7 @@ def all_text(out: Path) -> str:
 
 
 def test_every_secret_is_named_and_none_is_shown(run: Redkeep, root: Path) -> None:
-    """Plans from the disk, which has more secrets than a bundle."""
+    """Runs on the disk itself, which has more secrets than the bundle that ``rescue extract`` makes of it."""
     result = run("rescue", "plan", str(root), "--json").ok()
     kinds = {(entry["where"], entry["what"]): entry["kind"] for entry in result.json["rotate"]}
     assert kinds[("/srv/cloud/.env", "OSS_ACCESS_KEY_ID")] == "cloud key"
@@ -205,7 +205,7 @@ def test_every_secret_is_named_and_none_is_shown(run: Redkeep, root: Path) -> No
     assert all(file.stat().st_mode & 0o077 == 0 for file in (run.folder / "rebuild").rglob("*"))
 
 
-LOOK_AT = {
+HINTS_BY_DIRECTIVE = {
     "load_module modules/evil.so": "from the distribution only",
     "user root": "gets root access",
     "access_by_lua_block": "the intruder might have written",
@@ -223,7 +223,7 @@ def test_nginx_configuration_is_copied_with_hints(planned: tuple[Path, Any], roo
     out, document = planned
     assert (out / "nginx/etc/nginx/nginx.conf").read_text() == (root / "etc/nginx/nginx.conf").read_text()
     assert (out / "nginx/etc/nginx/sites-enabled/blog").read_text() == _BLOG
-    for what, why in LOOK_AT.items():
+    for what, why in HINTS_BY_DIRECTIVE.items():
         assert any(
             entry["directive"].startswith(what) and why in entry["why"] for entry in document["look_at"]
         ), what
@@ -242,7 +242,7 @@ def test_nginx_starts_with_the_planned_configuration_and_serves_the_sites(planne
     """Runs the commands of REBUILD.md on a new host, after deleting the nginx lines that the plan marks."""
     out, document = planned
     text = (out / "REBUILD.md").read_text()
-    marked = [
+    marked_lines = [
         entry["line"]
         for entry in document["look_at"]
         if entry["file"] == "/etc/nginx/nginx.conf" and entry["line"]
@@ -252,7 +252,7 @@ def test_nginx_starts_with_the_planned_configuration_and_serves_the_sites(planne
     output = webserver.new_host(
         out.parent.parent,
         f"""cd {out}
-        sed -i '{"".join(f"{line}d;" for line in marked)}' nginx/etc/nginx/nginx.conf
+        sed -i '{"".join(f"{line}d;" for line in marked_lines)}' nginx/etc/nginx/nginx.conf
         sed -i 's,{included},,' nginx/etc/nginx/nginx.conf
         rm nginx/etc/nginx/sites-enabled/blog
         PATH={Path(sys.executable).parent}:$PATH NEW=root@new
@@ -297,7 +297,7 @@ def test_nginx_configuration_cannot_copy_system_files(run: Redkeep, tmp_path: Pa
 
 
 @pytest.mark.parametrize("memory", ["99999999999999999", "1", "50%", "-1"])
-def test_unrealistic_maxmemory_is_not_taken_over(run: Redkeep, tmp_path: Path, memory: str) -> None:
+def test_unrealistic_maxmemory_is_not_copied(run: Redkeep, tmp_path: Path, memory: str) -> None:
     olddisk.put(tmp_path / "root", "/etc/redis.conf", f"port 6379\nmaxmemory {memory}\ndir /var/lib/redis\n")
     run("rescue", "plan", "root", "--json").ok()
     assert "# maxmemory:" in (tmp_path / "rebuild/redkeep.yaml").read_text()
@@ -413,15 +413,15 @@ def test_invalid_arguments_and_paths_are_refused(
 
 
 def test_unfinished_or_forged_bundle_is_not_trusted(run: Redkeep, bundle: Path, tmp_path: Path) -> None:
-    half = tmp_path / "half"
-    shutil.copytree(bundle, half)
-    (half / "manifest.jsonl").unlink()
-    run("rescue", "plan", str(half)).error(1, "never finished", "extract")
-    (half / "manifest.jsonl").write_text('{"path": 1}\n')
-    run("rescue", "plan", str(half)).error(1, "manifest cannot be read")
-    shutil.rmtree(half / "files")
-    (half / "files").symlink_to("/")
-    document = run("rescue", "inspect", str(half), "--json").json
+    broken = tmp_path / "half"
+    shutil.copytree(bundle, broken)
+    (broken / "manifest.jsonl").unlink()
+    run("rescue", "plan", str(broken)).error(1, "never finished", "extract")
+    (broken / "manifest.jsonl").write_text('{"path": 1}\n')
+    run("rescue", "plan", str(broken)).error(1, "manifest cannot be read")
+    shutil.rmtree(broken / "files")
+    (broken / "files").symlink_to("/")
+    document = run("rescue", "inspect", str(broken), "--json").json
     assert document["form"] == "directory"
     assert document["system"]["name"] == ""
 
@@ -446,7 +446,7 @@ def test_unwritable_output_directory_is_reported(run: Redkeep, bundle: Path, tmp
     run("rescue", "plan", str(bundle), "--out", "file/plan").error(1, "cannot write", "--out")
 
 
-def test_uploads_behind_links_come_to_the_new_host(run: Redkeep, tmp_path: Path) -> None:
+def test_uploads_behind_symlinks_are_copied_to_the_new_host(run: Redkeep, tmp_path: Path) -> None:
     """Uses the command of REBUILD.md. Links that lead to system directories are not copied."""
     root = tmp_path / "root"
     olddisk.put(
@@ -490,8 +490,8 @@ def test_uploads_behind_links_come_to_the_new_host(run: Redkeep, tmp_path: Path)
     assert not list(tmp_path.rglob("HACKED"))
 
 
-def test_a_container_with_an_append_only_file_keeps_one(run: Redkeep, tmp_path: Path) -> None:
-    """The option is on the container's command line, not in a configuration file."""
+def test_plan_keeps_aof_enabled_if_a_container_has_an_aof(run: Redkeep, tmp_path: Path) -> None:
+    """``appendonly`` is on the container's command line, not in a configuration file."""
     log = "*2\r\n$6\r\nSELECT\r\n$1\r\n0\r\n*3\r\n$3\r\nSET\r\n$1\r\na\r\n$1\r\n1\r\n"
     olddisk.put(tmp_path / "root", "/srv/s/data/appendonly.aof", log)
     run("rescue", "plan", "root").ok()
@@ -539,7 +539,7 @@ def test_jobs_services_and_secrets_in_scripts_are_listed(run: Redkeep, tmp_path:
     assert "logrotate" not in text
 
 
-def test_servers_of_compose_keep_their_options(run: Redkeep, tmp_path: Path) -> None:
+def test_docker_compose_servers_keep_their_options(run: Redkeep, tmp_path: Path) -> None:
     """Each server keeps its data and gets its own port. A configuration without data is ignored."""
     root = tmp_path / "root"
     olddisk.put(
@@ -588,7 +588,7 @@ def test_sites_of_apache_are_copied(run: Redkeep, tmp_path: Path) -> None:
 
 
 def test_commands_create_owners_and_load_nginx_modules(run: Redkeep, tmp_path: Path) -> None:
-    """A BT panel site, on a new host where another user has the owner's UID."""
+    """The site was made with BT Panel, a hosting control panel. On the new host, another user has its owner's UID."""
     root = tmp_path / "root"
     olddisk.put(root, "/etc/passwd", "root:x:0:0::/root:/bin/sh\nwww:x:1000:1001::/home/www:/sbin/nologin\n")
     olddisk.put(root, "/etc/group", "root:x:0:\nwww:x:1001:\n")
@@ -616,9 +616,9 @@ def test_commands_create_owners_and_load_nginx_modules(run: Redkeep, tmp_path: P
         """,
     )
     assert output.splitlines()[-1] == "www:www"
-    main = (tmp_path / "rebuild/nginx/www/server/nginx/conf/nginx.conf").read_text()
-    assert "load_module" not in main
+    nginx_conf = (tmp_path / "rebuild/nginx/www/server/nginx/conf/nginx.conf").read_text()
+    assert "load_module" not in nginx_conf
     (line,) = (line for line in nginx.splitlines() if line.startswith("sed "))
     subprocess.run(["sh", "-c", line], cwd=tmp_path / "rebuild", check=True)
-    main = (tmp_path / "rebuild/nginx/www/server/nginx/conf/nginx.conf").read_text()
-    assert main.startswith("load_module modules/ngx_stream_module.so;\n")
+    nginx_conf = (tmp_path / "rebuild/nginx/www/server/nginx/conf/nginx.conf").read_text()
+    assert nginx_conf.startswith("load_module modules/ngx_stream_module.so;\n")

@@ -16,7 +16,7 @@ import pytest
 from redkeep.rescue.databases.postgres import CONTENTS, STABLE_OUTPUT
 from tests.cli import Redkeep
 from tests.rescue import disks
-from tests.rescue.databases import conda
+from tests.rescue.databases import install_from_conda
 
 PROGRAMS = next(iter(sorted(Path("/usr/lib/postgresql").glob("*/bin"))), Path("/nonexistent"))
 NOBODY = 65534
@@ -201,7 +201,7 @@ def test_unlogged_table_newer_than_the_checkpoint_is_uncertain(tmp_path: Path) -
 @pytest.mark.long
 @pytest.mark.parametrize("version", ["9.6", "10", "12", "14", "17", "18"])
 def test_dump_has_every_row_after_a_crash(tmp_path: Path, version: str) -> None:
-    unpacked = conda("postgresql", version)
+    unpacked = install_from_conda("postgresql", version)
     with postgres(tmp_path / "old", "shop", unpacked / "bin") as server:
         server.psql(SETUP.replace("TABLESPACE elsewhere ", ""))
         writer = subprocess.Popen(
@@ -264,7 +264,7 @@ def test_harmful_settings_triggers_and_links_are_ignored(tmp_path: Path, version
     """The disk has harmful settings in files and in the database, triggers that would add rows, a link to this host,
     a FIFO, and a huge file. Login triggers exist since PostgreSQL 17.
     """
-    programs = PROGRAMS if version == "system" else conda("postgresql", version) / "bin"
+    programs = PROGRAMS if version == "system" else install_from_conda("postgresql", version) / "bin"
     events = ["ddl_command_start"] if version == "system" else ["ddl_command_start", "login"]
     mark = Path(f"/tmp/redkeep-{os.getpid()}-mark")
     with postgres(tmp_path / "old", "shop", programs) as server:

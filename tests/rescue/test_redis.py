@@ -14,7 +14,7 @@ from tests.cli import Redkeep
 from tests.live.servers import running
 from tests.rescue import olddisk
 from tests.rescue.olddisk import command
-from tests.rescue.redisfill import CRON, contents, fill, saved_rdb, wait_for_rewrite
+from tests.rescue.redisfill import CRON, contents, fill, rewrite_aof, saved_rdb
 from tests.rescue.redisruns import read_result, redis_7_0, rescue, rescue_json, serve_result, valkey
 
 pytestmark = pytest.mark.live
@@ -31,7 +31,7 @@ def old(tmp_path_factory: pytest.TempPathFactory) -> tuple[Path, dict[bytes, Any
         client.execute_command(
             "FUNCTION", "LOAD", "#!lua name=mine\nredis.register_function('f', function() return 1 end)"
         )
-        wait_for_rewrite(client)
+        rewrite_aof(client)
         server.client(db=2).set("elsewhere", "two")
         client.set("after", "the rewrite")
         client.pexpireat("after", 4102444800000)

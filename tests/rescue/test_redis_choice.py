@@ -15,7 +15,7 @@ from tests.cli import Redkeep
 from tests.live.servers import running
 from tests.rescue import disks, olddisk
 from tests.rescue.olddisk import command
-from tests.rescue.redisfill import CRON, saved_rdb, wait_for_rewrite
+from tests.rescue.redisfill import CRON, rewrite_aof, saved_rdb
 from tests.rescue.redisruns import redis_7_0, rescue, rescue_json
 
 pytestmark = pytest.mark.live
@@ -119,7 +119,7 @@ def test_append_only_files_are_counted_as_their_server_would(tmp_path: Path) -> 
     with running(redis_7_0(), folder, "appendonly yes\nappendfsync always\n") as server:
         client = server.client()
         client.mset({f"k{i}": "v" for i in range(KEYS)})
-        wait_for_rewrite(client)
+        rewrite_aof(client)
         client.mset({f"k{i}": "w" for i in range(KEYS)})
         client.delete("k0")
     data_files = Redkeep(tmp_path)("rescue", "inspect", "root", "--json").json["redis"]["data"]
@@ -130,7 +130,7 @@ def _disk_with_larger_backup(dump: bytes, top: Path) -> Path:
     """A backup with more keys than the server's own, newer file."""
     root = olddisk.clean(top)
     (root / "var/lib/redis/appendonly.aof").unlink()
-    olddisk.put(root, "/var/lib/redis/dump.rdb", olddisk.rdb_of({b"k%d" % i: b"v" for i in range(250)}))
+    olddisk.put(root, "/var/lib/redis/dump.rdb", olddisk.big_rdb({b"k%d" % i: b"v" for i in range(250)}))
     os.utime(olddisk.put(root, "/backup/dump.rdb", dump), (1e9, 1e9))
     return root
 
@@ -173,7 +173,7 @@ def test_unclaimed_data_belongs_to_the_server_with_changed_settings(dump: bytes,
     root = reconfigured_disk(tmp_path / "root")
     olddisk.put(root, "/srv/old/dump.rdb", dump)
     olddisk.put(root, "/etc/redis/6380.conf", "port 6380\ndir /var/lib/redis-6380\n")
-    olddisk.put(root, "/var/lib/redis-6380/dump.rdb", olddisk.rdb_of({b"k%d" % i: b"v" for i in range(50)}))
+    olddisk.put(root, "/var/lib/redis-6380/dump.rdb", olddisk.big_rdb({b"k%d" % i: b"v" for i in range(50)}))
     planned = Redkeep(tmp_path)("rescue", "plan", "root", "--json").ok().json["redis"]
     data_by_port = {entry["port"]: entry["data"] for entry in planned}
     assert data_by_port == {6379: ["/srv/old/dump.rdb"], 6380: ["/var/lib/redis-6380/dump.rdb"]}

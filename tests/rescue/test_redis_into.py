@@ -17,7 +17,7 @@ from tests.live.fleets import fleet
 from tests.live.servers import Server, running
 from tests.live.site import CLIENTS, Site
 from tests.rescue.olddisk import command
-from tests.rescue.redisfill import contents, everything, fill, saved_rdb
+from tests.rescue.redisfill import contents, fill, read_all_keys, saved_rdb
 from tests.rescue.redisruns import redis_7_0, rescue, rescue_json, url, valkey
 
 pytestmark = pytest.mark.live
@@ -220,7 +220,7 @@ def test_copy_into_a_deployment_of_redkeep(source_rdb: tuple[Path, dict[bytes, A
         assert document["equal"] == len(source_rdb[1])
         copied: dict[bytes, Any] = {}
         for port in site.servers:
-            copied |= everything(_admin(site, port))
+            copied |= read_all_keys(_admin(site, port))
         assert copied == source_rdb[1]
     finally:
         site.destroy()

@@ -32,7 +32,7 @@ from tests.live.site import Site
 
 pytestmark = [pytest.mark.live, pytest.mark.timeout(900)]
 
-_REFUSED = b"<Error><Code>AccessDenied</Code><Message>Access Denied.</Message></Error>"
+_DENIED = b"<Error><Code>AccessDenied</Code><Message>Access Denied.</Message></Error>"
 
 
 class FaultyStore(Store):
@@ -40,7 +40,7 @@ class FaultyStore(Store):
 
     ``on_first_megabyte`` is called when a connection has sent 1 MB; then the connection is closed. With
     ``refuses_deletes``, the store acts as if the credentials lacked that permission. With ``damages_snapshots``, it
-    flips a bit of the newest snapshot when a receipt arrives.
+    flips a bit of the newest snapshot when its receipt (the JSON file that completes the upload) arrives.
     """
 
     def __init__(self, folder: Path) -> None:
@@ -69,7 +69,7 @@ class FaultyStore(Store):
         while data := client.recv(1 << 16):
             if self.refuses_deletes and re.match(rb"DELETE |POST \S*\?delete", data):
                 client.sendall(
-                    b"HTTP/1.1 403 Forbidden\r\nContent-Length: %d\r\n\r\n" % len(_REFUSED) + _REFUSED
+                    b"HTTP/1.1 403 Forbidden\r\nContent-Length: %d\r\n\r\n" % len(_DENIED) + _DENIED
                 )
                 return
             if self.damages_snapshots and re.match(rb"PUT \S*\d\.json", data):
@@ -106,8 +106,8 @@ def unreachable(site: Site, store: FaultyStore) -> Iterator[None]:
 def full(site: Site, store: FaultyStore) -> Iterator[None]:
     """Limits the store's disk to 1 MB."""
     store.stop()
-    mounted = 'mount -t tmpfs -o size=1m none "$0" && mkdir "$0/shop-backups" && exec "$@"'
-    store.start("unshare", "--mount", "sh", "-c", mounted, str(store.folder))
+    mount_script = 'mount -t tmpfs -o size=1m none "$0" && mkdir "$0/shop-backups" && exec "$@"'
+    store.start("unshare", "--mount", "sh", "-c", mount_script, str(store.folder))
     yield
     store.stop()
     store.start()
@@ -149,13 +149,13 @@ def write_keys(site: Site, **values: int) -> int:
     with application(site) as client:
         for key, value in values.items():
             client.set(key, value)
-    second = int(time.time())
-    time.sleep(5)  # keeps writes two seconds apart, and lets them reach the disk
-    return second
+    unix_time = int(time.time())
+    time.sleep(5)  # later writes must be at least two seconds newer, and these must reach the disk
+    return unix_time
 
 
-def restore_at(site: Site, second: int) -> dict[str, int]:
-    site.run("restore", "--at", timestamp(second), "--yes").ok()
+def restore_at(site: Site, unix_time: int) -> dict[str, int]:
+    site.run("restore", "--at", timestamp(unix_time), "--yes").ok()
     return keys(site)
 
 
@@ -177,7 +177,7 @@ def aof_segments(store: Store, site: Site) -> list[Path]:
 
 
 def delete_snapshot(site: Site, store: Store) -> None:
-    """Deletes the snapshot of the current interval."""
+    """Deletes the snapshot of the current backup interval, so that a new one is due."""
     for marker in (deployment_folder(site) / "backup").glob("done-*"):
         marker.unlink()
     store.stop()  # the store caches directory listings
@@ -200,7 +200,7 @@ def test_next_run_uploads_what_a_failed_run_could_not(
 ) -> None:
     upload_writes(site)
     delete_snapshot(site, store)
-    first = write_keys(site, a=1)
+    first_time = write_keys(site, a=1)
     with application(site) as client:
         client.set("large", os.urandom(4 << 20))
     with fault(site, store):
@@ -213,20 +213,20 @@ def test_next_run_uploads_what_a_failed_run_could_not(
     take_complete_snapshot(site)
     with application(site) as client:
         client.delete("large")
-    second = write_keys(site, a=2)
+    second_time = write_keys(site, a=2)
     upload_writes(site)
     assert not backup_evidence(site)
-    assert (restore_at(site, second), restore_at(site, first)) == ({"a": 2}, {"a": 1})
+    assert (restore_at(site, second_time), restore_at(site, first_time)) == ({"a": 2}, {"a": 1})
 
 
 @pytest.mark.parametrize("command", ["writes", "due"])
-def test_host_crash_during_upload_leaves_no_gap(site: Site, store: FaultyStore, command: str) -> None:
+def test_host_crash_during_upload_loses_no_backup(site: Site, store: FaultyStore, command: str) -> None:
     upload_writes(site)
     delete_snapshot(site, store)
     with application(site) as client:
         client.set("large", os.urandom(4 << 20))
-    record = {"writes": "writes", "due": "proved"}[command]
-    (deployment_folder(site) / "backup" / record).write_text("1000000000")  # the last success was long ago
+    time_file = {"writes": "writes", "due": "proved"}[command]
+    (deployment_folder(site) / "backup" / time_file).write_text("1000000000")  # last success: long ago
     uploading = threading.Event()
     store.on_first_megabyte = uploading.set
     upload = subprocess.Popen([str(deployment_folder(site) / "bin/backup"), command], start_new_session=True)
@@ -238,10 +238,10 @@ def test_host_crash_during_upload_leaves_no_gap(site: Site, store: FaultyStore, 
     take_complete_snapshot(site)
     with application(site) as client:
         client.delete("large")
-    second = write_keys(site, a=3)
+    written_at = write_keys(site, a=3)
     upload_writes(site)
     assert not backup_evidence(site)
-    assert restore_at(site, second)["a"] == 3
+    assert restore_at(site, written_at)["a"] == 3
 
 
 @pytest.mark.long
@@ -258,35 +258,35 @@ def test_the_next_run_replaces_a_snapshot_that_the_store_damaged(site: Site, sto
 
 def test_backups_continue_if_the_store_refuses_to_delete(site: Site, store: FaultyStore) -> None:
     with application(site) as client:
-        client.set("a", 1)  # an empty backup replaces no other
-    old = "20200101-000001"
-    taken = run_backup_script(site, "take", old, str(deployment_folder(site) / str(site.port)), "now")
+        client.set("a", 1)  # an empty backup would not cause older backups to be deleted
+    old_id = "20200101-000001"
+    taken = run_backup_script(site, "take", old_id, str(deployment_folder(site) / str(site.port)), "now")
     assert not taken.returncode, taken.stderr
     for store.refuses_deletes in (True, False):
         delete_snapshot(site, store)
         result = run_backup_script(site, "due")
-        assert (result.returncode, f"{old} could not be deleted" in result.stderr) == (
+        assert (result.returncode, f"{old_id} could not be deleted" in result.stderr) == (
             0,
             store.refuses_deletes,
         ), result.stderr
         take_complete_snapshot(site)
-        assert (old in site.run("backup", "list", "--json").ok().stdout) == store.refuses_deletes
+        assert (old_id in site.run("backup", "list", "--json").ok().stdout) == store.refuses_deletes
 
 
 def test_nothing_after_a_flipped_bit_is_restored(site: Site, store: Store) -> None:
     upload_writes(site)
-    good = write_keys(site, b=1)
+    good_time = write_keys(site, b=1)
     upload_writes(site)
-    bad = write_keys(site, b=2)
+    bad_time = write_keys(site, b=2)
     upload_writes(site)
     flip_bit(aof_segments(store, site)[-1])
-    site.run("restore", "--at", timestamp(bad), "--yes").error(1, "is damaged", "redkeep restore --at")
+    site.run("restore", "--at", timestamp(bad_time), "--yes").error(1, "is damaged", "redkeep restore --at")
     assert keys(site)["b"] == 2
-    assert restore_at(site, good)["b"] == 1
+    assert restore_at(site, good_time)["b"] == 1
 
 
 def test_restart_that_truncates_the_aof_starts_a_new_chain(site: Site, store: Store) -> None:
-    """The server lost its last writes, and wrote others in their place."""
+    """A chain is an AOF base and the commands after it. The server lost its last writes, and wrote others instead."""
     upload_writes(site)
     write_keys(site, c=1)
     upload_writes(site)
@@ -297,15 +297,15 @@ def test_restart_that_truncates_the_aof_starts_a_new_chain(site: Site, store: St
     os.kill(pid, signal.SIGSTOP)
     os.truncate(file, file.stat().st_size - 5)
     os.kill(pid, signal.SIGKILL)
-    until(lambda: answers(site), what="the server to be started again")
-    second = write_keys(site, d=1, e=1, f=1)
+    until(lambda: server_responds(site), what="the server to be started again")
+    written_at = write_keys(site, d=1, e=1, f=1)
     upload_writes(site)
     current_keys = keys(site)
     assert "c" not in current_keys
-    assert restore_at(site, second) == current_keys
+    assert restore_at(site, written_at) == current_keys
 
 
-def answers(site: Site) -> bool:
+def server_responds(site: Site) -> bool:
     try:
         return bool(site.admin(site.port).ping())
     except redis.RedisError:
@@ -316,7 +316,7 @@ def count_verified_chains(site: Site) -> int:
     return run_backup_script(site, "chains").stdout.count('"proved"')
 
 
-def pending_rewrites(site: Site) -> int:
+def has_pending_rewrite(site: Site) -> int:
     info = site.admin(site.port).info("persistence")
     return int(info["aof_rewrite_in_progress"] or info["aof_rewrite_scheduled"])
 
@@ -330,7 +330,7 @@ def test_next_aof_base_verifies_only_an_undamaged_chain(site: Site, store: Store
             segment = aof_segments(store, site)[-1]
             segment.write_bytes(segment.read_bytes()[:-1] + b"?")
         site.admin(site.port).bgrewriteaof()
-        until(lambda: not pending_rewrites(site))
+        until(lambda: not has_pending_rewrite(site))
         upload_writes(site)  # needed even without new writes
         before = count_verified_chains(site)
         result = run_backup_script(site, "prove_chain", str(site.port))

@@ -18,15 +18,15 @@ from tests.live.servers import Binary, Server, available, free_port, running, un
 
 pytestmark = pytest.mark.live
 
-#: For tests that do not depend on the engine.
-one_cluster = pytest.mark.parametrize("cluster", available()[:1], indirect=True, ids=str)
+#: Runs a test with one engine only.
+one_engine = pytest.mark.parametrize("cluster", available()[:1], indirect=True, ids=str)
 
 CLUSTER_RULE_PREFIXES = ("slots", "epoch", "node-", "foreign")
 
 
 @pytest.fixture(scope="module", params=available(), ids=str)
 def cluster(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Fleet]:
-    """Three primaries and a replica of the first. Each test leaves it as it was."""
+    """Three primaries and a replica of the first. Each test must undo its changes to this Cluster."""
     with fleet(request.param, tmp_path_factory.mktemp("cluster")) as cluster:
         yield cluster
 
@@ -74,7 +74,7 @@ def test_slots_disputed(cluster: Fleet) -> None:
         part.split(" owns")[0]: part for part in finding.evidence.removesuffix(" (CLUSTER NODES)").split("; ")
     }
     assert set(claims) == {f"127.0.0.1:{s.port}" for s in (a, b)}
-    # the node that got the command; Valkey also propagates it to the replica
+    # a got the command, so it names b as the owner; with Valkey, a's replica does so too
     assert f"127.0.0.1:{a.port}" in claims[f"127.0.0.1:{b.port}"]
     assert "CLUSTER COUNTKEYSINSLOT 30" in finding.commands[0]
     for server in (a, b, c):
@@ -83,7 +83,7 @@ def test_slots_disputed(cluster: Fleet) -> None:
     until(lambda: is_healthy(cluster.replica), seconds=30)
 
 
-@one_cluster
+@one_engine
 def test_slots_unbalanced(cluster: Fleet) -> None:
     _, b, c = cluster.primaries
     assert not doctor(cluster.replica).of("slots-unbalanced")
@@ -114,7 +114,7 @@ def move_slots(cluster: Fleet, source: Server, target: Server, slots: range) -> 
     until(lambda: not doctor(cluster.replica).of("slots-disputed"), seconds=30)
 
 
-@one_cluster
+@one_engine
 def test_node_failing(cluster: Fleet) -> None:
     """A primary without a replica dies, and comes back."""
     _, b, _ = cluster.primaries
@@ -176,14 +176,14 @@ def nodes_conf_line(node: str, server_port: int, bus: int, flags: str, epoch: in
 def primaries_with_same_epoch(binary: Binary, folder: Path) -> Iterator[tuple[Server, Server]]:
     """Two primaries with the same config epoch that cannot reach each other: each has a wrong bus port of the other."""
     ids, ports, unused_port = ("a" * 40, "b" * 40), (free_port(), free_port()), free_port()
-    shares = ("0-8191", "8192-16383")
+    slots = ("0-8191", "8192-16383")
     with ExitStack() as stack:
         servers = []
         for i, other in ((0, 1), (1, 0)):
             node_folder = folder / ids[i][0]
             node_folder.mkdir(parents=True)
-            own_line = nodes_conf_line(ids[i], ports[i], ports[i] + 10_000, "myself,master", 5, shares[i])
-            other_line = nodes_conf_line(ids[other], ports[other], unused_port, "master", 5, shares[other])
+            own_line = nodes_conf_line(ids[i], ports[i], ports[i] + 10_000, "myself,master", 5, slots[i])
+            other_line = nodes_conf_line(ids[other], ports[other], unused_port, "master", 5, slots[other])
             (node_folder / "nodes.conf").write_text(
                 f"{own_line}{other_line}vars currentEpoch 5 lastVoteEpoch 0\n"
             )
@@ -202,7 +202,7 @@ def test_epoch_collision(any_binary: Binary, tmp_path: Path) -> None:
         until(lambda: not doctor(a).of("epoch-collision"), seconds=30)
 
 
-def test_foreign_node_with_a_copied_file(any_binary: Binary, tmp_path: Path) -> None:
+def test_foreign_node_with_a_copied_nodes_conf(any_binary: Binary, tmp_path: Path) -> None:
     with clustered(any_binary, tmp_path) as (a, b):
         copy = tmp_path / "copy"
         copy.mkdir()
@@ -220,10 +220,10 @@ def test_foreign_node_with_a_copied_file(any_binary: Binary, tmp_path: Path) -> 
             until(lambda: not doctor(a, b, clone).of("foreign-node"), seconds=30)
 
 
-def test_foreign_node_that_lost_its_file(any_binary: Binary, tmp_path: Path) -> None:
+def test_foreign_node_that_lost_its_nodes_conf(any_binary: Binary, tmp_path: Path) -> None:
     """The node restarts without its nodes.conf and with another bus port: an unknown node at a known address."""
     with clustered(any_binary, tmp_path) as (a, b):
-        expected = my_id(b)
+        old_id = my_id(b)
         b.process.kill()
         b.process.wait(60)
         (b.folder / "nodes.conf").unlink()
@@ -233,13 +233,13 @@ def test_foreign_node_that_lost_its_file(any_binary: Binary, tmp_path: Path) -> 
             assert finding.severity == "error"
             assert finding.subject == f"127.0.0.1:{b.port}"
             assert f"its node ID is {my_id(fresh)[:12]} (CLUSTER NODES)" in finding.evidence
-            assert f"expect {expected[:12]}; it knows no other node" in finding.evidence
+            assert f"expect {old_id[:12]}; it knows no other node" in finding.evidence
             assert f"-p {b.port} CLUSTER MEET 127.0.0.1 {a.port}" in finding.fix
             run_fix(finding)
             until(lambda: not doctor(a).of("foreign-node"), seconds=30)
 
 
-def test_foreign_node_that_the_file_does_not_name(any_binary: Binary, tmp_path: Path) -> None:
+def test_foreign_node_that_is_not_in_the_deployment_file(any_binary: Binary, tmp_path: Path) -> None:
     with (
         clustered(any_binary, tmp_path) as (a, b),
         running(any_binary, tmp_path / "c", "cluster-enabled yes\n") as foreign,

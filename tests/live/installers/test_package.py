@@ -16,7 +16,7 @@ pytestmark = pytest.mark.live
 
 
 @pytest.mark.skipif(not shutil.which("apt-get"), reason="needs apt")
-async def test_missing_package_is_named_without_root() -> None:
+async def test_error_shows_the_install_command_if_redkeep_has_no_root_access() -> None:
     host = LocalHost()
     facts = await facts_of(host, root=False)
     with pytest.raises(EngineError) as refused:

@@ -46,7 +46,7 @@ class Prometheus:
     def query(self, text: str) -> list[dict[str, Any]]:
         return list(self.get("query?" + urlencode({"query": text}))["result"])
 
-    def has(self, query: str, count: int) -> bool:
+    def has_series(self, query: str, count: int) -> bool:
         return len(self.query(query)) == count
 
     def alerts(self) -> set[tuple[str, str]]:
@@ -71,7 +71,7 @@ def test_the_dashboard_has_data_and_only_real_faults_raise_alerts(tmp_path: Path
         config = folder / "prometheus.yml"
         config.write_text(config.read_text().replace("127.0.0.1:9121", f"127.0.0.1:{exporter_port}"))
         subprocess.run(["promtool", "check", "config", config], check=True, capture_output=True)
-        login = dict(line.split("=", 1) for line in (folder / "exporter.env").read_text().splitlines())
+        env = dict(line.split("=", 1) for line in (folder / "exporter.env").read_text().splitlines())
         assert (folder / "exporter.env").stat().st_mode & 0o077 == 0
         with ExitStack() as stack:
             stack.enter_context(
@@ -80,7 +80,7 @@ def test_the_dashboard_has_data_and_only_real_faults_raise_alerts(tmp_path: Path
                 )
             )
             listen = f"--web.listen-address=127.0.0.1:{exporter_port}"
-            stack.enter_context(running_program(["prometheus-redis-exporter", listen], tmp_path, **login))
+            stack.enter_context(running_program(["prometheus-redis-exporter", listen], tmp_path, **env))
             arguments = [
                 f"--web.listen-address=127.0.0.1:{prometheus_port}",
                 f"--storage.tsdb.path={tmp_path / 'data'}",
@@ -95,7 +95,7 @@ def test_the_dashboard_has_data_and_only_real_faults_raise_alerts(tmp_path: Path
                 expected_series = 3 if "redkeep_" in query else 6
                 if "max_bytes" in query:  # no limit is configured
                     expected_series = 0
-                until(partial(prometheus.has, query, expected_series), seconds=60, what=query)
+                until(partial(prometheus.has_series, query, expected_series), seconds=60, what=query)
             until(lambda: not prometheus.alerts(), seconds=60, what="no alert, once the watch has started")
             site.admin(site.port).config_set("maxmemory", "1")
             until(lambda: ("NoWrites", "firing") in prometheus.alerts(), seconds=60, what="the alert")

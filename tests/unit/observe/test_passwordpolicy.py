@@ -37,11 +37,11 @@ NEEDS_CLEAR_TEXT = "--allow-clear-text"
     ],
 )
 def test_password_is_withheld_from_untrusted_or_unencrypted_peers(peer: Peer, why: str) -> None:
-    withheld = POLICY.withheld(peer)
-    assert (why in withheld) if why else withheld == ""
+    reason = POLICY.withheld(peer)
+    assert (why in reason) if why else reason == ""
 
 
-def test_unknown_public_server_needs_both_options() -> None:
+def test_unknown_public_server_needs_trust_discovered_and_allow_clear_text() -> None:
     stranger = Peer("203.0.113.12")
     assert NEEDS_CLEAR_TEXT in PasswordPolicy(trust_discovered=True).withheld(stranger)
     assert NEEDS_TRUST_DISCOVERED in PasswordPolicy(allow_clear_text=True).withheld(stranger)

@@ -47,7 +47,8 @@ HEALTHY = HostFacts(
 )
 
 
-def spec_of(networks: str = "aaa", mode: str = "cluster", **keys: Any) -> Spec:
+def spec_of(networks: str = "aaa", mode: str = "cluster", **file_keys: Any) -> Spec:
+    """``networks`` has one letter per host: ``"aab"`` puts h1 and h2 in network a, and h3 in network b."""
     hosts = tuple(
         {
             "name": f"h{i}",
@@ -57,7 +58,7 @@ def spec_of(networks: str = "aaa", mode: str = "cluster", **keys: Any) -> Spec:
         }
         for i, network in enumerate(networks, start=1)
     )
-    return Spec.model_validate({"mode": mode, "hosts": hosts, **keys})
+    return Spec.model_validate({"mode": mode, "hosts": hosts, **file_keys})
 
 
 def planned_probes(spec: Spec, engine: Engine = REDIS) -> tuple[Probe, ...]:
@@ -68,18 +69,18 @@ def run_checks(
     spec: Spec,
     outcome: Callable[[Probe], str] = lambda probe: "refused",
     engine: Engine = REDIS,
-    **more: Any,
+    **h1_facts: Any,
 ) -> list[Finding]:
-    """Runs the checks on healthy hosts, with ``more`` applied to h1. ``outcome`` gives each probe's result."""
-    running = more.pop("running", ())
+    """Runs the checks on healthy hosts, with ``h1_facts`` changed on h1. ``outcome`` gives each probe's result."""
+    running = h1_facts.pop("running", ())
     placement, plan = place(spec), plan_addresses(spec, None, engine)
     probes = [replace(probe, outcome=outcome(probe)) for probe in wanted_probes(spec, placement, plan)]  # type: ignore[arg-type]
     facts: dict[str, HostFacts | Unreachable] = {host.name: HEALTHY for host in spec.hosts}
-    facts["h1"] = replace(HEALTHY, **more)
+    facts["h1"] = replace(HEALTHY, **h1_facts)
     return preflight(spec, placement, plan, probes, facts, running=running)
 
 
-def rules(findings: list[Finding]) -> list[tuple[str, str, str]]:
+def summarize(findings: list[Finding]) -> list[tuple[str, str, str]]:
     return [(f.rule.removeprefix("preflight-"), f.severity, f.subject) for f in findings]
 
 
@@ -90,23 +91,23 @@ def test_no_problem_if_all_probes_succeed() -> None:
 
 def test_every_pair_of_hosts_is_probed() -> None:
     probes = planned_probes(spec_of())
-    assert len(probes) == 3 * 2 * 2 * 2  # three hosts from two others, two nodes each, server and bus port
+    assert len(probes) == 3 * 2 * 2 * 2  # 3 targets, 2 sources each, 2 nodes per target, 2 ports per node
     assert {probe.address for probe in probes} == {"10.0.0.1", "10.0.0.2", "10.0.0.3"}
     assert Probe("h2", "h1", "10.0.0.1", 16380, "bus") in probes
 
 
-def test_public_client_addresses_are_probed_from_here() -> None:
-    outside = planned_probes(spec_of("aab", "sentinel", clients="public"))
-    assert Probe(HERE, "h3", "203.0.0.3", 26379, "client") in outside
-    assert Probe("h1", "h3", "203.0.0.3", 26379, "sentinel") in outside
-    split = planned_probes(spec_of(clients="public"), VALKEY)
-    assert {probe.address for probe in split if probe.source == HERE} == {
+def test_public_client_addresses_are_probed_from_the_operators_machine() -> None:
+    redis_probes = planned_probes(spec_of("aab", "sentinel", clients="public"))
+    assert Probe(HERE, "h3", "203.0.0.3", 26379, "client") in redis_probes
+    assert Probe("h1", "h3", "203.0.0.3", 26379, "sentinel") in redis_probes
+    valkey_probes = planned_probes(spec_of(clients="public"), VALKEY)
+    assert {probe.address for probe in valkey_probes if probe.source == HERE} == {
         "203.0.0.1",
         "203.0.0.2",
         "203.0.0.3",
     }
-    assert Probe("h1", "h2", "10.0.0.2", 16379, "bus") in split
-    assert not any(probe.purpose == "bus" for probe in split if probe.source == HERE)
+    assert Probe("h1", "h2", "10.0.0.2", 16379, "bus") in valkey_probes
+    assert not any(probe.purpose == "bus" for probe in valkey_probes if probe.source == HERE)
 
 
 def test_host_probes_itself_only_through_nat() -> None:
@@ -117,26 +118,26 @@ def test_host_probes_itself_only_through_nat() -> None:
     )
 
 
-def test_this_machine_needs_no_probes() -> None:
+def test_local_deployment_needs_no_probes() -> None:
     assert planned_probes(Spec.model_validate({"mode": "cluster", "hosts": ("local",)})) == ()
 
 
 @settings(max_examples=15)
 @given(st.integers(31, 120))
-def test_large_fleet_is_probed_in_part(count: int) -> None:
+def test_only_some_pairs_are_probed_if_there_are_many_hosts(count: int) -> None:
     spec = spec_of("a" * (count - 1) + "b", shards=count, replicas=0)
     probes = planned_probes(spec)
     assert len(probes) < 2 * count * 12
     assert {probe.target for probe in probes} == {host.name for host in spec.hosts}
-    across = {probe.target for probe in probes if probe.source == f"h{count}"}
-    assert across == {host.name for host in spec.hosts[:-1]}, "the host in the other network probes all hosts"
+    probed = {probe.target for probe in probes if probe.source == f"h{count}"}
+    assert probed == {host.name for host in spec.hosts[:-1]}, "the host in the other network probes all hosts"
 
 
 def test_unreachable_private_address_is_a_routing_error() -> None:
     findings = run_checks(
         spec_of(), lambda probe: "timeout" if "h3" in (probe.source, probe.target) else "refused"
     )
-    assert [r for r in rules(findings) if r[2] == "h3"] == [("private-route", "error", "h3")]
+    assert [r for r in summarize(findings) if r[2] == "h3"] == [("private-route", "error", "h3")]
     (finding,) = [f for f in findings if f.subject == "h3"]
     assert finding.evidence == "h1, h2 cannot reach 10.0.0.3, ports 6379, 6380, 16379, 16380: timeout"
     assert "`network`" in finding.fix
@@ -147,18 +148,18 @@ def test_one_closed_private_port_is_no_routing_problem() -> None:
     findings = run_checks(
         spec_of(), lambda probe: "timeout" if (probe.target, probe.port) == ("h3", 16379) else "refused"
     )
-    assert rules(findings) == [("port-closed", "error", "h3:16379")]
+    assert summarize(findings) == [("port-closed", "error", "h3:16379")]
     assert findings[0].fix == (
         "add to the security group of h3: inbound, TCP, port 16379, source 10.0.0.1/32, 10.0.0.2/32"
     )
 
 
-def test_a_closed_bus_port_names_the_missing_rule() -> None:
+def test_fix_for_a_closed_bus_port_names_the_missing_firewall_rule() -> None:
     spec = spec_of("aab", clients="public")
     findings = run_checks(
         spec, lambda probe: "timeout" if (probe.target, probe.purpose) == ("h3", "bus") else "refused"
     )
-    assert rules(findings) == [("port-closed", "error", "h3:16379"), ("port-closed", "error", "h3:16380")]
+    assert summarize(findings) == [("port-closed", "error", "h3:16379"), ("port-closed", "error", "h3:16380")]
     assert "inbound, TCP, port 16379, source 203.0.0.1/32, 203.0.0.2/32" in findings[0].fix
     assert "bus port" in findings[0].why
 
@@ -171,11 +172,11 @@ def test_port_closed_to_clients_is_reported() -> None:
     assert run_checks(spec, outcome) == []
     pair = spec_of("aa", "standalone", replicas=1, clients="public")
     findings = run_checks(pair, outcome)
-    assert rules(findings) == [("client-closed", "error", "h2:6379")]
+    assert summarize(findings) == [("client-closed", "error", "h2:6379")]
     assert "port 6379, source 0.0.0.0/0" in findings[0].fix
     limited = spec_of("aa", "standalone", replicas=1, clients="public", allow_from=("198.51.100.200",))
     findings = run_checks(limited, outcome)
-    assert rules(findings) == [("client-closed", "warning", "h2:6379")]
+    assert summarize(findings) == [("client-closed", "warning", "h2:6379")]
     assert "source 198.51.100.200" in findings[0].fix
 
 
@@ -199,7 +200,7 @@ def test_the_reason_of_a_failed_probe_is_shown() -> None:
 )
 def test_port_of_another_process_is_an_error(listener: Listener, rule: str, subject: str) -> None:
     findings = run_checks(spec_of(), listeners=(listener,))
-    assert rules(findings) == [(rule, "error", subject)]
+    assert summarize(findings) == [(rule, "error", subject)]
     assert not listener.process or f"{listener.process}, pid {listener.pid}" in findings[0].evidence
 
 
@@ -229,7 +230,7 @@ def test_port_in_the_ephemeral_range_is_a_warning(
     kernel = {**HEALTHY.kernel, "net.ipv4.ip_local_port_range": "32768\t60999"}
     kernel |= {"net.ipv4.ip_local_reserved_ports": reserved} if reserved else {}
     findings = run_checks(spec_of(mode=mode, port=port), kernel=kernel)
-    assert rules(findings)[:1] == ([("outgoing-ports", "warning", "h1")] if words else [])
+    assert summarize(findings)[:1] == ([("outgoing-ports", "warning", "h1")] if words else [])
     for word in words:
         assert word in f"{findings[0].evidence} {findings[0].fix}"
 
@@ -242,7 +243,7 @@ def test_maxmemory_must_fit_the_host(maxmemory: str, severity: str | None) -> No
     """Two nodes on each host of 4 GiB."""
     findings = run_checks(spec_of(maxmemory=maxmemory, persistence="none"))
     expected = [("memory", severity, f"h{i}") for i in (1, 2, 3)] if severity else []
-    assert rules(findings) == expected
+    assert summarize(findings) == expected
     assert all("maxmemory: 1536MiB or less" in f.fix for f in findings)
 
 
@@ -265,7 +266,7 @@ def test_free_disk_must_fit_the_persistence_mode(
 ) -> None:
     spec = spec_of(maxmemory="1GiB", persistence=persistence)
     findings = run_checks(spec, disk_free=int(free * GIB), running=running)
-    assert rules(findings) == ([("disk", severity, "h1")] if severity else [])
+    assert summarize(findings) == ([("disk", severity, "h1")] if severity else [])
 
 
 @pytest.mark.parametrize(
@@ -295,7 +296,7 @@ def test_kernel_settings_that_apply_cannot_change_are_a_warning(
     changes: dict[str, Any], is_reported: bool
 ) -> None:
     findings = run_checks(spec_of(), **{"kernel": {"vm.overcommit_memory": "0"}, **changes})
-    assert rules(findings) == [("kernel", "warning", "h1")] * is_reported
+    assert summarize(findings) == [("kernel", "warning", "h1")] * is_reported
 
 
 @pytest.mark.parametrize(
@@ -308,9 +309,9 @@ def test_kernel_settings_that_apply_cannot_change_are_a_warning(
         ({"libc": "glibc 2.17"}, None),
     ],
 )
-def test_the_bundled_server_does_not_run_everywhere(changes: dict[str, Any], rule: str | None) -> None:
+def test_bundled_server_needs_a_supported_cpu_and_libc(changes: dict[str, Any], rule: str | None) -> None:
     bundled = spec_of(engine={"source": "bundled"})
-    assert rules(run_checks(bundled, **changes)) == ([(rule, "error", "h1")] if rule else [])
+    assert summarize(run_checks(bundled, **changes)) == ([(rule, "error", "h1")] if rule else [])
     assert run_checks(spec_of(engine={"source": "package"}), **changes) == []
 
 

@@ -40,7 +40,7 @@ ENGINES = (
 )
 
 #: Each example simulates a whole deployment, so these tests get a tenth of the usual number of examples.
-many_examples = settings(
+fewer_examples = settings(
     max_examples=settings().max_examples // 10,
     suppress_health_check=[HealthCheck.too_slow, HealthCheck.data_too_large],
 )
@@ -64,17 +64,17 @@ def specs(draw: st.DrawFn, flavor: str = "redis") -> Spec:
     min_hosts = 2 if mode == "sentinel" else 1
     count = draw(st.integers(min_hosts, 8))
     local = draw(st.booleans()) and draw(st.booleans())
-    machines: Any = ("local",) if local else hosts(count)
+    host_entries: Any = ("local",) if local else hosts(count)
     max_replicas = 2 if local else min(2, count - 1)
     values: dict[str, Any] = {
         "name": draw(st.sampled_from(("main", "shop-1"))),
         "mode": mode,
-        "hosts": machines,
+        "hosts": host_entries,
         "engine": {"flavor": flavor, "source": "package"},
         "replicas": draw(st.integers(1 if mode == "sentinel" else 0, max_replicas)),
         "accept_risk": True,
         "clients": "private" if local else draw(st.sampled_from(("private", "public"))),
-        **draw(changes(mode, local)),
+        **draw(setting_changes(mode, local)),
     }
     if mode == "cluster":
         values["shards"] = draw(st.integers(3, 5))
@@ -85,7 +85,7 @@ def specs(draw: st.DrawFn, flavor: str = "redis") -> Spec:
     return Spec.model_validate(values)
 
 
-def changes(mode: str, local: bool) -> st.SearchStrategy[dict[str, Any]]:
+def setting_changes(mode: str, local: bool) -> st.SearchStrategy[dict[str, Any]]:
     """Changes that are allowed at any time, also on a running deployment."""
     return st.fixed_dictionaries(
         {
@@ -115,7 +115,7 @@ def check_resume(
 ) -> World:
     """Checks every prefix of the plan, with a random subset of each stage. Returns the final world.
 
-    ``ignore_switchovers``: needed during creation, because these steps are only planned once a primary has a replica.
+    ``ignore_switchovers``: needed during creation, because switchovers are planned only after a primary has a replica.
     """
 
     def ids_of(plan: Plan) -> set[str]:
@@ -143,7 +143,7 @@ def check_resume(
     return world
 
 
-@many_examples
+@fewer_examples
 @given(setups(), st.data())
 def test_creation_resumes_after_any_interruption(setup: Setup, data: st.DataObject) -> None:
     world = check_resume(setup, bare(setup), data)
@@ -155,31 +155,30 @@ def changed(setup: Setup, **values: Any) -> Setup:
     return replace(setup, spec=Spec.model_validate(setup.spec.model_dump() | values))
 
 
-def random_server(world: World, data: st.DataObject, kind: str) -> str:
-    return data.draw(st.sampled_from(sorted(world.servers)), label=kind)
+def random_server(world: World, data: st.DataObject, label: str) -> str:
+    return data.draw(st.sampled_from(sorted(world.servers)), label=label)
 
 
-@many_examples
+@fewer_examples
 @given(setups(), st.data())
 def test_change_of_settings_resumes_after_any_interruption(setup: Setup, data: st.DataObject) -> None:
     world = apply_all(setup, bare(setup))
-    values = data.draw(changes(setup.spec.mode, setup.spec.is_local), label="values")
+    values = data.draw(setting_changes(setup.spec.mode, setup.spec.is_local), label="values")
     if setup.spec.clients == "public":
         values["auth"] = "password"
     check_resume(changed(setup, **values), world, data)
 
 
-@many_examples
+@fewer_examples
 @given(setups(), st.data())
-def test_file_may_change_during_an_interrupted_creation(setup: Setup, data: st.DataObject) -> None:
-    """The deployment file changes after an interruption, and the new plan is resumable too."""
+def test_creation_resumes_with_a_changed_deployment_file(setup: Setup, data: st.DataObject) -> None:
     world = bare(setup)
     for _ in range(data.draw(st.integers(1, 8), label="stages")):
         if not (plan := plan_of(setup, world)):
             break
         for step in data.draw(st.sets(st.sampled_from(range(len(plan.stages[0].steps)))), label="some"):
             world = run_step(setup, world, plan.stages[0].steps[step])
-    values = data.draw(changes(setup.spec.mode, setup.spec.is_local), label="values")
+    values = data.draw(setting_changes(setup.spec.mode, setup.spec.is_local), label="values")
     if setup.spec.clients == "public":
         values["auth"] = "password"
     if setup.spec.mode == "sentinel":
@@ -187,7 +186,7 @@ def test_file_may_change_during_an_interrupted_creation(setup: Setup, data: st.D
     check_resume(changed(setup, **values), world, data, ignore_switchovers=True)
 
 
-@many_examples
+@fewer_examples
 @given(setups(), st.data())
 def test_nothing_is_planned_after_a_failover(setup: Setup, data: st.DataObject) -> None:
     """The engine swaps roles and slot owners, and apply does not revert that."""
@@ -199,14 +198,14 @@ def test_nothing_is_planned_after_a_failover(setup: Setup, data: st.DataObject) 
         assert after != world, "the failover changed nothing"
         world = after
     assert plan_of(setup, world).ids == set()
-    maxmemory = changed(setup, maxmemory="77mb")
-    world = check_resume(maxmemory, world, data)
-    assert plan_of(maxmemory, world).ids == set()
+    with_maxmemory = changed(setup, maxmemory="77mb")
+    world = check_resume(with_maxmemory, world, data)
+    assert plan_of(with_maxmemory, world).ids == set()
 
 
-@many_examples
+@fewer_examples
 @given(setups(), st.data())
-def test_stopped_servers_are_only_started(setup: Setup, data: st.DataObject) -> None:
+def test_plan_for_stopped_servers_has_only_start_steps(setup: Setup, data: st.DataObject) -> None:
     world = apply_all(setup, bare(setup))
     names = data.draw(st.sets(st.sampled_from(sorted(world.servers)), min_size=1), label="stopped")
     for name in names:
@@ -215,9 +214,9 @@ def test_stopped_servers_are_only_started(setup: Setup, data: st.DataObject) -> 
     check_resume(setup, world, data)
 
 
-@many_examples
+@fewer_examples
 @given(setups(), st.data())
-def test_a_lost_disk_is_filled_again(setup: Setup, data: st.DataObject) -> None:
+def test_server_that_lost_its_disk_is_set_up_again(setup: Setup, data: st.DataObject) -> None:
     """Only replicas are tested, because a primary would have failed over by then."""
     world = apply_all(setup, bare(setup))
     name = random_server(world, data, "lost")
@@ -234,7 +233,7 @@ def test_a_lost_disk_is_filled_again(setup: Setup, data: st.DataObject) -> None:
     )
 
 
-@many_examples
+@fewer_examples
 @given(setups(), st.data())
 def test_upgrade_restarts_replicas_first_and_resumes(setup: Setup, data: st.DataObject) -> None:
     """Installs the pinned version. Then, for each shard: restart replicas, switch over, restart the old primary."""
@@ -248,18 +247,18 @@ def test_upgrade_restarts_replicas_first_and_resumes(setup: Setup, data: st.Data
         "the restart applies all changes"
     )
     restart_steps = [s for s in plan if s.stage == "restart"]
-    handled: set[str] = set()
+    handled_nodes: set[str] = set()
     for step in restart_steps:
         server = world.servers[step.node]
         if step.action == "switchover":
-            followers = {n for n, s in world.servers.items() if _follows(wanted, world, n, step.node)}
-            assert followers <= handled, "the replicas restart first"
-            assert step.args["to"] in followers
+            replicas = {n for n, s in world.servers.items() if _follows(wanted, world, n, step.node)}
+            assert replicas <= handled_nodes, "the replicas restart first"
+            assert step.args["to"] in replicas
         elif server.slots or (not server.follows and not server.primary and not server.watched):
-            alone = not any(_follows(wanted, world, n, step.node) for n in world.servers)
-            in_place = alone or wanted.spec.mode == "standalone"
+            has_no_replica = not any(_follows(wanted, world, n, step.node) for n in world.servers)
+            in_place = has_no_replica or wanted.spec.mode == "standalone"
             assert in_place or restart_steps[restart_steps.index(step) - 1].action == "switchover"
-        handled.add(step.node)
+        handled_nodes.add(step.node)
     world = check_resume(wanted, world, data)
     assert {s.engine for s in world.servers.values()} == {newer}
 
@@ -271,7 +270,7 @@ def _follows(setup: Setup, world: World, name: str, primary: str) -> bool:
     return server.primary == desired_of(setup, world).node(primary).announced
 
 
-@many_examples
+@fewer_examples
 @given(setups(), st.data())
 def test_change_of_passwords_and_certificates_resumes(setup: Setup, data: st.DataObject) -> None:
     world = apply_all(setup, bare(setup))
@@ -289,7 +288,6 @@ def test_change_of_passwords_and_certificates_resumes(setup: Setup, data: st.Dat
 
 @pytest.mark.parametrize("mode", ["sentinel", "cluster"])
 def test_creation_goes_through_every_stage_of_its_mode(mode: str) -> None:
-    """Makes sure that the simulation covers all these stages."""
     setup = Setup.of(Spec.model_validate({"mode": mode, "hosts": hosts(4), "clients": "public"}))
     stages = [s.name for s in plan_of(setup, bare(setup)).stages]
     mode_stages = {"sentinel": ["monitor"], "cluster": ["slots", "meet", "replicate", "settings"]}[mode]

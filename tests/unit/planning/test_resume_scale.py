@@ -21,7 +21,7 @@ from tests.unit.planning.simulate import (
     stop,
     with_new_nodes,
 )
-from tests.unit.planning.test_resume import ENGINES, check_resume, hosts, many_examples
+from tests.unit.planning.test_resume import ENGINES, check_resume, fewer_examples, hosts
 
 from redkeep.model.deploymentfile.spec import Spec
 from redkeep.model.slots import SLOTS, even_shares
@@ -33,8 +33,8 @@ MODES = ("standalone", "sentinel", "cluster")
 def sizes(draw: st.DrawFn, mode: str, *, local: bool) -> dict[str, Any]:
     """Draws a subset of eight hosts, and the node counts."""
     picked = draw(st.lists(st.sampled_from(range(8)), min_size=3, max_size=6, unique=True), label="hosts")
-    machines: Any = ("local",) if local else tuple(hosts(8)[i] for i in sorted(picked))
-    values: dict[str, Any] = {"hosts": machines, "replicas": draw(st.integers(int(mode == "sentinel"), 2))}
+    entries: Any = ("local",) if local else tuple(hosts(8)[i] for i in sorted(picked))
+    values: dict[str, Any] = {"hosts": entries, "replicas": draw(st.integers(int(mode == "sentinel"), 2))}
     if mode == "cluster":
         values["shards"] = draw(st.integers(3, 6))
     if mode == "sentinel":
@@ -59,11 +59,11 @@ def scalings(draw: st.DrawFn) -> tuple[Setup, Setup]:
 
 
 def shares_a_host(before: Setup, after: Setup) -> bool:
-    """Whether a host of the new file has nodes of the old file."""
+    """Returns whether a host in the new deployment file already runs nodes."""
     return bool({n.host for n in before.placement.nodes} & {h.name for h in after.spec.hosts})
 
 
-@many_examples
+@fewer_examples
 @given(scalings(), st.data())
 def test_change_of_size_resumes_after_any_interruption(
     pair: tuple[Setup, Setup], data: st.DataObject
@@ -92,8 +92,8 @@ def assert_scaled(setup: Setup, world: World) -> None:
         assert sum(owned) == SLOTS
         assert len(owned) == setup.spec.shards
         for primary in (s for s in world.servers.values() if s.slots):
-            followers = [s for s in world.servers.values() if s.follows == primary.id]
-            assert len(followers) == setup.spec.replicas
+            replicas = [s for s in world.servers.values() if s.follows == primary.id]
+            assert len(replicas) == setup.spec.replicas
     else:
         assert sum(world.servers[n.name].primary is None for n in membership.placement.servers) == 1
     for record in (json.loads(m.identity) for m in world.machines.values() if m.identity):
@@ -103,7 +103,7 @@ def assert_scaled(setup: Setup, world: World) -> None:
     }
 
 
-@many_examples
+@fewer_examples
 @given(scalings(), st.data())
 def test_old_primary_can_be_removed_after_a_failover(pair: tuple[Setup, Setup], data: st.DataObject) -> None:
     before, after = pair
@@ -117,9 +117,9 @@ def test_old_primary_can_be_removed_after_a_failover(pair: tuple[Setup, Setup], 
     assert_scaled(after, world)
 
 
-@many_examples
+@fewer_examples
 @given(scalings(), st.integers(0, 40))
-def test_interrupted_change_is_replaced_by_another_one(pair: tuple[Setup, Setup], steps: int) -> None:
+def test_interrupted_change_of_size_can_be_reverted(pair: tuple[Setup, Setup], steps: int) -> None:
     """Applying the old file after an interruption restores the old size, possibly on other ports."""
     before, after = pair
     if not shares_a_host(before, after):
@@ -131,11 +131,11 @@ def test_interrupted_change_is_replaced_by_another_one(pair: tuple[Setup, Setup]
         world = run_step(after, world, plan.stages[0].steps[0])
     if not any(world.machines[h.name].identity for h in before.spec.hosts):
         return
-    # An empty folder stays on a host that the old file's hosts have no record of.
+    # If the old file's hosts have no record of a new host, its empty folder is never removed.
     used = {name.partition(":")[0] for name, server in world.servers.items() if server.files or server.runs}
-    prepared = {n for n, m in world.machines.items() if m.identity and n not in used}
+    unused_hosts = {n for n, m in world.machines.items() if m.identity and n not in used}
     world = apply_all(before, with_new_nodes(before, world))
-    for name in prepared - {h.name for h in before.spec.hosts}:
+    for name in unused_hosts - {h.name for h in before.spec.hosts}:
         world = world.with_machine(name, identity="")
     assert_scaled(before, world)
 
@@ -143,13 +143,13 @@ def test_interrupted_change_is_replaced_by_another_one(pair: tuple[Setup, Setup]
 def cluster(numbers: str, **values: Any) -> Setup:
     """Returns a Cluster on some of the hosts h1 to h8: ``"124"`` means h1, h2 and h4."""
     by_name = {h["name"]: h for h in hosts(8)}
-    machines = tuple(by_name[f"h{n}"] for n in numbers)
+    host_entries = tuple(by_name[f"h{n}"] for n in numbers)
     return Setup.of(
-        Spec.model_validate({"mode": "cluster", "hosts": machines, "accept_risk": True, **values})
+        Spec.model_validate({"mode": "cluster", "hosts": host_entries, "accept_risk": True, **values})
     )
 
 
-def test_a_new_shard_gets_its_share_and_the_others_keep_theirs() -> None:
+def test_slots_are_spread_evenly_after_a_shard_is_added() -> None:
     before, after = cluster("1234"), cluster("1234", shards=4)
     world = with_new_nodes(after, apply_all(before, bare(before)))
     moves = [s for s in plan_of(after, world) if s.action == "move-slots"]
@@ -159,7 +159,7 @@ def test_a_new_shard_gets_its_share_and_the_others_keep_theirs() -> None:
     assert sizes == [share.size for share in even_shares(4)]
 
 
-def test_a_replaced_host_moves_no_slots() -> None:
+def test_replacing_a_host_moves_no_slots() -> None:
     """New nodes replicate from the old ones, which are removed after a switchover."""
     before, after = cluster("123"), cluster("124")
     world = with_new_nodes(after, apply_all(before, bare(before)))
@@ -222,7 +222,7 @@ def test_leaving_primary_switches_over_first(mode: str) -> None:
     assert_scaled(after, apply_all(after, world))
 
 
-def test_new_maxmemory_changes_no_members() -> None:
+def test_new_maxmemory_adds_and_removes_no_nodes() -> None:
     before = cluster("123")
     world = apply_all(before, bare(before))
     after = replace(before, spec=Spec.model_validate(before.spec.model_dump() | {"maxmemory": "1gb"}))

@@ -48,7 +48,7 @@ def test_server_unit_runs_the_start_gate_and_then_the_server() -> None:
     assert int(unit_options["LimitNOFILE"]) >= 10_032
 
 
-def test_a_sentinel_has_no_gate() -> None:
+def test_sentinel_unit_runs_no_script_before_the_start() -> None:
     unit_options = options(node_unit(LAYOUT, SENTINEL, "/usr/bin/valkey-server", "Sentinel"))
     assert unit_options["ExecStart"] == f"/usr/bin/valkey-server {SENTINEL.own_config} --sentinel"
     assert "ExecStartPre" not in unit_options
@@ -104,5 +104,5 @@ def test_systemd_accepts_the_units(kind: str, tmp_path: Path) -> None:
     assert result.returncode == 0, result.stderr
 
 
-def test_a_host_with_a_longer_backlog_keeps_it() -> None:
+def test_higher_somaxconn_of_a_host_is_kept() -> None:
     assert "net.core.somaxconn = 65535" in sysctl_file(65535)

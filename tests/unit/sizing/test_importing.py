@@ -1,4 +1,4 @@
-"""Importing server types from the output of tccli and aliyun.
+"""Importing host types from the output of tccli and aliyun.
 
 The samples are shortened from the tools' documentation. All prices are made up.
 """
@@ -22,27 +22,27 @@ def tencent(name: str, price: dict[str, Any], **other: Any) -> dict[str, Any]:
     return {**item, "InstanceChargeType": "POSTPAID_BY_HOUR", "Status": "SELL", "Price": price, **other}
 
 
-def imported(folder: Path, **outputs: Any) -> dict[str, HostType]:
+def import_types(folder: Path, **outputs: Any) -> dict[str, HostType]:
     files = []
     for name, output in outputs.items():
         files.append(folder / f"{name.replace('_', '.')}.json")
         files[-1].write_text(json.dumps(output))
-    return {server_type.name: server_type for server_type in catalogue(files)}
+    return {host_type.name: host_type for host_type in catalogue(files)}
 
 
 def test_tencent_types_and_prices_are_imported(tmp_path: Path) -> None:
-    steps = {"UnitPrice": 9, "UnitPriceDiscount": 1.0, "ChargeUnit": "HOUR"}
-    steps |= {"UnitPriceDiscountSecondStep": 0.5, "UnitPriceDiscountThirdStep": 0.1}
+    tiered_price = {"UnitPrice": 9, "UnitPriceDiscount": 1.0, "ChargeUnit": "HOUR"}
+    tiered_price |= {"UnitPriceDiscountSecondStep": 0.5, "UnitPriceDiscountThirdStep": 0.1}
     items = [
-        tencent("X1.MEDIUM4", steps),
+        tencent("X1.MEDIUM4", tiered_price),
         tencent("X1.MEDIUM4", {"UnitPriceDiscount": 0.01}, InstanceChargeType="SPOTPAID"),
         tencent("X2.MEDIUM4", {"OriginalPrice": 90, "DiscountPrice": 80.0}, InstanceChargeType="PREPAID"),
         tencent("X2.MEDIUM4", {"UnitPriceDiscount": 0.01}, Status="SOLD_OUT"),
         tencent("X3.MEDIUM4", {}, InstancePps=0, InstanceBandwidth=0),
-        tencent("S5.MEDIUM4", steps, Status="SOLD_OUT"),
+        tencent("S5.MEDIUM4", tiered_price, Status="SOLD_OUT"),
     ]
-    for answer in ({"InstanceTypeQuotaSet": items}, {"Response": {"InstanceTypeQuotaSet": items}}):
-        by_name = imported(tmp_path, types=answer)
+    for response in ({"InstanceTypeQuotaSet": items}, {"Response": {"InstanceTypeQuotaSet": items}}):
+        by_name = import_types(tmp_path, types=response)
         assert by_name["X1.MEDIUM4"] == HostType(
             "tencent", "X1.MEDIUM4", 2, 4 * GIB, 300_000, 1.5, "CNY", 96 + 132 + 37
         )
@@ -57,7 +57,7 @@ def test_alibaba_types_and_prices_are_imported(tmp_path: Path) -> None:
     burst = {**item, "InstanceTypeId": "ecs.t.large", "InstanceFamilyLevel": "CreditEntryLevel"}
     details = [{"Resource": "systemDisk", "TradePrice": 20}, {"Resource": "instanceType", "TradePrice": 100}]
     price = {"Currency": "USD", "TradePrice": 120, "DetailInfos": {"DetailInfo": details}}
-    by_name = imported(
+    by_name = import_types(
         tmp_path,
         types={"InstanceTypes": {"InstanceType": [item, burst]}, "NextToken": ""},
         ecs_x_large={"PriceInfo": {"Price": price}},
@@ -77,4 +77,4 @@ def test_alibaba_types_and_prices_are_imported(tmp_path: Path) -> None:
 )
 def test_unreadable_input_is_refused(answer: Any, words: str, tmp_path: Path) -> None:
     with pytest.raises(UsageError, match=words):
-        imported(tmp_path, answer=answer)
+        import_types(tmp_path, answer=answer)
