@@ -1,9 +1,8 @@
-"""Measures restores (a Cluster, one key, a Cluster's data into one server) and the cost of backups for clients and
-hosts.
+"""Measures what backups cost clients and hosts, and restores of a Cluster, of one key, and of a Cluster into one server.
 
     python -m bench.backup --mb 1000
 
-The servers need twice that much memory. They share the CPUs with a local S3 server, so the load average is printed
+The servers need twice ``--mb`` of memory. They share the CPUs with a local S3 server, so the load average is printed
 too.
 """
 
@@ -42,9 +41,7 @@ def fill(site: Site, megabytes: int) -> None:
 
 
 def measure_script(site: Site, what: str, *arguments: str) -> None:
-    """Prints the backup script's duration, CPU time and largest process size, and a client's wait for a write
-    meanwhile.
-    """
+    """Prints the backup script's duration, CPU time and peak memory, and a client's write latency meanwhile."""
     waits: list[float] = []
     finished = threading.Event()
 
@@ -100,10 +97,10 @@ def measure_restore(site: Site, what: str, *arguments: str) -> None:
         ends = {line.split()[0]: time.perf_counter() - begun for line in process.stderr or () if line.strip()}
     assert not process.returncode, f"{what}: status {process.returncode}"
     seconds, after = time.perf_counter() - begun, os.times()
-    used = after.children_user + after.children_system - before.children_user - before.children_system
+    cpu = after.children_user + after.children_system - before.children_user - before.children_system
     phases = ", ".join(f"{phase} until {end:.0f} s" for phase, end in ends.items())
     print(
-        f"| {what} ({phases}) | {seconds:.1f} s | | | {used:.1f} s | | {os.getloadavg()[0]:.0f} |", flush=True
+        f"| {what} ({phases}) | {seconds:.1f} s | | | {cpu:.1f} s | | {os.getloadavg()[0]:.0f} |", flush=True
     )
 
 
@@ -135,18 +132,18 @@ def main() -> None:
             timestamp = time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime())
             time.sleep(5)
             measure_script(cluster, "the writes of a minute", "writes")
-            id_ = scheduled_backup(cluster)["id"]
-            measure_download(cluster, id_)
-            measure_restore(cluster, "one key", id_, "--keys", "key:7")
+            backup_id = scheduled_backup(cluster)["id"]
+            measure_download(cluster, backup_id)
+            measure_restore(cluster, "one key", backup_id, "--keys", "key:7")
             flush(cluster)
-            measure_restore(cluster, "restore after FLUSHALL", id_)
+            measure_restore(cluster, "restore after FLUSHALL", backup_id)
             flush(cluster)
             measure_restore(cluster, "restore --at", "--at", timestamp)
             key = cluster.password("backup")
             cluster.destroy()
             standalone.run.environment = {**standalone.run.environment, "REDKEEP_BACKUP_KEY": key}
             standalone.apply()
-            measure_restore(standalone, "new hosts, one server instead of a Cluster", id_)
+            measure_restore(standalone, "new hosts, one server instead of a Cluster", backup_id)
         finally:
             for site in (standalone, cluster):
                 site.run("destroy", "--yes", "--delete-data")

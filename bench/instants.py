@@ -3,7 +3,7 @@
     python -m bench.instants --count 50 --mode cluster --server redis
 
 The period includes an AOF rewrite, a switchover, a crash of a primary, and a full resync of the replicas. It ends
-with a FLUSHALL, and the second before that is restored first. The store is a real S3 server.
+with a FLUSHALL. The first restore goes to one second before it. The store is a real S3 server.
 """
 
 from __future__ import annotations
@@ -74,8 +74,8 @@ def main() -> None:
             events.append((time.time(), "FLUSHALL"))
             flush(site)
             time.sleep(5)
-            while (stored := run_backup_script(site, "writes")).returncode:
-                print(stored.stderr.strip(), flush=True)
+            while (backup_run := run_backup_script(site, "writes")).returncode:
+                print(backup_run.stderr.strip(), flush=True)
                 time.sleep(1)
             print(f"{len(writes.log):,} writes of {engine} in {time.time() - begun:.0f} s", flush=True)
             seconds = range(int(writes.log[50][1]) + 1, before_flush)
@@ -93,9 +93,9 @@ def main() -> None:
                     except AssertionError as error:
                         result = f"WRONG: {str(error)[:300]}"
                 counts[result.partition(":")[0]] += 1
-                before = max(e for e in events if e[0] <= second + 1)
+                previous_event = max(e for e in events if e[0] <= second + 1)
                 print(
-                    f"{timestamp(second)}  {second - before[0]:+.0f} s after {before[1]}: {result}",
+                    f"{timestamp(second)}  {second - previous_event[0]:+.0f} s after {previous_event[1]}: {result}",
                     flush=True,
                 )
             print(counts)

@@ -1,4 +1,4 @@
-"""Compares the memory that `redkeep size` estimates from 1 % of the keys with that of all keys, for each engine.
+"""Compares the memory that `redkeep size` estimates from 1 % of the keys with the memory that all keys use.
 
     python bench/size.py --scale 0.2        # a fifth of the keys
 
@@ -49,72 +49,72 @@ CASES = (
 )
 
 
-def all_commands(shape: Shape) -> Iterator[tuple[Any, ...]]:
+def fill_commands(shape: Shape) -> Iterator[tuple[Any, ...]]:
     rng = random.Random(1)
     for number in range(shape.keys):
         key = b"%020d" % (number * 7919)
         length = shape.size
         data = rng.randbytes(length * shape.elements)
-        words = [data[i : i + length] for i in range(0, len(data), length)]
+        elements = [data[i : i + length] for i in range(0, len(data), length)]
         if shape.kind == "string":
-            yield ("SET", key, words[0])
+            yield ("SET", key, elements[0])
         elif shape.kind == "hash":
-            yield ("HSET", key, *(w for i, word in enumerate(words) for w in (b"name-%05d" % i, word)))
+            yield ("HSET", key, *(w for i, word in enumerate(elements) for w in (b"name-%05d" % i, word)))
         elif shape.kind == "set":
-            yield ("SADD", key, *words)
+            yield ("SADD", key, *elements)
         elif shape.kind == "zset":
             yield (
                 "ZADD",
                 key,
-                *(w for word in words for w in (1_700_000_000 + rng.randrange(10**8), word)),
+                *(w for word in elements for w in (1_700_000_000 + rng.randrange(10**8), word)),
             )
         elif shape.kind == "list":
-            yield ("RPUSH", key, *words)
+            yield ("RPUSH", key, *elements)
         else:
             start = rng.randrange(10**12)
-            for i, word in enumerate(words):
+            for i, word in enumerate(elements):
                 yield ("XADD", key, f"{start + 9 * i}-0", b"data", word)
 
 
-async def full(engine: TemporaryServer, shape: Shape) -> int:
+async def fill_and_measure(server: TemporaryServer, shape: Shape) -> int:
     batch: list[tuple[Any, ...]] = []
-    with contextlib.closing(await engine.client()) as client:
-        for command in all_commands(shape):
+    with contextlib.closing(await server.client()) as client:
+        for command in fill_commands(shape):
             batch.append(command)
             if len(batch) == 500:
                 await client.all(batch)
                 batch.clear()
         await client.all(batch)
-    return await used_memory(await engine.client(), shape.keys)
+    return await used_memory(await server.client(), shape.keys)
 
 
 async def main(scale: float, only: str) -> None:
-    """Measures a standalone server and a Cluster."""
-    worst = 0.0
+    """Compares each case for each engine, on a standalone server and on a Cluster node."""
+    worst_error = 0.0
     print("| keys | server | 1 % of the keys | all keys | difference |\n|---|---|---|---|---|", flush=True)
     for (keys, value), program in ((c, b) for c in CASES for b in available()):
         if only not in value:
             continue
         binary, shape = Binary(Path(program.path), program.engine), parse(keys, value)
         shape = replace(shape, keys=round(shape.keys * scale))
-        async with empty_server(binary, ignore) as engine:
-            standalone = await measure_shapes(engine, [shape], max_keys=shape.keys // 200)
+        async with empty_server(binary, ignore) as server:
+            standalone = await measure_shapes(server, [shape], max_keys=shape.keys // 200)
         for start, name in ((empty_server, ""), (cluster_node, ", Cluster")):
             extra = await cluster_overhead(binary, ignore, shape.keys, 1) if name else MemoryModel(0, 0, 0)
             estimate = standalone.fixed + extra.fixed + (standalone.per_key + extra.per_key) * shape.keys
-            async with start(binary, ignore) as engine:
-                used = await full(engine, shape)
+            async with start(binary, ignore) as server:
+                used = await fill_and_measure(server, shape)
             error = estimate / used - 1
-            worst = max(worst, abs(error))
+            worst_error = max(worst_error, abs(error))
             sizes = f"{estimate / 2**20:.1f} MiB | {used / 2**20:.1f} MiB"
             print(
                 f"| {shape.keys:,} x {value} | {binary.engine}{name} | {sizes} | {error:+.1%} |", flush=True
             )
-    print(f"\nworst: {worst:.1%}; goal: 2 %")
+    print(f"\nworst: {worst_error:.1%}; goal: 2 %")
 
 
 async def heavy_tails(scale: float) -> None:
-    """A running server whose keys have a Pareto-distributed number of elements (shape 1.2): a few keys hold most data."""
+    """Compares on a running server where a few keys hold most elements (Pareto distribution, shape 1.2)."""
     print("\n| keys | server | estimate | all keys | difference |\n|---|---|---|---|---|", flush=True)
     count = round(100_000 * scale)
     for kind, program in product(("hash", "zset", "list"), available()):

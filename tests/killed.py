@@ -19,7 +19,7 @@ def apply_killed_after(run: Redkeep, steps: int, popen: Popen = subprocess.Popen
 def killed_after(
     run: Redkeep, arguments: tuple[str, ...], steps: int, popen: Popen = subprocess.Popen
 ) -> int | None:
-    """Kills the command after ``steps`` steps. Returns the number of steps done, or ``None`` if it exited earlier."""
+    """Kills the command after ``steps`` steps. Returns the number of steps done, or ``None`` if it exited first."""
     process: subprocess.Popen[str] = popen(
         list(run.argv(*arguments, "--verbose")),
         cwd=run.folder,
@@ -53,17 +53,17 @@ class RoleChanges:
 
     def __init__(self, servers: Sequence[Any]) -> None:
         self._servers = servers
-        self._before = self._count()
+        self._initial_calls = self._count_calls()
 
     def wait(self, process: subprocess.Popen[Any]) -> bool:
-        """Waits for a change. Returns false if the process exits first."""
+        """Waits for a role change or a pause. Returns false if the process exits first."""
         while process.poll() is None:
-            if self._count() != self._before:
+            if self._count_calls() != self._initial_calls:
                 return True
             time.sleep(0.002)
         return False
 
-    def _count(self) -> int:
+    def _count_calls(self) -> int:
         statistics = [server.info("commandstats") for server in self._servers]
         return sum(
             s.get(f"cmdstat_{name}", {}).get("calls", 0) for s in statistics for name in self._COMMANDS

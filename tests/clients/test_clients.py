@@ -19,10 +19,10 @@ from tests.clients.stage import Fault, Stage, until
 pytestmark = [pytest.mark.live, pytest.mark.clients, pytest.mark.timeout(1500)]
 
 #: Seconds until writes must resume on a busy machine. Covers a failover, retries, and a JVM that waits for the CPU.
-PATIENCE = 120.0
+RECOVERY_SECONDS = 120.0
 
 #: Libraries whose first connection is made when an application starts, not with its first command.
-_EAGER = ("lettuce", "jedis", "redis-py")
+_CONNECT_AT_START = ("lettuce", "jedis", "redis-py")
 
 
 @dataclass(frozen=True)
@@ -34,12 +34,12 @@ class Recovery:
 
 @pytest.fixture(scope="module", params=["kill", "freeze", "switchover"])
 def recovery(request: pytest.FixtureRequest, stage: Stage, programs: list[RunningClient]) -> Recovery:
-    """One fault for all libraries together."""
+    """Injects one fault while the programs of all libraries run."""
     _wait_for_writes(programs, stage, now())
-    at = now()
+    fault_time = now()
     with stage.fault(cast(Fault, request.param), stage.tags[0]):
-        stuck = _wait_for_recovery(programs, stage, at)
-        return Recovery({p.name: _problem(p, stage, at) if p in stuck else None for p in programs})
+        stuck = _wait_for_recovery(programs, stage, fault_time)
+        return Recovery({p.name: _problem(p, stage, fault_time) if p in stuck else None for p in programs})
 
 
 @pytest.mark.parametrize("program", PROGRAMS, ids=lambda p: p.name)
@@ -55,35 +55,33 @@ def test_applications_start_during_a_failover(stage: Stage, commands: dict[str, 
         begun = now()
         programs = [
             stack.enter_context(run_client(name, commands[name], "settings", stage.environment()))
-            for name in _EAGER
+            for name in _CONNECT_AT_START
             if name in commands
         ]
         _wait_for_writes(programs, stage, begun)
 
 
 def _wait_for_writes(programs: list[RunningClient], stage: Stage, since: int) -> None:
-    """Waits until every program has written every tag."""
+    """Waits until every program has written to every shard (``stage.tags`` has one hash tag for each)."""
 
     def all_wrote() -> bool:
         ended = [p for p in programs if p.process.poll() is not None]
         assert not ended, f"ended before writing: {_describe_silent_programs(ended, stage, since)}"
-        return all(_wrote(p, stage, since) for p in programs)
+        return all(_wrote_to_all_shards(p, stage, since) for p in programs)
 
     until(all_wrote, lambda: f"writes by {_describe_silent_programs(programs, stage, since)}")
 
 
-def _wait_for_recovery(programs: list[RunningClient], stage: Stage, at: int) -> list[RunningClient]:
-    """Returns the programs that did not recover in time. Recovered means two seconds of writes to each tag without a
-    failure.
-    """
+def _wait_for_recovery(programs: list[RunningClient], stage: Stage, fault_time: int) -> list[RunningClient]:
+    """Returns the programs that did not recover in time. A recovered program wrote to each shard for 2 s without errors."""
     try:
-        until(lambda: all(p.is_healthy(stage.tags, at) for p in programs), "writes", PATIENCE)
+        until(lambda: all(p.is_healthy(stage.tags, fault_time) for p in programs), "writes", RECOVERY_SECONDS)
     except AssertionError:
-        return [p for p in programs if not p.is_healthy(stage.tags, at)]
+        return [p for p in programs if not p.is_healthy(stage.tags, fault_time)]
     return []
 
 
-def _wrote(program: RunningClient, stage: Stage, since: int) -> bool:
+def _wrote_to_all_shards(program: RunningClient, stage: Stage, since: int) -> bool:
     return all(program.writes_since(tag, since) for tag in stage.tags)
 
 
@@ -91,10 +89,10 @@ def _describe_silent_programs(programs: list[RunningClient], stage: Stage, since
     return "; ".join(
         f"{p.name}: {p.errors[:3]} {[line for line in p.tail if not line.lstrip().startswith('at ')][-8:]}"
         for p in programs
-        if not _wrote(p, stage, since)
+        if not _wrote_to_all_shards(p, stage, since)
     )
 
 
-def _problem(program: RunningClient, stage: Stage, at: int) -> str:
-    outage = program.outage(stage.tags[:1], at)
+def _problem(program: RunningClient, stage: Stage, fault_time: int) -> str:
+    outage = program.outage(stage.tags[:1], fault_time)
     return f"{outage}, exit status {program.process.poll()}, {program.tail[-5:]}"

@@ -18,7 +18,7 @@ _PREFIX = "redkeep-lab-"
 
 
 def lab_groups(instance: str) -> list[Path]:
-    """Where the groups of this lab are, the unified hierarchy first."""
+    """Returns the directories of this lab's groups, the unified hierarchy first."""
     parents = dict(_hierarchies())
     if "" not in parents:
         raise LabUnavailable("no unified control group hierarchy (cgroup2) is mounted")
@@ -26,11 +26,11 @@ def lab_groups(instance: str) -> list[Path]:
 
 
 def sweep() -> None:
-    """Removes the empty groups of labs whose owner has exited and whose keeper was killed."""
+    """Removes the empty groups of labs whose pytest has exited and whose cleanup process (keeper.py) was killed."""
     for _, parent in _hierarchies():
         for group in parent.glob(f"{_PREFIX}*-*"):
-            owner = group.name.removeprefix(_PREFIX).split("-")[0]
-            if owner.isdigit() and not Path("/proc", owner).exists():
+            owner_pid = group.name.removeprefix(_PREFIX).split("-")[0]
+            if owner_pid.isdigit() and not Path("/proc", owner_pid).exists():
                 remove_leftovers(Path(os.devnull), [group])
 
 
@@ -47,5 +47,5 @@ def _hierarchies() -> Iterator[tuple[str, Path]]:
         kind = "" if file_system == "cgroup2" else "name=systemd"
         if kind not in own_groups or (kind and (file_system != "cgroup" or kind not in options.split(","))):
             continue
-        inside = own_groups[kind].removeprefix(root if root != "/" else "").lstrip("/")
-        yield kind, Path(mount_point) / inside
+        relative_path = own_groups[kind].removeprefix(root if root != "/" else "").lstrip("/")
+        yield kind, Path(mount_point) / relative_path

@@ -86,15 +86,15 @@ class Lab:
             self.ssh.new_host_key(name)
             machine = self._machines[name]
             self._children.callback(machine.reap)
-            lower = [layer_of(host.distribution, layer) for layer in self._layers]
-            machine.make_disk([*reversed(lower), base_of(host.distribution)], self.ssh)
+            layer_directories = [layer_of(host.distribution, layer) for layer in self._layers]
+            machine.make_disk([*reversed(layer_directories), base_of(host.distribution)], self.ssh)
             self._network.plug_in(host)
             machine.boot()
         self.ssh.write_client_files(self.hosts.values())
         self.wait_ready()
 
     def close(self) -> None:
-        """Stops the lab and waits until everything is removed."""
+        """Stops the lab and waits until its processes, control groups and directory are gone."""
         if self._keeper.stdin is not None:
             self._keeper.stdin.close()
         try:
@@ -126,7 +126,6 @@ class Lab:
         return subprocess.run(self._argv(argv, where), timeout=timeout, **options)
 
     def popen(self, argv: Sequence[str], where: str = CLIENT, **options: Any) -> subprocess.Popen[Any]:
-        """Like ``run``, but does not wait."""
         return subprocess.Popen(self._argv(argv, where), **options)
 
     def inside(self, where: str = CLIENT) -> AbstractContextManager[None]:
@@ -134,7 +133,7 @@ class Lab:
         return network(self.network_of(where))
 
     def network_of(self, where: str = CLIENT) -> Path:
-        """The network namespace of the client, or of a host."""
+        """Returns the path of the network namespace of the client or of a host."""
         return network_path(self._init_pid, where)
 
     def call(self, function: Callable[[], T], where: str = CLIENT) -> T:
@@ -156,7 +155,7 @@ class Lab:
         return result
 
     def root_of(self, name: str) -> Path:
-        """A host's disk, readable and writable from here, whether the host is on or off."""
+        """Returns a host's root directory. Tests can read and write it whether the host is on or off."""
         return self._machine(name).root
 
     def publish(self, file: Path) -> str:
@@ -190,7 +189,6 @@ class Lab:
         self._machine(name).freeze(True)
 
     def thaw(self, name: str) -> None:
-        """Resumes a frozen host."""
         self._machine(name).freeze(False)
 
     def change_host_key(self, name: str) -> str:
@@ -212,7 +210,7 @@ class Lab:
     def set_clock(self, name: str, seconds: float) -> None:
         """Sets a host's clock ahead (behind, if negative) for programs that start afterwards.
 
-        This includes SSH commands; a running server needs one restart. Later calls take effect immediately.
+        This includes SSH commands; a running server must restart after the first call. Later calls apply at once.
         """
         set_clock(self.root_of(name), seconds)
 
@@ -226,7 +224,7 @@ class Lab:
 
     @property
     def keeper_pid(self) -> int:
-        """PID of the process that keeps the lab alive."""
+        """PID of the keeper: the process that holds the lab's namespaces (see keeper.py)."""
         return self._keeper.pid
 
     def _machine(self, name: str) -> Machine:
@@ -286,11 +284,11 @@ def _lock(directory: Path) -> int:
 
 
 def _sweep_directories() -> None:
-    """Removes the directories of labs whose keeper was killed together with its owner."""
+    """Removes the directories of labs whose keeper was killed together with pytest."""
     for directory in Path(tempfile.gettempdir()).glob(f"{_PREFIX}*-*"):
         try:
-            unused = _lock(directory)
+            lock = _lock(directory)
         except OSError:
             continue
         shutil.rmtree(directory, ignore_errors=True)
-        os.close(unused)
+        os.close(lock)

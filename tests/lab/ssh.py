@@ -10,7 +10,7 @@ from .facts import Host
 
 
 class Ssh:
-    """The files that an SSH client needs, in the lab's directory, which goes away with the lab."""
+    """The files that an SSH client needs. They are deleted when the lab ends."""
 
     def __init__(self, directory: Path) -> None:
         self.directory = directory

@@ -1,4 +1,4 @@
-"""Hosts take backups by themselves, and new hosts get the data back when all others are lost."""
+"""Hosts take backups on a timer. After all hosts are lost, the data is restored on new hosts."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ pytestmark = pytest.mark.timeout(500)
 
 KEYS = {f"key:{i}": f"value {i}" for i in range(500)}
 CREDENTIALS = {"AWS_ACCESS_KEY_ID": "shop", "AWS_SECRET_ACCESS_KEY": "long-secret"}
-ENGINE = "engine: {flavor: redis, source: package}\nclients: public\nfailover: fast\n"
+COMMON_SETTINGS = "engine: {flavor: redis, source: package}\nclients: public\nfailover: fast\n"
 BACKUP = (
     "backup:\n  to: s3:http://198.51.100.200:9000/shop-backups\n  every: 1h\n"
     f"  environment: [{', '.join(CREDENTIALS)}]\n"
@@ -29,13 +29,13 @@ BACKUP = (
 
 
 def evidence(site: Site, rule: str) -> str:
-    """Returns the evidence of this finding, if it is reported."""
+    """Runs ``check`` and returns the evidence of this rule's findings, or an empty string."""
     findings = site.run("check", "--json").json["findings"]
     return "".join(f["evidence"] for f in findings if f["rule"] == rule)
 
 
 @contextmanager
-def store(lab: Lab, folder: Path) -> Iterator[None]:
+def s3_server(lab: Lab, folder: Path) -> Iterator[None]:
     """An S3 server on the lab's internet."""
     (folder / "store/shop-backups").mkdir(parents=True)
     serve = [
@@ -62,17 +62,17 @@ def write_and_store(site: Site, hosts: Sequence[str]) -> None:
     with site.lab.inside("cli"):
         eventually(site.client).set("last", "after the snapshot")
     time.sleep(5)
-    for host in (*hosts, *hosts):  # the timer may have started a run just before the write
+    for host in (*hosts, *hosts):  # the timer might have started a run just before the write
         site.lab.exec(host, command, check=False)
 
 
 def test_restore_on_new_hosts_after_all_hosts_are_lost(fresh_lab: LabFactory, tmp_path: Path) -> None:
-    """Restores a Sentinel deployment into a Cluster from only the store, the deployment file and the key."""
+    """Restores a Sentinel deployment into a Cluster from only the store, the deployment file and the backup key."""
     old, new = ("a11", "a12", "a13"), ("a21", "a22", "a23")
     lab = fresh_lab([*old, *new])
     site = Site.at(lab, tmp_path)
-    with store(lab, tmp_path):
-        site.write(f"mode: sentinel\n{ENGINE}{BACKUP}", only=old)
+    with s3_server(lab, tmp_path):
+        site.write(f"mode: sentinel\n{COMMON_SETTINGS}{BACKUP}", only=old)
         site.run.environment = {**site.run.environment, **CREDENTIALS}
         assert site.apply()["verified"]["ok"]
         with lab.inside("cli"):
@@ -88,7 +88,7 @@ def test_restore_on_new_hosts_after_all_hosts_are_lost(fresh_lab: LabFactory, tm
         assert not evidence(site, "backup-overdue")
         state_folder = f"/var/lib/redkeep/{NAME}/backup"
         for host in old:
-            lab.exec(host, "systemctl stop redkeep-shop-backup.timer")  # or the timer takes a backup now
+            lab.exec(host, "systemctl stop redkeep-shop-backup.timer")  # otherwise it would take a backup now
             lab.exec(host, f"echo 1000000000 >{state_folder}/proved; rm {state_folder}/done-*")
         assert "days old" in evidence(site, "backup-overdue")
         for host in old:
@@ -107,11 +107,11 @@ def test_restore_on_new_hosts_after_all_hosts_are_lost(fresh_lab: LabFactory, tm
         for host in old:
             lab.power_cut(host)
         shutil.rmtree(tmp_path / ".redkeep")
-        site.write(f"mode: cluster\nreplicas: 0\naccept_risk: true\n{ENGINE}{BACKUP}", only=new)
+        site.write(f"mode: cluster\nreplicas: 0\naccept_risk: true\n{COMMON_SETTINGS}{BACKUP}", only=new)
         site.run.environment = {**site.run.environment, **CREDENTIALS, "REDKEEP_BACKUP_KEY": key}
         assert site.apply()["verified"]["ok"]
-        restored = site.run("restore", "--yes", "--json").ok().json
-        assert (restored["compared"], restored["different"]) == (len(KEYS) + 1, 0)
+        restore_and_get = site.run("restore", "--yes", "--json").ok().json
+        assert (restore_and_get["compared"], restore_and_get["different"]) == (len(KEYS) + 1, 0)
         site.trust_keys()
         with lab.inside("cli"):
             client = eventually(site.client)
@@ -127,7 +127,7 @@ def test_restore_to_a_time_is_correct_after_the_clock_was_ahead(
     site = Site.at(lab, tmp_path)
     site.run.environment = {**site.run.environment, **CREDENTIALS}
 
-    def put(value: int) -> str:
+    def set_and_store(value: int) -> str:
         """Sets the key, waits until the write is stored, and returns a time at which the key has this value."""
         with lab.inside("cli"):
             eventually(site.client).set("key", value)
@@ -137,28 +137,28 @@ def test_restore_to_a_time_is_correct_after_the_clock_was_ahead(
             lab.exec("a11", "systemctl start redkeep-shop-backup-writes.service", check=False)
         return f"{timestamp:%Y-%m-%dT%H:%M:%SZ}"
 
-    def restored(timestamp: str) -> str:
+    def restore_and_get(timestamp: str) -> str:
         site.run("restore", "--at", timestamp, "--yes").ok()
         with lab.inside("cli"):
             return str(site.client().get("key"))
 
-    with store(lab, tmp_path):
-        site.write(f"mode: standalone\naccept_risk: true\n{ENGINE}{BACKUP}")
+    with s3_server(lab, tmp_path):
+        site.write(f"mode: standalone\naccept_risk: true\n{COMMON_SETTINGS}{BACKUP}")
         site.apply()
         lab.exec("a11", "systemctl stop redkeep-shop-backup.timer redkeep-shop-backup-writes.timer")
-        put(0)  # the chain begins
-        time_before_skew = put(1)
+        set_and_store(0)  # starts a chain: an AOF base and the writes after it
+        time_before_skew = set_and_store(1)
         lab.set_clock("a11", 600)
-        put(2)
+        set_and_store(2)
         lab.set_clock("a11", 0)
-        time_without_all_writes = put(3)
+        time_without_all_writes = set_and_store(3)
         assert "was ahead" in evidence(site, "backup-unproven")
         site.run("restart", "--yes").ok()
-        put(4)  # a second chain begins
-        time_after_restart = put(5)
+        set_and_store(4)  # a second chain begins
+        time_after_restart = set_and_store(5)
         assert not evidence(site, "backup-unproven")
         site.run("restore", "--at", time_without_all_writes, "--yes").error(2, "do not have all writes")
-        assert (restored(time_before_skew), restored(time_after_restart)) == ("1", "5")
+        assert (restore_and_get(time_before_skew), restore_and_get(time_after_restart)) == ("1", "5")
 
 
 def test_backups_by_sftp_go_only_to_the_host_whose_key_is_known(

@@ -7,7 +7,7 @@ from pathlib import Path
 from .conftest import LabFactory
 from .site import NAME, Site, unit
 
-OTHER = "a-second-shop-with-a-long-name"
+OTHER_NAME = "a-second-shop-with-a-long-name"
 #: Score of ``systemd-analyze security``; 10 is the worst. A server needs little more than the network and its files.
 MAX_EXPOSURE = 1.5
 
@@ -20,7 +20,7 @@ def test_a_server_sees_nothing_of_another_deployment(fresh_lab: LabFactory, tmp_
     file = tmp_path / "redkeep.yaml"
     first_text = file.read_text()
     assert site.apply()["verified"]["ok"]
-    file.write_text(first_text.replace(f"name: {NAME}\n", f"name: {OTHER}\nport: 6380\n"))
+    file.write_text(first_text.replace(f"name: {NAME}\n", f"name: {OTHER_NAME}\nport: 6380\n"))
     assert site.apply()["verified"]["ok"]
 
     def on_host(command: str, *, check: bool = True) -> str:
@@ -29,7 +29,7 @@ def test_a_server_sees_nothing_of_another_deployment(fresh_lab: LabFactory, tmp_
     def pid(service: str) -> str:
         return on_host(f"systemctl show -p MainPID --value {service}")
 
-    own_pid, other_pid = pid(unit(6379)), pid(f"redkeep-{OTHER}-6380.service")
+    own_pid, other_pid = pid(unit(6379)), pid(f"redkeep-{OTHER_NAME}-6380.service")
     users = on_host(f"stat -c %U /proc/{own_pid} /proc/{other_pid}").split()
     assert users[0] == f"redkeep-{NAME}"
     assert users[1].startswith("redkeep-a-second-shop")
@@ -37,14 +37,14 @@ def test_a_server_sees_nothing_of_another_deployment(fresh_lab: LabFactory, tmp_
 
     def as_server(command: str) -> str:
         """Runs a command with the first server's user and view of the host."""
-        become = f"setpriv --reuid={users[0]} --regid={users[0]} --clear-groups"
-        return on_host(f"nsenter -t {own_pid} -m {become} sh -c '{command}' 2>/dev/null", check=False)
+        setpriv = f"setpriv --reuid={users[0]} --regid={users[0]} --clear-groups"
+        return on_host(f"nsenter -t {own_pid} -m {setpriv} sh -c '{command}' 2>/dev/null", check=False)
 
-    base = f"/var/lib/redkeep/{OTHER}"
-    readable = f'find {base} -type f -readable ! -path "*/bin/*"'
+    other_folder = f"/var/lib/redkeep/{OTHER_NAME}"
+    find_readable = f'find {other_folder} -type f -readable ! -path "*/bin/*"'
     assert as_server(f"cat /var/lib/redkeep/{NAME}/6379/conf/managed.conf")
-    assert {Path(file).name for file in as_server(readable).split()} == {"ca.crt", "node.crt"}
-    assert as_server(f"ls {base}/6380/data") == ""
+    assert {Path(file).name for file in as_server(find_readable).split()} == {"ca.crt", "node.crt"}
+    assert as_server(f"ls {other_folder}/6380/data") == ""
     assert as_server(f"ls -d /proc/{own_pid} /proc/{other_pid}") == f"/proc/{own_pid}"
 
     log = f"cat /var/lib/redkeep/*/*/data/server.log; journalctl -o cat -u {unit(6379)}"

@@ -15,22 +15,22 @@ from .site import Site, eventually
 pytestmark = [pytest.mark.lab, pytest.mark.live]
 
 
-def remove_host(site: Site, text: str, remaining: Sequence[str]) -> None:
+def remove_host(site: Site, settings: str, remaining: Sequence[str]) -> None:
     """Removes an unreachable host from the deployment."""
-    site.write(text, only=remaining)
+    site.write(settings, only=remaining)
     deadline = time.monotonic() + 180
-    while (result := site.run("apply", "--yes")).status:  # until the failover
+    while (result := site.run("apply", "--yes")).status:  # apply fails until the failover is done
         assert time.monotonic() < deadline, result.transcript
         time.sleep(2)
 
 
-def check_cut_off(site: Site, text: str, remaining: Sequence[str], host: str) -> None:
+def check_unreachable_removal(site: Site, settings: str, remaining: Sequence[str], host: str) -> None:
     """The host keeps running while it is removed. The next apply stops its old servers."""
     site.lab.network.cut(host)
-    remove_host(site, text, remaining)
+    remove_host(site, settings, remaining)
     assert site.wait_ok()["problems"] == []
     site.lab.network.heal(host)
-    if "sentinel" in text:  # the returning server learns of the new primary
+    if "sentinel" in settings:  # the returning server learns of the new primary
         log = "grep 'REPLICAOF .* enabled' /var/lib/redkeep/shop/6379/data/server.log"
         eventually(lambda: site.lab.exec(host, log), 60)
     read_secrets = "cat /var/lib/redkeep/shop/secrets.json"
@@ -40,7 +40,7 @@ def check_cut_off(site: Site, text: str, remaining: Sequence[str], host: str) ->
     )
     assert old != new, "the removed host still has the replication password"
     problem = f"{host} is no longer in the deployment file"
-    deadline = time.monotonic() + 60  # a busy host may answer too late for the first try
+    deadline = time.monotonic() + 60  # a busy host might answer too late for the first try
     while problem not in str(site.status()["problems"]):
         assert time.monotonic() < deadline
     while site.lab.exec(host, "systemctl list-units --no-legend 'redkeep-*'").stdout:
@@ -57,28 +57,28 @@ def check_cut_off(site: Site, text: str, remaining: Sequence[str], host: str) ->
 def test_host_that_was_off_when_it_was_removed_can_be_added_again(
     fresh_lab: LabFactory, tmp_path: Path
 ) -> None:
-    """Regression: the host's own old firewall blocked it, but the error blamed the cloud's security group."""
+    """Regression: the host's old firewall rules blocked connections, but the error blamed the cloud's security group."""
     site = Site.at(fresh_lab(["a11", "a12", "a13", "a14", "a15"]), tmp_path)
     client = "198.51.100.200"
-    text = f"mode: cluster\nclients: public\nfailover: fast\naccept_risk: true\nallow_from: [{client}]\nreplicas: 1"
-    site.write(text, only=("a11", "a12", "a13", "a14"))
+    settings = f"mode: cluster\nclients: public\nfailover: fast\naccept_risk: true\nallow_from: [{client}]\nreplicas: 1"
+    site.write(settings, only=("a11", "a12", "a13", "a14"))
     site.apply()
     with site.lab.inside("cli"):
         assert eventually(lambda: site.client().set("k", "before"))
 
     site.lab.power_cut("a14")
-    remove_host(site, text, ("a11", "a12", "a13", "a15"))
+    remove_host(site, settings, ("a11", "a12", "a13", "a15"))
     site.lab.power_on("a14")
     site.lab.wait_ready("a14")
 
-    site.write(text)
+    site.write(settings)
     assert "could not be reached" in site.run("plan").ok().text
     applied = site.run("apply", "--yes", "--json")
     assert applied.ok().json["verified"]["ok"], applied.transcript
     assert site.apply()["steps"] == []
     assert "shop.removed-" in site.lab.exec("a14", "ls /var/lib/redkeep").stdout
 
-    check_cut_off(site, text, ("a11", "a12", "a13", "a14"), "a15")
+    check_unreachable_removal(site, settings, ("a11", "a12", "a13", "a14"), "a15")
     with site.lab.inside("cli"):
         assert site.client().get("k") == "before"
 
@@ -86,8 +86,8 @@ def test_host_that_was_off_when_it_was_removed_can_be_added_again(
 def test_host_restored_from_an_older_copy_rejoins(fresh_lab: LabFactory, tmp_path: Path) -> None:
     """Regression: with old passwords and an old CA, the host came back as a second primary, and apply refused to run."""
     site = Site.at(fresh_lab(["a11", "a12", "a13"]), tmp_path)
-    text = "mode: sentinel\nreplicas: 2\nfailover: fast\ntls: true\naccept_risk: true\nallow_from: [198.51.100.200]"
-    site.write(text)
+    settings = "mode: sentinel\nreplicas: 2\nfailover: fast\ntls: true\naccept_risk: true\nallow_from: [198.51.100.200]"
+    site.write(settings)
     site.apply()
     folder = "/var/lib/redkeep/shop"
     site.lab.exec("a11", f"cp -a {folder} /root/copy")
@@ -101,7 +101,7 @@ def test_host_restored_from_an_older_copy_rejoins(fresh_lab: LabFactory, tmp_pat
     site.lab.wait_ready("a13")
     site.wait_ok()
     site.run(*finish).ok()
-    first = site.primaries()[0]["name"]
+    first_primary = site.primaries()[0]["name"]
     site.lab.exec("a11", f"systemctl stop 'redkeep-*'; rm -r {folder} && mv /root/copy {folder}")
     site.lab.power_cut("a11")
     site.lab.power_on("a11")
@@ -109,13 +109,15 @@ def test_host_restored_from_an_older_copy_rejoins(fresh_lab: LabFactory, tmp_pat
     applied = site.apply()
     assert applied["verified"]["ok"], applied["verified"]
     assert "start-anew" in {step["action"] for step in applied["steps"]}
-    assert first.startswith("a11")
+    assert first_primary.startswith("a11")
     assert site.apply()["steps"] == []
     assert site.wait_ok()["problems"] == []
 
     primary = site.primaries()[0]["host"]
     remaining = [host for host in ("a11", "a12", "a13") if host != primary]
-    check_cut_off(site, text.replace("replicas: 2", "replicas: 1\nsentinels: 2"), remaining, primary)
+    check_unreachable_removal(
+        site, settings.replace("replicas: 2", "replicas: 1\nsentinels: 2"), remaining, primary
+    )
 
 
 def test_former_primary_that_comes_back_alone_accepts_no_writes(
@@ -129,17 +131,17 @@ def test_former_primary_that_comes_back_alone_accepts_no_writes(
         "allow_from: [198.51.100.200]"
     )
     site.apply()
-    first = site.primaries()[0]["host"]
-    others = [host for host in hosts if host != first]
+    first_primary = site.primaries()[0]["host"]
+    others = [host for host in hosts if host != first_primary]
     site.access()
-    site.lab.power_cut(first)
+    site.lab.power_cut(first_primary)
     with site.lab.inside("cli"):
         assert eventually(lambda: site.client().set("k", "new"))
     time.sleep(2)  # until the data is on disk
     for host in others:
         site.lab.power_cut(host)
-    site.lab.power_on(first)
-    site.lab.wait_ready(first)
+    site.lab.power_on(first_primary)
+    site.lab.wait_ready(first_primary)
     advice = " ".join(f"--lost {host}" for host in others)
     deadline = time.monotonic() + 120
     while advice not in " ".join(site.run("status").text.split()):
@@ -158,43 +160,43 @@ def test_former_primary_starts_if_its_successor_is_declared_lost(
 ) -> None:
     """Regression: the former primary waited for its successor, and apply waited until an empty server was elected."""
     site = Site.at(fresh_lab(["a11", "a12", "a13", "a14"]), tmp_path)
-    text = (
+    settings = (
         "mode: sentinel\nreplicas: 1\nfailover: fast\npersistence: aof\nclients: public\naccept_risk: true\n"
         "allow_from: [198.51.100.200]"
     )
     hosts = ["a11", "a12", "a13"]
-    site.write(text, only=hosts)
+    site.write(settings, only=hosts)
     site.apply()
     roles = {n["role"]: n for n in site.status()["nodes"]}
-    first, successor = roles["primary"], roles["replica"]
+    first_primary, successor = roles["primary"], roles["replica"]
     site.access()
     with site.lab.inside("cli"):
         assert eventually(lambda: site.client().set("k", "old"))
     time.sleep(2)  # until the data is on disk
-    site.lab.power_cut(first["host"])
+    site.lab.power_cut(first_primary["host"])
     with site.lab.inside("cli"):
         assert eventually(lambda: site.client().set("new", "lost"))
     site.lab.power_cut(successor["host"])
-    site.lab.power_on(first["host"])
-    site.lab.wait_ready(first["host"])
+    site.lab.power_on(first_primary["host"])
+    site.lab.wait_ready(first_primary["host"])
 
-    site.write(text, only=[h for h in (*hosts, "a14") if h != successor["host"]])
+    site.write(settings, only=[h for h in (*hosts, "a14") if h != successor["host"]])
     applied = site.apply("--lost", successor["host"])
     assert applied["verified"]["ok"], applied["verified"]
     assert "start-anyway" in {step["action"] for step in applied["steps"]}
-    assert [n["name"] for n in site.primaries()] == [first["name"]]
+    assert [n["name"] for n in site.primaries()] == [first_primary["name"]]
     assert site.apply()["steps"] == []
     with site.lab.inside("cli"):
         assert eventually(lambda: site.client().get("k")) == "old"
 
 
-def test_a_primary_without_sentinels_gets_newer_writes_back(fresh_lab: LabFactory, tmp_path: Path) -> None:
+def test_standalone_primary_gets_writes_from_its_replica(fresh_lab: LabFactory, tmp_path: Path) -> None:
     """Regression: the replica had newer writes, so the primary did not start, and apply changed the clients' address."""
     site = Site.at(fresh_lab(["a21", "a22"]), tmp_path)
     site.write("mode: standalone\nreplicas: 1\nclients: public\nallow_from: [198.51.100.200]")
     site.apply()
     site.access()
-    first = site.primaries()[0]["host"]
+    first_primary = site.primaries()[0]["host"]
 
     def write(key: str) -> None:
         assert site.client().set(key, key)
@@ -203,15 +205,15 @@ def test_a_primary_without_sentinels_gets_newer_writes_back(fresh_lab: LabFactor
     with site.lab.inside("cli"):
         eventually(lambda: write("before"))
         time.sleep(1)
-    site.lab.exec(first, "systemctl kill -s KILL redkeep-shop-6379")
+    site.lab.exec(first_primary, "systemctl kill -s KILL redkeep-shop-6379")
     with site.lab.inside("cli"):
         eventually(lambda: write("killed"))
         time.sleep(1)
-    site.lab.power_cut(first)
-    site.lab.power_on(first)
+    site.lab.power_cut(first_primary)
+    site.lab.power_on(first_primary)
     with site.lab.inside("cli"):
         eventually(lambda: write("cut"))
         assert site.client().get("killed") == "killed"
     assert site.wait_ok()["problems"] == []
-    assert site.primaries()[0]["host"] == first
+    assert site.primaries()[0]["host"] == first_primary
     assert site.apply()["steps"] == []

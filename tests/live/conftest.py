@@ -1,4 +1,4 @@
-"""Selects the server that each test file uses in `make test`."""
+"""Selects the server version that each test file uses in `make test`."""
 
 from __future__ import annotations
 
@@ -18,14 +18,14 @@ def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
 
     The same tests with the other servers are marked `long`; `make test-all` and `pytest FILE` run them too.
     """
-    alike: dict[Any, list[pytest.Item]] = defaultdict(list)
+    variants: dict[Any, list[pytest.Item]] = defaultdict(list)
     for item in items:
         parameters = vars(item)["callspec"].params if "callspec" in vars(item) else {}
         servers = {name for name, v in parameters.items() if isinstance(v, Binary) or v in list(ENGINES)}
         others = tuple((name, str(v)) for name, v in sorted(parameters.items()) if name not in servers)
         if servers:
-            alike[item.path, item.location[2].partition("[")[0], others].append(item)
-    for (path, *_), tests in alike.items():
+            variants[item.path, item.location[2].partition("[")[0], others].append(item)
+    for (path, *_), tests in variants.items():
         chosen = crc32(path.name.encode()) % len(tests)
         for item in tests[:chosen] + tests[chosen + 1 :]:
             item.add_marker("long")

@@ -1,4 +1,4 @@
-"""ACL users, tested with redis-py on every server of this machine."""
+"""ACL users, tested with redis-py on every Redis and Valkey version installed here."""
 
 from __future__ import annotations
 
@@ -44,10 +44,10 @@ def binary(request: pytest.FixtureRequest) -> Binary:
     return request.param
 
 
-def config(lines: tuple[str, ...], folder: Path, more: str = "") -> str:
+def config(lines: tuple[str, ...], folder: Path, extra: str = "") -> str:
     folder.mkdir(parents=True, exist_ok=True)
     (folder / "users.acl").write_text(aclfile(lines))
-    return f"aclfile {folder}/users.acl\nmasteruser replication\nmasterauth replication-pw\n{more}"
+    return f"aclfile {folder}/users.acl\nmasteruser replication\nmasterauth replication-pw\n{extra}"
 
 
 def users(engine: Engine, *, mode: Mode = "sentinel", secrets: Secrets = SECRETS) -> tuple[str, ...]:
@@ -80,7 +80,7 @@ def permitted(client: Any, *command: str) -> bool:
     return True
 
 
-APPLICATION = """
+APPLICATION_COMMANDS = """
 PING|INFO|INFO replication|ROLE|SELECT 0|ECHO x|COMMAND|COMMAND COUNT|TIME|DBSIZE|LOLWUT
 CLIENT SETNAME app|CLIENT GETNAME|CLIENT ID|CLIENT TRACKING off|CLIENT SETINFO lib-name x|CLIENT CACHING yes
 CLIENT INFO|CLIENT REPLY on|CLIENT LIST|HELLO 2|AUTH app-pw
@@ -93,7 +93,7 @@ EVAL redis.call('set','e','1') 0|EVALSHA 000000000000000000000000000000000000000
 PUBLISH channel hello|PUBSUB CHANNELS|WAIT 0 1|MULTI|EXEC|DISCARD|WATCH a|UNWATCH
 KEYS *|RESTORE k 0 x|SCRIPT FLUSH|SCRIPT KILL|SWAPDB 0 1|FLUSHDB|FLUSHALL
 """
-SINCE_7 = (
+COMMANDS_SINCE_7 = (
     "FUNCTION LIST|FCALL none 0|FCALL_RO none 0|EVAL_RO return 1 0|SPUBLISH channel x|SORT_RO l|WAITAOF 0 0 0|"
     "FUNCTION DELETE x|FUNCTION STATS|FUNCTION RESTORE x|FUNCTION KILL|FUNCTION FLUSH"
 )
@@ -113,14 +113,14 @@ FORBIDDEN_MIGRATION = (
 )
 
 
-def command_categories(text: str) -> list[list[str]]:
+def split_commands(text: str) -> list[list[str]]:
     return [command.split(" ") for command in text.strip().replace("\n", "|").split("|")]
 
 
 def test_application_user_may_run_application_commands(server: Server) -> None:
     engine = server.binary.engine
-    wanted = command_categories(APPLICATION) + (
-        command_categories(SINCE_7) if engine.supports(Capability.ACL_SUBCOMMANDS) else []
+    wanted = split_commands(APPLICATION_COMMANDS) + (
+        split_commands(COMMANDS_SINCE_7) if engine.supports(Capability.ACL_SUBCOMMANDS) else []
     )
     refused = []
     for command in wanted:
@@ -132,9 +132,9 @@ def test_application_user_may_run_application_commands(server: Server) -> None:
 
 def test_application_user_may_not_run_admin_commands(server: Server) -> None:
     engine = server.binary.engine
-    unwanted = command_categories(FORBIDDEN)
+    unwanted = split_commands(FORBIDDEN)
     if engine.supports(Capability.ATOMIC_MIGRATION_SOURCE):
-        unwanted += command_categories(FORBIDDEN_MIGRATION)
+        unwanted += split_commands(FORBIDDEN_MIGRATION)
     with server.client(password="app-pw") as client:
         allowed = [" ".join(command) for command in unwanted if permitted(client, *command)]
         if not engine.supports(Capability.PAUSE_WRITES):
@@ -148,7 +148,7 @@ def test_wrong_and_missing_passwords_are_refused(server: Server) -> None:
             client.ping()
 
 
-def test_other_users_have_only_the_rights_they_need(server: Server) -> None:
+def test_internal_users_have_only_the_rights_they_need(server: Server) -> None:
     with server.client("redkeep", "admin-pw") as admin:
         assert admin.config_get("maxmemory")
         assert admin.execute_command("ACL", "WHOAMI") == "redkeep"
@@ -223,10 +223,10 @@ def test_application_cannot_publish_on_the_sentinels_channel(
     engine = binary.engine
     if not engine.supports(Capability.PUBSUB_ACL):
         pytest.skip("Redis 6.0 has no rules for channels")
-    before, lines = users(engine, mode="standalone", secrets=secrets), users(engine, secrets=secrets)
+    old_lines, lines = users(engine, mode="standalone", secrets=secrets), users(engine, secrets=secrets)
     password = secrets.app
     with (
-        running(binary, tmp_path, config(before, tmp_path, "notify-keyspace-events KEA\n")) as server,
+        running(binary, tmp_path, config(old_lines, tmp_path, "notify-keyspace-events KEA\n")) as server,
         server.client(password=password) as app,
         server.client(password=password, protocol=3) as resp3_app,
         server.client("redkeep", "admin-pw") as admin,
@@ -282,9 +282,9 @@ def test_allow_and_deny_of_the_deployment_file_take_effect(server: Server) -> No
             admin.execute_command("ACL", "SETUSER", *line)
             assert not acl_changes(lines(application), admin.acl_list(), engine), application
 
-        tested = ("ping", "info", "set", "get", "del")
+        always_allowed = ("ping", "info", "set", "get", "del")
         for name in list(known_commands(engine))[::9]:
-            if name not in tested:
+            if name not in always_allowed:
                 apply_rules(Application(deny=(name,)))
         apply_rules(
             Application(deny=("@scripting", "flushdb", "publish"), allow=("client|kill", "slowlog", "eval"))
@@ -296,7 +296,7 @@ def test_allow_and_deny_of_the_deployment_file_take_effect(server: Server) -> No
         for word in ("@pubsub", "publish"):  # the Sentinels' channel stays forbidden
             apply_rules(Application(allow=(word,)))
             assert not permitted(app, "PUBLISH", HELLO, "x")
-        apply_rules(Application(deny=("@all",), allow=("@hash", *tested)))
+        apply_rules(Application(deny=("@all",), allow=("@hash", *always_allowed)))
         assert permitted(app, "HGETALL", "h")
         assert not permitted(app, "LRANGE", "l", "0", "1")
         apply_rules(Application())
@@ -320,17 +320,17 @@ def test_commands_txt_has_all_commands_of_the_server(server: Server) -> None:
 
 @pytest.mark.parametrize("channels", ["one", "two"])
 def test_replicas_log_in_as_the_replication_user(binary: Binary, tmp_path: Path, channels: str) -> None:
-    more = ""
+    extra = ""
     if channels == "two":
         if binary.engine.flavor != "valkey":
             pytest.skip("only Valkey has dual-channel replication")
-        more = "dual-channel-replication-enabled yes\nrepl-diskless-sync yes\nrepl-diskless-sync-delay 0\n"
+        extra = "dual-channel-replication-enabled yes\nrepl-diskless-sync yes\nrepl-diskless-sync-delay 0\n"
     lines = users(binary.engine)
     folders = [tmp_path / "1", tmp_path / "2"]
     with ExitStack() as stack:
-        primary = stack.enter_context(running(binary, folders[0], config(lines, folders[0], more)))
-        more += f"replicaof 127.0.0.1 {primary.port}\n"
-        replica = stack.enter_context(running(binary, folders[1], config(lines, folders[1], more)))
+        primary = stack.enter_context(running(binary, folders[0], config(lines, folders[0], extra)))
+        extra += f"replicaof 127.0.0.1 {primary.port}\n"
+        replica = stack.enter_context(running(binary, folders[1], config(lines, folders[1], extra)))
         admin = stack.enter_context(replica.client("redkeep", "admin-pw"))
         app = stack.enter_context(primary.client(password="app-pw"))
         until(lambda: admin.info("replication")["master_link_status"] == "up", what="the link")
@@ -351,7 +351,7 @@ SPECIAL_PASSWORDS = (
 )
 
 
-def test_passwords_with_special_characters(binary: Binary, tmp_path: Path) -> None:
+def test_passwords_with_special_characters_work_in_files_and_urls(binary: Binary, tmp_path: Path) -> None:
     for index, password in enumerate(SPECIAL_PASSWORDS):
         secrets = Secrets(password, password, password, password, password, password)
         lines = users(binary.engine, secrets=secrets)
@@ -369,7 +369,7 @@ def test_passwords_with_special_characters(binary: Binary, tmp_path: Path) -> No
 
 
 def test_asyncio_client_works_as_the_application_user(server: Server) -> None:
-    async def use() -> None:
+    async def run_commands() -> None:
         client = CLIENTS.asyncio.Redis(port=server.port, password="app-pw", protocol=3)
         async with client, client.pipeline(transaction=True) as pipe:
             assert await pipe.set("p", 1).get("p").execute() == [True, b"1"]
@@ -379,18 +379,18 @@ def test_asyncio_client_works_as_the_application_user(server: Server) -> None:
             assert await client.register_script("return 1")() == 1
         await client.aclose()
 
-    asyncio.run(use())
+    asyncio.run(run_commands())
 
 
-def test_cluster_client_and_slot_migration(binary: Binary, tmp_path: Path) -> None:
+def test_acl_users_allow_cluster_clients_and_slot_migration(binary: Binary, tmp_path: Path) -> None:
     """Uses two primaries and a replica, and the slot migration method of the server's version."""
     lines = users(binary.engine, mode="cluster")
-    enabled = "cluster-enabled yes\ncluster-node-timeout 2000\n"
+    cluster_config = "cluster-enabled yes\ncluster-node-timeout 2000\n"
     folders = [tmp_path / name for name in "123"]
     with (
-        running(binary, folders[0], config(lines, folders[0], enabled)) as a,
-        running(binary, folders[1], config(lines, folders[1], enabled)) as b,
-        running(binary, folders[2], config(lines, folders[2], enabled)) as c,
+        running(binary, folders[0], config(lines, folders[0], cluster_config)) as a,
+        running(binary, folders[1], config(lines, folders[1], cluster_config)) as b,
+        running(binary, folders[2], config(lines, folders[2], cluster_config)) as c,
     ):
         admins = [server.client("redkeep", "admin-pw") for server in (a, b, c)]
         ids = [admin.execute_command("CLUSTER", "MYID") for admin in admins]
@@ -437,7 +437,7 @@ def _slots(node: Any) -> list[list[str]]:
 
 
 def _migrate(source: Any, target: Any, ids: list[str], port: int) -> None:
-    """Moves key by key, as Redkeep does. MIGRATE authenticates as the admin user, which may run RESTORE."""
+    """Moves slots 0-63 with MIGRATE, as Redkeep does. It logs in as the admin user, which may run RESTORE."""
     for slot in range(64):
         target.execute_command("CLUSTER", "SETSLOT", slot, "IMPORTING", ids[0])
         source.execute_command("CLUSTER", "SETSLOT", slot, "MIGRATING", ids[1])
@@ -478,11 +478,11 @@ def test_sentinels_with_acl_users_fail_over(binary: Binary, tmp_path: Path) -> N
             binary, tmp_path / "2", config(lines, tmp_path / "2", f"replicaof 127.0.0.1 {primary.port}\n")
         ) as replica,
     ):
-        texts = [sentinel_config(binary, f, primary.port, p) for f, p in zip(folders, ports, strict=True)]
+        configs = [sentinel_config(binary, f, primary.port, p) for f, p in zip(folders, ports, strict=True)]
         with (
-            running(binary, folders[0], texts[0], sentinel=True, port=ports[0]) as s0,
-            running(binary, folders[1], texts[1], sentinel=True, port=ports[1]) as s1,
-            running(binary, folders[2], texts[2], sentinel=True, port=ports[2]) as s2,
+            running(binary, folders[0], configs[0], sentinel=True, port=ports[0]) as s0,
+            running(binary, folders[1], configs[1], sentinel=True, port=ports[1]) as s1,
+            running(binary, folders[2], configs[2], sentinel=True, port=ports[2]) as s2,
         ):
             apps = [s.client(password="app-pw") for s in (s0, s1, s2)]
             sentinel_client = CLIENTS.Sentinel(

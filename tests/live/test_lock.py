@@ -1,4 +1,4 @@
-"""The operators' lock, held by real shells on this machine."""
+"""The lock that stops two operators from changing a deployment at once. Real shells on this machine hold it."""
 
 from __future__ import annotations
 
@@ -44,7 +44,7 @@ async def test_observation_names_the_lock_holder(tmp_path: Path) -> None:
     assert free.acl_lines == held.acl_lines == (f"{users}:user exporter on nopass ~* +info",)
 
 
-async def test_work_ends_when_the_lock_is_lost(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_lost_lock_cancels_the_work(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(lock, "_HEARTBEAT_SECONDS", 0.1)
     with pytest.raises(LockedError) as lost:
         await _work_and_lose_lock(tmp_path)
@@ -53,17 +53,16 @@ async def test_work_ends_when_the_lock_is_lost(tmp_path: Path, monkeypatch: pyte
 
 async def _work_and_lose_lock(folder: Path) -> None:
     async with locked([(LocalHost(), str(folder))], purpose="apply"):
-        os.kill(_holder(folder / OPERATOR_LOCK), signal.SIGKILL)
+        os.kill(_holder_pid(folder / OPERATOR_LOCK), signal.SIGKILL)
         await asyncio.sleep(20)
         pytest.fail("the work continued without the lock")
 
 
-def _holder(path: Path) -> int:
-    """The process that has the lock's file open."""
-    for process in Path("/proc").glob("[0-9]*/fd/9"):
+def _holder_pid(path: Path) -> int:
+    for descriptor in Path("/proc").glob("[0-9]*/fd/9"):
         try:
-            if process.resolve() == path and "bash" in (process.parents[1] / "comm").read_text():
-                return int(process.parents[1].name)
+            if descriptor.resolve() == path and "bash" in (descriptor.parents[1] / "comm").read_text():
+                return int(descriptor.parents[1].name)
         except OSError:
             continue
     raise AssertionError("no process holds the lock")

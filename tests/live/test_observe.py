@@ -109,15 +109,15 @@ async def test_view_of_a_cluster_node(binary: Binary, tmp_path: Path) -> None:
             assert before_meet.cluster is not None
             assert (before_meet.cluster.slots_assigned, len(before_meet.cluster.nodes)) == (8000, 1)
             first.execute_command("CLUSTER", "MEET", "127.0.0.1", second_server.port)
-            await asyncio.to_thread(until, lambda: _serves_all(first))
-            target = second.execute_command("CLUSTER", "MYID")
-            first.execute_command("CLUSTER", "SETSLOT", 7, "MIGRATING", target)
+            await asyncio.to_thread(until, lambda: _cluster_serves_all_slots(first))
+            target_id = second.execute_command("CLUSTER", "MYID")
+            first.execute_command("CLUSTER", "SETSLOT", 7, "MIGRATING", target_id)
         view = (await view_of(first_server)).cluster
         assert view is not None
         assert (view.state_ok, view.slots_assigned, view.current_epoch) == (True, SLOTS, 7)
         assert [str(r) for r in view.me.slots] == ["0-7999"]
-        assert view.me.migrating == {7: target}
-        other = view.by_id(target)
+        assert view.me.migrating == {7: target_id}
+        other = view.by_id(target_id)
         assert other is not None
         assert (other.address.port, other.bus_port, other.config_epoch) == (
             second_server.port,
@@ -128,7 +128,7 @@ async def test_view_of_a_cluster_node(binary: Binary, tmp_path: Path) -> None:
         assert other.link_up
 
 
-def _serves_all(client: Any) -> bool:
+def _cluster_serves_all_slots(client: Any) -> bool:
     info = client.execute_command("CLUSTER", "INFO")
     state = (
         info if isinstance(info, dict) else dict(line.split(":", 1) for line in info.split() if ":" in line)
@@ -154,18 +154,18 @@ async def test_view_of_a_sentinel(binary: Binary, tmp_path: Path) -> None:
 
 
 async def test_loading_server_gives_no_partial_view(binary: Binary, tmp_path: Path) -> None:
-    """A view that is built from INFO alone would wrongly show the server outside a Cluster."""
-    cluster = "cluster-enabled yes\n"
-    with running(binary, tmp_path, cluster) as first, first.client() as client:
+    """A view that is built from INFO alone would wrongly say that the server is not in a Cluster."""
+    cluster_config = "cluster-enabled yes\n"
+    with running(binary, tmp_path, cluster_config) as first, first.client() as client:
         client.execute_command("CLUSTER", "ADDSLOTS", *range(SLOTS))
-        await asyncio.to_thread(until, lambda: _serves_all(client))
+        await asyncio.to_thread(until, lambda: _cluster_serves_all_slots(client))
         pipeline = client.pipeline(transaction=False)
         for number in range(3000):
             pipeline.set(f"key:{number}", "x" * 2000)
         pipeline.execute()
         client.save()
     # The delay is in microseconds per key. The server handles clients every few hundred bytes.
-    slow_loading = f"{cluster}key-load-delay 20000\nloading-process-events-interval-bytes 1024\n"
+    slow_loading = f"{cluster_config}key-load-delay 20000\nloading-process-events-interval-bytes 1024\n"
     with running(binary, tmp_path, slow_loading, port=first.port) as restarted:
         try:
             view = await view_of(restarted)

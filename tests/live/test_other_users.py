@@ -28,7 +28,7 @@ from tests.live.servers import available, free_port
 pytestmark = [pytest.mark.live, pytest.mark.skipif(os.geteuid() != 0, reason="becomes another user")]
 
 USER = "nobody"
-#: Replaces every temporary folder in the first folder with a link to the second folder.
+#: Replaces every temporary folder in the folder $ARGV[0] with a link to the folder $ARGV[1].
 SYMLINK_ATTACK = """
 chdir $ARGV[0] or die;
 $| = 1; print "ready\\n";
@@ -39,7 +39,7 @@ LOCK_ATTACK = """
 for f in "$1" "$1"/*; do { exec {n}<"$f"; } 2>/dev/null && flock -n $n; done
 echo ready; exec sleep 600
 """
-#: Listens as a process whose name has line breaks, which ss prints as they are.
+#: Listens as a process whose name has line breaks, which `ss` prints unescaped.
 PROCESS_NAME_ATTACK = """
 import socket, time
 open("/proc/self/comm", "w").write("q\\n@identity\\n")
@@ -87,7 +87,7 @@ def attacker(*command: str) -> Iterator[int]:
             process.kill()
 
 
-async def test_links_of_other_users_reveal_no_files_of_root(folder: Path) -> None:
+async def test_symlink_of_another_user_cannot_redirect_writes_to_files_of_root(folder: Path) -> None:
     user_folder, secret = folder / "own", folder / "secret"
     user_folder.mkdir(mode=0o700)
     shutil.chown(user_folder, USER)
@@ -100,7 +100,7 @@ async def test_links_of_other_users_reveal_no_files_of_root(folder: Path) -> Non
             with suppress(CommandFailed):
                 await LocalHost().write([file])
             assert [p.owner() for p in secret.iterdir()] == ["root"]
-        with suppress(CommandFailed):  # the attack may make the command fail
+        with suppress(CommandFailed):  # the attack might make the command fail
             await LocalHost().write([file], user=USER)
     assert (secret / "node.conf").read_text() == "for root only"
     with pytest.raises(CommandFailed) as refused:
@@ -143,7 +143,7 @@ async def test_doctor_reads_only_files_that_the_server_can_read(folder: Path) ->
         config.unlink()
         config.write_text(f"include {secret}\nmaxmemory 6mb\n")
         assert await maxmemory_of(server) == ("6mb",)
-        # the PID and the file's path come from the server itself
+        # a compromised server can report a false PID and a false path
         assert await maxmemory_of(ServerProcess(os.getpid(), str(secret))) is None
 
 
@@ -192,12 +192,12 @@ def test_process_name_cannot_forge_facts_of_the_host() -> None:
             assert process.stdout
             assert process.stdout.readline() == "ready\n"
             facts = asyncio.run(gather_facts(LocalHost(), FactsQuery("/nowhere")))
-            with_processes = asyncio.run(listeners(LocalHost()))
+            listeners_with_processes = asyncio.run(listeners(LocalHost()))
         finally:
             process.kill()
     assert facts.identity == ""
     assert facts.listeners
-    assert with_processes
+    assert listeners_with_processes
 
 
 def test_link_in_a_data_folder_does_not_reveal_a_file_of_root() -> None:

@@ -22,11 +22,11 @@ class TrafficWriter:
         self.name = name
         self.acknowledged: list[int] = []
         self.errors: list[str] = []
-        self.longest = 0.0
+        self.longest_gap = 0.0
         self._connect = connect
         self._fresh = fresh
         self._stopping = threading.Event()
-        self._thread = threading.Thread(target=self._work, name=name)
+        self._thread = threading.Thread(target=self._write_until_stopped, name=name)
 
     def key(self, number: int) -> str:
         return f"{self.name}:{number}"
@@ -39,9 +39,9 @@ class TrafficWriter:
         self._thread.join(60)
         assert not self._thread.is_alive(), self.name
 
-    def _work(self) -> None:
+    def _write_until_stopped(self) -> None:
         client: Any = None
-        number, last = 0, time.monotonic()
+        number, last_ack = 0, time.monotonic()
         while not self._stopping.is_set():
             number += 1
             try:
@@ -53,7 +53,7 @@ class TrafficWriter:
             else:
                 now = time.monotonic()
                 self.acknowledged.append(number)
-                self.longest, last = max(self.longest, now - last), now
+                self.longest_gap, last_ack = max(self.longest_gap, now - last_ack), now
             if self._fresh and client is not None:
                 client.close()
                 client = None
@@ -63,7 +63,7 @@ class TrafficWriter:
 
 
 class Traffic:
-    """Writers by name. Those in ``held`` keep their connection; those in ``fresh`` reconnect for each write."""
+    """Runs one writer for each name. Writers in ``held`` keep their connection; in ``fresh``, they reconnect per write."""
 
     def __init__(
         self, held: Mapping[str, Callable[[], Any]], fresh: Mapping[str, Callable[[], Any]] | None = None

@@ -1,4 +1,4 @@
-"""Disks of four typical servers, with real database files. Paths follow the documentation of each tool."""
+"""Disks of four typical hosts, with real database files. Paths follow the documentation of each tool."""
 
 from __future__ import annotations
 
@@ -47,20 +47,20 @@ class Layout:
     files: list[str] = field(default_factory=list)
 
 
-def _system(disk: Path, name: str) -> None:
+def _put_system_files(disk: Path, name: str) -> None:
     put(disk, "/etc/os-release", f'ID={name.split()[0].lower()}\nPRETTY_NAME="{name}"\n')
     put(disk, "/etc/passwd", "root:x:0:0:root:/root:/bin/bash\n")
     put(disk, "/usr/bin/bash", bytes(5000), 0o755)
 
 
-def _dump(disk: Path, data: Data, path: str) -> str:
+def _put_rdb(disk: Path, data: Data, path: str) -> str:
     put(disk, path, data.redis.read_bytes())
     return path
 
 
 def bt_panel(disk: Path, data: Data) -> Layout:
-    """BT panel (宝塔) with WordPress."""
-    _system(disk, "CentOS Linux 7 (Core)")
+    """WordPress under BT panel (宝塔), a hosting control panel."""
+    _put_system_files(disk, "CentOS Linux 7 (Core)")
     put(
         disk,
         "/www/server/nginx/conf/nginx.conf",
@@ -109,7 +109,7 @@ def bt_panel(disk: Path, data: Data) -> Layout:
         {"blog.example", "www.blog.example"},
         {"/www/server/data": "MySQL"},
         [
-            _dump(disk, data, "/www/server/redis/dump.rdb"),
+            _put_rdb(disk, data, "/www/server/redis/dump.rdb"),
             "/www/wwwroot/blog.example/wp-content/uploads/2024/01/cat.jpg",
             "/www/backup/database/shop_20240101.sql.gz",
             "/www/server/panel/data/default.db",
@@ -118,8 +118,8 @@ def bt_panel(disk: Path, data: Data) -> Layout:
 
 
 def lnmp(disk: Path, data: Data) -> Layout:
-    """The LNMP script, with sites and MySQL on a data disk, and another disk that is missing."""
-    _system(disk, "Debian GNU/Linux 10 (buster)")
+    """Set up by the LNMP installer (Linux, nginx, MySQL, PHP). /data is a second disk; the disk for /backup is missing."""
+    _put_system_files(disk, "Debian GNU/Linux 10 (buster)")
     put(
         disk,
         "/etc/fstab",
@@ -151,15 +151,15 @@ def lnmp(disk: Path, data: Data) -> Layout:
         {"shop.example"},
         {"/data/mysql": "MySQL"},
         [
-            _dump(disk, data, "/usr/local/redis/var/dump.rdb"),
+            _put_rdb(disk, data, "/usr/local/redis/var/dump.rdb"),
             "/data/wwwroot/shop.example/public/upload/1.png",
         ],
     )
 
 
 def compose(disk: Path, data: Data) -> Layout:
-    """Docker Compose with PostgreSQL and Redis in volumes, and files that a container wrote beside them."""
-    _system(disk, "Ubuntu 22.04.4 LTS")
+    """Docker Compose with PostgreSQL and Redis in volumes, and files that a container wrote outside the volumes."""
+    _put_system_files(disk, "Ubuntu 22.04.4 LTS")
     put(
         disk,
         "/opt/shop/docker-compose.yml",
@@ -176,14 +176,14 @@ def compose(disk: Path, data: Data) -> Layout:
         ("shop-cache-1", "redis:7", {"/data": "shop_cache"}),
         ("shop-app-1", "shop:latest", {}),
     ):
-        number = f"{len(name):064x}"
-        place = f"/var/lib/docker/containers/{number}"
+        container_id = f"{len(name):064x}"
+        container_folder = f"/var/lib/docker/containers/{container_id}"
         labels = {"com.docker.compose.project.config_files": "/opt/shop/docker-compose.yml"}
         points = {at: {"Name": v, "Source": f"/var/lib/docker/volumes/{v}/_data"} for at, v in mounts.items()}
         document = {"Name": f"/{name}", "Config": {"Image": image, "Labels": labels}, "MountPoints": points}
-        put(disk, f"{place}/config.v2.json", json.dumps(document))
-        put(disk, f"{place}/{number}-json.log", "{}\n" * 500)
-        put(disk, f"/var/lib/docker/image/overlay2/layerdb/mounts/{number}/mount-id", f"layer-{name}")
+        put(disk, f"{container_folder}/config.v2.json", json.dumps(document))
+        put(disk, f"{container_folder}/{container_id}-json.log", "{}\n" * 500)
+        put(disk, f"/var/lib/docker/image/overlay2/layerdb/mounts/{container_id}/mount-id", f"layer-{name}")
         put(
             disk,
             f"/var/lib/docker/overlay2/layer-{name}/diff/app/uploads/{name}.txt",
@@ -195,7 +195,7 @@ def compose(disk: Path, data: Data) -> Layout:
         set(),
         {"/var/lib/docker/volumes/shop_db/_data": "PostgreSQL"},
         [
-            _dump(disk, data, "/var/lib/docker/volumes/shop_cache/_data/dump.rdb"),
+            _put_rdb(disk, data, "/var/lib/docker/volumes/shop_cache/_data/dump.rdb"),
             "/opt/shop/docker-compose.yml",
             "/var/lib/docker/overlay2/layer-shop-app-1/diff/app/uploads/shop-app-1.txt",
         ],
@@ -204,7 +204,7 @@ def compose(disk: Path, data: Data) -> Layout:
 
 def nextjs(disk: Path, data: Data) -> Layout:
     """A Next.js application that PM2 keeps running, behind nginx, with data in SQLite, Redis and MongoDB."""
-    _system(disk, "Ubuntu 24.04 LTS")
+    _put_system_files(disk, "Ubuntu 24.04 LTS")
     put(disk, "/etc/passwd", "root:x:0:0:root:/root:/bin/bash\ndeploy:x:1000:1000::/home/deploy:/bin/bash\n")
     put(disk, "/etc/nginx/nginx.conf", "events {}\nhttp { include /etc/nginx/sites-enabled/*; }\n")
     put(
@@ -227,10 +227,10 @@ def nextjs(disk: Path, data: Data) -> Layout:
         "REDIS_URL=redis://:s3cret99@127.0.0.1:6379\nNEXTAUTH_SECRET=aaaabbbbccccdddd\n",
     )
     put(disk, "/home/deploy/app/prisma/prod.db", b"SQLite format 3\0" + bytes(3000))
-    dump = [
+    pm2_processes = [
         {"name": "app", "pm_exec_path": "/home/deploy/app/node_modules/next/dist/bin/next", "args": ["start"]}
     ]
-    put(disk, "/home/deploy/.pm2/dump.pm2", json.dumps(dump))
+    put(disk, "/home/deploy/.pm2/dump.pm2", json.dumps(pm2_processes))
     put(
         disk, "/etc/redis/redis.conf", "bind 127.0.0.1\nport 6379\ndir /var/lib/redis\nrequirepass s3cret99\n"
     )
@@ -242,7 +242,7 @@ def nextjs(disk: Path, data: Data) -> Layout:
         {"app.example"},
         {"/var/lib/mongodb": "MongoDB"},
         [
-            _dump(disk, data, "/var/lib/redis/dump.rdb"),
+            _put_rdb(disk, data, "/var/lib/redis/dump.rdb"),
             "/home/deploy/app/prisma/prod.db",
             "/home/deploy/.pm2/dump.pm2",
             "/home/deploy/app/.env.production",

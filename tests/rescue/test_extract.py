@@ -1,4 +1,4 @@
-"""``rescue extract`` is complete, verified, and gives the same result after any interruption."""
+"""``rescue extract`` copies all files into a bundle (a directory), verifies them, and gives the same result after a kill."""
 
 from __future__ import annotations
 
@@ -76,7 +76,6 @@ def test_only_selected_paths_are_extracted(run: Redkeep, root: Path, tmp_path: P
 
 
 def test_later_runs_add_to_the_bundle(run: Redkeep, root: Path, tmp_path: Path) -> None:
-    """Files from an earlier run stay in the bundle."""
     run("rescue", "extract", str(root), "bundle", "--only", "/etc").ok()
     first = manifest(tmp_path / "bundle")
     document = run("rescue", "extract", str(root), "bundle", "--only", "/data", "--json").ok().json
@@ -98,12 +97,12 @@ def test_later_runs_add_to_the_bundle(run: Redkeep, root: Path, tmp_path: Path) 
 def test_only_the_bad_block_is_lost(tmp_path: Path, size: int) -> None:
     content = os.urandom(size)
     (tmp_path / "data").write_bytes(content)
-    root, bad = os.fsencode(tmp_path), range(8192, 12288)
+    root, bad_block = os.fsencode(tmp_path), range(8192, 12288)
 
     def call(name: str, *arguments: Any) -> tuple[Any, bytes]:
         """Simulates a disk with one unreadable block."""
         if name == "read" and any(
-            at < bad.stop and at + length > bad.start for _, at, length in arguments[0]
+            at < bad_block.stop and at + length > bad_block.start for _, at, length in arguments[0]
         ):
             return [[5, "Input/output error"] for _ in arguments[0]], b""
         return call_local(name, *arguments)
@@ -114,9 +113,9 @@ def test_only_the_bad_block_is_lost(tmp_path: Path, size: int) -> None:
         copy[at : at + len(data)] = data
 
     with Tree("", MountedFiles(call, root), root).open(b"/data") as opened:
-        digest, lost = hash_content(opened, write)
-    assert lost == len(bad)
-    assert copy == content[: bad.start] + bytes(len(bad)) + content[bad.stop :]
+        digest, lost_bytes = hash_content(opened, write)
+    assert lost_bytes == len(bad_block)
+    assert copy == content[: bad_block.start] + bytes(len(bad_block)) + content[bad_block.stop :]
     assert digest == f"sha256:{hashlib.sha256(copy).hexdigest()}"
 
 
@@ -138,7 +137,7 @@ def test_a_read_that_fails_halfway_does_not_shift_the_next_file(
     assert call_local("read", ranges) == ([[5, "Input/output error"], 100], b"i" * 100)
 
 
-def test_a_damaged_copy_is_noticed_and_made_again(run: Redkeep, root: Path, tmp_path: Path) -> None:
+def test_damaged_bundle_file_is_reported_and_recopied(run: Redkeep, root: Path, tmp_path: Path) -> None:
     run("rescue", "extract", str(root), "bundle", "--only", "/etc").ok()
     copy = tmp_path / "bundle/files/etc/hostname"
     copy.write_text("shop-2\n")
@@ -178,7 +177,7 @@ def test_killed_extract_resumes_with_the_same_result(run: Redkeep, many: Path, t
     assert not (tmp_path / "bundle/progress.jsonl").exists()
 
 
-def _kill_after(run: Redkeep, root: Path, bundle: Path, files: int) -> None:
+def _kill_after(run: Redkeep, root: Path, bundle: Path, file_count: int) -> None:
     process = subprocess.Popen(
         list(run.argv("rescue", "extract", str(root), str(bundle), "--only", "/data")),
         cwd=run.folder,
@@ -189,7 +188,7 @@ def _kill_after(run: Redkeep, root: Path, bundle: Path, files: int) -> None:
     )
     with process:
         deadline = time.monotonic() + 120
-        while process.poll() is None and _count(bundle / "files") < files:
+        while process.poll() is None and _count_files(bundle / "files") < file_count:
             assert time.monotonic() < deadline
             time.sleep(0.05)
         children = Path(f"/proc/{process.pid}/task").glob("*/children")
@@ -200,7 +199,7 @@ def _kill_after(run: Redkeep, root: Path, bundle: Path, files: int) -> None:
     until(lambda: are_gone(readers), what="the end of the reader, which is a separate process")
 
 
-def _count(directory: Path) -> int:
+def _count_files(directory: Path) -> int:
     return sum(len(files) for _, _, files in os.walk(directory))
 
 
@@ -241,8 +240,8 @@ def test_directory_that_is_not_a_bundle_is_not_changed(
     run("rescue", "extract", str(many), "bundle", "--only", "/data").error(4, "another disk")
 
 
-def test_another_disk_at_the_same_path_replaces_nothing(run: Redkeep, tmp_path: Path) -> None:
-    """The first disk may already be destroyed."""
+def test_another_disk_at_the_same_path_does_not_overwrite_the_bundle(run: Redkeep, tmp_path: Path) -> None:
+    """The bundle might be the only copy of the first disk."""
     olddisk.put(tmp_path / "old", "/etc/machine-id", "1" * 32)
     olddisk.put(tmp_path / "old", "/data/file", "of the first")
     run("rescue", "extract", "old", "bundle").ok()
@@ -291,7 +290,7 @@ def test_only_the_too_long_path_is_skipped(run: Redkeep, tmp_path: Path) -> None
     run("rescue", "inspect", "bundle").ok()
 
 
-def test_a_sparse_file_has_its_holes_on_the_new_host(run: Redkeep, tmp_path: Path) -> None:
+def test_rescue_tar_keeps_the_holes_of_sparse_files(run: Redkeep, tmp_path: Path) -> None:
     """Uses the documented command. One name is not UTF-8, and is too long for the old tar format."""
     names = [b"/data/disk.img", b"/data/" + b"\xe4" * 120]
     for name in names:

@@ -1,4 +1,4 @@
-"""``rescue mysql``: real data directories, clean and crashed, to dumps that load elsewhere."""
+"""``rescue mysql`` turns real data directories, clean or crashed, into dumps that another server can load."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ from tests.rescue import databases, disks, olddisk
 from tests.rescue.databases import CHECKSUMS, assert_dump_loads, mariadb
 
 #: Use the time format of MySQL 5.5, because CHECKSUM TABLE depends on the stored bytes.
-OLD_TIMES = "--mysql56-temporal-format=0"
+OLD_TIME_FORMAT = "--mysql56-temporal-format=0"
 
 
 @pytest.fixture
@@ -52,14 +52,14 @@ def checksums(server: databases.MariaDB, schema: str = "shop") -> dict[str, int]
     return {name.partition(".")[2]: int(value) for name, value in rows}
 
 
-def listing(top: Path) -> dict[str, tuple[int, int]]:
+def sizes_and_mtimes(top: Path) -> dict[str, tuple[int, int]]:
     return {str(p): (p.lstat().st_size, p.lstat().st_mtime_ns) for p in top.rglob("*")}
 
 
-def test_a_clean_directory_comes_back_exactly(run: Redkeep, clean: Path, tmp_path: Path) -> None:
-    before = listing(clean)
+def test_clean_directory_is_dumped_exactly(run: Redkeep, clean: Path, tmp_path: Path) -> None:
+    before = sizes_and_mtimes(clean)
     result = run("rescue", "mysql", str(clean), "--out", "dump", "--json").ok()
-    assert listing(clean) == before
+    assert sizes_and_mtimes(clean) == before
     assert result.json["complete"]
     assert result.json["way"] == ""
     assert {n: t["rows"] for n, t in tables(result).items()} == {"t": 32768, "g": 1, "m": 2, "c": 512}
@@ -67,22 +67,22 @@ def test_a_clean_directory_comes_back_exactly(run: Redkeep, clean: Path, tmp_pat
     assert not (dump / "work").exists()
     assert {stat.S_IMODE(p.stat().st_mode) for p in dump.rglob("*") if p.is_file()} == {0o600}
 
-    main = (dump / "data/shop.sql").read_text()
+    data_sql = (dump / "data/shop.sql").read_text()
     for word in ("DEFINER", "TRIGGER", "PROCEDURE", "CREATE VIEW", "DROP TABLE"):
-        assert word not in main
-    code = (dump / "code/shop.sql").read_text()
+        assert word not in data_sql
+    code_sql = (dump / "code/shop.sql").read_text()
     for word in ("trigger tr", "PROCEDURE `p`()", "VIEW `v`"):
-        assert word in code
-    secret = "*D821809F681A40A6E379B50D0463EFAE20BDD122"
+        assert word in code_sql
+    password_hash = "*D821809F681A40A6E379B50D0463EFAE20BDD122"
     assert (
-        secret
+        password_hash
         not in (dump / "accounts.sql").read_text()
         + result.transcript
         + (dump / "rescue.json").read_text()
-        + main
+        + data_sql
     )
 
-    with mariadb(tmp_path / "fresh", OLD_TIMES) as server:
+    with mariadb(tmp_path / "fresh", OLD_TIME_FORMAT) as server:
         assert_dump_loads(server, dump)
         assert checksums(server) == CHECKSUMS
         assert server.sql("SELECT x FROM shop.g") == "中文订单\n"
@@ -101,7 +101,7 @@ def test_a_clean_directory_comes_back_exactly(run: Redkeep, clean: Path, tmp_pat
     assert same.json["again"]
 
 
-def test_a_crashed_directory_is_called_partial(run: Redkeep, crashed: Path, tmp_path: Path) -> None:
+def test_crashed_directory_gives_a_partial_dump(run: Redkeep, crashed: Path, tmp_path: Path) -> None:
     result = run("rescue", "mysql", str(crashed), "--out", "dump", "--json")
     assert result.status == 1, result.transcript
     document = result.json
@@ -162,7 +162,7 @@ def unusual_datadir(folder: Path, *, killed: bool) -> Path:
 
 @pytest.mark.parametrize("killed", [False, True])
 def test_odd_names_and_every_kind_of_value_are_dumped(run: Redkeep, tmp_path: Path, killed: bool) -> None:
-    """After kill -9 the server's own recovery, on the copy, brings all of InnoDB back."""
+    """After kill -9, the server's crash recovery runs on a copy and restores all InnoDB tables."""
     data = unusual_datadir(tmp_path / "old", killed=killed)
     result = run("rescue", "mysql", str(data), "--out", "dump", "--json")
     by_name = tables(result)
@@ -199,8 +199,8 @@ def test_dropped_database_is_recovered_from_binary_logs(run: Redkeep, tmp_path: 
         r"^#(\d{6}) +(\S+) server.*Query", listed.partition("DROP DATABASE")[0], re.MULTILINE
     )[-1]
     plan = (tmp_path / "plan/REBUILD.md").read_text()
-    (repeat,) = re.findall(r"^    (mariadb-binlog --stop.*)\| mariadb$", plan, re.MULTILINE)
-    changes = disks.run("bash", "-c", repeat.replace("DATE TIME", f"20{day[:2]}-{day[2:4]}-{day[4:]} {at}"))
+    (replay,) = re.findall(r"^    (mariadb-binlog --stop.*)\| mariadb$", plan, re.MULTILINE)
+    changes = disks.run("bash", "-c", replay.replace("DATE TIME", f"20{day[:2]}-{day[2:4]}-{day[4:]} {at}"))
     with mariadb(tmp_path / "fresh") as server:
         server.sql(changes)
         assert server.sql("SELECT i FROM shop.t") == "1\n2\n"
@@ -209,7 +209,7 @@ def test_dropped_database_is_recovered_from_binary_logs(run: Redkeep, tmp_path: 
 def test_missing_system_tablespace_loses_only_innodb_tables(
     run: Redkeep, clean: Path, tmp_path: Path
 ) -> None:
-    """Tables of other engines are read, and the result says how the rest is imported."""
+    """Tables of other engines are read, and the result says how to import the InnoDB tables."""
     shutil.copytree(clean, tmp_path / "mysql", ignore=lambda *_: ["ibdata1"])
     result = run("rescue", "mysql", "mysql", "--out", "dump", "--json")
     assert (result.status, tables(result)["m"]["state"], tables(result)["t"]["state"]) == (1, "exact", "lost")
@@ -218,7 +218,7 @@ def test_missing_system_tablespace_loses_only_innodb_tables(
 
 
 def test_required_settings_are_read_from_the_disk(run: Redkeep, tmp_path: Path) -> None:
-    """Debian keeps settings in directories. A server needs the page size to read the files. Secrets are not printed."""
+    """The page size, which a server needs to read the files, is in an included file. Secrets are not printed."""
     root = tmp_path / "root"
     var_lib = root / "var/lib"
     with mariadb(var_lib, "--innodb-page-size=8k") as server:
@@ -249,7 +249,7 @@ def test_an_old_server_recovers_what_a_new_one_refuses(run: Redkeep, crashed: Pa
         "m": "uncertain",
         "t": "exact",
     }
-    with mariadb(tmp_path / "fresh", OLD_TIMES) as server:
+    with mariadb(tmp_path / "fresh", OLD_TIME_FORMAT) as server:
         assert_dump_loads(server, tmp_path / "dump")
         assert checksums(server)["t"] == CHECKSUMS["t"]
 
@@ -323,7 +323,7 @@ def test_table_paths_that_point_to_this_host_are_not_read(run: Redkeep, tmp_path
 def test_server_that_never_answers_is_reported(
     run: Redkeep, clean: Path, tmp_path: Path, program: str, word: str
 ) -> None:
-    """One server is idle, and the other never finishes."""
+    """One fake server is idle. The other prints output forever."""
     for name in ("mysqld", "mysqldump"):
         fake = tmp_path / "old/bin" / name
         fake.parent.mkdir(parents=True, exist_ok=True)
@@ -387,10 +387,10 @@ def test_dump_continues_after_the_server_hangs_or_dies(
         text=True,
     )
     with process:
-        until = time.monotonic() + 120
+        deadline = time.monotonic() + 120
         while not (tmp_path / "dump/data/shop.sql").exists():
             assert process.poll() is None
-            assert time.monotonic() < until
+            assert time.monotonic() < deadline
             time.sleep(0.005)
         for server in (server_pids := databases.descendant_server_pids(process.pid)):
             os.kill(server, how)
@@ -433,15 +433,15 @@ def test_no_server_is_left_behind(run: Redkeep, clean: Path, tmp_path: Path, how
         stderr=subprocess.DEVNULL,
     )
     with process:
-        until = time.monotonic() + 120
+        deadline = time.monotonic() + 120
         while not (server_pids := databases.descendant_server_pids(process.pid)):
             assert process.poll() is None
-            assert time.monotonic() < until
+            assert time.monotonic() < deadline
             time.sleep(0.02)
         process.send_signal(how)
-    until = time.monotonic() + 30
+    deadline = time.monotonic() + 30
     while not databases.are_gone(server_pids):
-        assert time.monotonic() < until, "a server outlives the command"
+        assert time.monotonic() < deadline, "a server outlives the command"
         time.sleep(0.1)
     assert not (tmp_path / "dump/rescue.json").exists()
     if how == signal.SIGKILL:

@@ -1,4 +1,4 @@
-"""Files crafted to keep a reader busy are skipped, and the rest is reported."""
+"""Files crafted to keep a parser of ``rescue`` busy are skipped, and the other files are reported."""
 
 from __future__ import annotations
 
@@ -16,31 +16,31 @@ from redkeep.rescue.inspection.index import Index
 from tests.cli import Redkeep
 from tests.rescue import olddisk
 
-MANY = 200_000
-HOSTILE = {
-    "/srv/g/compose.yaml": "services: {a: {image: redis, command: '" + " --a" * (MANY // 4) + "'}}\n",
-    "/etc/udev/rules.d/a.rules": "RUN{" * (MANY // 4) + "\n",
-    "/etc/pam.d/a": "pam_exec" * (MANY // 8) + "\n",
-    "/srv/a/.env": "DB_HOST=" + "a" * MANY,
-    "/srv/b/.env": "DB_HOST=@" + " " * MANY + "@",
+FILE_BYTES = 200_000
+HOSTILE_FILES = {
+    "/srv/g/compose.yaml": "services: {a: {image: redis, command: '" + " --a" * (FILE_BYTES // 4) + "'}}\n",
+    "/etc/udev/rules.d/a.rules": "RUN{" * (FILE_BYTES // 4) + "\n",
+    "/etc/pam.d/a": "pam_exec" * (FILE_BYTES // 8) + "\n",
+    "/srv/a/.env": "DB_HOST=" + "a" * FILE_BYTES,
+    "/srv/b/.env": "DB_HOST=@" + " " * FILE_BYTES + "@",
     "/srv/c/application.yml": "\n" * 10_000 + "a: b\n",
-    "/srv/d/application.yml": "a: @" + " " * MANY + "b\n",
-    "/srv/e/application.properties": "a=" + "\\\n" * MANY,
-    "/srv/f/config/database.php": "<?php " + "'a'=>env(" * (MANY // 9),
-    "/etc/systemd/system/a.service": "[Service]\n" + "\n" * MANY,
-    "/etc/my.cnf": "[mysqld]\n" + "\n" * MANY,
-    "/etc/redis/sentinel.conf": "\n" * MANY,
-    "/etc/letsencrypt/live/x/fullchain.pem": "-----BEGIN CERTIFICATE-----" * (MANY // 27),
-    "/etc/cron.d/a": "* * * * * root " + "curl|/" * (MANY // 6) + "\n",
-    "/home/app/.ssh/authorized_keys": "sk-" * (MANY // 3),
-    "/etc/nginx/conf.d/a.conf": "server { server_name " + "a" * MANY + "; }\n",
+    "/srv/d/application.yml": "a: @" + " " * FILE_BYTES + "b\n",
+    "/srv/e/application.properties": "a=" + "\\\n" * FILE_BYTES,
+    "/srv/f/config/database.php": "<?php " + "'a'=>env(" * (FILE_BYTES // 9),
+    "/etc/systemd/system/a.service": "[Service]\n" + "\n" * FILE_BYTES,
+    "/etc/my.cnf": "[mysqld]\n" + "\n" * FILE_BYTES,
+    "/etc/redis/sentinel.conf": "\n" * FILE_BYTES,
+    "/etc/letsencrypt/live/x/fullchain.pem": "-----BEGIN CERTIFICATE-----" * (FILE_BYTES // 27),
+    "/etc/cron.d/a": "* * * * * root " + "curl|/" * (FILE_BYTES // 6) + "\n",
+    "/home/app/.ssh/authorized_keys": "sk-" * (FILE_BYTES // 3),
+    "/etc/nginx/conf.d/a.conf": "server { server_name " + "a" * FILE_BYTES + "; }\n",
 }
 
 
 @pytest.mark.parametrize("command", ["inspect", "plan", "extract"])
-def test_every_reader_ends_and_the_rest_is_reported(tmp_path: Path, command: str) -> None:
+def test_rescue_finishes_despite_hostile_files(tmp_path: Path, command: str) -> None:
     root = olddisk.clean(tmp_path / "root")
-    for path, text in HOSTILE.items():
+    for path, text in HOSTILE_FILES.items():
         olddisk.put(root, path, text)
     run = Redkeep(tmp_path)
     arguments = ["rescue", command, str(root), *(["bundle"] if command == "extract" else []), "--json"]
@@ -60,7 +60,7 @@ def test_every_reader_ends_and_the_rest_is_reported(tmp_path: Path, command: str
 def test_a_file_that_takes_too_long_is_named_and_left_out(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Uses a regular expression that never finishes, as a future reader might."""
+    """Uses a regular expression that never finishes, as a parser with a bug might."""
     monkeypatch.setattr(timelimit, "SKIP_SECONDS", 0.5)
     for name, text in {"a": "fine", "b": "a" * 60 + "!", "c": "fine"}.items():
         (tmp_path / name).write_text(text)

@@ -28,7 +28,7 @@ from tests.ports import free_block
 
 pytestmark = pytest.mark.live
 
-STRONG = "a4f09c1be77d4c55b12f8e02d9c3a6e1"
+PASSWORD = "a4f09c1be77d4c55b12f8e02d9c3a6e1"
 
 
 class Operator:
@@ -66,45 +66,45 @@ def fix_all(*targets: Server | str, **access: Any) -> FixResult:
     return result
 
 
-def rules(result: FixResult) -> set[str]:
+def remaining_rules(result: FixResult) -> set[str]:
     return {f.rule for f in result.checked.report.findings}
 
 
 def test_the_primary_can_rejoin_after_a_failover(binary: Binary, tmp_path: Path) -> None:
-    login = {"password": STRONG}
+    login = {"password": PASSWORD}
     with ExitStack() as stack:
         primary, replica = stack.enter_context(replicated(binary, tmp_path))
-        replica.client().config_set("masterauth", STRONG)
+        replica.client().config_set("masterauth", PASSWORD)
         for server in (primary, replica):
-            server.client().config_set("requirepass", STRONG)
+            server.client().config_set("requirepass", PASSWORD)
         operator = Operator()
         result = operator.fix(primary, **login)
-        assert "primary-cannot-rejoin" not in rules(result)
-        assert not operator.was_shown(STRONG)
-        assert STRONG not in str(result.as_json())
+        assert "primary-cannot-rejoin" not in remaining_rules(result)
+        assert not operator.was_shown(PASSWORD)
+        assert PASSWORD not in str(result.as_json())
         (step,) = result.as_json()["fix"]["steps"]
         assert "CONFIG SET masterauth PASSWORD; CONFIG REWRITE" in step["id"]
         assert not Operator().fix(primary, **login).steps
 
-        assert STRONG in (tmp_path / "primary/server.conf").read_text()
+        assert PASSWORD in (tmp_path / "primary/server.conf").read_text()
         replica.client(**login).execute_command("REPLICAOF", "NO", "ONE")
         primary.client(**login).execute_command("REPLICAOF", "127.0.0.1", replica.port)
-        until(partial(linked, primary, STRONG), what="the old primary follows")
+        until(partial(linked, primary, PASSWORD), what="the old primary follows")
 
 
 def test_replica_that_cannot_log_in_gets_the_password(any_binary: Binary, tmp_path: Path) -> None:
-    """The password comes from the user: no server has it in its settings."""
-    login = {"password": STRONG}
+    """The repair uses the password that the user gave to the command."""
+    login = {"password": PASSWORD}
     with replicated(any_binary, tmp_path) as (primary, replica):
-        primary.client().config_set("masterauth", STRONG)
+        primary.client().config_set("masterauth", PASSWORD)
         for server in (primary, replica):
-            server.client().config_set("requirepass", STRONG)
+            server.client().config_set("requirepass", PASSWORD)
         primary.client(**login).execute_command("CLIENT", "KILL", "TYPE", "replica")
         until(lambda: replica.client(**login).info("replication")["master_link_status"] == "down")
         assert doctor(primary, replica, **login).of("replication-auth")
         result = fix_all(primary, replica, **login)
-        assert not rules(result) & {"replication-auth", "replication-broken"}
-        assert linked(replica, STRONG)
+        assert not remaining_rules(result) & {"replication-auth", "replication-broken"}
+        assert linked(replica, PASSWORD)
 
 
 def test_nothing_is_changed_without_approval(any_binary: Binary, tmp_path: Path) -> None:
@@ -141,7 +141,7 @@ def test_fix_warns_if_the_config_file_cannot_be_rewritten(any_binary: Binary, tm
         (tmp_path / "a/server.conf").unlink()
         (tmp_path / "a/server.conf").mkdir()  # cannot be rewritten
         operator = Operator()
-        assert "keepalive-off" not in rules(operator.fix(server))
+        assert "keepalive-off" not in remaining_rules(operator.fix(server))
         assert any("set, but not saved in its configuration file" in str(e) for e in operator.events)
         (tmp_path / "a/server.conf").rmdir()
 
@@ -170,7 +170,7 @@ def test_sentinels_drop_stale_entries_one_at_a_time(binary: Binary, tmp_path: Pa
         target = f"sentinel://127.0.0.1:{sentinels[0].port}/shop"
         operator = Operator()
         result = operator.fix(target)
-        assert "sentinel-ghost" not in rules(result)
+        assert "sentinel-ghost" not in remaining_rules(result)
         assert len(operator.started) == 2
         wait_for_discovery(sentinels)
         assert not Operator().fix(target).steps
@@ -181,7 +181,7 @@ def test_sentinels_drop_stale_entries_one_at_a_time(binary: Binary, tmp_path: Pa
         until(lambda: replica.client().role()[0] == "master", seconds=40, what="the failover")
 
 
-def test_stale_entries_are_kept_while_the_primary_is_down(any_binary: Binary, tmp_path: Path) -> None:
+def test_sentinels_keep_stale_entries_while_the_primary_is_down(any_binary: Binary, tmp_path: Path) -> None:
     with sentinel_deployment(any_binary, tmp_path, replicas=1) as (servers, sentinels):
         for server in servers:
             server.process.kill()
@@ -196,28 +196,26 @@ def test_wrong_quorums_are_repaired(any_binary: Binary, tmp_path: Path) -> None:
             sentinel.client().execute_command("SENTINEL", "SET", "shop", "quorum", value)
         result = fix_all(f"sentinel://127.0.0.1:{sentinels[0].port}/shop")
         assert len(result.steps) == 2
-        assert not rules(result) & {"quorum-too-low", "quorum-too-high", "sentinels-disagree"}
+        assert not remaining_rules(result) & {"quorum-too-low", "quorum-too-high", "sentinels-disagree"}
 
 
 @needs_network
 def test_repaired_tutorial_deployment_survives_a_failover(binary: Binary, tmp_path: Path) -> None:
     """The deployment announces loopback addresses to remote clients, and lacks the password in some settings."""
     bind = f"bind {PUBLIC} 127.0.0.1\nprotected-mode no\n"
-    base_config = f"{bind}requirepass {STRONG}\nrepl-diskless-sync-delay 0\n"
-    access = {"password": STRONG, "allow_clear_text": True}
+    base_config = f"{bind}requirepass {PASSWORD}\nrepl-diskless-sync-delay 0\n"
+    access = {"password": PASSWORD, "allow_clear_text": True}
 
     def body() -> None:
         with ExitStack() as stack:
             enter = stack.enter_context
             primary = enter(running(binary, tmp_path / "p", f"{base_config}replica-announce-ip 127.0.0.1\n"))
-            replica_config = f"{base_config}masterauth {STRONG}\nreplica-announce-ip 127.0.0.1\n"
+            replica_config = f"{base_config}masterauth {PASSWORD}\nreplica-announce-ip 127.0.0.1\n"
             replica = enter(
                 running(binary, tmp_path / "r", f"{replica_config}replicaof 127.0.0.1 {primary.port}\n")
             )
-            until(partial(linked, replica, STRONG), what="the link")
-            sentinel_config = (
-                f"{bind}sentinel monitor shop 127.0.0.1 {primary.port} 2\nsentinel auth-pass shop {STRONG}\n"
-            )
+            until(partial(linked, replica, PASSWORD), what="the link")
+            sentinel_config = f"{bind}sentinel monitor shop 127.0.0.1 {primary.port} 2\nsentinel auth-pass shop {PASSWORD}\n"
             sentinel_config += (
                 "sentinel down-after-milliseconds shop 1500\nsentinel failover-timeout shop 20000\n"
             )
@@ -238,14 +236,14 @@ def test_repaired_tutorial_deployment_survives_a_failover(binary: Binary, tmp_pa
                 "sentinel-ghost",
                 "primary-cannot-rejoin",
             }
-            assert not rules(result) & repaired_rules, result
-            assert STRONG not in str(result.as_json())
+            assert not remaining_rules(result) & repaired_rules, result
+            assert PASSWORD not in str(result.as_json())
             for sentinel in sentinels:
                 entry = sentinel.client().sentinel_master("shop")
                 assert (entry["ip"], entry["port"], entry["quorum"]) == (PUBLIC, primary.port, 2)
                 assert (entry["down-after-milliseconds"], entry["failover-timeout"]) == (1500, 20000)
-                assert f'auth-pass shop "{STRONG}"' in config_text(sentinel).replace(
-                    f" {STRONG}", f' "{STRONG}"'
+                assert f'auth-pass shop "{PASSWORD}"' in config_text(sentinel).replace(
+                    f" {PASSWORD}", f' "{PASSWORD}"'
                 )
 
             primary.process.kill()
@@ -262,14 +260,14 @@ def test_repaired_tutorial_deployment_survives_a_failover(binary: Binary, tmp_pa
 
 
 def link_is_up(server: Server) -> bool:
-    return bool(server.client(password=STRONG).info("replication").get("master_link_status") == "up")
+    return bool(server.client(password=PASSWORD).info("replication").get("master_link_status") == "up")
 
 
 def config_text(sentinel: Server) -> str:
     return (sentinel.folder / "sentinel.conf").read_text()
 
 
-def test_fix_leaves_settings_of_the_deployment_file_to_apply(tmp_path: Path) -> None:
+def test_fix_suggests_apply_for_settings_of_the_deployment_file(tmp_path: Path) -> None:
     run = Redkeep(tmp_path, environment={"HOME": str(tmp_path)})
     suppressions = "".join(
         f"  - {{rule: {r}, because: a test}}\n" for r in ("overcommit", "transparent-huge-pages")
@@ -301,7 +299,7 @@ def test_cluster_that_announces_loopback_is_repaired(binary: Binary, tmp_path: P
             targets = [f"{PUBLIC}:{s.port}" for s in nodes]
             assert doctor(*targets).of("announce-loopback")
             result = fix_all(*targets)
-            assert "announce-loopback" not in rules(result), result
+            assert "announce-loopback" not in remaining_rules(result), result
             slots = nodes[0].client().execute_command("CLUSTER", "SLOTS")
             assert "127.0.0.1" not in str(slots)
             assert all(n.client().cluster("INFO")["cluster_state"] == "ok" for n in nodes)
@@ -309,7 +307,7 @@ def test_cluster_that_announces_loopback_is_repaired(binary: Binary, tmp_path: P
     in_public_network(body)
 
 
-def test_open_slots_without_keys_stay_where_they_are(binary: Binary, tmp_path: Path) -> None:
+def test_open_slots_without_keys_are_closed(binary: Binary, tmp_path: Path) -> None:
     with fleet(binary, tmp_path) as cluster:
         a, b, _ = cluster.primaries
         for slot in (0, 1):
@@ -318,10 +316,10 @@ def test_open_slots_without_keys_stay_where_they_are(binary: Binary, tmp_path: P
         a.client().execute_command("CLUSTER", "SETSLOT", 1, "STABLE")
         result = fix_all(a)
         assert len(result.steps) == 3
-        assert "slots-open" not in rules(result)
+        assert "slots-open" not in remaining_rules(result)
 
 
-def test_open_slots_with_keys_on_the_other_side_need_manual_repair(
+def test_open_slot_with_keys_on_the_importing_node_needs_manual_repair(
     any_binary: Binary, tmp_path: Path
 ) -> None:
     with fleet(any_binary, tmp_path) as cluster:
@@ -337,7 +335,7 @@ def test_open_slots_with_keys_on_the_other_side_need_manual_repair(
             pipe.execute()
         result = Operator().fix(a)
         assert not result.steps
-        assert "slots-open" in rules(result)
+        assert "slots-open" in remaining_rules(result)
 
 
 def test_node_that_one_primary_has_forgotten_is_removed_everywhere(
@@ -346,13 +344,13 @@ def test_node_that_one_primary_has_forgotten_is_removed_everywhere(
     with fleet(any_binary, tmp_path) as cluster:
         a, b, _ = cluster.primaries
         replica_id = my_id(cluster.replica)
-        a.client().set("3560", "x")  # its primary has the data
+        a.client().set("3560", "x")  # a key on the replica's primary
         cluster.replica.process.kill()
         cluster.replica.process.wait(60)
         until(lambda: all(_marked_fail(s, replica_id) for s in cluster.primaries), seconds=30)
         a.client().execute_command("CLUSTER", "FORGET", replica_id)
         result = Operator().fix(b)
-        assert "node-stale" not in rules(result)
+        assert "node-stale" not in remaining_rules(result)
         assert all(
             replica_id not in str(s.client().execute_command("CLUSTER", "NODES")) for s in cluster.primaries
         )

@@ -1,4 +1,4 @@
-"""Pages of ``redkeep explain`` with values from a running deployment make correct predictions."""
+"""The figures (numbers and predictions) that ``redkeep explain`` computes for a running deployment are correct."""
 
 from __future__ import annotations
 
@@ -35,8 +35,8 @@ def test_predicted_replica_is_promoted(sentinel: DrillSite) -> None:
 
     def priority_is_known() -> bool:
         """A Sentinel asks for INFO every ten seconds."""
-        lists = [w.sentinel_slaves(f"drilled-{sentinel.port}") for w in sentinels]
-        return all(any(int(r["slave-priority"]) == 5 for r in replicas) for replicas in lists)
+        replica_lists = [client.sentinel_slaves(f"drilled-{sentinel.port}") for client in sentinels]
+        return all(any(int(r["slave-priority"]) == 5 for r in replicas) for replicas in replica_lists)
 
     until(priority_is_known, seconds=40)
     prediction = computed_figures(sentinel, "election")["election.by-priority"]
@@ -68,7 +68,7 @@ def test_figures_for_a_url_are_shown_in_chinese(sentinel: DrillSite) -> None:
     assert "共 3 个哨兵：2 个判定主节点下线" in result.stdout, result.stdout
 
 
-def test_what_cannot_be_computed_is_refused(sentinel: DrillSite, tmp_path: Path) -> None:
+def test_explain_refuses_unusable_pages_and_targets(sentinel: DrillSite, tmp_path: Path) -> None:
     run = sentinel.run
     run("explain", "bind", "redkeep.yaml").error(2, "the page 'bind' has no figures", "election")
     run("explain", "slots", "missing.yaml").error(2, "no missing.yaml here")

@@ -49,7 +49,7 @@ def add_replica(replica: Server, primary: Server, *others: Server) -> None:
 
 
 @pytest.mark.report("https://github.com/bitnami/charts/issues/15698")
-def test_most_primaries_are_down_and_have_no_files(cluster: Fleet, tmp_path: Path) -> None:
+def test_most_primaries_are_down_and_have_no_persistence(cluster: Fleet, tmp_path: Path) -> None:
     a, b, c = cluster.primaries
     with running(a.binary, tmp_path / "second", cluster.config) as replica:
         add_replica(replica, b, a, c, cluster.replica)
@@ -63,7 +63,7 @@ def test_most_primaries_are_down_and_have_no_files(cluster: Fleet, tmp_path: Pat
             < finding.fix.rindex("TAKEOVER")
             < finding.fix.index("start the server")
         )
-        run_fix(finding, refused=True)  # after the first takeover, the other replica may be elected by itself
+        run_fix(finding, refused=True)  # after the first takeover, the Cluster might elect the other replica
         with restarted(cluster, a), restarted(cluster, b):
             wait_for_sync(a, cluster.replica)
             wait_for_sync(b, replica)
@@ -101,9 +101,9 @@ def test_a_shard_lost_its_nodes_conf(cluster: Fleet) -> None:
 
 
 @pytest.mark.report("https://github.com/redis/redis/issues/4375")
-def test_a_shard_is_gone_and_its_primary_forgotten(cluster: Fleet) -> None:
+def test_a_shard_is_down_and_the_other_nodes_forgot_its_primary(cluster: Fleet) -> None:
     a, b, c = cluster.primaries
-    primary_id, keys = my_id(a), a.client().dbsize()
+    primary_id, keys_of_lost_shard = my_id(a), a.client().dbsize()
     until(lambda: all("slave" in str(cluster_nodes(s)) for s in (b, c)))
     kill(cluster.replica)
     kill(a)
@@ -113,13 +113,13 @@ def test_a_shard_is_gone_and_its_primary_forgotten(cluster: Fleet) -> None:
     assert "Writes: stopped for all slots." in finding.evidence
     run_fix(with_yes(finding))
     until(lambda: cluster_ok(b) and cluster_ok(c), seconds=30)
-    assert count_lost_keys(b) == keys
+    assert count_lost_keys(b) == keys_of_lost_shard
 
 
 @pytest.mark.report("https://github.com/redis/redis/issues/2764")
-def test_an_open_slot_with_a_key_on_both_sides(cluster: Fleet) -> None:
+def test_an_open_slot_has_the_same_key_on_source_and_target(cluster: Fleet) -> None:
     a, b, _ = cluster.primaries
-    for tag, tried_before in (("{b}", False), ("{f}", True)):
+    for tag, redis_cli_fix_ran_first in (("{b}", False), ("{f}", True)):
         key = f'{tag} "it\'s"\n'
         slot = a.client().execute_command("CLUSTER", "KEYSLOT", key)
         values = {key: "new", f"{tag}1": "1", f"{tag}2": "2"}
@@ -127,7 +127,7 @@ def test_an_open_slot_with_a_key_on_both_sides(cluster: Fleet) -> None:
         b.client().execute_command("CLUSTER", "SETSLOT", slot, "IMPORTING", my_id(a))
         a.client().execute_command("CLUSTER", "SETSLOT", slot, "MIGRATING", my_id(b))
         b.client().pipeline(transaction=False).execute_command("ASKING").set(key, "old").execute()
-        if tried_before:
+        if redis_cli_fix_ran_first:
             assert "Target key exists" in run_lines(
                 [f"! redis-cli --cluster fix 127.0.0.1:{a.port}"], refused=True
             )
@@ -205,7 +205,7 @@ def test_the_disk_of_a_primary_is_full(binary: Binary, tmp_path: Path) -> None:
 @pytest.mark.report("https://github.com/bitnami/charts/issues/3933")
 @pytest.mark.report("https://github.com/bitnami/charts/issues/8952")
 @pytest.mark.report("https://github.com/redis/redis/issues/4121")
-def test_a_former_primary_came_back_without_its_files(cluster: Fleet) -> None:
+def test_a_former_primary_came_back_without_its_nodes_conf(cluster: Fleet) -> None:
     a, b, _ = cluster.primaries
     kill(a)
     until(lambda: cluster.replica.client().role()[0] == "master" and cluster_ok(b), seconds=30)

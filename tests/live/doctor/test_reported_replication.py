@@ -36,8 +36,8 @@ def refuses_writes(server: Server) -> bool:
 
 @pytest.mark.long
 @pytest.mark.report("https://github.com/redis/redis/issues/7753")
-def test_the_replica_has_the_only_copy(binary: Binary, tmp_path: Path) -> None:
-    """Half of the Sentinels fail, and then a primary without persistence."""
+def test_replica_with_the_only_copy_is_promoted_first(binary: Binary, tmp_path: Path) -> None:
+    """Half of the Sentinels fail. Then the primary, which has no persistence, fails too."""
     with (
         replicated(binary, tmp_path) as (primary, replica),
         three_sentinels(binary, tmp_path, primary, count=4, down_after=2000) as (sentinel, _, *lost),
@@ -61,7 +61,7 @@ def test_the_replica_has_the_only_copy(binary: Binary, tmp_path: Path) -> None:
 
 
 @pytest.mark.report("https://github.com/redis/redis/issues/1694")
-def test_a_monitor_that_does_not_read(binary: Binary, tmp_path: Path) -> None:
+def test_a_monitor_client_that_does_not_read_fills_the_memory(binary: Binary, tmp_path: Path) -> None:
     with (
         running(binary, tmp_path, CACHE_CONFIG) as server,
         socket.create_connection(("127.0.0.1", server.port)) as monitor,
@@ -78,10 +78,10 @@ def test_a_monitor_that_does_not_read(binary: Binary, tmp_path: Path) -> None:
 
 
 @pytest.mark.report("https://github.com/redis/redis/issues/1688")
-def test_scripts_fill_the_memory(binary: Binary, tmp_path: Path) -> None:
+def test_cached_lua_scripts_fill_the_memory(binary: Binary, tmp_path: Path) -> None:
     with running(binary, tmp_path, CACHE_CONFIG) as server:
         with suppress(redis.OutOfMemoryError):
-            for i in range(400):  # newer servers keep at most 500
+            for i in range(400):  # newer servers keep at most 500 scripts
                 server.client().eval(f"return {i} -- {'x' * 25_000}", 0)
         assert refuses_writes(server)
         finding = first_finding(doctor(server), "memory-full")

@@ -23,13 +23,13 @@ from tests.live.servers import Binary, Server, available, running, until
 
 pytestmark = pytest.mark.live
 
-STRONG = "a4f09c1be77d4c55b12f8e02d9c3a6e1"
+STRONG_PASSWORD = "a4f09c1be77d4c55b12f8e02d9c3a6e1"
 OTHER_PASSWORD = "0d7f61e5a8b94c2f9e33c7d1b6a2f480"
 
 
-#: For tests that do not depend on the engine.
-one_shop = pytest.mark.parametrize("shop", available()[:1], indirect=True, ids=str)
-one_cluster = pytest.mark.parametrize("cluster", available()[:1], indirect=True, ids=str)
+#: Use only one engine for the fixture `shop` or `cluster`.
+shop_of_one_engine = pytest.mark.parametrize("shop", available()[:1], indirect=True, ids=str)
+cluster_of_one_engine = pytest.mark.parametrize("cluster", available()[:1], indirect=True, ids=str)
 
 
 def wait_for_link(replica: Server, **login: str) -> None:
@@ -42,12 +42,12 @@ def wait_for_link(replica: Server, **login: str) -> None:
 def test_missing_or_wrong_masterauth_is_reported(binary: Binary, tmp_path: Path) -> None:
     """The password was set by hand. ``masterauth`` is missing or wrong on the primary, then wrong on the replica."""
     with replicated(binary, tmp_path) as (primary, replica):
-        replica.client().config_set("masterauth", STRONG)
+        replica.client().config_set("masterauth", STRONG_PASSWORD)
         for server in (primary, replica):
-            server.client().config_set("requirepass", STRONG)
-        login = {"password": STRONG}
+            server.client().config_set("requirepass", STRONG_PASSWORD)
+        login = {"password": STRONG_PASSWORD}
 
-        finding = doctor(primary, password=STRONG).only("primary-cannot-rejoin")
+        finding = doctor(primary, password=STRONG_PASSWORD).only("primary-cannot-rejoin")
         assert finding.severity == "error"
         assert "masterauth is not set (CONFIG GET masterauth)" in finding.evidence
         assert f"127.0.0.1:{replica.port}, the next primary: it asks for a password" in finding.evidence
@@ -57,7 +57,7 @@ def test_missing_or_wrong_masterauth_is_reported(binary: Binary, tmp_path: Path)
             "it expects a different password"
             in doctor(primary, **login).only("primary-cannot-rejoin").evidence
         )
-        primary.client(**login).config_set("masterauth", STRONG)
+        primary.client(**login).config_set("masterauth", STRONG_PASSWORD)
         healthy = doctor(primary, **login)
         assert not healthy.of("primary-cannot-rejoin")
         assert not healthy.of("replication-auth")
@@ -72,19 +72,19 @@ def test_missing_or_wrong_masterauth_is_reported(binary: Binary, tmp_path: Path)
         assert "the link is down" in diagnosis.only("replication-auth").evidence
         assert "it expects a different password" in diagnosis.only("replication-broken").evidence
         assert OTHER_PASSWORD not in str(diagnosis.findings)
-        assert STRONG not in str(diagnosis.findings)
-        replica.client(**login).config_set("masterauth", STRONG)
+        assert STRONG_PASSWORD not in str(diagnosis.findings)
+        replica.client(**login).config_set("masterauth", STRONG_PASSWORD)
         wait_for_link(replica, **login)
         diagnosis = doctor(primary, replica, **login)
         assert not diagnosis.of("replication-auth")
         assert not diagnosis.of("replication-broken")
 
 
-def test_replication_auth_of_a_user_that_may_not_sync(binary: Binary, tmp_path: Path) -> None:
+def test_replication_user_without_psync_is_reported(binary: Binary, tmp_path: Path) -> None:
     with replicated(binary, tmp_path) as (primary, replica):
-        rules = ["ACL", "SETUSER", "copy", "on", f">{STRONG}", "+ping", "+replconf"]
+        rules = ["ACL", "SETUSER", "copy", "on", f">{STRONG_PASSWORD}", "+ping", "+replconf"]
         primary.client().execute_command(*rules)
-        replica.client().config_set("masterauth", STRONG)
+        replica.client().config_set("masterauth", STRONG_PASSWORD)
         replica.client().config_set("masteruser", "copy")
         finding = doctor(primary).only("replication-auth")
         assert "its user copy may not use psync (ACL LIST)" in finding.evidence
@@ -93,7 +93,7 @@ def test_replication_auth_of_a_user_that_may_not_sync(binary: Binary, tmp_path: 
         assert not doctor(primary).of("replication-auth")
 
 
-def test_broken_link_and_lost_replica(any_binary: Binary, tmp_path: Path) -> None:
+def test_lost_replica_and_broken_link_are_reported(any_binary: Binary, tmp_path: Path) -> None:
     with replicated(any_binary, tmp_path) as (primary, replica):
         assert not doctor(primary).of("no-replica")
         replica.process.kill()
@@ -147,7 +147,7 @@ def test_replication_not_persisted_if_the_file_names_another_primary(
 
 @contextmanager
 def writing(server: Server, size: int) -> Iterator[None]:
-    """A client writes values of that size, about every two milliseconds."""
+    """A client writes values of ``size`` bytes, about every two milliseconds."""
     stop = threading.Event()
 
     def write() -> None:
@@ -164,7 +164,7 @@ def writing(server: Server, size: int) -> Iterator[None]:
         thread.join()
 
 
-def test_backlog_too_small(binary: Binary, tmp_path: Path) -> None:
+def test_backlog_too_small_for_the_write_rate_is_reported(binary: Binary, tmp_path: Path) -> None:
     small = "repl-backlog-size 64kb\n"
     with replicated(binary, tmp_path, primary=small, replicas=(small,)) as (primary, replica):
         assert not doctor(primary).of("backlog-too-small")
@@ -183,7 +183,7 @@ def test_backlog_too_small(binary: Binary, tmp_path: Path) -> None:
             assert not doctor(primary).of("backlog-too-small")
 
 
-def test_replication_lag(any_binary: Binary, tmp_path: Path) -> None:
+def test_lag_of_a_frozen_replica_is_reported(any_binary: Binary, tmp_path: Path) -> None:
     with replicated(any_binary, tmp_path) as (primary, replica):
         assert not doctor(primary).of("replication-lag")
         replica.process.send_signal(signal.SIGSTOP)
@@ -201,7 +201,7 @@ def test_replication_lag(any_binary: Binary, tmp_path: Path) -> None:
         until(lambda: not doctor(primary).of("replication-lag"))
 
 
-def test_no_eligible_replica(binary: Binary, tmp_path: Path) -> None:
+def test_no_eligible_replica_if_all_have_priority_zero(binary: Binary, tmp_path: Path) -> None:
     priority_zero = "replica-priority 0\n"
     with replicated(binary, tmp_path, replicas=(priority_zero, priority_zero)) as (primary, first, _):
         finding = doctor(primary).only("no-eligible-replica")
@@ -220,7 +220,7 @@ def test_no_eligible_replica(binary: Binary, tmp_path: Path) -> None:
 def shop(
     request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory
 ) -> Iterator[tuple[tuple[Server, Server], tuple[Server, ...]]]:
-    """A primary, its replica, and three Sentinels with quorum 2. Each test leaves it as it was."""
+    """A primary, its replica, and three Sentinels with quorum 2. Each test undoes its changes."""
     folder = tmp_path_factory.mktemp("shop")
     with (
         replicated(request.param, folder) as (primary, replica),
@@ -237,8 +237,7 @@ def sentinel_set(sentinels: tuple[Server, ...], option: str, value: object) -> N
         server.client().execute_command("SENTINEL", "SET", "shop", option, value)
 
 
-def test_healthy_sentinels(shop: Shop) -> None:
-    """With all nodes on one machine, the failover rules report only that the nodes share a host."""
+def test_healthy_sentinels_get_only_findings_about_the_shared_host(shop: Shop) -> None:
     prefixes = ("replication", "primary-", "quorum", "sentinels", "failover", "no-", "backlog", "colocated")
     (primary, _), sentinels = shop
     until(lambda: sentinels[0].client().sentinel_slaves("shop"), seconds=30)
@@ -247,7 +246,7 @@ def test_healthy_sentinels(shop: Shop) -> None:
     assert rules == {"sentinels-too-few", "colocated-replica"}, diagnosis.summary
 
 
-@one_shop
+@shop_of_one_engine
 def test_quorum_too_low_and_too_high(shop: Shop) -> None:
     _, sentinels = shop
     for quorum, rule in ((1, "quorum-too-low"), (3, "quorum-too-high")):
@@ -261,8 +260,8 @@ def test_quorum_too_low_and_too_high(shop: Shop) -> None:
         assert not doctor(sentinels[0]).of(rule)
 
 
-@one_shop
-def test_sentinels_too_few(shop: Shop) -> None:
+@shop_of_one_engine
+def test_two_of_three_sentinels_on_one_host_are_reported(shop: Shop) -> None:
     (primary, replica), sentinels = shop
     placement = {s.port: (f"host-{i}", "") for i, s in enumerate(sentinels)}
     placement |= {primary.port: ("host-0", ""), replica.port: ("host-1", "")}
@@ -290,22 +289,22 @@ def test_two_sentinels_are_too_few(any_binary: Binary, tmp_path: Path) -> None:
             assert "sentinels-too-few" not in {f.rule for f in findings_on_hosts(all_sentinels, placement)}
 
 
-def test_sentinels_disagree(shop: Shop, tmp_path: Path) -> None:
+def test_sentinels_disagree_on_quorum_and_password(shop: Shop, tmp_path: Path) -> None:
     _, sentinels = shop
     assert not doctor(sentinels[0]).of("sentinels-disagree")
     sentinels[2].client().execute_command("SENTINEL", "SET", "shop", "quorum", 3)
-    sentinels[1].client().execute_command("SENTINEL", "SET", "shop", "auth-pass", STRONG)
+    sentinels[1].client().execute_command("SENTINEL", "SET", "shop", "auth-pass", STRONG_PASSWORD)
     diagnosis = doctor(sentinels[0])
     finding = diagnosis.only("sentinels-disagree")
     assert finding.severity == "error"
     assert f"3 by 127.0.0.1:{sentinels[2].port} (SENTINEL MASTER)" in finding.evidence
     assert f"for 127.0.0.1:{sentinels[1].port}" in finding.evidence.split("auth-pass differs")[1]
     assert "none for 127.0.0.1:" in finding.evidence
-    assert STRONG not in diagnosis.summary
+    assert STRONG_PASSWORD not in diagnosis.summary
     assert f"-p {sentinels[2].port} SENTINEL SET shop quorum 2" in finding.fix
     sentinel_set(sentinels, "quorum", 2)
     assert "quorum" not in doctor(sentinels[0]).only("sentinels-disagree").evidence
-    sentinel_set(sentinels, "auth-pass", STRONG)
+    sentinel_set(sentinels, "auth-pass", STRONG_PASSWORD)
     assert not doctor(sentinels[0]).of("sentinels-disagree")
     sentinel_set(sentinels, "auth-pass", "")
 
@@ -329,7 +328,7 @@ def test_sentinels_disagree_on_the_primary(any_binary: Binary, tmp_path: Path) -
         assert not doctor(first, second).of("sentinels-disagree")
 
 
-def test_quorum_unreachable(any_binary: Binary, tmp_path: Path) -> None:
+def test_quorum_is_unreachable_if_two_sentinels_are_frozen(any_binary: Binary, tmp_path: Path) -> None:
     with (
         running(any_binary, tmp_path / "p") as primary,
         three_sentinels(any_binary, tmp_path, primary, down_after=500) as (first, *others),
@@ -349,7 +348,7 @@ def test_quorum_unreachable(any_binary: Binary, tmp_path: Path) -> None:
         until(lambda: not doctor(first).of("quorum-unreachable"))
 
 
-def test_sentinel_epoch(binary: Binary, tmp_path: Path) -> None:
+def test_sentinel_epoch_at_its_maximum_is_reported(binary: Binary, tmp_path: Path) -> None:
     epoch = 2**64 - 1
     with running(binary, tmp_path / "p") as primary:
         with one_sentinel(binary, tmp_path, primary) as sentinel:
@@ -361,11 +360,11 @@ def test_sentinel_epoch(binary: Binary, tmp_path: Path) -> None:
             assert not doctor(sentinel).of("sentinel-epoch")
 
 
-def test_replication_auth_of_sentinels(shop: Shop) -> None:
+def test_sentinels_that_cannot_log_in_are_reported(shop: Shop) -> None:
     (primary, replica), sentinels = shop
-    replica.client().config_set("masterauth", STRONG)
-    primary.client().config_set("requirepass", STRONG)
-    admin = primary.client(password=STRONG)
+    replica.client().config_set("masterauth", STRONG_PASSWORD)
+    primary.client().config_set("requirepass", STRONG_PASSWORD)
+    admin = primary.client(password=STRONG_PASSWORD)
     try:
         for kind in ("normal", "pubsub"):
             admin.execute_command("CLIENT", "KILL", "TYPE", kind)
@@ -373,21 +372,21 @@ def test_replication_auth_of_sentinels(shop: Shop) -> None:
         assert finding.severity == "error"
         assert f"cannot log in to 127.0.0.1:{primary.port}" in finding.evidence
         assert "last-ok-ping-reply of SENTINEL MASTER shop" in finding.evidence
-        sentinel_set(sentinels, "auth-pass", STRONG)
+        sentinel_set(sentinels, "auth-pass", STRONG_PASSWORD)
         until(lambda: not sentinel_auth_findings(sentinels), seconds=20)
     finally:
-        primary.client(password=STRONG).config_set("requirepass", "")
+        primary.client(password=STRONG_PASSWORD).config_set("requirepass", "")
         sentinel_set(sentinels, "auth-pass", "")
         replica.client().config_set("masterauth", "")
 
 
 def sentinel_auth_findings(sentinels: tuple[Server, ...]) -> list[Finding]:
-    findings = doctor(sentinels[0], password=STRONG).of("replication-auth")
+    findings = doctor(sentinels[0], password=STRONG_PASSWORD).of("replication-auth")
     return [f for f in findings if "these Sentinels" in f.evidence]
 
 
-@one_shop
-def test_failover_too_soon_and_too_late(shop: Shop) -> None:
+@shop_of_one_engine
+def test_too_short_and_too_long_down_after_are_reported(shop: Shop) -> None:
     _, sentinels = shop
     for value, rule in ((999, "failover-hair-trigger"), (10_001, "failover-slow")):
         sentinel_set(sentinels, "down-after-milliseconds", value)
@@ -399,8 +398,8 @@ def test_failover_too_soon_and_too_late(shop: Shop) -> None:
         assert not doctor(sentinels[0]).of(rule)
 
 
-@one_shop
-def test_failover_timeout_shorter_than_a_stall(shop: Shop) -> None:
+@shop_of_one_engine
+def test_down_after_shorter_than_a_recorded_stall_is_reported(shop: Shop) -> None:
     (primary, _), sentinels = shop
     stall(primary, 1100)
     sentinel_set(sentinels, "down-after-milliseconds", 1000)
@@ -427,7 +426,7 @@ def stall(server: Server, milliseconds: int) -> None:
 
 @pytest.fixture(scope="module", params=available(), ids=str)
 def cluster(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Fleet]:
-    """Three primaries and a replica of the first, on one machine. Each test leaves it as it was."""
+    """Three primaries and a replica of the first, on one machine. Each test undoes its changes."""
     with fleet(request.param, tmp_path_factory.mktemp("cluster"), timeout=5000) as cluster:
         yield cluster
 
@@ -437,8 +436,8 @@ def config_set(servers: tuple[Server, ...], name: str, value: object) -> None:
         server.client().config_set(name, value)
 
 
-@one_cluster
-def test_cluster_without_replicas(cluster: Fleet) -> None:
+@cluster_of_one_engine
+def test_cluster_primaries_without_replicas_are_reported(cluster: Fleet) -> None:
     _, b, c = cluster.primaries
     finding = doctor(b).only("no-replica")
     assert set(finding.subject.split(", ")) == {f"127.0.0.1:{s.port}" for s in (b, c)}
@@ -464,7 +463,7 @@ def test_no_eligible_replica_in_a_cluster(cluster: Fleet) -> None:
     until(lambda: not doctor(replica).of("no-eligible-replica"))
 
 
-@one_cluster
+@cluster_of_one_engine
 def test_cluster_timeout_too_short_and_too_long(cluster: Fleet) -> None:
     for value, rule in ((15_000, "failover-slow"), (499, "failover-hair-trigger")):
         config_set(cluster.all, "cluster-node-timeout", value)
@@ -482,8 +481,8 @@ def test_cluster_timeout_too_short_and_too_long(cluster: Fleet) -> None:
     assert not doctor(cluster.replica).of("failover-hair-trigger")
 
 
-@one_cluster
-def test_full_coverage(cluster: Fleet) -> None:
+@cluster_of_one_engine
+def test_cluster_require_full_coverage_is_reported_as_info(cluster: Fleet) -> None:
     finding = doctor(cluster.replica).only("full-coverage")
     assert finding.severity == "info"
     assert finding.evidence == "cluster-require-full-coverage yes (CONFIG GET)"
@@ -492,8 +491,8 @@ def test_full_coverage(cluster: Fleet) -> None:
     config_set(cluster.all, "cluster-require-full-coverage", "yes")
 
 
-@one_cluster
-def test_colocated_replica(cluster: Fleet) -> None:
+@cluster_of_one_engine
+def test_replica_in_the_host_or_zone_of_its_primary_is_reported(cluster: Fleet) -> None:
     """The replica is on its primary's host, then in its zone, and finally replicates from another primary."""
     (a, b, c), replica = cluster.primaries, cluster.replica
     placement = {a.port: ("h1", "z1"), b.port: ("h2", "z2"), c.port: ("h3", "z3"), replica.port: ("h1", "z1")}
@@ -514,9 +513,9 @@ def test_colocated_replica(cluster: Fleet) -> None:
     cluster.settled()
 
 
-@one_cluster
-def test_host_and_zone_majority(cluster: Fleet) -> None:
-    """Two of three primaries share a host or zone, until the remote replica is promoted."""
+@cluster_of_one_engine
+def test_most_primaries_in_one_host_or_zone_are_reported(cluster: Fleet) -> None:
+    """Two of three primaries share a host or zone, until the replica in another zone is promoted."""
     (a, b, c), replica = cluster.primaries, cluster.replica
     placement = {a.port: ("h1", "z1"), b.port: ("h1", "z1"), c.port: ("h2", "z2"), replica.port: ("h3", "z3")}
     by_rule = {f.rule: f for f in findings_on_hosts((a,), placement)}
@@ -552,7 +551,7 @@ def promote(server: Server) -> None:
 
 
 @pytest.mark.report("https://github.com/redis/redis/issues/203")
-def test_cannot_load(tmp_path: Path) -> None:
+def test_older_replica_that_cannot_load_the_snapshot_is_reported(tmp_path: Path) -> None:
     """The primary was upgraded first."""
     engines = sorted(available(), key=lambda b: b.engine.rdb_version)
     old, new = engines[0], engines[-1]
@@ -574,15 +573,15 @@ def test_cannot_load(tmp_path: Path) -> None:
 
 
 @pytest.mark.report("https://github.com/bitnami/bitnami-docker-redis-sentinel/issues/24")
-def test_a_password_only_on_the_primary(any_binary: Binary, tmp_path: Path) -> None:
+def test_password_set_only_on_the_primary_is_reported(any_binary: Binary, tmp_path: Path) -> None:
     """The check starts at the replica, without any password."""
     with replicated(any_binary, tmp_path) as (primary, replica):
-        primary.client().config_set("requirepass", STRONG)
-        primary.client(password=STRONG).execute_command("CLIENT", "KILL", "TYPE", "replica")
+        primary.client().config_set("requirepass", STRONG_PASSWORD)
+        primary.client(password=STRONG_PASSWORD).execute_command("CLIENT", "KILL", "TYPE", "replica")
         until(lambda: replica.client().info("replication")["master_link_status"] == "down")
         diagnosis = doctor(replica)
         assert diagnosis.findings[0].rule == "replication-auth"
         assert "it asks for a password (NOAUTH); the link is down" in diagnosis.findings[0].evidence
-        run_fix(diagnosis.findings[0], auth=STRONG)
+        run_fix(diagnosis.findings[0], auth=STRONG_PASSWORD)
         wait_for_link(replica)
         assert not doctor(replica).of("replication-auth")

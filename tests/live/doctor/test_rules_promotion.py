@@ -17,7 +17,7 @@ from tests.live.servers import Binary, available, running, until
 
 pytestmark = pytest.mark.live
 
-NO_CONFIG = "user default on nopass ~* &* +@all -config\n"
+ACL_WITHOUT_CONFIG = "user default on nopass ~* &* +@all -config\n"
 
 
 @pytest.fixture
@@ -35,10 +35,10 @@ def binary() -> Binary:
             "has no command CONFIG",
             marks=pytest.mark.report("https://github.com/redis/redis/issues/2733"),
         ),
-        (NO_CONFIG, "refuses config|rewrite to default, the user of the Sentinels"),
+        (ACL_WITHOUT_CONFIG, "refuses config|rewrite to default, the user of the Sentinels"),
     ],
 )
-def test_a_replica_that_sentinels_cannot_promote(
+def test_fix_promotes_a_replica_that_sentinels_cannot_promote(
     binary: Binary, tmp_path: Path, config: str, cause: str
 ) -> None:
     with (
@@ -59,7 +59,7 @@ def test_a_replica_that_sentinels_cannot_promote(
 
 
 @pytest.mark.report("https://github.com/redis/redis/issues/5677")
-def test_sentinels_that_started_after_the_primary_was_lost(binary: Binary, tmp_path: Path) -> None:
+def test_fix_promotes_if_sentinels_started_after_the_outage(binary: Binary, tmp_path: Path) -> None:
     with replicated(binary, tmp_path) as (primary, replica):
         kill(primary)
         time.sleep(2.1)  # the replica's link must be down for longer than ten times down-after-milliseconds
@@ -72,7 +72,7 @@ def test_sentinels_that_started_after_the_primary_was_lost(binary: Binary, tmp_p
 
 
 @pytest.mark.report("https://github.com/redis/redis/issues/10328")
-def test_renamed_command_that_is_configured_in_the_sentinels(binary: Binary, tmp_path: Path) -> None:
+def test_fix_tells_the_sentinels_about_a_renamed_config_command(binary: Binary, tmp_path: Path) -> None:
     config = "rename-command CONFIG secret-config\n"
     with (
         replicated(binary, tmp_path, primary=config, replicas=(config,)) as (primary, replica),
@@ -89,7 +89,7 @@ def test_renamed_command_that_is_configured_in_the_sentinels(binary: Binary, tmp
 
 
 @pytest.mark.report("https://github.com/redis/redis/issues/5742")
-def test_sentinels_with_a_copied_file(binary: Binary, tmp_path: Path) -> None:
+def test_sentinels_with_a_copied_config_file_cannot_reach_quorum(binary: Binary, tmp_path: Path) -> None:
     """The Sentinels have the same ID, so they never discover each other."""
     with replicated(binary, tmp_path) as (primary, _), ExitStack() as stack:
         config = f"sentinel monitor shop 127.0.0.1 {primary.port} 2\n"
@@ -107,7 +107,7 @@ def test_sentinels_with_a_copied_file(binary: Binary, tmp_path: Path) -> None:
 
 
 @pytest.mark.report("https://github.com/redis/redis/issues/3914")
-def test_a_replica_that_its_cluster_does_not_promote(binary: Binary, tmp_path: Path) -> None:
+def test_fix_promotes_a_cluster_replica_that_has_failover_disabled(binary: Binary, tmp_path: Path) -> None:
     with fleet(binary, tmp_path) as cluster:
         cluster.replica.client().config_set("cluster-replica-no-failover", "yes")
         kill(cluster.primaries[0])

@@ -73,10 +73,10 @@ def test_sentinel_failover_is_reported(binary: Binary, receiver: Receiver, tmp_p
 def test_next_watch_sends_undelivered_messages(binary: Binary, receiver: Receiver, tmp_path: Path) -> None:
     run, log = Redkeep(tmp_path, environment={"HOME": str(tmp_path)}), tmp_path / "watch.log"
 
-    def watch_until(condition: Callable[[], object], url: str) -> None:
+    def watch_until(condition: Callable[[], object], alert_url: str) -> None:
         argv, variables = (
             run.argv("watch", f"127.0.0.1:{primary.port}"),
-            run.variables({"REDKEEP_ALERTS": url}),
+            run.variables({"REDKEEP_ALERTS": alert_url}),
         )
         with (
             log.open("w") as output,
@@ -87,7 +87,7 @@ def test_next_watch_sends_undelivered_messages(binary: Binary, receiver: Receive
             finally:
                 watch.terminate()
 
-    def delivered() -> int:
+    def delivered_count() -> int:
         (incident,) = run("history", f"127.0.0.1:{primary.port}", "--json").ok().json["events"]
         return sum(incident["messages"].values())
 
@@ -95,13 +95,13 @@ def test_next_watch_sends_undelivered_messages(binary: Binary, receiver: Receive
         for count, maxmemory in enumerate("10", 1):
             primary.client().config_set("maxmemory", maxmemory)
             watch_until(lambda: "not delivered" in log.read_text(), "json://127.0.0.1:1")
-            watch_until(lambda: delivered() == count, receiver.url)  # noqa: B023
+            watch_until(lambda: delivered_count() == count, receiver.url)  # noqa: B023
     first, second = receiver.titles
     assert "takes no writes" in first
     assert "recovered" in second
 
 
-def test_probe_key_of_another_type_neither_fakes_nor_hides_an_outage(binary: Binary, tmp_path: Path) -> None:
+def test_probe_key_of_another_type_does_not_change_the_result(binary: Binary, tmp_path: Path) -> None:
     run = Redkeep(tmp_path, environment={"HOME": str(tmp_path)})
     with replicated(binary, tmp_path) as (primary, *_):
         primary.client().lpush("redkeep:probe", "x")
@@ -111,7 +111,7 @@ def test_probe_key_of_another_type_neither_fakes_nor_hides_an_outage(binary: Bin
 
 
 @pytest.mark.parametrize("binary", available(), ids=str)
-def test_full_shard_of_a_cluster_is_reported(binary: Binary, tmp_path: Path) -> None:
+def test_cluster_shard_with_full_memory_is_reported(binary: Binary, tmp_path: Path) -> None:
     run = Redkeep(tmp_path, environment={"HOME": str(tmp_path)})
     with clustered(binary, tmp_path) as (first, second):
         assert run("watch", f"127.0.0.1:{first.port}", "--once").ok().stdout == "All 2 shards take writes.\n"

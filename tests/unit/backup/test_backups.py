@@ -1,4 +1,4 @@
-"""Building the list of backups from the receipts in the store."""
+"""Building the list of backups from receipts: the small files in the store that describe each snapshot."""
 
 from __future__ import annotations
 
@@ -49,7 +49,7 @@ def test_default_backup_is_not_empty_not_made_by_a_restore_and_not_from_the_futu
     assert [b.id for b in listed if b.can_be_default] == ["20261222-100000"]
 
 
-def test_invalid_files_in_the_store_hide_no_backup() -> None:
+def test_invalid_files_in_the_store_do_not_hide_valid_backups() -> None:
     invalid = [
         {},
         {"id": "20261222-110000", "name": "a11-7000"},

@@ -20,8 +20,8 @@ from redkeep.planning.reshard import SlotMove
 MIB = 1024**2
 
 
-def changed(before: Mapping[str, Any], after: Mapping[str, Any], data: int) -> tuple[Desired, Observed]:
-    """Returns a deployment with the given bytes of data per primary, and a changed deployment file."""
+def after_edit(before: Mapping[str, Any], after: Mapping[str, Any], data: int) -> tuple[Desired, Observed]:
+    """Deploys ``before`` with ``data`` bytes on each server, then changes the deployment file to ``after``."""
     common: dict[str, Any] = {"hosts": ("local",), "accept_risk": True}
     old_setup, new_setup = (Setup.of(Spec.model_validate(common | dict(keys))) for keys in (before, after))
     world = with_new_nodes(new_setup, apply_all(old_setup, bare(old_setup)))
@@ -43,7 +43,7 @@ CLUSTER = {"mode": "cluster", "replicas": 0, "maxmemory": 64 * MIB}
 
 
 def test_data_does_not_fit_into_fewer_shards() -> None:
-    desired, observed = changed(CLUSTER | {"shards": 4}, CLUSTER | {"shards": 3}, 55 * MIB)
+    desired, observed = after_edit(CLUSTER | {"shards": 4}, CLUSTER | {"shards": 3}, 55 * MIB)
     overflows = memory_overflows(desired, observed)
     assert len(overflows) == 3
     assert all(t.used == 56 * MIB and t.incoming > 18 * MIB for t in overflows)
@@ -54,7 +54,7 @@ def test_data_does_not_fit_into_fewer_shards() -> None:
 
 def test_eviction_needs_confirmation() -> None:
     cache = CLUSTER | {"eviction": "allkeys-lru"}
-    desired, observed = changed(cache | {"shards": 4}, cache | {"shards": 3}, 55 * MIB)
+    desired, observed = after_edit(cache | {"shards": 4}, cache | {"shards": 3}, 55 * MIB)
     overflows = memory_overflows(desired, observed)
     check_keys_fit(overflows, where="", instead="")
     assert "would be evicted (allkeys-lru)" in str(eviction_risk(overflows))
@@ -72,26 +72,26 @@ def test_eviction_needs_confirmation() -> None:
     ids=["small data", "raised at the same time", "no limit", "more shards", "full, and nothing changes"],
 )
 def test_changes_that_fit_into_memory(before: Mapping[str, Any], after: Mapping[str, Any], data: int) -> None:
-    assert memory_overflows(*changed(before, after, data)) == ()
+    assert memory_overflows(*after_edit(before, after, data)) == ()
 
 
 def test_maxmemory_below_the_used_memory_overflows() -> None:
     standalone = {"mode": "standalone", "replicas": 1}
-    desired, observed = changed(standalone, standalone | {"maxmemory": 32 * MIB}, 40 * MIB)
+    desired, observed = after_edit(standalone, standalone | {"maxmemory": 32 * MIB}, 40 * MIB)
     (overflow,) = memory_overflows(desired, observed)
     assert (overflow.used, overflow.incoming, overflow.limit) == (41 * MIB, 0, 32 * MIB)
 
 
 def test_more_shards_with_a_lower_maxmemory_overflow() -> None:
     """The lower limit applies before any slot has moved."""
-    desired, observed = changed(
+    desired, observed = after_edit(
         CLUSTER | {"shards": 3}, CLUSTER | {"shards": 6, "maxmemory": 40 * MIB}, 55 * MIB
     )
     assert len(memory_overflows(desired, observed)) == 3
 
 
 def test_requested_move_that_does_not_fit_overflows_its_target() -> None:
-    desired, observed = changed(CLUSTER | {"shards": 3}, CLUSTER | {"shards": 3}, 40 * MIB)
+    desired, observed = after_edit(CLUSTER | {"shards": 3}, CLUSTER | {"shards": 3}, 40 * MIB)
     source, target = (n.name for n in desired.servers[:2])
     move = SlotMove(source, target, to_ranges(range(1000)))
     assert memory_overflows(desired, observed, [(move, 1000, 5 * MIB)]) == ()

@@ -1,4 +1,4 @@
-"""Which deployment owns a folder, and which changes of the deployment file are refused up front."""
+"""Which deployment owns a folder, and which changes of the deployment file are refused before any step runs."""
 
 from __future__ import annotations
 
@@ -36,18 +36,18 @@ def spec_of(**keys: Any) -> Spec:
 
 
 SETUP = Setup.of(spec_of())
-UP = apply_all(SETUP, bare(SETUP))
+DEPLOYED = apply_all(SETUP, bare(SETUP))
 IDENTITY = Identity.of(SETUP.spec, Membership(SETUP.placement), "d-1")
 
 
 def observation(**changes: Any) -> Observed:
     """Returns an observation of deployed hosts, with ``changes`` applied to the first host."""
-    observed = observe(SETUP, UP)
+    observed = observe(SETUP, DEPLOYED)
     hosts: dict[str, HostFacts | Unreachable] = {}
     for name, facts in observed.hosts.items():
         assert isinstance(facts, HostFacts)
         folders = frozenset(
-            n.folder.rsplit("/", 1)[-1] for n in (d.paths for d in desired_of(SETUP, UP).on(name))
+            n.folder.rsplit("/", 1)[-1] for n in (d.paths for d in desired_of(SETUP, DEPLOYED).on(name))
         )
         hosts[name] = replace(facts, started_folders=folders, **(changes if name == "h1" else {}))
     return replace(observed, hosts=hosts)
@@ -68,10 +68,10 @@ def test_identity_is_parsed_from_its_own_text() -> None:
     assert "\n" not in IDENTITY.text()
 
 
-def test_users_have_names_that_linux_accepts() -> None:
-    long = [service_user("a" * 24 + last) for last in ("", "b", "c")]
-    assert len(set(long)) == 3
-    assert {len(user) for user in long} == {32}
+def test_service_user_names_are_unique_and_at_most_32_characters() -> None:
+    names = [service_user("a" * 24 + last) for last in ("", "b", "c")]
+    assert len(set(names)) == 3
+    assert {len(user) for user in names} == {32}
 
 
 @given(st.one_of(st.text(), st.sampled_from(["{}", "[]", "null", "7", '{"id": 1}', '{"nodes": []}'])))
@@ -111,7 +111,7 @@ def test_changes_of_mode_and_port_are_refused(keys: dict[str, Any], expected: st
         {"hosts": HOSTS},
     ],
 )
-def test_other_changes_are_accepted(keys: dict[str, Any]) -> None:
+def test_changes_that_keep_mode_and_port_are_accepted(keys: dict[str, Any]) -> None:
     check(spec_of(**keys), observation())
 
 
@@ -122,7 +122,7 @@ def test_tls_cannot_be_enabled_on_a_running_deployment() -> None:
     assert "tls: false" in raised.value.next
 
 
-def test_before_the_first_start_the_file_may_change() -> None:
+def test_deployment_file_may_change_before_the_first_start() -> None:
     observed = observation()
     never_started = {
         n: replace(f, started_folders=frozenset())
@@ -139,7 +139,7 @@ def test_folder_of_another_deployment_is_refused() -> None:
 
 
 def test_data_that_redkeep_did_not_write_is_refused() -> None:
-    paths = desired_of(SETUP, UP).on("h1")[0].paths
+    paths = desired_of(SETUP, DEPLOYED).on("h1")[0].paths
     for changes, reason in (
         ({"unknown_files": (f"{paths.data}/dump.rdb",)}, "did not create"),
         # The services of this host still run.
@@ -151,9 +151,9 @@ def test_data_that_redkeep_did_not_write_is_refused() -> None:
         assert paths.data in raised.value.where
 
 
-def test_servers_without_a_record_are_accepted_if_the_password_works() -> None:
-    """``redkeep release`` deletes the record."""
-    paths = desired_of(SETUP, UP).on("h1")[0].paths
+def test_servers_without_a_stored_identity_are_accepted_if_the_password_works() -> None:
+    """``redkeep release`` deletes the identity from the hosts."""
+    paths = desired_of(SETUP, DEPLOYED).on("h1")[0].paths
     check(SETUP.spec, observation(identity="", existing_paths=frozenset({paths.own_config})))
 
 
@@ -182,7 +182,7 @@ def test_each_of_three_hosts_can_be_replaced(gone: int) -> None:
         assert placement_risk(spec, plan_membership(spec, StoredMembership(places)).placement) is None
 
 
-def test_an_address_that_no_server_announces_may_move() -> None:
+def test_change_of_an_unannounced_address_does_not_change_the_identity() -> None:
     """Regression: keepalived moved a public address to another host, and status reported degraded."""
 
     def with_public(address: str, announce: str) -> Identity:
@@ -221,7 +221,7 @@ def test_removed_host_may_connect_from_an_address_that_is_not_in_the_file() -> N
     assert before.as_successor_of([before], ["h2"]).retired == {"h2": ["10.0.0.2"]}
 
 
-def test_a_removed_host_that_is_in_the_file_under_another_name_is_in_use() -> None:
+def test_servers_of_a_renamed_host_are_not_treated_as_old() -> None:
     old = replace(IDENTITY, hosts={"h1": {"entry": {}}}, serial=1)
     newest = replace(old, retired={"h9": []}, serial=2)
     base = observation().hosts["h1"]
@@ -234,7 +234,7 @@ def test_a_removed_host_that_is_in_the_file_under_another_name_is_in_use() -> No
 
 
 def test_one_host_cannot_remove_the_others() -> None:
-    """Regression: an intruder on h1 raised the serial, and `apply --yes` stopped all other servers."""
+    """Regression: an intruder on h1 raised the identity's serial number, and `apply --yes` stopped all other servers."""
     entries: dict[str, dict[str, Any]] = {f"h{i}": {"entry": {}} for i in (1, 2, 3)}
     member = replace(IDENTITY, hosts=entries, serial=4)
     forged = replace(IDENTITY, hosts={"h1": {"entry": {}}}, retired={"h2": [], "h3": []}, serial=10**6)

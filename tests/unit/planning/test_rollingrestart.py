@@ -68,7 +68,7 @@ def test_sentinels_restart_after_the_servers() -> None:
         ({"mode": "cluster", "shards": 3, "replicas": 0}, "it has no replica"),
     ],
 )
-def test_primary_without_a_replica_restarts_in_place(keys: dict[str, Any], reason: str) -> None:
+def test_primary_restarts_in_place_if_no_switchover_is_possible(keys: dict[str, Any], reason: str) -> None:
     setup = setup_of(**keys)
     world = apply_all(setup, bare(setup))
     desired = desired_of(setup, world)
@@ -79,7 +79,7 @@ def test_primary_without_a_replica_restarts_in_place(keys: dict[str, Any], reaso
     assert reason in steps[-1].why
 
 
-def test_requested_restart_is_done_once_the_process_is_new() -> None:
+def test_requested_restart_is_not_repeated_after_the_run_id_changed() -> None:
     setup = setup_of(mode="sentinel", replicas=1, sentinels=3)
     world = apply_all(setup, bare(setup))
     desired = desired_of(setup, world)
@@ -149,8 +149,8 @@ def test_restart_is_suggested_after_a_package_upgrade() -> None:
         == {}
     )
     desired = desired_of(setup, world)
-    kept = replace(desired, hosts={"h1": replace(desired.hosts["h1"], engine=REDIS_74)})
-    (suggestion,) = suggested_restarts(kept, observed)
+    with_newer_package = replace(desired, hosts={"h1": replace(desired.hosts["h1"], engine=REDIS_74)})
+    (suggestion,) = suggested_restarts(with_newer_package, observed)
     assert "redis 7.0.15 runs, and redis 7.4.1 is installed: h1:6379" in suggestion
     assert list(suggested_restarts(desired, observed)) == []
 

@@ -7,21 +7,21 @@ import pytest
 from redkeep.model.engine import Engine, EngineRequest, Version
 from redkeep.run.installers.installation import is_requested, version_matches
 
-DEB12 = "5:7.0.15-1~deb12u7"
+DEBIAN_VERSION = "5:7.0.15-1~deb12u7"
 
 
 @pytest.mark.parametrize(
     ("pin", "package_version", "expected"),
     [
-        ("7", DEB12, True),
-        ("7.0", DEB12, True),
-        ("7.0.15", DEB12, True),
-        ("7.0.1", DEB12, False),
-        ("5:7.0.15", DEB12, True),
-        (DEB12, DEB12, True),
-        ("7.0.15-1~deb12u7", DEB12, True),
+        ("7", DEBIAN_VERSION, True),
+        ("7.0", DEBIAN_VERSION, True),
+        ("7.0.15", DEBIAN_VERSION, True),
+        ("7.0.1", DEBIAN_VERSION, False),
+        ("5:7.0.15", DEBIAN_VERSION, True),
+        (DEBIAN_VERSION, DEBIAN_VERSION, True),
+        ("7.0.15-1~deb12u7", DEBIAN_VERSION, True),
         # a security release is available in addition to the pinned one
-        (DEB12, "5:7.0.15-1~deb12u10", False),
+        (DEBIAN_VERSION, "5:7.0.15-1~deb12u10", False),
         ("7.2.4-1.el9", "7.2.4-2.el9", False),
         # versions of sources that the distribution repackaged
         ("8.1", "8.1.1+dfsg1-3+deb13u1", True),
@@ -38,8 +38,8 @@ def test_pin_matches_a_package_version(pin: str, package_version: str, expected:
 @pytest.mark.parametrize(
     ("pin", "version", "expected"),
     [
-        (DEB12, Version(7, 0, 15), True),
-        (DEB12, Version(7, 0, 14), False),
+        (DEBIAN_VERSION, Version(7, 0, 15), True),
+        (DEBIAN_VERSION, Version(7, 0, 14), False),
         ("8.1.1+dfsg1-3+deb13u1", Version(8, 1, 1), True),
         ("8.1.1+dfsg1", Version(8, 1, 1), True),
         ("8.1", Version(8, 1, 1), True),

@@ -1,4 +1,4 @@
-"""``redkeep size``: which layouts are enough, and which limit comes first."""
+"""``redkeep size``: which layouts (type and number of hosts) meet a demand, and which limit they reach first."""
 
 from __future__ import annotations
 
@@ -20,23 +20,23 @@ def demand(gib: float, *, reads: float = 8000, writes: float = 2000, size: float
     return Demand(keys, MemoryModel(0, gib * GIB / keys, 0), NO_MEMORY, reads, writes, size)
 
 
-def server_type(name: str, memory: float, price: float | None = None) -> HostType:
+def host_type(name: str, memory: float, price: float | None = None) -> HostType:
     return HostType("a", name, 2, int(memory * GIB), 300_000, 1.5, "CNY", price)
 
 
-def test_cheapest_first_where_prices_are_known() -> None:
+def test_layouts_with_known_prices_are_sorted_cheapest_first() -> None:
     types = [
-        server_type("large", 16, 90),
-        server_type("fast", 8, 70),
-        server_type("plain", 8, 50),
-        server_type("unknown", 8),
+        host_type("large", 16, 90),
+        host_type("fast", 8, 70),
+        host_type("plain", 8, 50),
+        host_type("unknown", 8),
     ]
     options = layouts(demand(3), types, "standalone")
     assert [o.type.name for o in options] == ["plain", "fast", "large"]
     assert options[0].price == 50
 
 
-def test_measured_type_uses_its_measurements(tmp_path: Path) -> None:
+def test_measured_throughput_of_a_host_type_is_used(tmp_path: Path) -> None:
     file = tmp_path / "types.csv"
     file.write_text("provider,type,operations_per_second\ntencent,S5.MEDIUM8,50000\n")
     measured = next(t for t in catalogue([file]) if t.name == "S5.MEDIUM8")
@@ -45,7 +45,7 @@ def test_measured_type_uses_its_measurements(tmp_path: Path) -> None:
 
 
 def test_maxmemory_leaves_a_quarter_of_the_host_free() -> None:
-    (layout,) = layouts(demand(1, writes=0), [server_type("s", 8)], "standalone")
+    (layout,) = layouts(demand(1, writes=0), [host_type("s", 8)], "standalone")
     assert layout.maxmemory == int(8 * 1024 * 0.95 * 0.75) << 20
     assert dict(layout.limits)["memory"] == pytest.approx(8 * 0.95 * 0.75 * 0.9, rel=0.001)
 
@@ -53,14 +53,14 @@ def test_maxmemory_leaves_a_quarter_of_the_host_free() -> None:
 def test_many_writes_leave_less_room_for_data() -> None:
     """While a snapshot is written, nearly every page is copied: the data needs its memory twice."""
     (calm,), (busy,) = (
-        layouts(demand(1, writes=w), [server_type("s", 8)], "standalone") for w in (100, 60_000)
+        layouts(demand(1, writes=w), [host_type("s", 8)], "standalone") for w in (100, 60_000)
     )
     assert busy.memory["copy-on-write in a save"] == pytest.approx(busy.memory["data"], rel=0.01)
     assert busy.maxmemory < 0.75 * calm.maxmemory
 
 
-def test_a_cluster_gets_as_many_servers_as_the_data_needs() -> None:
-    (layout,) = layouts(demand(20), [server_type("s", 8)], "cluster")
+def test_a_cluster_gets_as_many_hosts_as_the_data_needs() -> None:
+    (layout,) = layouts(demand(20), [host_type("s", 8)], "cluster")
     assert layout.fits
     assert layout.hosts * 8 > 2 * 20 / 0.75  # each key twice, and a quarter of each host stays free
     assert layout.data == pytest.approx(20 * GIB / layout.hosts, rel=0.001)
@@ -68,31 +68,31 @@ def test_a_cluster_gets_as_many_servers_as_the_data_needs() -> None:
 
 def test_a_cluster_does_not_help_with_one_giant_key() -> None:
     giant = Demand(1, MemoryModel(0, 20 * GIB, 0), NO_MEMORY, 8000, 2000, 200)
-    (layout,) = layouts(giant, [server_type("s", 8)], "cluster")[:1]
+    (layout,) = layouts(giant, [host_type("s", 8)], "cluster")[:1]
     assert not layout.fits
     assert layout.data == 20 * GIB
 
 
 def test_the_cpu_core_is_named_where_it_is_the_first_limit() -> None:
-    (layout,) = layouts(demand(1, reads=58_000, writes=2000), [server_type("s", 32)], "standalone")
+    (layout,) = layouts(demand(1, reads=58_000, writes=2000), [host_type("s", 32)], "standalone")
     first, headroom = layout.limits[0]
     assert first == "CPU core"
     assert headroom == pytest.approx(80 / 60)
 
 
 def test_large_values_reach_the_bandwidth_first() -> None:
-    (layout,) = layouts(demand(1, reads=10_000, writes=0, size=10_000), [server_type("s", 32)], "standalone")
+    (layout,) = layouts(demand(1, reads=10_000, writes=0, size=10_000), [host_type("s", 32)], "standalone")
     assert layout.limits[0][0] == "bandwidth"
     assert layout.limits[0][1] == pytest.approx(1.5e9 / (8 * 10_000 * 10_000), rel=0.1)
 
 
-def test_nearest_layout_is_offered_if_none_of_the_mode_fits() -> None:
-    options = layouts(demand(20), [server_type("s", 4), server_type("m", 8)], "sentinel")
+def test_nearest_layout_is_offered_if_none_fits_in_the_requested_mode() -> None:
+    options = layouts(demand(20), [host_type("s", 4), host_type("m", 8)], "sentinel")
     assert (options[0].mode, options[0].type.name, options[0].fits) == ("sentinel", "m", False)
     assert {(o.mode, o.fits) for o in options[1:]} == {("cluster", True)}
 
 
-def test_users_add_prices_and_types(tmp_path: Path) -> None:
+def test_catalogue_file_adds_prices_and_host_types(tmp_path: Path) -> None:
     file = tmp_path / "mine.csv"
     file.write_text(
         "provider,type,vcpu,memory_gib,currency,price_month\ntencent,S5.MEDIUM4,,,CNY,120\nown,box,4,32,,\n"
@@ -104,7 +104,7 @@ def test_users_add_prices_and_types(tmp_path: Path) -> None:
     assert types["tencent", "S5.MEDIUM8"].price is None
 
 
-def test_a_new_type_needs_its_size(tmp_path: Path) -> None:
+def test_new_host_type_without_memory_gib_is_refused(tmp_path: Path) -> None:
     file = tmp_path / "mine.csv"
     file.write_text("provider,type,vcpu\nown,box,4\n")
     with pytest.raises(UsageError, match="memory_gib") as error:
@@ -114,7 +114,7 @@ def test_a_new_type_needs_its_size(tmp_path: Path) -> None:
 
 def test_writes_during_a_full_sync_get_a_buffer() -> None:
     """50 GiB take 537 s to copy; 10,000 writes of 1,050 bytes a second are 5.25 GiB in that time."""
-    (layout,) = layouts(demand(50, writes=10_000, size=1000), [server_type("s", 256)], "sentinel")
+    (layout,) = layouts(demand(50, writes=10_000, size=1000), [host_type("s", 256)], "sentinel")
     assert layout.memory["replication buffers"] == pytest.approx(5.31 * GIB, rel=0.01)
     assert layout.settings == {"client-output-buffer-limit": "replica 10752mb 0 0"}
 
@@ -125,7 +125,7 @@ def test_keys_with_one_hash_tag_stay_in_one_shard() -> None:
 
 
 def test_nearest_layout_is_small_if_the_cpu_core_is_the_limit() -> None:
-    types = [server_type("huge", 256), server_type("s", 4)]
+    types = [host_type("huge", 256), host_type("s", 4)]
     assert layouts(demand(0.1, reads=100_000), types, "sentinel")[0].type.name == "s"
 
 
@@ -145,5 +145,5 @@ def test_invalid_catalogue_rows_are_refused(row: str, tmp_path: Path) -> None:
 
 
 def test_the_load_of_one_key_is_not_spread_over_shards() -> None:
-    ranking = Demand(1, MemoryModel(0, 100 << 20, 0), NO_MEMORY, 150_000, 60_000, 16)
-    assert not any(layout.fits for layout in layouts(ranking, catalogue([])))
+    hot_key = Demand(1, MemoryModel(0, 100 << 20, 0), NO_MEMORY, 150_000, 60_000, 16)
+    assert not any(layout.fits for layout in layouts(hot_key, catalogue([])))
