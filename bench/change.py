@@ -1,7 +1,7 @@
 """Measures acknowledged, lost and failed writes, and the longest pause, while a deployment changes.
 
-Uses the test lab (Debian 12). redis-py writes ``--streams`` streams over all hash slots from the lab's internet, with
-its default retries unless ``--no-retries`` is given. A write has failed if redis-py raises. After each change,
+Uses the test lab (simulated Debian 12 hosts). redis-py sends ``--streams`` streams of writes to all hash slots, over
+public addresses. It retries unless ``--no-retries`` is given. A write has failed if redis-py raises. After each change,
 another client reads back every acknowledged write. Needs root.
 
     python bench/change.py                           a Cluster of 3 shards with a replica each
@@ -32,8 +32,8 @@ from tests.writing import Writing, access_of, application, writing
 from redkeep.meter.load import connect
 
 HOSTS = ("a11", "a12", "a13", "a14", "a15", "a16")
-FIRST, REPLACED = HOSTS[:5], (*HOSTS[:4], HOSTS[5])
-FILE = """mode: cluster
+INITIAL_HOSTS, HOSTS_AFTER_REPLACEMENT = HOSTS[:5], (*HOSTS[:4], HOSTS[5])
+CLUSTER_FILE = """mode: cluster
 engine: {{flavor: {flavor}, source: {source}}}
 clients: public
 tls: false
@@ -43,7 +43,7 @@ replicas: {replicas}
 accept_risk: true
 """
 
-SENTINEL = """mode: sentinel
+SENTINEL_FILE = """mode: sentinel
 engine: {{flavor: {flavor}, source: {source}}}
 clients: public
 tls: false
@@ -59,11 +59,11 @@ Change = Callable[[], None]
 def changes(site: Site, mode: str, flavor: str) -> dict[str, Change]:
     """Returns the changes in the order in which they must run. The upgrade cannot be undone."""
 
-    hosts = FIRST
+    hosts = INITIAL_HOSTS
     size: dict[str, Any] = {"shards": 3, "replicas": 1} if mode == "cluster" else {"replicas": 2}
 
-    def resized(engine: tuple[str, str] = (flavor, "package"), **values: int) -> Change:
-        text = FILE if mode == "cluster" else SENTINEL
+    def apply_with(engine: tuple[str, str] = (flavor, "package"), **values: int) -> Change:
+        text = CLUSTER_FILE if mode == "cluster" else SENTINEL_FILE
         text = text.format(flavor=engine[0], source=engine[1], **values)
 
         def apply() -> None:
@@ -74,13 +74,13 @@ def changes(site: Site, mode: str, flavor: str) -> dict[str, Change]:
 
         return apply
 
-    def replaced() -> None:
+    def replace_host() -> None:
         nonlocal hosts
-        hosts = REPLACED
-        resized(**size)()
+        hosts = HOSTS_AFTER_REPLACEMENT
+        apply_with(**size)()
 
     def command(*arguments: str) -> Change:
-        return lambda: void(site.run(*arguments, "--yes").ok())
+        return lambda: discard(site.run(*arguments, "--yes").ok())
 
     def switchovers() -> None:
         for _ in range(20):
@@ -97,28 +97,28 @@ def changes(site: Site, mode: str, flavor: str) -> dict[str, Change]:
         "switchover": switchovers,
     }
     if flavor == "redis":
-        common["upgrade"] = resized(("valkey", "bundled"), **size)
+        common["upgrade"] = apply_with(("valkey", "bundled"), **size)
     if mode == "sentinel":
         return {
-            "begin": resized(**size),
-            "replica-more": resized(replicas=3),
-            "replica-less": resized(**size),
-            "host-replaced": replaced,
+            "begin": apply_with(**size),
+            "replica-more": apply_with(replicas=3),
+            "replica-less": apply_with(**size),
+            "host-replaced": replace_host,
             **common,
         }
     return {
-        "begin": resized(**size),
-        "3-to-5-shards": resized(shards=5, replicas=1),
-        "5-to-3-shards": resized(**size),
-        "replica-more": resized(shards=3, replicas=2),
-        "replica-less": resized(**size),
-        "host-replaced": replaced,
+        "begin": apply_with(**size),
+        "3-to-5-shards": apply_with(shards=5, replicas=1),
+        "5-to-3-shards": apply_with(**size),
+        "replica-more": apply_with(shards=3, replicas=2),
+        "replica-less": apply_with(**size),
+        "host-replaced": replace_host,
         **common,
     }
 
 
-def void(_: object) -> None:
-    """Discards the return value of a change."""
+def discard(_: object) -> None:
+    """Lets a lambda return ``None``, as ``Change`` requires."""
 
 
 def measure(site: Site, title: str, change: Change, options: argparse.Namespace) -> bool:
@@ -135,7 +135,7 @@ def measure(site: Site, title: str, change: Change, options: argparse.Namespace)
         change()
         seconds = time.monotonic() - begun
     lost = load.lost()
-    rate = load.acknowledged / _span(load)
+    rate = load.acknowledged / _seconds_of_writing(load)
     errors = Counter(text for stream in load.streams for _, text in stream.errors)
     print(
         f"{title:<14} {seconds:6.1f} s  {rate:7,.0f} writes/s  {load.acknowledged:9,} acknowledged  {lost} lost  "
@@ -147,7 +147,7 @@ def measure(site: Site, title: str, change: Change, options: argparse.Namespace)
     return lost == 0
 
 
-def _span(load: Writing) -> float:
+def _seconds_of_writing(load: Writing) -> float:
     times = [t for stream in load.streams for t in (stream.times[0], stream.times[-1])]
     return max(times) - min(times)
 
@@ -158,12 +158,12 @@ def main() -> int:
     )
     parser.add_argument("--mode", choices=("cluster", "sentinel"), default="cluster")
     parser.add_argument("--flavor", choices=("redis", "valkey"), default="redis")
-    parser.add_argument("--streams", type=int, default=24, help="streams of writes")
+    parser.add_argument("--streams", type=int, default=24, help="number of parallel streams of writes")
     parser.add_argument(
         "--interval", type=float, default=0.002, help="seconds between two writes of a stream"
     )
-    parser.add_argument("--no-retries", action="store_true", help="a client without retries of its own")
-    parser.add_argument("--only", default="", help="these changes, by their names, separated by commas")
+    parser.add_argument("--no-retries", action="store_true", help="use a client that does not retry")
+    parser.add_argument("--only", default="", help="comma-separated names of the changes to run")
     options = parser.parse_args()
     with tempfile.TemporaryDirectory() as folder, Lab(HOSTS) as lab:
         site = Site.at(lab, Path(folder))

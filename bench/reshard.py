@@ -54,10 +54,10 @@ class Latency:
 
 @dataclass(frozen=True)
 class Timing:
-    """``seconds``: from the first change to the last; ``command``: the whole command, with Python's start."""
+    """``seconds`` is the time to move the slots. ``command_seconds`` includes the start of Python."""
 
     seconds: float
-    command: float
+    command_seconds: float
     latency: Latency
     detail: str = ""
 
@@ -65,9 +65,7 @@ class Timing:
 # The client -----------------------------------------------------------------------------------------------------------
 
 
-class Wire:
-    """One blocking connection."""
-
+class Connection:
     def __init__(self, port: int, password: str) -> None:
         self.socket = socket.create_connection(("127.0.0.1", port), 10)
         self.socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
@@ -75,6 +73,7 @@ class Wire:
         self.ask(("AUTH", password))
 
     def ask(self, *commands: tuple[Any, ...]) -> Any:
+        """Sends the commands as a pipeline, and returns only the last reply."""
         self.socket.sendall(b"".join(map(hiredis.pack_command, commands)))
         answer: Any = None
         for _ in commands:
@@ -86,11 +85,11 @@ class Wire:
         return answer
 
 
-def client(ports: Sequence[int], password: str, keys: Sequence[str], stop: Any, result: Any) -> None:
-    """Uses random keys until ``stop`` is set, then sends its latencies to ``result``."""
-    wires = {port: Wire(port, password) for port in ports}
-    owner: dict[int, int] = {}
-    waits: list[float] = []
+def run_client(ports: Sequence[int], password: str, keys: Sequence[str], stop: Any, result: Any) -> None:
+    """Reads and writes random keys until ``stop`` is set, then sends its latencies to ``result``."""
+    connections = {port: Connection(port, password) for port in ports}
+    port_by_slot: dict[int, int] = {}
+    latencies: list[float] = []
     errors = 0
     chooser = random.Random(1)
     while not stop.is_set():
@@ -98,25 +97,25 @@ def client(ports: Sequence[int], password: str, keys: Sequence[str], stop: Any, 
         command = ("SET", key, "x" * 100) if chooser.random() < 0.5 else ("GET", key)
         slot = key_slot(key.encode())
         began = time.perf_counter()
-        port, asking = owner.get(slot, ports[0]), False
+        port, asking = port_by_slot.get(slot, ports[0]), False
         for _ in range(2000):
-            answer = wires[port].ask(("ASKING",), command) if asking else wires[port].ask(command)
+            answer = connections[port].ask(("ASKING",), command) if asking else connections[port].ask(command)
             if not isinstance(answer, hiredis.ReplyError):
                 break
             word, _, rest = str(answer).partition(" ")
             if word in ("MOVED", "ASK"):
                 port, asking = int(rest.rpartition(":")[2]), word == "ASK"
                 if not asking:
-                    owner[slot] = port
+                    port_by_slot[slot] = port
             elif word in ("TRYAGAIN", "CLUSTERDOWN"):
                 time.sleep(0.001)
             else:
                 errors += 1
                 break
-        waits.append(time.perf_counter() - began)
+        latencies.append(time.perf_counter() - began)
         time.sleep(0.0008)
-    waits.sort()
-    result.send((waits[int(len(waits) * 0.99)] * 1000, waits[-1] * 1000, errors, len(waits)))
+    latencies.sort()
+    result.send((latencies[int(len(latencies) * 0.99)] * 1000, latencies[-1] * 1000, errors, len(latencies)))
 
 
 @contextlib.contextmanager
@@ -125,7 +124,7 @@ def measuring_latency(
 ) -> Iterator[Callable[[], Latency]]:
     context = mp.get_context("spawn")
     stop, (receiver, sender) = context.Event(), context.Pipe()
-    process = context.Process(target=client, args=(ports, password, keys, stop, sender), daemon=True)
+    process = context.Process(target=run_client, args=(ports, password, keys, stop, sender), daemon=True)
     process.start()
     results: list[Latency] = []
 
@@ -153,16 +152,16 @@ class Deployment:
 
     def __init__(self, folder: Path, source: str) -> None:
         self.folder = folder
-        self.first = _free_ports(4)
-        self.ports = [self.first + i for i in range(4)]
+        self.first_port = _first_of_free_ports(4)
+        self.ports = [self.first_port + i for i in range(4)]
         engine = ENGINES.get(source, f"{{flavor: redis, source: binary, path: {source}}}")
         (folder / "redkeep.yaml").write_text(
-            f"name: bench-{self.first}\nmode: cluster\nengine: {engine}\nhosts: [local]\n"
-            f"port: {self.first}\nshards: 4\nreplicas: 0\npersistence: none\naccept_risk: true\nfailover: patient\n"
+            f"name: bench-{self.first_port}\nmode: cluster\nengine: {engine}\nhosts: [local]\n"
+            f"port: {self.first_port}\nshards: 4\nreplicas: 0\npersistence: none\naccept_risk: true\nfailover: patient\n"
         )
         self.redkeep("apply", "--yes")
-        self.password = str(self.redkeep("url", "--user", "admin", "--reveal")["password"])
-        self.app = str(self.redkeep("url", "--reveal")["password"])
+        self.admin_password = str(self.redkeep("url", "--user", "admin", "--reveal")["password"])
+        self.app_password = str(self.redkeep("url", "--reveal")["password"])
         self.admin(3).config_set("cluster-allow-replica-migration", "no")
         self.redkeep("reshard", "--empty", self.name(3), "--yes")
 
@@ -170,7 +169,9 @@ class Deployment:
         return f"local:{self.ports[index]}"
 
     def admin(self, index: int) -> Any:
-        return Redis(port=self.ports[index], username="redkeep", password=self.password, socket_timeout=60)
+        return Redis(
+            port=self.ports[index], username="redkeep", password=self.admin_password, socket_timeout=60
+        )
 
     def redkeep(self, *arguments: str) -> dict[str, Any]:
         result = subprocess.run(
@@ -192,7 +193,7 @@ class Deployment:
         """Maps each slot to the index of its primary."""
         owners_by_slot: dict[int, int] = {}
         for index in range(4):
-            text = Wire(self.ports[index], self.app).ask(("CLUSTER", "NODES")).decode()
+            text = Connection(self.ports[index], self.app_password).ask(("CLUSTER", "NODES")).decode()
             own_line = next(line for line in text.splitlines() if "myself" in line)
             for part in own_line.split()[8:]:
                 first, _, last = part.partition("-")
@@ -202,7 +203,7 @@ class Deployment:
     def fill(self, count: int, size: int) -> list[str]:
         """Writes ``count`` strings and returns 1,000 of their keys."""
         owners = self.owners()
-        wires = [Wire(port, self.app) for port in self.ports]
+        connections = [Connection(port, self.app_password) for port in self.ports]
         value = b"v" * size
         batch = max(1, min(2000, 2_000_000 // size))
         pending: list[list[tuple[Any, ...]]] = [[] for _ in range(4)]
@@ -211,14 +212,14 @@ class Deployment:
             commands = pending[owners[key_slot(key.encode())]]
             commands.append(("SET", key, value))
             if len(commands) >= batch:
-                wires[pending.index(commands)].ask(*commands)
+                connections[pending.index(commands)].ask(*commands)
                 commands.clear()
-        for wire, commands in zip(wires, pending, strict=True):
+        for connection, commands in zip(connections, pending, strict=True):
             if commands:
-                wire.ask(*commands)
+                connection.ask(*commands)
         return [f"key:{n}" for n in range(0, count, max(1, count // 1000))]
 
-    def keys(self) -> int:
+    def count_keys(self) -> int:
         return sum(int(self.admin(i).dbsize()) for i in range(4))
 
     def move_back(self) -> None:
@@ -229,20 +230,21 @@ class Deployment:
         self.redkeep("destroy", "--yes", "--delete-data")
 
 
-def _free_ports(count: int) -> int:
+def _first_of_free_ports(count: int) -> int:
     for _ in range(500):
         first = random.randrange(11_000, 21_000)
         with contextlib.suppress(OSError), contextlib.ExitStack() as stack:
             for port in range(first, first + count):
-                for real in (port, port + 10_000):
+                for client_or_bus_port in (port, port + 10_000):
                     probe = stack.enter_context(socket.socket())
-                    probe.bind(("127.0.0.1", real))
+                    probe.bind(("127.0.0.1", client_or_bus_port))
             return first
     raise SystemExit("no free ports on this machine")
 
 
 # The tools ------------------------------------------------------------------------------------------------------------
 
+#: Moves the slots. Returns ``seconds``, ``command_seconds`` and ``detail`` of a ``Timing``.
 Tool = Callable[[Deployment], tuple[float, float, str]]
 
 
@@ -276,11 +278,11 @@ def cli_tool(cli: Sequence[str], *options: str) -> Tool:
         began = time.perf_counter()
         result = subprocess.run(
             [
-                *cli, "--user", "redkeep", "--no-auth-warning", "--cluster", "reshard", f"127.0.0.1:{deployment.first}",
+                *cli, "--user", "redkeep", "--no-auth-warning", "--cluster", "reshard", f"127.0.0.1:{deployment.first_port}",
                 "--cluster-from", ",".join(ids[:SOURCES]), "--cluster-to", ids[3],
                 "--cluster-slots", str(MOVED_SLOTS), "--cluster-yes", *options,
             ],
-            env={**os.environ, "REDISCLI_AUTH": deployment.password, "VALKEYCLI_AUTH": deployment.password},
+            env={**os.environ, "REDISCLI_AUTH": deployment.admin_password, "VALKEYCLI_AUTH": deployment.admin_password},
             stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True, errors="replace",
         )  # fmt: skip
         took = time.perf_counter() - began
@@ -292,15 +294,15 @@ def cli_tool(cli: Sequence[str], *options: str) -> Tool:
 
 
 def measure(deployment: Deployment, tool: Tool, keys: Sequence[str]) -> Timing:
-    before = deployment.keys()
-    with measuring_latency(deployment.ports, deployment.app, keys) as finish:
-        seconds, command, detail = tool(deployment)
+    before = deployment.count_keys()
+    with measuring_latency(deployment.ports, deployment.app_password, keys) as finish:
+        seconds, command_seconds, detail = tool(deployment)
         time.sleep(0.2)
         client_latency = finish()
-    after = deployment.keys()
+    after = deployment.count_keys()
     if after != before:
         raise SystemExit(f"{before} keys before, {after} after")
-    return Timing(seconds, command, client_latency, detail)
+    return Timing(seconds, command_seconds, client_latency, detail)
 
 
 def compare(
@@ -310,24 +312,25 @@ def compare(
     timings: dict[str, list[Timing]] = {name: [] for name in tools}
     for _ in range(rounds):
         for name, tool in tools.items():
-            took = measure(deployment, tool, keys)
-            timings[name].append(took)
+            timing = measure(deployment, tool, keys)
+            timings[name].append(timing)
             print(
-                f"  {name:34} {took.seconds:7.2f} s (command {took.command:6.2f})   client p99 {took.latency.p99:6.1f} ms, "
-                f"longest {took.latency.longest:7.1f} ms of {took.latency.count}   {took.detail}",
+                f"  {name:34} {timing.seconds:7.2f} s (command {timing.command_seconds:6.2f})   "
+                f"client p99 {timing.latency.p99:6.1f} ms, "
+                f"longest {timing.latency.longest:7.1f} ms of {timing.latency.count}   {timing.detail}",
                 flush=True,
             )
             deployment.move_back()
     return timings
 
 
-def ratio(timings: dict[str, list[Timing]], name: str, other: str, goal: float) -> None:
-    """Prints the median ratio of consecutive runs."""
-    each = [t.seconds / m.seconds for m, t in zip(timings[name], timings[other], strict=True)]
-    whole = [t.seconds / m.command for m, t in zip(timings[name], timings[other], strict=True)]
+def print_speedup(timings: dict[str, list[Timing]], name: str, other: str, goal: float) -> None:
+    """Prints how many times as fast ``name`` is as ``other``: the median over all rounds."""
+    speedups = [b.seconds / a.seconds for a, b in zip(timings[name], timings[other], strict=True)]
+    with_start = [b.seconds / a.command_seconds for a, b in zip(timings[name], timings[other], strict=True)]
     print(
-        f"  {name} against {other}: {statistics.median(each):.1f} times as fast "
-        f"(with Python's start {statistics.median(whole):.1f}; goal {goal:g})",
+        f"  {name} against {other}: {statistics.median(speedups):.1f} times as fast "
+        f"(with Python's start {statistics.median(with_start):.1f}; goal {goal:g})",
         flush=True,
     )
 
@@ -345,91 +348,91 @@ def deployed(source: str) -> Iterator[Deployment]:
 # The comparisons ------------------------------------------------------------------------------------------------------
 
 
-def redis(rounds: int, keys: int) -> None:
-    print(f"Redis 7.0, {MOVED_SLOTS} slots of {keys} keys of 100 B:")
+def compare_redis(rounds: int, key_count: int) -> None:
+    print(f"Redis 7.0, {MOVED_SLOTS} slots of {key_count} keys of 100 B:")
     with deployed("package") as deployment:
-        names = deployment.fill(keys, 100)
+        keys = deployment.fill(key_count, 100)
         tools = {
             "redkeep": redkeep_tool(),
             "redis-cli": cli_tool(["redis-cli"]),
             "redis-cli --cluster-pipeline 100": cli_tool(["redis-cli"], "--cluster-pipeline", "100"),
         }
-        timings = compare(deployment, tools, names, rounds)
-        ratio(timings, "redkeep", "redis-cli", 8)
-        ratio(timings, "redkeep", "redis-cli --cluster-pipeline 100", 4)
+        timings = compare(deployment, tools, keys, rounds)
+        print_speedup(timings, "redkeep", "redis-cli", 8)
+        print_speedup(timings, "redkeep", "redis-cli --cluster-pipeline 100", 4)
 
 
-def newest_redis(server: str, rounds: int, keys: int) -> None:
-    print(f"{server}, {MOVED_SLOTS} slots of {keys} keys of 100 B:")
+def compare_newest_redis(server: str, rounds: int, key_count: int) -> None:
+    print(f"{server}, {MOVED_SLOTS} slots of {key_count} keys of 100 B:")
     with deployed(server) as deployment:
-        names = deployment.fill(keys, 100)
+        keys = deployment.fill(key_count, 100)
         tools = {
             "redkeep": redkeep_tool(),
             "redis-cli --cluster-pipeline 100": cli_tool(["redis-cli"], "--cluster-pipeline", "100"),
         }
-        timings = compare(deployment, tools, names, rounds)
-        ratio(timings, "redkeep", "redis-cli --cluster-pipeline 100", 25)
+        timings = compare(deployment, tools, keys, rounds)
+        print_speedup(timings, "redkeep", "redis-cli --cluster-pipeline 100", 25)
 
 
-def valkey(rounds: int, keys: int) -> None:
-    print(f"Valkey 9, {MOVED_SLOTS} slots of {keys} keys of 100 B:")
+def compare_valkey(rounds: int, key_count: int) -> None:
+    print(f"Valkey 9, {MOVED_SLOTS} slots of {key_count} keys of 100 B:")
     with deployed("bundled") as deployment:
-        names = deployment.fill(keys, 100)
+        keys = deployment.fill(key_count, 100)
         tools = {
             "redkeep": redkeep_tool(),
             "redkeep --max-pause 15ms": redkeep_tool("--max-pause", "15ms"),
             "redis-cli --cluster-pipeline 100": cli_tool(["redis-cli"], "--cluster-pipeline", "100"),
         }
-        atomic = str(Path(downloaded("valkey")).with_name("valkey-cli"))
-        tools["valkey-cli, atomic"] = cli_tool([atomic], "--cluster-use-atomic-slot-migration")
-        timings = compare(deployment, tools, names, rounds)
-        ratio(timings, "redkeep", "redis-cli --cluster-pipeline 100", 25)
-        ratio(timings, "redkeep --max-pause 15ms", "redis-cli --cluster-pipeline 100", 6)
-        ratio(timings, "redkeep", "valkey-cli, atomic", 1.3)
+        valkey_cli = str(Path(downloaded("valkey")).with_name("valkey-cli"))
+        tools["valkey-cli, atomic"] = cli_tool([valkey_cli], "--cluster-use-atomic-slot-migration")
+        timings = compare(deployment, tools, keys, rounds)
+        print_speedup(timings, "redkeep", "redis-cli --cluster-pipeline 100", 25)
+        print_speedup(timings, "redkeep --max-pause 15ms", "redis-cli --cluster-pipeline 100", 6)
+        print_speedup(timings, "redkeep", "valkey-cli, atomic", 1.3)
 
 
-def large(rounds: int) -> None:
+def compare_large_values(rounds: int) -> None:
     for source, title in (("package", "Redis 7.0"), ("bundled", "Valkey 9")):
         print(f"{title}, {MOVED_SLOTS} slots of 50000 keys of 10 KB:")
         with deployed(source) as deployment:
-            names = deployment.fill(50_000, 10_000)
+            keys = deployment.fill(50_000, 10_000)
             timings = compare(
-                deployment, {"redkeep": redkeep_tool(), "redis-cli": cli_tool(["redis-cli"])}, names, rounds
+                deployment, {"redkeep": redkeep_tool(), "redis-cli": cli_tool(["redis-cli"])}, keys, rounds
             )
-            ratio(timings, "redkeep", "redis-cli", 1)
+            print_speedup(timings, "redkeep", "redis-cli", 1)
 
 
-def huge(rounds: int) -> None:
+def compare_with_huge_hash(rounds: int) -> None:
     for source, title in (("package", "Redis 7.0"), ("bundled", "Valkey 9")):
         print(f"{title}, a hash of 1000000 fields among {MOVED_SLOTS} slots:")
         with deployed(source) as deployment:
-            names = deployment.fill(10_000, 100)
-            huge_hash(deployment)
+            keys = deployment.fill(10_000, 100)
+            write_huge_hashes(deployment)
             tools = {
                 "redkeep": redkeep_tool(),
                 "redis-cli": cli_tool(["redis-cli"], "--cluster-timeout", "120000"),
             }
             if source == "bundled":
                 tools["redkeep --max-pause 15ms"] = redkeep_tool("--max-pause", "15ms")
-            compare(deployment, tools, names, rounds)
+            compare(deployment, tools, keys, rounds)
 
 
-def huge_hash(deployment: Deployment) -> None:
+def write_huge_hashes(deployment: Deployment) -> None:
     """Writes a hash to the first and the last slot of shard 1, because the tools move slots from opposite ends."""
     slots = [slot for slot, index in deployment.owners().items() if index == 0]
-    wire = Wire(deployment.ports[0], deployment.app)
+    connection = Connection(deployment.ports[0], deployment.app_password)
     for wanted in (min(slots), max(slots)):
         tag = next(str(i) for i in range(10 * SLOTS) if key_slot(str(i).encode()) == wanted)
         for start in range(0, 1_000_000, 1000):
             fields = [part for n in range(start, start + 1000) for part in (f"field:{n}", f"value:{n}")]
-            wire.ask(("HSET", f"{{{tag}}}:huge", *fields))
+            connection.ask(("HSET", f"{{{tag}}}:huge", *fields))
 
 
 def main() -> int:
     parser = argparse.ArgumentParser(description=(__doc__ or "").splitlines()[0])
     parser.add_argument("--only", choices=("redis", "valkey", "large", "huge"))
     parser.add_argument(
-        "--redis", default="", metavar="SERVER", help="only this redis-server, of 8.4 or later"
+        "--redis", default="", metavar="SERVER", help="measure only this redis-server program (8.4 or later)"
     )
     parser.add_argument("--rounds", type=int, default=3)
     parser.add_argument("--keys", type=int, default=1_000_000)
@@ -440,16 +443,16 @@ def main() -> int:
         print("no redis-server and redis-cli here: apt-get install redis-server redis-tools")
         return 1
     if arguments.redis:
-        newest_redis(arguments.redis, arguments.rounds, arguments.keys)
+        compare_newest_redis(arguments.redis, arguments.rounds, arguments.keys)
         return 0
     if arguments.only in (None, "redis"):
-        redis(arguments.rounds, arguments.keys)
+        compare_redis(arguments.rounds, arguments.keys)
     if arguments.only in (None, "valkey"):
-        valkey(arguments.rounds, arguments.keys)
+        compare_valkey(arguments.rounds, arguments.keys)
     if arguments.only in (None, "large"):
-        large(arguments.rounds)
+        compare_large_values(arguments.rounds)
     if arguments.only in (None, "huge"):
-        huge(arguments.rounds)
+        compare_with_huge_hash(arguments.rounds)
     print(f"load of the machine: {load:.1f} before, {os.getloadavg()[0]:.1f} after, {os.cpu_count()} cores")
     return 0
 

@@ -41,7 +41,7 @@ START_FIRST = (
 
 @pytest.fixture(scope="session")
 def root() -> Path:
-    """The project's folder."""
+    """The root folder of the repository."""
     return ROOT
 
 
@@ -52,7 +52,7 @@ def pytest_collection_finish() -> None:
 
 @pytest.hookimpl(tryfirst=True)
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
-    """Orders the files so that all cores stay busy, and marks the tests that ``long.txt`` lists.
+    """Orders the files so that all cores stay busy, and marks the tests in ``long.txt`` as ``long``.
 
     The tests of some folders mostly compute (``lab``), and those of others mostly wait (``live/doctor``). So the files
     of each folder are spread evenly over the run. The quick unit tests come last.

@@ -1,4 +1,4 @@
-"""Fixtures of the lab tests. They skip with a reason if this machine cannot run a lab."""
+"""Fixtures that start a lab: simulated hosts on this machine. They skip the test if a lab cannot run here."""
 
 from __future__ import annotations
 
@@ -37,7 +37,7 @@ def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
 
 
 def pytest_sessionfinish() -> None:
-    """Collects leftover sockets before pytest does, which would report them."""
+    """Garbage-collects unclosed sockets now. Otherwise pytest would collect them and warn about each."""
     with warnings.catch_warnings():
         warnings.simplefilter("ignore", ResourceWarning)
         gc.collect()
@@ -65,16 +65,16 @@ def _factory() -> Iterator[LabFactory]:
     reason = why_unavailable()
     if reason is not None:
         pytest.skip(reason)
-    with ExitStack() as running:
+    with ExitStack() as stack:
 
         def start(
             hosts: Mapping[str, str] | Iterable[str] = DEFAULT_HOSTS, *, layers: Sequence[str] = ()
         ) -> Lab:
             try:
                 try:
-                    return running.enter_context(Lab(hosts, layers=layers))
+                    return stack.enter_context(Lab(hosts, layers=layers))
                 except LabError:  # booting seven hosts can fail on a busy machine: retry once
-                    return running.enter_context(Lab(hosts, layers=layers))
+                    return stack.enter_context(Lab(hosts, layers=layers))
             except LabUnavailable as reason:
                 pytest.skip(str(reason))
 

@@ -14,11 +14,11 @@ from tests.live.server_sources import redislite
 from .conftest import LabFactory
 from .site import Site
 
-BUNDLED = "engine: {flavor: valkey, source: bundled}"
+BUNDLED_ENGINE = "engine: {flavor: valkey, source: bundled}"
 CLIENT = "198.51.100.200"
 
 
-def reaches(host: str, port: int) -> bool:
+def can_connect(host: str, port: int) -> bool:
     try:
         socket.create_connection((host, port), 2.0).close()
     except OSError:
@@ -30,7 +30,7 @@ def test_yes_option_does_not_accept_clear_text_over_the_internet(
     fresh_lab: LabFactory, tmp_path: Path
 ) -> None:
     site = Site.at(fresh_lab(["a11", "a12", "a13"]), tmp_path)
-    site.write(f"mode: cluster\n{BUNDLED}\ntls: false\nclients: public\n")
+    site.write(f"mode: cluster\n{BUNDLED_ENGINE}\ntls: false\nclients: public\n")
     assert "in clear text" in site.run("plan").ok().text.lower()
     result = site.run("apply", "--yes")
     what, _, hint = result.error(4)
@@ -38,12 +38,12 @@ def test_yes_option_does_not_accept_clear_text_over_the_internet(
     assert "accept_risk" in hint
     assert site.lab.exec("a11", "ls /var/lib/redkeep 2>/dev/null | wc -l").stdout.strip() == "0"
 
-    # The deployment file accepts clear text. The bus has no password, so it is still closed to other hosts.
-    site.write(f"mode: cluster\n{BUNDLED}\ntls: false\nclients: public\naccept_risk: true\n")
+    # The deployment file accepts clear text. The Cluster bus has no password, so outsiders still cannot reach it.
+    site.write(f"mode: cluster\n{BUNDLED_ENGINE}\ntls: false\nclients: public\naccept_risk: true\n")
     assert site.apply()["verified"]["ok"]
     with site.lab.inside("cli"):
-        assert reaches(site.lab["a11"].public, 6379)
-        assert not reaches(site.lab["a11"].public, 16379)
+        assert can_connect(site.lab["a11"].public, 6379)
+        assert not can_connect(site.lab["a11"].public, 16379)
         client = site.client()
         client.set("k", "v")
         assert client.get("k") == "v"
@@ -54,27 +54,27 @@ def test_access_without_password_is_limited_to_allowed_addresses(
     fresh_lab: LabFactory, tmp_path: Path
 ) -> None:
     site = Site.at(fresh_lab(["a11", "a13"]), tmp_path)
-    head = f"mode: standalone\n{BUNDLED}\nauth: none\n"
-    site.write(head)
+    without_auth = f"mode: standalone\n{BUNDLED_ENGINE}\nauth: none\n"
+    site.write(without_auth)
     site.run("apply", "--yes").error(2, "allow_from")
-    site.write(f"{head}allow_from: [10.77.0.13]\n")
+    site.write(f"{without_auth}allow_from: [10.77.0.13]\n")
     assert site.apply()["verified"]["ok"]
     with site.lab.inside("a13"):
         assert Redis(host=site.lab["a11"].private, socket_timeout=3).set("k", "v")
     with site.lab.inside("cli"):
-        assert not reaches(site.lab["a11"].public, 6379)
+        assert not can_connect(site.lab["a11"].public, 6379)
     site.lab.power_cut("a11")
     site.lab.power_on("a11")
     site.lab.wait_ready("a11")
     site.wait_ok()
     with site.lab.inside("cli"):
-        assert not reaches(site.lab["a11"].public, 6379), "the firewall is gone after a reboot"
+        assert not can_connect(site.lab["a11"].public, 6379), "the firewall is gone after a reboot"
     assert site.apply()["steps"] == []
     site.run("destroy", "--yes").ok()
     assert "redkeep" not in site.lab.exec("a11", "nft list ruleset").stdout
 
 
-def test_deleting_the_local_folder_changes_nothing(fresh_lab: LabFactory, tmp_path: Path) -> None:
+def test_deleting_the_local_state_changes_nothing(fresh_lab: LabFactory, tmp_path: Path) -> None:
     site = Site.at(fresh_lab(["a11"]), tmp_path)
     site.write("mode: standalone\nclients: public\n")
     site.apply()

@@ -19,11 +19,11 @@ def test_apply_recovers_from_a_masked_unit_and_a_server_started_by_hand(
     site.apply()
     service = unit(6379)
     mask = f"ln -sf /dev/null /etc/systemd/system/{service}; systemctl daemon-reload"
-    pid = f"systemctl show -p MainPID --value {service}"
-    before = site.lab.exec("a11", f"{mask}; {pid}").stdout
+    show_pid = f"systemctl show -p MainPID --value {service}"
+    pid_before = site.lab.exec("a11", f"{mask}; {show_pid}").stdout
 
     assert site.apply()["verified"]["ok"], "the port belongs to the deployment's own server"
-    assert site.lab.exec("a11", pid).stdout == before, "the server must not be restarted"
+    assert site.lab.exec("a11", show_pid).stdout == pid_before, "the server must not be restarted"
 
     site.lab.exec("a11", f"{mask}; systemctl kill -s KILL {service}; sleep 1")
     (finding,) = until(
@@ -35,12 +35,12 @@ def test_apply_recovers_from_a_masked_unit_and_a_server_started_by_hand(
     assert site.apply()["verified"]["ok"]
     assert site.run("status", "--json").ok().json["state"] == "ok"
 
-    by_hand = (
+    start_by_hand = (
         f"u=$(systemctl show -p User --value {service}); c=$(systemctl cat {service} | sed -n 's/^ExecStart=//p'); "
         f"systemctl stop {service}; setsid runuser -u $u -- $c >/dev/null 2>&1 & "
         "until ss -Htln | grep -q :6379; do sleep 0.1; done"
     )
-    site.lab.exec("a11", by_hand)
+    site.lab.exec("a11", start_by_hand)
     advice = site.run("apply", "--yes", "--json").error(1, "a11:6379 was started by hand")[2]
     site.run(*advice.rpartition("redkeep ")[2].split())
     site.lab.exec("a11", "while pgrep -x redis-server; do sleep 0.1; done")

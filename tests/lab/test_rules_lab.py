@@ -1,4 +1,4 @@
-"""Rules about hosts and restarts, on hosts with systemd: a deployment of Redkeep, and Debian's own service beside it.
+"""Rules about hosts and restarts, tested with systemd on a Redkeep deployment and on Debian's redis-server service.
 
 All tests share one lab, and undo their changes.
 """
@@ -41,7 +41,7 @@ def findings_of(findings: list[Finding], rule: str) -> list[Finding]:
     return [f for f in findings if f.rule == rule]
 
 
-def only(findings: list[Finding], rule: str) -> Finding:
+def only_finding(findings: list[Finding], rule: str) -> Finding:
     matching = findings_of(findings, rule)
     assert len(matching) == 1, "\n".join(map(str, findings))
     assert all((matching[0].subject, matching[0].evidence, matching[0].why, matching[0].fix))
@@ -51,26 +51,26 @@ def only(findings: list[Finding], rule: str) -> Finding:
 def test_new_deployment_is_healthy_and_lists_accepted_findings(site: Site) -> None:
     findings = run_check(site)
     assert not [f for f in findings if f.severity != "info"], "\n".join(map(str, findings))
-    gated = only(findings, "restart-rollback")
-    assert "(Restart=always, after 1 s), and a failover begins after 5 s" in gated.evidence
-    assert "ExecStartPre=/var/lib/redkeep/shop/bin/gate" in gated.why
-    version = only(findings, "version-end-of-life")
+    rollback = only_finding(findings, "restart-rollback")
+    assert "(Restart=always, after 1 s), and a failover begins after 5 s" in rollback.evidence
+    assert "ExecStartPre=/var/lib/redkeep/shop/bin/gate" in rollback.why
+    version = only_finding(findings, "version-end-of-life")
     assert "from the distribution" in version.why
     assert "CVE-2025-49844" in version.why
     assert not findings_of(findings, "not-checked")
 
 
-def test_reachability_from_hosts_of_the_file_and_from_elsewhere(site: Site) -> None:
+def test_check_from_accepts_a_host_name_and_an_ssh_address(site: Site) -> None:
     report = site.run("check", "--from", "a12", "--from", f"ops@{site.lab['a13'].public}", "--json").ok().json
     assert report["vantages"] == ["a12", site.lab["a13"].public]
     assert not [f for f in report["findings"] if f["severity"] != "info"], report
     assert not [f for f in report["findings"] if f["rule"] == "not-checked"], report
 
 
-def test_config_drift_by_a_file_edited_by_hand(site: Site) -> None:
+def test_configuration_file_edited_by_hand_is_reported_as_drift(site: Site) -> None:
     managed = "/var/lib/redkeep/shop/6385/conf/managed.conf"
     site.lab.exec("a12", f"echo 'tcp-keepalive 7' >> {managed}; touch -d '+1 minute' {managed}")
-    finding = only(run_check(site), "config-drift")
+    finding = only_finding(run_check(site), "config-drift")
     assert finding.severity == "warning"
     assert finding.subject == "a12:6385"
     assert "tcp-keepalive is 60 (CONFIG GET), 7 in" in finding.evidence
@@ -79,10 +79,10 @@ def test_config_drift_by_a_file_edited_by_hand(site: Site) -> None:
     assert not findings_of(run_check(site), "config-drift")
 
 
-def test_config_drift_from_the_deployment_file(site: Site) -> None:
+def test_config_set_is_reported_as_drift_from_the_deployment_file(site: Site) -> None:
     with site.lab.inside("a13"):
         site.admin("a12:6385").config_set("tcp-keepalive", 8)
-    finding = only(run_check(site), "config-drift")
+    finding = only_finding(run_check(site), "config-drift")
     assert "tcp-keepalive is 8 (CONFIG GET), 60 in" in finding.evidence
     assert "60 in the deployment file" in finding.evidence
     assert finding.fix.startswith("redkeep apply")
@@ -95,7 +95,7 @@ HUGE_PAGES = "/sys/kernel/mm/transparent_hugepage/enabled"
 
 @contextmanager
 def always_huge_pages(lab: Lab, name: str) -> Iterator[None]:
-    """Temporarily fakes the setting on a host, because all hosts share the real kernel."""
+    """Fakes the setting with a bind mount. A real change would affect all hosts, because they share one kernel."""
     lab.exec(name, f"echo '[always] madvise never' > /run/always; mount --bind /run/always {HUGE_PAGES}")
     try:
         yield
@@ -106,7 +106,7 @@ def always_huge_pages(lab: Lab, name: str) -> Iterator[None]:
 def test_overcommit_off_is_reported(site: Site) -> None:
     path = "/proc/sys/vm/overcommit_memory"
     site.lab.exec("a11", f"echo 0 > {path}")
-    finding = only(run_check(site), "overcommit")
+    finding = only_finding(run_check(site), "overcommit")
     assert finding.severity == "warning"
     assert finding.subject == "a11"
     assert finding.evidence == f"vm.overcommit_memory 0 ({path})"
@@ -121,7 +121,7 @@ def test_huge_pages_are_not_reported_if_the_servers_disable_them(site: Site) -> 
 
 def test_clock_skew_is_reported(site: Site) -> None:
     site.lab.set_clock("a12", 90)
-    finding = only(run_check(site), "clock-skew")
+    finding = only_finding(run_check(site), "clock-skew")
     assert finding.severity == "warning"
     assert finding.subject == "a12"
     assert "90." in finding.evidence or "89." in finding.evidence
@@ -129,9 +129,9 @@ def test_clock_skew_is_reported(site: Site) -> None:
     assert not findings_of(run_check(site), "clock-skew")
 
 
-def test_not_supervised_after_the_unit_was_disabled(site: Site) -> None:
+def test_disabled_unit_is_reported_as_not_supervised(site: Site) -> None:
     site.lab.exec("a13", f"systemctl disable {unit(6385)}")
-    finding = only(run_check(site), "not-supervised")
+    finding = only_finding(run_check(site), "not-supervised")
     assert finding.severity == "warning"
     assert finding.subject == "a13:6385"
     assert f"{unit(6385)} is not enabled" in finding.evidence
@@ -144,10 +144,10 @@ def debian(site: Site) -> Iterator[Site]:
     """A primary on a11 and a replica on a12, as the package runs them: snapshots only, Restart=always."""
     text = f"bind 0.0.0.0\\nrequirepass {PASSWORD}\\nmasterauth {PASSWORD}\\ndisable-thp no\\n"
     for name in ("a11", "a12"):
-        follow = f"replicaof {site.lab['a11'].private} 6379\\n" if name == "a12" else ""
-        site.lab.exec(name, f"printf '{text}{follow}' >> {CONFIG}; systemctl enable redis-server")
+        replicaof = f"replicaof {site.lab['a11'].private} 6379\\n" if name == "a12" else ""
+        site.lab.exec(name, f"printf '{text}{replicaof}' >> {CONFIG}; systemctl enable redis-server")
         site.lab.exec(name, "systemctl restart redis-server")
-    eventually(lambda: _assert_linked(site.lab), 30)
+    eventually(lambda: _assert_a12_replicates(site.lab), 30)
     yield site
     for name in ("a11", "a12"):
         site.lab.exec(name, "systemctl disable --now redis-server")
@@ -158,7 +158,7 @@ class TestDebiansOwnService:
         return run_doctor(site.lab, ["a11", "a12"], 6379, PASSWORD, where="a13", keys=folder / "known_hosts")
 
     def test_restart_rollback_is_reported_until_aof_is_on(self, debian: Site, tmp_path: Path) -> None:
-        finding = only(self.check(debian, tmp_path), "restart-rollback")
+        finding = only_finding(self.check(debian, tmp_path), "restart-rollback")
         assert finding.severity == "warning"
         assert finding.subject == f"{debian.lab['a11'].private}:6379"
         assert "redis-server.service restarts it (Restart=always, after 0.1 s)" in finding.evidence
@@ -172,25 +172,25 @@ class TestDebiansOwnService:
         assert not findings_of(findings, "not-supervised")
         assert not findings_of(findings, "config-drift"), findings_of(findings, "config-drift")
         assert not findings_of(findings, "file-limit")
-        assert only(findings, "version-end-of-life").severity == "info"
+        assert only_finding(findings, "version-end-of-life").severity == "info"
 
     def test_transparent_huge_pages_are_reported(self, debian: Site, tmp_path: Path) -> None:
         with always_huge_pages(debian.lab, "a11"):
-            finding = only(self.check(debian, tmp_path), "transparent-huge-pages")
+            finding = only_finding(self.check(debian, tmp_path), "transparent-huge-pages")
             assert f"transparent_hugepage always ({HUGE_PAGES})" in finding.evidence
         assert not findings_of(self.check(debian, tmp_path), "transparent-huge-pages")
 
     def test_server_started_by_hand_is_reported_as_not_supervised(self, debian: Site, tmp_path: Path) -> None:
         start = f"setpriv --reuid redis --regid redis --clear-groups redis-server {CONFIG} --daemonize yes"
         debian.lab.exec("a12", f"systemctl stop redis-server; {start}")
-        eventually(lambda: _assert_linked(debian.lab), 30)
-        finding = only(self.check(debian, tmp_path), "not-supervised")
+        eventually(lambda: _assert_a12_replicates(debian.lab), 30)
+        finding = only_finding(self.check(debian, tmp_path), "not-supervised")
         assert finding.subject == f"{debian.lab['a12'].private}:6379"
         assert "no unit, container or supervisor" in finding.evidence
         debian.lab.exec(
             "a12", f"redis-cli -a {PASSWORD} --no-auth-warning SHUTDOWN NOSAVE; systemctl start redis-server"
         )
-        eventually(lambda: _assert_linked(debian.lab), 30)
+        eventually(lambda: _assert_a12_replicates(debian.lab), 30)
         assert not findings_of(self.check(debian, tmp_path), "not-supervised")
 
     def test_full_disk_is_reported_until_space_is_free(self, debian: Site, tmp_path: Path) -> None:
@@ -198,23 +198,22 @@ class TestDebiansOwnService:
         lab.exec("a12", "systemctl stop redis-server")
         lab.disk.shrink("a12", folder, "300M")
         lab.exec("a12", "systemctl start redis-server")
-        eventually(lambda: _assert_linked(lab), 30)
+        eventually(lambda: _assert_a12_replicates(lab), 30)
         assert not findings_of(self.check(debian, tmp_path), "disk-low")
         lab.disk.fill("a12", folder)
         try:
             findings = self.check(debian, tmp_path)
         finally:  # a server that cannot save does not stop
             lab.disk.free("a12", folder)
-        low = only(findings, "disk-low")
+        low = only_finding(findings, "disk-low")
         assert low.subject == lab["a12"].private
         assert "0 B of 300.0 MiB are free in /var/lib/redis" in low.evidence
-        assert "0 B of 300.0 MiB are free" in only(findings, "persistence-failing").evidence
+        assert "0 B of 300.0 MiB are free" in only_finding(findings, "persistence-failing").evidence
         findings = self.check(debian, tmp_path)
         assert not findings_of(findings, "disk-low")
         assert not findings_of(findings, "persistence-failing")
 
 
-def _assert_linked(lab: Lab) -> None:
-    """Checks that the replica on a12 is in sync."""
+def _assert_a12_replicates(lab: Lab) -> None:
     info = lab.exec("a12", f"redis-cli -a {PASSWORD} --no-auth-warning INFO replication", check=False).stdout
     assert "master_link_status:up" in info, info

@@ -69,5 +69,4 @@ def count_commands(data: bytes) -> int:
 
 
 def fixed_reply(reply: bytes) -> Answer:
-    """The same reply to every command."""
     return lambda data: reply * count_commands(data)

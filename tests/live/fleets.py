@@ -1,6 +1,6 @@
-"""Larger deployments of real servers on loopback for the doctor: a Cluster with a replica, and three Sentinels.
+"""Real servers on loopback for tests of ``redkeep check``: a Cluster with a replica, and three Sentinels.
 
-The servers and their replies are real. ``findings_on_hosts`` simulates hosts and zones.
+Only hosts and zones are simulated, by ``findings_on_hosts``.
 """
 
 from __future__ import annotations
@@ -39,11 +39,10 @@ class Fleet:
         return (*self.primaries, self.replica)
 
     def send_to_all(self, *words: Any) -> None:
-        """Sends a command to all nodes."""
         for server in self.all:
             server.client().execute_command(*words)
 
-    def settled(self) -> None:
+    def wait_until_settled(self) -> None:
         """Waits until every node reports the Cluster as ok, lists all nodes as healthy, and agrees on their roles."""
 
         def agreed() -> bool:
@@ -51,18 +50,18 @@ class Fleet:
             return all(view == primaries_by_id[0] for view in primaries_by_id)
 
         until(
-            lambda: all(_settled(s, len(self.all)) for s in self.all) and agreed(),
+            lambda: all(_sees_healthy_cluster(s, len(self.all)) for s in self.all) and agreed(),
             seconds=40,
             what="the Cluster",
         )
 
 
-def _settled(server: Server, nodes: int) -> bool:
+def _sees_healthy_cluster(server: Server, node_count: int) -> bool:
     lines = cluster_nodes(server)
     flags = {flag for line in lines for flag in line[2].split(",")}
     return (
         str(server.client().cluster("INFO")["cluster_state"]) == "ok"
-        and len(lines) == nodes
+        and len(lines) == node_count
         and not flags & {"fail", "fail?", "handshake"}
     )
 
@@ -91,7 +90,7 @@ def fleet(binary: Binary, folder: Path, *, timeout: int = 1000, extra: str = "")
         until(lambda: my_id(primaries[0]) in str(replica.client().execute_command("CLUSTER", "NODES")))
         until(lambda: replica.client().execute_command("CLUSTER", "REPLICATE", my_id(primaries[0])))
         cluster = Fleet(tuple(primaries), replica, text)
-        cluster.settled()
+        cluster.wait_until_settled()
         until(lambda: replica.client().info("replication")["master_link_status"] == "up", what="the link")
         yield cluster
 
@@ -123,12 +122,12 @@ def wait_for_discovery(sentinels: Sequence[Server]) -> None:
     until(discovered, seconds=30, what="all Sentinels")
 
 
-def findings_on_hosts(targets: Sequence[Server], where: Mapping[int, tuple[str, str]]) -> list[Finding]:
-    """Returns the doctor's findings for a simulated placement. ``where`` maps ports to (host, zone)."""
+def findings_on_hosts(targets: Sequence[Server], placement: Mapping[int, tuple[str, str]]) -> list[Finding]:
+    """Returns the doctor's findings for simulated hosts. ``placement`` maps ports to (host, zone)."""
     checkup = _checkup(targets)
     no_facts = Unreachable("the host is simulated")
-    nodes = tuple(replace(n, host=where[n.address.port][0]) for n in checkup.nodes)
-    hosts = {host: HostView(no_facts, zone) for host, zone in where.values()}
+    nodes = tuple(replace(n, host=placement[n.address.port][0]) for n in checkup.nodes)
+    hosts = {host: HostView(no_facts, zone) for host, zone in placement.values()}
     return list(run_rules(replace(checkup, nodes=nodes, hosts=hosts)).report.findings)
 
 

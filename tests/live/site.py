@@ -1,4 +1,4 @@
-"""A local deployment that tests change with the command line, and inspect and write to with redis-py."""
+"""A local deployment. Tests change it with the command line, and use its servers with redis-py."""
 
 from __future__ import annotations
 
@@ -31,6 +31,7 @@ class StoredRequests:
         return dict(json.loads(self.file.read_text())["requests"]) if self.file.exists() else {}
 
     def put(self, **requests: Any) -> None:
+        """Replaces all stored requests."""
         document = json.loads(self.file.read_text())
         newer = {"generation": document["generation"] + 1, "requests": requests}
         self.file.write_text(json.dumps(document | newer))
@@ -131,8 +132,6 @@ class Site:
 
 
 class TlsSite(Site):
-    """A deployment on this machine with TLS on."""
-
     def __init__(self, folder: Path, mode: str, count: int, engine: Binary) -> None:
         super().__init__(folder, mode, count, engine=engine)
         self.pki = folder / ".redkeep" / self.name / "pki"
@@ -153,12 +152,12 @@ class TlsSite(Site):
 
     def application(self, *, ca: Path | None = None, password: str = "") -> Any:
         """Returns an application's client that trusts the deployment's CA."""
-        trust: dict[str, Any] = {"ssl": True, "ssl_ca_certs": str(ca or self.pki / "ca.crt")}
-        trust["password"] = password or self.password()
+        options: dict[str, Any] = {"ssl": True, "ssl_ca_certs": str(ca or self.pki / "ca.crt")}
+        options["password"] = password or self.password()
         if self.mode == "cluster":
-            return CLIENTS.cluster.RedisCluster(host="127.0.0.1", port=self.port, **trust)
+            return CLIENTS.cluster.RedisCluster(host="127.0.0.1", port=self.port, **options)
         primary = next(p for p, role in self.roles().items() if role == "master")
-        return CLIENTS.Redis(port=primary, **trust)
+        return CLIENTS.Redis(port=primary, **options)
 
     def linked(self) -> bool:
         infos = [self.admin(port).info("replication") for port in self.servers]

@@ -1,6 +1,7 @@
 """User mistakes on the command line, with the bundled server on this machine.
 
-Each mistake gives a three-line error and does no damage. After the correction, the same command succeeds.
+Each mistake gives a three-line error (what, where, next step) and does no damage.
+After the correction, the same command succeeds.
 """
 
 from __future__ import annotations
@@ -41,23 +42,23 @@ class Standalone(Redkeep):
         self.port = free_port()
         self.configure()
 
-    def configure(self, more: str = "", **other: Any) -> None:
-        keys = {"name": self.name, "mode": "standalone", "port": self.port, **other}
+    def configure(self, more: str = "", **overrides: Any) -> None:
+        keys = {"name": self.name, "mode": "standalone", "port": self.port, **overrides}
         self.write("".join(f"{k}: {v}\n" for k, v in keys.items()) + f"{more}\nhosts: [local]\n")
 
     @property
     def base(self) -> Path:
-        """The deployment's folder."""
+        """Holds the servers' configuration and data. ``folder`` holds the deployment file."""
         if os.geteuid() == 0:
             return Path("/var/lib/redkeep", self.name)
         return Path.home() / ".local/share/redkeep" / self.name
 
     @property
-    def managed(self) -> Path:
+    def managed_conf(self) -> Path:
         return self.base / str(self.port) / "conf/managed.conf"
 
-    def client(self, **more: str) -> redis.Redis:
-        url = self("url", "--reveal", "--json", env=more).ok().json["urls"][0]
+    def client(self, **env: str) -> redis.Redis:
+        url = self("url", "--reveal", "--json", env=env).ok().json["urls"][0]
         return redis.Redis.from_url(url, socket_timeout=30, decode_responses=True)
 
     def admin(self, password: str) -> Any:
@@ -66,8 +67,7 @@ class Standalone(Redkeep):
     def apply(self) -> None:
         self("apply", "--yes").ok()
 
-    def assert_unchanged(self) -> None:
-        """Asserts that there is nothing to change."""
+    def assert_nothing_to_apply(self) -> None:
         assert self("apply", "--yes", "--json").ok().json["steps"] == []
 
 
@@ -83,7 +83,8 @@ def deployment(tmp_path: Path) -> Iterator[Standalone]:
 
 # --- invalid files --------------------------------------------------------------------------------------------------
 
-LOCAL = "hosts: [local]\n"
+HOSTS = "hosts: [local]\n"
+#: For each case: the deployment file, then the texts that its error must contain.
 INVALID_FILES = {
     "bracket": ("mode: cluster\nhosts: [local\n", "not valid YAML", "redkeep.yaml:2"),
     "tab": ("mode: cluster\n\thosts: [local]\n", "redkeep.yaml:2", "indent with spaces"),
@@ -92,12 +93,12 @@ INVALID_FILES = {
     "list": ("- a\n", "not a mapping", "redkeep.yaml:1"),
     "binary": ("\0\1", "not valid YAML", "redkeep.yaml:1"),
     "unknown key": (
-        f"mode: cluster\nshard: 3\n{LOCAL}",
+        f"mode: cluster\nshard: 3\n{HOSTS}",
         "unknown key: shard",
         "redkeep.yaml:2: shard",
         "shards?",
     ),
-    "word": (f"mode: clustr\n{LOCAL}", "not a valid value for mode", "standalone, sentinel or cluster"),
+    "word": (f"mode: clustr\n{HOSTS}", "not a valid value for mode", "standalone, sentinel or cluster"),
     "few hosts": (
         "mode: cluster\nhosts:\n  - {name: a, ssh: root@192.0.2.1}\n",
         "too few hosts",
@@ -105,7 +106,7 @@ INVALID_FILES = {
         "add hosts",
     ),
     "two nodes on one port": (
-        f"mode: sentinel\nsentinels: 1\nsentinel_port: 6380\n{LOCAL}",
+        f"mode: sentinel\nsentinels: 1\nsentinel_port: 6380\n{HOSTS}",
         "two servers on port 6380",
         "sentinel_port",
     ),
@@ -115,10 +116,10 @@ INVALID_FILES = {
         "list it once",
     ),
     "owned setting": (
-        f"mode: standalone\nsettings: {{bind: 0.0.0.0}}\n{LOCAL}",
+        f"mode: standalone\nsettings: {{bind: 0.0.0.0}}\n{HOSTS}",
         "bind is written by Redkeep",
     ),
-    "odd save": (f"mode: standalone\nsettings: {{save: 900}}\n{LOCAL}", "pairs", "settings.save"),
+    "odd save": (f"mode: standalone\nsettings: {{save: 900}}\n{HOSTS}", "pairs", "settings.save"),
     "relative server": (
         "mode: standalone\nengine: {source: binary, path: ./redis-server}\nhosts:\n  - {name: a, ssh: root@192.0.2.1}\n",
         "absolute path",
@@ -129,12 +130,12 @@ INVALID_FILES = {
         "not a fingerprint",
         "ssh-keygen",
     ),
-    "no path": (f"mode: standalone\nengine: {{flavor: redis, source: tarball}}\n{LOCAL}", "needs a path"),
+    "no path": (f"mode: standalone\nengine: {{flavor: redis, source: tarball}}\n{HOSTS}", "needs a path"),
 }
 
 
 @pytest.mark.parametrize("case", INVALID_FILES)
-def test_file_error_names_the_line(tmp_path: Path, case: str) -> None:
+def test_invalid_deployment_file_is_refused_with_an_explanation(tmp_path: Path, case: str) -> None:
     text, *words = INVALID_FILES[case]
     run = Redkeep(tmp_path)
     run.write(text)
@@ -175,7 +176,7 @@ def test_unknown_arguments_point_to_the_help(deployment: Standalone) -> None:
 
 def test_invalid_archives_are_refused(tmp_path: Path) -> None:
     run = Redkeep(tmp_path)
-    run.write(f"mode: standalone\nengine: {{flavor: redis, source: tarball, path: x.tar.gz}}\n{LOCAL}")
+    run.write(f"mode: standalone\nengine: {{flavor: redis, source: tarball, path: x.tar.gz}}\n{HOSTS}")
     run("plan").error(1, "cannot be read: No such file", str(tmp_path / "x.tar.gz"), "`engine.path`")
     (tmp_path / "x.tar.gz").write_bytes(b"hello")
     run("plan").error(1, "not a source archive", "`engine.path`")
@@ -245,7 +246,7 @@ def test_renamed_host_is_refused(deployment: Standalone) -> None:
             pytest.skip("this machine has no address that identifies it")
         result.error(2, "me and local are the same machine", "put local back")
     deployment.write(text)
-    deployment.assert_unchanged()
+    deployment.assert_nothing_to_apply()
     deployment.write(text.replace("[local]", "[{name: me, ssh: local}]"))
     deployment("destroy", "--yes", "--delete-data").ok()
     assert not deployment.base.exists()
@@ -283,7 +284,7 @@ def test_hung_server_is_reported(deployment: Standalone) -> None:
         assert (status.status, status.json["state"]) == (3, "down")
     finally:
         os.kill(pid, signal.SIGCONT)
-    deployment.assert_unchanged()
+    deployment.assert_nothing_to_apply()
 
 
 def test_apply_without_a_terminal_needs_yes(deployment: Standalone) -> None:
@@ -324,9 +325,9 @@ def test_another_redis_on_the_port_is_left_alone(deployment: Standalone) -> None
     deployment.apply()
 
 
-@pytest.mark.parametrize("silent", [False, True])
-def test_port_in_use_on_a_machine_without_ss(
-    deployment: Standalone, tmp_path_factory: pytest.TempPathFactory, silent: bool
+@pytest.mark.parametrize("ss_prints_nothing", [False, True])
+def test_port_in_use_is_reported_without_a_working_ss(
+    deployment: Standalone, tmp_path_factory: pytest.TempPathFactory, ss_prints_nothing: bool
 ) -> None:
     """Without ``ss``, Redkeep reads the kernel's socket table.
 
@@ -339,12 +340,12 @@ def test_port_in_use_on_a_machine_without_ss(
         for program in folder.iterdir():
             if program.name != "ss" and not (tools / program.name).is_symlink():
                 (tools / program.name).symlink_to(program)
-    if silent:
+    if ss_prints_nothing:
         (tools / "ss").write_text("#!/bin/sh\n")
         (tools / "ss").chmod(0o755)
     env = {"PATH": str(tools)}
     with socket.create_server(("127.0.0.1", deployment.port)):
-        if silent:
+        if ss_prints_nothing:
             deployment("apply", "--yes", env=env, timeout=60).error(
                 1, "does not start", "Failed listening on port"
             )
@@ -364,7 +365,7 @@ def test_second_deployment_on_the_same_port_is_refused(deployment: Standalone, t
     second.configure()
     second("apply", "--yes").error(4, f"port {deployment.port} is taken", "`port` to a different port")
     assert not second.base.exists()
-    deployment.assert_unchanged()
+    deployment.assert_nothing_to_apply()
 
 
 def test_foreign_data_in_the_data_folder_is_left_alone(deployment: Standalone) -> None:
@@ -386,30 +387,30 @@ def test_foreign_data_in_the_data_folder_is_left_alone(deployment: Standalone) -
 
 
 def test_destroy_mentions_data_that_was_kept_earlier(deployment: Standalone) -> None:
-    """``destroy`` keeps the data. The next ``destroy`` mentions that data, and deletes only its own."""
+    """``destroy`` keeps the data. The next ``destroy`` mentions that data, but does not delete it."""
     deployment.apply()
     deployment.client().set("k", "v")
-    kept = Path(deployment("destroy", "--yes", "--json").ok().json["kept"]["local"])
+    kept_folder = Path(deployment("destroy", "--yes", "--json").ok().json["kept"]["local"])
     assert not deployment.base.exists()
     try:
-        assert list((kept / str(deployment.port) / "data").glob("*.rdb"))
+        assert list((kept_folder / str(deployment.port) / "data").glob("*.rdb"))
         deployment.apply()
         assert deployment.client().get("k") is None
         result = deployment("destroy", "--yes", "--delete-data").ok()
-        assert f"removed earlier is still in {kept}" in result.stdout
-        assert kept.exists()
+        assert f"removed earlier is still in {kept_folder}" in result.stdout
+        assert kept_folder.exists()
         assert not deployment.base.exists()
     finally:
-        shutil.rmtree(kept)
+        shutil.rmtree(kept_folder)
 
 
 @pytest.mark.skipif(os.geteuid() != 0, reason="mounts a file system")
 def test_noexec_mount_is_reported(deployment: Standalone) -> None:
     """Uses a mount namespace, so that nothing stays mounted."""
     mount = f"mkdir -p {deployment.base.parent} && mount -t tmpfs -o size=600m,noexec none {deployment.base.parent} && exec"
-    words = " ".join(map(shlex.quote, deployment.argv("apply", "--yes")))
+    command = " ".join(map(shlex.quote, deployment.argv("apply", "--yes")))
     result = subprocess.run(
-        ["unshare", "--mount", "sh", "-c", f"{mount} {words}"],
+        ["unshare", "--mount", "sh", "-c", f"{mount} {command}"],
         cwd=deployment.folder,
         env=deployment.variables(),
         stdin=subprocess.DEVNULL,
@@ -429,7 +430,7 @@ def test_noexec_mount_is_reported(deployment: Standalone) -> None:
 # --- settings -------------------------------------------------------------------------------------------------------
 
 
-#: An unknown setting, and invalid values of a mutable and an immutable setting.
+#: An unknown setting, and invalid values of a mutable and an immutable setting, with the server's errors.
 REFUSED_SETTINGS = {"nonsense: 1": "Bad directive", "hz: abc": "hz abc", "databases: abc": "databases abc"}
 
 
@@ -448,16 +449,16 @@ def assert_refused(deployment: Standalone, setting: str) -> None:
 def test_settings_that_the_server_refuses_change_nothing(deployment: Standalone) -> None:
     for setting in REFUSED_SETTINGS:
         assert_refused(deployment, setting)
-        assert not deployment.managed.exists()
+        assert not deployment.managed_conf.exists()
     deployment.configure()
     deployment.apply()
 
-    before, pid = deployment.managed.read_text(), deployment.client().info("server")["process_id"]
+    before, pid = deployment.managed_conf.read_text(), deployment.client().info("server")["process_id"]
     for setting in REFUSED_SETTINGS:
         assert_refused(deployment, setting)
-        assert deployment.managed.read_text() == before
+        assert deployment.managed_conf.read_text() == before
     deployment.configure()
-    deployment.assert_unchanged()
+    deployment.assert_nothing_to_apply()
     assert deployment.client().info("server")["process_id"] == pid
 
 
@@ -465,11 +466,11 @@ def test_settings_can_use_their_old_names(deployment: Standalone) -> None:
     """Otherwise Redkeep's value (new name) and the file's value (old name) would overwrite each other forever."""
     deployment.configure("settings: {slave-priority: 7, min-slaves-to-write: 0}")
     deployment.apply()
-    deployment.assert_unchanged()
+    deployment.assert_nothing_to_apply()
     deployment.configure("settings: {slave-priority: 8}")
     deployment.apply()
-    assert deployment.managed.read_text().count("priority") == 1
-    deployment.assert_unchanged()
+    assert deployment.managed_conf.read_text().count("priority") == 1
+    deployment.assert_nothing_to_apply()
 
 
 def test_maxmemory_above_the_hosts_memory_is_refused(deployment: Standalone) -> None:
@@ -478,9 +479,9 @@ def test_maxmemory_above_the_hosts_memory_is_refused(deployment: Standalone) -> 
     planned = deployment("plan", "--json")
     assert planned.status == 1, planned.transcript
     assert [p["rule"] for p in planned.json["problems"]] == ["preflight-memory"]
-    before = deployment.managed.read_text()
+    before = deployment.managed_conf.read_text()
     deployment("apply", "--yes").error(1, "maxmemory", "host has", "set maxmemory:")
-    assert deployment.managed.read_text() == before
+    assert deployment.managed_conf.read_text() == before
 
 
 def test_settings_that_the_server_normalizes_are_applied_once(deployment: Standalone) -> None:
@@ -488,13 +489,13 @@ def test_settings_that_the_server_normalizes_are_applied_once(deployment: Standa
         "settings: {client-output-buffer-limit: replica 256mb 64mb 60, notify-keyspace-events: KEA, save: 900 1}"
     )
     deployment.apply()
-    deployment.assert_unchanged()
+    deployment.assert_nothing_to_apply()
     deployment.configure(
         "settings: {client-output-buffer-limit: pubsub 16mb 8mb 60, notify-keyspace-events: Exg}"
     )
     deployment("apply", "--yes").error(4, "sends fewer keyspace events", "--applications-ready")
     deployment("apply", "--yes", "--applications-ready").ok()
-    deployment.assert_unchanged()
+    deployment.assert_nothing_to_apply()
 
 
 # --- changes that apply does not carry out --------------------------------------------------------------------------
@@ -521,7 +522,7 @@ def test_changing_mode_or_port_or_downgrading_is_refused(deployment: Standalone)
         for command in (("plan",), ("apply", "--yes")):
             deployment(*command).error(4, *words, "nothing was changed")
     deployment.configure()
-    deployment.assert_unchanged()
+    deployment.assert_nothing_to_apply()
     assert deployment.client().get("k") == "v"
 
 
@@ -615,8 +616,8 @@ def test_invalid_password_sources_are_reported_without_their_output(deployment: 
 
 
 @contextlib.contextmanager
-def stopped_at(deployment: Standalone, word: str) -> Iterator[subprocess.Popen[str]]:
-    """Yields an ``apply`` that is paused just after it printed ``word``. Always ends the process."""
+def apply_paused_at(deployment: Standalone, word: str) -> Iterator[subprocess.Popen[str]]:
+    """Yields an ``apply`` that is paused just after it printed ``word``. Kills it when the block ends."""
     process = subprocess.Popen(
         [*deployment.argv("apply", "--yes")],
         cwd=deployment.folder,
@@ -642,7 +643,7 @@ def stopped_at(deployment: Standalone, word: str) -> Iterator[subprocess.Popen[s
 
 
 def test_second_operator_is_refused_until_the_first_command_is_killed(deployment: Standalone) -> None:
-    with stopped_at(deployment, "write configuration") as first:
+    with apply_paused_at(deployment, "write configuration") as first:
         words = "another operator is working", " since ", " UTC (apply)", "wait for that command to end"
         deployment("apply", "--yes").error(1, *words)
         deployment("apply", "--yes", "--json").error(1, *words)
@@ -650,12 +651,12 @@ def test_second_operator_is_refused_until_the_first_command_is_killed(deployment
         assert "another command is changing the deployment now" in deployment("status").text
         first.kill()
     deployment.apply()
-    deployment.assert_unchanged()
+    deployment.assert_nothing_to_apply()
 
 
 @pytest.mark.parametrize("stage", ["prepare hosts", "write configuration", "start servers"])
 def test_apply_resumes_after_ctrl_c(deployment: Standalone, stage: str) -> None:
-    with stopped_at(deployment, stage) as process:
+    with apply_paused_at(deployment, stage) as process:
         process.send_signal(signal.SIGINT)
         process.send_signal(signal.SIGCONT)
         rest = process.stdout.read() if process.stdout else ""
@@ -663,10 +664,10 @@ def test_apply_resumes_after_ctrl_c(deployment: Standalone, stage: str) -> None:
         assert rest.splitlines()[-1] == "interrupted; run the same command again to finish"
         assert "Traceback" not in rest
     deployment.apply()
-    deployment.assert_unchanged()
+    deployment.assert_nothing_to_apply()
 
 
-def test_closed_output_causes_no_error(deployment: Standalone) -> None:
+def test_closed_stdout_or_stderr_causes_no_error(deployment: Standalone) -> None:
     deployment.apply()
     command = f"'{sys.executable}' -m redkeep"
     for line in (
@@ -688,4 +689,4 @@ def test_closed_output_causes_no_error(deployment: Standalone) -> None:
         )
         assert result.stderr == "", line
         assert result.returncode in (0, 141), line
-    deployment.assert_unchanged()
+    deployment.assert_nothing_to_apply()

@@ -13,11 +13,11 @@ from tests.live.site import Site
 pytestmark = pytest.mark.live
 
 PAGES = ("README.md", "docs/deploy.md", "docs/applications.md", "docs/check.md")
-#: These need a terminal or other hosts. tests/lab/test_first_day.py runs init, and test_wheel.py the demo.
+#: These commands need a terminal or other hosts. tests/lab/test_first_day.py runs init, test_wheel.py runs demo.
 SKIPPED = re.compile(r"^init$|^demo$|203\.0\.113\.")
 
 
-def test_the_commands_work_as_printed(root: Path, tmp_path: Path) -> None:
+def test_documented_commands_work_as_printed(root: Path, tmp_path: Path) -> None:
     text = "".join((root / page).read_text(encoding="utf-8") for page in PAGES)
     lines = re.findall(r"^    redkeep (.+?)(?: +#.*)?$", text, flags=re.MULTILINE)
     commands = [line for line in dict.fromkeys(lines) if not SKIPPED.search(line)]

@@ -1,4 +1,4 @@
-"""Slots in every state of an interrupted move.
+"""Slots in every state of an interrupted move. A slot is "open" on a server that marks it MIGRATING or IMPORTING.
 
 The next ``redkeep reshard`` finishes or repairs the move without losing a key.
 """
@@ -39,7 +39,7 @@ class Slot:
     def __init__(self, cluster: Cluster, count: int = 4) -> None:
         self.cluster = cluster
         self.number = random.choice(sorted(cluster.claimed_slots()[0]))
-        self.copy = key_in(self.number, "s:copy")
+        self.scratch_key = key_in(self.number, "s:copy")
         self.keys = [key_in(self.number, f"s:slot{i}") for i in range(count)]
         self.source, self.target = cluster.admin(0), cluster.admin(1)
         self.source_id, self.target_id, self.third_id = cluster.ids()
@@ -47,17 +47,17 @@ class Slot:
             self.source.set(key, f"value of {key}")
             cluster.model[key] = f"value of {key}"
 
-    def importing(self) -> None:
+    def set_importing(self) -> None:
         self.target.execute_command("CLUSTER", "SETSLOT", self.number, "IMPORTING", self.source_id)
 
-    def importing_without_owner(self) -> None:
+    def set_importing_without_owner(self) -> None:
         """Leaves the slot without an owner on the target, as after a failover of the source."""
         with self.target.pipeline(transaction=True) as transaction:
             transaction.execute_command("CLUSTER", "DELSLOTS", self.number)
             transaction.execute_command("CLUSTER", "SETSLOT", self.number, "IMPORTING", self.source_id)
             transaction.execute()
 
-    def migrating(self) -> None:
+    def set_migrating(self) -> None:
         self.source.execute_command("CLUSTER", "SETSLOT", self.number, "MIGRATING", self.target_id)
 
     def move(self, *keys: str) -> None:
@@ -74,7 +74,7 @@ class Slot:
         self.source.execute_command("MIGRATE", *arguments, "KEYS", *keys)
 
     def move_all(self) -> None:
-        """Includes keys that were in the slot before, because the engine deletes keys left on the old owner."""
+        """Also moves the slot's older keys, because a server that loses a slot deletes the keys left in it."""
         self.move(*self.source.execute_command("CLUSTER", "GETKEYSINSLOT", self.number, 1000))
 
     def write_at_target(self, key: str, value: str) -> None:
@@ -91,9 +91,10 @@ class Slot:
 
 
 def repair(cluster: Cluster) -> dict[str, Any]:
+    """Runs ``reshard`` and returns its report. Asserts that the keys are intact and no slot stays open."""
     result = cluster.reshard()
     if not result["settled_slots"]:
-        # the servers repaired the slot first, and gossip may still be spreading the change
+        # the servers repaired the slot first, and gossip might still be spreading the change
         until(cluster.agreed, what="views that agree")
     cluster.owners()
     cluster.check()
@@ -101,10 +102,10 @@ def repair(cluster: Cluster) -> dict[str, Any]:
     return result
 
 
-def test_slot_open_only_at_the_source_moves(cluster: Cluster) -> None:
+def test_slot_open_only_at_the_source_goes_to_the_target(cluster: Cluster) -> None:
     slot = Slot(cluster)
-    slot.importing()
-    slot.migrating()
+    slot.set_importing()
+    slot.set_migrating()
     slot.move(*slot.keys[:2])
     slot.set_stable(slot.target)  # as after a failover of the target
     result = repair(cluster)
@@ -112,53 +113,53 @@ def test_slot_open_only_at_the_source_moves(cluster: Cluster) -> None:
     assert cluster.owner_of(slot.number) == 1
 
 
-def test_slot_open_only_at_the_target_stays(cluster: Cluster) -> None:
+def test_slot_open_only_at_the_target_stays_at_the_source(cluster: Cluster) -> None:
     slot = Slot(cluster)
-    slot.importing()
-    slot.migrating()
+    slot.set_importing()
+    slot.set_migrating()
     slot.move(*slot.keys[:2])
     slot.set_stable(slot.source)  # as after a failover of the source
     assert repair(cluster)["settled_slots"] == 1
     assert cluster.owner_of(slot.number) == 0
 
 
-def test_slot_open_at_the_target_without_moved_keys_stays(cluster: Cluster) -> None:
+def test_slot_open_at_the_target_without_moved_keys_stays_at_the_source(cluster: Cluster) -> None:
     slot = Slot(cluster)
-    slot.importing()
+    slot.set_importing()
     assert repair(cluster)["settled_slots"] == 1
     assert cluster.owner_of(slot.number) == 0
 
 
-@pytest.mark.parametrize("marked", [True, False], ids=["open at both sides", "at the target only"])
-def test_slot_without_an_owner_at_the_target_is_repaired(cluster: Cluster, marked: bool) -> None:
+@pytest.mark.parametrize("open_at_source", [True, False], ids=["open at both sides", "at the target only"])
+def test_slot_without_an_owner_at_the_target_is_repaired(cluster: Cluster, open_at_source: bool) -> None:
     """The target answers CLUSTERDOWN for all keys of the slot."""
     slot = Slot(cluster)
-    slot.importing()
-    slot.migrating()
+    slot.set_importing()
+    slot.set_migrating()
     slot.move(*slot.keys[:2])
-    slot.importing_without_owner()
-    if not marked:
+    slot.set_importing_without_owner()
+    if not open_at_source:
         slot.set_stable(slot.source)
     assert repair(cluster)["settled_slots"] == 1
-    assert cluster.owner_of(slot.number) == (1 if marked else 0)
+    assert cluster.owner_of(slot.number) == (1 if open_at_source else 0)
 
 
-def test_slot_open_at_both_sides_moves(cluster: Cluster) -> None:
+def test_slot_open_at_both_sides_goes_to_the_target(cluster: Cluster) -> None:
     slot = Slot(cluster)
-    slot.importing()
-    slot.migrating()
+    slot.set_importing()
+    slot.set_migrating()
     slot.move(*slot.keys[:3])
     assert repair(cluster)["settled_slots"] == 1
     assert cluster.owner_of(slot.number) == 1
 
 
-@pytest.mark.parametrize("marked", [True, False], ids=["open", "no marks"])
-def test_both_values_of_a_key_on_both_sides_are_saved(cluster: Cluster, marked: bool) -> None:
+@pytest.mark.parametrize("open_at_source", [True, False], ids=["open", "no marks"])
+def test_key_on_both_source_and_target_has_both_values_saved(cluster: Cluster, open_at_source: bool) -> None:
     slot = Slot(cluster)
-    slot.importing()
-    slot.migrating()
+    slot.set_importing()
+    slot.set_migrating()
     slot.write_at_target(slot.keys[0], "what the target has")
-    if not marked:
+    if not open_at_source:
         slot.set_stable(slot.source)
         slot.set_stable(slot.target)
     result = repair(cluster)
@@ -173,25 +174,25 @@ def test_both_values_of_a_key_on_both_sides_are_saved(cluster: Cluster, marked: 
     # the discarded value can be recovered
     for side, value in (("kept", f"value of {slot.keys[0]}"), ("given_up", "what the target has")):
         owner = cluster.admin(cluster.owner_of(slot.number))
-        owner.restore(slot.copy, 0, base64.b64decode(entry[side]["dump"]), replace=True)
-        assert owner.get(slot.copy) == value
-        owner.delete(slot.copy)
+        owner.restore(slot.scratch_key, 0, base64.b64decode(entry[side]["dump"]), replace=True)
+        assert owner.get(slot.scratch_key) == value
+        owner.delete(slot.scratch_key)
 
 
-def test_slot_reassigned_only_at_the_target_moves(cluster: Cluster) -> None:
+def test_slot_reassigned_only_at_the_target_goes_to_the_target(cluster: Cluster) -> None:
     slot = Slot(cluster)
-    slot.importing()
-    slot.migrating()
+    slot.set_importing()
+    slot.set_migrating()
     slot.move_all()
     slot.target.execute_command("CLUSTER", "SETSLOT", slot.number, "NODE", slot.target_id)
     repair(cluster)
     assert cluster.owner_of(slot.number) == 1
 
 
-def test_slot_reassigned_only_at_the_source_moves(cluster: Cluster) -> None:
+def test_slot_reassigned_only_at_the_source_goes_to_the_target(cluster: Cluster) -> None:
     slot = Slot(cluster)
-    slot.importing()
-    slot.migrating()
+    slot.set_importing()
+    slot.set_migrating()
     slot.move_all()
     slot.source.execute_command("CLUSTER", "SETSLOT", slot.number, "NODE", slot.target_id)
     # A Valkey target claims the slot by itself, sometimes before Redkeep runs.
@@ -202,9 +203,9 @@ def test_slot_reassigned_only_at_the_source_moves(cluster: Cluster) -> None:
 def test_slots_that_another_tool_left_open_are_repaired(cluster: Cluster) -> None:
     """An interrupted redis-cli leaves one slot half moved, and others already marked."""
     slots = [Slot(cluster) for _ in range(6)]
-    for slot in {s.number: s for s in slots}.values():  # random slots may repeat
-        slot.importing()
-        slot.migrating()
+    for slot in {s.number: s for s in slots}.values():  # random slots might repeat
+        slot.set_importing()
+        slot.set_migrating()
     slots[0].move(slots[0].keys[0])
     third = cluster.admin(2)
     unrelated_slot = random.choice(sorted(cluster.claimed_slots()[2]))
@@ -213,20 +214,20 @@ def test_slots_that_another_tool_left_open_are_repaired(cluster: Cluster) -> Non
 
 
 #: Number of kills per test. Increase it for a longer soak test.
-TOOL_KILLS = int(os.environ.get("REDKEEP_TOOL_KILLS", "2"))
+RESHARD_KILLS = int(os.environ.get("REDKEEP_TOOL_KILLS", "2"))
 SERVER_KILLS = int(os.environ.get("REDKEEP_SERVER_KILLS", "2"))
 
 
-@pytest.mark.timeout(600 + 30 * TOOL_KILLS)
+@pytest.mark.timeout(600 + 30 * RESHARD_KILLS)
 @pytest.mark.parametrize("options", [[], ["--max-pause", "15ms"]], ids=["fastest", "short pause"])
 def test_reshard_killed_at_random_times_resumes(cluster: Cluster, options: list[str]) -> None:
-    """After repeated kill -9, each request is completed as originally planned."""
+    """After repeated kill -9, the resumed ``reshard`` moves exactly the requested number of slots."""
     killed = 0
-    while killed < TOOL_KILLS:
+    while killed < RESHARD_KILLS:
         cluster.reshard("--rebalance", *options)
         before = cluster.owners()
         arguments = ["--from", cluster.name(0), "--to", cluster.name(2), "--slots", "2000", "--yes", *options]
-        while killed < TOOL_KILLS:
+        while killed < RESHARD_KILLS:
             process = cluster.start_reshard(*arguments)
             exited = _exited_during_move(process, random.uniform(0.0, 0.5))
             process.kill()
@@ -249,7 +250,7 @@ def test_reshard_finishes_after_a_server_is_killed_at_random_times(tmp_path: Pat
             options = [] if count % 2 else ["--max-pause", "15ms"]
             before = cluster.owners()
             source, target = ((0, 2), (2, 0))[len(before[0]) < len(before[2])]
-            victim = cluster.admin(random.choice((source, target))).info("server")["process_id"]
+            server_pid = cluster.admin(random.choice((source, target))).info("server")["process_id"]
             arguments = [
                 "--from",
                 cluster.name(source),
@@ -261,16 +262,16 @@ def test_reshard_finishes_after_a_server_is_killed_at_random_times(tmp_path: Pat
             ]
             process = cluster.start_reshard(*arguments, "--yes")
             _exited_during_move(process, random.uniform(0.0, 0.5))
-            os.kill(int(victim), signal.SIGKILL)
+            os.kill(int(server_pid), signal.SIGKILL)
             process.communicate(timeout=300)
             if process.returncode:
-                until(partial(_finishes, cluster, options), seconds=120, what="the next run")
+                until(partial(_reshard_succeeds, cluster, options), seconds=120, what="the next run")
             until(cluster.agreed, seconds=60, what="views that agree")
             assert len(cluster.owners()[target] - before[target]) == 2000
             cluster.check()
 
 
-def _finishes(cluster: Cluster, options: list[str]) -> bool:
+def _reshard_succeeds(cluster: Cluster, options: list[str]) -> bool:
     return cluster.run("reshard", *options, "--yes").status == 0
 
 

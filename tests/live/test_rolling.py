@@ -1,4 +1,4 @@
-"""Rolling restarts under writes. Primaries are switched over first, and no acknowledged write is lost."""
+"""Rolling restarts while an application writes. Primaries are switched over first, and no write is lost."""
 
 from __future__ import annotations
 
@@ -73,7 +73,7 @@ def test_a_setting_taken_out_of_the_file_goes_back_to_the_default(single_server:
     single_server.write("persistence: none\nsettings: {hz: 50, tcp-backlog: 300, slowlog-max-len: 7}\n")
     single_server.apply()
     assert admin.config_get("hz")["hz"] == "50"
-    admin.config_rewrite()  # as Sentinels do: now the server's own file has the settings too
+    admin.config_rewrite()  # as Sentinels do; this copies the settings into the server's own file
     single_server.write("persistence: none\nsettings: {slowlog-max-len: 7}\n")
     assert [s["action"] for s in single_server.apply()] == ["write-files", "set", "restart"]
     settings = admin.config_get("*")
@@ -82,14 +82,14 @@ def test_a_setting_taken_out_of_the_file_goes_back_to_the_default(single_server:
 
 
 @pytest.mark.parametrize("binary", available(), ids=str)
-def test_recorded_defaults_match_the_engine(binary: Binary, tmp_path: Path) -> None:
+def test_defaults_table_matches_the_defaults_of_a_real_server(binary: Binary, tmp_path: Path) -> None:
     with running(binary, tmp_path) as server:
         settings = server.client().config_get("*")
         assert {k: settings.get(k) for k in DEFAULTS} == DEFAULTS
 
 
 def test_restart_command_restarts_each_requested_node_once(tmp_path: Path) -> None:
-    """Restarts a host or a node. A killed restart resumes with the remaining nodes; a finished one starts over."""
+    """After a kill, ``restart`` continues with the remaining nodes. After a complete run, it starts from scratch."""
     site = Site(tmp_path, "sentinel", 2)
     site.write("replicas: 1\n")
     try:
@@ -110,8 +110,7 @@ def test_restart_command_restarts_each_requested_node_once(tmp_path: Path) -> No
         assert [(s["action"], s["node"]) for s in steps] == [("restart", f"local:{replica}")]
         changed = {port for port, run_id in run_ids(site).items() if run_id != before[port]}
         assert changed == {replica}
-        # After an interruption, restart the remaining node and the newly named one, but none that was already
-        # restarted.
+        # Simulate an interrupted restart: `first` is pending, and the replica is done (its run ID differs).
         first, second = (f"local:{port}" for port in site.sentinels[:2])
         stored = StoredRequests(site.admin(site.port))
         run_id = site.admin(site.sentinels[0]).info("server")["run_id"]

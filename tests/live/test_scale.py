@@ -17,7 +17,7 @@ pytestmark = [pytest.mark.live, pytest.mark.timeout(300)]
 
 
 class ScalingSite:
-    """A local deployment whose file the tests rewrite."""
+    """A local deployment whose deployment file the tests rewrite."""
 
     def __init__(self, folder: Path, mode: str) -> None:
         self.port = free_block(12)
@@ -49,7 +49,7 @@ class ScalingSite:
             port=int(name.partition(":")[2]), username="redkeep", password=password, decode_responses=True
         )
 
-    def members(self) -> set[str]:
+    def member_addresses(self) -> set[str]:
         """Returns all addresses that any Cluster node lists."""
         lines = [
             line
@@ -79,7 +79,7 @@ def sentinel(tmp_path: Path) -> Iterator[ScalingSite]:
     yield from deployed(tmp_path, "sentinel")
 
 
-def test_from_three_shards_to_four_and_back(cluster: ScalingSite) -> None:
+def test_adding_and_removing_a_shard_loses_no_write(cluster: ScalingSite) -> None:
     with writing(access_of(cluster.run)) as load:
         cluster.write(shards=4)
         plan = cluster.run("plan", "--json").ok().json
@@ -95,23 +95,23 @@ def test_from_three_shards_to_four_and_back(cluster: ScalingSite) -> None:
     assert load.lost() == 0
     removed = {s["node"] for s in steps if s["action"] == "remove-node"}
     assert len(removed) == 2
-    assert len(cluster.members()) == 6
+    assert len(cluster.member_addresses()) == 6
     assert sorted(n["slots"] for n in cluster.nodes("primary").values()) == [5461, 5461, 5462]
 
 
-def test_add_and_remove_a_replica(cluster: ScalingSite) -> None:
+def test_adding_and_removing_replicas_keeps_a_promoted_replica(cluster: ScalingSite) -> None:
     with writing(access_of(cluster.run)) as load:
         steps = cluster.apply(replicas=2)
         assert not any(s["destructive"] for s in steps)
         assert len(cluster.nodes("replica")) == 6
-        first = min(cluster.nodes("replica").values(), key=lambda n: n["name"])
-        cluster.admin(first["name"]).execute_command("CLUSTER", "FAILOVER")
+        promoted = min(cluster.nodes("replica").values(), key=lambda n: n["name"])
+        cluster.admin(promoted["name"]).execute_command("CLUSTER", "FAILOVER")
         steps = cluster.apply(replicas=1)
     assert load.lost() == 0
     removed = [s["node"] for s in steps if s["action"] == "remove-node"]
     assert len(removed) == 3
-    assert first["name"] not in removed, "the promoted replica must stay"
-    assert len(cluster.members()) == 6
+    assert promoted["name"] not in removed, "the promoted replica must stay"
+    assert len(cluster.member_addresses()) == 6
 
 
 def test_add_and_remove_sentinels_and_replicas(sentinel: ScalingSite) -> None:
@@ -131,7 +131,7 @@ def _primary_entries(sentinel: ScalingSite) -> list[dict[str, Any]]:
 
 
 @pytest.mark.long
-def test_plain_replication_grows_and_shrinks(tmp_path: Path) -> None:
+def test_adding_and_removing_standalone_replicas_loses_no_write(tmp_path: Path) -> None:
     for site in deployed(tmp_path, "standalone"):
         with writing(access_of(site.run), streams=1) as load:
             site.apply(replicas=2)

@@ -1,4 +1,4 @@
-"""Two computers operate one deployment: each has the deployment file, and the hosts store the rest."""
+"""Two computers operate one deployment: each has the deployment file, and the hosts store the passwords and the CA."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ pytestmark = [
 
 
 class Computer(Redkeep):
-    def steps(self, *command: str) -> list[str]:
+    def run_actions(self, *command: str) -> list[str]:
         result = self(*command, "--yes", "--json").ok().json
         assert result["verified"]["ok"], result
         return [step["action"] for step in result["steps"]]
@@ -57,53 +57,53 @@ def test_a_second_computer_needs_the_deployment_file_only(site: Site) -> None:
     assert list(second.folder.iterdir()) == [second.folder / "redkeep.yaml"], (
         "read-only commands write no files"
     )
-    assert second.steps("apply") == []
+    assert second.run_actions("apply") == []
     assert second("url", "--reveal", "--json").ok().json["password"] == site.password()
     assert second("cli", "PING").ok().stdout == "PONG\n"
     assert "role:slave" in second("cli", f"local:{site.port + 1}", "INFO", "replication").ok().stdout
 
-    assert second.steps("rotate", "admin")
+    assert second.run_actions("rotate", "admin")
     assert first("status", "--json").ok().json["state"] == "ok", (
         "status must work with outdated local passwords"
     )
-    assert first.steps("apply") == []
-    assert first.steps("rotate", "replication")
-    assert second.steps("apply") == []
+    assert first.run_actions("apply") == []
+    assert first.run_actions("rotate", "replication")
+    assert second.run_actions("apply") == []
 
     shutil.rmtree(first.folder / ".redkeep")
-    assert first.steps("apply") == []
+    assert first.run_actions("apply") == []
     assert application.set("k", "v"), "the application's password and CA file must still work"
     with CLIENTS.Redis(port=site.port, password=site.password(), ssl=True, ssl_ca_certs=str(ca)) as fresh:
         assert fresh.get("k") == b"v"
 
 
-def test_old_computer_does_not_restore_old_passwords(site: Site) -> None:
+def test_computer_with_outdated_local_state_does_not_restore_old_passwords(site: Site) -> None:
     """Regression: the computer wrote back its old CA and passwords, and broke replication."""
     first = Computer(site.run.folder, environment=site.run.environment, timeout=300)
     second = new_computer(site, "second")
-    old = site.password()
-    second.steps("rotate", "app")
-    second.steps("rotate", "app", "--finish", "--applications-ready")
-    assert first.steps("apply") == []
+    old_password = site.password()
+    second.run_actions("rotate", "app")
+    second.run_actions("rotate", "app", "--finish", "--applications-ready")
+    assert first.run_actions("apply") == []
     with pytest.raises(redis.AuthenticationError):
-        CLIENTS.Redis(port=site.port, password=old, ssl=True, ssl_cert_reqs="none").ping()
-    assert site.password() != old
+        CLIENTS.Redis(port=site.port, password=old_password, ssl=True, ssl_cert_reqs="none").ping()
+    assert site.password() != old_password
 
 
-def test_older_deployment_file_removes_nothing_without_being_asked(site: Site) -> None:
+def test_older_deployment_file_removes_no_node_without_the_remove_option(site: Site) -> None:
     """Regression: ``apply`` with the older file removed a newer shard and its host after a single confirmation."""
-    old = new_computer(site, "old")
+    outdated = new_computer(site, "old")
     site.write("replicas: 2\ntls: true\naccept_risk: true\n")
-    added = site.port + 2
+    added_port = site.port + 2
     assert site.apply()
-    old("apply", "--yes").error(4, f"local:{added}", "older copy", "--remove local")
+    outdated("apply", "--yes").error(4, f"local:{added_port}", "older copy", "--remove local")
     assert site.apply() == []
     site.write("replicas: 1\ntls: true\naccept_risk: true\n")
     assert site.apply(), "--yes is enough on the computer that added the replica"
-    assert old.steps("apply") == []
+    assert outdated.run_actions("apply") == []
 
 
-def test_users_created_by_others_are_kept(tmp_path: Path) -> None:
+def test_apply_keeps_acl_users_that_redkeep_did_not_create(tmp_path: Path) -> None:
     """Regression: ``apply`` deleted these users, and every exporter reported its server as down."""
     site = Site(tmp_path, "standalone", 2)
     site.write("replicas: 0\naccept_risk: true\n")

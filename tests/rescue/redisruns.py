@@ -16,12 +16,10 @@ from tests.rescue.redisfill import contents
 
 
 def valkey() -> Binary:
-    """The bundled Valkey."""
     return next(b for b in available() if b.engine.flavor == "valkey")
 
 
 def redis_7_0() -> Binary:
-    """Debian's Redis 7.0."""
     binaries = [b for b in available() if str(b.engine).startswith("redis 7.0")]
     if not binaries:
         pytest.skip("no Redis 7.0 here")
@@ -30,7 +28,7 @@ def redis_7_0() -> Binary:
 
 @contextmanager
 def serve_result(work: Path, folder: Path) -> Iterator[Server]:
-    """A fresh server with the file that a rescue made."""
+    """Runs a server in ``folder`` with the clean.rdb that ``rescue redis`` wrote to ``work``."""
     folder.mkdir()
     shutil.copy(work / "clean.rdb", folder / "dump.rdb")
     with running(valkey(), folder) as server:

@@ -1,4 +1,4 @@
-"""``rescue inspect`` on an Ubuntu server with shared nginx snippets and secrets in many places."""
+"""``rescue inspect`` on the disk of an Ubuntu host with shared nginx snippets and secrets in many places."""
 
 from __future__ import annotations
 
@@ -52,13 +52,13 @@ def root(tmp_path_factory: pytest.TempPathFactory) -> Path:
     put(root, "/etc/os-release", 'PRETTY_NAME="Ubuntu 22.04.3 LTS"\nVERSION_ID="22.04"\nID=ubuntu\n')
     put(root, "/etc/passwd", "root:x:0:0:root:/root:/bin/bash\ndeploy:x:1001:1001::/home/deploy:/bin/bash\n")
     put(root, "/etc/shadow", "root:*:19000::::::\ndeploy:$y$j9T$abc$def:19000::::::\n", 0o600)
-    _nginx(root)
-    _settings(root)
-    _redis(root)
+    _write_nginx_files(root)
+    _write_application_files(root)
+    _write_redis_files(root)
     return root
 
 
-def _nginx(root: Path) -> None:
+def _write_nginx_files(root: Path) -> None:
     put(
         root,
         "/etc/nginx/nginx.conf",
@@ -83,7 +83,7 @@ def _nginx(root: Path) -> None:
         put(root, f"/var/www/{name}/index.html", name)
 
 
-def _settings(root: Path) -> None:
+def _write_application_files(root: Path) -> None:
     put(
         root,
         "/var/www/one/application.yml",
@@ -133,7 +133,7 @@ def _settings(root: Path) -> None:
     put(root, "/var/lib/mysql/ibdata1", bytes(4096))
 
 
-def _redis(root: Path) -> None:
+def _write_redis_files(root: Path) -> None:
     put(
         root,
         "/etc/redis/redis.conf",
@@ -164,7 +164,7 @@ def report(root: Path, tmp_path_factory: pytest.TempPathFactory) -> Any:
     return Redkeep(tmp_path_factory.mktemp("run"))("rescue", "inspect", str(root), "--json").ok().json
 
 
-def test_a_snippet_is_included_in_every_site(report: Any) -> None:
+def test_shared_nginx_snippet_is_read_for_every_site(report: Any) -> None:
     sites = {site["names"][0]: site for site in report["sites"]}
     assert set(sites) == {"one.example", "two.example"}
     for site in sites.values():
@@ -174,7 +174,7 @@ def test_a_snippet_is_included_in_every_site(report: Any) -> None:
 
 
 def test_sites_of_an_nginx_built_from_source_are_found(tmp_path: Path) -> None:
-    """Roots are relative to the prefix, certificates to conf. Sites inherit settings from the enclosing block."""
+    """``root`` is relative to /usr/local/nginx, and certificates to its conf/. Sites inherit from the http block."""
     root = tmp_path / "root"
     text = (
         "http { root html; index index.php; ssl_certificate all.pem; ssl_certificate_key all.key;\n"
@@ -220,7 +220,7 @@ def test_no_secret_is_in_a_report(root: Path, report: Any, tmp_path: Path) -> No
     result = Redkeep(tmp_path)("rescue", "inspect", str(root)).ok()
     for text in (json.dumps(report), result.stdout):
         assert not [secret for secret in SECRETS if secret in text]
-    settings = {v["key"]: v for a in report["applications"] for p in a["settings"] for v in p["values"]}
+    settings = {v["key"]: v for a in report["applications"] for f in a["settings"] for v in f["values"]}
     assert settings["spring.redis.password (prod)"]["characters"] == len("yaml-prod")
     assert settings["DB_PASSWORD"]["characters"] == len("env-quoted")
     assert settings["app.redis.auth.password"]["characters"] == len("default-word")
@@ -230,10 +230,10 @@ def test_no_secret_is_in_a_report(root: Path, report: Any, tmp_path: Path) -> No
     assert settings["database.password"]["characters"] == len("node-json")
     assert settings["dbpw"]["characters"] == len("discuz-word")
     assert "/usr/share/nginx/html/blog" in {a["path"] for a in report["applications"]}
-    runs = [service["runs"] for service in report["services"]]
-    assert any(r.endswith("--token (9 characters) --server.port=8080") for r in runs)
-    assert "7 * * * * root PGPASSWORD=(8 characters) pg_dump -p 5432 shop" in runs
-    assert "8 * * * * root mysqldump -p$PASSWORD other" in runs
+    commands = [service["runs"] for service in report["services"]]
+    assert any(r.endswith("--token (9 characters) --server.port=8080") for r in commands)
+    assert "7 * * * * root PGPASSWORD=(8 characters) pg_dump -p 5432 shop" in commands
+    assert "8 * * * * root mysqldump -p$PASSWORD other" in commands
 
 
 def test_includes_of_a_redis_configuration_are_read(report: Any) -> None:

@@ -1,4 +1,4 @@
-"""Stored code and accounts of a rescued database are dumped separately, and load unchanged."""
+"""``rescue mysql`` dumps views, routines, events and accounts to separate files. Loading the files restores them."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from tests.cli import Redkeep
 from tests.rescue import disks
 from tests.rescue.databases import assert_dump_loads, mariadb
 
-SETUP = """
+SETUP_SQL = """
 CREATE DATABASE e; USE e; CREATE TABLE t (i INT); INSERT INTO t VALUES (1);
 CREATE VIEW a AS SELECT i, '100%' p FROM t; CREATE VIEW z AS SELECT i+1 j FROM t; CREATE VIEW b AS SELECT * FROM z;
 DELIMITER //
@@ -27,19 +27,19 @@ INSERT INTO price VALUES (1, 10), (2, 20); UPDATE price SET x = 11 WHERE i = 1; 
 
 def test_code_and_accounts_are_dumped_and_load_unchanged(tmp_path: Path) -> None:
     disks.need("mariadb-install-db")
-    old_server = tmp_path / "old"
+    old_server_folder = tmp_path / "old"
     disks.run(
         "mariadb-install-db",
         "--no-defaults",
         "--user=root",
-        f"--datadir={old_server}/data",
+        f"--datadir={old_server_folder}/data",
         "--auth-root-authentication-method=normal",
     )
-    with mariadb(old_server, "--skip-grant-tables=0") as server:
-        server.sql(SETUP)
+    with mariadb(old_server_folder, "--skip-grant-tables=0") as server:
+        server.sql(SETUP_SQL)
         server.stop()
     run = Redkeep(tmp_path, timeout=300)
-    report = run("rescue", "mysql", str(old_server / "data"), "--out", "dump", "--json").ok().json
+    report = run("rescue", "mysql", str(old_server_folder / "data"), "--out", "dump", "--json").ok().json
     assert {"what": "code/e.sql", "why": "3 views, 2 routines, 1 events"} in report["look_at"]
     dump = tmp_path / "dump"
     accounts = (dump / "accounts.sql").read_text()
@@ -47,9 +47,9 @@ def test_code_and_accounts_are_dumped_and_load_unchanged(tmp_path: Path) -> None
     assert "GRANT SELECT ON `e`.`t` TO `u'x`@`%`" in accounts
     assert "GRANT INSERT ON `e`.* TO `u'x`@`%`" in accounts
 
-    with mariadb(old_server, "--skip-grant-tables=0") as server:
-        history = "SELECT i, x, row_start, row_end FROM e.price FOR SYSTEM_TIME ALL ORDER BY row_start, i"
-        prices = server.sql(history)
+    with mariadb(old_server_folder, "--skip-grant-tables=0") as server:
+        history_sql = "SELECT i, x, row_start, row_end FROM e.price FOR SYSTEM_TIME ALL ORDER BY row_start, i"
+        prices = server.sql(history_sql)
         server.sql("DROP DATABASE e; DROP ROLE reader")
         assert_dump_loads(server, dump)
         server.sql("DROP USER `u'x`@`%`")
@@ -57,7 +57,7 @@ def test_code_and_accounts_are_dumped_and_load_unchanged(tmp_path: Path) -> None
         assert "GRANT SELECT ON `e`.`t` TO" in server.sql("SHOW GRANTS FOR `u'x`@`%`")
         assert "GRANT `reader` TO `u'x`" in server.sql("SHOW GRANTS FOR `u'x`@`%`")
         assert "GRANT SELECT ON `e`.* TO `reader`" in server.sql("SHOW GRANTS FOR reader")
-        assert server.sql(history) == prices
+        assert server.sql(history_sql) == prices
         assert prices.count("\n") == 3
         assert int(server.sql("SELECT NEXTVAL(e.number)")) > 100
         server.sql((dump / "code/e.sql").read_bytes())

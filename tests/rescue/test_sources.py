@@ -1,4 +1,4 @@
-"""Supported sources, and errors for unsupported ones. This machine's kernel mounts the disks."""
+"""Disk formats that ``rescue`` reads, and errors for the others. This machine's kernel mounts the disks."""
 
 from __future__ import annotations
 
@@ -68,8 +68,8 @@ def test_lvm_with_xfs_in_qcow2_is_read_and_unchanged(tmp_path: Path, root: Path,
     before = disks.sha256_of(image)
     with mounted(image) as old_disk:
         assert_readable(old_disk, root)
-        places = {p.name: p.mounted_at for p in old_disk.partitions}
-        assert places == {"1": "", "vg-0/root": "/", "vg-0/data": "/data"}
+        mount_points = {p.name: p.mounted_at for p in old_disk.partitions}
+        assert mount_points == {"1": "", "vg-0/root": "/", "vg-0/data": "/data"}
         assert read_all(old_disk.tree, b"/data/hello") == b"hello"
     assert disks.sha256_of(image) == before
 
@@ -83,7 +83,7 @@ def test_missing_disk_of_a_volume_group_is_reported(tmp_path: Path, root: Path) 
 
 
 @pytest.mark.skipif("device-mapper" not in Path("/proc/devices").read_text(), reason="needs device mapper")
-def test_extended_volume_is_read(tmp_path: Path, root: Path) -> None:
+def test_extended_lvm_volume_is_read(tmp_path: Path, root: Path) -> None:
     with mounted(
         disks.lvm(tmp_path / "lvm", "vg", ("root", disks.ext4(root, tmp_path / "root")), layout="extended")
     ) as old_disk:
@@ -108,21 +108,21 @@ def test_volumes_are_mounted_where_fstab_says(tmp_path: Path, data: Path) -> Non
 
 def test_btrfs_subvolumes_are_mounted(tmp_path: Path, root: Path) -> None:
     disks.need("mkfs.btrfs", "btrfs")
-    image, at = tmp_path / "disk", tmp_path / "at"
-    at.mkdir()
+    image, mount_point = tmp_path / "disk", tmp_path / "at"
+    mount_point.mkdir()
     with image.open("wb") as file:
         file.truncate(200 * MIB)
     disks.run("mkfs.btrfs", "-q", "-U", "11111111-2222-3333-4444-555555555555", image)
-    disks.run("mount", "-o", "loop", image, at)
+    disks.run("mount", "-o", "loop", image, mount_point)
     try:
         for name in ("@", "@data"):
-            disks.run("btrfs", "subvolume", "create", at / name)
-        disks.run("cp", "-r", *root.iterdir(), at / "@")
-        (at / "@data/hello").write_text("hello")
+            disks.run("btrfs", "subvolume", "create", mount_point / name)
+        disks.run("cp", "-r", *root.iterdir(), mount_point / "@")
+        (mount_point / "@data/hello").write_text("hello")
         line = "UUID=11111111-2222-3333-4444-555555555555 /data btrfs defaults,subvol=@data 0 0\n"
-        (at / "@/etc/fstab").write_text(line)
+        (mount_point / "@/etc/fstab").write_text(line)
     finally:
-        disks.run("umount", at)
+        disks.run("umount", mount_point)
     with mounted(image) as old_disk:
         assert_readable(old_disk, root)
         assert {p.name: p.mounted_at for p in old_disk.partitions} == {"disk/@": "/", "disk/@data": "/data"}
@@ -141,19 +141,19 @@ def test_directory_with_100000_files_is_listed(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize(("what", "advice"), [("LUKS", "cryptsetup"), ("ext4", "copy is complete")])
-def test_a_boot_partition_is_not_taken_for_the_system(
+def test_a_boot_partition_is_not_mistaken_for_the_system_partition(
     tmp_path: Path, root: Path, data: Path, what: str, advice: str
 ) -> None:
     """If the system partition is unreadable, the error says so."""
-    other = disks.ext4(root, tmp_path / "root", 64 * MIB)
-    with other.open("r+b") as file:
+    system = disks.ext4(root, tmp_path / "root", 64 * MIB)
+    with system.open("r+b") as file:
         if what == "LUKS":
             file.write((b"LUKS\xba\xbe\0\1" + b"aes").ljust(MIB, b"\0"))
         else:
             file.seek(1024 + 104)  # features that no kernel supports
             file.write(b"\xff\xff\xff\xff")
     boot = disks.ext4(data, tmp_path / "boot", 16 * MIB)
-    image = disks.partitioned(tmp_path / "disk", ("83", boot), ("83", other))
+    image = disks.partitioned(tmp_path / "disk", ("83", boot), ("83", system))
     with pytest.raises(UnreadableData) as caught, mounted(image):
         pass
     assert advice in caught.value.next
@@ -172,7 +172,7 @@ def test_invalid_disk_gives_a_three_line_error(tmp_path: Path, root: Path) -> No
 
 
 def test_image_with_a_backing_file_is_refused(tmp_path: Path) -> None:
-    """A guest can write such a header on its own raw disk."""
+    """An attacker could write this header on a raw disk, to make Redkeep read a file of this computer."""
     disks.need("qemu-img")
     secret, image = tmp_path / "secret", tmp_path / "disk.qcow2"
     secret.write_bytes(bytes(MIB))
@@ -192,7 +192,7 @@ def test_is_inside_follows_links_and_compares_whole_names(tmp_path: Path) -> Non
 
 
 @pytest.mark.skipif(os.geteuid() != 0, reason="mounting needs root")
-def test_an_image_is_mounted_only_when_asked_for(tmp_path: Path, root: Path) -> None:
+def test_image_is_mounted_only_with_the_mount_option(tmp_path: Path, root: Path) -> None:
     run = Redkeep(tmp_path)
     image = disks.partitioned(tmp_path / "disk.img", ("83", disks.ext4(root, tmp_path / "root")))
     run("rescue", "inspect", str(image)).error(4, "root@HOST:", "--mount")

@@ -43,7 +43,7 @@ def binary() -> Binary:
     return available()[0]
 
 
-def test_unknown_server_elsewhere_does_not_get_the_password(binary: Binary, tmp_path: Path) -> None:
+def test_discovered_server_on_another_address_gets_no_password(binary: Binary, tmp_path: Path) -> None:
     with primary_with_rogue_replica(binary, tmp_path, host="127.0.0.2") as (primary, rogue):
         diagnosis = doctor(primary, password=PASSWORD)
         assert b"PING" in rogue.received_bytes
@@ -55,7 +55,7 @@ def test_unknown_server_elsewhere_does_not_get_the_password(binary: Binary, tmp_
 
 
 @needs_network
-def test_no_password_in_clear_text_to_a_public_address(binary: Binary, tmp_path: Path) -> None:
+def test_public_address_gets_a_clear_text_password_only_if_allowed(binary: Binary, tmp_path: Path) -> None:
     def body() -> None:
         config = f"bind 127.0.0.1 {PUBLIC}\n"
         with primary_with_rogue_replica(binary, tmp_path, host=ALSO_PUBLIC, config=config) as (
@@ -85,7 +85,7 @@ def test_other_servers_on_the_same_machine_get_the_password(binary: Binary, tmp_
 
 
 def test_host_name_is_resolved_to_all_its_addresses(binary: Binary, tmp_path: Path) -> None:
-    """``localhost`` may mean ::1 first, where no server listens. The replica is known by its address."""
+    """``localhost`` might resolve to ::1 first, where no server listens. The primary lists its replica by IP."""
     auth_config = f"requirepass {PASSWORD}\nmasterauth {PASSWORD}\n"
     with replicated(binary, tmp_path, primary=auth_config, replicas=(auth_config,), password=PASSWORD) as (
         primary,
@@ -146,7 +146,7 @@ def test_rediss_url_never_falls_back_to_clear_text(scheme: str) -> None:
         assert PASSWORD.encode() in rogue.received_bytes
 
 
-def test_server_that_refuses_the_login_is_an_error(tmp_path: Path) -> None:
+def test_check_fails_if_the_server_needs_a_password_and_none_is_given(tmp_path: Path) -> None:
     with fake_server(NOAUTH_REPLY) as rogue, pytest.raises(Exception, match="password"):
         doctor(f"127.0.0.1:{rogue.port}")
 

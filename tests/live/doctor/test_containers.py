@@ -27,7 +27,7 @@ pytestmark = [
     ),
 ]
 
-GROUP = "redkeep-test"
+CGROUP = "redkeep-test"
 
 
 def sh(command: str) -> str:
@@ -42,7 +42,7 @@ def image(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[str]:
     socket = f"unix://{tmp_path}/socket"
     monkeypatch.setenv("DOCKER_HOST", socket)
     options = f"--data-root {tmp_path}/data --exec-root {tmp_path}/run -p {tmp_path}/pid -H {socket} --storage-driver vfs"
-    isolation = f"--iptables=false --ip-masq=false --bridge=none --cgroup-parent /{GROUP}"
+    isolation = f"--iptables=false --ip-masq=false --bridge=none --cgroup-parent /{CGROUP}"
     with (tmp_path / "log").open("wb") as log:
         daemon = subprocess.Popen(["dockerd", *options.split(), *isolation.split()], stdout=log, stderr=log)
 
@@ -61,8 +61,8 @@ def image(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[str]:
         daemon.wait(30)
         # the daemon does not unmount these
         sh(f"umount {tmp_path}/run/netns/* {tmp_path}/data 2>/dev/null || true")
-        for group in Path("/sys/fs/cgroup").glob(f"**/{GROUP}"):
-            group.rmdir()
+        for cgroup in Path("/sys/fs/cgroup").glob(f"**/{CGROUP}"):
+            cgroup.rmdir()
 
 
 def _build_image(root: Path) -> str:
@@ -76,7 +76,7 @@ def _build_image(root: Path) -> str:
 
 
 @pytest.mark.report("https://github.com/netbox-community/netbox-docker/issues/1121")
-def test_container_that_does_not_start_is_diagnosed_and_repaired(image: str, tmp_path: Path) -> None:
+def test_container_that_does_not_start_is_diagnosed_and_the_fix_works(image: str, tmp_path: Path) -> None:
     port, volume = free_port(), tmp_path / "volume"
     with running(available()[0], tmp_path / "other") as other:
         diagnose = partial(doctor, other, f"127.0.0.1:{port}")

@@ -131,7 +131,7 @@ def test_fixes_lose_no_keys_while_a_host_is_down(binary: Binary, tmp_path: Path)
         diagnosis = until(lambda: (d := doctor(cluster.replica)).of("slots-uncovered") and d, seconds=30)
         run_fixes(cluster_findings(diagnosis))
         with restarted(cluster, stopped):
-            cluster.settled()
+            cluster.wait_until_settled()
             assert count_lost_keys(*cluster.all) == 0
             assert_failover(cluster)
 
@@ -166,7 +166,7 @@ def test_a_server_that_lost_its_nodes_conf_and_has_its_keys(any_binary: Binary, 
         with restarted(cluster, second) as fresh:
             until(lambda: all("noaddr" in str(cluster_nodes(s)) for s in cluster.all if s is not second))
             run_fixes(cluster_findings(doctor(other, fresh)))
-            cluster.settled()
+            cluster.wait_until_settled()
             assert count_lost_keys(*cluster.all) == 0
 
 
@@ -179,7 +179,7 @@ def test_cluster_on_loopback_with_remote_clients(binary: Binary, tmp_path: Path)
         run_fixes(findings)
         addresses = {line[1].split("@")[0] for s in cluster.all for line in cluster_nodes(s)}
         assert addresses == {f"127.0.0.1:{s.port}" for s in cluster.all}
-        cluster.settled()
+        cluster.wait_until_settled()
         assert_failover(cluster)
 
 

@@ -225,7 +225,7 @@ def test_a_primary_without_slots_should_be_a_replica(cluster: Fleet) -> None:
     for server in (a, b, c):
         cluster.replica.client().execute_command("CLUSTER", "MEET", "127.0.0.1", server.port)
     until(lambda: all("slave" not in str(cluster_nodes(s)) for s in cluster.all))
-    cluster.settled()
+    cluster.wait_until_settled()
     cure("no-replica", b)
     until(lambda: cluster.replica.client().role()[0] == "slave" and linked(cluster.replica))
     assert count_lost_keys(b) == 0

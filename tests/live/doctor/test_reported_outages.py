@@ -67,24 +67,24 @@ def server_at(
 @needs_network
 @pytest.mark.report("https://github.com/redis/redis/issues/15136")
 @pytest.mark.report("https://github.com/bitnami/bitnami-docker-redis/issues/146")
-def test_all_nodes_of_a_cluster_got_new_addresses(newest: Binary, tmp_path: Path) -> None:
-    before, after = ("10.1.0.1", "10.1.0.2"), ("10.1.0.11", "10.1.0.12")
+def test_new_addresses_of_all_cluster_nodes_are_diagnosed(newest: Binary, tmp_path: Path) -> None:
+    old_ips, new_ips = ("10.1.0.1", "10.1.0.2"), ("10.1.0.11", "10.1.0.12")
     ports = (free_port(), free_port())
 
     def body() -> None:
         with ExitStack() as stack:
-            a, b = start_nodes(stack, before)
+            a, b = start_nodes(stack, old_ips)
             for server, slots in ((a, (0, 8191)), (b, (8192, 16383))):
                 server.client().execute_command("CLUSTER", "ADDSLOTSRANGE", *slots)
-            a.client().execute_command("CLUSTER", "MEET", before[1], ports[1])
+            a.client().execute_command("CLUSTER", "MEET", old_ips[1], ports[1])
             until(lambda: cluster_ok(a) and cluster_ok(b), seconds=30)
         with ExitStack() as stack:
-            a, b = start_nodes(stack, after)
-            names = [f"{address}:{port}" for address, port in zip(after, ports, strict=True)]
+            a, b = start_nodes(stack, new_ips)
+            names = [f"{address}:{port}" for address, port in zip(new_ips, ports, strict=True)]
             until(lambda: not cluster_ok(a) and not cluster_ok(b))
             assert "name all nodes" in first_finding(doctor(names[0]), "address-changed").fix
             finding = first_finding(doctor(*names), "address-changed")
-            assert f"looks for this node at {before[0]}" in finding.evidence
+            assert f"looks for this node at {old_ips[0]}" in finding.evidence
             run_fix(finding)
             until(lambda: cluster_ok(a) and cluster_ok(b), seconds=30)
             until(lambda: not doctor(*names).of("address-changed"))
@@ -95,12 +95,12 @@ def test_all_nodes_of_a_cluster_got_new_addresses(newest: Binary, tmp_path: Path
             for address, port in zip(addresses, ports, strict=True)
         ]
 
-    in_public_network(body, *before, *after)
+    in_public_network(body, *old_ips, *new_ips)
 
 
 @needs_network
 @pytest.mark.report("https://github.com/bitnami/containers/issues/2967")
-def test_a_primary_that_got_a_new_address(binary: Binary, tmp_path: Path) -> None:
+def test_new_address_of_a_primary_is_diagnosed(binary: Binary, tmp_path: Path) -> None:
     """The replica and the Sentinel still use the old address."""
     port, replica_port = free_port(), free_port()
 
@@ -132,7 +132,7 @@ def test_a_primary_that_got_a_new_address(binary: Binary, tmp_path: Path) -> Non
 
 @needs_network
 @pytest.mark.report("https://github.com/redis/redis/issues/6858")
-def test_a_primary_that_listens_only_on_loopback(binary: Binary, tmp_path: Path) -> None:
+def test_primary_that_listens_only_on_loopback_is_diagnosed(binary: Binary, tmp_path: Path) -> None:
     """Distribution packages listen only on loopback by default."""
 
     def body() -> None:
@@ -152,7 +152,7 @@ def test_a_primary_that_listens_only_on_loopback(binary: Binary, tmp_path: Path)
 
 @needs_network
 @pytest.mark.report("https://github.com/redis/redis/issues/12455")
-def test_a_primary_in_protected_mode(binary: Binary, tmp_path: Path) -> None:
+def test_primary_in_protected_mode_is_diagnosed(binary: Binary, tmp_path: Path) -> None:
     """The primary has no password, and its replica is on another host."""
 
     def body() -> None:
@@ -168,7 +168,7 @@ def test_a_primary_in_protected_mode(binary: Binary, tmp_path: Path) -> None:
 
 @pytest.mark.report("https://github.com/redis/redis/issues/4799")
 @pytest.mark.report("https://github.com/redis/redis/issues/5410")
-def test_sentinels_with_an_old_password(binary: Binary, tmp_path: Path) -> None:
+def test_sentinels_with_an_old_password_are_diagnosed(binary: Binary, tmp_path: Path) -> None:
     config = f"requirepass {STRONG}\nmasterauth {STRONG}\n"
     with (
         replicated(binary, tmp_path, primary=config, replicas=(config,), password=STRONG) as (primary, _),
@@ -188,7 +188,7 @@ def test_sentinels_with_an_old_password(binary: Binary, tmp_path: Path) -> None:
 
 
 @pytest.mark.report("https://github.com/redis/redis/issues/13185")
-def test_sentinels_in_tilt_mode(binary: Binary, tmp_path: Path) -> None:
+def test_sentinels_in_tilt_mode_are_diagnosed(binary: Binary, tmp_path: Path) -> None:
     """The Sentinels were paused for more than two seconds, as when a virtual machine is migrated."""
     with (
         replicated(binary, tmp_path) as (primary, _),
@@ -206,22 +206,22 @@ def test_sentinels_in_tilt_mode(binary: Binary, tmp_path: Path) -> None:
 
 
 @pytest.mark.report("https://github.com/redis/redis/issues/8786")
-def test_recreated_sentinels(binary: Binary, tmp_path: Path) -> None:
+def test_stale_entries_of_recreated_sentinels_are_diagnosed(binary: Binary, tmp_path: Path) -> None:
     """Former Sentinels count as voters until the others forget them."""
     with (
         replicated(binary, tmp_path) as (primary, _),
-        three_sentinels(binary, tmp_path, primary) as (kept, *old),
+        three_sentinels(binary, tmp_path, primary) as (survivor, *recreated),
         ExitStack() as stack,
     ):
-        config = (kept.folder / "sentinel.conf").read_text()
+        config = (survivor.folder / "sentinel.conf").read_text()
         monitor_line = next(line for line in config.splitlines() if line.startswith("sentinel monitor"))
-        for sentinel in old:
+        for sentinel in recreated:
             sentinel.process.kill()
             sentinel.process.wait()
             stack.enter_context(running(binary, sentinel.folder / "new", f"{monitor_line}\n", sentinel=True))
-        list_other_sentinels = kept.client().sentinel_sentinels
+        list_other_sentinels = survivor.client().sentinel_sentinels
         until(lambda: len(list_other_sentinels("shop")) == 4, seconds=30)
-        diagnose = partial(doctor, f"sentinel://127.0.0.1:{kept.port}/shop")
+        diagnose = partial(doctor, f"sentinel://127.0.0.1:{survivor.port}/shop")
         until(lambda: diagnose().findings[0].rule == "host-down")
         finding = first_finding(diagnose(), "host-down")
         assert "Writes: working." in finding.evidence
@@ -231,7 +231,7 @@ def test_recreated_sentinels(binary: Binary, tmp_path: Path) -> None:
 
 
 @pytest.mark.report("https://github.com/aprice-/redisclustercompose/issues/9")
-def test_a_cluster_that_was_never_created(binary: Binary, tmp_path: Path) -> None:
+def test_cluster_that_was_never_created_is_diagnosed(binary: Binary, tmp_path: Path) -> None:
     """The same happens if containers without volumes are recreated."""
     with ExitStack() as stack:
         nodes = [stack.enter_context(running(binary, tmp_path / name, CLUSTER_CONFIG)) for name in "abc"]
@@ -247,32 +247,32 @@ _MEMORY_CGROUPS = Path("/sys/fs/cgroup/memory")
 @pytest.mark.skipif(not os.access(_MEMORY_CGROUPS, os.W_OK), reason="limits memory by cgroup v1, as root")
 @pytest.mark.report("https://github.com/redis/redis/issues/4743")
 @pytest.mark.report("https://github.com/redis/redis/issues/2174")
-def test_a_server_that_the_kernel_killed(binary: Binary, tmp_path: Path) -> None:
-    group = _MEMORY_CGROUPS / f"redkeep-test-{os.getpid()}"
-    group.mkdir()
+def test_server_killed_for_lack_of_memory_is_diagnosed(binary: Binary, tmp_path: Path) -> None:
+    cgroup = _MEMORY_CGROUPS / f"redkeep-test-{os.getpid()}"
+    cgroup.mkdir()
     try:
-        (group / "memory.limit_in_bytes").write_text("60M")
+        (cgroup / "memory.limit_in_bytes").write_text("60M")
         with running(binary, tmp_path) as server, suppress(redis.ConnectionError):
-            (group / "cgroup.procs").write_text(str(server.process.pid))
+            (cgroup / "cgroup.procs").write_text(str(server.process.pid))
             for key in range(100):
                 server.client().set(key, os.urandom(1_000_000))
         assert server.process.wait(60) == -signal.SIGKILL
         with running(binary, tmp_path, port=server.port) as restarted:
-            (group / "cgroup.procs").write_text(str(restarted.process.pid))  # simulates a restarted unit
+            (cgroup / "cgroup.procs").write_text(str(restarted.process.pid))  # simulates a restarted unit
             finding = first_finding(doctor(restarted), "oom-killed")
             assert "the host had no memory left" in finding.evidence
             run_fix(finding)
             assert restarted.client().config_get("maxmemory")["maxmemory"] != "0"
             assert doctor(restarted).only("oom-killed").severity == "info"
     finally:
-        until(lambda: not (group / "cgroup.procs").read_text())
-        group.rmdir()
+        until(lambda: not (cgroup / "cgroup.procs").read_text())
+        cgroup.rmdir()
 
 
 @pytest.mark.skipif(shutil.which("strace") is None, reason="strace makes fsync slow")
 @pytest.mark.report("https://github.com/redis/redis/issues/641")
 @pytest.mark.report("https://github.com/redis/redis/issues/10287")
-def test_slow_disk(binary: Binary, tmp_path: Path) -> None:
+def test_slow_disk_is_diagnosed(binary: Binary, tmp_path: Path) -> None:
     with running(binary, tmp_path, "appendonly yes\n") as server:
         client = server.client(socket_timeout=60)
         command = ["strace", "-f", "-qq", "-o", "/dev/null", "-e", "trace=fsync,fdatasync"]
@@ -295,7 +295,7 @@ def test_slow_disk(binary: Binary, tmp_path: Path) -> None:
 
 @pytest.mark.report("https://github.com/redis/redis/issues/3304")
 @pytest.mark.report("https://github.com/redis/redis/issues/5088")
-def test_all_keys_were_deleted(binary: Binary, tmp_path: Path) -> None:
+def test_flushall_is_diagnosed_and_the_fix_forbids_it(binary: Binary, tmp_path: Path) -> None:
     with running(binary, tmp_path) as server:
         client = server.client()
         client.set("k", "v")
@@ -311,7 +311,7 @@ def test_all_keys_were_deleted(binary: Binary, tmp_path: Path) -> None:
 
 
 @pytest.mark.report("https://github.com/redis/redis/issues/1886")
-def test_a_snapshot_whose_process_is_killed(binary: Binary, tmp_path: Path) -> None:
+def test_killed_snapshot_process_is_diagnosed(binary: Binary, tmp_path: Path) -> None:
     """The kernel kills the snapshot process when memory is full. The server then refuses writes."""
     with running(binary, tmp_path, "save 60 1000\nrdb-key-save-delay 10000000\n") as server:
         client = server.client()
@@ -331,7 +331,7 @@ def test_a_snapshot_whose_process_is_killed(binary: Binary, tmp_path: Path) -> N
         assert client.set("k", "v")
 
 
-def test_writes_that_stayed_paused(newest: Binary, tmp_path: Path) -> None:
+def test_writes_blocked_by_client_pause_are_diagnosed(newest: Binary, tmp_path: Path) -> None:
     with running(newest, tmp_path) as server:
         server.client().execute_command("CLIENT", "PAUSE", 600_000, "WRITE")
         run_fix(first_finding(doctor(server), "server-refuses"))
@@ -348,17 +348,17 @@ def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Fleet]:
 class TestApplications:
     """Application errors while the servers are healthy."""
 
-    def errors(self, *targets: Server, **access: Any) -> list[str]:
+    def error_evidence(self, *targets: Server, **access: Any) -> list[str]:
         return [f.evidence for f in doctor(*targets, **access).of("application-errors")]
 
     @pytest.mark.report("https://github.com/redis/ioredis/issues/101")
     def test_crossslot_errors_are_reported(self, cluster: Fleet) -> None:
         client = cluster.primaries[0].client()
-        assert not self.errors(*cluster.primaries)
+        assert not self.error_evidence(*cluster.primaries)
         for _ in range(20):
             with pytest.raises(redis.ResponseError, match="same slot"):
                 client.mset({"a": 1, "b": 2})
-        (evidence,) = self.errors(*cluster.primaries)
+        (evidence,) = self.error_evidence(*cluster.primaries)
         assert evidence.startswith("CROSSSLOT: 20 commands")
         client.config_resetstat()
 
@@ -369,22 +369,22 @@ class TestApplications:
         for key in range(300):
             with suppress(redis.ResponseError):
                 client.set(key, 1)
-        (evidence,) = self.errors(*cluster.primaries)
+        (evidence,) = self.error_evidence(*cluster.primaries)
         assert evidence.startswith("MOVED: ")
         client.config_resetstat()
 
     def test_followed_redirects_are_not_reported(self, cluster: Fleet) -> None:
         cluster.send_to_all("CONFIG", "RESETSTAT")
         run_lines([f"seq 100 | sed 's/.*/SET k& v/' | redis-cli -c -p {cluster.primaries[0].port}"])
-        assert not self.errors(*cluster.primaries)
+        assert not self.error_evidence(*cluster.primaries)
 
     def test_logins_with_an_old_password_are_reported(self, binary: Binary, tmp_path: Path) -> None:
         with running(binary, tmp_path, f"requirepass {STRONG}\n") as server:
-            assert not self.errors(server, password=STRONG)
+            assert not self.error_evidence(server, password=STRONG)
             for _ in range(20):
                 with suppress(redis.RedisError):
                     server.client(password="old").ping()
-            (evidence,) = self.errors(server, password=STRONG)
+            (evidence,) = self.error_evidence(server, password=STRONG)
             assert "user default, from 127.0.0.1 (ACL LOG)" in evidence
 
     @pytest.mark.report("https://github.com/redis/redis/issues/3893")
@@ -409,8 +409,8 @@ class TestApplications:
                 "for i = 1, 200000 do redis.call('SET', 'key:' .. i, i) end", 0
             )
             server.client().execute_command("SLOWLOG", "RESET")
-            ended = threading.Event()
-            thread = threading.Thread(target=self.repeat_keys_command, args=(server, ended))
+            stop = threading.Event()
+            thread = threading.Thread(target=self.repeat_keys_command, args=(server, stop))
             thread.start()
             try:
                 until(lambda: doctor(server).of("slow-commands"), seconds=30)
@@ -418,13 +418,13 @@ class TestApplications:
                 thread.join(60)  # the thread ends when its next KEYS is refused
                 assert not thread.is_alive()
             finally:
-                ended.set()
+                stop.set()
                 thread.join()
             server.client().execute_command("SLOWLOG", "RESET")
             assert not doctor(server).of("slow-commands")
 
-    def repeat_keys_command(self, server: Server, ended: threading.Event) -> None:
+    def repeat_keys_command(self, server: Server, stop: threading.Event) -> None:
         client = server.client(socket_timeout=60)
         with suppress(redis.ResponseError):
-            while not ended.is_set():
+            while not stop.is_set():
                 client.keys("*nothing*")

@@ -449,7 +449,7 @@ def test_cluster_primaries_without_replicas_are_reported(cluster: Fleet) -> None
     until(lambda: primary_id not in str(doctor(b).of("no-replica")))
     cluster.replica.client().execute_command("CLUSTER", "REPLICATE", my_id(cluster.primaries[0]))
     wait_for_link(cluster.replica)
-    cluster.settled()
+    cluster.wait_until_settled()
 
 
 def test_no_eligible_replica_in_a_cluster(cluster: Fleet) -> None:
@@ -506,11 +506,11 @@ def test_replica_in_the_host_or_zone_of_its_primary_is_reported(cluster: Fleet) 
     assert finding.evidence.startswith("on zone z1: ")
     replica.client().execute_command("CLUSTER", "REPLICATE", my_id(b))
     wait_for_link(replica)
-    cluster.settled()
+    cluster.wait_until_settled()
     assert "colocated-replica" not in {f.rule for f in findings_on_hosts((a,), placement)}
     replica.client().execute_command("CLUSTER", "REPLICATE", my_id(a))
     wait_for_link(replica)
-    cluster.settled()
+    cluster.wait_until_settled()
 
 
 @cluster_of_one_engine
@@ -526,13 +526,13 @@ def test_most_primaries_in_one_host_or_zone_are_reported(cluster: Fleet) -> None
         assert "1 remain, but a failover needs the votes of 2" in by_rule[rule].evidence
         assert f"-p {replica.port} CLUSTER FAILOVER" in by_rule[rule].fix
     promote(replica)
-    cluster.settled()
+    cluster.wait_until_settled()
     rules = {f.rule for f in findings_on_hosts((a,), placement)}
     assert not rules & {"host-majority", "zone-majority"}
     wait_for_link(a)
     promote(a)
     wait_for_link(replica)
-    cluster.settled()
+    cluster.wait_until_settled()
 
 
 def promote(server: Server) -> None:

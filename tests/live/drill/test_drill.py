@@ -1,4 +1,4 @@
-"""Drills on this machine: their measurements, their refusals, and the quick failover after a primary crashes."""
+"""Drills (deliberate faults) on this machine: measurements, refusals, and the quick failover after a crash."""
 
 from __future__ import annotations
 
@@ -26,8 +26,6 @@ DEPLOYMENT_FILE = (
 
 
 class DrillSite:
-    """A deployment on this machine."""
-
     def __init__(self, folder: Path, mode: str, *, failover: str, more: str = "") -> None:
         port = free_block(10)
         self.folder, self.port = folder, port
@@ -82,21 +80,21 @@ def test_killed_primary_is_replaced_before_the_node_timeout(cluster: DrillSite) 
     assert not list(cluster.admin(cluster.port).scan_iter("redkeep:drill:*")), "the drill left keys behind"
 
 
-def test_second_crash_within_ten_minutes_causes_no_failover(cluster: DrillSite) -> None:
-    """The limit applies to each shard, outside of drills."""
-    first_crash = _kill_primary(cluster, shard_of="first")
+def test_second_crash_within_ten_minutes_causes_no_quick_failover(cluster: DrillSite) -> None:
+    """The ten-minute limit applies to each shard separately. Drills are exempt."""
+    first_crash = _kill_primary(cluster, name="first")
     log = _supervisor_log(first_crash["folder"])
     until(lambda: "is the primary now" in _supervisor_log(first_crash["folder"]), seconds=10, what=log)
     until(lambda: _is_healthy(cluster), seconds=40)
-    second_crash = _kill_primary(cluster, shard_of=first_crash["replica"])
+    second_crash = _kill_primary(cluster, name=first_crash["replica"])
     until(lambda: "less than ten minutes ago" in _supervisor_log(second_crash["folder"]), seconds=10)
     until(lambda: _is_healthy(cluster), seconds=60)
 
 
-def _kill_primary(site: DrillSite, *, shard_of: str) -> dict[str, Any]:
-    """Kills the first primary, or the named node. Returns its folder and its replica."""
+def _kill_primary(site: DrillSite, *, name: str) -> dict[str, Any]:
+    """Kills the first primary, or the named node. Returns its configuration folder and its replica's name."""
     nodes = site.status()
-    primary = next(n for n in nodes if n["role"] == "primary" and shard_of in ("first", n["name"]))
+    primary = next(n for n in nodes if n["role"] == "primary" and name in ("first", n["name"]))
     replica = next(n for n in nodes if n["primary"] == primary["name"])
     port = int(primary["name"].rpartition(":")[2])
     info = site.admin(port).info("server")
@@ -134,7 +132,7 @@ def test_timer_undoes_a_hang_if_redkeep_is_killed(sentinel: DrillSite) -> None:
     until(lambda: _is_healthy(sentinel), seconds=60)
 
 
-def test_ctrl_c_undoes_a_hang_and_removes_the_keys(sentinel: DrillSite) -> None:
+def test_ctrl_c_undoes_a_hang_and_removes_the_drill_keys(sentinel: DrillSite) -> None:
     before = _drill_keys(sentinel)  # left by a killed drill
     with _hanging_primary(sentinel) as (process, pid):
         process.send_signal(signal.SIGINT)
@@ -182,7 +180,7 @@ def _start_drill(site: DrillSite, *arguments: str) -> subprocess.Popen[str]:
 
 @contextlib.contextmanager
 def _hanging_primary(site: DrillSite) -> Iterator[tuple[subprocess.Popen[str], int]]:
-    """Yields a drill that has just stopped a primary, and the primary's PID."""
+    """Yields a drill that has just paused a primary (SIGSTOP), and the primary's PID."""
     process = _start_drill(site, "primary-hang", "--hold", "5")
     with process:
         line = ""
@@ -208,7 +206,7 @@ def _process_state(pid: int) -> str:
     return Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()[0]
 
 
-def test_drills_that_are_always_refused(sentinel: DrillSite, cluster: DrillSite) -> None:
+def test_forbidden_unsafe_or_invalid_drills_are_refused(sentinel: DrillSite, cluster: DrillSite) -> None:
     sentinel.run.write(sentinel.text)
     try:
         sentinel.run("drill", "primary-kill", "--yes").error(4, "drills are refused", "drills: allowed")
@@ -284,7 +282,7 @@ def test_slow_disk_drill_is_undone(tmp_path: Path) -> None:
         site.run("destroy", "--yes", "--delete-data")
 
 
-def test_single_server_with_an_outdated_snapshot_is_not_killed(tmp_path: Path) -> None:
+def test_drill_refuses_to_kill_a_single_server_without_aof(tmp_path: Path) -> None:
     site = DrillSite(tmp_path, "standalone", failover="fast", more="persistence: rdb\n")
     try:
         site.run("apply", "--yes").ok()
@@ -298,7 +296,7 @@ def test_single_server_with_an_outdated_snapshot_is_not_killed(tmp_path: Path) -
         site.run("destroy", "--yes", "--delete-data")
 
 
-def test_a_client_library_is_measured_too(sentinel: DrillSite) -> None:
+def test_drill_with_the_client_option_measures_that_library(sentinel: DrillSite) -> None:
     """The test uses redis-py, which is always installed. Other libraries need their own runtimes."""
     before = _drill_keys(sentinel)  # left by a killed drill; they expire
     result = sentinel.drill("replica-kill", "--client", "redis-py")
@@ -313,7 +311,7 @@ def test_a_client_library_is_measured_too(sentinel: DrillSite) -> None:
     assert _drill_keys(sentinel) <= before, "the library's keys were not removed"
 
 
-def test_a_library_that_cannot_run_here_breaks_nothing(sentinel: DrillSite) -> None:
+def test_drill_is_refused_if_its_client_library_cannot_run(sentinel: DrillSite) -> None:
     sentinel.run("drill", "replica-kill", "--client", "letuce", "--yes").error(2, "did you mean lettuce?")
     empty_path = {"PATH": str(sentinel.folder)}
     sentinel.run("drill", "replica-kill", "--client", "lettuce", "--yes", env=empty_path).error(

@@ -1,4 +1,4 @@
-"""The owners of sockets on this machine."""
+"""Finding the users that own the sockets of a TCP connection on this machine."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ import pytest
 
 from redkeep.hosts.ports import socket_owners
 
-NOBODY = 65534
+NOBODY_UID = 65534
 
 
 @pytest.mark.skipif(os.geteuid() != 0, reason="creates a socket as another user")
@@ -27,17 +27,17 @@ NOBODY = 65534
 def test_owner_is_found_before_accept_and_after_the_listener_is_closed(bound: str, dialed: str) -> None:
     if ":" in bound and not socket.has_dualstack_ipv6():
         pytest.skip("needs IPv6")
-    "".encode("idna")  # load the codec now: the other user may be unable to read Python's files
-    os.seteuid(NOBODY)
+    "".encode("idna")  # load the codec now: the other user might be unable to read Python's files
+    os.seteuid(NOBODY_UID)
     try:
         with socket.socket(socket.AF_INET6 if ":" in bound else socket.AF_INET) as listener:
             listener.bind((bound, 0))
             listener.listen()
             with socket.create_connection((dialed, listener.getsockname()[1])) as client:
-                ends = client.getpeername(), client.getsockname()
-                assert NOBODY in socket_owners(*ends)
+                endpoints = client.getpeername(), client.getsockname()
+                assert NOBODY_UID in socket_owners(*endpoints)
                 with listener.accept()[0]:
                     listener.close()
-                    assert socket_owners(*ends) == {NOBODY}
+                    assert socket_owners(*endpoints) == {NOBODY_UID}
     finally:
         os.seteuid(0)

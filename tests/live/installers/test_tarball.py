@@ -28,7 +28,7 @@ needs_compiler = pytest.mark.skipif(
 )
 
 HAS_OPENSSL = Path("/usr/include/openssl/ssl.h").exists()
-OLD_CC = (
+OLD_COMPILER = (
     '#!/bin/sh\n[ "$1" = --version ] && echo "gcc (GCC) 4.8.5 20150623 (Red Hat 4.8.5-44)" && exit\nexit 1\n'
 )
 
@@ -47,7 +47,6 @@ def home(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
 
 
 def source_archive(path: Path, version: str, makefile: str, *, flavor: str = "REDIS") -> Path:
-    """Creates a source archive with this version and makefile."""
     files = {
         "src/version.h": f'#define {flavor}_VERSION "{version}"\n',
         "src/server.c": "int main(void) { return 0; }\n",
@@ -61,11 +60,11 @@ def source_archive(path: Path, version: str, makefile: str, *, flavor: str = "RE
     return path
 
 
-def size(path: Path) -> int:
+def file_size(path: Path) -> int:
     return path.stat().st_size
 
 
-def names(folder: Path) -> list[str]:
+def file_names(folder: Path) -> list[str]:
     return sorted(path.name for path in folder.iterdir())
 
 
@@ -75,7 +74,6 @@ def leftovers(folder: Path) -> list[Path]:
 
 
 async def assert_server_replies(host: LocalHost, server: str, cli: str, folder: Path) -> None:
-    """Starts the server on a Unix socket and checks that it replies."""
     script = (
         f"cd {shlex.quote(str(folder))}\n{shlex.quote(server)} --port 0 --unixsocket s --save '' >log 2>&1 &\n"
         f"for i in 1 2 3 4 5 6 7 8 9; do {shlex.quote(cli)} -s s ping && break; sleep 0.2; done\n"
@@ -108,7 +106,7 @@ async def test_real_sources_are_built(
     assert installed.cli == installed.server.replace("-server", "-cli")
     assert installed.engine.tls == HAS_OPENSSL
     folder = Path(installed.server).parent.parent
-    assert size(folder / "build.log") > 1000
+    assert file_size(folder / "build.log") > 1000
     assert folder.name == sources.name
     assert "jemalloc" in (await host.run(f"{shlex.quote(installed.server)} --version")).stdout
     assert installed == await installers.find(host, facts, request)
@@ -165,7 +163,7 @@ async def test_old_compiler_is_refused(
     host: LocalHost, facts: HostFacts, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     request = EngineRequest("redis", "tarball", path=str(source_archive(tmp_path / "r.tar.gz", "7.2.5", "")))
-    replace_tools({"cc": OLD_CC, "gcc": OLD_CC}, tmp_path / "bin", monkeypatch)
+    replace_tools({"cc": OLD_COMPILER, "gcc": OLD_COMPILER}, tmp_path / "bin", monkeypatch)
     with pytest.raises(EngineError, match=r"too old for redis 7\.2\.5: gcc \(GCC\) 4\.8\.5") as refusal:
         await installers.install(host, facts, request, print)
     assert "gcc 5" in refusal.value.next
@@ -192,7 +190,7 @@ async def test_missing_compiler_is_reported_with_the_install_command(
 
 @needs_compiler
 @pytest.mark.parametrize(
-    ("makefile", "complaint"),
+    ("makefile", "expected_error"),
     [
         (
             "all:\n\t@echo 'server.c:12:3: error: unknown type name _Bool2' >&2; exit 2\n",
@@ -202,17 +200,17 @@ async def test_missing_compiler_is_reported_with_the_install_command(
     ],
 )
 async def test_failed_build_is_reported_and_leaves_only_its_log(
-    host: LocalHost, facts: HostFacts, home: Path, tmp_path: Path, makefile: str, complaint: str
+    host: LocalHost, facts: HostFacts, home: Path, tmp_path: Path, makefile: str, expected_error: str
 ) -> None:
     request = EngineRequest(
         "redis", "tarball", path=str(source_archive(tmp_path / "r.tar.gz", "7.2.5", makefile))
     )
-    with pytest.raises(EngineError, match=complaint) as failure:
+    with pytest.raises(EngineError, match=expected_error) as failure:
         await installers.install(host, facts, request, print)
     assert len(str(failure.value).splitlines()) == 3
     engines_folder = Path(install_folder(host, facts))
     assert engines_folder.is_relative_to(home)
-    (log,) = names(engines_folder)
+    (log,) = file_names(engines_folder)
     assert f"{engines_folder}/{log}" in failure.value.where
     assert leftovers(engines_folder) == []
 

@@ -23,8 +23,8 @@ from tests.live.writer import Writer, WriteTarget, connect
 pytestmark = [pytest.mark.live, pytest.mark.timeout(600)]
 
 NEWEST = available()[-1]
-#: The restrictions of managed services.
-MANAGED = "".join(
+#: Disables the commands that cloud providers disable in their managed Redis.
+MANAGED_SERVICE_CONFIG = "".join(
     f'rename-command {name} ""\n' for name in ("PSYNC", "SYNC", "REPLICAOF", "SLAVEOF", "CONFIG")
 )
 
@@ -39,15 +39,15 @@ def fill(client: Any) -> None:
 
 
 class Application:
-    """An application that is restarted with the new settings (``moved``) after the command ends."""
+    """Connects to the old server, or to the new deployment after a test sets ``moved``."""
 
-    def __init__(self, old: Callable[[], Any], site: Site) -> None:
-        self.old, self.site = old, site
+    def __init__(self, connect_to_old: Callable[[], Any], site: Site) -> None:
+        self.connect_to_old, self.site = connect_to_old, site
         self.moved = False
 
     def __call__(self) -> Any:
         new = WriteTarget(self.site.mode, tuple(self.site.servers), self.site.password())
-        return connect(new) if self.moved else self.old()
+        return connect(new) if self.moved else self.connect_to_old()
 
 
 def test_cluster_is_copied_to_a_cluster_without_losing_writes(tmp_path: Path) -> None:
@@ -82,13 +82,13 @@ def test_cluster_is_copied_to_a_cluster_without_losing_writes(tmp_path: Path) ->
         assert site.client().xpending("events", "workers")["pending"] == 3
 
 
-def test_a_managed_service_needs_stopped_applications(tmp_path: Path) -> None:
+def test_cut_over_from_a_managed_service_needs_stopped_applications(tmp_path: Path) -> None:
     """The service allows neither replication nor configuration changes."""
     site = Site(tmp_path, "standalone", 1, engine=NEWEST)
     site.write()
     try:
         site.apply()
-        with running(available()[0], tmp_path / "old", MANAGED) as old:
+        with running(available()[0], tmp_path / "old", MANAGED_SERVICE_CONFIG) as old:
             fill(old.client())
             with Writer(lambda: old.client(socket_timeout=20)) as writer:
                 assert migrate(site, f"127.0.0.1:{old.port}")["copied"]
@@ -116,7 +116,7 @@ def test_old_server_accepts_writes_again_after_a_killed_cut_over(tls: bool, tmp_
         site.apply()
         with running(available()[0], folder, config, tls=tls) as old:
             client = (with_tls_clients(old) if tls else old).client(password="old")
-            client.mset({f"k{i}": i for i in range(30_000)})  # the last copy must last until the kill
+            client.mset({f"k{i}": i for i in range(30_000)})  # so the final copy is still running at the kill
             url = f"{'rediss' if tls else 'redis'}://:old@127.0.0.1:{old.port}"
             migrate(site, url, *(["--ca", str(folder / "ca.crt")] if tls else []))
             command = site.run.argv("migrate", "--cut-over", "--yes", "--applications-ready")
@@ -135,7 +135,7 @@ def test_old_server_accepts_writes_again_after_a_killed_cut_over(tls: bool, tmp_
 
 
 @pytest.mark.long
-def test_a_newer_redis_becomes_valkey(tmp_path: Path) -> None:
+def test_redis_8_is_copied_to_valkey(tmp_path: Path) -> None:
     """Valkey cannot read the snapshots of Redis 8. ``--cancel`` empties the deployment and keeps the old server working."""
     engine = Engine("redis", Version(8, 6, 2))
     site = Site(tmp_path, "standalone", 1, engine=next(b for b in available() if b.engine.flavor == "valkey"))

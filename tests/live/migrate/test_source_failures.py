@@ -31,7 +31,7 @@ def site(tmp_path: Path) -> Iterator[Site]:
 
 @pytest.fixture
 def monitored(site: Site, tmp_path: Path) -> Iterator[tuple[Server, Server, Server]]:
-    """The old primary, its replica and their Sentinel. They use the password of the deployment, which follows them."""
+    """The old primary, its replica and their Sentinel. The new deployment has their password and replicates."""
     password = site.password()
     config = (
         f"requirepass {password}\nmasterauth {password}\nreplica-priority 200\nrepl-diskless-sync-delay 0\n"
@@ -54,7 +54,7 @@ def monitored_primary(sentinel: Server) -> Any:
     return sentinel.client().execute_command("SENTINEL", "MASTER", "shop")
 
 
-def test_old_sentinels_promote_their_own_replica(site: Site, monitored: tuple[Server, ...]) -> None:
+def test_old_sentinel_does_not_promote_the_new_server(site: Site, monitored: tuple[Server, ...]) -> None:
     old, replica, sentinel = monitored
     until(lambda: int(monitored_primary(sentinel)["num-slaves"]) == 2, seconds=30)
     old.process.kill()
@@ -66,7 +66,7 @@ def test_old_sentinels_promote_their_own_replica(site: Site, monitored: tuple[Se
     assert site.apply() == []
 
 
-def test_going_back_starts_no_failover(site: Site, monitored: tuple[Server, ...]) -> None:
+def test_migrate_back_starts_no_failover(site: Site, monitored: tuple[Server, ...]) -> None:
     """A primary counts as down after it has reported the replica role for 20 s plus ``down-after-milliseconds``."""
     sentinel = monitored[2]
     migrate(site, "--cut-over")
@@ -87,7 +87,7 @@ def test_dead_sentinel_is_not_mistaken_for_a_dead_server(site: Site, monitored: 
     assert site.roles()[site.port] == "slave"
 
 
-def test_old_cluster_refuses_writes_after_a_failover(site: Site, tmp_path: Path) -> None:
+def test_old_cluster_still_refuses_writes_after_cut_over_and_failover(site: Site, tmp_path: Path) -> None:
     config = "cluster-enabled yes\nrepl-diskless-sync-delay 0\n"
     with (
         running(OLD_BINARY, tmp_path / "a", config) as old,

@@ -27,13 +27,13 @@ from redkeep.doctor.rulehelpers.aclrights import is_harmless, may_run, parse_acl
         ("+@all -config (~x* -@all +get) (~y* +set)", "config", False),
     ],
 )
-def test_rules_determine_whether_a_command_is_permitted(rules: str, command: str, expected: bool) -> None:
+def test_acl_rules_determine_whether_a_command_is_permitted(rules: str, command: str, expected: bool) -> None:
     (user,) = parse_acl_list([f"user shop on #{'a' * 64} ~* &* {rules}"])
     assert may_run(user, command) is expected
 
 
 def test_users_are_parsed_and_invalid_lines_are_skipped() -> None:
-    default, shop, broken = parse_acl_list(
+    default, shop, without_rules = parse_acl_list(
         [
             "user default on nopass ~* &* +@all",
             f"user shop off #{'a' * 64} #{'b' * 64} -@all",
@@ -45,7 +45,7 @@ def test_users_are_parsed_and_invalid_lines_are_skipped() -> None:
     )
     assert (default.name, default.on, default.nopass, default.digests) == ("default", True, True, ())
     assert (shop.name, shop.on, shop.nopass, len(shop.digests)) == ("shop", False, False, 2)
-    assert (broken.name, broken.on) == ("x", False)
+    assert (without_rules.name, without_rules.on) == ("x", False)
 
 
 @pytest.mark.parametrize(

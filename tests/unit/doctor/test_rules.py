@@ -31,7 +31,7 @@ from redkeep.model.topology import (
 )
 
 ENGINE = Engine("redis", Version(7, 0, 15))
-OPEN = Visit("open", ping="PONG", anonymous_info=True)
+OPEN_PORT = Visit("open", ping="PONG", anonymous_info=True)
 
 
 def node(port: int, *, config: dict[str, str] | None = None, host: str = "203.0.113.11", **more: Any) -> Node:
@@ -41,7 +41,7 @@ def node(port: int, *, config: dict[str, str] | None = None, host: str = "203.0.
     return Node(f"{host}:{port}", Address(host, port), host, replace(view, **more))
 
 
-def checkup(*nodes: Node, spec: Spec | None = None, visit: Visit = OPEN) -> Checkup:
+def checkup(*nodes: Node, spec: Spec | None = None, visit: Visit = OPEN_PORT) -> Checkup:
     visits = {n.address: replace(visit, run_id=n.live_view.run_id if n.live_view else "") for n in nodes}
     return Checkup("test", datetime(2026, 1, 1, tzinfo=UTC), nodes, visits, spec=spec)
 
@@ -50,13 +50,13 @@ def spec(more: str = "") -> Spec:
     return load(f"mode: standalone\nhosts: [local]\n{more}")
 
 
-def rules(snapshot: Checkup) -> dict[str, str]:
+def severity_by_rule(snapshot: Checkup) -> dict[str, str]:
     return {f.rule: f.severity for f in run_rules(snapshot).report.findings}
 
 
 def test_accepted_findings_become_info_with_their_reason() -> None:
     exposed = node(6379)
-    assert rules(checkup(exposed))["public-exposure"] == "warning"
+    assert severity_by_rule(checkup(exposed))["public-exposure"] == "warning"
     accepted = run_rules(checkup(exposed, spec=spec("tls: false\n"))).report.findings
     (finding,) = (f for f in accepted if f.rule == "public-exposure")
     assert finding.severity == "info"
@@ -77,7 +77,7 @@ def test_data_in_the_program_folder_is_no_sign_of_intrusion() -> None:
 
     def is_reported(folder: str, file: str, program: str) -> bool:
         server = node(6379, config={"dir": folder, "dbfilename": file}, info={"executable": program})
-        return "signs-of-intrusion" in rules(checkup(server))
+        return "signs-of-intrusion" in severity_by_rule(checkup(server))
 
     program = "/usr/local/bin/redis-server"
     assert not is_reported("/usr/local/bin", "dump.rdb", program)
@@ -137,7 +137,7 @@ SETTINGS = (
 
 @pytest.mark.parametrize("invalid", INVALID_NUMBERS)
 def test_invalid_numbers_do_not_break_rules(invalid: str) -> None:
-    """A failed rule would be reported as ``not-checked``."""
+    """A rule that raises would be reported as ``not-checked``."""
     replicas = (ReplicaLine(Address("203.0.113.12", 6379), "online", 1, 1),)
     fields: dict[str, Any] = dict.fromkeys(HostFacts.__annotations__, ()) | {
         "system": "debian",
@@ -168,7 +168,7 @@ def test_invalid_numbers_do_not_break_rules(invalid: str) -> None:
             assert not [f for f in findings if "unexpected reply" in f.evidence], (name, setting, findings)
 
 
-def test_failed_rule_is_reported_and_others_continue() -> None:
+def test_rule_that_raises_is_reported_and_the_other_rules_still_run() -> None:
     def broken(_: Checkup) -> Iterator[FindingDraft]:
         yield FindingDraft("a", "b", "c", "d" * int("what is this?"))
 
@@ -186,18 +186,18 @@ def test_failed_rule_is_reported_and_others_continue() -> None:
 def test_primary_whose_masterauth_differs_from_its_password_is_reported() -> None:
     """The replicas were not queried, but usually have the primary's password."""
     replicas = (ReplicaLine(Address("10.0.0.2", 6379), "online", 1, 1),)
-    for login, is_reported in (("", True), ("another", True), ("secret", False)):
-        server = node(6379, config={"requirepass": "secret", "masterauth": login}, replicas=replicas)
+    for masterauth, is_reported in (("", True), ("another", True), ("secret", False)):
+        server = node(6379, config={"requirepass": "secret", "masterauth": masterauth}, replicas=replicas)
         findings = [
             f for f in run_rules(checkup(server)).report.findings if f.rule == "primary-cannot-rejoin"
         ]
         assert bool(findings) is is_reported
         assert all("its replicas could not be asked" in f.evidence for f in findings)
     alone = node(6379, config={"requirepass": "secret", "masterauth": ""})
-    assert "primary-cannot-rejoin" not in rules(checkup(alone))
+    assert "primary-cannot-rejoin" not in severity_by_rule(checkup(alone))
 
 
-def test_restart_policy_of_a_container_is_unknown() -> None:
+def test_restart_policy_of_a_container_is_reported_as_not_checked() -> None:
     def reasons(supervisor: str) -> list[str]:
         server = replace(node(6379), process=ProcessFacts(pid=1, supervisor=supervisor))
         findings = run_rules(checkup(server)).report.findings
@@ -224,10 +224,10 @@ def test_replicaof_in_the_unit_counts_as_persisted() -> None:
             pid=1, config_file="/etc/redis.conf", settings={}, supervisor="redis.service", options=options
         )
         server = replace(node(6379, **view), process=process)
-        assert ("replication-not-persisted" in rules(checkup(server))) is is_reported
+        assert ("replication-not-persisted" in severity_by_rule(checkup(server))) is is_reported
 
 
-def test_an_unreachable_node_is_named() -> None:
+def test_unreachable_node_is_reported_as_not_checked() -> None:
     lost = Node("b", Address("203.0.113.12", 6379), "203.0.113.12", Unreachable("no answer in time"))
     not_checked = [f for f in run_rules(checkup(node(6379), lost)).report.findings if f.rule == "not-checked"]
     assert any(f.subject == "b" and f.evidence == "no answer in time" for f in not_checked)
@@ -248,10 +248,10 @@ def test_sentinel_without_a_known_id_is_not_reported_as_unroutable() -> None:
 
     for sentinel_id, is_reported in (("", False), ("e" * 40, True)):
         nodes = [sentinel(a, b, sentinel_id) for a, b in (("10.0.0.1", "10.0.0.2"), ("10.0.0.2", "10.0.0.1"))]
-        assert ("announce-unroutable" in rules(checkup(*nodes))) is is_reported
+        assert ("announce-unroutable" in severity_by_rule(checkup(*nodes))) is is_reported
 
 
-def line(node_id: str, address: Address, *flags: str) -> ClusterNode:
+def cluster_nodes_line(node_id: str, address: Address, *flags: str) -> ClusterNode:
     return ClusterNode(node_id, address, address.port + 10_000, frozenset(flags), "", 1, True, ())
 
 
@@ -261,8 +261,8 @@ def test_differing_addresses_of_one_cluster_node_are_one_finding() -> None:
     nodes = []
     for number in range(200):
         own_address = Address("203.0.113.11", 7000 + number)
-        others = (line("node-0", wrong if number % 2 else right, "master"),) if number else ()
-        lines = (line(f"node-{number}", own_address, "myself", "master"), *others)
+        others = (cluster_nodes_line("node-0", wrong if number % 2 else right, "master"),) if number else ()
+        lines = (cluster_nodes_line(f"node-{number}", own_address, "myself", "master"), *others)
         nodes.append(node(7000 + number, cluster=ClusterView(f"node-{number}", True, 16384, 1, lines)))
     findings = [f for f in run_rules(checkup(*nodes)).report.findings if f.rule == "announce-differs"]
     assert len(findings) == 1
@@ -292,15 +292,15 @@ def test_two_primaries_are_one_finding() -> None:
     assert [f.subject for f in findings if f.rule == "wrong-primary"] == [second.name]
 
 
-def test_commands_for_a_host_trust_the_keys_that_redkeep_trusts() -> None:
-    silent = replace(node(6379), host="h1")
+def test_suggested_ssh_command_uses_the_known_hosts_file_of_redkeep() -> None:
+    server = replace(node(6379), host="h1")
     hosts = "hosts: [{name: h1, ssh: 'ops@203.0.113.11:2222'}]"
     snapshot = replace(
-        checkup(silent, spec=load(f"mode: standalone\n{hosts}")),
+        checkup(server, spec=load(f"mode: standalone\n{hosts}")),
         hosts={"h1": HostView(Unreachable("timeout"))},
         ssh_options=("-o", "GlobalKnownHostsFile=.redkeep/known_hosts"),
     )
-    command = on_host(snapshot, silent, "free -m")
+    command = on_host(snapshot, server, "free -m")
     assert command == "ssh -o GlobalKnownHostsFile=.redkeep/known_hosts ssh://ops@203.0.113.11:2222 'free -m'"
 
 
@@ -315,7 +315,7 @@ def test_apply_is_suggested_for_a_lost_host() -> None:
     assert finding.fix.endswith("redkeep apply --lost h1")
 
 
-def test_unit_of_a_deployment_is_repaired_by_apply() -> None:
+def test_fix_for_a_disabled_unit_is_apply_if_there_is_a_deployment_file() -> None:
     process = ProcessFacts(supervisor="redkeep-shop-6379.service", restart="always", starts_at_boot=False)
     disabled = replace(node(6379), process=process)
     fixes = [
@@ -336,13 +336,13 @@ def test_unit_of_a_deployment_is_repaired_by_apply() -> None:
         ("redis://203.0.113.11:63790", False),
     ],
 )
-def test_writes_to_a_replica_are_reported_only_at_a_given_address(target: str, reported: bool) -> None:
+def test_writes_to_a_replica_are_reported_only_if_it_is_a_target(target: str, reported: bool) -> None:
     primary = Address("203.0.113.12", 6379)
     replica = node(6379, role="replica", primary=primary, info={"errorstat_READONLY": "count=3"})
-    assert ("server-refuses" in rules(replace(checkup(replica), target=target))) == reported
+    assert ("server-refuses" in severity_by_rule(replace(checkup(replica), target=target))) == reported
 
 
-def test_copy_for_a_new_data_folder_does_not_need_redkeep_on_the_host() -> None:
+def test_fix_for_a_missing_data_folder_does_not_need_redkeep_on_the_host() -> None:
     log = ServerLog("redis.log", ("Failed opening the temp RDB file for saving: No such file or directory",))
     failing = node(6379, config={"dir": "/srv/redis"}, info={"rdb_last_bgsave_status": "err"})
     snapshot = replace(
@@ -350,7 +350,7 @@ def test_copy_for_a_new_data_folder_does_not_need_redkeep_on_the_host() -> None:
         hosts={"h1": HostView(Unreachable("timeout"))},
     )
     (finding,) = (f for f in run_rules(snapshot).report.findings if f.rule == "persistence-failing")
-    here, on_the_host = finding.commands[-1].split(" && ssh ")
-    assert here == "redkeep cli -f test -- 203.0.113.11:6379 --rdb copy-h1-6379.rdb"
+    on_this_computer, on_the_host = finding.commands[-1].split(" && ssh ")
+    assert on_this_computer == "redkeep cli -f test -- 203.0.113.11:6379 --rdb copy-h1-6379.rdb"
     assert "redkeep" not in on_the_host
     assert on_the_host.endswith(" < copy-h1-6379.rdb")

@@ -70,13 +70,13 @@ def test_an_empty_password_is_refused() -> None:
 
 
 @pytest.mark.parametrize("value", ["", "a b", "a\tb", "a\nb"])
-def test_acl_words_have_no_blanks(value: str) -> None:
+def test_acl_word_that_is_empty_or_has_whitespace_is_refused(value: str) -> None:
     with pytest.raises(UsageError):
         acl_word(value)
 
 
 @given(PRINTABLE)
-def test_urls_carry_any_password(password: str) -> None:
+def test_any_password_can_be_read_back_from_a_url(password: str) -> None:
     parts = urlsplit(redis_url(Address("203.0.113.1", 6379), user="redkeep", password=password))
     assert (parts.hostname, parts.port, parts.username) == ("203.0.113.1", 6379, "redkeep")
     assert unquote(parts.password or "") == password

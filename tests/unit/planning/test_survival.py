@@ -43,28 +43,28 @@ class Simulation:
         self.voters = [
             n.name for n in nodes if n.initial_role == ("sentinel" if mode == "sentinel" else "primary")
         ]
-        while self.elect():
+        while self.promote_one_replica():
             pass
 
-    def served(self, shard: int | None) -> bool:
+    def writable(self, shard: int | None) -> bool:
         return any(n.shard == shard and n.name in self.primaries & self.alive for n in self.nodes)
 
-    def elect(self) -> bool:
+    def promote_one_replica(self) -> bool:
         votes = sum(name in self.alive for name in self.voters)
         if self.mode == "standalone" or not 2 * votes > len(self.voters):
             return False
         for node in self.nodes:
-            if node.initial_role == "replica" and node.name in self.alive and not self.served(node.shard):
+            if node.initial_role == "replica" and node.name in self.alive and not self.writable(node.shard):
                 self.primaries.add(node.name)
                 return True
         return False
 
     @property
-    def writes(self) -> bool:
-        return all(self.served(shard) for shard in self.shards)
+    def accepts_writes(self) -> bool:
+        return all(self.writable(shard) for shard in self.shards)
 
     @property
-    def data(self) -> bool:
+    def keeps_data(self) -> bool:
         return all(
             any(n.shard == shard and n.name in self.alive for n in self.nodes) for shard in self.shards
         )
@@ -102,20 +102,20 @@ def test_survival_claims_agree_with_the_simulation(deployment: tuple[Spec, Place
     assert {s.loss for s in claims} == set(losses)
     for survival in claims:
         simulated = Simulation(spec.mode, placement.nodes, losses[survival.loss])
-        assert (survival.writes, survival.data) == (simulated.writes, simulated.data), survival
+        assert (survival.writes, survival.data) == (simulated.accepts_writes, simulated.keeps_data), survival
 
 
 @given(deployments())
-def test_nothing_accepts_writes_without_data(deployment: tuple[Spec, Placement]) -> None:
+def test_no_outcome_claims_working_writes_with_lost_data(deployment: tuple[Spec, Placement]) -> None:
     assert all(s.data or not s.writes for s in failure_outcomes(*deployment))
 
 
 @pytest.mark.parametrize("hosts", [3, 4, 5, 6, 9])
 def test_cluster_survives_the_loss_of_any_host(hosts: int) -> None:
     spec = spec_of("cluster", hosts)
-    singles = [s for s in failure_outcomes(spec, place(spec)) if s.loss.startswith("host ")]
-    assert len(singles) == hosts
-    assert all(s.writes and s.data for s in singles)
+    host_losses = [s for s in failure_outcomes(spec, place(spec)) if s.loss.startswith("host ")]
+    assert len(host_losses) == hosts
+    assert all(s.writes and s.data for s in host_losses)
 
 
 def test_cluster_survives_the_loss_of_any_of_three_zones() -> None:
@@ -148,12 +148,12 @@ def test_cluster_outcomes_give_their_reason() -> None:
         False,
         "no copy of shard 1 is left until h0 or h1 is back",
     )
-    four = spec_of("cluster", 4, shards=3)
-    spread = Placement(
+    four_hosts = spec_of("cluster", 4, shards=3)
+    replicas_on_h3 = Placement(
         tuple(server(f"h{i}", 6379, i, "primary") for i in range(3))
         + tuple(server("h3", 6379 + i, i, "replica") for i in range(3))
     )
-    writes, data, why = _outcome(four, spread, "hosts h0 + h1")
+    writes, data, why = _outcome(four_hosts, replicas_on_h3, "hosts h0 + h1")
     assert (writes, data) == (False, True)
     assert "1 of 3 primaries are left, 2 must agree" in why
 
@@ -166,15 +166,15 @@ def test_standalone_outcomes_give_their_reason() -> None:
     assert _outcome(spec, place(spec), "host h1")[:2] == (True, True)
 
 
-def test_the_observed_roles_count() -> None:
+def test_observed_roles_override_the_initial_roles() -> None:
     spec = spec_of("standalone", 2, replicas=1)
     roles: dict[str, Role] = {"h0:6379": "replica", "h1:6379": "primary"}
     assert _outcome(spec, place(spec), "host h0", roles)[:2] == (True, True)
     assert _outcome(spec, place(spec), "host h1", roles)[:2] == (False, True)
 
 
-def test_node_that_is_down_does_not_count() -> None:
-    """h0 is down and was failed over; the loss of h1 now takes the last copy of shard 0."""
+def test_node_that_is_down_does_not_count_as_a_copy() -> None:
+    """h0 is down, and its replica on h1 was promoted. So h1 has the last copy of the first shard."""
     spec = spec_of("cluster", 3)
     placement = place(spec)
     roles: dict[str, Role] = {n.name: n.initial_role for n in placement.nodes if n.host != "h0"}
@@ -235,14 +235,14 @@ def test_robust_or_unreplicated_deployments_are_accepted(mode: str, hosts: int, 
     assert placement_risk(spec, place(spec)) is None
 
 
-def test_sentinels_and_copies_together_on_one_host_are_refused() -> None:
+def test_sentinel_majority_or_whole_shard_on_one_host_is_refused() -> None:
     spec = spec_of("sentinel", 3)
     servers = (server("h0", 6379, 0, "primary"), server("h1", 6379, 0, "replica"))
-    crowded = Placement((*servers, sentinel("h0"), sentinel("h0", 26380), sentinel("h1")))
-    assert "3 Sentinels on 2 hosts" in str(placement_risk(spec, crowded))
-    alone = Placement((server("h0", 6379, 0, "primary"), server("h0", 6380, 0, "replica")))
+    two_sentinels_on_h0 = Placement((*servers, sentinel("h0"), sentinel("h0", 26380), sentinel("h1")))
+    assert "3 Sentinels on 2 hosts" in str(placement_risk(spec, two_sentinels_on_h0))
+    shard_on_h0 = Placement((server("h0", 6379, 0, "primary"), server("h0", 6380, 0, "replica")))
     assert "a primary and all its replicas are on one host" in str(
-        placement_risk(spec_of("standalone", 2, replicas=1), alone)
+        placement_risk(spec_of("standalone", 2, replicas=1), shard_on_h0)
     )
 
 

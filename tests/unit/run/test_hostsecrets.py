@@ -1,4 +1,4 @@
-"""Choosing the valid secrets record among those of the hosts and the copy on this computer."""
+"""The hosts and this computer each store a record of the secrets. These tests cover which record wins."""
 
 from __future__ import annotations
 
@@ -12,12 +12,12 @@ from redkeep.run.hostsecrets import HostRecord, superseding_record
 from redkeep.run.localstate import LocalState
 from redkeep.run.secretsfile import SecretsFile
 
-FIRST = SecretsFile.fresh("shop")
+SECRETS = SecretsFile.fresh("shop")
 
 
 def record(generation: int, app_password: str = "") -> HostRecord:
-    passwords = {**FIRST.passwords, **({"app": app_password} if app_password else {})}
-    return HostRecord(replace(FIRST, generation=generation, passwords=passwords), {"pki/ca.crt": "CA"})
+    passwords = {**SECRETS.passwords, **({"app": app_password} if app_password else {})}
+    return HostRecord(replace(SECRETS, generation=generation, passwords=passwords), {"pki/ca.crt": "CA"})
 
 
 def on_hosts(*records: HostRecord) -> dict[str, HostRecord]:
@@ -42,7 +42,7 @@ def test_record_of_the_majority_wins() -> None:
     assert superseding_record(on_hosts(record(4), record(2, "was away")), None) == record(4)
 
 
-def test_record_that_reached_no_host_is_dropped() -> None:
+def test_hosts_win_over_a_different_local_record_of_the_same_generation() -> None:
     assert superseding_record(
         on_hosts(record(4, "theirs"), record(4, "theirs")), record(4, "ours")
     ) == record(4, "theirs")
@@ -73,11 +73,11 @@ def test_new_ca_starts_a_new_generation(tmp_path: Path) -> None:
     assert HostRecord.from_json(host_record.to_json()) == host_record
 
 
-def test_files_from_the_hosts_are_written_with_the_next_change(tmp_path: Path) -> None:
+def test_files_from_the_hosts_are_saved_locally_only_with_the_next_change(tmp_path: Path) -> None:
     local_state = LocalState(tmp_path / "redkeep.yaml", "shop")
     local_state.ensure()
     local_state.write("pki/ca.crt", b"old")
-    from_hosts = replace(FIRST, generation=9)
+    from_hosts = replace(SECRETS, generation=9)
     local_state.use_host_files({"pki/ca.crt": b"", "secrets.json": from_hosts.to_json()})
     assert local_state.load_secrets() == from_hosts
     assert local_state.read("pki/ca.crt") is None
@@ -85,6 +85,6 @@ def test_files_from_the_hosts_are_written_with_the_next_change(tmp_path: Path) -
         "nothing was written yet"
     )
     assert local_state.ensure() == from_hosts
-    fresh = LocalState(tmp_path / "redkeep.yaml", "shop")
-    assert fresh.load_secrets() == from_hosts
-    assert fresh.read("pki/ca.crt") is None
+    reopened = LocalState(tmp_path / "redkeep.yaml", "shop")
+    assert reopened.load_secrets() == from_hosts
+    assert reopened.read("pki/ca.crt") is None

@@ -1,4 +1,4 @@
-"""The secrets folder is created once, is private, survives interruptions, and can be restored from hosts."""
+"""The secrets folder is created once, is private, and survives interruptions. Passwords can be external."""
 
 from __future__ import annotations
 
@@ -40,12 +40,12 @@ def test_secrets_are_created_on_first_use_only(local_state: LocalState) -> None:
 
 
 def test_folders_and_files_are_private_despite_the_umask(local_state: LocalState) -> None:
-    old = os.umask(0)
+    old_umask = os.umask(0)
     try:
         local_state.ensure()
         local_state.write("pki/hosts/a.key", b"x")
     finally:
-        os.umask(old)
+        os.umask(old_umask)
     assert [mode(local_state.root), mode(local_state.folder), mode(local_state.path)] == [0o700, 0o700, 0o600]
     assert mode(local_state.folder / "pki/hosts/a.key") == 0o600
 
@@ -70,7 +70,7 @@ def test_missing_password_is_generated_and_the_others_are_kept(local_state: Loca
     assert {role for role in ROLES if again.passwords[role] != created.passwords[role]} == {"gate"}
 
 
-def test_open_permissions_are_closed_with_a_note(local_state: LocalState) -> None:
+def test_loose_permissions_are_restricted_with_a_note(local_state: LocalState) -> None:
     local_state.ensure()
     local_state.root.chmod(0o755)
     local_state.path.chmod(0o644)
@@ -81,13 +81,13 @@ def test_open_permissions_are_closed_with_a_note(local_state: LocalState) -> Non
 
 
 @pytest.mark.skipif(os.geteuid() != 0, reason="needs root to change the owner of files")
-def test_root_keeps_no_passwords_in_a_folder_that_another_user_put_there(tmp_path: Path) -> None:
+def test_root_refuses_a_secrets_folder_that_another_user_created(tmp_path: Path) -> None:
     (tmp_path / ".redkeep").mkdir()
     os.chown(tmp_path / ".redkeep", 65534, 65534)
     local_state = LocalState(tmp_path / "redkeep.yaml", "shop")
     with pytest.raises(RefusedError, match="belongs to another user"):
         local_state.ensure()
-    os.chown(tmp_path, 65534, 65534)  # like sudo in the deployment owner's folder
+    os.chown(tmp_path, 65534, 65534)  # as when a user runs sudo in their own folder
     assert local_state.ensure() == local_state.load_secrets()
 
 
@@ -99,13 +99,13 @@ def test_leftovers_of_an_interrupted_write_are_ignored_and_removed(local_state: 
     assert [path.name for path in local_state.folder.iterdir()] == ["secrets.json"]
 
 
-def _first_use(folder: str) -> str:
+def _ensure_deployment_id(folder: str) -> str:
     return LocalState(Path(folder) / "redkeep.yaml", "shop").ensure().deployment_id
 
 
 def test_concurrent_first_runs_get_the_same_deployment_id(tmp_path: Path) -> None:
     with multiprocessing.get_context("spawn").Pool(4) as pool:
-        assert len(set(pool.map(_first_use, [str(tmp_path)] * 8))) == 1
+        assert len(set(pool.map(_ensure_deployment_id, [str(tmp_path)] * 8))) == 1
 
 
 @pytest.mark.parametrize(
@@ -119,14 +119,14 @@ def test_concurrent_first_runs_get_the_same_deployment_id(tmp_path: Path) -> Non
         b'{"version":1,"name":"shop","deployment_id":"x","passwords":{"app":7},"previous":{}}',
     ],
 )
-def test_a_damaged_file_is_refused_and_kept(local_state: LocalState, content: bytes) -> None:
+def test_damaged_secrets_file_is_refused_and_not_overwritten(local_state: LocalState, content: bytes) -> None:
     local_state.write("secrets.json", content)
     with pytest.raises(RefusedError, match="damaged"):
         local_state.ensure()
     assert local_state.path.read_bytes() == content
 
 
-def test_a_newer_format_is_refused(local_state: LocalState) -> None:
+def test_secrets_file_in_a_newer_format_is_refused(local_state: LocalState) -> None:
     local_state.write("secrets.json", b'{"version": 2}')
     with pytest.raises(RefusedError, match="format 2"):
         local_state.load_secrets()
@@ -166,12 +166,12 @@ def test_passwords_are_read_from_the_environment_and_from_a_command(
 ) -> None:
     sources = {"app": {"env": "APP_PW"}, "admin": {"command": "printf 'a b#c\\n'"}}
     monkeypatch.setenv("APP_PW", 's3cret "x"')
-    given = read_external(Passwords.model_validate(sources), "redkeep.yaml")
-    assert given == {"app": 's3cret "x"', "admin": "a b#c"}
-    contents = with_external_passwords(local_state.ensure(), given, fresh=True, file="redkeep.yaml")
+    external = read_external(Passwords.model_validate(sources), "redkeep.yaml")
+    assert external == {"app": 's3cret "x"', "admin": "a b#c"}
+    contents = with_external_passwords(local_state.ensure(), external, fresh=True, file="redkeep.yaml")
     assert (secrets_of(contents).app, secrets_of(contents).admin) == ('s3cret "x"', "a b#c")
     assert contents.external_roles == frozenset({"app", "admin"})
-    assert with_external_passwords(contents, given, fresh=False, file="redkeep.yaml") == contents
+    assert with_external_passwords(contents, external, fresh=False, file="redkeep.yaml") == contents
 
 
 @pytest.mark.parametrize(

@@ -11,7 +11,7 @@ from redkeep.usecases.status import NodeStatus, Status, several_primaries
 REDIS = Engine("redis", Version(7, 0, 15))
 
 
-def test_two_primaries_are_a_problem() -> None:
+def test_status_reports_two_primaries_as_a_problem() -> None:
     views = {name: NodeView("primary", REDIS, name, {}, {}) for name in ("h1:6379", "h2:6379")}
     spec = Spec.model_validate(
         {"mode": "sentinel", "hosts": [{"name": "h1"}, {"name": "h2"}, {"name": "h3"}]}

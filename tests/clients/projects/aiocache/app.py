@@ -4,15 +4,15 @@ from cache_settings import cache
 
 
 async def main() -> None:
-    await asyncio.to_thread(input)
+    await asyncio.to_thread(input)  # the test sends a line to start each phase
     await cache.multi_set([("hello", "world"), ("more", 1)], ttl=60)
     assert await cache.multi_get(["hello", "more"]) == ["world", 1]
     for name in map(str, range(20)):  # on all shards of a Cluster
         await cache.set(name, "x", namespace="some")
     await cache.clear(namespace="some")
-    left = sum([await cache.exists(str(name), namespace="some") for name in range(20)])
+    uncleared_count = sum([await cache.exists(str(name), namespace="some") for name in range(20)])
     await cache.clear()
-    print("hello", left + await cache.exists("hello"), flush=True)
+    print("hello", uncleared_count + await cache.exists("hello"), flush=True)
 
     await asyncio.to_thread(input)
     while True:
