@@ -1,4 +1,4 @@
-"""Compares extracting 1 GB of small files from a disk image into a verified bundle with cp from a loop mount.
+"""Compares the speed of ``rescue extract`` with cp from a loop mount, for 1 GB of small files in a disk image.
 
 The goal for reading, hashing and writing is 60 % of the rate of cp, which does not hash. The final verification is
 timed separately, and so is inspecting 100,000 files. Needs root for the loop mount.
@@ -51,52 +51,52 @@ def main() -> int:
     return 0 if result["share_of_cp"] >= GOAL else 1
 
 
-def compare(where: Path, size: int, rounds: int) -> dict[str, float]:
+def compare(folder: Path, size_mb: int, rounds: int) -> dict[str, float]:
     """Returns the medians of alternating rounds. The image is in the page cache for both tools."""
-    image, mount = where / "disk.img", where / "mount"
+    image, mount = folder / "disk.img", folder / "mount"
     mount.mkdir()
-    files = fill(image, mount, size)
-    copies, extracts, totals = [], [], []
+    files = create_image(image, mount, size_mb)
+    cp_times, extract_times, total_times = [], [], []
     for _ in range(rounds):
         with mounted(image, mount):
-            copies.append(timed("cp", "-r", mount / "data", where / "copy"))
-        shutil.rmtree(where / "copy")
+            cp_times.append(time_command("cp", "-r", mount / "data", folder / "copy"))
+        shutil.rmtree(folder / "copy")
         began = time.monotonic()
-        extracts.append(extract(image, where / "bundle"))
-        totals.append(time.monotonic() - began)
-        shutil.rmtree(where / "bundle")
+        extract_times.append(time_extract(image, folder / "bundle"))
+        total_times.append(time.monotonic() - began)
+        shutil.rmtree(folder / "bundle")
     image.unlink()
-    cp, ours, whole = (sorted(values)[rounds // 2] for values in (copies, extracts, totals))
+    cp, extract, total = (sorted(values)[rounds // 2] for values in (cp_times, extract_times, total_times))
     return {
         "files": files,
         "cp_seconds": round(cp, 2),
-        "cp_mb_per_second": round(size / cp, 1),
-        "extract_seconds": round(ours, 2),
-        "extract_mb_per_second": round(size / ours, 1),
-        "share_of_cp": round(cp / ours, 2),
-        "whole_command_seconds": round(whole, 2),
+        "cp_mb_per_second": round(size_mb / cp, 1),
+        "extract_seconds": round(extract, 2),
+        "extract_mb_per_second": round(size_mb / extract, 1),
+        "share_of_cp": round(cp / extract, 2),
+        "whole_command_seconds": round(total, 2),
     }
 
 
-def fill(image: Path, mount: Path, size: int) -> int:
-    """Files of 4 to 40 KB, in directories of 500."""
+def create_image(image: Path, mount: Path, size_mb: int) -> int:
+    """Writes an ext4 image with files of 4 to 40 KB, 500 per directory. Returns the number of files."""
     with image.open("wb") as file:
-        file.truncate(size * 1_400_000 + (64 << 20))
+        file.truncate(size_mb * 1_400_000 + (64 << 20))
     subprocess.run(["mke2fs", "-q", "-F", "-t", "ext4", image], check=True)
     noise, rng = os.urandom(1 << 20), random.Random(7)
-    left, count = size * 1_000_000, 0
+    bytes_left, count = size_mb * 1_000_000, 0
     with mounted(image, mount, "rw"):
-        while left > 0:
-            length = min(left, rng.randint(4_000, 40_000))
+        while bytes_left > 0:
+            length = min(bytes_left, rng.randint(4_000, 40_000))
             directory = mount / f"data/{count // 500}"
             directory.mkdir(parents=True, exist_ok=True)
             begin = rng.randrange(len(noise) - length)
             (directory / f"picture-{count}.jpg").write_bytes(noise[begin : begin + length])
-            left, count = left - length, count + 1
+            bytes_left, count = bytes_left - length, count + 1
     return count
 
 
-def extract(image: Path, bundle: Path) -> float:
+def time_extract(image: Path, bundle: Path) -> float:
     """Returns the seconds until everything is written, excluding Python's startup and the verification."""
     command = [*COMMAND, "rescue", "extract", str(image), str(bundle), "--mount", "--only", "/data", "--json"]
     result = subprocess.run(command, capture_output=True, text=True, check=True)
@@ -105,8 +105,8 @@ def extract(image: Path, bundle: Path) -> float:
     return float(document["seconds"] - document["verify_seconds"])
 
 
-def time_inspect(where: Path, files: int) -> dict[str, float]:
-    top = where / "many"
+def time_inspect(folder: Path, files: int) -> dict[str, float]:
+    top = folder / "many"
     for i in range(files):
         if i % 500 == 0:
             (top / f"srv/{i // 500}").mkdir(parents=True)
@@ -117,15 +117,15 @@ def time_inspect(where: Path, files: int) -> dict[str, float]:
 
 
 @contextmanager
-def mounted(image: Path, where: Path, how: str = "ro,noload") -> Iterator[None]:
-    subprocess.run(["mount", "-o", f"loop,{how}", image, where], check=True)
+def mounted(image: Path, folder: Path, mount_options: str = "ro,noload") -> Iterator[None]:
+    subprocess.run(["mount", "-o", f"loop,{mount_options}", image, folder], check=True)
     try:
         yield
     finally:
-        subprocess.run(["umount", where], check=True)
+        subprocess.run(["umount", folder], check=True)
 
 
-def timed(*command: str | Path) -> float:
+def time_command(*command: str | Path) -> float:
     began = time.monotonic()
     subprocess.run(command, check=True)
     return time.monotonic() - began

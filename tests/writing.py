@@ -29,7 +29,7 @@ Call = Callable[[Callable[[], None]], Any]
 
 @dataclass
 class Writing:
-    """Streams of numbered writes, spread over the hash slots."""
+    """Streams of numbered writes, spread over the hash slots. ``call`` runs clients in the right network namespace."""
 
     access: AppAccess
     call: Call
@@ -66,7 +66,6 @@ class Writing:
 
 
 def reader(access: AppAccess) -> Any:
-    """Returns a new redis-py client."""
     if access.mode == "cluster":
         nodes: Any = [ClusterNode(h, p) for h, p in access.servers]
         return RedisCluster(startup_nodes=nodes, password=access.password)
@@ -130,7 +129,7 @@ def _host_and_port(address: str) -> tuple[str, int]:
 
 
 def tags(count: int) -> dict[str, str]:
-    """Returns ``count`` hash tags, spread evenly over the hash slots."""
+    """Returns ``count`` hash tags by stream name, spread evenly over the hash slots."""
     step = SLOTS // count
     tag_by_part: dict[int, str] = {}
     number = 0
@@ -158,8 +157,8 @@ def writing(
     stop, started = threading.Event(), threading.Event()
 
     async def write() -> None:
-        limit = 1.0 if client is connect else 30.0  # includes the client's retries
-        load = Load(lambda _: client(access), tags(streams), interval=interval, timeout=limit)
+        timeout = 1.0 if client is connect else 30.0  # includes the client's retries
+        load = Load(lambda _: client(access), tags(streams), interval=interval, timeout=timeout)
         writes.streams = load.streams
         await load.start()
         while not stop.is_set():

@@ -41,7 +41,7 @@ class Host:
 
     @property
     def ssh(self) -> str:
-        """The login of the administrator, by the public address."""
+        """The SSH destination: root at the public address."""
         return f"root@{self.public}"
 
 

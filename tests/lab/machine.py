@@ -49,7 +49,7 @@ _NSPAWN_SETTINGS = {
 
 
 class Machine:
-    """Powers one host on and off, and runs commands in it without a network."""
+    """Powers one host on and off, and runs commands in it without SSH. ``keeper`` is the PID of keeper.py."""
 
     def __init__(self, host: Host, keeper: int, groups: Sequence[Path], console: Path) -> None:
         self.host = host
@@ -61,17 +61,17 @@ class Machine:
 
     @property
     def root(self) -> Path:
-        """The host's file system, seen from outside; also while it is off."""
+        """The host's file system, seen from outside. It is also available while the host is off."""
         return Path(f"/proc/{self._keeper}/root{self._disk}/root")
 
     @property
     def is_on(self) -> bool:
-        """Whether the host has power. It may still be booting."""
+        """Whether the host has power. It might still be booting."""
         return self._process is not None and self._process.poll() is None
 
     @property
-    def leader(self) -> int | None:
-        """The outer PID of the host's PID 1, or None if the host is off or has only just started."""
+    def init_pid(self) -> int | None:
+        """The PID of the host's systemd outside the container, or None if the host is off or has only just started."""
         try:
             pids = (self._groups[0] / "payload/init.scope/cgroup.procs").read_text().split()
         except OSError:
@@ -79,7 +79,7 @@ class Machine:
         return int(pids[0]) if pids else None
 
     def make_disk(self, lower: Sequence[Path], ssh: Ssh) -> None:
-        """Mounts an empty overlay over the image, and adds names and keys as a cloud would."""
+        """Mounts an empty overlay over the image, and adds the host name and SSH keys as a cloud would."""
         directories = [f"{self._disk}/{name}" for name in ("up", "work", "root")]
         output_of(within_lab(self._keeper, "mkdir", "-p", *directories))
         layers = ":".join(map(str, lower))
@@ -142,10 +142,10 @@ class Machine:
             time.sleep(0.02)
 
     def _is_ready(self) -> bool:
-        leader = self.leader
-        if leader is None:
+        pid = self.init_pid
+        if pid is None:
             return False
-        run = Path(f"/proc/{leader}/root/run")
+        run = Path(f"/proc/{pid}/root/run")
         try:
             # sshd writes its PID file once it listens.
             return (run / "sshd.pid").exists() and not (run / "nologin").exists()
@@ -156,7 +156,7 @@ class Machine:
         """Kills all processes of the host at once, and waits until they are gone."""
         if self._process is None:
             return
-        self._write("cgroup.kill", "1")
+        self._write_cgroup("cgroup.kill", "1")
         self._process.wait(60)
         deadline = time.monotonic() + 60
         while "populated 1" in (self._groups[0] / "cgroup.events").read_text():
@@ -168,13 +168,13 @@ class Machine:
         keeper.remove_groups(self._groups)
 
     def reap(self) -> None:
-        """Reaps the host's process after the lab has ended."""
+        """Collects the exit status of the host's process after the lab has ended, to leave no zombie."""
         if self._process is not None:
             self._process.wait(60)
 
     def freeze(self, frozen: bool) -> None:
         """Freezes or resumes all processes of the host. The kernel still accepts connections for them."""
-        self._write("cgroup.freeze", "1" if frozen else "0")
+        self._write_cgroup("cgroup.freeze", "1" if frozen else "0")
         deadline = time.monotonic() + 60
         while f"frozen {int(frozen)}" not in (self._groups[0] / "cgroup.events").read_text():
             if time.monotonic() > deadline:
@@ -182,15 +182,15 @@ class Machine:
             time.sleep(0.005)
 
     def command(self, *argv: str) -> list[str]:
-        """Returns a command line that runs inside the host, without its network or sshd."""
-        leader = self.leader
-        if leader is None:
+        """Returns a command line that runs inside the host, even if its network or sshd is down."""
+        pid = self.init_pid
+        if pid is None:
             raise LabError(f"{self.host.name} is off")
-        inside = ["nsenter", "--target", str(leader), "--all", "--", "env", "-i"]
-        search = "PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
-        return [*inside, search, "HOME=/root", "LANG=C.UTF-8", *argv]
+        nsenter = ["nsenter", "--target", str(pid), "--all", "--", "env", "-i"]
+        search_path = "PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
+        return [*nsenter, search_path, "HOME=/root", "LANG=C.UTF-8", *argv]
 
-    def _write(self, control: str, value: str) -> None:
+    def _write_cgroup(self, control: str, value: str) -> None:
         (self._groups[0] / control).write_text(value)
 
     def _authorize_keys(self, home: Path, keys: str) -> None:

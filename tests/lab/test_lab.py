@@ -38,7 +38,7 @@ def connects(lab: Lab, source: str, address: str, port: int = 22, timeout: float
 
 
 def source_address(lab: Lab, source: str, target: str, address: str) -> str:
-    """The source address under which a connection arrives at a host."""
+    """Returns the source address that ``target`` sees when ``source`` connects to ``address``."""
 
     def server() -> socket.socket:
         return socket.create_server(("0.0.0.0", 7000))
@@ -107,7 +107,7 @@ class TestAddresses:
 
 
 class TestNetworkFaults:
-    def test_cut_is_silent_and_heals(self, lab: Lab) -> None:
+    def test_network_cut_drops_packets_and_connections_continue_after_it(self, lab: Lab) -> None:
         connection = lab.call(lambda: socket.create_connection((lab["a13"].public, 22), 2))
         with connection:
             connection.settimeout(1)
@@ -124,7 +124,7 @@ class TestNetworkFaults:
             assert connection.recv(64)
 
     @pytest.mark.parametrize(("source", "target"), [("a11", "a12"), ("a11", "b21"), ("cli", "b21")])
-    def test_cut_pair_leaves_others_alone(self, lab: Lab, source: str, target: str) -> None:
+    def test_cut_between_two_hosts_does_not_affect_a_third(self, lab: Lab, source: str, target: str) -> None:
         lab.network.cut_pair(source, target)
         try:
             assert not connects(lab, source, lab[target].public, timeout=0.3)
@@ -154,13 +154,13 @@ class TestNetworkFaults:
         ping = f"ping -q -i 0.005 -W 1 -c 200 {lab['a14'].private} | grep -o '[0-9.]*% packet loss'"
         lab.network.loss("a14", 50)
         try:
-            lossy = lab.exec("a13", ping).stdout
+            loss_report = lab.exec("a13", ping).stdout
         finally:
             lab.network.loss("a14", 0)
-        assert 60 < float(lossy.split("%")[0]) < 90  # request or reply is lost: 75% on average
+        assert 60 < float(loss_report.split("%")[0]) < 90  # request or reply is lost: 75% on average
         assert lab.exec("a13", ping).stdout.startswith("0%")
 
-    def test_delay_keeps_connections(self, lab: Lab) -> None:
+    def test_added_delay_keeps_connections_open(self, lab: Lab) -> None:
         with lab.call(lambda: socket.create_connection((lab["a15"].public, 22), 2)) as connection:
             lab.network.delay(40)
             try:
@@ -225,7 +225,7 @@ class TestHosts:
             finally:
                 lab.power_on("a16")
 
-    def test_reboot_from_inside(self, lab: Lab) -> None:
+    def test_host_boots_again_after_systemctl_reboot(self, lab: Lab) -> None:
         before = lab.exec("a16", "cat /proc/sys/kernel/random/boot_id").stdout
         ssh(lab, "a16", "systemctl reboot")
         until(
@@ -243,7 +243,7 @@ class TestHosts:
         lab.ssh.write_client_files(lab.hosts.values())
         assert ssh(lab, "a16", "true").returncode == 0
 
-    def test_small_disk_fills_and_frees(self, lab: Lab) -> None:
+    def test_small_disk_can_be_filled_and_freed(self, lab: Lab) -> None:
         lab.exec("a16", "install -d -o ops -m 0750 /srv/data; echo content > /srv/data/file")
         lab.disk.shrink("a16", "/srv/data", "1M")
         output = lab.exec("a16", "stat -c '%U %a' /srv/data; cat /srv/data/file").stdout
@@ -254,18 +254,18 @@ class TestHosts:
         lab.exec("a16", "echo more > /srv/data/other; umount /srv/data")
 
     def test_clock_is_wrong_for_one_host_only(self, lab: Lab) -> None:
-        def is_ahead(name: str, seconds: float) -> bool:
+        def has_offset(name: str, seconds: float) -> bool:
             before = time.time()
             clock = float(ssh(lab, name, "date +%s.%N").stdout)
             return before - 2 < clock - seconds < time.time() + 2
 
         lab.set_clock("a16", -90)
         try:
-            assert is_ahead("a16", -90)
-            assert is_ahead("a15", 0)
+            assert has_offset("a16", -90)
+            assert has_offset("a15", 0)
         finally:
             lab.set_clock("a16", 0)
-        assert is_ahead("a16", 0)
+        assert has_offset("a16", 0)
 
     def test_each_host_has_its_own_kernel_settings(self, lab: Lab) -> None:
         outer_value = Path("/proc/sys/vm/overcommit_memory").read_text()
@@ -300,7 +300,7 @@ def test_apt_installs_a_running_server(
     assert version in lab.exec("a11", f"{package}-server --version").stdout
 
 
-def test_layers_and_published_files(fresh_lab: LabFactory, tmp_path: Path) -> None:
+def test_host_has_image_layers_and_downloads_published_files(fresh_lab: LabFactory, tmp_path: Path) -> None:
     lab = fresh_lab(["a11"], layers=["redis", "builder"])
     assert lab.exec("a11", "systemctl is-enabled redis-server; gcc --version").stdout.startswith("enabled")
     (tmp_path / "hello").write_text("published")
@@ -322,12 +322,12 @@ def test_two_labs_do_not_see_each_other(fresh_lab: LabFactory) -> None:
 class TestCleanup:
     """No process, mount, namespace, control group or directory remains, however the lab ends."""
 
-    def test_close(self) -> None:
+    def test_nothing_remains_after_close(self) -> None:
         with Lab(["a11", "b21"]) as lab:
             assert leftovers(lab.directory.name)
         assert leftovers(lab.directory.name) == []
 
-    def test_keeper_killed(self) -> None:
+    def test_nothing_remains_if_the_keeper_process_is_killed(self) -> None:
         with Lab(["a11", "b21"]) as lab:
             os.kill(lab.keeper_pid, signal.SIGKILL)
             deadline = time.monotonic() + 60
@@ -336,7 +336,7 @@ class TestCleanup:
             assert not is_running(lab)
         assert leftovers(lab.directory.name) == []
 
-    def test_owner_killed(self) -> None:
+    def test_nothing_remains_if_the_test_process_is_killed(self) -> None:
         program = "from tests.lab import Lab; lab = Lab(['a11', 'b21']); print(lab.directory.name, flush=True); input()"
         pipes: dict[str, Any] = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE, "text": True}
         with subprocess.Popen([sys.executable, "-c", program], cwd=_ROOT, **pipes) as owner:
@@ -358,7 +358,7 @@ def is_running(lab: Lab) -> bool:
 
 
 def leftovers(name: str) -> list[str]:
-    """Returns the leftovers of a lab on this machine."""
+    """Returns the directory, control groups and processes of the lab with this name."""
     paths = [str(path) for path in Path(tempfile.gettempdir()).glob(name)]
     # os.walk skips groups that disappear meanwhile
     paths += [f"{parent}/{name}" for parent, groups, _ in os.walk("/sys/fs/cgroup") if name in groups]

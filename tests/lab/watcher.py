@@ -1,4 +1,4 @@
-"""A host of the lab that watches the deployment of the others, as ``redkeep watch --install`` sets it up."""
+"""A lab host that runs the service of ``redkeep watch --install`` for a deployment on the other hosts."""
 
 from __future__ import annotations
 
@@ -63,7 +63,6 @@ class Watcher:
 
     @property
     def output(self) -> str:
-        """What the service printed."""
         return self.exec(f"journalctl -q -o cat -u {UNIT}")
 
     @property

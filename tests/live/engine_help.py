@@ -14,15 +14,13 @@ from redkeep.model.topology import HostFacts
 
 
 async def facts_of(host: LocalHost, *, root: bool = True) -> HostFacts:
-    """Returns the facts of this machine. Without ``root``, engines are installed in the home folder."""
+    """Returns the facts of this machine. With ``root=False``, engines are installed in the home folder."""
     facts = await gather_facts(host, FactsQuery("/var/lib/redkeep"))
     return facts if root else replace(facts, root=False)
 
 
 def replace_tools(tools: dict[str, str | None], folder: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Sets PATH to a folder with the system's programs, in which ``tools`` are replaced by scripts or missing
-    (``None``).
-    """
+    """Sets PATH to a folder of the system's programs. ``tools`` replaces some by scripts, or hides them (``None``)."""
     folder.mkdir()
     for place in ("/usr/bin", "/bin", "/usr/sbin", "/sbin"):
         for program in Path(place).iterdir():

@@ -1,4 +1,4 @@
-"""An HTTP server that records Apprise messages and heartbeats."""
+"""An HTTP server that records heartbeats, and the alerts that the Apprise library sends."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ class Receiver:
                 self.end_headers()
 
             def log_message(self, *_: object) -> None:
-                """No output."""
+                """Keeps the request log out of the test output."""
 
         self._server = ThreadingHTTPServer(("127.0.0.1", 0), Handler)
         threading.Thread(target=self._server.serve_forever, daemon=True).start()
@@ -40,7 +40,7 @@ class Receiver:
         return f"json://127.0.0.1:{self._server.server_port}"
 
     @property
-    def heartbeat(self) -> str:
+    def heartbeat_url(self) -> str:
         return f"http://127.0.0.1:{self._server.server_port}/beat"
 
     def close(self) -> None:

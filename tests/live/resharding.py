@@ -72,10 +72,10 @@ class Cluster:
                 self.model |= {f"z:{n}": [("m", float(n))], f"e:{n}": {str(n)}}
         client.close()
 
-    def check(self) -> None:
+    def assert_keys(self) -> None:
         """Asserts that the Cluster has exactly the keys and values of the model."""
         client = self.client()
-        read: dict[str, Any] = {
+        read_by_prefix: dict[str, Any] = {
             "s": lambda k: client.get(k),
             "h": lambda k: client.hgetall(k),
             "l": lambda k: client.lrange(k, 0, -1),
@@ -84,7 +84,7 @@ class Cluster:
         }
         wrong = {}
         for key, value in self.model.items():
-            actual = read[key[0]](key)
+            actual = read_by_prefix[key[0]](key)
             if actual != value:
                 wrong[key] = (actual, value)
         client.close()
@@ -92,8 +92,8 @@ class Cluster:
         total = sum(int(self.admin(i).dbsize()) for i in range(self.shards))
         assert total == len(self.model), "the Cluster has unexpected or duplicate keys"
 
-    def agreed(self) -> bool:
-        """Returns whether all nodes agree on the owners of the slots, and no slot is open."""
+    def views_agree(self) -> bool:
+        """Returns whether all nodes agree on the owners of the slots, and no slot is open (migrating or importing)."""
         try:
             self.owners()
         except AssertionError:
@@ -183,8 +183,7 @@ def deployed_cluster(
         run("destroy", "--yes", "--delete-data")
 
 
-def key_in(slot: int, prefix: str = "s:x") -> str:
-    """Returns a key that belongs to this slot."""
+def key_in_slot(slot: int, prefix: str = "s:x") -> str:
     number = 0
     while key_slot(f"{prefix}{{{number}}}".encode()) != slot:
         number += 1
@@ -217,7 +216,7 @@ class ModelWriter:
             key = f"s:w{number % self._keys}"
             try:
                 client.set(key, number)
-            except Exception as error:  # whatever the client library does not retry by itself
+            except Exception as error:  # any error that the client library does not retry
                 self.errors.append(f"{type(error).__name__}: {error}")
                 self._read_back(client, key)
                 continue
@@ -226,7 +225,7 @@ class ModelWriter:
         client.close()
 
     def _read_back(self, client: Any, key: str) -> None:
-        """Reads the key into the model, because a failed write may or may not have been applied."""
+        """Reads the key into the model, because a failed write might have been applied."""
         deadline = time.monotonic() + 60
         while time.monotonic() < deadline:
             try:

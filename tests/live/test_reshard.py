@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 from tests.cli import Redkeep
-from tests.live.resharding import ENGINES, Cluster, ModelWriter, deployed_cluster, key_in
+from tests.live.resharding import ENGINES, Cluster, ModelWriter, deployed_cluster, key_in_slot
 from tests.live.servers import until
 from tests.live.site import StoredRequests
 
@@ -50,14 +50,14 @@ def test_slots_move_while_a_client_writes(cluster: Cluster, options: tuple[str, 
     assert len(before[0] - after[0]) == len(before[1] - after[1]) == 450
     assert writer.writes
     assert not writer.errors
-    cluster.check()
+    cluster.assert_keys()
 
 
 def test_rebalance_gives_equal_shares_and_then_changes_nothing(cluster: Cluster) -> None:
     cluster.reshard("--rebalance")
     assert sorted(map(len, cluster.owners())) == [5461, 5461, 5462]
     assert cluster.reshard("--rebalance")["moved_slots"] == 0
-    cluster.check()
+    cluster.assert_keys()
 
 
 def test_rebalance_by_keys_follows_the_weights(cluster: Cluster) -> None:
@@ -68,7 +68,7 @@ def test_rebalance_by_keys_follows_the_weights(cluster: Cluster) -> None:
         cluster.reshard("--rebalance", "--by", "keys", "--weight", f"{cluster.name(0)}=2")["moved_slots"] == 0
     )
     cluster.reshard("--rebalance", "--by", "memory")
-    cluster.check()
+    cluster.assert_keys()
 
 
 def test_shard_can_be_emptied_and_gets_slots_again_by_rebalance(cluster: Cluster) -> None:
@@ -76,7 +76,7 @@ def test_shard_can_be_emptied_and_gets_slots_again_by_rebalance(cluster: Cluster
     assert [len(slots) for slots in cluster.owners()][1] == 0
     assert int(cluster.admin(1).dbsize()) == 0
     cluster.reshard("--rebalance")
-    cluster.check()
+    cluster.assert_keys()
 
 
 def test_primary_gets_the_functions_before_its_first_slots(cluster: Cluster) -> None:
@@ -88,7 +88,7 @@ def test_primary_gets_the_functions_before_its_first_slots(cluster: Cluster) -> 
         cluster.reshard("--empty", cluster.name(2))
         cluster.admin(2).function_flush()
         cluster.reshard("--rebalance")
-        key = key_in(min(cluster.owners()[2]), "s:any")
+        key = key_in_slot(min(cluster.owners()[2]), "s:any")
         assert cluster.admin(2).fcall("twice", 1, key, 21) == 42
     finally:
         for index in range(cluster.shards):
@@ -100,7 +100,7 @@ def test_probe_measures_the_longest_pause(cluster: Cluster) -> None:
     assert moved["longest_pause_ms"] > 0
     assert moved["acknowledged"] > 0
     assert moved["lost"] == 0
-    cluster.check()
+    cluster.assert_keys()
 
 
 def test_interrupted_reshard_continues_on_another_computer(cluster: Cluster, tmp_path: Path) -> None:
@@ -113,7 +113,7 @@ def test_interrupted_reshard_continues_on_another_computer(cluster: Cluster, tmp
     _, stderr = process.communicate(timeout=120)
     assert process.returncode == 130, stderr
     assert "run the same command again to finish" in stderr
-    until(cluster.agreed, seconds=60, what="views that agree")
+    until(cluster.views_agree, seconds=60, what="views that agree")
     partly_moved = cluster.owners()
     assert len(before[2]) < len(partly_moved[2]) < len(before[2]) + 3000
     # another computer sees the unfinished reshard and completes it
@@ -128,7 +128,7 @@ def test_interrupted_reshard_continues_on_another_computer(cluster: Cluster, tmp
     assert (applied["steps"], applied["changed"]) == ([], True)
     assert len(cluster.owners()[2] - before[2]) == 3000
     assert cluster.reshard("--rebalance")["moved_slots"] > 0
-    cluster.check()
+    cluster.assert_keys()
 
 
 def test_abandoned_reshard_is_not_continued(cluster: Cluster) -> None:
@@ -143,7 +143,7 @@ def test_abandoned_reshard_is_not_continued(cluster: Cluster) -> None:
     assert len(cluster.owners()[2]) < before + 3000
     assert cluster.reshard()["moved_slots"] == 0
     cluster.reshard("--rebalance")
-    cluster.check()
+    cluster.assert_keys()
 
 
 def test_unfinished_reshard_to_a_removed_shard_must_be_abandoned(cluster: Cluster) -> None:
@@ -156,7 +156,7 @@ def test_unfinished_reshard_to_a_removed_shard_must_be_abandoned(cluster: Cluste
     cluster.run("reshard", "--rebalance", "--yes").error(4, "moves slots to local:1")
     cluster.reshard("--abandon")
     assert stored.requests == {}
-    cluster.check()
+    cluster.assert_keys()
 
 
 def test_reshard_finishes_after_the_target_hangs_for_a_second(cluster: Cluster) -> None:
@@ -174,12 +174,12 @@ def test_reshard_finishes_after_the_target_hangs_for_a_second(cluster: Cluster) 
         cluster.reshard()
     assert len(cluster.owners()[1] - before[1]) == 2500, stderr
     cluster.reshard("--rebalance")
-    cluster.check()
+    cluster.assert_keys()
 
 
 def test_moving_a_large_key_needs_confirmation(cluster: Cluster) -> None:
     slot = max(cluster.owners()[0])
-    key = key_in(slot, "h:huge")
+    key = key_in_slot(slot, "h:huge")
     client = cluster.client()
     fields = 120_000
     for start in range(0, fields, 10_000):
@@ -205,12 +205,12 @@ def test_moving_a_large_key_needs_confirmation(cluster: Cluster) -> None:
     finally:
         client.delete(key)
         client.close()
-    cluster.check()
+    cluster.assert_keys()
 
 
 def test_large_key_moves_together_with_small_ones(cluster: Cluster) -> None:
     """The engine imports the large key's slot atomically. Meanwhile, the node cannot mark other slots as importing."""
-    key = key_in(max(cluster.owners()[0]), "h:huge")
+    key = key_in_slot(max(cluster.owners()[0]), "h:huge")
     with cluster.client() as client:
         for start in range(0, 300_000, 10_000):
             client.hset(key, mapping={f"f{n}": n for n in range(start, start + 10_000)})
@@ -224,7 +224,7 @@ def test_large_key_moves_together_with_small_ones(cluster: Cluster) -> None:
             assert client.hlen(key) == 300_000
         finally:
             client.delete(key)
-    cluster.check()
+    cluster.assert_keys()
 
 
 def test_invalid_options_are_refused(cluster: Cluster) -> None:
@@ -244,7 +244,7 @@ def test_invalid_options_are_refused(cluster: Cluster) -> None:
     )
     run("reshard", "--rebalance", "--weight", f"{cluster.name(0)}=2").error(4, "not an interactive terminal")
     assert cluster.reshard()["moved_slots"] == 0
-    cluster.check()
+    cluster.assert_keys()
 
 
 def test_primary_without_slots_stays_a_primary(cluster: Cluster) -> None:
@@ -259,7 +259,7 @@ def test_primary_without_slots_stays_a_primary(cluster: Cluster) -> None:
     assert cluster.run("plan", "--json").ok().json["steps"] == []
     cluster.reshard("--rebalance")
     assert sorted(map(len, cluster.owners())) == [5461, 5461, 5462]
-    cluster.check()
+    cluster.assert_keys()
 
 
 def _slots_of(cluster: Cluster, index: int) -> set[int]:

@@ -21,7 +21,7 @@ from typing import Any
 import pytest
 
 from redkeep.model.plan import STAGES
-from tests.live.resharding import ENGINES, Cluster, deployed_cluster, key_in
+from tests.live.resharding import ENGINES, Cluster, deployed_cluster, key_in_slot
 from tests.live.servers import until
 
 pytestmark = [pytest.mark.live, pytest.mark.timeout(600)]
@@ -39,8 +39,8 @@ class Slot:
     def __init__(self, cluster: Cluster, count: int = 4) -> None:
         self.cluster = cluster
         self.number = random.choice(sorted(cluster.claimed_slots()[0]))
-        self.scratch_key = key_in(self.number, "s:copy")
-        self.keys = [key_in(self.number, f"s:slot{i}") for i in range(count)]
+        self.scratch_key = key_in_slot(self.number, "s:copy")
+        self.keys = [key_in_slot(self.number, f"s:slot{i}") for i in range(count)]
         self.source, self.target = cluster.admin(0), cluster.admin(1)
         self.source_id, self.target_id, self.third_id = cluster.ids()
         for key in self.keys:
@@ -95,9 +95,9 @@ def repair(cluster: Cluster) -> dict[str, Any]:
     result = cluster.reshard()
     if not result["settled_slots"]:
         # the servers repaired the slot first, and gossip might still be spreading the change
-        until(cluster.agreed, what="views that agree")
+        until(cluster.views_agree, what="views that agree")
     cluster.owners()
-    cluster.check()
+    cluster.assert_keys()
     assert cluster.reshard()["settled_slots"] == 0
     return result
 
@@ -238,7 +238,7 @@ def test_reshard_killed_at_random_times_resumes(cluster: Cluster, options: list[
             arguments = ["--yes", *options]  # resume
         cluster.reshard(*options)
         assert len(cluster.owners()[2] - before[2]) == 2000
-        cluster.check()
+        cluster.assert_keys()
 
 
 @pytest.mark.timeout(600 + 60 * SERVER_KILLS)
@@ -266,9 +266,9 @@ def test_reshard_finishes_after_a_server_is_killed_at_random_times(tmp_path: Pat
             process.communicate(timeout=300)
             if process.returncode:
                 until(partial(_reshard_succeeds, cluster, options), seconds=120, what="the next run")
-            until(cluster.agreed, seconds=60, what="views that agree")
+            until(cluster.views_agree, seconds=60, what="views that agree")
             assert len(cluster.owners()[target] - before[target]) == 2000
-            cluster.check()
+            cluster.assert_keys()
 
 
 def _reshard_succeeds(cluster: Cluster, options: list[str]) -> bool:

@@ -31,40 +31,40 @@ def test_slots_move_atomically_while_a_client_writes(cluster: Cluster) -> None:
     assert len(cluster.owners()[2] - before[2]) == 900
     assert writer.writes
     assert not writer.errors
-    cluster.check()
+    cluster.assert_keys()
 
 
 def test_short_max_pause_moves_key_by_key(cluster: Cluster) -> None:
     arguments = ("--from", cluster.name(2), "--to", cluster.name(0), "--slots", "200", "--max-pause", "15ms")
     assert cluster.reshard(*arguments)["method"] == "migrate"
-    cluster.check()
+    cluster.assert_keys()
 
 
-def test_engine_continues_after_redkeep_is_killed(cluster: Cluster) -> None:
+def test_reshard_resumes_after_redkeep_is_killed_during_a_migration(cluster: Cluster) -> None:
     arguments = ("reshard", "--from", cluster.name(2), "--to", cluster.name(1), "--slots", "600")
-    tasks = partial(cluster.admin(1).execute_command, "CLUSTER", "MIGRATION", "STATUS", "ALL")
-    earlier_tasks = len(tasks())  # the list includes the finished tasks of other tests
-    tool = subprocess.Popen(
+    list_tasks = partial(cluster.admin(1).execute_command, "CLUSTER", "MIGRATION", "STATUS", "ALL")
+    task_count_before = len(list_tasks())  # the list includes the finished tasks of other tests
+    process = subprocess.Popen(
         list(cluster.run.argv(*arguments, "--yes")), cwd=cluster.run.folder, env=cluster.run.variables(),
         stdin=subprocess.DEVNULL, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL,
     )  # fmt: skip
     deadline = time.monotonic() + 60
-    while len(tasks()) == earlier_tasks:
+    while len(list_tasks()) == task_count_before:
         assert time.monotonic() < deadline
         time.sleep(0.005)
-    tool.send_signal(signal.SIGKILL)
-    tool.wait()
+    process.send_signal(signal.SIGKILL)
+    process.wait()
     cluster.reshard("--from", cluster.name(2), "--to", cluster.name(1), "--slots", "600")
     assert sum(map(len, cluster.owners())) == 16384
-    cluster.check()
+    cluster.assert_keys()
 
 
 def test_reshard_finishes_after_the_source_hangs(cluster: Cluster) -> None:
-    """The engine retries by itself, without losing keys."""
+    """Redis retries the migration by itself, without losing keys."""
     pid = int(cluster.admin(0).info("server")["process_id"])
     arguments = ("--from", cluster.name(0), "--to", cluster.name(2), "--slots", "300")
     hang = f"sleep 1.4; kill -STOP {pid}; sleep 3; kill -CONT {pid}"
     with ModelWriter(cluster), subprocess.Popen(["sh", "-c", hang]):
         cluster.run("reshard", *arguments, "--yes")
     cluster.reshard(*arguments)
-    cluster.check()
+    cluster.assert_keys()

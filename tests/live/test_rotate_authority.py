@@ -43,24 +43,24 @@ def site(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[TlsSite]:
         deployed.destroy()
 
 
-def copied(path: Path, name: str) -> Path:
+def app_copy(path: Path, name: str) -> Path:
     """Returns a copy of the file, as an application would keep one."""
     return Path(shutil.copy(path, path.parents[4] / name))
 
 
 def test_rotate_all_keeps_connections_of_applications(site: TlsSite) -> None:
-    old_ca, old_password, links = copied(site.pki / "ca.crt", "old.crt"), site.password(), site.links()
+    old_ca, old_password, links = app_copy(site.pki / "ca.crt", "old.crt"), site.password(), site.links()
     old_ca_key, old_certificate = (
-        copied(site.pki / "ca.key", "ca.key"),
-        copied(site.pki / "hosts/local.crt", "local.crt"),
+        app_copy(site.pki / "ca.key", "ca.key"),
+        app_copy(site.pki / "hosts/local.crt", "local.crt"),
     )
-    old_key = copied(site.pki / "hosts/local.key", "local.key")
+    old_key = app_copy(site.pki / "hosts/local.key", "local.key")
     old_application = partial(site.application, ca=old_ca, password=old_password)
     with Traffic({"held": old_application}, {"fresh": old_application}) as traffic:
         assert site.rotate("all")["waiting"] == ["app", "ca"]
     assert traffic.errors == []
 
-    old_and_new_ca = copied(site.pki / "ca.crt", "both.crt")
+    old_and_new_ca = app_copy(site.pki / "ca.crt", "both.crt")
     site.run("rotate", "--finish", "--yes").error(4, "without the new password and CA file")
     assert old_application().set("k", "v"), "--yes alone must not revoke the old credentials"
     with Traffic(
@@ -71,8 +71,8 @@ def test_rotate_all_keeps_connections_of_applications(site: TlsSite) -> None:
     assert traffic.lost(site.application()) == []
     assert site.links() == links
 
-    refused = (redis.ConnectionError, redis.exceptions.RedisClusterException)
-    with pytest.raises(refused):
+    connection_errors = (redis.ConnectionError, redis.exceptions.RedisClusterException)
+    with pytest.raises(connection_errors):
         site.application(ca=old_ca).get("k")
     with pytest.raises((redis.AuthenticationError, redis.exceptions.RedisClusterException)):
         site.application(password=old_password).get("k")
@@ -80,9 +80,9 @@ def test_rotate_all_keeps_connections_of_applications(site: TlsSite) -> None:
         assert not accepts_certificate(site, port, old_certificate, old_key)
         assert accepts_certificate(site, port, site.pki / "hosts/local.crt", site.pki / "hosts/local.key")
     base = Path(site.admin(site.port).config_get("tls-ca-cert-file")["tls-ca-cert-file"]).parents[1]
-    secret = old_ca_key.read_text().splitlines()[2]
+    old_key_line = old_ca_key.read_text().splitlines()[2]
     files = [path for folder in (base, site.run.folder) for path in folder.rglob("*") if path.is_file()]
-    assert [path for path in files if secret in path.read_text(errors="replace")] == []
+    assert [path for path in files if old_key_line in path.read_text(errors="replace")] == []
     assert site.apply() == []
 
 
@@ -110,7 +110,7 @@ def accepts_certificate(site: TlsSite, port: int, certificate: Path, key: Path) 
         server.config_set("tls-auth-clients", "no")
 
 
-def second_computer(site: TlsSite, name: str) -> Redkeep:
+def new_computer(site: TlsSite, name: str) -> Redkeep:
     """Returns a computer that has only the deployment file."""
     folder = site.run.folder.parent / name
     folder.mkdir()
@@ -121,20 +121,20 @@ def second_computer(site: TlsSite, name: str) -> Redkeep:
 @pytest.mark.long
 @pytest.mark.parametrize("site", ["standalone"], indirect=True)
 def test_killed_rotation_continues_on_another_computer(site: TlsSite) -> None:
-    """The application is given the CA file before ``--finish``, as the command says."""
-    ca_file = copied(site.pki / "ca.crt", "application.crt")
+    """The application gets the new CA file before ``--finish``, as the output of ``rotate`` asks."""
+    ca_file = app_copy(site.pki / "ca.crt", "application.crt")
     finish = ("rotate", "ca", "--finish", "--applications-ready", "--yes")
     with Traffic({}, {"fresh": partial(site.application, ca=ca_file)}) as traffic:
         for steps in itertools.count(0, 2):
             start_killed_after = killed_after(site.run, ("rotate", "ca", "--yes"), steps)
-            second = second_computer(site, f"second-{steps}")
-            again = second("rotate", "ca", "--yes")  # refused if the first computer completed this phase
-            assert again.status == 0 or "redkeep rotate --finish" in again.stderr, again.transcript
+            second = new_computer(site, f"second-{steps}")
+            repeated = second("rotate", "ca", "--yes")  # refused if the first computer completed this phase
+            assert repeated.status == 0 or "redkeep rotate --finish" in repeated.stderr, repeated.transcript
             second("url").ok()
             shutil.copy(second.folder / ".redkeep" / site.name / "pki/ca.crt", ca_file.with_suffix(".new"))
             ca_file.with_suffix(".new").replace(ca_file)
             finish_killed_after = killed_after(second, finish, steps)
-            third = second_computer(site, f"third-{steps}")
+            third = new_computer(site, f"third-{steps}")
             third(*finish).ok()
             assert third("apply", "--yes", "--json").ok().json["changed"] is False
             pki = third.folder / ".redkeep" / site.name / "pki"

@@ -14,15 +14,15 @@ from tests.writing import access_of, reader
 
 pytestmark = [pytest.mark.live, pytest.mark.long]
 
-FILE = "name: resized-{port}\nmode: cluster\nhosts: [local]\nport: {port}\nreplicas: 0\n"
+DEPLOYMENT_TEMPLATE = "name: resized-{port}\nmode: cluster\nhosts: [local]\nport: {port}\nreplicas: 0\n"
 
 
 @pytest.mark.timeout(900)
 def test_scaling_resumes_after_a_kill_at_each_step(tmp_path: Path) -> None:
     run = Redkeep(tmp_path, environment={"HOME": str(tmp_path)})
     port = free_block(8)
-    file = FILE.format(port=port)
-    run.write(file)
+    deployment = DEPLOYMENT_TEMPLATE.format(port=port)
+    run.write(deployment)
     try:
         run("apply", "--yes").ok()
         client = reader(access_of(run))
@@ -30,12 +30,12 @@ def test_scaling_resumes_after_a_kill_at_each_step(tmp_path: Path) -> None:
         for key, value in values.items():
             client.set(key, value)
         for shards in (4, 3):
-            run.write(f"{file}shards: {shards}\n")
-            killed = 0
+            run.write(f"{deployment}shards: {shards}\n")
+            kills = 0
             while apply_killed_after(run, 1) is not None:
-                killed += 1
-                assert killed < 60, run("log").stdout
-            assert killed >= 6, "apply must be killed once after each step"
+                kills += 1
+                assert kills < 60, run("log").stdout
+            assert kills >= 6, "apply must be killed once after each step"
             assert run("apply", "--yes", "--json").ok().json["steps"] == []
             slot_counts = [n["slots"] for n in run("status", "--json").ok().json["nodes"]]
             assert len(slot_counts) == shards

@@ -1,4 +1,4 @@
-"""Servers of many versions, killed while they write: every row that the same server recovers is in the dump."""
+"""MySQL servers, killed while they write: the dump of ``rescue mysql`` has every row that MySQL itself recovers."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from tests.cli import Redkeep
 from tests.rescue import disks
 from tests.rescue.databases import MariaDB, assert_dump_loads, install_from_conda, mariadb
 
-MYSQL = """
+SCHEMA = """
 CREATE DATABASE shop DEFAULT CHARACTER SET utf8mb4; USE shop;
 CREATE TABLE orders (id BIGINT AUTO_INCREMENT PRIMARY KEY, who VARCHAR(60), price DECIMAL(12,2), note TEXT, pic BLOB,
   at TIMESTAMP(6) DEFAULT CURRENT_TIMESTAMP(6), KEY (who), FULLTEXT (note)) ENGINE=InnoDB;
@@ -43,16 +43,15 @@ def kill_while_writing(server: MariaDB, count: int) -> None:
         quiet = {"stdout": subprocess.DEVNULL, "stderr": subprocess.DEVNULL}
         writer = subprocess.Popen(server.client, stdin=file, **quiet)  # type: ignore[call-overload]
     try:
-        until = time.monotonic() + 120
+        deadline = time.monotonic() + 120
         while int(server.sql("SELECT COUNT(*) FROM shop.orders")) < count:
-            assert time.monotonic() < until
+            assert time.monotonic() < deadline
     finally:
         server.kill()
         writer.wait()
 
 
-def rows(server: MariaDB) -> list[bytes]:
-    """Every row of every table."""
+def all_rows(server: MariaDB) -> list[bytes]:
     queries = [f"SET time_zone = '+00:00'; SELECT * FROM shop.{table} ORDER BY id" for table in TABLES]
     return [
         subprocess.run([*server.client, "-e", q], capture_output=True, check=True).stdout for q in queries
@@ -72,26 +71,26 @@ def rows(server: MariaDB) -> list[bytes]:
 def test_dump_has_every_row_that_mysql_recovers(tmp_path: Path, version: str, options: list[str]) -> None:
     """The binary log determines whether the last transactions are committed."""
     disks.need("bwrap")
-    unpacked = install_from_conda("mysql", version)
+    installation = install_from_conda("mysql", version)
     options = ["--log-bin=mysql-bin", "--server-id=1", *options]
-    with mariadb(tmp_path / "old", *options, unpacked=unpacked) as server:
-        server.sql(MYSQL)
+    with mariadb(tmp_path / "old", *options, unpacked=installation) as server:
+        server.sql(SCHEMA)
         kill_while_writing(server, 200)
     (tmp_path / "same").mkdir()
     shutil.copytree(tmp_path / "old/data", tmp_path / "same/data")
-    with mariadb(tmp_path / "same", *options, unpacked=unpacked) as server:
-        expected_rows = rows(server)
+    with mariadb(tmp_path / "same", *options, unpacked=installation) as server:
+        expected_rows = all_rows(server)
         assert expected_rows[0].count(b"\n") >= 200
 
     run = Redkeep(tmp_path, timeout=500)
     report = (
-        run("rescue", "mysql", "old/data", "--out", "dump", "--server", str(unpacked), "--json").ok().json
+        run("rescue", "mysql", "old/data", "--out", "dump", "--server", str(installation), "--json").ok().json
     )
     assert (report["was"]["state"], report["refused"], report["left_out"]) == ("crashed", [], [])
     assert report["look_at"][0]["why"] == "1 views, 1 triggers, 1 routines, 1 events"
-    with mariadb(tmp_path / "fresh", unpacked=unpacked) as server:
+    with mariadb(tmp_path / "fresh", unpacked=installation) as server:
         assert_dump_loads(server, tmp_path / "dump")
-        assert rows(server) == expected_rows
+        assert all_rows(server) == expected_rows
         server.sql((tmp_path / "dump/code/shop.sql").read_bytes())
         assert server.sql("SELECT shop.f(1)") == "1中;;\n"
 
@@ -100,9 +99,9 @@ def test_dump_has_every_row_that_mysql_recovers(tmp_path: Path, version: str, op
 def test_directory_copied_while_mysql_wrote_is_reported(tmp_path: Path) -> None:
     """The redo log is copied before the tables. Some tables lack the writes in between, and no server detects it."""
     disks.need("bwrap")
-    unpacked, copy = install_from_conda("mysql", "8.4.2"), tmp_path / "copy"
-    with mariadb(tmp_path / "old", unpacked=unpacked) as server:
-        server.sql(MYSQL)
+    installation, copy = install_from_conda("mysql", "8.4.2"), tmp_path / "copy"
+    with mariadb(tmp_path / "old", unpacked=installation) as server:
+        server.sql(SCHEMA)
         shutil.copytree(server.data / "#innodb_redo", copy / "#innodb_redo")
         server.sql(
             "USE shop; INSERT INTO stock VALUES (1, 1, NULL); FLUSH TABLES stock FOR EXPORT; UNLOCK TABLES"
@@ -111,7 +110,7 @@ def test_directory_copied_while_mysql_wrote_is_reported(tmp_path: Path) -> None:
             server.data, copy, dirs_exist_ok=True, ignore=shutil.ignore_patterns("#innodb_*", "s")
         )
     result = Redkeep(tmp_path, timeout=500)(
-        "rescue", "mysql", "copy", "--out", "dump", "--server", str(unpacked)
+        "rescue", "mysql", "copy", "--out", "dump", "--server", str(installation)
     )
     assert result.status == 1, result.transcript
     assert "copied while the server wrote" in result.text, result.transcript

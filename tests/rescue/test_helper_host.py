@@ -1,4 +1,4 @@
-"""Reading a lost server's disks over SSH from a helper host. In these tests, this machine is the helper host."""
+"""Reading a lost machine's disks over SSH from the helper host they are attached to. Here that is this machine."""
 
 from __future__ import annotations
 
@@ -43,27 +43,27 @@ def run(sshd: Sshd, tmp_path: Path) -> Redkeep:
 @pytest.fixture(scope="module")
 def system(tmp_path_factory: pytest.TempPathFactory) -> Path:
     """A snapshot of a running server's system disk: XFS in LVM, with changes that are in the journal only."""
-    where = tmp_path_factory.mktemp("system")
-    root = olddisk.clean(where / "root")
+    folder = tmp_path_factory.mktemp("system")
+    root = olddisk.clean(folder / "root")
     (root / "etc/fstab").write_text("/dev/vg/root / xfs defaults 0 0\n/dev/vdb1 /data ext4 defaults 0 0\n")
     (root / "etc/hostname").unlink()
-    late = disks.snapshot_in_use(disks.xfs(root, where / "root.xfs"), {"etc/hostname": b"late\n"})
-    return disks.partitioned(where / "vda", ("8e", disks.lvm(where / "pv", "vg", ("root", late))))
+    snapshot = disks.snapshot_in_use(disks.xfs(root, folder / "root.xfs"), {"etc/hostname": b"late\n"})
+    return disks.partitioned(folder / "vda", ("8e", disks.lvm(folder / "pv", "vg", ("root", snapshot))))
 
 
-def data_disk(where: Path, size: int) -> Path:
-    (where / "files/shop").mkdir(parents=True)
+def data_disk(folder: Path, file_bytes: int) -> Path:
+    (folder / "files/shop").mkdir(parents=True)
     for i in range(100):
-        (where / f"files/shop/{i}.jpg").write_bytes(os.urandom(size))
+        (folder / f"files/shop/{i}.jpg").write_bytes(os.urandom(file_bytes))
     return disks.partitioned(
-        where / "vdb", ("83", disks.ext4(where / "files", where / "data", 512 * disks.MIB))
+        folder / "vdb", ("83", disks.ext4(folder / "files", folder / "data", 512 * disks.MIB))
     )
 
 
-def assert_unmounted(where: Path) -> None:
-    """The kernel releases an image file once nothing on it is mounted."""
+def assert_unmounted(folder: Path) -> None:
+    """Waits until no loop device uses an image in this folder, which means that nothing on it is mounted."""
     deadline = time.monotonic() + 60
-    while str(where) in subprocess.check_output(["losetup", "--list"], text=True):
+    while str(folder) in subprocess.check_output(["losetup", "--list"], text=True):
         assert time.monotonic() < deadline
         time.sleep(0.1)
 

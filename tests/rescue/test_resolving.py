@@ -1,4 +1,4 @@
-"""No path on a rescued disk leads to this host's files. The same tests run for every kind of source."""
+"""No path on a rescued disk leads to this host's files. The same tests run on a directory, ext4 and XFS."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ CANARY = b"a file of this host"
 
 @pytest.fixture(scope="module")
 def hostile(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    """A root directory with many links that point outside it, to the canary file."""
+    """A root directory with many links that point outside it, to a file that must never be read."""
     base = tmp_path_factory.mktemp("hostile")
     canary = base / "outside" / "canary"
     canary.parent.mkdir()
@@ -96,7 +96,7 @@ def test_no_path_leads_out_of_the_tree(tree: Tree, path: bytes) -> None:
     assert CANARY not in str(caught.value).encode()
 
 
-def test_links_inside_are_followed(tree: Tree) -> None:
+def test_links_within_the_tree_are_followed(tree: Tree) -> None:
     for path in (b"/inside", b"/inside-above", b"/top/top/real/file", b"/empty-target/real/file"):
         assert read_all(tree, path) == b"of the old disk"
         assert tree.real(path) == b"/real/file"
@@ -151,14 +151,14 @@ def test_link_that_replaces_a_directory_while_reading_is_not_followed(tmp_path: 
     (root / "link").symlink_to(outside)
     stop = threading.Event()
 
-    def change() -> None:
+    def swap_directory_and_link() -> None:
         while not stop.is_set():
             (root / "a").rename(root / "b")
             (root / "link").rename(root / "a")
             (root / "a").rename(root / "link")
             (root / "b").rename(root / "a")
 
-    thread = threading.Thread(target=change)
+    thread = threading.Thread(target=swap_directory_and_link)
     thread.start()
     contents = set()
     try:
@@ -173,7 +173,7 @@ def test_link_that_replaces_a_directory_while_reading_is_not_followed(tmp_path: 
     assert contents == {b"inside"}
 
 
-def test_access_times_are_unchanged(tmp_path: Path) -> None:
+def test_reading_does_not_change_access_times(tmp_path: Path) -> None:
     file = tmp_path / "file"
     file.write_bytes(b"x")
     os.utime(file, (1_000_000_000, 2_000_000_000))  # atime < mtime, so a read would update it

@@ -52,7 +52,7 @@ def test_program_runs_in_the_sandbox(tmp_path: Path) -> None:
         ("import os\nfor i in range(2000):\n if not os.fork(): import time; time.sleep(50)", "unavailable"),
     ],
 )
-def test_nothing_outside_is_within_reach(tmp_path: Path, script: str, error: str) -> None:
+def test_program_cannot_escape_or_exceed_its_limits(tmp_path: Path, script: str, error: str) -> None:
     if "fork" in script and os.geteuid() != 0:
         pytest.skip("needs root, to be another user")
     secret = tmp_path / "secret"
@@ -69,7 +69,7 @@ def test_nothing_outside_is_within_reach(tmp_path: Path, script: str, error: str
 
 def test_confined_redis_server_cannot_use_ptrace() -> None:
     disks.need("python3")
-    program = os.open("/usr/bin/python3", os.O_RDONLY)
+    program_fd = os.open("/usr/bin/python3", os.O_RDONLY)
     script = "import ctypes; print(ctypes.CDLL(None).ptrace(0, 0, 0, 0))"
     argv = [
         sys.executable,
@@ -79,10 +79,10 @@ def test_confined_redis_server_cannot_use_ptrace() -> None:
         str(os.getpid()),
         "0",
         str(MEMORY_LIMIT_BYTES),
-        str(program),
+        str(program_fd),
     ]
     result = subprocess.run(
-        [*argv, "python3", "-c", script], pass_fds=(program,), capture_output=True, text=True
+        [*argv, "python3", "-c", script], pass_fds=(program_fd,), capture_output=True, text=True
     )
-    os.close(program)
+    os.close(program_fd)
     assert result.stdout == "-1\n", result.stderr

@@ -1,4 +1,4 @@
-"""Backup retention, tested with the real script and rclone on a store of fake receipts."""
+"""Backup retention, tested with the real script and rclone on fake backups. A receipt describes a snapshot."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ def prune(
     """Returns the backups that remain when two hourly, two daily and one weekly backup are kept.
 
     ``backups`` maps each time to whether the backup is verified. ``incomplete`` backups lack all files of the second
-    shard. ``deleted`` backups have the receipt and proof of the second shard, but not its snapshot.
+    shard. ``deleted`` backups lack only the snapshot file of the second shard.
     """
     store, script = folder / "store", folder / "bin" / "backup"
     by_name = {f"{time:%Y%m%d-%H%M%S}": time for time in backups}
@@ -56,8 +56,8 @@ def prune(
     return {by_name[path.name] for path in store.iterdir() if path.name in by_name}
 
 
-def test_writes_of_retained_days_are_kept(tmp_path: Path) -> None:
-    """Two days are kept. The first chain ended yesterday."""
+def test_write_logs_that_reach_into_retained_days_are_kept(tmp_path: Path) -> None:
+    """Two days are kept. A chain is a continuous log of writes; the oldest one ended yesterday."""
     chains = tmp_path / "store/chains/a-6379"
     for begun, ended in ((9, 1), (8, 7), (4, 3), (1, 0)):
         folder = chains / f"{NOW - timedelta(days=begun):%Y%m%d-%H%M%S}"
@@ -88,7 +88,7 @@ def test_backup_whose_snapshot_was_deleted_does_not_replace_an_older_one(tmp_pat
     assert int((tmp_path / "backup/proved").read_text()) == old.timestamp()
 
 
-def test_a_clock_that_was_ahead_hides_no_overdue_backup(tmp_path: Path) -> None:
+def test_backup_dated_in_the_future_does_not_count_as_the_last_verified_one(tmp_path: Path) -> None:
     old, ahead = NOW - timedelta(days=9), NOW + timedelta(days=300)
     assert prune(tmp_path, {ahead: True, old: True}) == {old, ahead}
     assert int((tmp_path / "backup/proved").read_text()) == old.timestamp()

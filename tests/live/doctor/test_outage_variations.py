@@ -40,7 +40,7 @@ MIN_ONE_REPLICA = "min-replicas-to-write 1\n"
 USERS = f"{NO_SYNC_DELAY}user default off\nuser ops on >{STRONG} ~* &* +@all\n"
 
 
-def test_commands_log_in_as_the_user_of_the_check(binary: Binary, tmp_path: Path) -> None:
+def test_fix_commands_log_in_as_the_user_that_the_check_used(binary: Binary, tmp_path: Path) -> None:
     """The replica logs in as another user, whose password was changed. Then the primary fails."""
     with running(binary, tmp_path / "a", f"{USERS}user copy on >{NEW_PASSWORD} +@all\n") as primary:
         config = f"{USERS}replicaof 127.0.0.1 {primary.port}\nmasteruser copy\nmasterauth old\n"
@@ -55,7 +55,7 @@ def test_commands_log_in_as_the_user_of_the_check(binary: Binary, tmp_path: Path
             assert replica.client("ops", STRONG).append("k", "v") == 2
 
 
-def test_noreplicas_because_of_a_wrong_password(binary: Binary, tmp_path: Path) -> None:
+def test_fix_for_noreplicas_corrects_the_wrong_replication_password(binary: Binary, tmp_path: Path) -> None:
     with replicated(
         binary, tmp_path, primary=AUTH_CONFIG + MIN_ONE_REPLICA, replicas=(AUTH_CONFIG,), password=STRONG
     ) as (
@@ -80,7 +80,7 @@ def test_promoted_replica_accepts_writes_despite_min_replicas(binary: Binary, tm
 
 
 @pytest.mark.long
-def test_noreplicas_after_a_failover(binary: Binary, tmp_path: Path) -> None:
+def test_fix_for_noreplicas_after_a_failover_allows_writes(binary: Binary, tmp_path: Path) -> None:
     with (
         replicated(binary, tmp_path, replicas=(MIN_ONE_REPLICA,)) as (primary, replica),
         three_sentinels(binary, tmp_path, primary, down_after=1000, extra=QUICK_RETRY) as sentinels,
@@ -158,7 +158,7 @@ def test_fix_edits_the_file_if_config_is_disabled(binary: Binary, tmp_path: Path
         assert "SAVE" in fix
 
 
-def test_evicted_jobs_in_another_database(binary: Binary, tmp_path: Path) -> None:
+def test_evictable_jobs_outside_database_0_are_reported(binary: Binary, tmp_path: Path) -> None:
     with running(binary, tmp_path, "maxmemory 10mb\nmaxmemory-policy allkeys-lru\n") as server:
         fill(server, 200)
         server.client(db=3).lpush("queue:default", "job")
@@ -172,13 +172,13 @@ def test_evicted_jobs_in_another_database(binary: Binary, tmp_path: Path) -> Non
 @pytest.mark.long
 def test_loading_cluster_node_is_reported_as_the_cause(binary: Binary, tmp_path: Path) -> None:
     with fleet(binary, tmp_path) as cluster:
-        first, _, old = cluster.primaries
-        old.client().mset({f"{{a}}{i}": "x" * 100 for i in range(10_000)})
-        old.client().save()
-        kill(old)
+        first, _, stopped = cluster.primaries
+        stopped.client().mset({f"{{a}}{i}": "x" * 100 for i in range(10_000)})
+        stopped.client().save()
+        kill(stopped)
         until(lambda: any("fail" in line[2].split(",") for line in cluster_nodes(first)))
         slow_loading = f"{cluster.config}key-load-delay 10000\nloading-process-events-interval-bytes 1024\n"
-        with running(binary, old.folder, slow_loading, port=old.port) as loading:
+        with running(binary, stopped.folder, slow_loading, port=stopped.port) as loading:
             try:
                 until(lambda: loading.client().info()["loading"])
                 diagnosis = doctor(first)
@@ -202,9 +202,9 @@ def test_a_cluster_node_announces_a_wrong_port(binary: Binary, tmp_path: Path) -
 
 
 @contextmanager
-def deployed(folder: Path, mode: str, more: str = "") -> Iterator[Site]:
+def deployed(folder: Path, mode: str, extra_yaml: str = "") -> Iterator[Site]:
     site = Site(folder, mode, 2, engine=available()[-1])
-    site.write(f"replicas: 1\naccept_risk: true\n{more}")
+    site.write(f"replicas: 1\naccept_risk: true\n{extra_yaml}")
     try:
         site.apply()
         site.client().set("k", "v")
@@ -220,7 +220,7 @@ def first_fix(site: Site, rule: str) -> str:
     return str(findings[0]["fix"])
 
 
-def run_commands(site: Site, fix: str) -> None:
+def run_fix_commands(site: Site, fix: str) -> None:
     lines = [
         line.replace("redkeep apply", "redkeep apply --yes") for line in fix.split("\n") if line[:2] == "  "
     ]
@@ -236,7 +236,7 @@ def test_redkeep_deployment_recovers_from_an_unkillable_script(tmp_path: Path) -
         script = "redis.call('SET', 'a', 1) while 1 do end"
         caller.sendall(f'AUTH {site.password()}\r\nEVAL "{script}" 0\r\n'.encode())
         until(lambda: "BUSY" in site.run("check").stdout)
-        run_commands(site, first_fix(site, "server-refuses"))
+        run_fix_commands(site, first_fix(site, "server-refuses"))
         until(lambda: sorted(site.roles().values()) == ["master", "slave"])
         until(lambda: all(site.admin(port).get("k") for port in site.servers))
 
@@ -253,7 +253,7 @@ def test_redkeep_deployment_recovers_without_an_eligible_replica(tmp_path: Path)
         until(lambda: "cannot promote" in site.run("check").text)
         fix = first_fix(site, "host-down")
         assert all(len(line) <= 72 for line in fix.split("\n") if line[:2] == "  "), fix
-        run_commands(site, fix)
+        run_fix_commands(site, fix)
         until(lambda: site.admin(replica).append("k", "v") == 2)
 
 
@@ -266,5 +266,5 @@ def test_redkeep_deployment_recovers_from_full_memory(tmp_path: Path) -> None:
         fix = first_fix(site, "memory-full")
         assert "write `maxmemory: 64MiB`" in fix
         site.run.write(site.run.file.read_text().replace("32MiB", "64MiB"))
-        run_commands(site, fix)
+        run_fix_commands(site, fix)
         assert site.client().set("new", "x" * 1_000_000)

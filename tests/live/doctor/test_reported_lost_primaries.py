@@ -1,4 +1,4 @@
-"""Public reports in which a primary is lost, has moved, or exists twice. The first fix must lose no keys."""
+"""Publicly reported outages: a primary is lost, has moved, or exists twice. The first finding's fix must lose no keys."""
 
 from __future__ import annotations
 
@@ -36,11 +36,11 @@ def wait_for_replicas(sentinels: tuple[Server, ...], count: int = 1) -> None:
 def wait_for_primary(sentinels: tuple[Server, ...], *servers: Server) -> Server:
     """Waits until all Sentinels name the same primary among ``servers``, and returns it."""
 
-    def agreed() -> Server | None:
+    def agreed_primary() -> Server | None:
         ports = {s.client().sentinel_master("shop")["port"] for s in sentinels}
         return next((s for s in servers if ports == {s.port} and role(s) == "master"), None)
 
-    primary: Server = until(agreed, seconds=30)
+    primary: Server = until(agreed_primary, seconds=30)
     return primary
 
 
@@ -65,16 +65,18 @@ def test_an_intruder_made_the_server_a_replica(binary: Binary, tmp_path: Path) -
 @pytest.mark.report("https://github.com/redis/redis/issues/6751")
 def test_both_servers_stopped_and_only_the_replica_started(binary: Binary, tmp_path: Path) -> None:
     with (
-        replicated(binary, tmp_path) as (primary, old),
+        replicated(binary, tmp_path) as (primary, killed),
         three_sentinels(binary, tmp_path, primary, down_after=1000) as sentinels,
     ):
         wait_for_replicas(sentinels)
-        write(primary, old)
-        for server in (old, primary):
+        write(primary, killed)
+        for server in (killed, primary):
             server.client().save()
             kill(server)
         until(lambda: sentinels[0].client().sentinel_master("shop")["is_odown"])
-        with running(binary, old.folder, f"replicaof 127.0.0.1 {primary.port}\n", port=old.port) as replica:
+        with running(
+            binary, killed.folder, f"replicaof 127.0.0.1 {primary.port}\n", port=killed.port
+        ) as replica:
             until(lambda: not sentinels[0].client().sentinel_slaves("shop")[0]["is_sdown"])
             cure("host-down", sentinels[0])
             write(wait_for_primary(sentinels, replica), key="new")
@@ -102,8 +104,8 @@ def test_all_servers_and_sentinels_wait_for_a_former_address(binary: Binary, tmp
             stack.enter_context(running(binary, tmp_path / n, sentinel_config, sentinel=True)) for n in "xyz"
         )
         until(lambda: all(s.client().sentinel_master("shop")["is_sdown"] for s in sentinels))
-        sentinel_only = first_finding(doctor(sentinels[0]), "host-down")
-        assert sentinel_only.fix.startswith("if the primary has replicas, do not start it yet")
+        sentinel_finding = first_finding(doctor(sentinels[0]), "host-down")
+        assert sentinel_finding.fix.startswith("if the primary has replicas, do not start it yet")
         cure("host-down", *sentinels, *servers)
         write(wait_for_primary(sentinels, *servers), *servers, key="new")
         assert all(s.client().get("k") for s in servers)
@@ -111,12 +113,12 @@ def test_all_servers_and_sentinels_wait_for_a_former_address(binary: Binary, tmp
 
 @pytest.mark.report("https://github.com/OT-CONTAINER-KIT/redis-operator/issues/1779")
 def test_only_the_replica_waits_for_a_former_address(binary: Binary, tmp_path: Path) -> None:
-    with replicated(binary, tmp_path) as (old, replica):
-        write(old, replica)
-        old.client().save()
-        kill(old)
+    with replicated(binary, tmp_path) as (old_primary, replica):
+        write(old_primary, replica)
+        old_primary.client().save()
+        kill(old_primary)
         with (
-            running(binary, old.folder, NO_SYNC_DELAY) as primary,
+            running(binary, old_primary.folder, NO_SYNC_DELAY) as primary,
             three_sentinels(binary, tmp_path, primary) as sentinels,
         ):
             write(primary, key="new")
@@ -127,9 +129,9 @@ def test_only_the_replica_waits_for_a_former_address(binary: Binary, tmp_path: P
 
 @pytest.mark.report("https://github.com/OT-CONTAINER-KIT/redis-operator/issues/802")
 def test_the_primary_came_back_empty_at_another_address(binary: Binary, tmp_path: Path) -> None:
-    with replicated(binary, tmp_path, replicas=(NO_SYNC_DELAY, NO_SYNC_DELAY)) as (old, *replicas):
-        write(old, *replicas)
-        kill(old)
+    with replicated(binary, tmp_path, replicas=(NO_SYNC_DELAY, NO_SYNC_DELAY)) as (old_primary, *replicas):
+        write(old_primary, *replicas)
+        kill(old_primary)
         with running(binary, tmp_path / "new", NO_SYNC_DELAY) as empty:
             cure("host-down", empty, *replicas)
             primary = until(lambda: next((r for r in replicas if role(r) == "master"), None))
@@ -143,14 +145,14 @@ def test_the_primary_came_back_empty_at_another_address(binary: Binary, tmp_path
 def test_the_former_primary_came_back_as_a_second_primary(binary: Binary, tmp_path: Path) -> None:
     """The former primary has a new address, so the Sentinels do not make it a replica."""
     with (
-        replicated(binary, tmp_path, replicas=(NO_SYNC_DELAY,)) as (old, replica),
-        three_sentinels(binary, tmp_path, old, down_after=1000, extra=QUICK_RETRY) as sentinels,
+        replicated(binary, tmp_path, replicas=(NO_SYNC_DELAY,)) as (old_primary, replica),
+        three_sentinels(binary, tmp_path, old_primary, down_after=1000, extra=QUICK_RETRY) as sentinels,
     ):
         wait_for_replicas(sentinels)
-        write(old, replica)
-        kill(old)
+        write(old_primary, replica)
+        kill(old_primary)
         write(wait_for_primary(sentinels, replica), key="new")
-        with running(binary, old.folder) as second:
+        with running(binary, old_primary.folder) as second:
             cure("wrong-primary", sentinels[0], second)
             write(replica, second, key="newer")
             assert second.client().exists("k", "new") == 2
@@ -173,7 +175,7 @@ def test_the_primary_is_a_replica_of_itself(binary: Binary, tmp_path: Path) -> N
 
 @pytest.mark.long
 @pytest.mark.report("https://github.com/redis/redis/issues/5970")
-def test_the_quorum_needs_the_sentinel_of_the_lost_host(binary: Binary, tmp_path: Path) -> None:
+def test_the_quorum_needs_a_sentinel_that_was_lost_with_the_primary(binary: Binary, tmp_path: Path) -> None:
     with (
         replicated(binary, tmp_path) as (primary, replica),
         three_sentinels(binary, tmp_path, primary, down_after=1000, extra=QUICK_RETRY) as sentinels,
@@ -236,9 +238,7 @@ def test_the_new_primary_has_no_password(binary: Binary, tmp_path: Path) -> None
 def test_the_primary_is_lost_and_the_sentinels_lack_the_password_of_the_replica(
     binary: Binary, tmp_path: Path
 ) -> None:
-    with (
-        replicated(binary, tmp_path) as (primary, replica),
-    ):
+    with replicated(binary, tmp_path) as (primary, replica):
         write(primary, replica)
         replica.client().config_set("requirepass", STRONG)
         with three_sentinels(binary, tmp_path, primary, down_after=1000, extra=QUICK_RETRY) as sentinels:
@@ -253,18 +253,18 @@ def test_the_primary_is_lost_and_the_sentinels_lack_the_password_of_the_replica(
 
 @pytest.mark.long
 def test_the_primary_is_lost_and_its_only_replica_is_empty(binary: Binary, tmp_path: Path) -> None:
-    """The only copy is on the primary's disk. The advice protects it before and after the Sentinels promote."""
+    """The only copy is on the primary's disk. The fix protects it before and after a failover."""
     with (
-        replicated(binary, tmp_path) as (primary, old),
+        replicated(binary, tmp_path) as (primary, old_replica),
         three_sentinels(binary, tmp_path, primary, down_after=1000) as sentinels,
     ):
         wait_for_replicas(sentinels)
-        kill(old)
+        kill(old_replica)
         write(primary)
         kill(primary)
         until(lambda: any("no-good-slave" in s.log for s in sentinels), seconds=30)
         with running(
-            binary, tmp_path / "new", f"replicaof 127.0.0.1 {primary.port}\n", port=old.port
+            binary, tmp_path / "new", f"replicaof 127.0.0.1 {primary.port}\n", port=old_replica.port
         ) as empty:
             assert "FAILOVER" not in cure("host-down", sentinels[0]).fix
             assert empty.client().info("replication")["slave_priority"] == 0
@@ -278,16 +278,16 @@ def test_the_primary_is_lost_and_its_only_replica_is_empty(binary: Binary, tmp_p
 
 def test_one_replica_was_promoted_by_hand_and_the_other_forgotten(binary: Binary, tmp_path: Path) -> None:
     with replicated(binary, tmp_path, replicas=(NO_SYNC_DELAY, NO_SYNC_DELAY, NO_SYNC_DELAY)) as (
-        old,
+        old_primary,
         primary,
-        moved,
+        repointed,
         forgotten,
     ):
-        write(old, primary, moved, forgotten)
-        kill(old)
+        write(old_primary, primary, repointed, forgotten)
+        kill(old_primary)
         primary.client().replicaof("NO", "ONE")
-        moved.client().replicaof("127.0.0.1", primary.port)
-        write(primary, moved, key="new")
+        repointed.client().replicaof("127.0.0.1", primary.port)
+        write(primary, repointed, key="new")
         cure("address-changed", primary, forgotten)
         write(primary, forgotten, key="newer")
         assert forgotten.client().exists("k", "new") == 2

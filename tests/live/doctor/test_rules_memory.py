@@ -27,7 +27,7 @@ def fill(server: Server, count: int) -> None:
 
 
 @pytest.mark.report("https://github.com/bee-queue/bee-queue/issues/101")
-def test_memory_full(binary: Binary, tmp_path: Path) -> None:
+def test_full_server_is_an_error_and_a_nearly_full_one_a_warning(binary: Binary, tmp_path: Path) -> None:
     with running(binary, tmp_path, "maxmemory 20mb\nmaxmemory-policy noeviction\n") as server:
         assert not doctor(server).of("memory-full")
         with pytest.raises(redis.ResponseError, match="maxmemory"):
@@ -46,7 +46,7 @@ def test_memory_full(binary: Binary, tmp_path: Path) -> None:
 
 @pytest.mark.parametrize("key", ["bull:mail:meta", "queue:default", "_kombu.binding.celery", "rq:queues"])
 @pytest.mark.report("https://github.com/taskforcesh/bullmq/issues/1046")
-def test_evicting_jobs(binary: Binary, tmp_path: Path, key: str) -> None:
+def test_eviction_is_reported_only_with_job_queues(binary: Binary, tmp_path: Path, key: str) -> None:
     with running(binary, tmp_path, "maxmemory 10mb\nmaxmemory-policy allkeys-lru\n") as server:
         fill(server, 200)
         assert not doctor(server).of("evicting-jobs")

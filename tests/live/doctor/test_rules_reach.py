@@ -19,7 +19,7 @@ from tests.live.servers import Binary, Server, free_port, running, until
 pytestmark = pytest.mark.live
 
 
-def test_announce_loopback(binary: Binary, tmp_path: Path) -> None:
+def test_replica_that_announces_loopback_is_an_error(binary: Binary, tmp_path: Path) -> None:
     replica_config = "replica-announce-ip 127.0.0.1\n"
     with replicated(binary, tmp_path, primary=REMOTE_ACCESS, replicas=(replica_config,)) as (
         primary,
@@ -36,12 +36,12 @@ def test_announce_loopback(binary: Binary, tmp_path: Path) -> None:
         assert not doctor(primary).of("announce-loopback")
 
 
-def test_announce_loopback_is_fine_for_local_only_access(binary: Binary, tmp_path: Path) -> None:
+def test_announcing_loopback_is_fine_if_all_clients_are_local(binary: Binary, tmp_path: Path) -> None:
     with replicated(binary, tmp_path) as (primary, _):
         assert not doctor(primary).of("announce-loopback")
 
 
-def test_announce_loopback_of_a_sentinel(binary: Binary, tmp_path: Path) -> None:
+def test_sentinel_that_announces_a_loopback_primary_is_reported(binary: Binary, tmp_path: Path) -> None:
     with (
         running(binary, tmp_path / "p", REMOTE_ACCESS) as primary,
         one_sentinel(binary, tmp_path / "s", primary) as sentinel,
@@ -55,8 +55,8 @@ def test_announce_loopback_of_a_sentinel(binary: Binary, tmp_path: Path) -> None
         assert not doctor(f"sentinel://127.0.0.1:{sentinel.port}/shop", primary).of("announce-loopback")
 
 
-def test_announcing_no_address_on_purpose(binary: Binary, tmp_path: Path) -> None:
-    """Clients behind a load balancer keep using the address they connected to. With a missing hostname, they cannot."""
+def test_unknown_endpoint_is_fine_but_a_missing_hostname_is_reported(binary: Binary, tmp_path: Path) -> None:
+    """With unknown-endpoint, clients keep using the address they connected to, such as that of a load balancer."""
     setting = "cluster-preferred-endpoint-type"
     with clustered(binary, tmp_path, extra=f"{REMOTE_ACCESS}{setting} unknown-endpoint\n") as (a, b):
         diagnosis = doctor(a)
@@ -66,34 +66,34 @@ def test_announcing_no_address_on_purpose(binary: Binary, tmp_path: Path) -> Non
         assert doctor(a).of("announce-loopback")
 
 
-def test_announce_unroutable(binary: Binary, tmp_path: Path) -> None:
+def test_announced_port_that_refuses_connections_is_reported(binary: Binary, tmp_path: Path) -> None:
     with clustered(binary, tmp_path) as (a, b):
         assert not doctor(a).of("announce-unroutable")
         unused_port = free_port()
-        announce(b, "cluster-announce-port", unused_port)
+        config_set(b, "cluster-announce-port", unused_port)
         until(lambda: str(unused_port) in str(a.client().execute_command("CLUSTER", "SLOTS")))
         finding = doctor(a, b).only("announce-unroutable")
         assert f"127.0.0.1:{unused_port} (CLUSTER SLOTS of" in finding.evidence
         assert "connection refused" in finding.evidence
-        announce(b, "cluster-announce-port", 0)
+        config_set(b, "cluster-announce-port", 0)
         until(lambda: str(unused_port) not in str(a.client().execute_command("CLUSTER", "SLOTS")))
         assert not doctor(a, b).of("announce-unroutable")
 
 
-def test_announce_unroutable_where_another_server_answers(binary: Binary, tmp_path: Path) -> None:
+def test_announced_port_of_another_server_is_reported(binary: Binary, tmp_path: Path) -> None:
     with clustered(binary, tmp_path) as (a, b), running(binary, tmp_path / "c") as other_server:
-        announce(b, "cluster-announce-port", other_server.port)
+        config_set(b, "cluster-announce-port", other_server.port)
         until(lambda: str(other_server.port) in str(a.client().execute_command("CLUSTER", "SLOTS")))
         finding = doctor(a, b).only("announce-unroutable")
         assert "another server answers there" in finding.evidence
         assert other_server.client().info("server")["run_id"][:12] in finding.evidence
 
 
-def announce(server: Server, setting: str, value: int | str) -> None:
+def config_set(server: Server, setting: str, value: int | str) -> None:
     server.client().config_set(setting, value)
 
 
-def test_announce_differs(binary: Binary, tmp_path: Path) -> None:
+def test_replica_still_listed_under_its_old_address_is_reported(binary: Binary, tmp_path: Path) -> None:
     with replicated(binary, tmp_path) as (primary, replica):
         assert not doctor(primary).of("announce-differs")
         replica.client().config_set("replica-announce-ip", "127.0.0.2")
@@ -106,19 +106,19 @@ def test_announce_differs(binary: Binary, tmp_path: Path) -> None:
         assert not doctor(primary).of("announce-differs")
 
 
-def test_bus_unreachable(binary: Binary, tmp_path: Path) -> None:
+def test_unreachable_cluster_bus_port_is_reported(binary: Binary, tmp_path: Path) -> None:
     with clustered(binary, tmp_path) as (a, b):
         assert not doctor(a).of("bus-unreachable")
-        announce(b, "cluster-announce-bus-port", free_port())
+        config_set(b, "cluster-announce-bus-port", free_port())
         until(lambda: "disconnected" in a.client().execute_command("CLUSTER", "NODES").__str__())
         finding = doctor(a).only("bus-unreachable")
         assert "link disconnected in its CLUSTER NODES" in finding.evidence
         assert finding.subject == f"127.0.0.1:{b.port}"
-        announce(b, "cluster-announce-bus-port", 0)
+        config_set(b, "cluster-announce-bus-port", 0)
         until(lambda: not doctor(a).of("bus-unreachable"), seconds=30)
 
 
-def test_sentinel_ghost(binary: Binary, tmp_path: Path) -> None:
+def test_dead_replica_that_a_sentinel_still_lists_is_reported(binary: Binary, tmp_path: Path) -> None:
     with (
         replicated(binary, tmp_path) as (primary, replica),
         one_sentinel(binary, tmp_path / "s", primary) as sentinel,
@@ -138,7 +138,7 @@ def test_sentinel_ghost(binary: Binary, tmp_path: Path) -> None:
             until(lambda: not doctor(target).of("sentinel-ghost"), seconds=30)
 
 
-def test_announce_shared(binary: Binary, tmp_path: Path) -> None:
+def test_two_replicas_that_announce_one_address_are_an_error(binary: Binary, tmp_path: Path) -> None:
     same_address = f"replica-announce-ip 127.0.0.1\nreplica-announce-port {free_port()}\n"
     with replicated(binary, tmp_path, replicas=(same_address, same_address)) as (primary, first, _):
         finding = doctor(primary).only("announce-shared")
@@ -155,7 +155,7 @@ def replica_ports(primary: Server) -> set[int]:
     return {v["port"] for k, v in info.items() if k.startswith("slave") and isinstance(v, dict)}
 
 
-def test_keepalive_off(binary: Binary, tmp_path: Path) -> None:
+def test_disabled_tcp_keepalive_is_reported(binary: Binary, tmp_path: Path) -> None:
     with running(binary, tmp_path, "tcp-keepalive 0\n") as server:
         finding = doctor(server).only("keepalive-off")
         assert "tcp-keepalive 0" in finding.evidence
@@ -164,7 +164,7 @@ def test_keepalive_off(binary: Binary, tmp_path: Path) -> None:
         assert not doctor(server).of("keepalive-off")
 
 
-def test_wrong_primary_in_a_chain(binary: Binary, tmp_path: Path) -> None:
+def test_replica_of_a_replica_is_reported(binary: Binary, tmp_path: Path) -> None:
     with replicated(binary, tmp_path, replicas=("", "")) as (primary, first, second):
         assert not doctor(primary).of("wrong-primary")
         second.client().replicaof("127.0.0.1", first.port)
@@ -179,7 +179,7 @@ def test_wrong_primary_in_a_chain(binary: Binary, tmp_path: Path) -> None:
         assert not doctor(primary, second).of("wrong-primary")
 
 
-def test_wrong_primary_in_a_loop(binary: Binary, tmp_path: Path) -> None:
+def test_replication_loop_is_reported_once(binary: Binary, tmp_path: Path) -> None:
     with replicated(binary, tmp_path) as (primary, replica):
         primary.client().replicaof("127.0.0.1", replica.port)
         findings = doctor(primary).of("wrong-primary")
@@ -191,22 +191,22 @@ def test_wrong_primary_in_a_loop(binary: Binary, tmp_path: Path) -> None:
         until(partial(linked, follower), seconds=30)
 
 
-def test_wrong_primary_if_sentinels_monitor_another_server(binary: Binary, tmp_path: Path) -> None:
+def test_replica_of_an_unmonitored_primary_is_reported(binary: Binary, tmp_path: Path) -> None:
     with (
-        running(binary, tmp_path / "right") as right,
-        replicated(binary, tmp_path / "wrong") as (wrong, replica),
-        one_sentinel(binary, tmp_path / "s", right) as sentinel,
+        running(binary, tmp_path / "right") as monitored,
+        replicated(binary, tmp_path / "wrong") as (unmonitored, replica),
+        one_sentinel(binary, tmp_path / "s", monitored) as sentinel,
     ):
         targets = (f"sentinel://127.0.0.1:{sentinel.port}/shop", f"127.0.0.1:{replica.port}")
         finding = doctor(*targets).only("wrong-primary")
-        assert f"follows 127.0.0.1:{wrong.port}" in finding.evidence
-        assert f"Sentinels monitor 127.0.0.1:{right.port}" in finding.evidence
-        replica.client().replicaof("127.0.0.1", right.port)
+        assert f"follows 127.0.0.1:{unmonitored.port}" in finding.evidence
+        assert f"Sentinels monitor 127.0.0.1:{monitored.port}" in finding.evidence
+        replica.client().replicaof("127.0.0.1", monitored.port)
         until(partial(linked, replica))
         assert not doctor(*targets).of("wrong-primary")
 
 
-def test_wrong_primary_that_should_be_a_replica(binary: Binary, tmp_path: Path) -> None:
+def test_primary_that_sentinels_list_as_a_replica_is_reported(binary: Binary, tmp_path: Path) -> None:
     """Sentinels need some seconds to make the server a replica again, and longer if it refuses their commands."""
     with (
         replicated(binary, tmp_path) as (primary, replica),
@@ -251,7 +251,7 @@ def test_name_that_resolves_to_a_public_address_counts_as_public(binary: Binary,
     in_public_network(body)
 
 
-def test_a_node_that_hangs(binary: Binary, tmp_path: Path) -> None:
+def test_hung_cluster_node_is_reported_as_unroutable(binary: Binary, tmp_path: Path) -> None:
     """The node's port accepts connections, so redirected clients wait. This is not a sign of an intrusion."""
     with clustered(binary, tmp_path, extra="cluster-node-timeout 60000\n") as (healthy, hung):
         hung.process.send_signal(signal.SIGSTOP)
@@ -268,8 +268,8 @@ def test_a_node_that_hangs(binary: Binary, tmp_path: Path) -> None:
 
 
 @needs_network
-def test_loopback_announced_to_the_internet(binary: Binary, tmp_path: Path) -> None:
-    """The doctor runs on another machine, so it must not connect to the announced loopback address."""
+def test_loopback_announced_by_a_public_server_is_reported(binary: Binary, tmp_path: Path) -> None:
+    """The check seems to run on another machine, so it must not connect to the announced loopback address."""
 
     def body() -> None:
         config = f"bind 127.0.0.1 {PUBLIC}\nprotected-mode no\n"

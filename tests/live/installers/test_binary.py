@@ -20,7 +20,7 @@ def host() -> LocalHost:
     return LocalHost()
 
 
-def script(path: Path, text: str) -> Path:
+def write_script(path: Path, text: str) -> Path:
     path.write_text(f"#!/bin/sh\n{text}\n")
     path.chmod(0o755)
     return path
@@ -36,7 +36,7 @@ async def test_server_and_cli_are_found_and_the_flavor_is_checked(host: LocalHos
     request = EngineRequest("valkey", "binary", path=str(server))
     without_cli = await installers.install(host, facts, request, print)
     assert (without_cli.server, without_cli.cli, without_cli.engine) == (str(server), None, bundled.engine)
-    cli = script(tmp_path / "valkey-cli", ":")
+    cli = write_script(tmp_path / "valkey-cli", ":")
     assert (await installers.install(host, facts, request, print)).cli == str(cli)
     with_cli = await installers.find(host, facts, request)
     assert with_cli is not None
@@ -57,10 +57,10 @@ async def test_version_must_match_the_pinned_one(host: LocalHost) -> None:
         "valkey", "binary", version=f"{major}.{bundled.engine.version.minor}", path=bundled.server
     )
     assert await installers.find(host, facts, matching) is not None
-    other = EngineRequest("valkey", "binary", version="8.0", path=bundled.server)
-    assert await installers.find(host, facts, other) is None
+    other_version = EngineRequest("valkey", "binary", version="8.0", path=bundled.server)
+    assert await installers.find(host, facts, other_version) is None
     with pytest.raises(EngineError, match=r"version 8\.0 was requested"):
-        await installers.install(host, facts, other, print)
+        await installers.install(host, facts, other_version, print)
 
 
 @pytest.mark.parametrize(
@@ -76,7 +76,7 @@ async def test_invalid_server_programs_are_refused(
     host: LocalHost, tmp_path: Path, text: str, complaint: str
 ) -> None:
     facts = await facts_of(host)
-    server = script(tmp_path / "redis-server", text)
+    server = write_script(tmp_path / "redis-server", text)
     with pytest.raises(EngineError, match=complaint) as refusal:
         await installers.install(host, facts, EngineRequest("redis", "binary", path=str(server)), print)
     assert len(str(refusal.value).splitlines()) == 3

@@ -27,43 +27,43 @@ def test_cut_over_and_back(mode: str, old_tls: bool, new_tls: bool, tmp_path: Pa
     site_class = TlsSite if new_tls else Site
     site = site_class(tmp_path, mode, 1 if mode == "standalone" else 3, engine=BINARIES[-1])
     site.write(f"tls: {str(new_tls).lower()}\n" + ("replicas: 0\n" if mode == "cluster" else ""))
-    folder = tmp_path / "old"
+    old_folder = tmp_path / "old"
     config = "requirepass old\nmasterauth old\n"
     if old_tls:
         (tmp_path / "theirs").mkdir()
         pki = Pki(LocalState(tmp_path / "theirs" / "redkeep.yaml", "old"))
-        config += settings(pki, folder, "old", clients="yes")
+        config += settings(pki, old_folder, "old", clients="yes")
     try:
         site.apply()
-        with running(BINARIES[0], folder, config, tls=old_tls) as old:
-            files = {name: str(folder / name) for name in ("ca.crt", "host.crt", "host.key")}
+        with running(BINARIES[0], old_folder, config, tls=old_tls) as old:
+            files = {name: str(old_folder / name) for name in ("ca.crt", "host.crt", "host.key")}
             options = ["--ca", files["ca.crt"], "--cert", files["host.crt"], "--key", files["host.key"]]
             if old_tls:
                 with_tls_clients(old).defaults |= {
                     "ssl_certfile": files["host.crt"],
                     "ssl_keyfile": files["host.key"],
                 }
-            application = old.client(password="old")
-            application.mset({f"k{i}": i for i in range(1000)})
+            old_client = old.client(password="old")
+            old_client.mset({f"k{i}": i for i in range(1000)})
             url = f"{'rediss' if old_tls else 'redis'}://:old@127.0.0.1:{old.port}"
             result = site.run("migrate", url, *(options if old_tls else ()), *CONFIRMED).ok().json
             assert (result["phase"], result["keys"]) == ("following", 1000)
-            application.set("late", 1)
+            old_client.set("late", 1)
 
             if old_tls and new_tls:  # the old server does not trust the deployment's CA
                 refused = site.run("migrate", "--cut-over")
                 assert "cannot return to the old server" in refused.stderr, refused.transcript
                 with Path(files["ca.crt"]).open("ab") as trusted:
                     trusted.write((site.run.folder / ".redkeep" / site.name / "pki/ca.crt").read_bytes())
-                application.config_set("tls-ca-cert-file", files["ca.crt"])
+                old_client.config_set("tls-ca-cert-file", files["ca.crt"])
             result = site.run("migrate", "--cut-over", *CONFIRMED).ok().json
             assert result["way_back"] is (new_tls or not old_tls)
-            assert application.info("replication")["role"] == "slave"
+            assert old_client.info("replication")["role"] == "slave"
             assert site.admin(site.port).get("late") == "1"
             if result["way_back"]:
                 site.admin(site.port).set("later", 1)
                 assert site.run("migrate", "--back", *CONFIRMED).ok().json["phase"] == "back"
-                assert application.incr("later") == 2
+                assert old_client.incr("later") == 2
                 until(lambda: site.admin(site.port).info("replication")["master_link_status"] == "up")
                 site.run("migrate", "--cut-over", *CONFIRMED).ok()
             else:

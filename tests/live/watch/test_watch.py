@@ -46,7 +46,7 @@ class WatchedSite(Site):
         self.run.environment = {
             **self.run.environment,
             "SHOP_ALERTS": self.receiver.url,
-            "SHOP_HEARTBEAT": self.receiver.heartbeat,
+            "SHOP_HEARTBEAT": self.receiver.heartbeat_url,
         }
         self.write(ALERTS)
         self.apply()

@@ -15,11 +15,11 @@ def test_port_refused_by_selinux_gets_the_semanage_command() -> None:
     assert failure.commands[0] == "semanage port -a -t redis_port_t -p tcp 7000"
 
 
-def test_in_a_deployment_only_its_own_units_count() -> None:
+def test_units_of_the_distribution_are_ignored_in_a_deployment() -> None:
     """The distribution's unit for the same port is disabled on purpose. Starting it would take the port."""
-    debian = ServerLog(file="", unit="redis-server.service", settings={"port": "6379"})
-    own = ServerLog(file="", unit="redkeep-shop-6379.service")
+    debian_unit = ServerLog(file="", unit="redis-server.service", settings={"port": "6379"})
+    redkeep_unit = ServerLog(file="", unit="redkeep-shop-6379.service")
     spec = load("name: shop\nmode: standalone\nhosts: [local]\n")
-    assert units_by_port([own, debian], spec) == {"6379": own}
-    assert units_by_port([debian], spec) == {}
-    assert units_by_port([debian], None) == {"6379": debian}
+    assert units_by_port([redkeep_unit, debian_unit], spec) == {"6379": redkeep_unit}
+    assert units_by_port([debian_unit], spec) == {}
+    assert units_by_port([debian_unit], None) == {"6379": debian_unit}

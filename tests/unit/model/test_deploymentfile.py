@@ -24,14 +24,14 @@ hosts:
 """
 
 
-def refused(text: str) -> SpecError:
+def load_error(text: str) -> SpecError:
     with pytest.raises(SpecError) as caught:
         load(text, "redkeep.yaml")
     return caught.value
 
 
 class TestDefaults:
-    def test_cluster_on_this_machine(self) -> None:
+    def test_defaults_of_a_local_cluster(self) -> None:
         spec = load("mode: cluster\n" + LOCAL)
         assert (spec.shards, spec.replicas, spec.nodes_total) == (3, 1, 6)
         assert (spec.engine.flavor, spec.engine.source) == ("valkey", "bundled")
@@ -42,7 +42,7 @@ class TestDefaults:
         assert (spec.persistence, spec.appendfsync, spec.eviction) == ("rdb", "everysec", "noeviction")
         assert spec.maxmemory is None
 
-    def test_sentinel_on_hosts(self) -> None:
+    def test_defaults_of_sentinel_mode_on_remote_hosts(self) -> None:
         spec = load("mode: sentinel\n" + THREE_HOSTS)
         assert (spec.shards, spec.replicas, spec.sentinels, spec.quorum) == (1, 2, 3, 2)
         assert (spec.engine.flavor, spec.engine.source) == ("redis", "package")
@@ -65,7 +65,7 @@ class TestDefaults:
             ("", "redis", "package"),
         ],
     )
-    def test_partial_engine_settings(self, engine: str, flavor: str, source: str) -> None:
+    def test_missing_engine_keys_get_defaults(self, engine: str, flavor: str, source: str) -> None:
         spec = load(f"mode: cluster\nengine: {engine}\n" + THREE_HOSTS)
         assert (spec.engine.flavor, spec.engine.source) == (flavor, source)
 
@@ -75,7 +75,7 @@ class TestDefaults:
 
 
 class TestReading:
-    def test_words_and_versions_stay_text(self) -> None:
+    def test_yaml_does_not_turn_no_or_versions_into_booleans_or_numbers(self) -> None:
         spec = load(
             "mode: cluster\nappendfsync: no\nengine: {version: 8.10}\nhosts: [{name: local, zone: 1}]\n"
         )
@@ -115,7 +115,7 @@ class TestReading:
             text = f"mode: standalone\nhosts: [{{name: a, fingerprint: 'SHA256:{'x' * 43}{end}'}}]"
             assert load(text).hosts[0].fingerprint == "SHA256:" + "x" * 43
 
-    def test_ssh_defaults_to_the_name(self) -> None:
+    def test_ssh_destination_defaults_to_the_host_name(self) -> None:
         assert HostSpec(name="sz-1").ssh == "sz-1"
 
     def test_network_name_comes_from_the_zone_or_the_address(self) -> None:
@@ -482,7 +482,7 @@ INVALID_FILES = [
 def test_error_names_the_line_the_key_and_the_next_step(
     text: str, line: int, key: str, what: str, next: str
 ) -> None:
-    error = refused(text)
+    error = load_error(text)
     assert error.where == (f"redkeep.yaml:{line}: {key}" if key else f"redkeep.yaml:{line}")
     assert what in error.what
     assert next in error.next
@@ -491,14 +491,14 @@ def test_error_names_the_line_the_key_and_the_next_step(
 
 
 def test_exact_message_for_a_bad_host_address() -> None:
-    error = refused("mode: cluster\n\n" + THREE_HOSTS.replace("10.0.0.3", "10.0.0"))
+    error = load_error("mode: cluster\n\n" + THREE_HOSTS.replace("10.0.0.3", "10.0.0"))
     assert str(error) == (
         "not an IP address: 10.0.0\nredkeep.yaml:6: hosts[2].private\nwrite an IPv4 or IPv6 address, such as 10.0.0.11"
     )
 
 
 def test_all_problems_are_reported_in_the_order_of_the_file() -> None:
-    error = refused("replica: 1\nmode: cluster\nport: 80\nmode: cluster\nhosts:\n  - {name: A}\n")
+    error = load_error("replica: 1\nmode: cluster\nport: 80\nmode: cluster\nhosts:\n  - {name: A}\n")
     assert error.where == "redkeep.yaml:1: replica"
     also = [line.split(": ")[0:2] for line in error.next.splitlines()[1:]]
     assert also == [
@@ -510,7 +510,7 @@ def test_all_problems_are_reported_in_the_order_of_the_file() -> None:
 
 def test_errors_do_not_show_passwords() -> None:
     for text in ("passwords: {app: hunter2}", "passwords: hunter2", "passwords: {app: {env: hunter2-x}}"):
-        assert "hunter2" not in str(refused(f"mode: cluster\n{text}\n{LOCAL}"))
+        assert "hunter2" not in str(load_error(f"mode: cluster\n{text}\n{LOCAL}"))
 
 
 @given(st.text(max_size=200))
@@ -550,12 +550,12 @@ class TestSchema:
         schema = json_schema()
         assert schema["$schema"] == "https://json-schema.org/draft/2020-12/schema"
         assert schema["required"] == ["mode", "hosts"]
-        for name, parts in {"": schema, **schema["$defs"]}.items():
-            assert parts["additionalProperties"] is False
-            for key, value in parts["properties"].items():
+        for name, definition in {"": schema, **schema["$defs"]}.items():
+            assert definition["additionalProperties"] is False
+            for key, value in definition["properties"].items():
                 assert value.get("description"), f"{name}.{key}"
 
-    def test_defaults_that_depend_on_others_are_not_stated(self) -> None:
+    def test_omits_defaults_that_depend_on_other_keys(self) -> None:
         properties = json_schema()["properties"]
         assert [
             key for key in ("engine", "shards", "replicas", "sentinels") if "default" in properties[key]

@@ -1,4 +1,4 @@
-"""Parsing bash's connection errors, and probes from hosts with unusual output."""
+"""Port probes: parsing bash's connection errors and unusual output of hosts."""
 
 from __future__ import annotations
 
@@ -39,7 +39,7 @@ def test_exit_status_and_message_determine_the_outcome(status: int, message: str
 
 
 class FixedOutputHost(LocalHost):
-    """A host that returns fixed output."""
+    """Is unreachable if ``answer`` is None."""
 
     def __init__(self, answer: str | None) -> None:
         super().__init__("h1")
@@ -72,8 +72,8 @@ async def test_real_ports_are_probed_directly_and_through_a_shell() -> None:
         listening.listen()
         closed.bind(("127.0.0.1", 0))  # bound, but not listening
         ports = [listening.getsockname()[1], closed.getsockname()[1]]
-        wanted = [Probe(source, "h2", "127.0.0.1", p, "client") for source in (HERE, "h1") for p in ports]
-        results = await asyncio.wait_for(probe({"h1": LocalHost("h1")}, wanted), 30)
+        probes = [Probe(source, "h2", "127.0.0.1", p, "client") for source in (HERE, "h1") for p in ports]
+        results = await asyncio.wait_for(probe({"h1": LocalHost("h1")}, probes), 30)
     assert {(p.source, p.port): p.outcome for p in results} == {
         (HERE, ports[0]): "open",
         (HERE, ports[1]): "refused",

@@ -46,7 +46,7 @@ def test_every_line_resets_its_user_and_has_no_clear_text_password(engine: Engin
         assert "-pw" not in aclfile(lines)
 
 
-def test_passwords_are_hashed_and_both_work_during_a_rotation() -> None:
+def test_old_and_new_password_hashes_are_listed_during_a_rotation() -> None:
     rotating = replace(SECRETS, previous={"app": "old-pw", "admin": "admin-pw"})
     by_name = users(REDIS_70, secrets=rotating)
     assert by_name["default"][4:6] == [digest("app-pw"), digest("old-pw")]
@@ -66,12 +66,12 @@ def test_channel_rules_are_written_only_if_the_engine_supports_them() -> None:
 
 def test_slot_migration_of_valkey_9_needs_all_rights() -> None:
     assert users(VALKEY_91, mode="cluster")["replication"][-3:] == ["~*", "&*", "+@all"]
-    modes: tuple[tuple[Engine, Mode], ...] = (
+    other_cases: tuple[tuple[Engine, Mode], ...] = (
         (VALKEY_91, "standalone"),
         (VALKEY_81, "cluster"),
         (REDIS_80, "cluster"),
     )
-    for engine, mode in modes:
+    for engine, mode in other_cases:
         assert users(engine, mode=mode)["replication"][-4:] == ["+psync", "+sync", "+replconf", "+ping"]
 
 
@@ -84,7 +84,7 @@ def test_only_valkey_sentinels_allow_get_primary_addr_by_name() -> None:
     assert "get-primary-addr-by-name" in aclfile(sentinel_users(VALKEY_81, SECRETS, gate_rules="+ping"))
 
 
-def test_secrets_are_not_shown() -> None:
+def test_repr_of_secrets_has_no_passwords() -> None:
     assert "pw" not in repr(replace(SECRETS, previous={"app": "old-pw"}))
 
 
@@ -102,7 +102,7 @@ HASH = digest("x")
         ),
         (f"user a reset on {HASH} ~* +@all -@admin -keys", f"user a on {HASH} ~* +@all -@admin -keys"),
         (f"user a reset on {HASH} allkeys +@all", f"user a on {HASH} ~* +@all"),
-        # the second lines are real output of Sentinels of Redis 6.2.14 and 7.0.15
+        # in the next two pairs, the listed line is real output of Sentinels of Redis 6.2.14 and 7.0.15
         (
             f"user a on {HASH} &* +ping +hello +auth +publish +client|setname +sentinel|is-master-down-by-addr",
             f"user a on {HASH} &* -@all +@fast -role +sentinel|is-master-down-by-addr +client|setname",

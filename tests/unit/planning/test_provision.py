@@ -21,8 +21,8 @@ def setup_of(**keys: Any) -> Setup:
 
 
 SETUP = setup_of()
-UP = apply_all(SETUP, bare(SETUP))
-DESIRED = desired_of(SETUP, UP)
+DEPLOYED = apply_all(SETUP, bare(SETUP))
+DESIRED = desired_of(SETUP, DEPLOYED)
 NODE = DESIRED.node("h1:6379")
 
 
@@ -32,9 +32,9 @@ def facts_of(observed: Observed, host: str = "h1") -> HostFacts:
     return facts
 
 
-def steps(**changes: Any) -> list[Step]:
+def steps_with_facts(**changes: Any) -> list[Step]:
     """Returns the planned steps when the first host's facts differ."""
-    observed = observe(SETUP, UP)
+    observed = observe(SETUP, DEPLOYED)
     hosts = {**observed.hosts, "h1": replace(facts_of(observed), **changes)}
     return list(provision_steps(DESIRED, replace(observed, hosts=hosts)))
 
@@ -62,13 +62,13 @@ def test_unreachable_host_is_planned_like_an_empty_one() -> None:
 
 
 def test_nothing_to_do_for_a_deployed_host() -> None:
-    assert steps() == []
+    assert steps_with_facts() == []
 
 
 OTHER_DIGEST = "0" * 64
-DIGESTS = facts_of(observe(SETUP, UP)).digests
-SERVICES = facts_of(observe(SETUP, UP)).services
-PRESENT = facts_of(observe(SETUP, UP)).existing_paths
+DIGESTS = facts_of(observe(SETUP, DEPLOYED)).digests
+SERVICES = facts_of(observe(SETUP, DEPLOYED)).services
+PATHS = facts_of(observe(SETUP, DEPLOYED)).existing_paths
 LAYOUT = DESIRED.hosts["h1"].layout
 
 
@@ -87,8 +87,8 @@ LAYOUT = DESIRED.hosts["h1"].layout
         ),
         ({"digests": {**DIGESTS, LAYOUT.gate: OTHER_DIGEST}}, ["prepare-host:h1"], "update scripts"),
         ({"digests": {**DIGESTS, "/somebody/else": OTHER_DIGEST}}, [], ""),
-        ({"existing_paths": PRESENT - {NODE.paths.data}}, ["prepare-host:h1"], "create node folders"),
-        ({"existing_paths": PRESENT - {NODE.paths.own_config}}, ["write-files:h1:6379"], "the node is new"),
+        ({"existing_paths": PATHS - {NODE.paths.data}}, ["prepare-host:h1"], "create node folders"),
+        ({"existing_paths": PATHS - {NODE.paths.own_config}}, ["write-files:h1:6379"], "the node is new"),
         ({"services": {**SERVICES, NODE.paths.unit: "inactive"}}, ["start:h1:6379"], "is not running"),
         ({"services": {**SERVICES, NODE.paths.unit: "failed"}}, ["start:h1:6379"], "is not running"),
         ({"services": {**SERVICES, NODE.paths.unit: "activating"}}, [], ""),
@@ -105,13 +105,13 @@ LAYOUT = DESIRED.hosts["h1"].layout
 def test_each_difference_of_a_host_gets_its_step(
     changes: dict[str, Any], expected: list[str], why: str
 ) -> None:
-    planned = steps(**changes)
+    planned = steps_with_facts(**changes)
     assert [s.id for s in planned] == expected
     assert all(why in s.why for s in planned)
 
 
-def test_missing_server_program_is_only_installed_again() -> None:
-    world = UP.with_machine("h1", engine=None)
+def test_missing_server_program_needs_only_the_install_step() -> None:
+    world = DEPLOYED.with_machine("h1", engine=None)
     assert plan_of(SETUP, world).ids == {"install-engine:h1"}
 
 
@@ -129,23 +129,23 @@ def test_missing_server_program_is_only_installed_again() -> None:
 def test_only_wrong_and_writable_kernel_settings_are_changed(
     kernel: dict[str, str], expected: list[str]
 ) -> None:
-    assert kernel_reasons(replace(facts_of(observe(SETUP, UP)), kernel=kernel)) == expected
+    assert kernel_reasons(replace(facts_of(observe(SETUP, DEPLOYED)), kernel=kernel)) == expected
 
 
 def test_firewall_is_added_and_removed() -> None:
     """Otherwise clients would stay blocked after allow_from is removed from the file."""
-    guarded = setup_of(allow_from=["198.51.100.0/24"])
+    with_allow_from = setup_of(allow_from=["198.51.100.0/24"])
     world = apply_all(SETUP, bare(SETUP))
-    assert plan_of(guarded, world).ids == {"prepare-host:h1", "prepare-host:h2", "prepare-host:h3"}
-    closed = apply_all(guarded, world)
-    assert closed.machines["h1"].firewall
-    plan = plan_of(SETUP, closed)
+    assert plan_of(with_allow_from, world).ids == {"prepare-host:h1", "prepare-host:h2", "prepare-host:h3"}
+    firewall_on = apply_all(with_allow_from, world)
+    assert firewall_on.machines["h1"].firewall
+    plan = plan_of(SETUP, firewall_on)
     assert plan.ids == {"prepare-host:h1", "prepare-host:h2", "prepare-host:h3"}
     assert all(s.why == "the firewall is no longer wanted" for s in plan)
-    opened = apply_all(SETUP, closed)
-    assert not opened.machines["h1"].firewall
-    stopped = closed.with_machine("h1", firewall=False)
-    assert "the firewall is not loaded" in next(s.why for s in plan_of(guarded, stopped))
+    firewall_off = apply_all(SETUP, firewall_on)
+    assert not firewall_off.machines["h1"].firewall
+    firewall_unloaded = firewall_on.with_machine("h1", firewall=False)
+    assert "the firewall is not loaded" in next(s.why for s in plan_of(with_allow_from, firewall_unloaded))
 
 
 def test_without_systemd_services_are_named_by_folder() -> None:

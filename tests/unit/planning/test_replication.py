@@ -46,36 +46,36 @@ def view_of(observed: Observed, name: str) -> NodeView:
     return view
 
 
-def observation(setup: Setup, world: World, **changes: dict[str, Any]) -> Observed:
-    """Returns an observation with some views changed."""
+def observation_with(setup: Setup, world: World, **changes: dict[str, Any]) -> Observed:
+    """Returns an observation in which ``one``, ``two`` and ``three`` replace fields of these servers' views."""
     observed = observe(setup, world)
     names = {"one": ONE, "two": TWO, "three": THREE}
     changed = {names[k]: replace(view_of(observed, names[k]), **v) for k, v in changes.items()}
     return replace(observed, nodes={**observed.nodes, **changed})
 
 
-def primary(setup: Setup, world: World, observed: Observed | None = None) -> str:
+def primary_name(setup: Setup, world: World, observed: Observed | None = None) -> str:
     return current_primary(desired_of(setup, world), observed or observe(setup, world)).name
 
 
 @pytest.mark.parametrize("setup", [STANDALONE, WITH_SENTINELS], ids=["standalone", "sentinel"])
 def test_current_primary_is_found(setup: Setup) -> None:
-    up = apply_all(setup, bare(setup))
-    assert primary(setup, bare(setup)) == ONE
-    assert primary(setup, up) == ONE
-    after = fail_over(setup, up, ONE)
-    successor = primary(setup, after)
+    deployed = apply_all(setup, bare(setup))
+    assert primary_name(setup, bare(setup)) == ONE
+    assert primary_name(setup, deployed) == ONE
+    after_failover = fail_over(setup, deployed, ONE)
+    successor = primary_name(setup, after_failover)
     assert successor != ONE
-    assert primary(setup, stop(after, successor)) == successor, (
+    assert primary_name(setup, stop(after_failover, successor)) == successor, (
         "the others still replicate from the stopped primary"
     )
-    assert primary(setup, stop(after, ONE)) == successor
+    assert primary_name(setup, stop(after_failover, ONE)) == successor
 
 
 def test_sentinels_decide_which_server_is_the_primary() -> None:
     """A former primary returns and reports itself as primary, but the Sentinels name another one."""
     world = fail_over(WITH_SENTINELS, WITH_SENTINELS_UP, ONE).with_server(ONE, primary=None)
-    assert primary(WITH_SENTINELS, world) != ONE
+    assert primary_name(WITH_SENTINELS, world) != ONE
     assert list(replication_steps(desired_of(WITH_SENTINELS, world), observe(WITH_SENTINELS, world))) == []
 
 
@@ -94,20 +94,20 @@ def test_two_primaries_with_data_are_refused() -> None:
 
 
 def test_primary_with_replicas_wins_over_another_primary() -> None:
-    observed = observation(STANDALONE, STANDALONE_UP, two={"role": "primary", "primary": None})
-    assert primary(STANDALONE, STANDALONE_UP, observed) == ONE
+    observed = observation_with(STANDALONE, STANDALONE_UP, two={"role": "primary", "primary": None})
+    assert primary_name(STANDALONE, STANDALONE_UP, observed) == ONE
 
 
 def test_primary_with_data_wins_over_empty_primaries() -> None:
     as_primary = {"role": "primary", "primary": None}
-    observed = observation(
+    observed = observation_with(
         STANDALONE,
         STANDALONE_UP,
         one={"keys": 0},
         two={**as_primary, "keys": 5},
         three={**as_primary, "keys": 0},
     )
-    assert primary(STANDALONE, STANDALONE_UP, observed) == TWO
+    assert primary_name(STANDALONE, STANDALONE_UP, observed) == TWO
 
 
 @pytest.mark.parametrize(
@@ -129,7 +129,7 @@ def test_replica_with_no_or_an_unknown_primary_is_corrected(
 ) -> None:
     steps = list(
         replication_steps(
-            desired_of(STANDALONE, STANDALONE_UP), observation(STANDALONE, STANDALONE_UP, two=changes)
+            desired_of(STANDALONE, STANDALONE_UP), observation_with(STANDALONE, STANDALONE_UP, two=changes)
         )
     )
     assert {s.id for s in steps} == {e.format(TWO, ONE) for e in expected}
@@ -139,7 +139,7 @@ def test_replica_with_no_or_an_unknown_primary_is_corrected(
 @pytest.mark.parametrize("setup", [STANDALONE, WITH_SENTINELS], ids=["standalone", "sentinel"])
 def test_role_that_a_restart_would_change_is_saved(setup: Setup) -> None:
     up = apply_all(setup, bare(setup))
-    observed = observation(
+    observed = observation_with(
         setup, up, one={"role": "replica", "primary": Address("10.0.0.2", 6379)}, two=AS_PRIMARY
     )
     assert f"save-role:{ONE}" in {s.id for s in replication_steps(desired_of(setup, up), observed)}
@@ -157,7 +157,7 @@ def test_role_that_a_restart_would_change_is_saved(setup: Setup) -> None:
     ],
 )
 def test_replica_is_promoted_if_there_is_no_primary(followed: Address, expected: set[str]) -> None:
-    observed = observation(
+    observed = observation_with(
         STANDALONE, STANDALONE_UP, one={"role": "replica", "primary": followed}, two={"offset": 9}
     )
     steps = replication_steps(desired_of(STANDALONE, STANDALONE_UP), observed)
@@ -167,23 +167,23 @@ def test_replica_is_promoted_if_there_is_no_primary(followed: Address, expected:
 @pytest.mark.parametrize(
     ("setup", "follows", "expected"),
     [
-        (WITH_SENTINELS, None, "start-anyway"),  # a former primary that waits at its start gate
+        (WITH_SENTINELS, None, "start-anyway"),  # a former primary, whose start waits for the lost host
         (WITH_SENTINELS, ("10.0.0.1", 6379), "start"),
         (STANDALONE, ("10.0.0.1", 6379), "start"),
     ],
 )
-def test_an_empty_server_does_not_replace_one_that_may_have_data(
+def test_stopped_server_that_might_have_data_is_started_before_any_promotion(
     setup: Setup, follows: tuple[str, int] | None, expected: str
 ) -> None:
     world = apply_all(setup, bare(setup)).with_server(TWO, primary=follows)
     world = stop(world, ONE).with_machine("h1", dead=True)
     desired = replace(desired_of(setup, world), lost_hosts=frozenset({"h1"}))
-    observed = observation(setup, world, three={"keys": 0})
+    observed = observation_with(setup, world, three={"keys": 0})
     observed = replace(observed, nodes={**observed.nodes, TWO: Unreachable("connection refused")})
     assert [s.id for s in replication_steps(desired, observed)] == [f"{expected}:{TWO}"]
 
 
-def test_primary_on_a_removed_host_still_counts() -> None:
+def test_no_replica_is_promoted_while_the_primary_runs_on_a_removed_host() -> None:
     hosts = [{"name": f"h{i}", "private": f"10.0.0.{i}"} for i in (2, 3)]
     smaller = Setup.of(Spec.model_validate({"mode": "standalone", "hosts": hosts, "replicas": 1}))
     step_ids = plan_of(smaller, STANDALONE_UP).ids
@@ -196,7 +196,7 @@ def test_unreachable_primary_is_not_replaced() -> None:
     assert list(replication_steps(desired_of(STANDALONE, world), observe(STANDALONE, world))) == []
 
 
-def test_sentinel_without_a_primary_is_told_to_monitor_it() -> None:
+def test_sentinel_that_monitors_nothing_gets_a_monitor_step() -> None:
     world = WITH_SENTINELS_UP.with_server(SENTINELS[0], watched=None, watch_settings={})
     assert plan_of(WITH_SENTINELS, world).ids == {f"monitor:{SENTINELS[0]}:primary={ONE}"}
     assert plan_of(WITH_SENTINELS, apply_all(WITH_SENTINELS, world)).ids == set()
@@ -216,6 +216,6 @@ def test_differing_sentinel_settings_are_set() -> None:
 
 def test_new_sentinel_monitors_the_current_primary() -> None:
     world = fail_over(WITH_SENTINELS, WITH_SENTINELS_UP, ONE)
-    successor = desired_of(WITH_SENTINELS, world).node(primary(WITH_SENTINELS, world))
+    successor = desired_of(WITH_SENTINELS, world).node(primary_name(WITH_SENTINELS, world))
     config = desired_of(WITH_SENTINELS, world).node(SENTINELS[0]).initial_config.content.decode()
     assert f"sentinel monitor main {successor.announced[0]} {successor.port} 2\n" in config

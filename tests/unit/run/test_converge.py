@@ -1,4 +1,4 @@
-"""The converge loop with fake plans and actions, without hosts or servers."""
+"""The converge loop (observe, plan, run one stage, repeat) with fake plans and actions, without hosts or servers."""
 
 from __future__ import annotations
 
@@ -80,7 +80,7 @@ async def test_an_empty_plan_does_nothing() -> None:
     assert (deployment.started, deployment.events, deployment.observed_after) == ([], [], [""])
 
 
-async def test_observes_after_each_stage() -> None:
+async def test_deployment_is_observed_after_each_stage() -> None:
     deployment = FakeDeployment(
         step("settings", "d"), step("start", "b"), step("engine", "a"), step("start", "c")
     )
@@ -101,12 +101,12 @@ async def test_observes_after_each_stage() -> None:
 
 
 async def test_the_steps_of_a_stage_run_at_the_same_time() -> None:
-    both = asyncio.Barrier(2)
+    barrier = asyncio.Barrier(2)
 
-    async def wait(_: Step) -> None:
-        await asyncio.wait_for(both.wait(), 10)
+    async def meet(_: Step) -> None:
+        await asyncio.wait_for(barrier.wait(), 10)
 
-    deployment = FakeDeployment(step("start", "a"), step("start", "b"), effects={"a": wait, "b": wait})
+    deployment = FakeDeployment(step("start", "a"), step("start", "b"), effects={"a": meet, "b": meet})
     await deployment.run()
     assert len(deployment.results) == 2
 
@@ -173,7 +173,7 @@ async def test_step_that_changes_nothing_is_named_in_the_error() -> None:
     assert deployment.started == ["a"]
 
 
-async def test_step_that_comes_back_is_no_progress() -> None:
+async def test_run_stops_if_a_finished_step_is_planned_again() -> None:
     async def put_back(finished: Step) -> None:
         deployment.pending.append(finished)
 
@@ -183,7 +183,7 @@ async def test_step_that_comes_back_is_no_progress() -> None:
     assert sorted(deployment.started) == ["a", "b"]
 
 
-async def test_stages_that_undo_each_other_stop() -> None:
+async def test_run_stops_if_two_stages_undo_each_other() -> None:
     first, second = step("files", "a"), step("settings", "b")
 
     async def undo_second(_: Step) -> None:
@@ -199,7 +199,7 @@ async def test_stages_that_undo_each_other_stop() -> None:
     assert len(deployment.started) == 4
 
 
-async def test_cancelled_run_reports_its_running_steps() -> None:
+async def test_cancelled_run_reports_its_running_steps_as_failed() -> None:
     begun = asyncio.Event()
 
     async def forever(_: Step) -> None:

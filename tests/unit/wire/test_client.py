@@ -22,13 +22,13 @@ from redkeep.wire.client import Client, Login, direct
 from redkeep.wire.nodeview import observe, unreachable
 from redkeep.wire.tls import client_context
 
-Serve = Callable[[asyncio.StreamReader, asyncio.StreamWriter], Awaitable[None]]
+Handler = Callable[[asyncio.StreamReader, asyncio.StreamWriter], Awaitable[None]]
 
 #: Seconds. Short, so that a silent server does not slow the tests down.
 SHORT_TIMEOUT = 0.3
 
 
-def reply_with(*answers: bytes, hang: bool = False) -> Serve:
+def reply_with(*answers: bytes, hang: bool = False) -> Handler:
     """Returns a handler that sends one reply per request, and then closes the connection or hangs."""
 
     async def serve(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
@@ -43,7 +43,7 @@ def reply_with(*answers: bytes, hang: bool = False) -> Serve:
 
 
 @asynccontextmanager
-async def server(serve: Serve, tls: ssl.SSLContext | None = None) -> AsyncIterator[int]:
+async def server(serve: Handler, tls: ssl.SSLContext | None = None) -> AsyncIterator[int]:
     async def handle(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         try:
             await serve(reader, writer)
@@ -61,7 +61,7 @@ async def server(serve: Serve, tls: ssl.SSLContext | None = None) -> AsyncIterat
 
 @asynccontextmanager
 async def client(
-    serve: Serve, *, login: Login | None = None, timeout: float = SHORT_TIMEOUT
+    serve: Handler, *, login: Login | None = None, timeout: float = SHORT_TIMEOUT
 ) -> AsyncIterator[Client]:
     async with (
         server(serve) as port,
@@ -86,14 +86,14 @@ async def test_replies_and_errors_are_parsed() -> None:
 
 
 async def test_reply_may_arrive_in_pieces() -> None:
-    async def slowly(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+    async def send_byte_by_byte(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         await reader.read(65536)
         for byte in b"$5\r\nhello\r\n":
             writer.write(bytes([byte]))
             await writer.drain()
             await asyncio.sleep(0)
 
-    async with client(slowly, timeout=10) as connection:
+    async with client(send_byte_by_byte, timeout=10) as connection:
         assert await connection.call("GET", "a") == b"hello"
 
 
@@ -128,14 +128,14 @@ async def test_incomplete_reply_times_out(answer: bytes) -> None:
         assert connection.closed
 
 
-async def test_limit_refuses_a_huge_array_before_it_is_allocated() -> None:
+async def test_reply_size_limit_refuses_a_huge_array_before_it_is_allocated() -> None:
     async with client(reply_with(b"*2147483647\r\n+a\r\n"), timeout=10) as connection:
         connection.max_reply_bytes = 100
         with pytest.raises(NodeUnreachable, match="too large"):
             await connection.call("PING")
 
 
-async def test_limit_applies_to_each_of_two_concurrent_calls() -> None:
+async def test_reply_size_limit_applies_to_each_concurrent_call_separately() -> None:
     async with client(reply_with(b"+PONG\r\n", b"+PONG\r\n"), timeout=10) as connection:
         connection.max_reply_bytes = 10
         assert list(await asyncio.gather(connection.call("PING"), connection.call("PING"))) == [
@@ -154,15 +154,15 @@ async def test_refused_connection_is_marked_as_refused() -> None:
 
 
 async def test_connecting_times_out() -> None:
-    async def never() -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
+    async def never_connect() -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
         await asyncio.Event().wait()
         raise AssertionError
 
     with pytest.raises(NodeUnreachable, match="no answer in time"):
-        await Client.open(never, where="n1", timeout=0.01)
+        await Client.open(never_connect, where="n1", timeout=0.01)
 
 
-async def test_the_login_goes_first_and_is_not_repeated() -> None:
+async def test_auth_is_sent_only_before_the_first_command() -> None:
     received: list[bytes] = []
 
     async def serve(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
@@ -204,7 +204,7 @@ async def test_concurrent_calls_get_their_own_replies() -> None:
         assert [str(i).encode() in a for i, a in enumerate(answers)] == [True] * 20
 
 
-async def test_a_task_that_is_cancelled_leaves_no_reply_for_the_next() -> None:
+async def test_cancelling_a_sent_call_closes_the_connection() -> None:
     async with client(reply_with(hang=True), timeout=10) as connection:
         task = asyncio.create_task(connection.call("DEBUG", "SLEEP", "1"))
         await asyncio.sleep(0.01)
@@ -214,7 +214,7 @@ async def test_a_task_that_is_cancelled_leaves_no_reply_for_the_next() -> None:
         assert connection.closed
 
 
-async def test_cancelled_task_does_not_disturb_others() -> None:
+async def test_cancelling_a_queued_call_does_not_disturb_the_running_one() -> None:
     release = asyncio.Event()
 
     async def serve(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
@@ -268,7 +268,7 @@ async def test_unexpected_replies_are_a_wire_error(answers: bytes) -> None:
             await observe(connection)
 
 
-async def test_parts_that_the_user_may_not_read_stay_empty() -> None:
+async def test_view_fields_stay_empty_if_their_commands_get_noperm() -> None:
     async with client(reply_with(INFO + b"-NOPERM no\r\n" * 5, hang=True), timeout=10) as connection:
         view = await observe(connection)
     assert (view.role, str(view.engine), view.config, view.acl, view.cluster) == (
@@ -302,7 +302,7 @@ class Authority:
     @classmethod
     def new(cls, folder: Path, name: str) -> Authority:
         key = ec.generate_private_key(ec.SECP256R1())
-        return cls(folder, key, _signed(name, key.public_key(), name, key, ca=True))
+        return cls(folder, key, _certificate(name, key.public_key(), name, key, ca=True))
 
     @property
     def pem(self) -> bytes:
@@ -311,7 +311,7 @@ class Authority:
     def server_context(self, name: str) -> tuple[ssl.SSLContext, str]:
         """Returns a server's TLS context and the SHA-256 of its certificate."""
         key = ec.generate_private_key(ec.SECP256R1())
-        certificate = _signed(name, key.public_key(), "ca", self.key, ca=False)
+        certificate = _certificate(name, key.public_key(), "ca", self.key, ca=False)
         path = self.folder / f"{name}.pem"
         path.write_bytes(
             key.private_bytes(
@@ -325,7 +325,7 @@ class Authority:
         return context, hashlib.sha256(der).hexdigest()
 
 
-def _signed(
+def _certificate(
     name: str, public: ec.EllipticCurvePublicKey, issuer: str, key: ec.EllipticCurvePrivateKey, *, ca: bool
 ) -> x509.Certificate:
     now = datetime.datetime.now(datetime.UTC)

@@ -12,16 +12,16 @@ from redkeep.model.slots import SlotRange
 from redkeep.model.topology import Address
 from redkeep.wire import replies
 
-ONE = "d49db50c9a84e556c7cb22755d43ec06631d86f7"
-TWO = "a310e102d17911931747cbf34b89652f3c09138b"
-THREE = "1c170edc05677a4d767a9a2645d0a215008f2789"
-GONE = "ff8dd5dae30cecb97695f0521e21e2bad7436463"
+ID_1 = "d49db50c9a84e556c7cb22755d43ec06631d86f7"
+ID_2 = "a310e102d17911931747cbf34b89652f3c09138b"
+ID_3 = "1c170edc05677a4d767a9a2645d0a215008f2789"
+FAILED_ID = "ff8dd5dae30cecb97695f0521e21e2bad7436463"
 
-REDIS_7 = f"""\
-{TWO} 127.0.0.1:17101@27101,n1.example.net master - 0 1795544015075 2 connected 5461-10922
-{ONE} 127.0.0.1:17100@27100,n0.example.net myself,master - 0 1795544014000 1 connected 0-5460 [1->-{TWO}]
-{GONE} :0@0,n3.example.net slave,fail,noaddr {ONE} 1795544015880 1795544015377 1 disconnected
-{THREE} 127.0.0.1:17102@27102,n2.example.net master - 0 1795544015000 3 connected 10923-16383
+REDIS_7_NODES = f"""\
+{ID_2} 127.0.0.1:17101@27101,n1.example.net master - 0 1795544015075 2 connected 5461-10922
+{ID_1} 127.0.0.1:17100@27100,n0.example.net myself,master - 0 1795544014000 1 connected 0-5460 [1->-{ID_2}]
+{FAILED_ID} :0@0,n3.example.net slave,fail,noaddr {ID_1} 1795544015880 1795544015377 1 disconnected
+{ID_3} 127.0.0.1:17102@27102,n2.example.net master - 0 1795544015000 3 connected 10923-16383
 
 """
 
@@ -53,7 +53,7 @@ INFO_OK = (
 def test_cluster_node_address_is_parsed(
     where: str, address: tuple[str, int], bus: int, hostname: str
 ) -> None:
-    node = replies.cluster_node(f"{ONE} {where} master - 0 0 1 connected")
+    node = replies.cluster_node(f"{ID_1} {where} master - 0 0 1 connected")
     assert (node.address, node.bus_port, node.hostname) == (Address(*address), bus, hostname)
 
 
@@ -61,25 +61,25 @@ def test_cluster_node_address_is_parsed(
     ("line", "expected"),
     [
         (
-            f"{ONE} h:1@2 handshake - 0 0 0 disconnected",
+            f"{ID_1} h:1@2 handshake - 0 0 0 disconnected",
             {"flags": {"handshake"}, "link_up": False, "primary_id": ""},
         ),
-        (f"{ONE} h:1@2 noflags - 0 0 0 connected", {"flags": {"noflags"}, "is_primary": False}),
+        (f"{ID_1} h:1@2 noflags - 0 0 0 connected", {"flags": {"noflags"}, "is_primary": False}),
         (
-            f"{ONE} h:1@2 slave,fail? {TWO} 0 0 7 connected",
-            {"primary_id": TWO, "config_epoch": 7, "is_primary": False},
+            f"{ID_1} h:1@2 slave,fail? {ID_2} 0 0 7 connected",
+            {"primary_id": ID_2, "config_epoch": 7, "is_primary": False},
         ),
         (
-            f"{ONE} h:1@2 master - 0 0 1 connected 1 3-5",
+            f"{ID_1} h:1@2 master - 0 0 1 connected 1 3-5",
             {"slots": (SlotRange(1, 1), SlotRange(3, 5)), "slot_count": 4},
         ),
         (
-            f"{ONE} h:1@2 myself,master - 0 0 1 connected 0-9 [1->-{TWO}]",
-            {"migrating": {1: TWO}, "importing": {}},
+            f"{ID_1} h:1@2 myself,master - 0 0 1 connected 0-9 [1->-{ID_2}]",
+            {"migrating": {1: ID_2}, "importing": {}},
         ),
         (
-            f"{ONE} h:1@2 myself,master - 0 0 1 connected [1-<-{TWO}] [2-<-{TWO}]",
-            {"importing": {1: TWO, 2: TWO}},
+            f"{ID_1} h:1@2 myself,master - 0 0 1 connected [1-<-{ID_2}] [2-<-{ID_2}]",
+            {"importing": {1: ID_2, 2: ID_2}},
         ),
     ],
 )
@@ -90,19 +90,19 @@ def test_cluster_node_flags_and_slots_are_parsed(line: str, expected: dict[str, 
 
 
 def test_cluster_view_is_parsed() -> None:
-    view = replies.cluster_view(REDIS_7.encode(), INFO_OK.encode())
-    assert (view.my_id, view.state_ok, view.slots_assigned, view.current_epoch) == (ONE, True, 16384, 4)
-    assert [n.id for n in view.nodes if n.slots] == [TWO, ONE, THREE]
-    assert view.me.migrating == {1: TWO}
-    gone = view.by_id(GONE)
-    assert gone is not None
-    assert gone.flags >= {"noaddr", "fail"}
+    view = replies.cluster_view(REDIS_7_NODES.encode(), INFO_OK.encode())
+    assert (view.my_id, view.state_ok, view.slots_assigned, view.current_epoch) == (ID_1, True, 16384, 4)
+    assert [n.id for n in view.nodes if n.slots] == [ID_2, ID_1, ID_3]
+    assert view.me.migrating == {1: ID_2}
+    failed = view.by_id(FAILED_ID)
+    assert failed is not None
+    assert failed.flags >= {"noaddr", "fail"}
     assert view.by_id("nobody") is None
 
 
 def test_cluster_view_without_myself_is_refused() -> None:
     with pytest.raises(ValueError, match="itself"):
-        replies.cluster_view(f"{ONE} h:1@2 master - 0 0 1 connected", INFO_OK)
+        replies.cluster_view(f"{ID_1} h:1@2 master - 0 0 1 connected", INFO_OK)
 
 
 def test_info_is_parsed_and_broken_lines_are_skipped() -> None:
@@ -161,9 +161,9 @@ def test_sentinel_entry_is_parsed() -> None:
             *(b"config-epoch", b"3", b"down-after-milliseconds", b"5000", b"failover-timeout", b"15000"),
         ]
     )
-    other = [b"ip", b"10.0.0.2", b"port", b"6379", b"runid", b"", b"flags", b"slave"]
+    replica = [b"ip", b"10.0.0.2", b"port", b"6379", b"runid", b"", b"flags", b"slave"]
     parsed = replies.sentinel_entry(
-        entry, [other], [[b"ip", b"h", b"port", b"26379"], [b"name", b"no-address"]]
+        entry, [replica], [[b"ip", b"h", b"port", b"26379"], [b"name", b"no-address"]]
     )
     assert (parsed.name, parsed.address, parsed.quorum, parsed.config_epoch) == (
         "shop",
@@ -184,14 +184,14 @@ def test_sentinel_entry_is_parsed() -> None:
 def test_invalid_slot_ranges_are_refused(slots: str) -> None:
     """Iterating over a range of a billion slots would hang."""
     with pytest.raises(ValueError):  # noqa: PT011 - some of the messages come from int()
-        replies.cluster_node(f"{ONE} h:1@2 master - 0 0 1 connected {slots}")
+        replies.cluster_node(f"{ID_1} h:1@2 master - 0 0 1 connected {slots}")
 
 
 # For any hostile reply, a parser returns a value or raises ValueError (KeyError for a missing name).
 
 WORDS = st.sampled_from(
     [
-        ONE,
+        ID_1,
         "h:1@2",
         "::1:1@2,h",
         ":0@0",
@@ -207,7 +207,7 @@ WORDS = st.sampled_from(
     ]
 )
 LINES = st.one_of(st.text(), st.lists(st.one_of(WORDS, st.text(max_size=8)), max_size=12).map(" ".join))
-VALUES = st.recursive(
+REPLIES = st.recursive(
     st.one_of(st.none(), st.integers(), st.binary(), LINES.map(lambda t: t.encode(errors="replace"))),
     lambda inner: st.lists(inner, max_size=6),
     max_leaves=12,
@@ -223,7 +223,7 @@ def test_hostile_cluster_node_line_is_parsed_or_refused(line: str) -> None:
     assert node.slot_count <= 16384 * len(line)
 
 
-@given(VALUES, VALUES)
+@given(REPLIES, REPLIES)
 def test_hostile_cluster_view_is_parsed_or_refused(nodes: Any, info: Any) -> None:
     try:
         view = replies.cluster_view(nodes, info)
@@ -240,7 +240,7 @@ def test_hostile_replica_lines_are_parsed_or_refused(info: dict[str, str]) -> No
         return
 
 
-@given(VALUES, VALUES, VALUES)
+@given(REPLIES, REPLIES, REPLIES)
 def test_hostile_sentinel_entry_is_parsed_or_refused(entry: Any, replicas: Any, sentinels: Any) -> None:
     try:
         replies.sentinel_entry(replies.flat_map(entry), replicas, sentinels)
