@@ -27,17 +27,17 @@ from tests.live.test_switchover import ENGINES, MODES, YES, Deployment
 
 #: Seconds to wait after the kill, before `redkeep apply` runs.
 WAIT_SECONDS = 45.0
-#: Chance that a server or Sentinel is killed as well.
-SECOND_FAULT = 0.5
+#: The second fault kills a server or Sentinel.
+SECOND_FAULT_CHANCE = 0.5
 
 
 @dataclass(frozen=True)
 class Run:
-    what: str
+    what: str  # what was killed, and when
     acknowledged: int
     lost: int
     longest_pause: float  # seconds, the longest time without an acknowledged write
-    primaries: int
+    primaries: int  # in the shard of the switchover
     apply_error: str  # the error of `redkeep apply`, or empty
 
     @property
@@ -50,7 +50,7 @@ def one_run(deployment: Deployment, rng: random.Random) -> Run:
     primary = deployment.primary()
     delay = rng.choice((0.0, rng.uniform(0, 0.05), rng.uniform(0, 0.4), rng.uniform(0, 1)))
     killed_node, kill_delay = "", 0.0
-    if rng.random() < SECOND_FAULT:
+    if rng.random() < SECOND_FAULT_CHANCE:
         killed_node = rng.choice([n["name"] for n in nodes])
         kill_delay = rng.choice((0.0, rng.uniform(0, 0.5), rng.uniform(0, 15)))
     pid = deployment.admin(killed_node).info("server")["process_id"] if killed_node else 0
@@ -59,7 +59,7 @@ def one_run(deployment: Deployment, rng: random.Random) -> Run:
         writer.interval = 0.004
         writer.wait_for_writes()
         changes = RoleChanges([deployment.admin(n["name"]) for n in nodes if n["role"] != "sentinel"])
-        tool = subprocess.Popen(
+        process = subprocess.Popen(
             deployment.run.argv("switchover", primary, *YES),
             cwd=deployment.run.folder,
             env=deployment.run.variables(),
@@ -67,39 +67,38 @@ def one_run(deployment: Deployment, rng: random.Random) -> Run:
             stderr=subprocess.DEVNULL,
             start_new_session=True,
         )
-        changes.wait(tool)
+        changes.wait(process)
         time.sleep(delay)
-        what += " (over)" if tool.poll() is not None else ""
-        if tool.poll() is None:
-            os.killpg(tool.pid, signal.SIGKILL)
-        tool.wait()
-        begun = time.monotonic()
+        what += " (over)" if process.poll() is not None else ""
+        if process.poll() is None:
+            os.killpg(process.pid, signal.SIGKILL)
+        process.wait()
+        killed_at = time.monotonic()
         if killed_node:
             time.sleep(kill_delay)
             os.kill(pid, signal.SIGKILL)
             what += f", {killed_node} +{kill_delay:.1f} s"
-        while (
-            time.monotonic() < begun + WAIT_SECONDS
-        ):  # long enough to detect a late demotion of the old primary
+        # long enough to detect a late demotion of the old primary
+        while time.monotonic() < killed_at + WAIT_SECONDS:
             time.sleep(0.5)
         applied = deployment.run("apply", "--yes")
-        failed = "" if applied.status == 0 else applied.stderr.strip()[-300:]
+        apply_error = "" if applied.status == 0 else applied.stderr.strip()[-300:]
         try:
             writer.wait_for_writes()
         except AssertionError:
-            failed += " no server takes writes"
+            apply_error += " no server takes writes"
     primaries = len(deployment.nodes("primary")) - (2 if deployment.mode == "cluster" else 0)
     lost = len(writer.lost()) if primaries else -1
     deployment.run("switchover", "--restore", *YES)
-    return Run(what, writer.count(), lost, writer.longest_gap(), primaries, failed)
+    return Run(what, writer.count(), lost, writer.longest_gap(), primaries, apply_error)
 
 
 def measure(mode: str, engine: str, options: argparse.Namespace) -> bool:
     rng, results = random.Random(f"{options.seed}{mode}{engine}"), []
     with tempfile.TemporaryDirectory(prefix="redkeep-bench-") as folder:
         # without an append-only file, a standalone primary that dies stays down until the operator promotes a replica
-        more = "persistence: aof\n" if mode == "standalone" else ""
-        deployment: Any = Deployment(Path(folder), mode, engine, more)
+        persistence = "persistence: aof\n" if mode == "standalone" else ""
+        deployment: Any = Deployment(Path(folder), mode, engine, persistence)
         try:
             for number in range(options.runs):
                 run = one_run(deployment, rng)

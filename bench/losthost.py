@@ -3,7 +3,7 @@
     python -m bench.losthost                                      every mode, 4 runs each
     python -m bench.losthost --mode sentinel --runs 20 --seed 7
 
-Clients write from the lab's internet. One host fails up to a second after the switchover first changes a server.
+Clients write from the lab's simulated internet. One host fails up to a second after the switchover first changes a server.
 After 45 s the host returns, `redkeep apply` runs, and a reader checks every acknowledged write. Every third run has
 the same fault without a switchover, because asynchronous replication alone can lose writes too.
 """
@@ -45,7 +45,7 @@ HOSTS = {
 
 @dataclass(frozen=True)
 class Run:
-    what: str
+    what: str  # the primary, the failed host, and the delay of the fault
     switchover: bool
     acknowledged: int
     lost: int
@@ -53,7 +53,7 @@ class Run:
     apply_error: str  # the error of `redkeep apply`, or empty
 
 
-class Clients(Writer):
+class LabWriter(Writer):
     """A writer whose threads run on the lab's internet."""
 
     def __init__(self, site: Site) -> None:
@@ -84,48 +84,48 @@ def one_run(site: Site, rng: random.Random, *, switchover: bool) -> Run:
     lab = site.lab
     primary = str(rng.choice(site.primaries())["name"])
     host = primary.partition(":")[0] if rng.random() < 0.5 else rng.choice(list(lab.hosts))
-    cut = rng.random() < 0.5
+    cut_network = rng.random() < 0.5
     delay = rng.choice((0.0, rng.uniform(0, 0.1), rng.uniform(0, 1)))
-    what = f"{primary}, {host} {'cut off' if cut else 'switched off'} +{delay * 1000:.0f} ms"
+    what = f"{primary}, {host} {'cut off' if cut_network else 'switched off'} +{delay * 1000:.0f} ms"
     servers = [n["name"] for n in site.status()["nodes"] if n["role"] != "sentinel"]
-    with Clients(site) as writer:
+    with LabWriter(site) as writer:
         writer.wait_for_writes()
-        tool = None
+        process = None
         if switchover:
             with lab.inside("cli"):
                 changes = RoleChanges([site.admin(name) for name in servers])
-                tool = lab.popen(
+                process = lab.popen(
                     list(site.run.argv("switchover", primary, "--yes")),
                     cwd=site.run.folder,
                     env=site.run.variables(),
                     stdout=subprocess.DEVNULL,
                     stderr=subprocess.DEVNULL,
                 )
-                changes.wait(tool)
+                changes.wait(process)
         time.sleep(delay)
-        what += " (over)" if tool and tool.poll() is not None else ""
-        if cut:
+        what += " (over)" if process and process.poll() is not None else ""
+        if cut_network:
             lab.network.cut(host)
         else:
             lab.power_cut(host)
         time.sleep(WAIT_SECONDS)
-        if cut:
+        if cut_network:
             lab.network.heal(host)
         else:
             lab.power_on(host)
             lab.wait_ready(host)
-        if tool:
-            tool.wait(300)
+        if process:
+            process.wait(300)
         applied = site.run("apply", "--yes")
-        failed = "" if applied.status == 0 else applied.stderr.strip()[-300:]
+        apply_error = "" if applied.status == 0 else applied.stderr.strip()[-300:]
         try:
             writer.wait_for_writes()
         except AssertionError:
-            failed += " no server takes writes"
+            apply_error += " no server takes writes"
     with lab.inside("cli"):
         lost = len(writer.lost())
     site.run("switchover", "--restore", "--yes")
-    return Run(what, switchover, writer.count(), lost, writer.longest_gap(), failed)
+    return Run(what, switchover, writer.count(), lost, writer.longest_gap(), apply_error)
 
 
 def measure(mode: str, options: argparse.Namespace) -> None:

@@ -24,8 +24,6 @@ COMMAND = (sys.executable, "-m", "redkeep")
 
 @dataclass(frozen=True)
 class CliResult:
-    """The exit status and output of a command."""
-
     arguments: tuple[str, ...]
     status: int
     stdout: str
@@ -42,7 +40,7 @@ class CliResult:
 
     def error(self, status: int, *words: str) -> tuple[str, str, str]:
         """Asserts the exit status, and that the error lines (what, where, next) contain ``words``. Returns the lines."""
-        lines = self.last_lines()
+        lines = self.error_lines()
         text = "\n".join(lines)
         assert self.status == status, self.transcript
         assert len(lines) == 3, self.transcript
@@ -51,8 +49,8 @@ class CliResult:
         assert "Traceback" not in self.stderr, self.transcript
         return lines
 
-    def last_lines(self) -> tuple[str, str, str]:
-        """The error: with ``--json`` the document on standard output, else the last three lines of standard error."""
+    def error_lines(self) -> tuple[str, str, str]:
+        """Returns (what, where, next) from the ``--json`` document, or else from the end of standard error."""
         if "--json" in self.arguments:
             error = self.json["error"]
             assert set(error) >= {"what", "where", "next"}, self.transcript

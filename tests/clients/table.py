@@ -27,12 +27,12 @@ from redkeep.drill.clientprograms import PROGRAMS, BuiltProgram, ClientProgram
 from redkeep.drill.clientwatch import ClientOutage, RunningClient, now, run_client
 from tests.clients.stage import Fault, Mode, Stage, staged, until
 
-Kind = Literal["settings", "naive"]
+Kind = Literal["settings", "naive"]  # Redkeep's settings, or the library's defaults
 
 #: Seconds that programs are watched after a fault.
-WATCH = 30.0
+WATCH_SECONDS = 30.0
 #: Seconds to wait for the programs to start on a busy machine, and extra seconds for those with default settings.
-START, EXTRA_WAIT = 300.0, 20.0
+START_SECONDS, EXTRA_WAIT_SECONDS = 300.0, 20.0
 #: Shown for a library that cannot start with its default settings.
 _NO_START = "cannot log in"
 
@@ -44,7 +44,7 @@ _TITLES: dict[Fault, str] = {
 
 
 def _outage_ms(run: ClientOutage | None, fault: Fault) -> float:
-    """Returns the outage in milliseconds. A switchover starts some time after the request, so only its pause counts."""
+    """A switchover starts some time after the request, so only the gap in writes counts."""
     if run is None or run.resumed_ms is None:
         return float("inf")
     return run.longest_gap_ms if fault == "switchover" else run.resumed_ms
@@ -62,8 +62,8 @@ class Row:
     def outage_ms(self) -> float | None:
         """The median outage in milliseconds, or ``None`` if writes never resumed in most runs."""
         outages = [_outage_ms(r, self.fault) for r in self.runs]
-        middle = statistics.median(outages)
-        return None if middle == float("inf") else middle
+        median = statistics.median(outages)
+        return None if median == float("inf") else median
 
     @property
     def cell(self) -> str:
@@ -114,7 +114,7 @@ def measure(
                 for run in range(runs):
                     print(f"{mode}, {fault}, run {run + 1} of {runs}", file=sys.stderr)
                     try:
-                        outages = one_fault(stage, fault, commands, watch)
+                        outages = measure_fault(stage, fault, commands, watch)
                     except AssertionError as error:  # keep earlier results if a program does not start
                         print(f"left out: {error}", file=sys.stderr)
                         continue
@@ -130,7 +130,7 @@ def measure(
     return rows
 
 
-def one_fault(
+def measure_fault(
     stage: Stage, fault: Fault, commands: dict[str, BuiltProgram], watch: float
 ) -> dict[tuple[str, Kind], ClientOutage | None]:
     """Returns the outage of each program, or ``None`` for a program that never wrote."""
@@ -144,7 +144,7 @@ def one_fault(
         }
         begun = now()
 
-        def ready(program: RunningClient) -> bool:
+        def wrote(program: RunningClient) -> bool:
             return all(program.writes_since(tag, begun) for tag in stage.tags)
 
         with_settings = [p for (_, kind), p in programs.items() if kind == "settings"]
@@ -152,23 +152,25 @@ def one_fault(
         def started() -> bool:
             ended = [p.name for p in with_settings if p.process.poll() is not None]
             assert not ended, f"{', '.join(ended)} ended before writing"
-            return all(map(ready, with_settings))
+            return all(map(wrote, with_settings))
 
         until(
             started,
-            lambda: f"writes by {', '.join(p.name for p in with_settings if not ready(p))}",
-            START,
+            lambda: f"writes by {', '.join(p.name for p in with_settings if not wrote(p))}",
+            START_SECONDS,
         )
         # With default settings, a library may fail to authenticate and retry forever.
-        deadline = time.monotonic() + EXTRA_WAIT
-        while time.monotonic() < deadline and not all(map(ready, programs.values())):
+        deadline = time.monotonic() + EXTRA_WAIT_SECONDS
+        while time.monotonic() < deadline and not all(map(wrote, programs.values())):
             time.sleep(0.1)
         time.sleep(3)
         faulted_tag = stage.tags[0]
-        at = now()
+        fault_at = now()
         with stage.fault(fault, faulted_tag):
             time.sleep(watch)
-            return {key: p.outage((faulted_tag,), at) if ready(p) else None for key, p in programs.items()}
+            return {
+                key: p.outage((faulted_tag,), fault_at) if wrote(p) else None for key, p in programs.items()
+            }
 
 
 def table(rows: Sequence[Row]) -> str:
@@ -190,19 +192,19 @@ def main() -> None:
         description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
     )
     parser.add_argument("--runs", type=int, default=3)
-    parser.add_argument("--watch", type=float, default=WATCH, help="seconds after each fault")
+    parser.add_argument("--watch", type=float, default=WATCH_SECONDS, help="seconds after each fault")
     parser.add_argument("--only", default="", help="comma-separated libraries")
     parser.add_argument("--mode", choices=get_args(Mode), action="append")
     parser.add_argument("--fault", choices=get_args(Fault), action="append")
     parser.add_argument("--json", type=Path, help="also write every run to this file")
     options = parser.parse_args()
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(1))  # clean up child processes
-    wanted = [p for p in PROGRAMS if not options.only or p.name in options.only.split(",")]
-    for program in wanted:
+    selected = [p for p in PROGRAMS if not options.only or p.name in options.only.split(",")]
+    for program in selected:
         if reason := program.missing():
             print(f"{program.name} is left out: {reason}", file=sys.stderr)
     with tempfile.TemporaryDirectory(prefix="redkeep-clients-") as folder:
-        installed = [p for p in wanted if not p.missing()]
+        installed = [p for p in selected if not p.missing()]
         modes, faults = options.mode or get_args(Mode), options.fault or get_args(Fault)
         rows = measure(installed, modes, faults, options.runs, options.watch, Path(folder))
     if options.json:

@@ -65,7 +65,7 @@ def is_prepared(distributions: Iterable[str] = DISTRIBUTIONS) -> bool:
 def _bootstrap(distribution: Distribution, into: Path) -> None:
     """Runs debootstrap in new namespaces, so that it leaves no mounts or processes if it is killed.
 
-    The local debootstrap has no script for newer releases, but all releases use the script of unstable.
+    The local debootstrap has no script for newer releases, but all releases use the script of Debian unstable (sid).
     """
     script = _SCRIPTS / distribution.suite
     argv = ["debootstrap", "--variant=minbase", f"--include={','.join(BASE_PACKAGES)}"]
@@ -78,7 +78,7 @@ def _bootstrap(distribution: Distribution, into: Path) -> None:
 def _install(base: Path, packages: Path, names: Iterable[str], into: Path) -> None:
     """Installs packages in a temporary overlay over the base, and keeps the changed files.
 
-    The changes are copied from memory, because the cache may be on an overlay, which cannot be an upper directory.
+    The changes are copied from memory, because the cache might be on an overlay, which cannot be an upper directory.
     """
     script = f"""
 mkdir /mnt/root/packages
@@ -102,15 +102,15 @@ cp -a /mnt/up/. {shlex.quote(str(into))}
 
 
 def run_over(lower: Iterable[Path], script: str, timeout: float = 300) -> None:
-    """Run a shell script with /mnt/root as a copy-on-write view of directories, and its changes in /mnt/up."""
+    """Runs a shell script with an overlay of ``lower`` at /mnt/root. Changes to the overlay go to /mnt/up."""
     options = f"lowerdir={':'.join(map(str, lower))},upperdir=/mnt/up,workdir=/mnt/work"
-    prepared = f"""
+    full_script = f"""
 set -e
 mount -t tmpfs tmpfs /mnt
 mkdir /mnt/up /mnt/work /mnt/root
 mount -t overlay overlay -o {shlex.quote(options)} /mnt/root
 {script}"""
-    _run_isolated(["sh", "-c", prepared], timeout)
+    _run_isolated(["sh", "-c", full_script], timeout)
 
 
 def _run_isolated(argv: list[str], timeout: float = 300) -> None:

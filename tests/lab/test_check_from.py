@@ -17,7 +17,7 @@ CONFIG = "/etc/redis/redis.conf"
 
 @pytest.fixture(scope="module")
 def site(lab_factory: LabFactory, tmp_path_factory: pytest.TempPathFactory) -> Site:
-    """A Cluster of one node on a11 that was created by its private address, while clients are on the internet."""
+    """A Cluster of one node on a11. The node announces its private address, but clients are on the internet."""
     lab = lab_factory(dict.fromkeys(("a11", "a12", "b13"), "bookworm"), layers=["redis"])
     private = lab["a11"].private
     text = f"bind 0.0.0.0\\nrequirepass {PASSWORD}\\ncluster-enabled yes\\ncluster-announce-ip {private}\\n"

@@ -18,11 +18,11 @@ def test_a_cluster_of_six_comes_up_although_every_apply_is_killed_after_one_step
 ) -> None:
     site = Site.at(fresh_lab(["a11", "a12", "a13", "a14", "a15", "a16"]), tmp_path)
     site.write("mode: cluster\nclients: public\nfailover: fast\n")
-    killed = 0
+    kills = 0
     while apply_killed_after(site.run, 1, site.lab.popen) is not None:
-        killed += 1
-        assert killed < 80, site.run("log").stdout
-    assert killed >= 6
+        kills += 1
+        assert kills < 80, site.run("log").stdout
+    assert kills >= 6
     assert site.apply()["steps"] == []
     with site.lab.inside("cli"):
         client = site.client()

@@ -21,7 +21,7 @@ from .lab import Lab
 from .site import Site
 
 PICTURE = b"\xff\xd8\xff the picture of a customer"
-WEB = ("a11", "a12")
+HOSTS = ("a11", "a12")
 
 
 def ext4(root: Path, folder: Path) -> Path:
@@ -30,7 +30,7 @@ def ext4(root: Path, folder: Path) -> Path:
 
 
 def xfs(root: Path, folder: Path) -> Path:
-    """A boot partition, and XFS in a logical volume, as a cloud's image file."""
+    """A boot partition, and XFS in a logical volume, as a qcow2 image."""
     system = disks.xfs(root, folder / "xfs")
     group = disks.lvm(folder / "lvm", "centos", ("root", system))
     (folder / "boot-files").mkdir()
@@ -87,15 +87,15 @@ def test_services_are_rebuilt_from_a_disk_image(
     disks.need("redis-server", "mariadbd", "mariadb")
     make_compromised(tmp_path / "root", state)
     image = make(tmp_path / "root", tmp_path)
-    before = disks.sha256_of(image)
-    lab = fresh_lab(WEB)
+    image_digest = disks.sha256_of(image)
+    lab = fresh_lab(HOSTS)
     site = Site.at(lab, tmp_path / "desk")
     run = site.run
 
     inspection = run("rescue", "inspect", image, "--mount", "--json").json
     assert inspection["intrusion"], "the disk has many signs of intrusion"
     run("rescue", "extract", image, "bundle", "--mount").ok()
-    run("rescue", "plan", "bundle", "--ssh-from", "198.51.100.7", *hosts(lab)).ok()
+    run("rescue", "plan", "bundle", "--ssh-from", "198.51.100.7", *host_options(lab)).ok()
     assert "every connection now needs a password" in (run.folder / "rebuild/REBUILD.md").read_text()
 
     # Redis: plan, deploy, import
@@ -108,13 +108,13 @@ def test_services_are_rebuilt_from_a_disk_image(
     lab.call(lambda: assert_data_restored(site), "a12")
     assert_healthy(site)
 
-    # MySQL: dumped, and loaded into a server of Debian's on the new host
+    # MySQL: dump, then load into Debian's MariaDB on the new host
     dumped = run("rescue", "mysql", "bundle", "--out", "dump")
     assert dumped.status == (0 if state == "clean" else 1), dumped.transcript
     load_dump(lab, run.folder / "dump", "data" if state == "clean" else "uncertain")
 
     # nginx: with the planned configuration, and the rescued picture
-    serve(lab, run.folder)
+    set_up_nginx(lab, run.folder)
     for port in (80, 443):  # as in the planned security group
         lab.network.open_port(port)
     url, resolve = "https://shop.example/upload/2024/photo.jpg", f"shop.example:443:{lab['a12'].public}"
@@ -124,10 +124,10 @@ def test_services_are_rebuilt_from_a_disk_image(
         assert time.monotonic() < deadline, status
         time.sleep(0.2)
     assert (tmp_path / "got").read_bytes() == PICTURE
-    assert disks.sha256_of(image) == before
+    assert disks.sha256_of(image) == image_digest
 
 
-def hosts(lab: Lab) -> list[str]:
+def host_options(lab: Lab) -> list[str]:
     host = lab["a11"]
     return [
         "--host", f"a11=root@{host.public},private={host.private},public={host.public},zone=aliyun/z1",
@@ -149,20 +149,20 @@ def assert_healthy(site: Site) -> None:
     assert not [f for f in findings if f["severity"] == "error"], findings
 
 
-def load_dump(lab: Lab, dump: Path, tables: str) -> None:
+def load_dump(lab: Lab, dump: Path, subfolder: str) -> None:
     """Loads the dump into an independently installed server, and runs its verification queries. Tables read without
     their redo log are ``uncertain`` and cannot be verified.
     """
     install(lab, "a12", "mariadb-server")
     copy = lab.root_of("a12") / "root/dump"
     shutil.copytree(dump, copy)
-    lab.exec("a12", f"cd /root/dump && for f in {tables}/*.sql; do mariadb <$f || exit; done", timeout=240)
+    lab.exec("a12", f"cd /root/dump && for f in {subfolder}/*.sql; do mariadb <$f || exit; done", timeout=240)
     lab.exec(
         "a12", "cd /root/dump && mariadb --batch --skip-column-names <verify.sql | diff verify.expected -"
     )
 
 
-def serve(lab: Lab, folder: Path) -> None:
+def set_up_nginx(lab: Lab, folder: Path) -> None:
     """Runs the commands of REBUILD.md for site files and nginx unchanged, except certbot."""
     install(lab, "a12", "nginx")
     text = (folder / "rebuild/REBUILD.md").read_text()

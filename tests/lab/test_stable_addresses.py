@@ -15,7 +15,7 @@ from .site import NAME, Site, eventually
 pytestmark = [pytest.mark.lab, pytest.mark.live]
 
 
-def write(site: Site, text: str, *names: str, public: bool = True) -> None:
+def write_file(site: Site, text: str, *names: str, public: bool = True) -> None:
     hosts = [site.lab[name] for name in names]
     public_fields = [f", public: {h.public}" if public else "" for h in hosts]
     lines = [f"  - {{name: {h.name}, ssh: {h.ssh}{p}}}\n" for h, p in zip(hosts, public_fields, strict=True)]
@@ -31,7 +31,7 @@ def test_addresses_and_tls_stay_when_the_other_cloud_is_removed(
     fresh_lab: LabFactory, tmp_path: Path
 ) -> None:
     site = Site.at(fresh_lab(["a11", "a12", "b13"]), tmp_path)
-    write(site, "", "a11", "a12", "b13")
+    write_file(site, "", "a11", "a12", "b13")
     assert site.apply()["verified"]["ok"]
     site.run("switchover", "--to", "b13:6379", "--yes").ok()
     with site.lab.inside("cli"):
@@ -41,7 +41,7 @@ def test_addresses_and_tls_stay_when_the_other_cloud_is_removed(
     site.lab.power_cut("b13")
     with site.lab.inside("cli"):
         eventually(lambda: application.set("k", "after"))
-    write(site, "tls: true\n", "a11", "a12", "b13")  # TLS is already on
+    write_file(site, "tls: true\n", "a11", "a12", "b13")  # TLS is already on
     status = site.status()
     assert status["state"] == "degraded", status
     assert "unknown Sentinel" not in str(status["problems"])
@@ -52,16 +52,16 @@ def test_addresses_and_tls_stay_when_the_other_cloud_is_removed(
     }
     assert site.run("cli", "a11", "PING").ok().stdout.strip() == "PONG"
 
-    smaller = "replicas: 1\nsentinels: 2\naccept_risk: true\n"
-    write(site, smaller, "a11", "a12")
+    two_host_settings = "replicas: 1\nsentinels: 2\naccept_risk: true\n"
+    write_file(site, two_host_settings, "a11", "a12")
     assert "remove the key `public`" in site.run("plan").ok().text
-    applied = site.apply()  # without a question about applications
+    applied = site.apply()  # needs no --applications-ready
     assert applied["verified"]["ok"], applied["verified"]
     with site.lab.inside("cli"):
         assert application.get("k") == "after"
     assert site.apply()["steps"] == []
 
-    write(site, smaller, "a11", "a12", public=False)
+    write_file(site, two_host_settings, "a11", "a12", public=False)
     site.run("apply", "--yes").error(4, site.lab["a11"].private)
     applied = site.apply("--applications-ready")
     assert applied["verified"]["ok"], applied["verified"]

@@ -36,7 +36,7 @@ ENGINES = [
 
 @dataclass
 class OldServers:
-    """The blog post's three servers with Sentinels. An application has the address of the primary, on a11."""
+    """Servers that were set up by hand, as in a blog post. The application connects directly to the primary on a11."""
 
     post: BlogPost
     site: Site
@@ -51,7 +51,7 @@ class OldServers:
         return cls(post, Site.at(lab, folder)).write_file(*post.servers())
 
     def write_file(self, *addresses: str) -> OldServers:
-        """Creates the deployment file for the servers."""
+        """Creates the deployment file with ``init --from``."""
         run = self.site.run
         run("init", *(f"--from={address}" for address in addresses), "--allow-clear-text").ok()
         run.write(run.file.read_text() + "accept_risk: true\n")
@@ -62,7 +62,6 @@ class OldServers:
         return Redis(host=lab["a11"].public, password=WEAK_PASSWORD, socket_timeout=2, decode_responses=True)
 
     def write_keys(self, count: int) -> None:
-        """Writes keys before the takeover."""
         with self.post.lab.inside("cli"), self.client() as client:
             client.mset({f"old:{i}": str(i) for i in range(count)})
 
@@ -85,7 +84,7 @@ def lettuce(post: BlogPost, folder: Path) -> Iterator[Path]:
     source = Path(__file__).with_name("LettuceWriter.java")
     subprocess.run(["javac", "-d", str(folder), "-cp", classes, str(source)], check=True)
     addresses = [post.lab[name].public for name in SENTINEL_HOSTS]
-    with (folder / "acknowledged").open("w") as written, (folder / "errors").open("w") as errors:
+    with (folder / "acknowledged").open("w") as acknowledged, (folder / "errors").open("w") as errors:
         argv = [
             "java",
             "-Xmx128m",
@@ -97,7 +96,7 @@ def lettuce(post: BlogPost, folder: Path) -> Iterator[Path]:
             WEAK_PASSWORD,
             *addresses,
         ]
-        process = post.lab.popen(argv, "a11", stdout=written, stderr=errors)
+        process = post.lab.popen(argv, "a11", stdout=acknowledged, stderr=errors)
         try:
             eventually(lambda: (folder / "acknowledged").read_text().splitlines()[100], 60)
             yield folder / "acknowledged"
@@ -108,7 +107,7 @@ def lettuce(post: BlogPost, folder: Path) -> Iterator[Path]:
 
 @pytest.mark.long
 @pytest.mark.parametrize(("distribution", "flavor"), ENGINES)
-def test_the_blog_post_is_taken_over_while_applications_write(
+def test_servers_set_up_by_hand_are_taken_over_while_applications_write(
     distribution: str, flavor: str, fresh_lab: LabFactory, tmp_path: Path
 ) -> None:
     old = OldServers.start(fresh_lab, tmp_path, distribution, flavor)
@@ -139,7 +138,7 @@ def test_the_blog_post_is_taken_over_while_applications_write(
 def interrupt_apply(
     old: OldServers, interrupt: Callable[[subprocess.Popen[str]], None], *, step: int, after: float = 0.0
 ) -> bool:
-    """Interrupts ``apply`` some seconds after a step begins. Returns False if it had already finished."""
+    """Interrupts ``apply`` ``after`` seconds into step number ``step``. Returns False if it has fewer steps."""
     run, steps_left = old.site.run, step
     process = old.post.lab.popen(
         run.argv("apply", "--yes", "--applications-ready", "--verbose"),
@@ -171,11 +170,11 @@ def test_takeover_resumes_after_random_kills_without_losing_writes(
     old = OldServers.start(fresh_lab, tmp_path)
     old.write_keys(1000)
     seed = random.randrange(10**6)
-    moments, kills = random.Random(seed), 0
+    rng, kills = random.Random(seed), 0
     with old.post.lab.inside("cli"):
         with Writer(old.client) as writer:
             while interrupt_apply(
-                old, subprocess.Popen.kill, step=moments.randint(1, 3), after=moments.uniform(0, 6)
+                old, subprocess.Popen.kill, step=rng.randint(1, 3), after=rng.uniform(0, 6)
             ):
                 kills += 1
                 assert kills < 40, f"seed {seed}"
@@ -195,7 +194,7 @@ def test_failover_from_an_old_to_a_new_server_during_a_takeover(
     old.write_keys(1000)
     # The Sentinel of a11 monitors 127.0.0.1, and would send this command to all replicas after three minutes.
     lab.exec("a12", f"{old.post.cli} REPLICAOF 127.0.0.1 6379")
-    assert interrupt_apply(old, subprocess.Popen.kill, step=6)  # users, three Sentinels, one replica
+    assert interrupt_apply(old, subprocess.Popen.kill, step=6)  # done: users, 3 Sentinels, 1 replica
     status = old.site.run("status", "--allow-clear-text", "--json").json
     assert "redkeep apply was interrupted" in status["suggestions"][0]
     old.site.run("release", "--yes").error(4, "continues the takeover")
@@ -211,12 +210,10 @@ def test_failover_from_an_old_to_a_new_server_during_a_takeover(
 
 
 @pytest.mark.long
-def test_an_old_server_whose_host_was_given_up_is_stopped_when_it_comes_back(
-    fresh_lab: LabFactory, tmp_path: Path
-) -> None:
+def test_old_server_is_stopped_when_its_lost_host_comes_back(fresh_lab: LabFactory, tmp_path: Path) -> None:
     old = OldServers.start(fresh_lab, tmp_path)
     lab, run = old.post.lab, old.site.run
-    assert interrupt_apply(old, subprocess.Popen.kill, step=6)  # the primary and a replica are left
+    assert interrupt_apply(old, subprocess.Popen.kill, step=6)  # the primary and a replica are still old
     lab.power_cut("a11")
     with lab.inside("cli"):
         eventually(lambda: old.post.client().set("during", "1"), 90)
@@ -250,16 +247,16 @@ def test_power_cuts_while_a_single_server_is_replaced_lose_no_write(
     eventually(lambda: old.write_keys(1000))
     old.write_file(f"redis://:{WEAK_PASSWORD}@{lab['a11'].public}:6379")
     seed = random.randrange(10**6)
-    moments, cuts = random.Random(seed), 0
+    rng, cuts = random.Random(seed), 0
 
-    def cut(process: subprocess.Popen[str]) -> None:
+    def cut_power(process: subprocess.Popen[str]) -> None:
         lab.power_cut("a11")
         process.kill()
         lab.power_on("a11")
 
     with lab.inside("cli"):
         with Writer(old.client) as writer:
-            while interrupt_apply(old, cut, step=1, after=moments.uniform(0, 6)):
+            while interrupt_apply(old, cut_power, step=1, after=rng.uniform(0, 6)):
                 cuts += 1
                 writer.wait_for_writes()
                 assert cuts < 20, f"seed {seed}"
@@ -269,7 +266,7 @@ def test_power_cuts_while_a_single_server_is_replaced_lose_no_write(
 
 
 @pytest.mark.long
-def test_hidden_commands_stay_hidden_and_backup_jobs_are_warned(
+def test_renamed_commands_stay_denied_and_plan_warns_about_backup_jobs(
     fresh_lab: LabFactory, tmp_path: Path
 ) -> None:
     lab = fresh_lab({"a11": "bookworm"}, layers=["redis"])
@@ -325,7 +322,7 @@ def test_release_leaves_ordinary_services(fresh_lab: LabFactory, tmp_path: Path)
     run("apply", "--yes", "--applications-ready", env=PASSWORD).ok()
     with lab.inside("cli"), Writer(old.client) as writer:
         run("release", "--yes").ok()
-        assert run("apply", "--yes", "--json", env=PASSWORD).ok().json["changed"]  # and back again
+        assert run("apply", "--yes", "--json", env=PASSWORD).ok().json["changed"]  # a second takeover
         assert old.site.apply()["changed"] is False
         assert unit + ".service" in run("release", "--yes", "--json").ok().json["services"]
         writer.wait_for_writes()
@@ -355,17 +352,17 @@ def test_servers_that_redkeep_made_are_recognised(fresh_lab: LabFactory, tmp_pat
     run = old.write_file(target).site.run
     text = re.sub(r"public: [0-9.]+", f"private: {host.private}", run.file.read_text())
     run.write(text.replace("clients: public", "clients: private"))
-    first = run.file.read_text()
+    before_takeover = run.file.read_text()
     assert run("status", "--json", env=PASSWORD).ok().json["state"] == "ok"
     run("apply", "--yes", "--applications-ready", env=PASSWORD).ok()
 
-    again = ("init", "--from", target, "--allow-clear-text", "-f", "again.yaml")
-    run(*again).error(4, "Redkeep created these servers", "second-computer")
-    operated_text = run.file.read_text()
-    run.write(first.replace("maxmemory: 67108864", "# maxmemory: no limit is set"))
+    init_again = ("init", "--from", target, "--allow-clear-text", "-f", "again.yaml")
+    run(*init_again).error(4, "Redkeep created these servers", "second-computer")
+    after_takeover = run.file.read_text()
+    run.write(before_takeover.replace("maxmemory: 67108864", "# maxmemory: no limit is set"))
     for command in (("plan",), ("apply", "--yes", "--applications-ready")):
         run(*command, env=PASSWORD).error(4, "Redkeep already operates these servers")
-    run.write(operated_text)
+    run.write(after_takeover)
 
     run("release", "--yes").ok()
     assert run("status", "--json").ok().json["state"] == "ok"
@@ -373,8 +370,8 @@ def test_servers_that_redkeep_made_are_recognised(fresh_lab: LabFactory, tmp_pat
     planned = run("plan").ok().stdout
     assert "a new deployment" not in planned
     assert "run without Redkeep" in planned
-    run(*again).error(4, "Redkeep created these servers")
-    (tmp_path / ".redkeep").rename(tmp_path / "elsewhere")  # another computer
+    run(*init_again).error(4, "Redkeep created these servers")
+    (tmp_path / ".redkeep").rename(tmp_path / "elsewhere")  # as on a computer without local state
     run("plan", env=PASSWORD).error(4, "copy the deployment file and the folder .redkeep")
     (tmp_path / "elsewhere").rename(tmp_path / ".redkeep")
     run("apply", "--yes", "--applications-ready").ok()

@@ -15,12 +15,12 @@ from .site import Site, eventually
 pytestmark = [pytest.mark.lab, pytest.mark.live]
 
 
-def write(site: Site, *hosts: str, more: str = "") -> None:
+def write_file(site: Site, *hosts: str, more: str = "") -> None:
     lines = "".join(f"  - {{name: {name}, ssh: {site.lab[name].ssh}}}\n" for name in hosts)
     site.run.write(f"name: shop\nmode: sentinel\naccept_risk: true\n{more}hosts:\n{lines}")
 
 
-def findings(site: Site) -> list[dict[str, Any]]:
+def root_causes(site: Site) -> list[dict[str, Any]]:
     """Returns the findings that are root causes, most severe first."""
     return [f for f in site.run("check", "--json").json["findings"] if not f.get("cause")]
 
@@ -30,7 +30,7 @@ def test_replaced_host_that_comes_back_is_recognised(fresh_lab: LabFactory, tmp_
     intrusion. The address may now belong to another team's deployment with the same name.
     """
     site = Site.at(fresh_lab(["a11", "a12", "a13", "a14"]), tmp_path)
-    write(site, "a11", "a12", "a13")
+    write_file(site, "a11", "a12", "a13")
     site.apply()
     site.run("switchover", "--to", "a13", "--yes").ok()  # the only server of this host
     addresses = {n["name"]: n["announced"] for n in site.status()["nodes"]}
@@ -39,13 +39,13 @@ def test_replaced_host_that_comes_back_is_recognised(fresh_lab: LabFactory, tmp_
     status = site.status()
     assert (status["state"], status["problems"]) == ("degraded", [])
     assert {n["name"]: n["announced"] for n in status["nodes"]} == addresses
-    rules = {f["rule"]: f for f in findings(site)}
+    rules = {f["rule"]: f for f in root_causes(site)}
     assert "10.77.0.12" in rules["host-down"]["fix"]
     assert "signs-of-intrusion" not in rules
     advice = ("applications can write", "run the command again", "redkeep apply --lost a12")
     site.run("apply", "--yes").error(1, "a12 did not answer in time", *advice)
 
-    write(site, "a11", "a13", "a14")
+    write_file(site, "a11", "a13", "a14")
     planned = site.run("plan").ok()
     assert "a12 cannot be reached" in planned.text
     assert "systemctl" not in planned.transcript
@@ -54,18 +54,18 @@ def test_replaced_host_that_comes_back_is_recognised(fresh_lab: LabFactory, tmp_
     site.lab.power_on("a12")
     site.lab.wait_ready("a12")
     assert "a12 is no longer in the deployment file" in str(site.status()["problems"])
-    first = findings(site)[0]
+    first = root_causes(site)[0]
     assert (first["rule"], first["subject"]) == ("deployment-degraded", "a12")
     assert "redkeep apply" in first["fix"]
-    eventually(site.apply)  # again, until the other Sentinels notice that the old one is gone
+    eventually(site.apply)  # retry until the other Sentinels notice that the old one is gone
 
     site.lab.change_host_key("a13")
-    first = findings(site)[0]
+    first = root_causes(site)[0]
     assert (first["rule"], first["subject"]) == ("deployment-degraded", "a13")
     assert "SSH host key of a13 has changed" in first["evidence"]
     site.lab.ssh.write_client_files(site.lab.hosts.values())
     site.trust_keys()
-    assert [f["evidence"] for f in findings(site) if f["rule"] == "deployment-degraded"] == []
+    assert [f["evidence"] for f in root_causes(site) if f["rule"] == "deployment-degraded"] == []
 
 
 #: Opens connections until the server refuses one, and keeps them.
@@ -90,7 +90,7 @@ def test_apply_closes_connections_leaked_from_a_host_of_the_deployment(
 ) -> None:
     """Regression: connections of that host's Sentinel were mistaken for connections through NAT, and apply refused."""
     site = Site.at(fresh_lab(["a11", "a12", "a13"]), tmp_path)
-    write(site, "a11", "a12", "a13", more="settings: {maxclients: 60}\n")
+    write_file(site, "a11", "a12", "a13", more="settings: {maxclients: 60}\n")
     site.apply()
     primary = site.primaries()[0]["host"]
     other = next(h for h in site.lab.hosts if h != primary)

@@ -23,7 +23,7 @@ done
 
 def supervised(binary: Binary, folder: Path) -> Binary:
     """Returns a binary that runs the server under a script named ``runsv``."""
-    return wrapped(
+    return _script_as_binary(
         binary, folder / "runsv", _SCRIPT.format(start=f"setpriv --pdeathsig KILL {shlex.quote(binary.path)}")
     )
 
@@ -32,12 +32,12 @@ def with_file_limit(binary: Binary, folder: Path, files: int) -> Binary:
     """Returns a binary that runs the server with a hard limit of ``files`` open files."""
     start = f"#!/bin/sh\nulimit -n {files}\n"
     drop = "--bounding-set -sys_resource --inh-caps -sys_resource"
-    return wrapped(
+    return _script_as_binary(
         binary, folder / "limited", f'{start}exec setpriv {drop} {shlex.quote(binary.path)} "$@"\n'
     )
 
 
-def wrapped(binary: Binary, script: Path, text: str) -> Binary:
+def _script_as_binary(binary: Binary, script: Path, text: str) -> Binary:
     script.parent.mkdir(parents=True, exist_ok=True)
     script.write_text(text)
     script.chmod(0o755)

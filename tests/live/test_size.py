@@ -34,7 +34,7 @@ def test_predicted_memory_is_what_a_server_uses(tmp_path: Path) -> None:
     assert len(yaml.safe_load((tmp_path / "new.yaml").read_text())["hosts"]) == best["count"]
 
 
-def examples() -> list[tuple[str, ...]]:
+def documented_examples() -> list[tuple[str, ...]]:
     page = Path(__file__).parents[2] / "docs/size-examples.md"
     result = r"\*\*(\d+) x (\S+), (\w+)\. First limit: (.+), ([\d.]+)x\*\*"
     matches = re.findall(rf"^    redkeep (size .+)\n\n{result}$", page.read_text(encoding="utf-8"), re.M)
@@ -42,12 +42,12 @@ def examples() -> list[tuple[str, ...]]:
     return matches
 
 
-@pytest.mark.parametrize("example", examples(), ids=lambda e: e[0])
+@pytest.mark.parametrize("example", documented_examples(), ids=lambda e: e[0])
 def test_documented_examples_give_the_documented_results(example: tuple[str, ...], tmp_path: Path) -> None:
-    command, count, name, mode, limit, times = example
+    command, count, name, mode, limit, growth = example
     best = Redkeep(tmp_path)(*command.split(), "--json").ok().json["options"][0]
     assert (best["count"], best["type"], best["mode"], best["limited_by"]) == (int(count), name, mode, limit)
-    assert best["grows"][limit] == pytest.approx(float(times) + 0.05, abs=0.1)
+    assert best["grows"][limit] == pytest.approx(float(growth) + 0.05, abs=0.1)
 
 
 def fill_heavy_tail(server: Server, kind: str, count: int) -> None:

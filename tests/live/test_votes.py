@@ -1,4 +1,4 @@
-"""Forged Sentinel hello messages. Applications cannot send them, and Redkeep detects those from other users."""
+"""Forged Sentinel hello messages. Applications cannot send them, and Redkeep detects those that an admin sends."""
 
 from __future__ import annotations
 
@@ -39,7 +39,7 @@ def hello_message(site: Site, sentinel_id: int, *, primary: int, epoch: int) -> 
     return f"127.0.0.1,{free_port()},{sentinel_id:040x},{epoch},{site.name},127.0.0.1,{primary},{epoch}"
 
 
-def test_application_cannot_replace_the_primary(site: Site) -> None:
+def test_application_cannot_publish_a_forged_hello_message(site: Site) -> None:
     for port in site.servers:
         with redis.Redis(port=port) as app:
             assert app.publish("news", "x") == 0
@@ -49,7 +49,7 @@ def test_application_cannot_replace_the_primary(site: Site) -> None:
     assert site.run("status", "--json").ok().json["problems"] == []
 
 
-def test_status_reports_that_no_vote_can_succeed(site: Site) -> None:
+def test_status_reports_that_sentinels_cannot_elect_a_leader(site: Site) -> None:
     """Announces three Sentinels that do not exist, with an epoch that cannot be increased."""
     with site.admin(site.port) as admin:
         for sentinel_id in (1, 2, 3):
@@ -79,7 +79,7 @@ def test_status_reports_that_no_vote_can_succeed(site: Site) -> None:
 
 
 @pytest.mark.long  # the repair takes minutes on a busy machine
-def test_documented_repair_of_an_impossible_epoch_works(site: Site) -> None:
+def test_documented_fix_for_the_maximum_epoch_works(site: Site) -> None:
     with site.admin(site.port) as admin:
         admin.publish(HELLO, hello_message(site, 1, primary=site.port, epoch=2**64 - 1))
     until(lambda: site.run("status", "--json").ok().json["problems"], what="the problem")

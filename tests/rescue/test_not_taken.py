@@ -39,7 +39,7 @@ def root(tmp_path_factory: pytest.TempPathFactory) -> Path:
     return top
 
 
-def test_everything_but_programs_is_taken(root: Path, tmp_path: Path) -> None:
+def test_extract_copies_everything_but_programs_and_swap(root: Path, tmp_path: Path) -> None:
     fstab = olddisk.put(
         root,
         "/etc/fstab",
@@ -68,16 +68,16 @@ def test_everything_but_programs_is_taken(root: Path, tmp_path: Path) -> None:
 def test_skipped_files_are_listed_largest_first(root: Path, tmp_path: Path) -> None:
     run = Redkeep(tmp_path)
     result = run("rescue", "extract", str(root), "bundle", "--only", "/etc").ok()
-    places = [result.stdout.index(f"  {path}") for path in SKIPPED]
-    assert places == sorted(places)
+    positions = [result.stdout.index(f"  {path}") for path in SKIPPED]
+    assert positions == sorted(positions)
     assert "/usr/bin/large" not in result.stdout
     assert "/usr/bin 878" in result.stdout, "a skipped directory must be listed with its size"
 
     run("rescue", "plan", "bundle").ok()
     text = (tmp_path / "rebuild/REBUILD.md").read_text()
-    boxes = [text.index(f"- [ ] `{path}`") for path in SKIPPED]
-    assert boxes == sorted(boxes)
-    assert boxes[-1] < text.index("destroy the helper host")
+    checkboxes = [text.index(f"- [ ] `{path}`") for path in SKIPPED]
+    assert checkboxes == sorted(checkboxes)
+    assert checkboxes[-1] < text.index("destroy the helper host")
 
     not_taken = (
         run("rescue", "extract", str(root), "bundle", "--only", "/etc", "--json").ok().json["not_taken"]
@@ -96,7 +96,7 @@ def test_skipped_files_are_listed_largest_first(root: Path, tmp_path: Path) -> N
     assert not {*SKIPPED} & {entry["path"] for entry in again["entries"]}
 
 
-def test_bundle_without_a_list_of_skipped_files(root: Path, tmp_path: Path) -> None:
+def test_plan_warns_if_the_list_of_skipped_files_is_missing(root: Path, tmp_path: Path) -> None:
     run = Redkeep(tmp_path)
     run("rescue", "extract", str(root), "bundle", "--only", "/var/lib/redis").ok()
     (tmp_path / "bundle/not-taken.json").unlink()
@@ -120,17 +120,17 @@ def test_missing_disk_with_databases_is_reported_first(tmp_path: Path) -> None:
         result = run("rescue", *arguments)
         assert result.status == 3, result.transcript
         assert result.stdout.startswith("DATA MAY BE MISSING."), result.transcript
-        first = result.stdout.partition("\n\n")[0]
-        assert "/dev/vdb1" in first
-        assert "/data/mysql" in first
-        assert "/mnt" not in first
+        first_paragraph = result.stdout.partition("\n\n")[0]
+        assert "/dev/vdb1" in first_paragraph
+        assert "/data/mysql" in first_paragraph
+        assert "/mnt" not in first_paragraph
     text = (tmp_path / "rebuild/REBUILD.md").read_text()
     assert text.index("data may be missing") < text.index("/data/mysql") < text.index("## 1.")
     olddisk.put(root, "/data/mysql/ibdata1", "x")
     assert run("rescue", "inspect", "root").status == 0
 
 
-def test_programs_of_no_package_are_taken(tmp_path: Path) -> None:
+def test_extract_copies_programs_that_belong_to_no_package(tmp_path: Path) -> None:
     root = tmp_path / "root"
     olddisk.put(root, "/etc/hostname", "a")
     olddisk.put(root, "/var/lib/dpkg/info/coreutils.list", "/.\n/bin\n/bin/ls\n/usr/bin/env\n")
@@ -158,7 +158,7 @@ def test_programs_of_no_package_are_taken(tmp_path: Path) -> None:
         assert place["path"] in text, "every skipped path must be listed"
 
 
-def test_special_files_are_listed(tmp_path: Path) -> None:
+def test_fifos_are_listed_as_skipped(tmp_path: Path) -> None:
     olddisk.put(tmp_path / "root", "/srv/shop/a", "x")
     for name in ("srv/queue", "srv/shop/1", "srv/shop/2"):
         os.mkfifo(tmp_path / "root" / name)

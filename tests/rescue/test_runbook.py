@@ -17,13 +17,13 @@ from tests.cli import Redkeep
 from tests.rescue import olddisk
 
 API: Any = json.loads((olddisk.DATA / "cloud-api.json").read_text())
-#: Global options of the tools, valid for any action.
-GLOBAL = {
+#: Options of ``tccli`` and ``aliyun`` that are valid for any action.
+GLOBAL_OPTIONS = {
     "tencent": {"region", "filter", "output", "waiter"},
     "alibaba": {"region", "output", "waiter"},
 }
 IDS = {"region": "ap-guangzhou", "zone": "ap-guangzhou-3", "instance": "ins-1", "disk": "disk-1"}
-ORDER = [
+STEP_ORDER = [
     "",
     "prepare",
     "look",
@@ -50,7 +50,7 @@ def run(tmp_path: Path) -> Redkeep:
 @pytest.mark.parametrize("cloud", CLOUDS)
 def test_both_languages_have_the_same_steps_and_commands(cloud: str) -> None:
     english, chinese = (runbook(cloud, lang, **IDS) for lang in ("en", "zh"))
-    assert [step.id for step in english.steps] == ORDER
+    assert [step.id for step in english.steps] == STEP_ORDER
     for english_step, chinese_step in zip(english.steps, chinese.steps, strict=True):
         assert [(p.name, p.run) for p in english_step.parts] == [
             (p.name, p.run) for p in chinese_step.parts
@@ -75,7 +75,7 @@ def test_every_command_is_valid_shell(cloud: str) -> None:
         assert result.returncode == 0, f"{run}\n{result.stderr}"
 
 
-def calls(text: str, tool: str) -> Iterator[tuple[str, list[tuple[str, list[str]]]]]:
+def api_calls(text: str, tool: str) -> Iterator[tuple[str, list[tuple[str, list[str]]]]]:
     """Yields the service and action of each call of the tool, and its options with their values."""
     joined = text.replace("\\\n", " ")
     for line in joined.splitlines():
@@ -95,27 +95,27 @@ def calls(text: str, tool: str) -> Iterator[tuple[str, list[tuple[str, list[str]
             yield f"{match[1]} {match[2]}", options
 
 
-def texts_of(cloud: str) -> str:
+def all_commands(cloud: str) -> str:
     runs = [p.run for step in runbook(cloud, "en", **IDS).steps for p in step.parts if p.run]
     return "\n".join([*runs, security_group_script(f"security-group-{cloud}.sh", "")])
 
 
 def test_every_action_and_parameter_is_in_tencents_api() -> None:
     actions = set()
-    for action, options in calls(texts_of("tencent"), "tccli"):
+    for action, options in api_calls(all_commands("tencent"), "tccli"):
         actions.add(action)
         known = API["tencent"][action]
         for name, words in options:
-            assert name in known or name in GLOBAL["tencent"], f"{action} --{name}"
+            assert name in known or name in GLOBAL_OPTIONS["tencent"], f"{action} --{name}"
             if name in known:
                 assert len(words) == 1, f"{action} --{name} {words}"
-                _require_fields(known[name], words[0], f"{action} --{name}")
+                _assert_known_fields(known[name], words[0], f"{action} --{name}")
         missing = {n for n, p in known.items() if p["required"]} - {name for name, _ in options}
         assert not missing, f"{action} lacks {missing}"
     assert actions == set(API["tencent"])
 
 
-def _require_fields(known: Any, word: str, where: str) -> None:
+def _assert_known_fields(known: Any, word: str, where: str) -> None:
     """Asserts that JSON objects have only fields that the API model names."""
     if word[:1] not in "{[":
         return
@@ -135,12 +135,12 @@ def _require_fields(known: Any, word: str, where: str) -> None:
 
 def test_every_action_and_parameter_is_in_alibabas_api() -> None:
     actions = set()
-    for action, options in calls(texts_of("alibaba"), "aliyun"):
+    for action, options in api_calls(all_commands("alibaba"), "aliyun"):
         actions.add(action)
         for name, _ in options:
-            assert re.sub(r"\.\d+", ".N", name) in API["alibaba"][action] or name in GLOBAL["alibaba"], (
-                f"{action} --{name}"
-            )
+            assert (
+                re.sub(r"\.\d+", ".N", name) in API["alibaba"][action] or name in GLOBAL_OPTIONS["alibaba"]
+            ), f"{action} --{name}"
     assert actions == set(API["alibaba"])
 
 
@@ -157,7 +157,7 @@ def test_the_last_steps_destroy_what_is_billed() -> None:
             assert f'"${variable}"' in text or f'\\"${variable}\\"' in text, variable
 
 
-def test_names_go_into_the_commands_and_nothing_else_does(run: Redkeep) -> None:
+def test_ids_go_into_the_commands_and_shell_code_is_refused(run: Redkeep) -> None:
     result = run(
         "rescue", "runbook", "--cloud", "tencent", "--region", "ap-beijing", "--instance", "ins-0a1b"
     ).ok()

@@ -1,4 +1,4 @@
-"""Runs the commands of docs/rescue.md, from the disk to a plan, for four kinds of servers from public reports."""
+"""Runs the commands of docs/rescue.md, from the disk to a plan, for four kinds of hosts from public reports."""
 
 from __future__ import annotations
 
@@ -25,9 +25,9 @@ def test_sites_and_data_get_from_the_disk_into_the_plan(
     extracted = run("rescue", "extract", "disk", "bundle", "--json")
     document = extracted.json
     # lnmp's fstab names a disk for /data and one for /backup. Here both are plain directories, so they count as missing.
-    elsewhere = ["/data", "/backup"] if kind == "lnmp" else []
-    assert extracted.status == (3 if elsewhere else 0), extracted.transcript
-    assert [entry["path"] for entry in document["not_taken"]["entries"]] == elsewhere
+    missing_disks = ["/data", "/backup"] if kind == "lnmp" else []
+    assert extracted.status == (3 if missing_disks else 0), extracted.transcript
+    assert [entry["path"] for entry in document["not_taken"]["entries"]] == missing_disks
     for path in layout.files:
         assert (tmp_path / "bundle/files" / path.lstrip("/")).read_bytes() == (
             layout.disk / path.lstrip("/")
@@ -40,7 +40,7 @@ def test_sites_and_data_get_from_the_disk_into_the_plan(
     assert not [entry for entry in report["intrusion"] if entry["severity"] == "error"], "no false alarm"
 
     plan = run("rescue", "plan", "bundle", "--json")
-    assert plan.status == (3 if elsewhere else 0), plan.transcript
+    assert plan.status == (3 if missing_disks else 0), plan.transcript
     text = (tmp_path / "rebuild/REBUILD.md").read_text()
     for path, flavor in layout.databases.items():
         command = {"MySQL": "mysql", "PostgreSQL": "postgres"}.get(flavor)

@@ -1,4 +1,4 @@
-"""A host for testing a planned nginx: a temporary copy of this system, with Debian's nginx and only loopback."""
+"""Tests the nginx setup of ``rescue plan`` on a temporary copy of this system, which has only a loopback network."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ import pytest
 
 from tests.rescue import disks
 
-_HOST = """\
+_HOST_SCRIPT = """\
 set -eu
 ip link set lo up
 mount -t tmpfs tmpfs "$1/host"
@@ -34,7 +34,7 @@ def commands(text: str, title: str) -> str:
 
 
 def new_host(folder: Path, script: str) -> str:
-    """Runs a shell script as root on that host and returns its output. ``folder`` has the same path there."""
+    """Runs a shell script as root on a new temporary host and returns its output. ``folder`` has the same path there."""
     if os.geteuid() != 0:
         pytest.skip("a temporary host needs root")
     disks.need("nginx", "curl", "unshare", "ip")
@@ -49,7 +49,7 @@ def new_host(folder: Path, script: str) -> str:
             "--kill-child",
             "sh",
             "-c",
-            _HOST,
+            _HOST_SCRIPT,
             "sh",
             str(folder),
             script,

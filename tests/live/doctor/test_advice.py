@@ -1,4 +1,4 @@
-"""``check`` reports each problem that ``status`` reports, with the same next step, and that step repairs it."""
+"""``check`` reports each problem that ``status`` reports, with the same next step, and that step solves the problem."""
 
 from __future__ import annotations
 
@@ -24,10 +24,10 @@ def site(tmp_path: Path) -> Iterator[Site]:
         site.destroy()
 
 
-def assert_repaired(site: Site, *other_rules: str) -> None:
+def assert_repaired(site: Site, *silent_rules: str) -> None:
     """Asserts that ``status`` and ``check`` advise ``apply``, and that ``apply`` repairs the deployment.
 
-    ``other_rules`` must report nothing, because their advice would conflict.
+    ``silent_rules`` must report nothing, because their advice would conflict.
     """
     status = site.run("status", "--json").json
     assert status["state"] == "down"
@@ -38,14 +38,14 @@ def assert_repaired(site: Site, *other_rules: str) -> None:
     findings = [f for f in site.run("check", "--json").json["findings"] if not f.get("cause")]
     assert findings[0]["rule"] == "deployment-degraded", check.transcript
     assert "redkeep apply" in findings[0]["fix"]
-    assert not {f["rule"] for f in findings} & {*other_rules}, check.transcript
+    assert not {f["rule"] for f in findings} & {*silent_rules}, check.transcript
     assert site.apply()
     assert site.run("status", "--json").json["state"] == "ok"
     rules = {f["rule"] for f in site.run("check", "--json").ok().json["findings"]}
     assert "deployment-degraded" not in rules
 
 
-def test_changed_admin_password_is_repaired(site: Site) -> None:
+def test_apply_restores_a_changed_admin_password(site: Site) -> None:
     with site.admin(site.port) as admin:
         admin.execute_command("ACL", "SETUSER", "redkeep", "resetpass", ">x")
         admin.execute_command("CLIENT", "KILL", "TYPE", "normal")
@@ -60,7 +60,7 @@ def test_servers_that_replicate_from_a_stale_address_are_repaired(site: Site) ->
     assert_repaired(site, "signs-of-intrusion", "replication-broken")
 
 
-def test_host_name_is_refused_as_target_if_the_host_has_two_servers(tmp_path: Path) -> None:
+def test_switchover_refuses_a_host_name_if_the_host_has_two_servers(tmp_path: Path) -> None:
     site = Site(tmp_path, "standalone", 2, engine=available()[0])
     site.write("replicas: 1\naccept_risk: true\n")
     site.apply()

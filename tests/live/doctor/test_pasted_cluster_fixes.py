@@ -37,7 +37,6 @@ def _path(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 def client(*nodes: Server) -> redis.RedisCluster:
-    """Returns an application's client."""
     return redis.RedisCluster(host="127.0.0.1", port=nodes[0].port, decode_responses=True, socket_timeout=30)
 
 
@@ -48,7 +47,6 @@ def fill(cluster: Fleet) -> None:
 
 
 def count_lost_keys(*nodes: Server) -> int:
-    """Returns the number of keys that an application can no longer read."""
     with client(*nodes) as application:
         return sum(application.get(f"key-{i}") != str(i) for i in range(KEYS))
 
@@ -81,15 +79,15 @@ def assert_failover(cluster: Fleet) -> None:
     until(lambda: count_lost_keys(replica) == 0, seconds=30, what="all keys")
 
 
-def test_an_empty_server_with_a_copied_nodes_conf(binary: Binary, tmp_path: Path) -> None:
+def test_empty_server_with_a_copied_nodes_conf_gets_a_new_id(binary: Binary, tmp_path: Path) -> None:
     """The empty server was started beside the original, which has the keys."""
     with fleet(binary, tmp_path) as cluster:
         fill(cluster)
         original = cluster.primaries[0]
-        copy = tmp_path / "copy"
-        copy.mkdir()
-        shutil.copy(original.folder / "nodes.conf", copy)
-        with running(binary, copy, cluster.config) as clone:
+        clone_folder = tmp_path / "copy"
+        clone_folder.mkdir()
+        shutil.copy(original.folder / "nodes.conf", clone_folder)
+        with running(binary, clone_folder, cluster.config) as clone:
             for nodes in ((original, clone), (clone, original)):
                 finding = doctor(*nodes).only("foreign-node")
                 assert f"{clone.port} is an empty copy of 127.0.0.1:{original.port}" in finding.fix
@@ -101,17 +99,17 @@ def test_an_empty_server_with_a_copied_nodes_conf(binary: Binary, tmp_path: Path
             assert_failover(cluster)
 
 
-def test_a_cloned_disk_with_its_data(any_binary: Binary, tmp_path: Path) -> None:
+def test_fix_deletes_no_keys_of_a_cloned_server(any_binary: Binary, tmp_path: Path) -> None:
     """The doctor cannot tell which server is the original."""
     with fleet(any_binary, tmp_path) as cluster:
         fill(cluster)
         original = cluster.primaries[0]
         original.client().save()
-        copy = tmp_path / "copy"
-        copy.mkdir()
+        clone_folder = tmp_path / "copy"
+        clone_folder.mkdir()
         for name in ("nodes.conf", "dump.rdb"):
-            shutil.copy(original.folder / name, copy)
-        with running(any_binary, copy, cluster.config) as clone:
+            shutil.copy(original.folder / name, clone_folder)
+        with running(any_binary, clone_folder, cluster.config) as clone:
             count = clone.client().dbsize()
             assert count
             finding = doctor(original, clone).only("foreign-node")
@@ -136,7 +134,7 @@ def test_fixes_lose_no_keys_while_a_host_is_down(binary: Binary, tmp_path: Path)
             assert_failover(cluster)
 
 
-def test_the_last_copy_is_not_forgotten(any_binary: Binary, tmp_path: Path) -> None:
+def test_fixes_do_not_forget_the_replica_with_the_last_copy(any_binary: Binary, tmp_path: Path) -> None:
     """The primary and its replica are down, and one node has already forgotten the replica."""
     with fleet(any_binary, tmp_path) as cluster:
         fill(cluster)
@@ -157,7 +155,7 @@ def _count_failed_nodes(server: Server) -> int:
     return sum("fail" in line[2].split(",") for line in cluster_nodes(server))
 
 
-def test_a_server_that_lost_its_nodes_conf_and_has_its_keys(any_binary: Binary, tmp_path: Path) -> None:
+def test_server_that_lost_its_nodes_conf_rejoins_with_its_keys(any_binary: Binary, tmp_path: Path) -> None:
     with fleet(any_binary, tmp_path, extra="appendonly yes\n") as cluster:
         fill(cluster)
         other, second = cluster.primaries[0], cluster.primaries[1]
@@ -170,7 +168,7 @@ def test_a_server_that_lost_its_nodes_conf_and_has_its_keys(any_binary: Binary, 
             assert count_lost_keys(*cluster.all) == 0
 
 
-def test_cluster_on_loopback_with_remote_clients(binary: Binary, tmp_path: Path) -> None:
+def test_fixes_do_not_guess_addresses_for_a_cluster_on_loopback(binary: Binary, tmp_path: Path) -> None:
     """The doctor cannot know which address remote clients use."""
     with fleet(binary, tmp_path, extra=REMOTE_ACCESS) as cluster:
         fill(cluster)
@@ -224,7 +222,7 @@ def _lists_old_primary(sentinel: Server, primary: Server, former: Server) -> boo
     return bool(client.sentinel_master("shop")["port"] == primary.port and down == {former.port})
 
 
-def test_a_second_primary_with_keys_of_its_own(any_binary: Binary, tmp_path: Path) -> None:
+def test_second_primary_is_not_demoted_if_it_has_keys_of_its_own(any_binary: Binary, tmp_path: Path) -> None:
     """The fix includes the command that demotes the second primary only if no data would be lost."""
     with ExitStack() as stack:
         primary, replica = stack.enter_context(replicated(any_binary, tmp_path))
@@ -248,9 +246,7 @@ def test_a_second_primary_with_keys_of_its_own(any_binary: Binary, tmp_path: Pat
         assert replica.client().get("only here") == "1"
 
 
-def test_replica_of_a_server_with_more_data_than_the_monitored_primary(
-    any_binary: Binary, tmp_path: Path
-) -> None:
+def test_replica_keeps_its_keys_if_the_monitored_primary_is_empty(any_binary: Binary, tmp_path: Path) -> None:
     with ExitStack() as stack:
         empty = stack.enter_context(running(any_binary, tmp_path / "empty"))
         full, replica = stack.enter_context(replicated(any_binary, tmp_path / "full"))

@@ -28,7 +28,7 @@ pytestmark = pytest.mark.live
 STRONG = "a4f09c1be77d4c55b12f8e02d9c3a6e1"
 
 
-#: A Sentinel that got no majority tries again after twice this time, which is three minutes by default.
+#: A Sentinel that got no majority tries again after twice the failover-timeout (default: three minutes).
 _QUICK_RETRY = "sentinel failover-timeout shop 5000\n"
 
 
@@ -87,7 +87,7 @@ def test_sentinels_complete_a_failover_without_the_dangerous_commands(binary: Bi
 
 
 @pytest.mark.report("https://github.com/redis/redis/issues/9772")
-def test_sentinel_permissions_are_restored(binary: Binary, tmp_path: Path) -> None:
+def test_fix_restores_the_permissions_that_sentinels_need(binary: Binary, tmp_path: Path) -> None:
     """Without these permissions, a failover starts but never finishes."""
     with sentinel_deployment(binary, tmp_path) as (servers, _):
         for server in servers:
@@ -144,7 +144,7 @@ def test_sentinels_keep_the_only_replica_while_the_primary_is_down(
         until(lambda: replica.client().role()[0] == "master", seconds=60, what="the failover")
 
 
-def test_two_deployments_whose_sentinels_use_the_same_name(any_binary: Binary, tmp_path: Path) -> None:
+def test_fixes_do_not_mix_two_deployments_with_the_same_name(any_binary: Binary, tmp_path: Path) -> None:
     """Both groups also monitor a third server, through which the doctor discovers the other group."""
     with ExitStack() as stack:
         (ours, _), (a, *_) = stack.enter_context(sentinel_deployment(any_binary, tmp_path / "ours"))
@@ -183,8 +183,8 @@ def test_writes_continue_after_a_failover_with_min_replicas(binary: Binary, tmp_
     with sentinel_deployment(binary, tmp_path, replicas=2) as (servers, _):
         run_fix(doctor(*servers).only("write-safety"))
         assert not doctor(*servers).of("write-safety")
-        new = assert_failover(servers)
-        assert new.client().config_get("min-replicas-to-write") == {"min-replicas-to-write": "1"}
+        new_primary = assert_failover(servers)
+        assert new_primary.client().config_get("min-replicas-to-write") == {"min-replicas-to-write": "1"}
 
 
 @needs_network
@@ -205,8 +205,8 @@ def test_protected_mode_does_not_lock_out_users_with_passwords(binary: Binary, t
     in_public_network(body)
 
 
-def test_a_crash_right_after_switching_on_the_append_only_file(binary: Binary, tmp_path: Path) -> None:
-    """Writing the first file takes some seconds. A server that restarts earlier with ``appendonly yes`` is empty."""
+def test_crash_right_after_the_appendonly_fix_loses_no_keys(binary: Binary, tmp_path: Path) -> None:
+    """The first append-only file takes seconds to write. A restart with ``appendonly yes`` before then loses all keys."""
     supervised_binary = supervised(binary, tmp_path)
     with (
         running(supervised_binary, tmp_path / "a", "save 3600 1\nrepl-diskless-sync-delay 0\n") as primary,
@@ -226,7 +226,7 @@ def test_a_crash_right_after_switching_on_the_append_only_file(binary: Binary, t
 
 
 @needs_network
-def test_a_first_password_interrupts_nothing(binary: Binary, tmp_path: Path) -> None:
+def test_setting_the_first_password_locks_out_no_client(binary: Binary, tmp_path: Path) -> None:
     """As the fix instructs, the application gets the password between the last two commands. Then the primary dies."""
 
     def body() -> None:
@@ -241,9 +241,7 @@ def test_a_first_password_interrupts_nothing(binary: Binary, tmp_path: Path) -> 
     in_public_network(body)
 
 
-def test_another_password_leaves_users_of_replicas_and_sentinels_alone(
-    binary: Binary, tmp_path: Path
-) -> None:
+def test_password_change_keeps_the_logins_of_replicas_and_sentinels(binary: Binary, tmp_path: Path) -> None:
     """Replicas and Sentinels log in with their own user and password."""
     config = (
         f"requirepass 123456\nuser copier on >{STRONG} &* +@all\nmasteruser copier\nmasterauth {STRONG}\n"

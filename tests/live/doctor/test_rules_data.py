@@ -35,7 +35,7 @@ def supervised_primary(binary: Binary, folder: Path, config: str) -> tuple[Binar
     return supervised(binary, folder), f"{config}repl-diskless-sync-delay 0\n"
 
 
-def test_restart_rollback(binary: Binary, tmp_path: Path) -> None:
+def test_automatic_restart_from_an_old_snapshot_is_a_warning(binary: Binary, tmp_path: Path) -> None:
     supervised_binary, config = supervised_primary(binary, tmp_path, _SNAPSHOTS)
     with (
         running(supervised_binary, tmp_path / "a", config) as primary,
@@ -60,14 +60,14 @@ def test_restart_rollback(binary: Binary, tmp_path: Path) -> None:
         assert not doctor(primary).of("restart-rollback")
 
 
-def test_restart_rollback_needs_a_replica_and_a_restart(binary: Binary, tmp_path: Path) -> None:
+def test_no_restart_rollback_without_a_replica_or_a_supervisor(binary: Binary, tmp_path: Path) -> None:
     with running(supervised(binary, tmp_path), tmp_path / "alone", _SNAPSHOTS) as alone:
         assert not doctor(alone).of("restart-rollback")
     with replicated(binary, tmp_path, primary=_SNAPSHOTS) as (primary, _):
         assert not doctor(primary).of("restart-rollback")
 
 
-def test_empty_restart_wipe(binary: Binary, tmp_path: Path) -> None:
+def test_automatic_restart_without_persistence_is_an_error(binary: Binary, tmp_path: Path) -> None:
     supervised_binary, config = supervised_primary(binary, tmp_path, "")
     with (
         running(supervised_binary, tmp_path / "a", config) as primary,
@@ -84,7 +84,7 @@ def test_empty_restart_wipe(binary: Binary, tmp_path: Path) -> None:
         assert not doctor(primary).of("empty-restart-wipe")
 
 
-def test_persistence_failing(binary: Binary, tmp_path: Path) -> None:
+def test_failed_snapshot_is_an_error(binary: Binary, tmp_path: Path) -> None:
     """A folder occupies the path of the snapshot."""
     with running(binary, tmp_path) as server:
         client = server.client()
@@ -101,7 +101,7 @@ def test_persistence_failing(binary: Binary, tmp_path: Path) -> None:
         assert not doctor(server).of("persistence-failing")
 
 
-def test_maxmemory_unset(binary: Binary, tmp_path: Path) -> None:
+def test_only_the_server_without_maxmemory_is_reported(binary: Binary, tmp_path: Path) -> None:
     with replicated(binary, tmp_path, replicas=("maxmemory 100mb\n",)) as (primary, _):
         finding = doctor(primary).only("maxmemory-unset")
         assert finding.subject == f"127.0.0.1:{primary.port}"
@@ -110,20 +110,20 @@ def test_maxmemory_unset(binary: Binary, tmp_path: Path) -> None:
         assert not doctor(primary).of("maxmemory-unset")
 
 
-def test_maxmemory_over_host(binary: Binary, tmp_path: Path) -> None:
-    total = os.sysconf("SC_PAGE_SIZE") * os.sysconf("SC_PHYS_PAGES")
-    limit = f"maxmemory {int(total * 0.4)}\n"
+def test_too_much_maxmemory_for_one_host_is_an_error(binary: Binary, tmp_path: Path) -> None:
+    host_memory = os.sysconf("SC_PAGE_SIZE") * os.sysconf("SC_PHYS_PAGES")
+    limit = f"maxmemory {int(host_memory * 0.4)}\n"
     with replicated(binary, tmp_path, primary=limit, replicas=(limit,)) as (primary, replica):
         finding = doctor(primary).only("maxmemory-over-host")
         assert finding.severity == "error"
         assert "maxmemory of 2 servers adds up" in finding.evidence
         assert "/proc/meminfo" in finding.evidence
         assert f"-p {primary.port} CONFIG SET maxmemory" in finding.fix
-        replica.client().config_set("maxmemory", int(total * 0.3))
+        replica.client().config_set("maxmemory", int(host_memory * 0.3))
         assert not doctor(primary).of("maxmemory-over-host")
 
 
-def test_write_safety(binary: Binary, tmp_path: Path) -> None:
+def test_primary_that_accepts_writes_without_replicas_is_reported(binary: Binary, tmp_path: Path) -> None:
     with replicated(binary, tmp_path) as (primary, _):
         finding = doctor(primary).only("write-safety")
         assert finding.severity == "info"
@@ -132,7 +132,7 @@ def test_write_safety(binary: Binary, tmp_path: Path) -> None:
         assert not doctor(primary).of("write-safety")
 
 
-def test_config_drift_at_run_time(binary: Binary, tmp_path: Path) -> None:
+def test_config_set_without_a_rewrite_is_config_drift(binary: Binary, tmp_path: Path) -> None:
     config = 'timeout 5\nmaxmemory 100mb\nmaxmemory-policy "allkeys-lru"\nsave 3600 1 300 100\nrequirepass secret-one\n'
     with running(binary, tmp_path, config) as server:
         client = server.client(password="secret-one")
@@ -156,7 +156,7 @@ def test_config_drift_at_run_time(binary: Binary, tmp_path: Path) -> None:
         )
 
 
-def test_config_drift_of_an_edited_file(binary: Binary, tmp_path: Path) -> None:
+def test_file_edited_after_the_start_is_config_drift(binary: Binary, tmp_path: Path) -> None:
     included = tmp_path / "more.conf"
     included.write_text("timeout 5\n")
     with running(binary, tmp_path, f"timeout 3\ninclude {tmp_path}/mor*.conf\n") as server:
@@ -194,7 +194,7 @@ def test_config_drift_of_several_servers_is_reported_once(binary: Binary, tmp_pa
 
 
 @pytest.mark.skipif(os.geteuid() != 0, reason="mounts a small disk")
-def test_persistence_failing_on_a_full_disk(tmp_path: Path) -> None:
+def test_fix_frees_a_full_disk_so_that_snapshots_work(tmp_path: Path) -> None:
     """A leftover of an interrupted save fills the disk. The log names the reason."""
     folder = tmp_path / "small"
     folder.mkdir()

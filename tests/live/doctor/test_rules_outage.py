@@ -36,7 +36,7 @@ def role(server: Server) -> object:
 
 
 @pytest.mark.report("https://github.com/OT-CONTAINER-KIT/redis-operator/issues/774")
-def test_host_down_without_sentinels(binary: Binary, tmp_path: Path) -> None:
+def test_fix_promotes_a_replica_if_there_are_no_sentinels(binary: Binary, tmp_path: Path) -> None:
     with replicated(binary, tmp_path, replicas=("", "")) as (primary, first, second):
         primary.client().set("key", 1)
         until(lambda: first.client().get("key"))
@@ -59,7 +59,7 @@ def test_host_down_without_sentinels(binary: Binary, tmp_path: Path) -> None:
 
 
 @pytest.mark.report("https://github.com/redis/redis/issues/11379")
-def test_host_down_without_quorum(binary: Binary, tmp_path: Path) -> None:
+def test_fix_promotes_a_replica_if_the_sentinels_have_no_quorum(binary: Binary, tmp_path: Path) -> None:
     """At first, the Sentinels have not noticed the failure. Then two of the three Sentinels fail too."""
     with replicated(binary, tmp_path) as (primary, replica), ExitStack() as stack:
         config = (
@@ -86,7 +86,7 @@ def test_host_down_without_quorum(binary: Binary, tmp_path: Path) -> None:
 
 
 @pytest.mark.report("https://github.com/redis/redis/issues/4723")
-def test_a_primary_that_hangs(binary: Binary, tmp_path: Path) -> None:
+def test_hanging_primary_is_reported_as_down(binary: Binary, tmp_path: Path) -> None:
     with replicated(binary, tmp_path) as (primary, replica):
         os.kill(primary.process.pid, signal.SIGSTOP)
         try:
@@ -99,7 +99,7 @@ def test_a_primary_that_hangs(binary: Binary, tmp_path: Path) -> None:
 
 
 @pytest.mark.report("https://github.com/taskforcesh/bullmq/issues/265")
-def test_server_refuses_during_a_script(binary: Binary, tmp_path: Path) -> None:
+def test_fix_stops_a_script_that_blocks_the_server(binary: Binary, tmp_path: Path) -> None:
     def loop() -> None:
         with suppress(redis.RedisError):
             server.client(socket_timeout=60).eval("while true do end", 0)
@@ -120,7 +120,7 @@ def test_server_refuses_during_a_script(binary: Binary, tmp_path: Path) -> None:
 
 
 @pytest.mark.report("https://github.com/DandyDeveloper/charts/issues/52")
-def test_server_refuses_without_its_replicas(binary: Binary, tmp_path: Path) -> None:
+def test_fix_allows_writes_on_a_primary_with_too_few_replicas(binary: Binary, tmp_path: Path) -> None:
     config = "min-replicas-to-write 1\nmin-replicas-max-lag 2\n"
     with replicated(binary, tmp_path, primary=config) as (primary, replica):
         assert not doctor(primary).of("server-refuses")
@@ -134,7 +134,7 @@ def test_server_refuses_without_its_replicas(binary: Binary, tmp_path: Path) -> 
 
 
 @pytest.mark.report("https://github.com/StackExchange/StackExchange.Redis/issues/2264")
-def test_an_application_that_writes_to_a_replica(binary: Binary, tmp_path: Path) -> None:
+def test_writes_that_a_replica_refused_are_reported(binary: Binary, tmp_path: Path) -> None:
     with replicated(binary, tmp_path) as (primary, replica):
         assert not doctor(replica).of("server-refuses")
         with pytest.raises(redis.ReadOnlyError):

@@ -56,7 +56,7 @@ def fill(server: Server, keys: int) -> None:
 
 
 @pytest.mark.report("https://github.com/redis/redis/issues/11534")
-def test_resync_loop_of_a_small_buffer(binary: Binary, tmp_path: Path) -> None:
+def test_fix_ends_a_resync_loop_caused_by_a_small_buffer(binary: Binary, tmp_path: Path) -> None:
     config = f"{NO_SYNC_DELAY}client-output-buffer-limit replica 1mb 1mb 1\nrepl-backlog-size 16kb\n"
     config += "rdb-key-save-delay 1000\n"
     with running(binary, tmp_path / "a", config) as primary:
@@ -72,7 +72,7 @@ def test_resync_loop_of_a_small_buffer(binary: Binary, tmp_path: Path) -> None:
 
 
 @pytest.mark.report("https://github.com/redis/redis/issues/957")
-def test_resync_loop_of_a_short_timeout(binary: Binary, tmp_path: Path) -> None:
+def test_fix_ends_a_resync_loop_caused_by_a_short_timeout(binary: Binary, tmp_path: Path) -> None:
     """The transfer has pauses longer than repl-timeout."""
     config = f"{NO_SYNC_DELAY}repl-diskless-sync yes\nrdb-key-save-delay 100000\nrepl-timeout 2\n"
     with running(binary, tmp_path / "a", config) as primary:
@@ -87,7 +87,7 @@ def test_resync_loop_of_a_short_timeout(binary: Binary, tmp_path: Path) -> None:
 
 @pytest.mark.skipif(os.geteuid() != 0, reason="mounts a small disk")
 @pytest.mark.report("https://github.com/redis/redis/issues/4986")
-def test_resync_loop_of_a_full_disk(binary: Binary, tmp_path: Path) -> None:
+def test_fix_ends_a_resync_loop_caused_by_a_full_disk(binary: Binary, tmp_path: Path) -> None:
     folder = tmp_path / "small"
     folder.mkdir()
     subprocess.run(["mount", "-t", "tmpfs", "-o", "size=200k", "tmpfs", folder], check=True)

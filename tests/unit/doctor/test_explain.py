@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from redkeep.doctor import explain as explaining
+from redkeep.doctor import explain as explain_module
 from redkeep.doctor.explain import LANGUAGES, Page, join_lines, language, page, pages, topics
 from redkeep.doctor.rules import RULES
 from redkeep.errors import UsageError
@@ -46,22 +46,22 @@ RISKY_COMMAND = re.compile(
     r"|SENTINEL FAILOVER|systemctl stop|start-anyway|redkeep (switchover|reshard|rotate|restart|drill|apply --lost)",
     re.MULTILINE,
 )
-PAGES = Path(explaining.__file__).parents[1] / "pages"
+PAGES = Path(explain_module.__file__).parents[1] / "pages"
 EVERY_PAGE = [(lang, file.stem) for lang in LANGUAGES for file in sorted((PAGES / lang).glob("*.md"))]
 
 
-def columns(text: str) -> int:
+def display_width(text: str) -> int:
     return sum(2 if unicodedata.east_asian_width(c) in "WF" else 1 for c in text)
 
 
 def lines(text: str) -> Iterator[tuple[bool, str]]:
     """Yields each line, and whether it is inside a code block."""
-    code = False
+    in_code = False
     for line in text.splitlines():
         if line.startswith("```"):
-            code = not code
+            in_code = not in_code
         else:
-            yield code, line
+            yield in_code, line
 
 
 def test_topics_are_the_rules_and_the_general_topics() -> None:
@@ -77,10 +77,10 @@ def test_page_has_the_standard_structure(lang: str, topic: str) -> None:
     loaded = page(topic, lang)
     assert (loaded.lang, loaded.note, loaded.title) == (lang, "", topic)
     assert loaded.summary
-    assert columns(loaded.summary) <= 100
-    assert [line[3:] for code, line in lines(loaded.text) if not code and line.startswith("## ")] == HEADINGS[
-        lang
-    ]
+    assert display_width(loaded.summary) <= 100
+    assert [
+        line[3:] for in_code, line in lines(loaded.text) if not in_code and line.startswith("## ")
+    ] == HEADINGS[lang]
     assert 15 <= loaded.text.count("\n") <= 56
     assert loaded.text.count("```") % 2 == 0
     assert loaded.text.endswith("\n")
@@ -89,29 +89,29 @@ def test_page_has_the_standard_structure(lang: str, topic: str) -> None:
 
 @pytest.mark.parametrize(("lang", "topic"), EVERY_PAGE)
 def test_page_fits_a_terminal(lang: str, topic: str) -> None:
-    for code, line in lines(page(topic, lang).text):
-        assert columns(line) <= (100 if code else 80), line
+    for in_code, line in lines(page(topic, lang).text):
+        assert display_width(line) <= (100 if in_code else 80), line
         assert len(line) <= 120
 
 
 @pytest.mark.parametrize(("lang", "topic"), EVERY_PAGE)
 def test_commands_are_in_code_blocks(lang: str, topic: str) -> None:
     text = page(topic, lang).text
-    by_hand = text.split(f"## {HEADINGS[lang][2]}\n")[1].split("\n## ")[0]
-    assert "```sh\n" in by_hand
+    check_section = text.split(f"## {HEADINGS[lang][2]}\n")[1].split("\n## ")[0]
+    assert "```sh\n" in check_section
     if topic not in ("second-computer", "backup-overdue"):  # these topics do not concern servers
-        assert any(code and "redis-cli" in line for code, line in lines(by_hand))
-    for code, line in lines(text):
-        assert code or not re.match(r"\s*(redis-cli|sysctl|systemctl|openssl|printf) ", line), line
+        assert any(in_code and "redis-cli" in line for in_code, line in lines(check_section))
+    for in_code, line in lines(text):
+        assert in_code or not re.match(r"\s*(redis-cli|sysctl|systemctl|openssl|printf) ", line), line
 
 
 @pytest.mark.parametrize("topic", TOPICS)
-def test_a_block_is_safe_to_copy_as_a_whole(topic: str) -> None:
+def test_risky_command_is_alone_in_its_code_block(topic: str) -> None:
     for block in re.findall(r"```sh\n(.*?)```", page(topic).text, flags=re.DOTALL):
         assert not RISKY_COMMAND.search(block) or block.count("\n") == 1, block
 
 
-def test_no_two_pages_write_the_same_file() -> None:
+def test_commands_of_two_pages_never_write_the_same_file() -> None:
     written = [file for topic in TOPICS for file in re.findall(r" > (/etc/\S+)", page(topic).text)]
     assert len(written) == len({*written}) > 1
 
@@ -119,7 +119,8 @@ def test_no_two_pages_write_the_same_file() -> None:
 @pytest.mark.parametrize(("lang", "topic"), EVERY_PAGE)
 def test_translations_show_the_same_commands(lang: str, topic: str) -> None:
     english, translated = (
-        [line for code, line in lines(page(topic, page_lang).text) if code] for page_lang in ("en", lang)
+        [line for in_code, line in lines(page(topic, page_lang).text) if in_code]
+        for page_lang in ("en", lang)
     )
     assert english == translated
 
@@ -133,8 +134,8 @@ def test_referenced_pages_exist(lang: str, topic: str) -> None:
 
 
 @pytest.mark.parametrize("lang", LANGUAGES)
-def test_pages_on_stopped_servers_fit_deployments_of_redkeep(lang: str) -> None:
-    """In these deployments, the distribution's unit is disabled on purpose."""
+def test_pages_on_stopped_servers_advise_redkeep_apply(lang: str) -> None:
+    """Redkeep disables the distribution's systemd unit, so the pages must not advise starting that unit."""
     for topic in ("host-down", "start-failed"):
         text = page(topic, lang).text
         assert "redkeep apply" in text

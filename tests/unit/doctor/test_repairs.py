@@ -32,11 +32,11 @@ from redkeep.model.topology import (
 from redkeep.observe.passwordpolicy import PasswordPolicy
 
 STRONG_PASSWORD = "a4f09c1be77d4c55b12f8e02d9c3a6e1"
-PASSWORD_REFUSED = "0d7f61e5a8b94c2f9e33c7d1b6a2f480"
+WRONG_PASSWORD = "0d7f61e5a8b94c2f9e33c7d1b6a2f480"
 REDIS = Engine("redis", Version(7, 0, 15))
 VALKEY = Engine("valkey", Version(9, 1, 2))
 LOGGED_IN = Visit("open", ping="NOAUTH Authentication required.", login="ok")
-OPEN = Visit("open", ping="PONG", anonymous_info=True)
+NO_LOGIN_NEEDED = Visit("open", ping="PONG", anonymous_info=True)
 
 
 def node(
@@ -76,7 +76,7 @@ def acl(*passwords: str) -> tuple[str, ...]:
     return (f"user default on {digests} ~* &* +@all",)
 
 
-def pair(
+def replicated(
     primary_auth: str = "", replica_auth: str = STRONG_PASSWORD, accepts: str = STRONG_PASSWORD
 ) -> tuple[Node, Node]:
     """Returns a primary and its replica with the given ``masterauth`` values. Both accept ``accepts``."""
@@ -93,7 +93,7 @@ def pair(
 
 class TestLogins:
     def test_primary_gets_the_masterauth_of_its_replica(self) -> None:
-        inputs = repair_input(*pair())
+        inputs = repair_input(*replicated())
         (repair,) = repairs(inputs)
         assert repair.rule == "primary-cannot-rejoin"
         assert repair.commands == (
@@ -104,7 +104,7 @@ class TestLogins:
         assert "/etc/redis.conf" in repair.how_saved
 
     def test_steps_and_their_descriptions_contain_no_secret(self) -> None:
-        inputs = repair_input(*pair())
+        inputs = repair_input(*replicated())
         plan, by_id = steps(inputs, repairs(inputs))
         assert STRONG_PASSWORD not in f"{list(plan)}{by_id}{plan.ids}"
         (step,) = plan
@@ -114,49 +114,50 @@ class TestLogins:
         assert repair.contains_password
 
     def test_masteruser_is_set_together_with_masterauth(self) -> None:
-        primary, replica = pair()
+        primary, replica = replicated()
         assert isinstance(replica.view, NodeView)
         users = (
             f"user copy on #{sha256(STRONG_PASSWORD.encode()).hexdigest()} &* +psync +replconf +ping",
-            *acl(PASSWORD_REFUSED),
+            *acl(WRONG_PASSWORD),
         )
         view = replace(replica.view, acl=users, config={**replica.view.config, "masteruser": "copy"})
         assert "CONFIG SET masteruser copy; CONFIG SET masterauth PASSWORD" in str(
             planned_repairs(repair_input(primary, replace(replica, view=view)))
         )
 
-    def test_no_masterauth_that_the_replicas_would_refuse(self) -> None:
-        assert planned_repairs(repair_input(*pair(replica_auth=PASSWORD_REFUSED))) == []
+    def test_primary_gets_no_masterauth_that_the_replicas_would_refuse(self) -> None:
+        assert planned_repairs(repair_input(*replicated(replica_auth=WRONG_PASSWORD))) == []
 
     def test_given_password_is_used_if_no_server_has_it_and_it_is_correct(self) -> None:
         inputs = repair_input(
-            *pair(primary_auth=STRONG_PASSWORD, replica_auth=""), given=ReplicaLogin("", STRONG_PASSWORD)
+            *replicated(primary_auth=STRONG_PASSWORD, replica_auth=""),
+            given=ReplicaLogin("", STRONG_PASSWORD),
         )
         assert planned_repairs(inputs) == [
             ("replication-auth", "10.0.0.2:6379", "CONFIG SET masterauth PASSWORD; CONFIG REWRITE")
         ]
-        assert planned_repairs(repair_input(*pair(primary_auth=STRONG_PASSWORD, replica_auth=""))) == []
+        assert planned_repairs(repair_input(*replicated(primary_auth=STRONG_PASSWORD, replica_auth=""))) == []
         assert (
             planned_repairs(
                 repair_input(
-                    *pair(primary_auth=STRONG_PASSWORD, replica_auth=""),
-                    given=ReplicaLogin("", PASSWORD_REFUSED),
+                    *replicated(primary_auth=STRONG_PASSWORD, replica_auth=""),
+                    given=ReplicaLogin("", WRONG_PASSWORD),
                 )
             )
             == []
         )
 
-    def test_no_password_for_a_server_that_is_not_trusted(self) -> None:
-        rogue = {Address("10.0.0.1", 6379): Visit("open", ping="PONG")}
+    def test_untrusted_server_gets_no_password(self) -> None:
+        without_login = {Address("10.0.0.1", 6379): Visit("open", ping="PONG")}
         named = [Address("10.9.9.9", 6379)]
-        assert planned_repairs(repair_input(*pair(), visits=rogue, named=named)) == []
+        assert planned_repairs(repair_input(*replicated(), visits=without_login, named=named)) == []
 
     def test_password_crosses_a_public_network_in_clear_text_only_with_consent(self) -> None:
         sentinel = node("203.0.113.5", 26379, role="sentinel")
-        open_ = {sentinel.address: OPEN}
-        assert not repair_input(sentinel, visits=open_).trusts(sentinel)
+        visits = {sentinel.address: NO_LOGIN_NEEDED}
+        assert not repair_input(sentinel, visits=visits).trusts(sentinel)
         agreed = PasswordPolicy(frozenset({"203.0.113.5"}), allow_clear_text=True)
-        assert repair_input(sentinel, visits=open_, policy=agreed).trusts(sentinel)
+        assert repair_input(sentinel, visits=visits, policy=agreed).trusts(sentinel)
 
 
 class TestSettings:
@@ -172,7 +173,7 @@ class TestSettings:
         assert repair.how_saved.startswith("until the next restart only")
 
     @pytest.mark.parametrize(
-        ("visit", "count"), [(LOGGED_IN, 1), (OPEN, 0), (replace(LOGGED_IN, ping=""), 0)]
+        ("visit", "count"), [(LOGGED_IN, 1), (NO_LOGIN_NEEDED, 0), (replace(LOGGED_IN, ping=""), 0)]
     )
     def test_protected_mode_is_turned_on_only_if_the_server_requires_a_password(
         self, visit: Visit, count: int
@@ -180,7 +181,7 @@ class TestSettings:
         server = node("203.0.113.1", config={"protected-mode": "no", "bind": "*"})
         assert len(repairs(repair_input(server, visit=visit))) == count
 
-    def test_rules_that_found_nothing_or_were_accepted_are_left_alone(self) -> None:
+    def test_nothing_is_repaired_without_a_finding(self) -> None:
         inputs = repair_input(node("10.0.0.1", config={"tcp-keepalive": "0"}))
         assert repairs(replace(inputs, findings=())) == ()
 
@@ -199,7 +200,7 @@ RETIRED_SENTINEL = SentinelPeer(Address("10.0.0.8", 26379), "gone", frozenset({"
 
 
 def sentinel_nodes(*entries: SentinelEntry, count: int = 3) -> list[Node]:
-    """Returns Sentinels that know each other and have the same view."""
+    """Returns Sentinels that list each other, and that all monitor ``entries``."""
     names = [(f"10.0.0.{i}", f"id-{i}") for i in range(11, 11 + count)]
     sentinels = []
     for host, own_id in names:
@@ -233,9 +234,9 @@ class TestSentinels:
         assert resets[0].confirmation == SentinelReady(resets[0].node, "shop", replicas=1, sentinels=2)
 
     def test_no_reset_while_a_listed_server_is_down(self) -> None:
-        """The server may be a former primary. When it returns, only a Sentinel that lists it makes it a replica."""
-        off = self.entry(replica_details=(stale_entry("10.0.0.7"),), sentinel_details=(RETIRED_SENTINEL,))
-        assert "RESET" not in str(planned_repairs(self.repair_input(off)))
+        """The server might be a former primary. When it returns, only a Sentinel that lists it makes it a replica."""
+        down = self.entry(replica_details=(stale_entry("10.0.0.7"),), sentinel_details=(RETIRED_SENTINEL,))
+        assert "RESET" not in str(planned_repairs(self.repair_input(down)))
 
     @pytest.mark.parametrize("flag", ["s_down", "o_down", "failover_in_progress"])
     def test_no_reset_while_the_primary_is_down(self, flag: str) -> None:
@@ -254,7 +255,7 @@ class TestSentinels:
         assert "SENTINEL RESET shop" not in str(planned_repairs(with_last_hello("900")))
         assert "SENTINEL RESET shop" in str(planned_repairs(with_last_hello("90000")))
 
-    def test_no_reset_by_a_name_that_is_a_pattern(self) -> None:
+    def test_no_reset_if_the_name_of_the_primary_is_a_glob_pattern(self) -> None:
         entry = replace(self.entry(sentinel_details=(RETIRED_SENTINEL,)), name="*")
         assert "RESET" not in str(planned_repairs(self.repair_input(entry)))
 
@@ -264,7 +265,7 @@ class TestSentinels:
         assert planned_repairs(repair_input(self.PRIMARY, self.REPLICA, sentinel)) == []
 
     def test_no_reset_if_the_primary_still_lists_the_replica(self) -> None:
-        """The replica must announce another address first."""
+        """The Sentinels would discover the wrong address again, until the replica announces another one."""
         line = ReplicaLine(Address("127.0.0.1", 6379), "online", 1, 0)
         primary = node("10.0.0.1", replicas=(line,))
         alive = SentinelPeer(line.address, "", frozenset({"slave"}), {})
@@ -284,7 +285,7 @@ class TestSentinels:
         assert {rule for rule, _, _ in planned_repairs(self.repair_input(with_stopped_replica))} == {
             "quorum-too-low"
         }
-        # The primary lists the replica too, so a reset would not help. It has no vote.
+        # The primary lists the replica too, so a reset would not help. Replicas have no vote.
         with_listed_replica = self.entry(quorum=1, replica_details=(stale_entry("127.0.0.1"),))
         lines = [ReplicaLine(Address(host, 6379), "online", 1, 0) for host in ("10.0.0.2", "127.0.0.1")]
         primary = node("10.0.0.1", replicas=tuple(lines))
@@ -318,7 +319,7 @@ class TestSentinels:
     def test_no_repair_without_the_password_of_the_primary(self) -> None:
         wrong = self.entry(Address("127.0.0.1", 6379))
         assert planned_repairs(self.repair_input(wrong)) == []  # a password is needed, and it is not known
-        assert "PASSWORD" not in str(planned_repairs(self.repair_input(wrong, visit=OPEN)))
+        assert "PASSWORD" not in str(planned_repairs(self.repair_input(wrong, visit=NO_LOGIN_NEEDED)))
 
     def test_password_from_the_sentinels_file_is_used(self) -> None:
         lines = (f'auth-pass shop "{STRONG_PASSWORD}"', "auth-user shop watcher")
@@ -334,7 +335,7 @@ class TestSentinels:
 
 
 class TestAnnouncements:
-    def replica(self, **config: str) -> tuple[Node, Node]:
+    def replicated(self, **config: str) -> tuple[Node, Node]:
         announced = config.get("replica-announce-ip", "")
         line = ReplicaLine(Address(announced or "127.0.0.1", 6379), "online", 1, 0)
         primary = node("10.0.0.1", replicas=(line,), config={"replica-announce-ip": ""})
@@ -347,15 +348,15 @@ class TestAnnouncements:
         return primary, replica
 
     def test_replica_announces_the_address_that_answered(self) -> None:
-        (repair,) = repairs(repair_input(*self.replica()))
+        (repair,) = repairs(repair_input(*self.replicated()))
         assert repair.commands_text == (
             "CONFIG SET replica-announce-ip 10.0.0.2; CONFIG REWRITE; CLIENT KILL TYPE master"
         )
         assert repair.confirmation == LinkUp("10.0.0.2:6379", "10.0.0.1:6379", Address("10.0.0.2", 6379))
 
     def test_announced_address_that_leads_to_another_server_is_corrected(self) -> None:
-        other = {Address("10.0.0.9", 6379): replace(OPEN, run_id="run-10.0.0.1-6379")}
-        _, replica = self.replica(**{"replica-announce-ip": "10.0.0.9"})
+        other = {Address("10.0.0.9", 6379): replace(NO_LOGIN_NEEDED, run_id="run-10.0.0.1-6379")}
+        _, replica = self.replicated(**{"replica-announce-ip": "10.0.0.9"})
         peer = SentinelPeer(Address("10.0.0.9", 6379), "run-10.0.0.2-6379", frozenset({"slave"}), {})
         lines = (ReplicaLine(peer.address, "online", 1, 0),)
         primary = node("10.0.0.1", replicas=lines, config={"replica-announce-ip": "10.0.0.1"})
@@ -365,16 +366,16 @@ class TestAnnouncements:
         assert "replica-announce-ip 10.0.0.2" in repair.commands_text
 
     def test_no_repair_of_a_replica_behind_a_port_mapping(self) -> None:
-        assert planned_repairs(repair_input(*self.replica(**{"replica-announce-port": "7000"}))) == []
+        assert planned_repairs(repair_input(*self.replicated(**{"replica-announce-port": "7000"}))) == []
 
-    def test_no_repair_if_only_loopback_is_known(self) -> None:
-        primary, replica = self.replica()
-        here = replace(replica, address=Address("127.0.0.1", 6379))
-        assert planned_repairs(repair_input(primary, here)) == []
+    def test_no_repair_if_the_replica_was_reached_only_on_loopback(self) -> None:
+        primary, replica = self.replicated()
+        on_loopback = replace(replica, address=Address("127.0.0.1", 6379))
+        assert planned_repairs(repair_input(primary, on_loopback)) == []
 
 
-def cluster_node(host: str, mine: str, lines: list[ClusterNode], **more: Any) -> Node:
-    return node(host, cluster=ClusterView(mine, True, 16384, 1, tuple(lines)), **more)
+def cluster_node(host: str, own_id: str, lines: list[ClusterNode], **more: Any) -> Node:
+    return node(host, cluster=ClusterView(own_id, True, 16384, 1, tuple(lines)), **more)
 
 
 def line(node_id: str, host: str, first: int, last: int, **more: Any) -> ClusterNode:
@@ -411,7 +412,7 @@ class TestCluster:
         first, _ = self.nodes(("127.0.0.1", "127.0.0.1"))
         assert planned_repairs(repair_input(first)) == []
 
-    def open_slot(self, keys: dict[str, int], *, both: bool = True, owner: str = "a") -> RepairInput:
+    def with_open_slot(self, keys: dict[str, int], *, both: bool = True, owner: str = "a") -> RepairInput:
         lines = [line("a", "10.0.0.1", 0, 8191), line("b", "10.0.0.2", 8192, 16383)]
         if owner == "b":
             lines = [line("a", "10.0.0.1", 1, 8191), line("b", "10.0.0.2", 0, 0)]
@@ -424,22 +425,22 @@ class TestCluster:
         )
 
     def test_an_open_slot_stays_where_its_keys_are(self) -> None:
-        source, target = repairs(self.open_slot({"a": 5, "b": 0}))
+        source, target = repairs(self.with_open_slot({"a": 5, "b": 0}))
         assert (source.node, source.commands_text) == ("10.0.0.1:6379", "CLUSTER SETSLOT 0 STABLE")
         assert source.preconditions == ((("CLUSTER", "COUNTKEYSINSLOT", "0"), "5"),)
         assert (target.node, target.preconditions[0][1]) == ("10.0.0.2:6379", "0")
         assert (source.stage, target.stage) == ("slots", "settings")
 
     def test_slot_that_is_open_on_one_side_is_closed_there(self) -> None:
-        (left,) = repairs(self.open_slot({"b": 0}, both=False))
-        assert left.node == "10.0.0.2:6379"
+        (repair,) = repairs(self.with_open_slot({"b": 0}, both=False))
+        assert repair.node == "10.0.0.2:6379"
 
     @pytest.mark.parametrize("keys", [{"a": 5, "b": 1}, {"a": 0, "b": 5}, {"a": 5}, {}])
-    def test_no_repair_if_the_importing_side_may_have_keys(self, keys: dict[str, int]) -> None:
-        assert planned_repairs(self.open_slot(keys)) == []
+    def test_no_repair_if_the_importing_node_might_have_keys(self, keys: dict[str, int]) -> None:
+        assert planned_repairs(self.with_open_slot(keys)) == []
 
     def test_no_repair_if_nodes_disagree_on_the_owner(self) -> None:
-        assert planned_repairs(self.open_slot({"a": 0, "b": 0}, owner="b")) == []
+        assert planned_repairs(self.with_open_slot({"a": 0, "b": 0}, owner="b")) == []
 
     def stale_node(
         self, *, flags: str = "fail", slots: tuple[SlotRange, ...] = (), known_to: int = 1, keys: int = 9
@@ -453,7 +454,7 @@ class TestCluster:
             cluster_node("10.0.0.2", "b", [*lines, *([gone] if known_to == 2 else [])]),
         )
 
-    def test_node_forgotten_by_some_is_removed_from_all(self) -> None:
+    def test_stale_node_is_forgotten_by_the_nodes_that_still_list_it(self) -> None:
         assert planned_repairs(self.stale_node()) == [("node-stale", "10.0.0.1:6379", "CLUSTER FORGET c")]
         assert len(planned_repairs(self.stale_node(flags="noaddr", known_to=2))) == 2
 
@@ -463,11 +464,11 @@ class TestCluster:
             {"flags": "fail?"},
             {"flags": "handshake"},
             {"slots": (SlotRange(0, 1),)},
-            {"known_to": 2},  # down, but may return
-            {"keys": 0},  # its primary is empty, so the node may have the last copy
+            {"known_to": 2},  # down, but might return
+            {"keys": 0},  # its primary is empty, so the node might have the last copy
         ],
     )
-    def test_node_that_may_come_back_is_not_forgotten(self, more: dict[str, Any]) -> None:
+    def test_node_that_might_come_back_is_not_forgotten(self, more: dict[str, Any]) -> None:
         assert planned_repairs(self.stale_node(**more)) == []
 
 
@@ -503,14 +504,14 @@ class TestData:
         commands = f"CONFIG SET repl-backlog-size {2**24}; CONFIG REWRITE"
         assert [(n, s) for _, n, s in planned] == [("10.0.0.1:6379", commands), ("10.0.0.2:6379", commands)]
 
-    def replica(self, **settings: tuple[str, ...]) -> RepairInput:
+    def with_replica_file(self, **settings: tuple[str, ...]) -> RepairInput:
         primary = node("10.0.0.1")
         replica = node("10.0.0.2", role="replica", primary=primary.address, link_up=True)
         process = ProcessFacts(1, "/etc/redis.conf", settings)
         return repair_input(primary, replace(replica, process=process))
 
     def test_missing_replicaof_is_written_to_the_file(self) -> None:
-        (planned,) = planned_repairs(self.replica(port=("6379",)))
+        (planned,) = planned_repairs(self.with_replica_file(port=("6379",)))
         assert planned == ("replication-not-persisted", "10.0.0.2:6379", "CONFIG REWRITE")
 
     @pytest.mark.parametrize(
@@ -521,17 +522,17 @@ class TestData:
         ],
     )
     def test_no_repair_if_the_file_has_other_differences(self, settings: dict[str, tuple[str, ...]]) -> None:
-        assert not planned_repairs(self.replica(**settings))
+        assert not planned_repairs(self.with_replica_file(**settings))
 
     def test_only_the_nodes_of_a_finding_are_repaired(self) -> None:
         """The second replica gets its primary from the command line, so its file is correct."""
-        primary, replica = self.replica(port=("6379",)).checkup.nodes
+        primary, replica = self.with_replica_file(port=("6379",)).checkup.nodes
         process = ProcessFacts(1, "/etc/redis.conf", {}, options=frozenset({"replicaof"}))
         second = replace(node("10.0.0.3", role="replica", primary=primary.address), process=process)
         assert [repair.node for repair in repairs(repair_input(primary, replica, second))] == [replica.name]
 
-    def test_no_replicaof_to_an_unverified_server(self) -> None:
-        inputs = self.replica(port=("6379",))
+    def test_replicaof_is_not_saved_if_the_primary_is_unverified(self) -> None:
+        inputs = self.with_replica_file(port=("6379",))
         unverified = RepairInput(
             inputs.checkup, inputs.findings, named=frozenset({Address("10.0.0.2", 6379)})
         )
@@ -539,7 +540,7 @@ class TestData:
         assert not repairs(replace(unverified, checkup=replace(inputs.checkup, visits=visits)))
 
 
-class TestMachines:
+class TestHosts:
     def repair_input(
         self, *, is_local: bool = True, root: bool = True, login: str = "", **kernel: str
     ) -> RepairInput:
@@ -575,14 +576,14 @@ class TestMachines:
     @pytest.mark.parametrize(
         "more",
         [
-            {"is_local": False},  # the login of a server does not allow changes to its machine
+            {"is_local": False},  # a Redis login does not allow changes to the host
             {"root": False},
             {"vm__overcommit_memory": "2"},  # an administrator chose this value
             {"vm__overcommit_memory": "1"},
             {"vm__overcommit_memory:read-only": ""},
         ],
     )
-    def test_kernel_settings_that_are_not_changed(self, more: dict[str, Any]) -> None:
+    def test_no_kernel_repair_unless_allowed_and_needed(self, more: dict[str, Any]) -> None:
         assert not list(host_repairs(self.repair_input(**{"vm__overcommit_memory": "0", **more})))
 
 

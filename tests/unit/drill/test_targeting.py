@@ -53,6 +53,6 @@ def test_writes_stop_if_most_sentinels_are_lost_together() -> None:
     )
     spec = spec_of("sentinel", 4, replicas=2)
     assert after_loss(spec, placement, ("h0", "h3")).writes
-    lost = after_loss(spec, placement, ("h0", "h1"))
-    assert not lost.writes
-    assert "1 of 3 Sentinels" in lost.why
+    without_majority = after_loss(spec, placement, ("h0", "h1"))
+    assert not without_majority.writes
+    assert "1 of 3 Sentinels" in without_majority.why

@@ -201,7 +201,7 @@ def test_debian_facts_are_parsed() -> None:
     assert facts.boot_id == "5aedc0ef-863e-42dd-bda5-72e6deb97307"
 
 
-def test_alpine_without_ip_ss_and_fractions_of_seconds() -> None:
+def test_alpine_facts_are_parsed_without_ip_ss_or_fractions_of_seconds() -> None:
     facts = parsed(ALPINE)
     assert (facts.system, facts.family, facts.libc) == ("alpine", "other", "musl")
     assert (facts.systemd, facts.root) == (False, False)
@@ -258,7 +258,7 @@ def test_login_banner_is_ignored(noise: str) -> None:
     assert parsed(noise + DEBIAN) == parsed(DEBIAN)
 
 
-def test_an_unknown_kernel_setting_does_not_matter() -> None:
+def test_error_line_among_kernel_settings_is_ignored() -> None:
     assert parsed(DEBIAN.replace("@writable", "grep: /proc/x: is odd\n@writable")) == parsed(DEBIAN)
 
 
@@ -293,12 +293,12 @@ def test_script_reads_the_facts_of_this_machine(tmp_path: Path, path: str) -> No
         folders=[f"{base}/6379", f"{base}/6380"],
         systemd=False,
     )
-    bare = tmp_path / "bin"
-    bare.mkdir()
+    tools = tmp_path / "bin"
+    tools.mkdir()
     if path == "/bare":
         for tool in ("uname", "id", "cat", "date", "grep", "df", "sha256sum", "head", "ls", "sed"):
-            (bare / tool).symlink_to(next(p for d in ("/usr/bin", "/bin") if (p := Path(d, tool)).exists()))
-        path = str(bare)
+            (tools / tool).symlink_to(next(p for d in ("/usr/bin", "/bin") if (p := Path(d, tool)).exists()))
+        path = str(tools)
     script = query.script().replace(":/usr/sbin:/sbin", "")
     result = subprocess.run(
         ["/bin/sh", "-c", script], env={"PATH": path}, capture_output=True, text=True, check=False, timeout=30

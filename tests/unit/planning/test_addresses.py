@@ -25,7 +25,7 @@ VALKEY = Engine("valkey", Version(8, 1, 1))
 BUNDLED = Engine("valkey", Version(9, 1, 2), tls=False)
 
 
-def facts_of(*listed: str, outgoing: str = "") -> HostFacts:
+def facts_of(*addresses: str, outgoing: str = "") -> HostFacts:
     return HostFacts(
         system="debian",
         system_version="12",
@@ -38,7 +38,7 @@ def facts_of(*listed: str, outgoing: str = "") -> HostFacts:
         disk_free=2**34,
         clock_offset=0.0,
         clock_uncertainty=0.0,
-        addresses=listed,
+        addresses=addresses,
         outgoing_address=outgoing,
         kernel={},
         listeners=(),
@@ -68,7 +68,7 @@ def spec_of(hosts: tuple[dict[str, Any], ...], mode: str = "cluster", **keys: An
     return Spec.model_validate({"mode": mode, "hosts": hosts, **keys})
 
 
-def kinds(plan: AddressPlan) -> list[str]:
+def traffic_kinds(plan: AddressPlan) -> list[str]:
     return ["server-server" if line.startswith("hosts") else "server-client" for line in plan.public_traffic]
 
 
@@ -159,7 +159,7 @@ def test_announced_addresses_of_each_kind_of_network(
     )
     assert plan["h1"].for_clients == (client_announce or announce)
     assert plan["h1"].bind == ("10.0.0.1", "127.0.0.1")
-    assert kinds(plan) == public_traffic
+    assert traffic_kinds(plan) == public_traffic
     assert plan.why
 
 
@@ -185,7 +185,7 @@ def test_decisions_are_kept_when_hosts_fail_leave_or_join() -> None:
     assert plan_addresses(spec_of(private, "sentinel"), facts, REDIS, before).address_mode == "private"
 
 
-def test_host_in_another_network_changes_addresses_and_not_tls() -> None:
+def test_new_host_in_another_network_needs_public_addresses_and_tls() -> None:
     before = stored(plan_addresses(spec_of(ONE_NETWORK[:2], "sentinel"), None, REDIS), "private", tls=False)
     later = spec_of(TWO_NETWORKS, "sentinel")
     plan = plan_addresses(later, None, REDIS, before)
@@ -195,7 +195,7 @@ def test_host_in_another_network_changes_addresses_and_not_tls() -> None:
     )
 
 
-def test_a_new_host_without_a_public_address_makes_all_announce_private_ones() -> None:
+def test_all_hosts_announce_private_addresses_if_a_new_host_has_no_public_one() -> None:
     before = stored(plan_addresses(spec_of(TWO_NETWORKS, "sentinel"), None, REDIS), "private")
     hosts = ({"name": "h1"}, {"name": "h2"}, {"name": "h4"})
     facts = {f"h{i}": facts_of(f"10.0.0.{i}", f"203.0.113.{i}", outgoing=f"10.0.0.{i}") for i in (1, 2)}
@@ -232,13 +232,13 @@ def test_plan_explains_the_announced_address() -> None:
         "redis 7.0.15 has no separate address"
         in plan_addresses(spec_of(ONE_NETWORK, clients="public"), None, REDIS).why
     )
-    inside = plan_addresses(spec_of(TWO_NETWORKS, "sentinel"), None, REDIS).why
-    assert "because the hosts are in 2 networks" in inside
-    assert "hosts within aliyun reach each other" in inside
+    explanation = plan_addresses(spec_of(TWO_NETWORKS, "sentinel"), None, REDIS).why
+    assert "because the hosts are in 2 networks" in explanation
+    assert "hosts within aliyun reach each other" in explanation
     assert "hairpin" not in plan_addresses(spec_of((host(1), host(2, "b", 1)), "standalone", replicas=1)).why
 
 
-def test_this_machine_announces_loopback() -> None:
+def test_local_host_announces_loopback() -> None:
     spec = Spec.model_validate({"mode": "cluster", "hosts": ("local",)})
     plan = plan_addresses(spec, {"local": facts_of("192.168.1.5", outgoing="192.168.1.5")}, VALKEY)
     assert plan["local"].announce == "127.0.0.1"
@@ -246,7 +246,7 @@ def test_this_machine_announces_loopback() -> None:
     assert not plan.public_traffic
 
 
-def test_this_machine_announces_its_private_address_if_it_has_one() -> None:
+def test_local_host_announces_its_private_address_if_the_file_gives_one() -> None:
     plan = plan_addresses(spec_of(({"name": "here", "ssh": "local", "private": "10.0.0.5"},), "standalone"))
     assert plan["here"].announce == "10.0.0.5"
 
@@ -278,7 +278,7 @@ def test_address_of_an_unreachable_host_is_unknown() -> None:
 
 
 @pytest.mark.parametrize("facts", [{}, {"h1": facts_of("172.17.0.1", "127.0.0.1")}])
-def test_unknown_address_must_be_in_the_file(facts: dict[str, HostFacts | Unreachable]) -> None:
+def test_undetected_address_must_be_in_the_file(facts: dict[str, HostFacts | Unreachable]) -> None:
     with pytest.raises(SpecError) as caught:
         plan_addresses(spec_of(({"name": "h1"},), "standalone"), facts)
     assert str(caught.value).split("\n") == [
@@ -304,32 +304,32 @@ def test_several_networks_need_public_addresses() -> None:
     assert "bastion.example" in caught.value.next
 
 
-def test_networks_without_a_name_come_from_the_discovered_address() -> None:
+def test_network_is_derived_from_the_address_if_the_file_names_none() -> None:
     spec = spec_of(({"name": "a"}, {"name": "b"}), "standalone", replicas=1)
-    near = {"a": facts_of("10.1.0.1", outgoing="10.1.0.1"), "b": facts_of("10.1.7.1", outgoing="10.1.7.1")}
-    assert plan_addresses(spec, near).address_mode == "private"
+    nearby = {"a": facts_of("10.1.0.1", outgoing="10.1.0.1"), "b": facts_of("10.1.7.1", outgoing="10.1.7.1")}
+    assert plan_addresses(spec, nearby).address_mode == "private"
     with pytest.raises(SpecError, match="no public address is known for a, b,"):
-        plan_addresses(spec, near | {"b": facts_of("10.2.0.1", outgoing="10.2.0.1")})
+        plan_addresses(spec, nearby | {"b": facts_of("10.2.0.1", outgoing="10.2.0.1")})
 
 
 def test_a_public_address_on_an_interface_is_bound() -> None:
     """The host has one interface per network. Outgoing traffic uses the interface of the default route."""
     facts = {f"h{i}": facts_of(f"203.0.113.{i}", f"10.0.0.{i}", outgoing=f"203.0.113.{i}") for i in (1, 2, 3)}
-    outside = plan_addresses(spec_of(ONE_NETWORK, clients="public"), facts, REDIS)
-    assert outside.address_mode == "public"
-    assert outside["h1"].bind == ("203.0.113.1", "10.0.0.1", "127.0.0.1")
-    split = plan_addresses(spec_of(ONE_NETWORK, clients="public"), facts, VALKEY)
-    assert split["h1"].bind == ("10.0.0.1", "203.0.113.1", "127.0.0.1")
-    inside = plan_addresses(spec_of(ONE_NETWORK), facts, REDIS)
-    assert inside["h1"].bind == ("10.0.0.1", "127.0.0.1")
+    public_plan = plan_addresses(spec_of(ONE_NETWORK, clients="public"), facts, REDIS)
+    assert public_plan.address_mode == "public"
+    assert public_plan["h1"].bind == ("203.0.113.1", "10.0.0.1", "127.0.0.1")
+    separate = plan_addresses(spec_of(ONE_NETWORK, clients="public"), facts, VALKEY)
+    assert separate["h1"].bind == ("10.0.0.1", "203.0.113.1", "127.0.0.1")
+    private_plan = plan_addresses(spec_of(ONE_NETWORK), facts, REDIS)
+    assert private_plan["h1"].bind == ("10.0.0.1", "127.0.0.1")
 
 
-def test_hosts_with_public_addresses_only_cross_the_internet() -> None:
+def test_traffic_is_public_if_hosts_have_only_public_addresses() -> None:
     hosts = tuple({"name": f"h{i}", "network": "rented"} for i in (1, 2, 3))
     facts = {f"h{i}": facts_of(f"203.0.113.{i}", outgoing=f"203.0.113.{i}") for i in (1, 2, 3)}
     plan = plan_addresses(spec_of(hosts), facts, REDIS)
     assert (plan.address_mode, plan["h1"].announce) == ("private", "203.0.113.1")
-    assert kinds(plan) == ["server-server", "server-client"]
+    assert traffic_kinds(plan) == ["server-server", "server-client"]
     assert decide_tls(spec_of(hosts), plan, REDIS).on
 
 
@@ -361,22 +361,22 @@ def test_unencrypted_connections_are_named() -> None:
     )
 
 
-def test_tls_that_the_engine_does_not_have_is_refused() -> None:
+def test_tls_is_refused_if_the_engine_was_built_without_it() -> None:
     spec = spec_of(ONE_NETWORK, tls=True)
     with pytest.raises(SpecError, match="was built without TLS"):
         decide_tls(spec, plan_addresses(spec, None, BUNDLED), BUNDLED)
 
 
 def test_source_addresses_depend_on_the_networks() -> None:
-    inside = plan_addresses(spec_of(ONE_NETWORK), None, REDIS)
-    assert inside.source_addresses("h1", "h2") == ("10.0.0.1",)
-    assert not inside.uses_hairpin("h1")
-    split = plan_addresses(spec_of(ONE_NETWORK, clients="public"), None, VALKEY)
-    assert split.source_addresses("h1", "h2") == ("10.0.0.1",)
-    outside = plan_addresses(spec_of(TWO_NETWORKS, clients="public"), None, REDIS)
-    assert outside.source_addresses("h1", "h2") == ("203.0.113.1", "10.0.0.1")
-    assert outside.source_addresses("h1", "h3") == ("203.0.113.1",)
-    assert outside.uses_hairpin("h1")
+    private_plan = plan_addresses(spec_of(ONE_NETWORK), None, REDIS)
+    assert private_plan.source_addresses("h1", "h2") == ("10.0.0.1",)
+    assert not private_plan.uses_hairpin("h1")
+    separate = plan_addresses(spec_of(ONE_NETWORK, clients="public"), None, VALKEY)
+    assert separate.source_addresses("h1", "h2") == ("10.0.0.1",)
+    public_plan = plan_addresses(spec_of(TWO_NETWORKS, clients="public"), None, REDIS)
+    assert public_plan.source_addresses("h1", "h2") == ("203.0.113.1", "10.0.0.1")
+    assert public_plan.source_addresses("h1", "h3") == ("203.0.113.1",)
+    assert public_plan.uses_hairpin("h1")
 
 
 @given(

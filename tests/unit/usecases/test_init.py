@@ -66,7 +66,7 @@ def test_file_fits_80_columns() -> None:
     assert load(text).hosts[0].zone == "aliyun/cn-shanghai-a"
 
 
-def test_init_asks_for_public_addresses_if_ssh_does_not_show_them() -> None:
+def test_public_address_is_empty_if_ssh_uses_a_private_address_or_a_name() -> None:
     addresses = [
         public_address(parse_host(h, 1))
         for h in ("root@8.8.8.8:22", "root@10.0.0.2", "web3", "a,public=1.2.3.4")
@@ -121,7 +121,7 @@ def test_the_public_address_is_the_one_that_ssh_reaches(ssh: str, public: str) -
     assert load(render(answers)).hosts[0].public == public
 
 
-def test_errors_of_init_name_no_lines_of_a_file() -> None:
+def test_errors_of_init_do_not_refer_to_the_unwritten_file() -> None:
     with pytest.raises(UsageError) as refused:
         render(Answers("cluster", (parse_host("local", 1), parse_host("local", 2))))
     assert "also hosts[1]" in refused.value.next

@@ -18,7 +18,7 @@ def record(name: str, days: float, interruptions: int) -> OutageRecord:
     return OutageRecord(name, days * DAY, outages, dict(enumerate([2] * 95 + [400] * 5)))
 
 
-def test_probability_matches_a_coin_toss() -> None:
+def test_p_value_matches_the_probability_of_coin_tosses() -> None:
     assert p_value(record("a", 10, 10), record("b", 10, 0)) == pytest.approx(2 / 2**10)
     assert p_value(record("a", 10, 5), record("b", 10, 5)) == pytest.approx(1)
     assert p_value(record("a", 20, 8), record("b", 10, 4)) == pytest.approx(1), (
@@ -31,7 +31,7 @@ def test_p_value_works_for_thousands_of_outages() -> None:
     assert p_value(record("a", 10, 2050), record("b", 10, 1950)) == pytest.approx(0.1175, abs=0.001)
 
 
-def test_difference_that_may_be_chance_is_not_reported() -> None:
+def test_difference_that_might_be_chance_is_not_reported() -> None:
     assert verdict(record("tencent", 30, 14), record("aliyun", 30, 1)).startswith(
         "tencent is interrupted more"
     )

@@ -7,7 +7,7 @@ os.environ["DJANGO_SETTINGS_MODULE"] = "mysite.settings"
 django.setup()
 from django.core.cache import cache  # noqa: E402
 
-input()
+input()  # waits for the test
 cache.set_many({"hello": "world", "more": 1})
 assert cache.get_many(["hello", "more"]) == {"hello": "world", "more": 1}
 cache.clear()
