@@ -48,8 +48,8 @@ from redkeep.wire.replies import cluster_view
 GOALS = {3: 14.0, 6: 30.0}
 #: A server accepts no writes in its first two seconds, so timing starts after that for both tools.
 WARM_UP = 2.2
-#: Seconds after which a tool has failed.
-LIMIT = 180.0
+#: Maximum seconds to wait for a ready Cluster after a tool has finished.
+READY_TIMEOUT = 180.0
 
 Create = Callable[[Deployment, Desired], Awaitable[None]]
 
@@ -66,9 +66,9 @@ class Timing:
 
 
 @contextlib.contextmanager
-def servers(binary: str, folder: Path, desired: Desired, password: str) -> Iterator[None]:
-    """Starts Cluster nodes with tutorial settings and Redkeep's user. The kernel kills them if this process dies."""
-    guard = ["setpriv", "--pdeathsig", "KILL"] if shutil.which("setpriv") else []
+def running_servers(binary: str, folder: Path, desired: Desired, password: str) -> Iterator[None]:
+    """Starts Cluster nodes with minimal settings and Redkeep's user. The kernel kills them if this process dies."""
+    pdeathsig = ["setpriv", "--pdeathsig", "KILL"] if shutil.which("setpriv") else []
     running = []
     try:
         for node in desired.servers:
@@ -79,7 +79,7 @@ def servers(binary: str, folder: Path, desired: Desired, password: str) -> Itera
                 f"cluster-enabled yes\nuser {ADMIN} on >{password} ~* &* +@all\n"
             )
             running.append(
-                subprocess.Popen([*guard, binary, str(home / "server.conf")], stdin=subprocess.DEVNULL)
+                subprocess.Popen([*pdeathsig, binary, str(home / "server.conf")], stdin=subprocess.DEVNULL)
             )
         yield
     finally:
@@ -92,7 +92,7 @@ def servers(binary: str, folder: Path, desired: Desired, password: str) -> Itera
 # The two tools --------------------------------------------------------------------------------------------------------
 
 
-def ours(log: Callable[[Event], None]) -> Create:
+def with_redkeep(log: Callable[[Event], None]) -> Create:
     """Creates the Cluster from running servers, with the steps and the loop of ``apply``."""
 
     async def create(deployment: Deployment, desired: Desired) -> None:
@@ -103,7 +103,7 @@ def ours(log: Callable[[Event], None]) -> Create:
             steps += [
                 s for s in reconfigure_steps(desired, observed) if s.id not in known and s.action == "set"
             ]
-            context = Context(deployment.fleet, desired, observed, _yes, log)
+            context = Context(deployment.fleet, desired, observed, _approve_all, log)
             return Round(Plan.of(steps), context)
 
         journal = Journal(None, "bench")
@@ -112,11 +112,11 @@ def ours(log: Callable[[Event], None]) -> Create:
     return create
 
 
-async def _yes(question: object) -> bool:
+async def _approve_all(question: object) -> bool:
     return True
 
 
-def redis_cli(binary: str) -> Create:
+def with_redis_cli(binary: str) -> Create:
     async def create(deployment: Deployment, desired: Desired) -> None:
         ordered = sorted(desired.servers, key=lambda n: n.initial_role)  # primaries first
         addresses = [f"127.0.0.1:{n.port}" for n in ordered]
@@ -142,37 +142,35 @@ def redis_cli(binary: str) -> Create:
 
 
 async def until_ready(deployment: Deployment, desired: Desired) -> None:
-    """Waits until the Cluster is ready. Polls every 20 ms."""
-    deadline = time.monotonic() + LIMIT
-    while (reason := await _not_ready(deployment, desired)) is not None:
+    deadline = time.monotonic() + READY_TIMEOUT
+    while (reason := await _why_not_ready(deployment, desired)) is not None:
         if time.monotonic() > deadline:
-            raise SystemExit(f"not ready after {LIMIT:g} s: {reason}")
+            raise SystemExit(f"not ready after {READY_TIMEOUT:g} s: {reason}")
         await asyncio.sleep(0.02)
 
 
-async def _not_ready(deployment: Deployment, desired: Desired) -> str | None:
-    """Why the Cluster is not ready, or ``None``."""
+async def _why_not_ready(deployment: Deployment, desired: Desired) -> str | None:
     clients = await asyncio.gather(*(deployment.fleet.client(n) for n in desired.servers))
     queries = [("CLUSTER", "NODES"), ("CLUSTER", "INFO"), ("ROLE",)]
     answers = await asyncio.gather(*(c.pipeline(queries) for c in clients))
-    maps = [cluster_view(nodes, info) for nodes, info, _ in answers]
-    if not all(m.state_ok for m in maps):
-        return f"{sum(not m.state_ok for m in maps)} nodes do not report ok"
+    views = [cluster_view(nodes, info) for nodes, info, _ in answers]
+    if not all(view.state_ok for view in views):
+        return f"{sum(not view.state_ok for view in views)} nodes do not report ok"
     linked = sum(role[0] == b"slave" and role[3] == b"connected" for *_, role in answers)
     if linked != desired.spec.shards * desired.spec.replicas:
         return "a replica has no replication link"
-    if len({frozenset((n.id, n.primary_id, n.slots) for n in m.nodes) for m in maps}) != 1:
+    if len({frozenset((n.id, n.primary_id, n.slots) for n in view.nodes) for view in views}) != 1:
         return "views differ"
-    if any(n.flags & {"fail", "fail?", "handshake"} or not n.link_up for m in maps for n in m.nodes):
+    if any(n.flags & {"fail", "fail?", "handshake"} or not n.link_up for view in views for n in view.nodes):
         return "not all nodes are connected"
-    primaries = [n for n in maps[0].nodes if n.slots]
+    primaries = [n for n in views[0].nodes if n.slots]
     if sum(n.slot_count for n in primaries) != SLOTS or len(primaries) != desired.spec.shards:
         return "slots are missing"
-    written = await asyncio.gather(*(_write(n.address.port, n.slots[0].first) for n in primaries))
+    written = await asyncio.gather(*(_is_writable(n.address.port, n.slots[0].first) for n in primaries))
     return None if all(written) else "a key could not be written and read"
 
 
-async def _write(port: int, slot: int) -> bool:
+async def _is_writable(port: int, slot: int) -> bool:
     key = f"bench:{slot_tag(slot)}"
     try:
         async with await Client.open(direct("127.0.0.1", port), where=str(port)) as client:
@@ -199,7 +197,7 @@ def slot_tag(slot: int) -> str:
 
 
 @contextlib.asynccontextmanager
-async def fleet(
+async def local_deployment(
     source: str, shards: int, folder: Path, replicas: int = 1
 ) -> AsyncIterator[tuple[Deployment, Desired]]:
     """Yields a local deployment, opened as ``apply`` does, and its desired state."""
@@ -229,14 +227,14 @@ async def fleet(
         yield deployment, replace(state.desired, nodes=nodes)
 
 
-async def once(source: str, shards: int, create: Create, replicas: int = 1) -> Timing:
+async def time_creation(source: str, shards: int, create: Create, replicas: int = 1) -> Timing:
     with tempfile.TemporaryDirectory(prefix="redkeep-bench-") as name:
         folder = Path(name)
-        async with fleet(source, shards, folder, replicas) as (deployment, desired):
-            server = next(h.engine for h in desired.hosts.values())
-            assert server is not None
+        async with local_deployment(source, shards, folder, replicas) as (deployment, desired):
+            engine = next(h.engine for h in desired.hosts.values())
+            assert engine is not None
             binary = desired.servers[0].command[0]
-            with servers(binary, folder / "servers", desired, deployment.secrets.admin):
+            with running_servers(binary, folder / "servers", desired, deployment.secrets.admin):
                 await _wait_for_servers(deployment, desired)
                 for share in even_shares(shards):
                     slot_tag(share.first)
@@ -259,13 +257,13 @@ async def _wait_for_servers(deployment: Deployment, desired: Desired) -> None:
 
 
 async def compare(source: str, shards: int, rounds: int, cli: str) -> float | None:
-    """Prints one line per tool. Returns the ratio, or ``None`` without redis-cli."""
+    """Prints one line per tool. Returns how many times faster Redkeep is, or ``None`` without redis-cli."""
     redkeep_times: list[Timing] = []
     cli_times: list[Timing] = []
     for _ in range(rounds):
         if cli:
-            cli_times.append(await once(source, shards, redis_cli(cli)))
-        redkeep_times.append(await once(source, shards, ours(lambda _: None)))
+            cli_times.append(await time_creation(source, shards, with_redis_cli(cli)))
+        redkeep_times.append(await time_creation(source, shards, with_redkeep(lambda _: None)))
     title = f"{shards}+{shards}"
     median = statistics.median
     if cli_times:
@@ -281,12 +279,12 @@ async def compare(source: str, shards: int, rounds: int, cli: str) -> float | No
     if not cli_times:
         return None
     # Other load affects the ratio of consecutive runs less than the ratio of two medians.
-    ratio = median(t.ready / m.ready for t, m in zip(cli_times, redkeep_times, strict=True))
+    ratio = median(theirs.ready / ours.ready for theirs, ours in zip(cli_times, redkeep_times, strict=True))
     print(f"{title:7} ratio {ratio:.1f}   (goal: at least {GOALS.get(shards, 0):g})", flush=True)
     return ratio
 
 
-async def large(source: str, nodes: int, rounds: int) -> None:
+async def time_large_cluster(source: str, nodes: int, rounds: int) -> None:
     """Prints Redkeep's time per stage for a large Cluster with one replica per primary."""
     for _ in range(rounds):
         stages: list[tuple[str, float]] = []
@@ -295,11 +293,11 @@ async def large(source: str, nodes: int, rounds: int) -> None:
             if isinstance(event, StageStarted):
                 stages.append((event.name, time.monotonic()))
 
-        took = await once(source, nodes // 2, ours(log))
-        ends = [at for _, at in stages[1:]] + [stages[0][1] + took.finished]
+        timing = await time_creation(source, nodes // 2, with_redkeep(log))
+        ends = [at for _, at in stages[1:]] + [stages[0][1] + timing.finished]
         parts = "  ".join(f"{name} {end - at:.2f}" for (name, at), end in zip(stages, ends, strict=True))
         print(
-            f"{nodes} nodes  finished {took.finished:.2f} s   ready {took.ready:.2f} s   ({parts})",
+            f"{nodes} nodes  finished {timing.finished:.2f} s   ready {timing.ready:.2f} s   ({parts})",
             flush=True,
         )
 
@@ -314,7 +312,7 @@ def main() -> int:
     arguments = parser.parse_args()
     load_before = os.getloadavg()[0]
     if arguments.nodes:
-        asyncio.run(large(arguments.source or "bundled", arguments.nodes, arguments.rounds))
+        asyncio.run(time_large_cluster(arguments.source or "bundled", arguments.nodes, arguments.rounds))
         return 0
     cli = shutil.which("redis-cli") or ""
     if not cli:

@@ -3,7 +3,7 @@
 Uses six hosts of the test lab (Debian 12 with Redis 7.0 installed, behind NAT in two clouds). Both tools deploy the
 same Cluster and are timed from a cold start. They alternate, so that other load affects both equally. Needs root.
 
-    python bench/deployment.py                 first and unchanged runs of both
+    python bench/deployment.py                 both tools: a first run, then runs that change nothing
     python bench/deployment.py --rtt 40        with 40 ms of round trip between operator and hosts
     python bench/deployment.py --only redkeep --tls
 """
@@ -33,7 +33,7 @@ from tests.lab.lab import Lab
 HOSTS = ("a11", "a12", "a13", "b14", "b15", "b16")
 PLAYBOOK = Path(__file__).with_name("playbook")
 ANSIBLE = "ansible-core>=2.16"
-#: Seconds: first run, unchanged run.
+#: Redkeep's maximum seconds for the first run, and for a run that changes nothing.
 GOALS = (4.5, 0.5)
 
 #: Removes what either tool left on a host, and stops the distribution's server, which would occupy the port.
@@ -50,7 +50,7 @@ RESET = (
 
 @dataclass
 class Tool:
-    """A deployment tool: its command, and its times in seconds."""
+    """A deployment tool: its command, and the seconds of its first runs and of its runs that change nothing."""
 
     name: str
     command: Callable[[], Sequence[str]]
@@ -126,7 +126,7 @@ def ansible(lab: Lab, folder: Path, program: Path) -> Tool:
 
 
 def ansible_program() -> Path:
-    """ansible-playbook from a virtual environment of its own, made on first use and kept."""
+    """Returns the path of ansible-playbook. The first call installs it into a cached virtual environment."""
     cache = Path(os.environ.get("XDG_CACHE_HOME", "~/.cache")).expanduser() / "redkeep-bench/ansible"
     program = cache / "bin/ansible-playbook"
     if not program.exists():
@@ -144,10 +144,10 @@ def reset(lab: Lab, folder: Path) -> None:
     time.sleep(1)
 
 
-def check(lab: Lab, tool: Tool, *, tls: bool) -> None:
+def wait_until_ready(lab: Lab, tool: Tool, *, tls: bool) -> None:
     """Waits until six nodes report ok and three replicas are in sync. Prints how much earlier the tool had finished."""
-    encrypted = "--tls --cacert /var/lib/redkeep/shop/tls/ca.crt" if tls else ""
-    cli = f"redis-cli -h 127.0.0.1 {encrypted} --user redkeep --pass '{tool.password()}' --no-auth-warning"
+    tls_options = "--tls --cacert /var/lib/redkeep/shop/tls/ca.crt" if tls else ""
+    cli = f"redis-cli -h 127.0.0.1 {tls_options} --user redkeep --pass '{tool.password()}' --no-auth-warning"
     begun = time.monotonic()
     while True:
         outputs = [
@@ -175,7 +175,7 @@ def measure(lab: Lab, tools: Sequence[Tool], *, rounds: int, again: int, tls: bo
         for tool in tools:
             reset(lab, tool.folder)
             tool.first.append(tool.run(lab))
-            check(lab, tool, tls=tls)
+            wait_until_ready(lab, tool, tls=tls)
             tool.unchanged += [tool.run(lab, unchanged=True) for _ in range(again)]
             print(
                 f"round {number + 1}  {tool.name:8} first {tool.first[-1]:6.2f} s   unchanged "
@@ -210,7 +210,7 @@ def main() -> int:
     if os.geteuid() != 0:
         print("not root: the lab's hosts cannot be started")
         return 0
-    others = [] if arguments.only or arguments.tls else [ansible_program()]
+    ansible_programs = [] if arguments.only or arguments.tls else [ansible_program()]
     try:
         lab = Lab(dict.fromkeys(HOSTS, "bookworm"), layers=["redis"])
     except LabUnavailable as error:
@@ -220,7 +220,7 @@ def main() -> int:
         folder = Path(name)
         tools = [
             redkeep(lab, folder / "redkeep", tls=arguments.tls),
-            *(ansible(lab, folder / "ansible", program) for program in others),
+            *(ansible(lab, folder / "ansible", program) for program in ansible_programs),
         ]
         if arguments.rtt:
             lab.network.delay(arguments.rtt)

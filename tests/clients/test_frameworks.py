@@ -32,9 +32,9 @@ PROJECTS = Path(__file__).parent / "projects"
 #: Number of consecutive successful operations after which a program counts as healthy.
 HEALTHY_OPERATIONS = 20
 #: Seconds that a program may take to start: on a busy machine, Java needs minutes.
-_START = 900.0
+_START_TIMEOUT = 900.0
 
-_OTHER_CA = "openssl req -x509 -newkey rsa:2048 -nodes -keyout /dev/null -subj /CN=other"
+_MAKE_CA = "openssl req -x509 -newkey rsa:2048 -nodes -keyout /dev/null -subj /CN=other"
 _NPM = 'ln -s "$(installed package.json npm install --no-audit --no-fund)/node_modules" .'
 _PIP = (
     'ln -s "$(installed requirements.txt python -m pip install -q --target site -r requirements.txt)/site" .'
@@ -80,8 +80,8 @@ RARE = (
     Project("redis-rs", "cargo", "cargo build -q --locked", 'exec "$CARGO_TARGET_DIR/debug/hello"'),
 )
 
-#: Downloads once per user, into a folder named after the file's content. Prints the folder.
-_SHELL = """\
+#: ``installed FILE COMMAND...`` runs COMMAND once per content of FILE, in a cached folder, and prints that folder.
+_SHELL_PRELUDE = """\
 set -e
 installed() {
     file=$1; shift
@@ -95,7 +95,7 @@ installed() {
 
 
 @dataclass
-class Running:
+class RunningProgram:
     process: subprocess.Popen[str]
     lines: list[str] = field(default_factory=list)
 
@@ -113,7 +113,7 @@ class Running:
     def hello(self) -> str:
         """Returns the program's ``hello`` line, or its last lines if it exited earlier."""
         self.send_line()
-        until(lambda: bool(self._greeting()) or self.process.poll() is not None, "hello", _START)
+        until(lambda: bool(self._greeting()) or self.process.poll() is not None, "hello", _START_TIMEOUT)
         return self._greeting() or " | ".join(self.lines[-8:])
 
     def _greeting(self) -> str:
@@ -125,22 +125,22 @@ class Running:
 
 
 @contextmanager
-def running(project: Project, stage: Stage, folder: Path) -> Iterator[Running]:
+def running(project: Project, stage: Stage, folder: Path) -> Iterator[RunningProgram]:
     shutil.copytree(PROJECTS / project.name, folder)
-    ca, both = stage.tls.get("ssl_ca_certs"), folder / "ca.crt"
+    ca, ca_bundle = stage.tls.get("ssl_ca_certs"), folder / "ca.crt"
     if ca:  # during a rotation, the file has two CAs
-        both.write_bytes(subprocess.check_output(_OTHER_CA.split()) + Path(ca).read_bytes())
+        ca_bundle.write_bytes(subprocess.check_output(_MAKE_CA.split()) + Path(ca).read_bytes())
     for name, text in stage.printed(project.library or project.name).items():
         (folder / name).parent.mkdir(parents=True, exist_ok=True)
-        (folder / name).write_text(text.replace(ca, str(both)) if ca else text)
-    kept = cache_folder() / "projects"
+        (folder / name).write_text(text.replace(ca, str(ca_bundle)) if ca else text)
+    cache = cache_folder() / "projects"
     environment = stage.environment() | {
-        "KEPT": str(kept),
-        "CARGO_TARGET_DIR": str(kept / "cargo"),
+        "KEPT": str(cache),
+        "CARGO_TARGET_DIR": str(cache / "cargo"),
         "PATH": f"{Path(sys.executable).parent}:{os.environ['PATH']}",
     }
     build = subprocess.run(
-        ["bash", "-c", _SHELL + project.make],
+        ["bash", "-c", _SHELL_PRELUDE + project.make],
         cwd=folder,
         env=environment,
         capture_output=True,
@@ -158,7 +158,7 @@ def running(project: Project, stage: Stage, folder: Path) -> Iterator[Running]:
         stderr=subprocess.STDOUT,
         start_new_session=True,
     )
-    program = Running(process)
+    program = RunningProgram(process)
     reader = threading.Thread(target=program.read, daemon=True)
     reader.start()
     try:
@@ -176,14 +176,14 @@ def running(project: Project, stage: Stage, folder: Path) -> Iterator[Running]:
 @pytest.mark.parametrize(
     "projects", [QUICK, pytest.param(RARE, marks=pytest.mark.long)], ids=["quick", "rare"]
 )
-def test_hello_clear_and_failover(projects: tuple[Project, ...], kind: str, tmp_path: Path) -> None:
-    """All projects share one deployment and one failover, because these are slow."""
+def test_frameworks_survive_a_failover(projects: tuple[Project, ...], kind: str, tmp_path: Path) -> None:
+    """All projects share one deployment and one failover, because deploying and failing over are slow."""
     mode, _, tls = kind.partition("-")
     available = [
         p for p in projects if not p.missing() and mode not in find(p.library or p.name).unsupported_modes
     ]
     with staged(cast(Mode, mode), tmp_path, "tls: true\n" if tls else "") as stage, ExitStack() as stack:
-        programs, greetings = dict[str, Running](), dict[str, str]()
+        programs, greetings = dict[str, RunningProgram](), dict[str, str]()
         # Start the programs one at a time. Clearing a cache deletes the keys of all programs, and compiling the next
         # program leaves no CPU time for the first connection of this one.
         for p in available:

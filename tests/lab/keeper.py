@@ -8,7 +8,7 @@ with the last process.
 - The keeper is killed: the child asked the kernel to be killed with its parent.
 - The child is killed: its pidfd becomes readable here.
 
-The keeper removes the rest: empty control groups and one directory. To start quickly, it imports nothing from this
+The keeper then removes the empty control groups and DIRECTORY. To start quickly, it imports nothing from this
 package.
 """
 
@@ -58,7 +58,7 @@ def main() -> None:
 
 
 def _run_init(ready_writer: int) -> None:
-    """Reaps orphaned processes forever."""
+    """Runs as the lab's PID 1: mounts /proc, tells the keeper that it is ready, and reaps orphans forever."""
     _libc.prctl(_PR_SET_PDEATHSIG, signal.SIGKILL)
     signal.signal(signal.SIGCHLD, signal.SIG_DFL)
     _mount("-t", "proc", "proc", "/proc")
@@ -78,7 +78,6 @@ def _wait_for_any(*descriptors: int) -> None:
 
 
 def remove_leftovers(directory: Path, groups: list[Path]) -> None:
-    """Removes the lab's directory and its control groups, children first, once their processes are gone."""
     shutil.rmtree(directory, ignore_errors=True)
     remove_groups(groups)
 

@@ -20,7 +20,7 @@ UNFINISHED = "/var/lib/redkeep/shop/unfinished.json"
 def test_replica_is_promoted_after_one_of_two_hosts_is_declared_lost(
     fresh_lab: LabFactory, tmp_path: Path
 ) -> None:
-    """Regression: the lost host had the primary, and apply waited for a failover that plain replication lacks."""
+    """Regression: the lost host had the primary, and apply waited for a failover, although there are no Sentinels."""
     site = Site.at(fresh_lab(["a11", "a12"]), tmp_path)
     text = f"mode: standalone\nreplicas: 1\n{BUNDLED}"
     site.write(text)
@@ -48,7 +48,7 @@ def test_replica_is_promoted_after_one_of_two_hosts_is_declared_lost(
         site.run(command, "--yes").error(4, *expected)
     site.write(text.replace("replicas: 1", "replicas: 0"), only=["a12"])
     site.run("apply", "--yes").error(4, "1 of 2 hosts", "lost for good, redkeep apply --lost a11")
-    # without this computer's local state
+    # The next apply must also work without this computer's local state.
     shutil.rmtree(tmp_path / ".redkeep" / "shop")
     steps = site.apply("--lost", "a11")["steps"]
     assert "promote" in {s["action"] for s in steps}
@@ -60,8 +60,8 @@ def test_replica_is_promoted_after_one_of_two_hosts_is_declared_lost(
 
 
 @pytest.mark.long
-def test_a_host_is_taken_out_right_after_its_power_is_cut(fresh_lab: LabFactory, tmp_path: Path) -> None:
-    """Regression: the primary lists its replica for another minute, so Sentinels rediscovered it after their reset."""
+def test_host_can_be_removed_right_after_its_power_is_cut(fresh_lab: LabFactory, tmp_path: Path) -> None:
+    """Regression: the primary lists the dead replica for a minute, so Sentinels found it again after a reset."""
     site = Site.at(fresh_lab(["a11", "a12", "a13", "a14"]), tmp_path)
     text = f"mode: sentinel\n{BUNDLED}"
     site.write(text)

@@ -1,4 +1,4 @@
-"""An old server, which only the new host reaches, moves to that host."""
+"""``redkeep migrate`` from an old server that the new hosts can reach, but the operator's computer cannot."""
 
 from __future__ import annotations
 
@@ -91,7 +91,7 @@ def test_valkey_8_server_is_migrated_into_a_cluster(fresh_lab: LabFactory, tmp_p
 def test_cut_over_resumes_after_the_new_primary_loses_power(
     fresh_lab: LabFactory, tmp_path: Path, mode: str
 ) -> None:
-    """After the reboot, the primary's start gate finds replicas that are ahead, and no Sentinel would promote one."""
+    """After the reboot, the check before the primary's start finds replicas with newer data. No Sentinel promotes one."""
     lab = fresh_lab(["a11", "a12", "a13", "a14"])
     site = Site.at(lab, tmp_path)
     site.write(STANDALONE.replace("standalone", mode) + "replicas: 2\n", only=["a11", "a12", "a13"])

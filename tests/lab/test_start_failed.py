@@ -12,7 +12,7 @@ from .site import Site, eventually
 
 PASSWORD = "a-long-password-of-the-lab-0123456789"
 CONFIG = "/etc/redis/redis.conf"
-AOF = "/var/lib/redis/new/appendonlydir"
+AOF_FOLDER = "/var/lib/redis/new/appendonlydir"
 
 #: Public reports of these failures.
 REPORTS = {
@@ -24,8 +24,8 @@ REPORTS = {
     "a damaged nodes.conf": "https://github.com/bitnami/containers/issues/44253",
 }
 
-#: What is broken on the host, and what the finding says.
-BROKEN = {
+#: Failure -> the shell command that causes it, and the expected evidence of the finding.
+START_FAILURES = {
     "a misspelt directive": (f"echo 'maxmemry 1gb' >> {CONFIG}", ">>> 'maxmemry 1gb' Bad directive"),
     "a data folder that is gone": (
         "systemctl stop redis-server; rm -r /var/lib/redis/new",
@@ -37,12 +37,12 @@ BROKEN = {
     ),
     "an address that the host lost": (f"sed -i 's/^bind .*/bind 0.0.0.0 10.9.9.9/' {CONFIG}", "10.9.9.9"),
     "a damaged append-only file": (
-        f"redis-cli -a {PASSWORD} SET k v; systemctl stop redis-server; echo broken >> {AOF}/*.incr.aof; "
-        f"echo broken >> {AOF}/*.incr.aof",
+        f"redis-cli -a {PASSWORD} SET k v; systemctl stop redis-server; echo broken >> {AOF_FOLDER}/*.incr.aof; "
+        f"echo broken >> {AOF_FOLDER}/*.incr.aof",
         "Bad file format reading the append only file",
     ),
     "data that belong to root": (
-        f"systemctl stop redis-server; chown -R root: {AOF}; chmod 700 {AOF}",
+        f"systemctl stop redis-server; chown -R root: {AOF_FOLDER}; chmod 700 {AOF_FOLDER}",
         "Permission denied",
     ),
     "a data folder that systemd makes read-only": (
@@ -69,7 +69,7 @@ def site(lab_factory: LabFactory, tmp_path_factory: pytest.TempPathFactory) -> S
     return Site.at(lab, tmp_path_factory.mktemp("start"))
 
 
-def assert_answers(lab: Lab) -> None:
+def assert_server_answers(lab: Lab) -> None:
     result = lab.exec("a11", f"redis-cli -a {PASSWORD} --no-auth-warning PING", check=False).stdout
     assert "PONG" in result, lab.exec(
         "a11", "journalctl -u redis-server -n 15 --no-pager", check=False
@@ -94,7 +94,7 @@ def findings(site: Site) -> list[dict[str, Any]]:
 
 
 def first_finding(site: Site, rule: str, evidence: str) -> dict[str, Any]:
-    """Waits until the first finding has this rule and evidence, and returns it. A busy host takes a while to fail."""
+    """Waits until the first finding has this rule and evidence, and returns it. On a busy host, it appears late."""
     finding: dict[str, Any] = {}
 
     def check() -> None:
@@ -111,22 +111,22 @@ def first_finding(site: Site, rule: str, evidence: str) -> dict[str, Any]:
     "what",
     [
         pytest.param(what, marks=[pytest.mark.report(REPORTS[what])] if what in REPORTS else [])
-        for what in BROKEN
+        for what in START_FAILURES
     ],
 )
-def test_start_failed(site: Site, what: str) -> None:
-    eventually(lambda: assert_answers(site.lab), 90)
-    command, expected = BROKEN[what]
+def test_failed_start_is_explained_and_the_printed_fix_works(site: Site, what: str) -> None:
+    eventually(lambda: assert_server_answers(site.lab), 90)
+    command, expected = START_FAILURES[what]
     site.lab.exec("a11", command, check=False)
     if "stopped" not in what:
         site.lab.exec("a11", "systemctl restart --no-block redis-server; sleep 2")
     finding = first_finding(site, "start-failed", expected)
     run_fix(site, finding)
-    eventually(lambda: assert_answers(site.lab), 90)
+    eventually(lambda: assert_server_answers(site.lab), 90)
     assert not [f for f in findings(site) if f["rule"] == "start-failed"]
 
 
-#: Damage to a running server's data folder, and the reason that the server logs.
+#: Damage -> a running server's data folder, the command that damages it, and the reason that the server logs.
 UNWRITABLE = {
     "made read-only by systemd": ("/opt/redis", "", "Read-only file system"),
     "owned by another user": ("/var/lib/redis/a", "chown root: /var/lib/redis/a", "Permission denied"),
@@ -151,7 +151,7 @@ def test_unwritable_data_folder_is_found_and_fixed(site: Site, what: str) -> Non
     )
     finding = first_finding(site, "persistence-failing", expected)
     run_fix(site, finding)
-    eventually(lambda: assert_answers(site.lab), 90)
+    eventually(lambda: assert_server_answers(site.lab), 90)
     assert site.lab.exec("a11", f"{cli} GET kept").stdout.strip() == "1"
     site.lab.exec("a11", f"{cli} SET more 1; {save}")
     assert not [f for f in findings(site) if f["rule"] == "persistence-failing"]

@@ -19,7 +19,7 @@ VALKEY = "engine: {flavor: valkey, source: bundled}"
 
 
 @pytest.mark.timeout(900)
-def test_rotation_and_upgrade_of_a_cluster(fresh_lab: LabFactory, tmp_path: Path) -> None:
+def test_cluster_rotation_and_upgrade_lose_no_write(fresh_lab: LabFactory, tmp_path: Path) -> None:
     """Replaces the distribution's Redis with another engine, including units, files and users."""
     hosts = ("a11", "a12", "a13")
     site = Site.at(fresh_lab(dict.fromkeys(hosts, "bookworm")), tmp_path)

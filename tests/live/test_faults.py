@@ -22,7 +22,7 @@ NAME = "redkeep-drill-test"
 
 
 @contextmanager
-def process() -> Iterator[subprocess.Popen[bytes]]:
+def sleeping_process() -> Iterator[subprocess.Popen[bytes]]:
     child = subprocess.Popen(["sleep", "120"], cwd="/")
     try:
         yield child
@@ -41,7 +41,7 @@ def test_host_loss_drill_keeps_the_ssh_connection(tmp_path: Path, connection: st
     """Runs in a separate network namespace. The inner shell has an empty environment, as under sudo."""
     script = tmp_path / "fault.sh"
     variables = {k: v for k, v in os.environ.items() if k != "SSH_CONNECTION"}
-    with process() as child:
+    with sleeping_process() as child:
         script.write_text("set -e\n" + host_loss([Process(child.pid, "/")], name=NAME, ssh_port=2201).cause)
         command = 'env -i PATH="$PATH" sh "$0" && nft list ruleset; exit $?'
         result = subprocess.run(
@@ -63,17 +63,17 @@ def test_host_loss_drill_keeps_the_ssh_connection(tmp_path: Path, connection: st
 
 
 def test_timer_undoes_a_fault_that_is_caused_late(tmp_path: Path) -> None:
-    """After a lost connection or Ctrl-C, the script may continue even though the fault was already undone."""
-    with process() as child:
+    """After a lost connection or Ctrl-C, the script might continue even though the fault was already undone."""
+    with sleeping_process() as child:
         fault = hang(Process(child.pid, "/"))
         folder = str(tmp_path)
-        script = cause_script(fault, name=NAME, seconds=-5, systemd=False, folder=folder)  # in ten seconds
+        script = cause_script(fault, name=NAME, seconds=-5, systemd=False, folder=folder)  # undo in 10 s
         timer, _, cause = script.partition(fault.cause)
         _shell(timer)
         _shell(undo_script(fault, name=NAME, systemd=False, folder=folder, finished=False))
         _shell(f"set -e\n{fault.cause}{cause}")
-        until(lambda: _state(child.pid) == "T", seconds=8)
-        until(lambda: _state(child.pid) != "T", seconds=30)
+        until(lambda: _process_state(child.pid) == "T", seconds=8)
+        until(lambda: _process_state(child.pid) != "T", seconds=30)
         until(lambda: not (tmp_path / f"{NAME}.pid").exists(), seconds=30)
 
 
@@ -81,5 +81,5 @@ def _shell(script: str) -> None:
     subprocess.run(["sh", "-c", script], check=True, timeout=60, capture_output=True)
 
 
-def _state(pid: int) -> str:
+def _process_state(pid: int) -> str:
     return Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()[0]

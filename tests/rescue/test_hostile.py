@@ -1,4 +1,4 @@
-"""A malicious disk cannot make the reader read host files, hang, or use unbounded memory."""
+"""A malicious disk cannot make ``redkeep rescue`` read this machine's files, hang, or use unbounded memory."""
 
 from __future__ import annotations
 
@@ -17,11 +17,11 @@ from tests.cli import COMMAND, Redkeep
 from tests.rescue import disks, olddisk
 
 CANARY = "CANARY"
-#: Peak memory of the reader with all attacks combined: half of its limit.
+#: Bytes that the process that reads the disk may use with all attacks combined: half of its memory limit.
 MAX_MEMORY = 1 << 30
 
-#: Paths that are read, and the host content that a link at each path points to.
-PLACES = {
+#: Paths that rescue reads. Each becomes a link to a file outside the disk, with this content.
+LINKS = {
     "etc/os-release": f'PRETTY_NAME="{CANARY}"\n',
     "etc/hostname": f"{CANARY}\n",
     "etc/passwd": f"{CANARY}:x:0:0::/root:/bin/bash\n",
@@ -48,14 +48,14 @@ PLACES = {
 @pytest.mark.parametrize("way", ["absolute", "relative"])
 def test_links_to_this_host_are_never_followed(tmp_path: Path, way: str) -> None:
     root = olddisk.clean(tmp_path / "root")
-    for place, content in PLACES.items():
-        outside = olddisk.put(tmp_path / "host", place, content)
-        link = root / place
+    for path, content in LINKS.items():
+        outside = olddisk.put(tmp_path / "host", path, content)
+        link = root / path
         link.parent.mkdir(parents=True, exist_ok=True)
         link.unlink(missing_ok=True)
         link.symlink_to(outside if way == "absolute" else os.path.relpath(outside, link.parent))
     (root / "etc/cron.d").rename(root / "etc/cron.old")
-    (root / "etc/cron.d").symlink_to(olddisk.put(tmp_path / "host", "cron/x", PLACES["etc/crontab"]).parent)
+    (root / "etc/cron.d").symlink_to(olddisk.put(tmp_path / "host", "cron/x", LINKS["etc/crontab"]).parent)
     olddisk.put(
         root,
         "etc/nginx/conf.d/host.conf",
@@ -93,11 +93,11 @@ def zip_bomb() -> bytes:
 
 
 def yaml_bombs() -> dict[str, str]:
-    laughs = "a0: &a0 [x, x, x, x, x, x, x, x, x]\n" + "".join(
+    nested_aliases = "a0: &a0 [x, x, x, x, x, x, x, x, x]\n" + "".join(
         f"a{i}: &a{i} [{', '.join([f'*a{i - 1}'] * 9)}]\n" for i in range(1, 12)
     )
     return {
-        "application.yml": laughs,
+        "application.yml": nested_aliases,
         "application-deep.yml": "a: " + "[" * 200_000,
         "application-long.yml": "a:\n" + "  - b\n" * 150_000,
         "bootstrap.yml": "&a [*a]\n",
@@ -146,7 +146,6 @@ def run_with_peak_memory(*arguments: str) -> tuple[Any, int]:
 
 
 def test_corrupted_files_still_give_a_report(tmp_path: Path) -> None:
-    """Any file content still produces a report."""
     root = olddisk.infected(olddisk.clean(tmp_path / "root"))
     for i, path in enumerate(sorted(p for p in root.rglob("*") if p.is_file() and not p.is_symlink())):
         content = bytearray(path.read_bytes())

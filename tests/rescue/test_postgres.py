@@ -19,7 +19,7 @@ from tests.rescue import disks
 from tests.rescue.databases import install_from_conda
 
 PROGRAMS = next(iter(sorted(Path("/usr/lib/postgresql").glob("*/bin"))), Path("/nonexistent"))
-NOBODY = 65534
+NOBODY_ID = 65534
 SETUP = """\
 CREATE ROLE app LOGIN PASSWORD 'x'; CREATE ROLE helper SUPERUSER;
 CREATE DATABASE shop OWNER app;
@@ -48,7 +48,7 @@ class Postgres:
         locale = folder / "locale/en_US.utf8"
         shutil.copytree("/usr/lib/locale/C.utf8", locale)
         for path in (folder, *folder.rglob("*")):
-            os.chown(path, NOBODY, NOBODY)
+            os.chown(path, NOBODY_ID, NOBODY_ID)
         self.environment = {
             "LOCPATH": str(locale.parent),
             "PGHOST": str(folder),
@@ -72,14 +72,14 @@ class Postgres:
                 "fsync=off",
             ],
             env=self.environment,
-            user=NOBODY,
-            group=NOBODY,
+            user=NOBODY_ID,
+            group=NOBODY_ID,
             stderr=subprocess.DEVNULL,
         )
-        until = time.monotonic() + 120
+        deadline = time.monotonic() + 120
         while self.psql("SELECT 1", check=False) != "1\n":
             assert self._process.poll() is None
-            assert time.monotonic() < until
+            assert time.monotonic() < deadline
             time.sleep(0.1)
 
     def run(self, name: str, *arguments: str, text: str = "", check: bool = True) -> str:
@@ -90,8 +90,8 @@ class Postgres:
             text=True,
             check=False,
             env=self.environment,
-            user=NOBODY,
-            group=NOBODY,
+            user=NOBODY_ID,
+            group=NOBODY_ID,
             cwd="/",
         )
         assert result.returncode == 0 or not check, result.stderr
@@ -114,7 +114,7 @@ class Postgres:
 
 @contextmanager
 def postgres(folder: Path, user: str, programs: Path = PROGRAMS) -> Iterator[Postgres]:
-    """Runs directly under /tmp, because other users cannot access pytest's folders."""
+    """Runs a server in a folder directly under /tmp, because other users cannot access pytest's folders."""
     folder = Path("/tmp") / f"redkeep-{os.getpid()}-{folder.name}"
     folder.mkdir()
     server = Postgres(folder, user, programs)
@@ -126,17 +126,17 @@ def postgres(folder: Path, user: str, programs: Path = PROGRAMS) -> Iterator[Pos
 
 
 def test_data_of_a_killed_server_is_dumped(tmp_path: Path) -> None:
-    """The data directory is a container's volume. A tablespace and the write-ahead log are behind links."""
+    """The data directory is a container's volume. A tablespace and the write-ahead log are symbolic links."""
     volume = tmp_path / "disk/var/lib/docker/volumes/shop_db/_data"
     with postgres(tmp_path / "old", "shop") as server:
-        space = server.folder / "space"
-        space.mkdir()
-        os.chown(space, NOBODY, NOBODY)
-        server.psql(f"CREATE TABLESPACE elsewhere LOCATION '{space}';\n{SETUP}")
-        file = server.psql('\\connect shop\nSELECT pg_relation_filepath(\'"odd ""na;me"\')').strip()
+        tablespace = server.folder / "space"
+        tablespace.mkdir()
+        os.chown(tablespace, NOBODY_ID, NOBODY_ID)
+        server.psql(f"CREATE TABLESPACE elsewhere LOCATION '{tablespace}';\n{SETUP}")
+        table_file = server.psql('\\connect shop\nSELECT pg_relation_filepath(\'"odd ""na;me"\')').strip()
         server.kill()
         shutil.copytree(server.data, volume, symlinks=True)
-        shutil.copytree(space, tmp_path / f"disk{space}")
+        shutil.copytree(tablespace, tmp_path / f"disk{tablespace}")
     shutil.move(volume / "pg_wal", tmp_path / "disk/wal")
     (volume / "pg_wal").symlink_to("/wal")
 
@@ -160,7 +160,7 @@ def test_data_of_a_killed_server_is_dumped(tmp_path: Path) -> None:
             == (tmp_path / "dumps/verify.expected").read_text()
         )
 
-    page = volume / file
+    page = volume / table_file
     page.write_bytes(page.read_bytes()[:4096] + b"\xff" * 4096)
     damaged = run("rescue", "postgres", "disk", "--out", "damaged", "--json")
     assert damaged.status == 1, damaged.transcript
@@ -176,7 +176,7 @@ def test_data_of_a_killed_server_is_dumped(tmp_path: Path) -> None:
 
 
 def test_unlogged_table_newer_than_the_checkpoint_is_uncertain(tmp_path: Path) -> None:
-    """Log replay recreates the table's file. Without the log, even an empty result is not complete."""
+    """Log replay recreates the table's file. Without the log, no table is found, and the result is incomplete."""
     with postgres(tmp_path / "unlogged", "postgres") as server:
         server.psql("CREATE TABLE t AS SELECT generate_series(1, 1000) i; CREATE UNLOGGED TABLE u (i int);")
         server.kill()
@@ -248,7 +248,7 @@ def test_directory_copied_while_the_server_wrote_is_reported(tmp_path: Path) -> 
     assert "copied while the server wrote" in result.text, result.transcript
 
 
-HOSTILE = """\
+HARMFUL_SETTINGS = """\
 archive_mode = on
 archive_command = 'touch {mark}'
 restore_command = 'touch {mark}'
@@ -285,7 +285,7 @@ def test_harmful_settings_triggers_and_links_are_ignored(tmp_path: Path, version
         shutil.copytree(server.data, data)
     for name in ("postgresql.conf", "postgresql.auto.conf"):
         with (data / name).open("a") as file:
-            file.write(HOSTILE.format(mark=mark))
+            file.write(HARMFUL_SETTINGS.format(mark=mark))
     (data / "recovery.signal").touch()
     secret = tmp_path / "secret"
     secret.write_text("of-the-host")

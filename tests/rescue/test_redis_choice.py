@@ -30,12 +30,12 @@ def dump(tmp_path_factory: pytest.TempPathFactory) -> bytes:
         return saved_rdb(server)
 
 
-def reconfigured_disk(top: Path, more: str = "") -> Path:
+def reconfigured_disk(top: Path, extra_config: str = "") -> Path:
     """A disk after an intruder's CONFIG SET and CONFIG REWRITE, with the file that the intruder saved."""
     root = olddisk.clean(top)
     for name in ("dump.rdb", "appendonly.aof"):
         (root / "var/lib/redis" / name).unlink()
-    olddisk.put(root, "/etc/redis.conf", f"port 6379\ndir /var/spool/cron\ndbfilename root\n{more}")
+    olddisk.put(root, "/etc/redis.conf", f"port 6379\ndir /var/spool/cron\ndbfilename root\n{extra_config}")
     planted = {b"backup1": CRON, b"a": b"\n* * * * * root /tmp/a\n", b"b": b"x"}
     olddisk.put(root, "/var/spool/cron/root", olddisk.rdb(planted))
     os.utime(root / "var/spool/cron/root", (4e9, 4e9))
@@ -98,8 +98,8 @@ def test_data_file_is_found_at_any_path(dump: bytes, tmp_path: Path, path: str) 
     ]
 
 
-def test_an_empty_append_only_file_is_not_chosen(dump: bytes, tmp_path: Path) -> None:
-    """CONFIG SET appendonly yes after a FLUSHALL: the server would start from nothing."""
+def test_nearly_empty_append_only_file_is_not_chosen(dump: bytes, tmp_path: Path) -> None:
+    """After FLUSHALL and CONFIG SET appendonly yes, a restarted server would load none of the old keys."""
     root = olddisk.clean(tmp_path / "root")
     (root / "var/lib/redis/appendonly.aof").unlink()
     olddisk.put(root, "/var/lib/redis/dump.rdb", dump)
@@ -113,8 +113,7 @@ def test_an_empty_append_only_file_is_not_chosen(dump: bytes, tmp_path: Path) ->
     assert any("starts empty" in note for note in document["notes"])
 
 
-def test_append_only_files_are_counted_as_their_server_would(tmp_path: Path) -> None:
-    """A key that is in the first part and written again later is one key."""
+def test_key_written_twice_in_append_only_files_counts_once(tmp_path: Path) -> None:
     folder = tmp_path / "root/data"
     with running(redis_7_0(), folder, "appendonly yes\nappendfsync always\n") as server:
         client = server.client()
@@ -127,7 +126,7 @@ def test_append_only_files_are_counted_as_their_server_would(tmp_path: Path) -> 
 
 
 def _disk_with_larger_backup(dump: bytes, top: Path) -> Path:
-    """A backup with more keys than the server's own, newer file."""
+    """Returns a disk whose backup has more keys than the server's own, newer file."""
     root = olddisk.clean(top)
     (root / "var/lib/redis/appendonly.aof").unlink()
     olddisk.put(root, "/var/lib/redis/dump.rdb", olddisk.big_rdb({b"k%d" % i: b"v" for i in range(250)}))
@@ -148,7 +147,7 @@ def test_user_chooses_between_a_newer_and_a_larger_file(dump: bytes, tmp_path: P
     assert rebuild.index("**STOP: choose the data first.**") < rebuild.index("PATH --into redkeep.yaml")
 
 
-def test_data_of_a_container_without_a_configuration_is_planned(dump: bytes, tmp_path: Path) -> None:
+def test_plan_includes_container_data_without_a_configuration(dump: bytes, tmp_path: Path) -> None:
     olddisk.put(tmp_path / "root", "/var/lib/docker/volumes/x/_data/dump.rdb", dump)
     run = Redkeep(tmp_path)
     (entry,) = run("rescue", "plan", "root", "--json").ok().json["redis"]
@@ -156,7 +155,7 @@ def test_data_of_a_container_without_a_configuration_is_planned(dump: bytes, tmp
     assert "_data/dump.rdb --into redkeep.yaml" in (tmp_path / "rebuild/REBUILD.md").read_text()
 
 
-def test_log_is_not_cut_at_an_applications_own_flush(tmp_path: Path) -> None:
+def test_aof_is_not_cut_at_an_applications_own_flush(tmp_path: Path) -> None:
     """The application flushes a few keys when it starts. Cutting there would lose all later writes."""
     root = olddisk.clean(tmp_path / "root")
     commands = [command(b"SELECT", b"0"), command(b"SET", b"cache", b"x"), command(b"FLUSHALL")]
@@ -169,7 +168,7 @@ def test_log_is_not_cut_at_an_applications_own_flush(tmp_path: Path) -> None:
     assert document["contents"]["keys"] == 100
 
 
-def test_unclaimed_data_belongs_to_the_server_with_changed_settings(dump: bytes, tmp_path: Path) -> None:
+def test_file_outside_all_data_folders_goes_to_the_reconfigured_server(dump: bytes, tmp_path: Path) -> None:
     root = reconfigured_disk(tmp_path / "root")
     olddisk.put(root, "/srv/old/dump.rdb", dump)
     olddisk.put(root, "/etc/redis/6380.conf", "port 6380\ndir /var/lib/redis-6380\n")

@@ -20,38 +20,37 @@ from tests.rescue.redisruns import read_result, redis_7_0, rescue, rescue_json, 
 
 pytestmark = pytest.mark.live
 
-PLAIN = {b"user:%d" % i: b"name" for i in range(20)}
+ORDINARY_KEYS = {b"user:%d" % i: b"name" for i in range(20)}
 
 
-def with_value(kind: int, value: bytes, version: bytes = b"REDIS0012") -> bytes:
-    """A file with one more key, ``odd``, of any kind."""
-    whole = rdb(PLAIN)
+def rdb_with_extra_key(kind: int, value: bytes, version: bytes = b"REDIS0012") -> bytes:
+    """Returns an RDB file with the ordinary keys and the key ``odd``, whose RDB type is ``kind``."""
+    whole = rdb(ORDINARY_KEYS)
     return version + whole[9:-9] + bytes((kind,)) + b"\x03odd" + value + b"\xff" + bytes(8)
 
 
 def test_later_rdb_version_without_new_features_is_read(run: Redkeep, tmp_path: Path) -> None:
-    (tmp_path / "dump.rdb").write_bytes(b"REDIS0012" + rdb(PLAIN)[9:])
+    (tmp_path / "dump.rdb").write_bytes(b"REDIS0012" + rdb(ORDINARY_KEYS)[9:])
     document = rescue_json(run, "dump.rdb")
     assert document["contents"]["keys"] == 20
     assert any("uses no new features" in n for n in document["notes"])
 
 
-def test_versions_that_this_engine_cannot_read_are_told_apart(run: Redkeep, tmp_path: Path) -> None:
-    """The error names an engine that can read the file."""
+def test_unsupported_rdb_version_error_names_a_suitable_engine(run: Redkeep, tmp_path: Path) -> None:
     fields = bytes(8) + b"\x01" + b"\x00" + b"\x01f" + b"\x01v"
-    (tmp_path / "new.rdb").write_bytes(with_value(24, fields))
+    (tmp_path / "new.rdb").write_bytes(rdb_with_extra_key(24, fields))
     rescue(run, "new.rdb").error(
         1, "RDB version 12", "valkey 9".capitalize(), "Redis 7.4 or later", "--server"
     )
-    (tmp_path / "valkey.rdb").write_bytes(b"VALKEY080" + rdb(PLAIN)[9:])
+    (tmp_path / "valkey.rdb").write_bytes(b"VALKEY080" + rdb(ORDINARY_KEYS)[9:])
     server = ("--server", redis_7_0().path)
     rescue(run, "valkey.rdb", *server).error(1, "RDB version 80", "Redis 7.0.15", "Valkey 9.0 or later")
-    (tmp_path / "eleven.rdb").write_bytes(b"REDIS0011" + rdb(PLAIN)[9:])
+    (tmp_path / "eleven.rdb").write_bytes(b"REDIS0011" + rdb(ORDINARY_KEYS)[9:])
     rescue(run, "eleven.rdb", *server).error(1, "RDB version 11", "Redis 7.2 or later")
     assert rescue_json(run, "eleven.rdb", "--work", "bundled")["contents"]["keys"] == 20
 
 
-def _module_number(name: str) -> bytes:
+def _encoded_module_id(name: str) -> bytes:
     letters = "ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_"
     number = 0
     for letter in name:
@@ -60,8 +59,8 @@ def _module_number(name: str) -> bytes:
 
 
 def test_keys_of_modules_are_listed_and_others_restored(run: Redkeep, tmp_path: Path) -> None:
-    value = _module_number("ReJSON-RL") + b"\x05\x02{}" + b"\x00"
-    (tmp_path / "dump.rdb").write_bytes(with_value(7, value, b"REDIS0009"))
+    value = _encoded_module_id("ReJSON-RL") + b"\x05\x02{}" + b"\x00"
+    (tmp_path / "dump.rdb").write_bytes(rdb_with_extra_key(7, value, b"REDIS0009"))
     document = rescue_json(run, "dump.rdb")
     assert document["contents"]["keys"] == 20
     assert document["dropped"]["module keys"] == 1
@@ -86,7 +85,7 @@ def test_a_damaged_value_is_left_out_and_named(run: Redkeep, tmp_path: Path) -> 
         expected = contents(server)
         data = bytearray(saved_rdb(server))
     at = data.index(b"marker-3")
-    data[at - 1] = 0xBF  # longer than what is there
+    data[at - 1] = 0xBF  # a length that exceeds the rest of the listpack
     (tmp_path / "dump.rdb").write_bytes(data)
     result = rescue(run, "dump.rdb", "--json")
     assert result.status == 1, result.transcript
@@ -104,14 +103,14 @@ def test_a_damaged_value_is_left_out_and_named(run: Redkeep, tmp_path: Path) -> 
     ],
 )
 def test_forged_length_loses_only_its_key(value: bytes, run: Redkeep, tmp_path: Path) -> None:
-    (tmp_path / "dump.rdb").write_bytes(with_value(0, value, b"REDIS0009"))
+    (tmp_path / "dump.rdb").write_bytes(rdb_with_extra_key(0, value, b"REDIS0009"))
     result = rescue(run, "dump.rdb", "--json")
     assert result.status == 1, result.transcript
     assert result.json["contents"]["keys"] == 20
     assert not result.json["complete"]
 
 
-def test_random_damage_ends_with_a_reason(run: Redkeep, tmp_path: Path) -> None:
+def test_randomly_damaged_file_gives_a_result_or_an_error_message(run: Redkeep, tmp_path: Path) -> None:
     with running(redis_7_0(), tmp_path / "data") as server:
         fill(server.client(), keys=50)
         data = saved_rdb(server)
@@ -127,7 +126,7 @@ def test_random_damage_ends_with_a_reason(run: Redkeep, tmp_path: Path) -> None:
         assert "contents" in result.json or set(result.json["error"]) == {"what", "where", "next"}
 
 
-def test_a_forged_log_changes_data_and_nothing_else(run: Redkeep, tmp_path: Path) -> None:
+def test_only_data_commands_of_a_forged_aof_are_run(run: Redkeep, tmp_path: Path) -> None:
     """The file has dangerous commands, which a server would run while it loads the file."""
     (tmp_path / "old.aof").write_bytes(
         b"".join(
@@ -160,19 +159,19 @@ def test_a_forged_log_changes_data_and_nothing_else(run: Redkeep, tmp_path: Path
     assert with_functions["contents"]["keys"] == 3
 
 
-def test_the_engine_has_no_rights_and_no_network(tmp_path: Path) -> None:
+def test_temporary_server_has_no_privileges_and_no_network(tmp_path: Path) -> None:
     tmp_path.chmod(0o700)
-    folder = tmp_path / ("engine" + "x" * 100)  # a path that is longer than a socket's may be
+    folder = tmp_path / ("engine" + "x" * 100)  # exceeds the length limit of a Unix socket's path
     folder.mkdir()
-    (folder / "dump.rdb").write_bytes(rdb(PLAIN))
-    assert not asyncio.run(_inspect_engine(folder)).exists()
+    (folder / "dump.rdb").write_bytes(rdb(ORDINARY_KEYS))
+    assert not asyncio.run(_inspect_temporary_server(folder)).exists()
 
 
-async def _inspect_engine(folder: Path) -> Path:
-    async with run_temporary_server(folder, await binary_at(None, ignore), LoadOptions(), ignore) as engine:
-        client = await engine.client()
+async def _inspect_temporary_server(folder: Path) -> Path:
+    async with run_temporary_server(folder, await binary_at(None, ignore), LoadOptions(), ignore) as server:
+        client = await server.client()
         assert await client.call("DBSIZE") == 20
-        process = Path(f"/proc/{engine.process.pid}")
+        process = Path(f"/proc/{server.process.pid}")
         _assert_confined(process)
     return process
 
@@ -183,11 +182,10 @@ def _assert_confined(process: Path) -> None:
     if os.geteuid() == 0:
         assert "Uid:\t0" not in status
         assert (process / "ns/net").readlink() != Path("/proc/self/ns/net").readlink()
-        assert len((process / "net/tcp").read_text().splitlines()) == 1  # the heading
+        assert len((process / "net/tcp").read_text().splitlines()) == 1  # only the header line: no sockets
 
 
 def test_file_with_a_valkey_header_is_found_on_a_disk(run: Redkeep, tmp_path: Path) -> None:
-    """Valkey files have a different header than Redis files."""
     with running(valkey(), tmp_path / "root/var/lib/valkey") as server:
         server.client().set("a", "1")
         assert saved_rdb(server)[:6] == b"VALKEY"

@@ -37,13 +37,13 @@ def test_the_diagram_shows_the_imports(imports: dict[str, set[str]]) -> None:
             if target and folder not in (target, "__main__"):
                 imported_folders[folder].add(target)
 
-    def below(folder: str) -> set[str]:
-        return arrows[folder].union(*map(below, tuple(arrows[folder])))
+    def reachable_from(folder: str) -> set[str]:
+        return arrows[folder].union(*map(reachable_from, tuple(arrows[folder])))
 
     missing = {
         f"{folder} --> {target}"
         for folder in imported_folders
-        for target in imported_folders[folder] - below(folder)
+        for target in imported_folders[folder] - reachable_from(folder)
     }
     assert not missing, "add to ARCHITECTURE.md, or remove the import"
     unused = {
@@ -58,11 +58,11 @@ def test_source_files_named_in_comments_and_documents_exist(root: Path) -> None:
     """A reference may leave out leading folders: ``steps/cluster.py`` matches ``src/redkeep/run/steps/cluster.py``."""
     files = [p for folder in ("src", "tests", "docs", "bench") for p in (root / folder).rglob("*")]
     paths = "\n".join(f"/{p.relative_to(root)}" for p in files) + "\n"
-    texts = [*root.glob("*.md"), *(p for p in files if p.suffix in (".md", ".py", ".sh"))]
+    documents = [*root.glob("*.md"), *(p for p in files if p.suffix in (".md", ".py", ".sh"))]
     missing = {
-        f"{text.relative_to(root)}: {name}"
-        for text in texts
-        for name in re.findall(r"`([a-z_][a-z_/]*\.(?:py|sh))`", text.read_text())
+        f"{document.relative_to(root)}: {name}"
+        for document in documents
+        for name in re.findall(r"`([a-z_][a-z_/]*\.(?:py|sh))`", document.read_text())
         if f"/{name}\n" not in paths
     }
     assert not missing, "\n".join(sorted(missing))

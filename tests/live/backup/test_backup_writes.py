@@ -29,7 +29,7 @@ from tests.live.site import Site
 pytestmark = [pytest.mark.live, pytest.mark.timeout(600)]
 
 __all__ = ["store"]
-#: Seconds by which a replica may be behind on a busy machine.
+#: Seconds by which a replica might be behind on a busy machine.
 MAX_LAG_SECONDS = 1.0
 
 
@@ -86,7 +86,7 @@ def keys(site: Site) -> dict[str, int]:
 
 
 def upload_writes(site: Site) -> None:
-    """Uploads the writes, as the timer does each minute. This fails briefly after a failover."""
+    """Uploads the writes, as the timer does each minute. Retries, because uploads fail briefly after a failover."""
     until(lambda: not run_backup_script(site, "writes").returncode, what="the store to have all writes")
 
 
@@ -199,7 +199,7 @@ def test_redis_8_is_restored_with_the_printed_commands(tmp_path: Path, store: St
 
 @pytest.mark.long
 @pytest.mark.parametrize("release", ["redis-8.6", "valkey"])
-def test_hash_field_stays_after_its_expiry_was_removed(tmp_path: Path, store: Store, release: str) -> None:
+def test_restore_keeps_a_persisted_hash_field(tmp_path: Path, store: Store, release: str) -> None:
     redis_8 = Binary(downloaded("redis-8.6"), Engine("redis", Version.parse("8.6.2")))
     site = Site(tmp_path, "standalone", 1, engine=available()[-1] if release == "valkey" else redis_8)
     configure_backups(site, store)
@@ -223,7 +223,7 @@ def test_hash_field_stays_after_its_expiry_was_removed(tmp_path: Path, store: St
 
 @pytest.mark.long
 def test_new_hosts_restore_all_stored_writes_by_default(tmp_path: Path, store: Store) -> None:
-    """The only snapshot is empty, and the new server has stored its own, newer chain."""
+    """The only snapshot is empty, and the new server has uploaded its own, newer chain (AOF base and writes)."""
     site = Site(tmp_path, "standalone", 1, engine=available()[-1])
     configure_backups(site, store)
     try:
@@ -243,7 +243,7 @@ def test_new_hosts_restore_all_stored_writes_by_default(tmp_path: Path, store: S
         site.run("backup", "now").ok()
         receipt = max(store.bucket.rglob(f"{site.name}/chains/*/*/chain.json.bin"))
         shutil.copy(receipt, damaged := receipt.with_name("proof.json.bin"))
-        flip_bit(damaged)  # like a receipt of hosts that were set up with a wrong key
+        flip_bit(damaged)  # cannot be decrypted, as if hosts with a wrong backup key had uploaded it
         store.stop()  # the store caches directory listings
         store.start()
         site.run("restore", "--yes").ok()

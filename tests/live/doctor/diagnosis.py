@@ -1,4 +1,4 @@
-"""Runs the doctor on real servers, and gives access to the findings by rule.
+"""Runs the checks of ``redkeep check`` on real servers, and gives access to the findings by rule.
 
 finding = doctor(server).only("keepalive-off")
 assert "tcp-keepalive 0" in finding.evidence
@@ -46,6 +46,6 @@ class Diagnosis:
 
 
 def doctor(*targets: Server | str, **access: Any) -> Diagnosis:
-    """Checks the targets. ``access`` are login options: ``password="..."``, ``trust_discovered=True``."""
+    """Checks the targets. ``access`` holds login options: ``password="..."``, ``trust_discovered=True``."""
     texts = [t if isinstance(t, str) else f"127.0.0.1:{t.port}" for t in targets]
     return Diagnosis(asyncio.run(check(source_of_targets(parse_targets(texts), Access(**access)))))

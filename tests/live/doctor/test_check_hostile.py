@@ -27,9 +27,9 @@ def bulk(value: str) -> bytes:
     return b"$%d\r\n%s\r\n" % (len(data), data)
 
 
-def fake_info(more: str, *, role: str = "master", other: bytes = b"-ERR unknown command\r\n") -> Answer:
+def fake_info(lines: str, *, role: str = "master", other: bytes = b"-ERR unknown command\r\n") -> Answer:
     """Replies to PING and INFO, and with ``other`` to all other commands."""
-    info = bulk(INFO.format(run_id="f" * 40, role=role, more=more))
+    info = bulk(INFO.format(run_id="f" * 40, role=role, more=lines))
 
     def answer(data: bytes) -> bytes:
         replies = []
@@ -43,17 +43,17 @@ def fake_info(more: str, *, role: str = "master", other: bytes = b"-ERR unknown 
     return answer
 
 
-def fake_replicas(count: int, hosts: str) -> str:
+def fake_replicas(count: int, ip_format: str) -> str:
     """Returns INFO lines for ``count`` replicas that do not exist."""
     lines = (
-        f"slave{i}:ip={hosts.format(i // 250 % 250, i % 250 + 1)},port={1 + i % 60_000},state=online,offset=1,lag=1"
+        f"slave{i}:ip={ip_format.format(i // 250 % 250, i % 250 + 1)},port={1 + i % 60_000},state=online,offset=1,lag=1"
         for i in range(count)
     )
     return "\r\n".join(lines)
 
 
 def diagnose(answer: Answer) -> Diagnosis | RedkeepError:
-    """Runs the doctor against a fake server, and asserts that it finishes within 90 seconds."""
+    """Runs the checks of ``redkeep check`` on a fake server, and asserts that it finishes within 90 seconds."""
     started = time.monotonic()
     with fake_server(answer) as server:
         try:
@@ -167,7 +167,7 @@ def test_truncated_and_corrupted_real_replies_cause_no_crash(tmp_path: Path) -> 
             diagnose(answer)
 
 
-def test_timeout_of_a_silent_node_is_waited_for_once(tmp_path: Path) -> None:
+def test_check_waits_only_once_for_a_node_that_does_not_answer(tmp_path: Path) -> None:
     with fake_server(lambda data: None) as silent, running(available()[0], tmp_path) as server:
         diagnosis = doctor(server, f"127.0.0.1:{silent.port}")
         assert len(until(lambda: silent.received)) == 1, "each request waits for its own timeout"

@@ -1,4 +1,4 @@
-"""Running repairs: guards, refused commands, commands without effect, and secrets in error replies."""
+"""How repairs run: preconditions, refused commands, commands without effect, and secrets in error replies."""
 
 from __future__ import annotations
 
@@ -23,30 +23,30 @@ from tests.live.servers import Server, available, running
 
 pytestmark = pytest.mark.live
 
-STRONG = "a4f09c1be77d4c55b12f8e02d9c3a6e1"
+STRONG_PASSWORD = "a4f09c1be77d4c55b12f8e02d9c3a6e1"
 SET_KEEPALIVE = (("CONFIG", "SET", "tcp-keepalive", "60"),)
 OTHER_KEEPALIVE = "tcp-keepalive 77\n"
 UNDO_KEEPALIVE = (("CONFIG", "SET", "tcp-keepalive", "1"),)
 
 
 def run_repair(
-    server: Server, commands: Any, before: Callable[[], object] = lambda: None, **options: Any
+    server: Server, commands: Any, after_check: Callable[[], object] = lambda: None, **options: Any
 ) -> list[Event]:
-    """Observes the server and runs the repair on it."""
+    """Checks the server, calls ``after_check``, and runs a repair that sends ``commands``."""
 
-    async def body() -> list[Event]:
+    async def check_and_repair() -> list[Event]:
         events: list[Event] = []
         checkup, visitor = await examine(parse_targets([f"127.0.0.1:{server.port}"]), Access())
         named = options.pop("named", visitor.named)
-        repair_input = RepairInput(checkup, (), ReplicaLogin("", STRONG), visitor.policy, named)
+        repair_input = RepairInput(checkup, (), ReplicaLogin("", STRONG_PASSWORD), visitor.policy, named)
         wanted = Repair("keepalive-off", checkup.nodes[0].name, "test", commands, "test", **options)
         plan, by_id = steps(repair_input, [wanted])
-        before()
+        after_check()
         for step in plan:
             await repair(RepairContext(repair_input, visitor, by_id, events.append, timeout_s=0.5), step)
         return events
 
-    return asyncio.run(body())
+    return asyncio.run(check_and_repair())
 
 
 def keepalive(server: Server) -> str:
@@ -75,7 +75,7 @@ def test_error_message_does_not_contain_the_password(tmp_path: Path) -> None:
         with pytest.raises(EngineError) as caught:
             run_repair(server, (("KONFIG", "SET", "masterauth", Secret("given")),))
         assert "the server refuses KONFIG SET masterauth PASSWORD" in str(caught.value)
-        assert STRONG not in str(caught.value)
+        assert STRONG_PASSWORD not in str(caught.value)
 
 
 def test_password_is_not_sent_to_a_server_that_is_not_trusted(tmp_path: Path) -> None:
@@ -95,5 +95,5 @@ def test_another_server_at_the_same_address_is_left_alone(tmp_path: Path) -> Non
             stack.enter_context(running(available()[0], tmp_path / "b", OTHER_KEEPALIVE, port=server.port))
 
         with pytest.raises(WireError, match="a different server answers there now"):
-            run_repair(server, SET_KEEPALIVE, before=replace_server)
+            run_repair(server, SET_KEEPALIVE, after_check=replace_server)
         assert keepalive(server) == "77"

@@ -22,24 +22,24 @@ def run(tmp_path: Path) -> Redkeep:
     return Redkeep(tmp_path, environment={"TMPDIR": str(temporary)}, timeout=300)
 
 
-def folder(run: Redkeep) -> Path:
+def temporary_folder(run: Redkeep) -> Path:
     return Path(run.environment["TMPDIR"])
 
 
 def leftovers(run: Redkeep) -> list[str]:
     """Returns the demo's remaining files, and processes that refer to its folder."""
-    remaining = [str(p) for p in folder(run).iterdir()]
+    remaining = [str(p) for p in temporary_folder(run).iterdir()]
     for process in Path("/proc").glob("[0-9]*"):
         try:
             description = (process / "cmdline").read_bytes() + str((process / "cwd").readlink()).encode()
         except OSError:
             continue
-        if str(folder(run)).encode() in description:
+        if str(temporary_folder(run)).encode() in description:
             remaining.append(description.replace(b"\0", b" ").decode(errors="replace"))
     return remaining
 
 
-def assert_clean(run: Redkeep) -> None:
+def assert_no_leftovers(run: Redkeep) -> None:
     deadline = time.monotonic() + 60
     while remaining := leftovers(run):
         assert time.monotonic() < deadline, remaining
@@ -70,7 +70,7 @@ def read_until(process: subprocess.Popen[str], word: str) -> str:
 
 
 @pytest.mark.parametrize("mode", ["standalone", "sentinel", "cluster"])
-def test_once_runs_a_drill_and_cleans_up(run: Redkeep, mode: str) -> None:
+def test_demo_with_once_runs_a_drill_and_cleans_up(run: Redkeep, mode: str) -> None:
     document = run("demo", "--once", "--json", "--mode", mode).ok().json
     assert document["mode"] == mode
     assert document["ready_seconds"] > 0
@@ -80,7 +80,7 @@ def test_once_runs_a_drill_and_cleans_up(run: Redkeep, mode: str) -> None:
     assert set(drill["runs"][0]) >= {"window_ms", "acknowledged", "lost", "stale_reads", "errors"}
     assert drill["runs"][0]["acknowledged"] > 0
     assert drill["runs"][0]["window_ms"] > 0
-    assert_clean(run)
+    assert_no_leftovers(run)
 
 
 def test_demo_runs_until_ctrl_c(run: Redkeep) -> None:
@@ -91,7 +91,7 @@ def test_demo_runs_until_ctrl_c(run: Redkeep) -> None:
     _, stderr = process.communicate(timeout=120)
     assert process.returncode == 0, stderr
     assert "Traceback" not in stderr
-    assert_clean(run)
+    assert_no_leftovers(run)
 
 
 def test_json_is_printed_before_the_demo_waits(run: Redkeep) -> None:
@@ -100,28 +100,28 @@ def test_json_is_printed_before_the_demo_waits(run: Redkeep) -> None:
     process.send_signal(signal.SIGINT)
     process.communicate(timeout=120)
     assert process.returncode == 0
-    assert_clean(run)
+    assert_no_leftovers(run)
 
 
 @pytest.mark.parametrize("end", [signal.SIGINT, signal.SIGTERM, signal.SIGKILL])
 def test_signal_during_setup_leaves_nothing_behind(run: Redkeep, end: signal.Signals) -> None:
     process = start_demo(run)
     deadline = time.monotonic() + 60
-    while not list(folder(run).glob("redkeep-demo-*/servers/*")):
+    while not list(temporary_folder(run).glob("redkeep-demo-*/servers/*")):
         assert time.monotonic() < deadline
         time.sleep(0.01)
     process.send_signal(end)
     process.communicate(timeout=120)
     assert process.returncode == (130 if end == signal.SIGINT else -end)
-    assert_clean(run)
+    assert_no_leftovers(run)
 
 
-def test_kill_while_waiting_leaves_nothing_behind(run: Redkeep) -> None:
+def test_demo_killed_while_it_waits_leaves_nothing_behind(run: Redkeep) -> None:
     process = start_demo(run)
     read_until(process, "until Ctrl-C")
     process.kill()
     process.communicate(timeout=120)
-    assert_clean(run)
+    assert_no_leftovers(run)
 
 
 def test_broken_client_is_not_reported_as_an_outage(run: Redkeep) -> None:
@@ -132,4 +132,4 @@ def test_broken_client_is_not_reported_as_an_outage(run: Redkeep) -> None:
     path = f"{package.parent}:{os.environ.get('PYTHONPATH', '')}"
     result = run("demo", "--once", "--mode", "standalone", env={"PYTHONPATH": path})
     result.error(1, "writes to shard 1 are not acknowledged from here", "ModuleNotFoundError: no such part")
-    assert_clean(run)
+    assert_no_leftovers(run)

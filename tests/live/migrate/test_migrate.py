@@ -1,4 +1,4 @@
-"""``redkeep migrate``: an old server moves into a deployment while an application writes to it."""
+"""``redkeep migrate``: the keys of an old server move into a deployment while an application writes."""
 
 from __future__ import annotations
 
@@ -84,7 +84,7 @@ def deployment_has_primary(site: Site) -> bool:
     return any(site.roles()[port] == "master" for port in follower_ports(site))
 
 
-def role(old: Server) -> str:
+def role_of(old: Server) -> str:
     return str(old.client(password=OLD_PASSWORD).info("replication")["role"])
 
 
@@ -94,7 +94,7 @@ def migrate(site: Site, *arguments: str) -> Any:
 
 @pytest.fixture
 def following(site: Site, old: Server) -> None:
-    """The deployment replicates from the old server. Starts the migration, unless an earlier test has left one."""
+    """The deployment replicates from the old server. Starts the migration, unless an earlier test did so."""
     if "migrate" not in StoredRequests(site.admin(site.port)).requests:
         migrate(site, f"redis://:{OLD_PASSWORD}@127.0.0.1:{old.port}")
 
@@ -112,17 +112,17 @@ def test_cut_over_and_back_lose_no_write(site: Site, old: Server) -> None:
         assert migrate(site, "--cut-over")["phase"] == "cut-over"
         writer.wait_for_writes(50)
         assert site.run("status", "--json").ok().json["state"] == "migrating"
-        assert role(old) == "slave"
+        assert role_of(old) == "slave"
         assert deployment_has_primary(site)
 
         assert migrate(site, "--back")["phase"] == "back"
         writer.wait_for_writes(50)
-        assert role(old) == "master"
+        assert role_of(old) == "master"
     assert writer.lost() == []
 
 
 @pytest.mark.usefixtures("following")
-def test_the_new_server_follows_again_after_a_crash(site: Site, old: Server) -> None:
+def test_new_server_replicates_again_after_it_crashes(site: Site, old: Server) -> None:
     new = site.admin(site.port)
     before = new.info("server")
     os.kill(before["process_id"], signal.SIGKILL)
@@ -139,11 +139,11 @@ def test_killed_back_command_and_a_crash_leave_one_primary(site: Site, old: Serv
     supervisor = Path(new.config_get("dir")["dir"], "supervisor.pid")
     command = site.run.argv("migrate", "--back", "--yes", "--applications-ready")
     with subprocess.Popen(command, cwd=site.run.folder, env=site.run.variables()) as process:
-        until(lambda: role(old) == "master", seconds=30)
+        until(lambda: role_of(old) == "master", seconds=30)
         process.kill()
-    with suppress(ProcessLookupError):  # the command may have restarted the server already
+    with suppress(ProcessLookupError):  # the command might have restarted the server already
         os.kill(before["process_id"], signal.SIGKILL)
-    # In a Cluster, the command restarts the server. If it was killed after the stop, the server stays stopped.
+    # In a Cluster, the command restarts the server. Killed between stop and start, it leaves the server stopped.
     until(lambda: not supervisor.exists() or new.info("server")["run_id"] != before["run_id"], seconds=30)
     if supervisor.exists():
         min_replicas = int(new.config_get("min-replicas-to-write")["min-replicas-to-write"])
@@ -155,7 +155,7 @@ def test_killed_back_command_and_a_crash_leave_one_primary(site: Site, old: Serv
 @pytest.mark.parametrize("host_died", [False, True])
 @pytest.mark.usefixtures("following")
 def test_a_cut_over_that_was_killed_is_finished_or_undone(site: Site, old: Server, host_died: bool) -> None:
-    """With ``host_died``, the script on the host is killed too."""
+    """With ``host_died``, the cut-over script on the host is killed too."""
     stored = StoredRequests(site.admin(site.port))
     with Writer(lambda: primary_client(site, old), interval=0.002) as writer:
         for option in ("--cut-over", "--back"):
@@ -169,15 +169,15 @@ def test_a_cut_over_that_was_killed_is_finished_or_undone(site: Site, old: Serve
                         if f"{site.name}/bin/cutover" in cmdline.read_text():
                             os.kill(int(cmdline.parent.name), signal.SIGKILL)
             migrate(site, option)
-            assert role(old) == ("slave" if option == "--cut-over" else "master")
+            assert role_of(old) == ("slave" if option == "--cut-over" else "master")
             writer.wait_for_writes(50)
             migrate(site, "--back")
     assert writer.lost() == []
 
 
 @pytest.mark.long
-def test_the_old_server_is_gone_only_if_it_does_not_answer(tmp_path: Path) -> None:
-    """If the old server is gone, ``--finish`` keeps the copy, even after an interrupted cut-over.
+def test_old_server_counts_as_gone_only_if_it_does_not_answer(tmp_path: Path) -> None:
+    """If the old server is gone, ``--finish`` keeps the copied keys, even after an interrupted cut-over.
 
     A server with a changed password does not count as gone.
     """
@@ -207,7 +207,7 @@ def test_the_old_server_is_gone_only_if_it_does_not_answer(tmp_path: Path) -> No
         migrate(site, "--finish")
         assert site.app(site.password()).incr("k") == 2
 
-        stored.put(migrate=request | {"node": "lost:6379"})  # a dead host, removed from the file
+        stored.put(migrate=request | {"node": "lost:6379"})  # a dead host, removed from the deployment file
         site.run("apply", "--yes").error(4, "redkeep migrate --cancel")
         site.run("migrate", "--cancel", "--yes").error(4, "lost:6379", "the migration has ended")
         assert site.apply() == []
@@ -257,7 +257,7 @@ def test_cut_over_from_an_old_redis_under_load(mode: str, version: Version, tmp_
         site.apply()
         with running(Binary(path, Engine("redis", version)), tmp_path / "old") as old:
 
-            def load() -> None:
+            def write_until_refused() -> None:
                 batch = old.client(socket_timeout=20).pipeline(transaction=False)
                 with suppress(ResponseError, RedisConnectionError):  # refused, or disconnected
                     for number in count():
@@ -267,7 +267,7 @@ def test_cut_over_from_an_old_redis_under_load(mode: str, version: Version, tmp_
 
             migrate(site, f"127.0.0.1:{old.port}")
             with ThreadPoolExecutor() as threads:
-                futures = [threads.submit(load) for _ in range(4)]
+                futures = [threads.submit(write_until_refused) for _ in range(4)]
                 result = migrate(site, "--cut-over")
                 assert (result["phase"], result["way_back"]) == ("cut-over", version.major > 5)
                 for future in futures:
@@ -305,7 +305,7 @@ def test_finished_migration_leaves_an_ordinary_deployment(site: Site, old: Serve
 
 @pytest.mark.long
 @pytest.mark.parametrize("new", available(), ids=str)
-def test_one_server_becomes_a_cluster(new: Binary, tmp_path: Path) -> None:
+def test_single_server_is_migrated_into_a_cluster(new: Binary, tmp_path: Path) -> None:
     """Relies on undocumented behaviour: a Cluster node can replicate from a server outside the Cluster."""
     site = Site(tmp_path, "cluster", 6, engine=new)
     site.write("replicas: 1\n")
@@ -337,7 +337,7 @@ def test_one_server_becomes_a_cluster(new: Binary, tmp_path: Path) -> None:
         site.destroy()
 
 
-def test_sentinels_with_a_password_of_their_own(tmp_path: Path) -> None:
+def test_migration_works_if_old_sentinels_have_their_own_password(tmp_path: Path) -> None:
     site = Site(tmp_path, "standalone", 1, engine=available()[-1])
     site.write("")
     binary = available()[0]
@@ -369,7 +369,7 @@ def test_sentinels_with_a_password_of_their_own(tmp_path: Path) -> None:
 
 
 @pytest.mark.long
-def test_sentinels_with_the_same_name_redirect_their_clients(tmp_path: Path) -> None:
+def test_old_sentinels_redirect_clients_if_the_primary_name_is_the_same(tmp_path: Path) -> None:
     site, binary = Site(tmp_path, "sentinel", 3, engine=available()[-1]), available()[0]
     site.write()
     with ExitStack() as stack:

@@ -1,4 +1,4 @@
-"""Point-in-time restore: which chains of stored writes are used, and where they are cut."""
+"""Point-in-time restore: which chains (an AOF base and its later writes) are used, and where they are cut."""
 
 from __future__ import annotations
 
@@ -13,16 +13,16 @@ from redkeep.backup.chains import backup_at, parse_chains, parse_time, prepare_a
 from redkeep.errors import UsageError
 
 
-def stored_chain(name: str, id_: str, since: int, *pieces: str, slots: str = "all", **more: int) -> str:
+def stored_chain(name: str, id_: str, since: int, *pieces: str, slots: str = "all", **extra: int) -> str:
     identity = {"name": name, "chain": id_}
     receipt = {"slots": slots, "since": since, "bytes": 9, "sha256": "00", "installation": "a"}
     lines = [json.dumps(identity | receipt), f"{name}/{id_}/base.rdb.gz"]
-    lines += [json.dumps(identity | {key: value}) for key, value in more.items()]
+    lines += [json.dumps(identity | {key: value}) for key, value in extra.items()]
     return "\n".join([*lines, *(f"{name}/{id_}/{piece}.aof.gz" for piece in pieces)]) + "\n"
 
 
 def chains_used(text: str, second: int) -> list[str]:
-    """Returns the chains that restore this time, or the times that are suggested instead."""
+    """Returns the IDs of the chains that restore ``second``. If none do, returns the times that the error suggests."""
     try:
         return [part.chain.id for part in backup_at(parse_chains(text), second).snapshots if part.chain]
     except UsageError as error:
@@ -56,7 +56,7 @@ def test_verified_chain_covers_the_time_until_the_next_base() -> None:
     assert chains_used(first + second, 200) == ["20261224-110000"]
 
 
-def test_times_after_the_clock_was_set_back_do_not_count() -> None:
+def test_chain_is_not_used_for_times_after_its_clock_was_set_back() -> None:
     first = stored_chain("a-1", "20261224-100000", 100, "0-50-800", limit=200)
     second = stored_chain("a-1", "20261224-110000", 800, "0-0-900")
     assert chains_used(first + second, 200) == ["20261224-100000"]
@@ -64,7 +64,7 @@ def test_times_after_the_clock_was_set_back_do_not_count() -> None:
     assert chains_used(first + second, 201) == ["00:03:20", "00:13:20"]
 
 
-def test_every_slot_needs_a_chain() -> None:
+def test_restore_needs_a_chain_for_every_slot() -> None:
     left = stored_chain("a-1", "20261224-100000", 100, "0-50-300", slots="0-8000")
     right = stored_chain("b-1", "20261224-100001", 150, "0-50-200", slots="8001-16383")
     assert len(chains_used(left + right, 200)) == 2

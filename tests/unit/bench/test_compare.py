@@ -24,7 +24,7 @@ def verdict(
 ) -> str:
     """Returns the verdict for rounds in which B is faster than A by the fraction ``advantage``.
 
-    Throughput varies by ``noise``, with some drops. The load limits B's gain in throughput to ``max_gain``.
+    Throughput varies by ``noise``, with some drops. ``max_gain`` caps B's gain, as too little client load does.
     """
     no_target = cast(BenchTarget, None)
     comparison = BenchComparison(no_target, no_target, [])
@@ -65,13 +65,12 @@ def test_no_verdict_if_a_server_slows_down() -> None:
 
 
 def test_no_verdict_if_servers_were_not_at_their_limit() -> None:
-    """Both servers may be limited by the network."""
+    """Both servers might be limited by the network."""
     assert verdict(random.Random(4), 0.01, 0) == "equal"
     assert verdict(random.Random(4), 0.01, 0, busy=0.1) == "undecided"
 
 
-def test_a_difference_that_the_load_hides_is_found() -> None:
-    """The better server could do more, but there is no more load."""
+def test_faster_server_is_found_by_cpu_time_if_the_load_limits_throughput() -> None:
     assert verdict(random.Random(5), 0.01, 0.1, max_gain=0.01) == "b"
 
 

@@ -20,7 +20,7 @@ from redkeep.model.topology import Address
 SECRET = 'p\u00e4ss "word" \\ $'
 
 
-def facts(mode: str = "sentinel", **changes: Any) -> ConnectionDetails:
+def details(mode: str = "sentinel", **changes: Any) -> ConnectionDetails:
     servers = tuple(Address("10.0.0.1", port) for port in (7000, 7001, 7002))
     sentinels = tuple(Address("10.0.0.2", port) for port in (8000, 8001, 8002)) if mode == "sentinel" else ()
     values: dict[str, Any] = {
@@ -43,24 +43,26 @@ def test_every_library_gets_the_right_addresses(library: Library, mode: str) -> 
     others = {7000, 7001, 7002, 8000, 8001, 8002} - set(wanted)
     if mode in library.unsupported_modes:
         with pytest.raises(UsageError, match="cannot use a Cluster"):
-            settings(library, facts(mode))
+            settings(library, details(mode))
         return
-    for tls, login in product(("", "/etc/shop/ca.crt"), (True, False)):
-        text = "\n".join(file.text for file in settings(library, facts(mode, ca=tls, needs_password=login)))
+    for ca, needs_password in product(("", "/etc/shop/ca.crt"), (True, False)):
+        text = "\n".join(
+            file.text for file in settings(library, details(mode, ca=ca, needs_password=needs_password))
+        )
         assert all(str(port) in text for port in wanted)
         assert not any(str(port) in text for port in others)
-        assert ("/etc/shop/ca.crt" in text) is bool(tls)
-        assert ("REDIS_PASSWORD" in text) is login
+        assert ("/etc/shop/ca.crt" in text) is bool(ca)
+        assert ("REDIS_PASSWORD" in text) is needs_password
         assert "%%" not in text
         assert "{{" not in text
 
 
 @pytest.mark.parametrize("library", LIBRARIES, ids=lambda lib: lib.name)
 def test_password_is_printed_but_hidden_from_repr(library: Library) -> None:
-    files = settings(library, facts(password=SECRET))
+    files = settings(library, details(password=SECRET))
     assert any(quoted(SECRET, library) in file.text for file in files)
     assert SECRET not in repr(files)
-    assert SECRET not in repr(facts(password=SECRET))
+    assert SECRET not in repr(details(password=SECRET))
 
 
 @pytest.mark.parametrize("name", ["spring-boot", "spring-boot-2.1"])
@@ -68,7 +70,7 @@ def test_password_is_printed_but_hidden_from_repr(library: Library) -> None:
 def test_spring_settings_are_valid_yaml(name: str, mode: str) -> None:
     files = {
         file.name.rpartition("/")[2]: file.text
-        for file in settings(find(name), facts(mode, ca="/ca.crt", password=SECRET))
+        for file in settings(find(name), details(mode, ca="/ca.crt", password=SECRET))
     }
     spring = yaml.safe_load(files["application.yml"])["spring"]
     redis = spring["redis"] if name == "spring-boot-2.1" else spring["data"]["redis"]
@@ -77,13 +79,13 @@ def test_spring_settings_are_valid_yaml(name: str, mode: str) -> None:
 
 def test_python_settings_compile() -> None:
     for mode, ca in product(("standalone", "sentinel", "cluster"), ("", "/ca.crt")):
-        (file,) = settings(find("redis-py"), facts(mode, ca=ca, password=SECRET))
+        (file,) = settings(find("redis-py"), details(mode, ca=ca, password=SECRET))
         compile(file.text, file.name, "exec")
 
 
 def test_a_password_that_spring_would_expand_is_not_revealed() -> None:
     with pytest.raises(UsageError, match="placeholder") as error:
-        settings(find("spring-boot"), facts(password="a${b}"))
+        settings(find("spring-boot"), details(password="a${b}"))
     assert "a${b}" not in str(error.value)
 
 
@@ -128,7 +130,6 @@ def test_unknown_name_in_a_template_is_an_error() -> None:
         render("{{nothing}}", {})
 
 
-def test_comments_only_describe_printed_settings() -> None:
-    """The output for one mode does not mention settings of another mode."""
-    text = settings(find("lettuce"), facts("cluster"))[0].text
+def test_cluster_output_does_not_mention_sentinel_settings() -> None:
+    text = settings(find("lettuce"), details("cluster"))[0].text
     assert not re.search("Sentinel(?!s use)", text)

@@ -1,4 +1,4 @@
-"""Drift between running settings, the configuration file and the deployment file. Spelling does not count."""
+"""Drift between running settings, the configuration file and the deployment file. Notation is ignored."""
 
 from __future__ import annotations
 
@@ -57,7 +57,7 @@ def test_drift_names_each_value_and_its_source() -> None:
     ]
 
 
-def test_the_command_line_wins_over_the_file() -> None:
+def test_setting_from_the_command_line_is_no_drift_from_the_file() -> None:
     running, file = {"supervised": "systemd", "timeout": "5"}, {"supervised": ("no",), "timeout": ("0",)}
     assert described_differences(running, file, options=frozenset({"timeout"})) == []
 

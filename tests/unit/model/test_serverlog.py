@@ -35,7 +35,7 @@ def test_server_log_lines_become_events() -> None:
     assert events[0].as_json()["time"] == "2026-12-22T12:02:56.308+00:00"
 
 
-def test_start_after_a_failed_start_is_not_reported_as_after_a_kill() -> None:
+def test_failed_start_is_not_reported_as_a_kill_at_the_next_start() -> None:
     start = LOG.splitlines()[0]
     failure = "27788:M 22 Dec 2026 20:02:57.000 # Bad file format reading the append only file"
     events = list(server_events("sz-1:6379", "\n".join([start, failure, start]), "+0800"))

@@ -67,7 +67,7 @@ def test_any_text_is_parsed_or_refused(text: str) -> None:
         pass
 
 
-def test_the_password_is_not_shown() -> None:
+def test_password_is_hidden_in_str_repr_and_errors() -> None:
     target = parse_target("redis://boss:secret@h")
     assert "secret" not in f"{target} {target!r}"
     with pytest.raises(UsageError) as caught:

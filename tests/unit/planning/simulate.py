@@ -5,7 +5,7 @@
     for step in plan_of(setup, world): world = run_step(setup, world, step)
     assert not plan_of(setup, world)
 
-It models only what planners use: a server's files, process, settings, primary, hash slots and known nodes.
+A World models only what planners use: a server's files, process, settings, primary, hash slots and known nodes.
 Replication is instant, elections succeed, and nothing fails unless a test makes it fail.
 """
 
@@ -61,9 +61,9 @@ class Setup:
     placement: Placement
     engine: Engine = REDIS_7
     secrets: Secrets = SECRETS
-    #: counts renewals of the hosts' certificates
+    #: serial number of the hosts' certificates; increase it to simulate a renewal
     certificate: int = 1
-    #: cached by engines and primary, because the tests plan very often
+    #: caches of desired states and memberships, because the tests plan very often
     _composed: dict[object, Desired] = field(default_factory=dict, init=False, repr=False, compare=False)
     _memberships: dict[object, Membership] = field(
         default_factory=dict, init=False, repr=False, compare=False
@@ -103,7 +103,7 @@ class Machine:
 class Server:
     """A node: its disk, and its process while it runs."""
 
-    # the disk
+    # State on the disk, which survives a stop
     has_config: bool = False
     started_once: bool = False
     files: Mapping[str, str] = field(default_factory=dict)
@@ -112,15 +112,15 @@ class Server:
     primary: tuple[str, int] | None = None
     id: str = ""
     slots: tuple[SlotRange, ...] = ()
-    follows: str = ""
+    follows: str = ""  # Cluster only: the ID of this node's primary
     epoch: int = 0
     known_ids: frozenset[str] = frozenset()
-    watched: tuple[str, int] | None = None
+    watched: tuple[str, int] | None = None  # Sentinels only: the monitored primary
     watch_settings: Mapping[str, str] = field(default_factory=dict)
     #: Sentinels only: addresses of removed nodes that are still listed
     stale_addresses: frozenset[tuple[str, int]] = frozenset()
     peer_password: str = ""
-    # the process
+    # State of the running process
     runs: bool = False
     enabled: bool = False
     config: Mapping[str, str] = field(default_factory=dict)
@@ -137,7 +137,6 @@ class World:
     stale_entries: Mapping[str, Address] = field(default_factory=dict)
 
     def with_server(self, name: str, **changes: object) -> World:
-        """Returns a copy with one node changed."""
         changed = replace(self.servers[name], **changes)  # type: ignore[arg-type]
         return replace(self, servers={**self.servers, name: changed})
 
@@ -166,26 +165,26 @@ def with_new_nodes(setup: Setup, world: World) -> World:
 
 def desired_of(setup: Setup, world: World) -> Desired:
     """Composes the desired state from the installed engines and the current primary."""
-    desired = _composed(setup, world, None)
+    desired = _cached_desired(setup, world, None)
     if setup.spec.mode != "cluster" and any(s.runs for s in world.servers.values()):
-        desired = _composed(
+        desired = _cached_desired(
             setup, world, current_primary(desired, _observed(setup, world, desired)).announced
         )
     return desired
 
 
 def membership_of(setup: Setup, world: World) -> Membership:
-    """Returns which nodes stay, join and leave, based on the hosts' records."""
+    """Returns which nodes stay, join and leave, based on the member list that each host stores."""
     if not any(s.started_once for s in world.servers.values()):
         return Membership(setup.placement)
     identities = tuple(world.machines[h.name].identity for h in setup.spec.hosts)
     stored = _stored_membership(identities)
     shards = {n: p[0] for n, p in stored.nodes.items()} if stored else {}
-    ids = {s.id: n for n, s in world.servers.items() if s.id}
+    name_by_id = {s.id: n for n, s in world.servers.items() if s.id}
     roles = {
         n: ObservedRole(
             "sentinel" if s.watched else "replica" if s.follows or s.primary else "primary",
-            shards.get(ids.get(s.follows, n), shards.get(n)),
+            shards.get(name_by_id.get(s.follows, n), shards.get(n)),
             bool(s.slots),
         )
         for n, s in world.servers.items()
@@ -202,9 +201,9 @@ def _stored_membership(identities: tuple[str, ...]) -> StoredMembership | None:
     return merge_identities(identity for text in identities if (identity := Identity.parse(text)))
 
 
-def _composed(setup: Setup, world: World, primary: tuple[str, int] | None) -> Desired:
+def _cached_desired(setup: Setup, world: World, primary: tuple[str, int] | None) -> Desired:
     membership = membership_of(setup, world)
-    machines = tuple((name, m.engine, _backlog(m)) for name, m in sorted(world.machines.items()))
+    machines = tuple((name, m.engine, _somaxconn(m)) for name, m in sorted(world.machines.items()))
     key = (
         machines,
         primary,
@@ -245,12 +244,12 @@ def _compose_inputs(
         certificates={h.name: _certificate(h.name, setup.certificate) for h in spec.hosts} if tls else {},
         systemd=setup.systemd,
         primary=primary,
-        somaxconn={name: _backlog(m) for name, m in world.machines.items()},
+        somaxconn={name: _somaxconn(m) for name, m in world.machines.items()},
         secrets_file=repr(sorted(vars(setup.secrets).items(), key=str)).encode(),
     )
 
 
-def _backlog(machine: Machine) -> int:
+def _somaxconn(machine: Machine) -> int:
     return int(machine.kernel["net.core.somaxconn"])
 
 
@@ -283,7 +282,7 @@ def _observed(setup: Setup, world: World, desired: Desired) -> Observed:
         name: Unreachable("no route") if world.machines[name].dead else _facts(setup, world, desired, name)
         for name in world.machines
     }
-    return Observed(hosts, {n.name: _view(setup, world, desired, n) for n in desired.all_nodes})
+    return Observed(hosts, {n.name: _node_view(setup, world, desired, n) for n in desired.all_nodes})
 
 
 def _facts(setup: Setup, world: World, desired: Desired, name: str) -> HostFacts:
@@ -338,7 +337,7 @@ def _facts(setup: Setup, world: World, desired: Desired, name: str) -> HostFacts
     )
 
 
-def _view(setup: Setup, world: World, desired: Desired, node: DesiredNode) -> NodeView | Unreachable:
+def _node_view(setup: Setup, world: World, desired: Desired, node: DesiredNode) -> NodeView | Unreachable:
     server = world.servers[node.name]
     if not server.runs or server.engine is None:
         return Unreachable("no server listens there (connection refused)", refused=True)
@@ -406,26 +405,26 @@ def _monitored(setup: Setup, world: World, desired: Desired, server: Server) -> 
 
 
 def _cluster_view(world: World, desired: Desired, server: Server) -> ClusterView:
-    lines = [_line(world, server.id, "myself", server)]
+    entries = [_entry(world, server.id, "myself", server)]
     for node in desired.all_servers:
         other = world.servers[node.name]
         if other.id and other.id in server.known_ids and other.id != server.id:
-            lines.append(
-                _line(world, other.id, "" if other.runs else "fail", other, Address(*node.announced))
+            entries.append(
+                _entry(world, other.id, "" if other.runs else "fail", other, Address(*node.announced))
             )
     for stale_id, address in world.stale_entries.items():
         if stale_id in server.known_ids:
             # A node that answers with a new ID takes the address from the old entry (Redis 7.0, Valkey 9.1).
             successor = desired.at(address)
             taken = successor is not None and world.servers[successor.name].runs
-            lines.append(
-                _line(world, stale_id, "noaddr" if taken else "fail", Server(), None if taken else address)
+            entries.append(
+                _entry(world, stale_id, "noaddr" if taken else "fail", Server(), None if taken else address)
             )
-    owned = sum(line.slot_count for line in lines)
-    return ClusterView(server.id, owned == SLOTS, owned, 1, tuple(lines))
+    owned = sum(entry.slot_count for entry in entries)
+    return ClusterView(server.id, owned == SLOTS, owned, 1, tuple(entries))
 
 
-def _line(
+def _entry(
     world: World, node_id: str, flag: str, server: Server, address: Address | None = None
 ) -> ClusterNode:
     flags = {flag, "slave" if server.follows else "master"} - {""}
@@ -460,7 +459,7 @@ def run_step(setup: Setup, world: World, step: Step) -> World:
 
 
 def apply_all(setup: Setup, world: World) -> World:
-    """Runs stage after stage, like the real loop, until the plan is empty."""
+    """Plans and runs the first stage, like ``redkeep apply``. Repeats this until the plan is empty."""
     for _ in range(20):
         plan = plan_of(setup, world)
         if not plan:
@@ -538,7 +537,6 @@ def _start(setup: Setup, world: World, desired: Desired, step: Step) -> World:
 
 
 def _restart(setup: Setup, world: World, desired: Desired, step: Step) -> World:
-    """Stops the server, writes its files, and starts it."""
     world = _write_files(setup, world.with_server(step.node, runs=False), desired, step)
     return _start(setup, world, desired, step)
 
@@ -572,8 +570,8 @@ def _replicate(setup: Setup, world: World, desired: Desired, step: Step) -> Worl
     if setup.spec.mode != "cluster":
         return world.with_server(step.node, primary=desired.node(primary).announced)
     assert not world.servers[step.node].slots, "a node that owns slots cannot become a replica"
-    joins = desired.node(primary).shard in desired.joining
-    assert world.servers[primary].slots or joins, "the primary owns no slots"
+    shard_is_new = desired.node(primary).shard in desired.joining
+    assert world.servers[primary].slots or shard_is_new, "the primary owns no slots"
     assert world.servers[primary].id in world.servers[step.node].known_ids, "the nodes have not met"
     return world.with_server(step.node, follows=world.servers[primary].id)
 
@@ -625,7 +623,7 @@ def _forget(setup: Setup, world: World, desired: Desired, step: Step) -> World:
 
 
 def _move_slots(setup: Setup, world: World, desired: Desired, step: Step) -> World:
-    """A primary that loses its last slot replicates from the new owner, and so do its replicas (both engines)."""
+    """A primary that loses its last slot replicates from the new owner, as do its replicas (Redis and Valkey)."""
     source, target = step.args["from"], step.args["to"]
     moved = set(in_ranges(step.args["slots"]))
     source_slots, target_slots = (
@@ -656,7 +654,7 @@ def _switchover(setup: Setup, world: World, desired: Desired, step: Step) -> Wor
         assert world.servers[new].follows == world.servers[old].id, "the successor is not a replica"
         return switch_over(world, old, new)
     assert world.servers[new].primary == desired.node(old).announced, "the successor is not a replica"
-    return _promoted(world, desired, new)
+    return _promote(world, desired, new)
 
 
 def _remove_node(setup: Setup, world: World, desired: Desired, step: Step) -> World:
@@ -683,21 +681,23 @@ def _reset_sentinel(setup: Setup, world: World, desired: Desired, step: Step) ->
 
 
 def _clean_host(setup: Setup, world: World, desired: Desired, step: Step) -> World:
-    left = [n for n in desired.all_nodes if n.host == step.host and world.servers[n.name].has_config]
-    assert not left, "the host still has nodes"
+    remaining = [n for n in desired.all_nodes if n.host == step.host and world.servers[n.name].has_config]
+    assert not remaining, "the host still has nodes"
     return world.with_machine(step.host, files={}, identity="", firewall=False)
 
 
 def _tidy(setup: Setup, world: World, desired: Desired, step: Step) -> World:
     final = desired.final
     assert final
-    assert not [n for n in desired.leaving if world.servers[n.name].has_config and not _dead(world, n)]
+    assert not [
+        n for n in desired.leaving if world.servers[n.name].has_config and not _host_is_dead(world, n)
+    ]
     for node in final.on(step.host):
         world = world.with_server(node.name, files={f.path: f.digest for f in node.files})
     return _prepare_host(setup, world, final, step)
 
 
-def _dead(world: World, node: DesiredNode) -> bool:
+def _host_is_dead(world: World, node: DesiredNode) -> bool:
     return world.machines[node.host].dead
 
 
@@ -737,26 +737,26 @@ def switch_over(world: World, name: str, to: str = "") -> World:
     if not successors:
         return world
     successor, *others = sorted(successors, key=lambda n: n != to)
-    new = world.servers[successor].id
+    successor_id = world.servers[successor].id
     epoch = max(s.epoch for s in world.servers.values()) + 1
     world = world.with_server(successor, slots=server.slots, follows="", epoch=epoch)
     for other in others:
-        world = world.with_server(other, follows=new)
-    return world.with_server(name, slots=(), follows=new)
+        world = world.with_server(other, follows=successor_id)
+    return world.with_server(name, slots=(), follows=successor_id)
 
 
 def fail_over(setup: Setup, world: World, name: str) -> World:
-    """Promotes a replica of the primary ``name``, which returns as a replica."""
+    """Promotes a replica of the primary ``name``. The old primary becomes a replica."""
     if setup.spec.mode == "cluster":
         return switch_over(world, name)
     desired = desired_of(setup, world)
     old = desired.node(name)
     successor = next(n for n in desired.servers if world.servers[n.name].primary == old.announced)
-    return _promoted(world, desired, successor.name)
+    return _promote(world, desired, successor.name)
 
 
-def _promoted(world: World, desired: Desired, name: str) -> World:
-    """Makes the other servers replicate from the successor, and the Sentinels monitor it."""
+def _promote(world: World, desired: Desired, name: str) -> World:
+    """Makes ``name`` the primary: the other servers replicate from it, and the Sentinels monitor it."""
     successor = desired.node(name)
     for node in desired.all_nodes:
         server = world.servers[node.name]

@@ -17,8 +17,8 @@ HOSTS = [{"name": f"h{i}", "private": f"10.0.0.{i}", "public": f"203.0.113.{i}"}
 
 
 def setup_of(mode: str = "standalone", hosts: str = "123", **keys: Any) -> Setup:
-    named = [HOSTS[int(number) - 1] for number in hosts]
-    return Setup.of(Spec.model_validate({"mode": mode, "hosts": named, "tls": False, **keys}))
+    host_entries = [HOSTS[int(number) - 1] for number in hosts]
+    return Setup.of(Spec.model_validate({"mode": mode, "hosts": host_entries, "tls": False, **keys}))
 
 
 def warnings_for(

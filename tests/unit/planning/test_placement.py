@@ -69,7 +69,7 @@ def test_node_counts_names_and_ports_match_the_file(spec: Spec) -> None:
 
 
 @given(specs())
-def test_load_is_even_or_one_higher_because_of_zones(spec: Spec) -> None:
+def test_host_gets_its_share_of_servers_or_one_more_because_of_zones(spec: Spec) -> None:
     load = Counter(node.host for node in place(spec).servers)
     share = -(-spec.nodes_total // len(spec.hosts))
     limit = share if len({host.zone or host.name for host in spec.hosts}) == len(spec.hosts) else share + 1
@@ -87,17 +87,19 @@ def test_placing_again_changes_nothing(spec: Spec) -> None:
 def test_interrupted_creation_keeps_its_placement(spec: Spec, data: st.DataObject) -> None:
     placement = place(spec)
     names = data.draw(st.sets(st.sampled_from(sorted(as_existing(placement)))))
-    begun = {name: shard_and_role for name, shard_and_role in as_existing(placement).items() if name in names}
-    assert place(spec, begun) == placement
+    created = {
+        name: shard_and_role for name, shard_and_role in as_existing(placement).items() if name in names
+    }
+    assert place(spec, created) == placement
 
 
 @given(specs(), st.sampled_from(["a", "z", None]))
-def test_another_host_moves_nothing(spec: Spec, zone: str | None) -> None:
+def test_adding_a_host_moves_no_node(spec: Spec, zone: str | None) -> None:
     before = as_existing(place(spec))
     host = {"name": "new", "private": "10.0.9.9", "zone": zone}
     hosts = (host, *(h.model_dump() for h in spec.hosts))
-    wider = Spec.model_validate({**spec.model_dump(exclude={"hosts"}), "hosts": hosts})
-    assert as_existing(place(wider, before)) == before
+    extended = Spec.model_validate({**spec.model_dump(exclude={"hosts"}), "hosts": hosts})
+    assert as_existing(place(extended, before)) == before
 
 
 @given(specs(), st.integers(1, 2))
@@ -120,7 +122,7 @@ def test_growth_keeps_existing_nodes_and_separates_copies(spec: Spec, new_hosts:
 @pytest.mark.parametrize(
     ("hosts", "shards", "replicas"), [(3, 3, 1), (3, 3, 2), (4, 8, 1), (6, 3, 1), (5, 5, 2), (7, 7, 1)]
 )
-def test_without_zones_load_is_exactly_even(hosts: int, shards: int, replicas: int) -> None:
+def test_without_zones_servers_are_spread_evenly(hosts: int, shards: int, replicas: int) -> None:
     placement = place(spec_of("cluster", [None] * hosts, shards=shards, replicas=replicas))
     load = Counter(node.host for node in placement.servers)
     assert max(load.values()) - min(load[f"h{i}"] for i in range(hosts)) <= 1
@@ -128,7 +130,7 @@ def test_without_zones_load_is_exactly_even(hosts: int, shards: int, replicas: i
     assert max(primaries.values()) == -(-shards // hosts)
 
 
-def test_three_hosts_form_a_ring() -> None:
+def test_with_three_hosts_each_replica_is_on_the_host_after_its_primary() -> None:
     placement = place(spec_of("cluster", [None] * 3))
     assert [(n.name, n.shard, n.initial_role) for n in placement.nodes] == [
         ("h0:6379", 0, "primary"),
@@ -140,7 +142,7 @@ def test_three_hosts_form_a_ring() -> None:
     ]
 
 
-def test_replicas_of_one_hosts_primaries_are_spread() -> None:
+def test_primaries_of_one_host_have_their_replicas_on_different_hosts() -> None:
     placement = place(spec_of("cluster", [None] * 4, shards=8))
     partners = Counter((shard[0].host, shard[1].host) for shard in placement.shards)
     assert set(partners.values()) == {1}
@@ -156,20 +158,20 @@ def test_replicas_of_one_hosts_primaries_are_spread() -> None:
         ["a", "a", "b", "c"],
     ],
 )
-def test_copies_and_votes_are_spread_over_three_zones(zones: list[str | None]) -> None:
+def test_copies_and_primaries_are_spread_over_three_zones(zones: list[str | None]) -> None:
     placement = place(spec_of("cluster", zones))
     zone = {f"h{i}": name for i, name in enumerate(zones)}
     assert all(len({zone[node.host] for node in shard}) == 2 for shard in placement.shards)
     assert max(Counter(zone[host] for host in hosts_of(placement, "primary")).values()) == 1
 
 
-def test_two_zones_hold_a_copy_each() -> None:
+def test_with_two_zones_each_shard_has_a_copy_in_both() -> None:
     zones = ["a", "a", "a", "b", "b", "b"]
     placement = place(spec_of("cluster", zones))
     assert all(zones[int(x.host[1])] != zones[int(y.host[1])] for x, y in placement.shards)
 
 
-def test_a_large_zone_does_not_hold_the_majority_of_votes() -> None:
+def test_a_large_zone_does_not_get_the_majority_of_primaries() -> None:
     placement = place(spec_of("cluster", ["a", "a", "a", "a", "b", "c"], shards=6))
     assert len([host for host in hosts_of(placement, "primary") if host in ("h0", "h1", "h2", "h3")]) == 2
 
@@ -181,7 +183,7 @@ def test_placement_exchanges_replicas_to_use_all_zones() -> None:
     assert all(len({zones[int(node.host[1])] for node in shard}) == 3 for shard in placement.shards)
 
 
-def test_load_is_evened_out_afterwards() -> None:
+def test_servers_are_spread_as_evenly_as_the_zones_allow() -> None:
     placement = place(spec_of("cluster", ["d", "b", "c", "c"], shards=8, replicas=2))
     assert sorted(Counter(node.host for node in placement.servers).values()) == [5, 5, 7, 7]
 
@@ -203,9 +205,9 @@ def test_next_replica_uses_the_suggested_host() -> None:
     placement = place(spec_of("sentinel", ["a", "a", "a", "b", "b"]))
     assert placement.on("h4")  # a Sentinel
     zones = ["a", "a", "a", "b", "b", "b"]
-    wider = place(spec_of("sentinel", zones), as_existing(placement))
-    assert unused_hosts(spec_of("sentinel", zones), wider) == "not used: h5; replicas: 3 uses h5"
-    after = place(spec_of("sentinel", zones, replicas=3), as_existing(wider))
+    extended = place(spec_of("sentinel", zones), as_existing(placement))
+    assert unused_hosts(spec_of("sentinel", zones), extended) == "not used: h5; replicas: 3 uses h5"
+    after = place(spec_of("sentinel", zones, replicas=3), as_existing(extended))
     assert [n.kind for n in after.on("h5")] == ["server"]
 
 
@@ -241,7 +243,7 @@ def test_local_nodes_get_consecutive_ports() -> None:
     assert [node.port for node in sentinel.nodes] == [6379, 6380, 6381, 26379, 26380, 26381]
 
 
-def test_after_a_failover_roles_are_the_observed_ones() -> None:
+def test_placement_keeps_the_observed_roles_after_a_failover() -> None:
     spec = spec_of("cluster", [None] * 3)
     observed = as_existing(place(spec)) | {"h0:6379": (0, "replica"), "h1:6380": (0, "primary")}
     assert as_existing(place(spec, observed)) == observed
@@ -254,7 +256,7 @@ def test_a_lost_former_primary_comes_back_as_a_replica() -> None:
     assert place(spec, observed).node("h0:6379").initial_role == "replica"
 
 
-def test_nodes_on_a_host_that_left_the_file_are_replaced() -> None:
+def test_nodes_of_a_host_removed_from_the_deployment_file_are_replaced() -> None:
     before = as_existing(place(spec_of("cluster", [None] * 4)))
     after = place(spec_of("cluster", [None] * 3), before)
     stayed = {name for name in before if not name.startswith("h3:")}

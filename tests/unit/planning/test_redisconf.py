@@ -1,4 +1,4 @@
-"""Settings as values and as text, and comparing running values with desired ones."""
+"""Generating settings and configuration files, and comparing running values with desired ones."""
 
 from __future__ import annotations
 
@@ -125,7 +125,7 @@ def test_server_file_splits_save_and_quotes_values() -> None:
     assert server_file({"save": ""}).splitlines()[1:] == ['save ""']
 
 
-def test_shown_settings_contain_no_secret() -> None:
+def test_every_setting_with_a_password_is_listed_as_secret() -> None:
     with_password = {name for name, value in settings_of(network=TLS).items() if value == "r pw"}
     assert with_password
     assert with_password <= SECRET_SETTINGS
@@ -229,7 +229,7 @@ def test_values_are_compared_regardless_of_spelling(key: str, wanted: str, runni
     st.text(),
     st.text(),
 )
-def test_same_value_never_fails(key: str, wanted: str, running: str) -> None:
+def test_comparing_any_two_values_raises_no_error(key: str, wanted: str, running: str) -> None:
     assert same_value(key, wanted, wanted)
     same_value(key, wanted, running)  # must not raise
 

@@ -1,4 +1,4 @@
-"""Choosing a candidate, refusing a switchover, and suggesting switchovers that rebalance primaries."""
+"""Choosing the replica to promote, refusing a switchover, and suggesting switchovers that rebalance primaries."""
 
 from __future__ import annotations
 
@@ -37,8 +37,8 @@ from redkeep.planning.switchover import (
 
 
 def setup_of(mode: str, hosts: int = 3, **keys: Any) -> Setup:
-    named = [{"name": f"h{i}", "private": f"10.0.0.{i}"} for i in range(1, hosts + 1)]
-    return Setup.of(Spec.model_validate({"mode": mode, "hosts": named, **keys}))
+    host_entries = [{"name": f"h{i}", "private": f"10.0.0.{i}"} for i in range(1, hosts + 1)]
+    return Setup.of(Spec.model_validate({"mode": mode, "hosts": host_entries, **keys}))
 
 
 STANDALONE = setup_of("standalone", replicas=2)
@@ -49,7 +49,7 @@ ONE, TWO, THREE = (n.name for n in STANDALONE.placement.servers)
 
 
 def observation(setup: Setup, world: World | None = None, **changes: dict[str, Any]) -> Observed:
-    """Returns an observation with changed views of servers one, two and three."""
+    """Returns an observation in which ``one=``, ``two=`` and ``three=`` override fields of these servers."""
     observed = observe(setup, world or UP[setup.spec.mode])
     nodes = dict(observed.nodes)
     for key, values in changes.items():
@@ -60,7 +60,7 @@ def observation(setup: Setup, world: World | None = None, **changes: dict[str, A
     return replace(observed, nodes=nodes)
 
 
-def chosen(setup: Setup, observed: Observed, **options: Any) -> str:
+def chosen_replica(setup: Setup, observed: Observed, **options: Any) -> str:
     desired = desired_of(setup, UP[setup.spec.mode])
     primary = primary_of_shard(desired, observed, 0)
     assert primary is not None
@@ -70,9 +70,9 @@ def chosen(setup: Setup, observed: Observed, **options: Any) -> str:
 @pytest.mark.parametrize("setup", [STANDALONE, WITH_SENTINELS], ids=["standalone", "sentinel"])
 def test_replica_with_the_most_data_is_chosen(setup: Setup) -> None:
     ahead = observation(setup, one={"offset": 9 << 20}, two={"offset": 5 << 20}, three={"offset": 9 << 20})
-    assert chosen(setup, ahead) == THREE
-    assert chosen(setup, ahead, to=TWO) == TWO
-    assert chosen(setup, observation(setup)) in (TWO, THREE)
+    assert chosen_replica(setup, ahead) == THREE
+    assert chosen_replica(setup, ahead, to=TWO) == TWO
+    assert chosen_replica(setup, observation(setup)) in (TWO, THREE)
 
 
 @pytest.mark.parametrize(
@@ -93,9 +93,9 @@ def test_replica_with_the_most_data_is_chosen(setup: Setup) -> None:
 def test_unfit_replica_is_skipped_and_the_reason_is_given(
     setup: Setup, change: dict[str, Any], reason: str
 ) -> None:
-    assert chosen(setup, observation(setup, two=change)) == THREE
+    assert chosen_replica(setup, observation(setup, two=change)) == THREE
     with pytest.raises(RefusedError) as raised:
-        chosen(setup, observation(setup, two=change, three=change))
+        chosen_replica(setup, observation(setup, two=change, three=change))
     assert reason in raised.value.what
     assert TWO in raised.value.what
     assert THREE in raised.value.what
@@ -109,19 +109,19 @@ def test_replica_that_is_too_far_behind_is_refused() -> None:
         three={"offset": MAX_LAG_BYTES},
     )
     with pytest.raises(RefusedError, match="is 32 MiB behind"):
-        chosen(STANDALONE, behind)
+        chosen_replica(STANDALONE, behind)
 
 
 def test_newer_replica_is_accepted_for_a_one_way_switchover() -> None:
     newer = observation(STANDALONE, two={"engine": Engine("valkey", Version(9, 1))})
-    assert chosen(STANDALONE, newer, to=TWO, one_way=True) == TWO
+    assert chosen_replica(STANDALONE, newer, to=TWO, one_way=True) == TWO
 
 
-def test_named_replica_may_have_priority_0_only_without_sentinels() -> None:
-    barred = {"config": {"replica-priority": "0"}}
-    assert chosen(STANDALONE, observation(STANDALONE, two=barred), to=TWO) == TWO
+def test_requested_replica_with_priority_0_is_accepted_only_without_sentinels() -> None:
+    priority_0 = {"config": {"replica-priority": "0"}}
+    assert chosen_replica(STANDALONE, observation(STANDALONE, two=priority_0), to=TWO) == TWO
     with pytest.raises(RefusedError, match="replica-priority 0"):
-        chosen(WITH_SENTINELS, observation(WITH_SENTINELS, two=barred), to=TWO)
+        chosen_replica(WITH_SENTINELS, observation(WITH_SENTINELS, two=priority_0), to=TWO)
 
 
 def test_switchover_is_refused_without_a_majority_of_sentinels() -> None:
@@ -139,7 +139,7 @@ def test_switchover_is_refused_without_a_majority_of_sentinels() -> None:
 def test_switchover_is_refused_if_the_engine_cannot_pause_only_writes() -> None:
     old = {"engine": Engine("redis", Version(6, 0, 20))}
     with pytest.raises(RefusedError, match="cannot pause only writes"):
-        chosen(STANDALONE, observation(STANDALONE, one=old, two=old, three=old))
+        chosen_replica(STANDALONE, observation(STANDALONE, one=old, two=old, three=old))
 
 
 def test_shard_with_a_stopped_primary_has_no_primary() -> None:
@@ -160,9 +160,9 @@ def test_switchover_is_refused_if_the_primary_does_not_answer() -> None:
     check_roles_known(desired, taken_over, [primary])
 
 
-def test_named_replica_is_reported_as_down() -> None:
+def test_switchover_is_refused_if_the_requested_replica_does_not_answer() -> None:
     with pytest.raises(RefusedError, match=f"{TWO} does not answer"):
-        chosen(STANDALONE, observe(STANDALONE, stop(UP["standalone"], TWO)), to=TWO)
+        chosen_replica(STANDALONE, observe(STANDALONE, stop(UP["standalone"], TWO)), to=TWO)
 
 
 def test_each_primary_of_a_cluster_has_its_own_replica() -> None:
@@ -183,7 +183,7 @@ def test_each_primary_of_a_cluster_has_its_own_replica() -> None:
             choose_candidate(desired, observed, other, to=replica.name)
 
 
-def test_elsewhere_needs_a_replica_on_another_host() -> None:
+def test_switchover_to_another_host_is_refused_without_a_replica_there() -> None:
     single = Setup.of(Spec.model_validate({"mode": "standalone", "hosts": ["local"], "replicas": 1}))
     world = apply_all(single, bare(single))
     desired, observed = desired_of(single, world), observe(single, world)

@@ -39,7 +39,7 @@ def before_takeover(
     return desired, replace(observed, adopted=dict.fromkeys(names or observed.nodes, SERVICE))
 
 
-def test_sentinels_then_replicas_then_the_primary_which_gets_its_role_back() -> None:
+def test_takeover_order_is_sentinels_replicas_primary_and_switchover_back() -> None:
     desired, observed = before_takeover()
     check_takeover(desired, observed)
     steps = [s for s in plan(desired, observed) if s.action in ("take-over", "switchover")]
@@ -83,14 +83,14 @@ def test_servers_in_containers_and_without_the_right_password_are_refused() -> N
     assert "REDKEEP_PASSWORD" in raised.value.next
 
 
-def test_a_cluster_is_refused() -> None:
+def test_takeover_of_a_cluster_is_refused() -> None:
     setup = setup_of("cluster", hosts=6, shards=3, replicas=1)
     observed = replace(observation(setup, UP["cluster"]), adopted={ONE: SERVICE})
     with pytest.raises(RefusedError, match="a Cluster cannot be taken over"):
         check_takeover(desired_of(setup, UP["cluster"]), observed)
 
 
-def test_renamed_commands_need_a_decision_in_the_file() -> None:
+def test_renamed_commands_must_be_allowed_or_denied_in_the_deployment_file() -> None:
     desired, observed = before_takeover()
     hidden = replace(SERVICE, settings={"rename-command": ("FLUSHALL ", "KEYS KEYS_admin", "DEBUG ")})
     observed = replace(observed, adopted=dict.fromkeys(observed.nodes, hidden))

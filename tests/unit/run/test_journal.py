@@ -1,4 +1,4 @@
-"""The journal has one line per step, and stays readable if the file is damaged."""
+"""The journal has one line per event, and stays readable if the file is damaged."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ def test_steps_and_notes_are_recorded(tmp_path: Path) -> None:
     assert path.stat().st_mode & 0o777 == 0o600
 
 
-def test_without_a_file_nothing_is_written(tmp_path: Path) -> None:
+def test_journal_without_a_path_writes_nothing(tmp_path: Path) -> None:
     Journal(None).note("x")
     assert list(tmp_path.iterdir()) == []
     assert list(read_journal(tmp_path / "none")) == []
@@ -50,7 +50,7 @@ def test_only_the_damaged_line_is_skipped(tmp_path: Path, damage: bytes) -> None
     assert [e["text"] for e in read_journal(path)] == ["before", "after"]
 
 
-def test_invalid_text_is_still_written(tmp_path: Path) -> None:
+def test_note_with_invalid_unicode_is_still_written(tmp_path: Path) -> None:
     path = tmp_path / "journal.jsonl"
     Journal(path).note("a \udcff name")
     (line,) = path.read_text().splitlines()
