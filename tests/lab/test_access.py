@@ -15,7 +15,6 @@ from .conftest import LabFactory
 from .site import Site
 
 BUNDLED_ENGINE = "engine: {flavor: valkey, source: bundled}"
-CLIENT = "198.51.100.200"
 
 
 def can_connect(host: str, port: int) -> bool:
