@@ -90,7 +90,7 @@ def assert_apply_finishes(site: Site) -> None:
     [
         ("root@203.0.113.9", ("cannot reach a11", "Network is unreachable", "check the address")),
         ("root@198.51.100.77", ("cannot reach a11", "No route to host", "check the address")),
-        ("root@127.0.0.1", ("refuses SSH connections", "nothing listens", "check the port")),
+        ("root@127.0.0.1", ("refuses SSH connections", "nothing listens", "check the SSH port")),
         (
             "root@nowhere.invalid",
             ("name of a11 could not be resolved", "root@nowhere.invalid", "~/.ssh/config"),

@@ -573,17 +573,22 @@ def test_docker_compose_servers_keep_their_options(run: Redkeep, tmp_path: Path)
 
 
 def test_sites_of_apache_are_copied(run: Redkeep, tmp_path: Path) -> None:
-    """The site is in /usr/share, which ``extract`` otherwise leaves out."""
     root = tmp_path / "root"
-    site = "<VirtualHost *:80>\n ServerName a.example\n DocumentRoot /usr/share/wordpress\n</VirtualHost>\n"
+    site = "<VirtualHost *:80>\n ServerName a.example\n DocumentRoot /var/www/a\n</VirtualHost>\n"
     olddisk.put(root, "/etc/apache2/sites-available/a.conf", site)
     (root / "etc/apache2/sites-enabled").mkdir()
     (root / "etc/apache2/sites-enabled/a.conf").symlink_to("../sites-available/a.conf")
-    olddisk.put(root, "/usr/share/wordpress/index.html", "page")
+    olddisk.put(root, "/var/www/a/index.html", "page")
     run("rescue", "plan", "root").ok()
     text = (tmp_path / "rebuild/REBUILD.md").read_text()
-    assert "/bundle /usr/share/wordpress | ssh" in commands(text, "The sites' files")
+    assert "/bundle /var/www/a | ssh" in commands(text, "The sites' files")
     assert "/bundle /etc/apache2/sites-available/a.conf | ssh" in commands(text, "nginx")
+
+
+def test_site_of_apache_in_an_excluded_folder_is_extracted(run: Redkeep, tmp_path: Path) -> None:
+    site = "<VirtualHost *:80>\n DocumentRoot /usr/share/wordpress\n</VirtualHost>\n"
+    olddisk.put(tmp_path / "root", "/etc/apache2/sites-enabled/a.conf", site)
+    olddisk.put(tmp_path / "root", "/usr/share/wordpress/index.html", "page")
     run("rescue", "extract", "root", "bundle").ok()
     assert [path.read_text() for path in (tmp_path / "bundle").rglob("index.html")] == ["page"]
 

@@ -185,7 +185,7 @@ def test_redis_8_is_restored_with_the_printed_commands(tmp_path: Path, store: St
 
             first = site.run("restore", "--keys", "cart", "--yes").ok()
             assert client.hget("cart", "item") == b"snapshot"
-            site.run(*shlex.split(first.stdout.split("before: redkeep")[1])).ok()
+            site.run(*shlex.split(first.stdout.split("To undo the restore: redkeep")[1])).ok()
             assert client.hget("cart", "item") == b"later"
 
             client.flushall()
