@@ -1,6 +1,6 @@
 """Compares the speed of ``redkeep check`` and ``redis-cli --cluster check`` on Clusters of small real servers.
 
-The tools alternate on the same Cluster, so that other load affects both equally. Each round times the whole command
+The tools take turns on the same Cluster, so that other load affects both equally. Each round times the whole command
 from a cold start, a second check in a running process (as with ``--watch``), and redis-cli. Prints minimum and
 median; ratios are computed per round. Starting 200 nodes from prepared nodes.conf files takes a minute on two cores.
 
@@ -28,11 +28,11 @@ sys.path.insert(0, str(Path(__file__).parent.parent))
 
 from bench.readymade import readymade
 
-#: nodes -> (maximum ratio of the check alone to redis-cli, maximum milliseconds for the whole command)
+#: nodes -> (maximum ratio of a warm check to redis-cli, maximum milliseconds for the whole command)
 GOALS = {60: (2.0, 400.0), 200: (1.0, 600.0)}
 
-#: Times the check alone: a second check in a running process, including the rendering of its text.
-_STARTED = """
+#: Times a warm check: the second check in a running process, including the rendering of its text.
+_WARM_CHECK_SCRIPT = """
 import asyncio, gc, sys, time
 from redkeep.cli.checkreport import checked_text
 from redkeep.doctor.check import check, of_targets, parse_targets
@@ -47,14 +47,14 @@ print(time.perf_counter() - begun)
 
 @dataclass(frozen=True)
 class Times:
-    """Seconds: the whole command, the check alone, and redis-cli's."""
+    """Seconds for the whole command, for a second check in a running process, and for redis-cli."""
 
     cold: float
-    alone: float
+    warm: float
     redis_cli: float
 
 
-def seconds(command: Sequence[str]) -> float:
+def time_command(command: Sequence[str]) -> float:
     begun = time.perf_counter()
     result = subprocess.run(command, check=False, capture_output=True, text=True, env=environment())
     taken = time.perf_counter() - begun
@@ -63,8 +63,8 @@ def seconds(command: Sequence[str]) -> float:
     return taken
 
 
-def time_check(target: str) -> float:
-    command = [sys.executable, "-c", _STARTED, target]
+def time_warm_check(target: str) -> float:
+    command = [sys.executable, "-c", _WARM_CHECK_SCRIPT, target]
     result = subprocess.run(command, check=True, capture_output=True, text=True, env=environment())
     return float(result.stdout.split()[-1])
 
@@ -76,9 +76,9 @@ def environment() -> dict[str, str]:
     }
 
 
-def disputes(ports: Sequence[int], cli: str) -> tuple[int, int, int]:
-    """Makes one slot of each node disputed. Returns the number of disputes created, found by redis-cli, and found by
-    Redkeep.
+def count_found_disputes(ports: Sequence[int], cli: str) -> tuple[int, int, int]:
+    """Makes each node disagree with the others about the owner of one slot. Returns the number of such slots, and how
+    many of them redis-cli and Redkeep find.
     """
     slots = []
     for port, other in zip(ports, (*ports[1:], ports[0]), strict=True):
@@ -117,31 +117,31 @@ def time_rounds(port: int, cli: str, rounds: int) -> list[Times]:
     target, redkeep = f"127.0.0.1:{port}", str(Path(sys.executable).with_name("redkeep"))
     times = []
     for _ in range(rounds + 1):
-        redis_cli = seconds([cli, "--cluster", "check", target])
-        cold = seconds([redkeep, "check", target])
-        times.append(Times(cold, time_check(target), redis_cli))
+        redis_cli = time_command([cli, "--cluster", "check", target])
+        cold = time_command([redkeep, "check", target])
+        times.append(Times(cold, time_warm_check(target), redis_cli))
     return times[1:]  # the first round fills the bytecode cache
 
 
 def measure(nodes: int, cli: str, rounds: int) -> tuple[list[Times], tuple[int, int, int]]:
     with tempfile.TemporaryDirectory(prefix="redkeep-bench-") as name, readymade(nodes, Path(name)) as ports:
-        return time_rounds(ports[0], cli, rounds), disputes(ports[:3], cli)
+        return time_rounds(ports[0], cli, rounds), count_found_disputes(ports[:3], cli)
 
 
 def report(nodes: int, times: list[Times], dispute_counts: tuple[int, int, int]) -> bool:
     max_ratio, max_ms = GOALS.get(nodes, (float("inf"), float("inf")))
-    ratio = statistics.median(t.alone / t.redis_cli for t in times)
-    best = min(t.alone / t.redis_cli for t in times)
+    ratio = statistics.median(t.warm / t.redis_cli for t in times)
+    best = min(t.warm / t.redis_cli for t in times)
     print(
         f"{nodes:4} nodes   in ms: the shortest, the median of {len(times)} rounds; load {os.getloadavg()[0]:.1f}"
     )
-    print(f"     redis-cli --cluster check {_ms([t.redis_cli for t in times])}")
+    print(f"     redis-cli --cluster check {_min_and_median_ms([t.redis_cli for t in times])}")
     print(
-        f"     redkeep, started already  {_ms([t.alone for t in times])}   ratio {best:.2f}, {ratio:.2f}"
+        f"     redkeep, started already  {_min_and_median_ms([t.warm for t in times])}   ratio {best:.2f}, {ratio:.2f}"
         f"{f' (goal: at most {max_ratio:g})' if nodes in GOALS else ''}"
     )
     print(
-        f"     redkeep, from cold start  {_ms([t.cold for t in times])}"
+        f"     redkeep, from cold start  {_min_and_median_ms([t.cold for t in times])}"
         f"{f'   (goal: {max_ms:g})' if nodes in GOALS else ''}"
     )
     created, found_by_cli, found_by_redkeep = dispute_counts
@@ -152,7 +152,7 @@ def report(nodes: int, times: list[Times], dispute_counts: tuple[int, int, int])
     return ratio <= max_ratio and statistics.median(t.cold for t in times) * 1000 <= max_ms
 
 
-def _ms(seconds: list[float]) -> str:
+def _min_and_median_ms(seconds: list[float]) -> str:
     return f"{min(seconds) * 1000:7.1f} {statistics.median(seconds) * 1000:7.1f}"
 
 
@@ -165,9 +165,9 @@ def main() -> int:
     if not cli:
         print("no redis-cli here, so nothing to compare with: apt-get install redis-tools")
         return 1
-    before = os.getloadavg()[0]
+    load = os.getloadavg()[0]
     goals_met = [report(n, *measure(n, cli, arguments.rounds)) for n in arguments.nodes or (6, 60, 200)]
-    print(f"load of the machine: {before:.1f} before, {os.getloadavg()[0]:.1f} after, {os.cpu_count()} cores")
+    print(f"load of the machine: {load:.1f} before, {os.getloadavg()[0]:.1f} after, {os.cpu_count()} cores")
     return 0 if all(goals_met) else 1
 
 

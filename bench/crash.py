@@ -4,12 +4,12 @@
     python -m bench.crash --mode cluster --engine redis --crashes 9
 
 Uses a local deployment with the engine's default timeouts (cluster-node-timeout 15 s, down-after-milliseconds 30 s).
-Kills a primary with kill -9 in three setups: with the crash hook; with a supervisor but no hook or start gate; and
-without a restart, so that the timeout applies. The window lasts from the kill to the next acknowledged write on that
-shard.
+Kills a primary with kill -9 in three setups: with the crash hook, which starts a failover at once; with a supervisor
+that only restarts the server; and without a restart, where the timeout applies. The printed window lasts from the
+kill to the next acknowledged write on that shard.
 
 Writers use redis-py without retries, write every millisecond, and create a new client after an error. With --lean,
-they ask one node for the slots and connect once. The load average is printed too.
+a minimal client replaces redis-py: it asks one node for the slots and connects once.
 """
 
 from __future__ import annotations
@@ -37,8 +37,8 @@ MODES = {
     "cluster": "mode: cluster\nshards: 3\nreplicas: 1\nfailover: patient\n",
     "sentinel": "mode: sentinel\nreplicas: 2\nfailover: patient\ncrash_failover: true\n",
 }
-#: Milliseconds. The Sentinel goal assumes a client that asks the Sentinels again, as redis-py does.
-GOALS = {"cluster": 100, "sentinel": 1300}
+#: The Sentinel goal assumes a client that asks the Sentinels again, as redis-py does.
+GOAL_WINDOW_MS = {"cluster": 100, "sentinel": 1300}
 #: Seconds of writing before and after a crash.
 STEADY_SECONDS = 1.0
 
@@ -55,9 +55,7 @@ class CrashResult:
     lost: int
 
 
-class Crash(Bench):
-    """Adds crashes to the deployment of ``bench.switchover``."""
-
+class CrashBench(Bench):
     @property
     def base(self) -> Path:
         home = Path("/var/lib/redkeep") if os.geteuid() == 0 else self.folder / ".local/share/redkeep"
@@ -71,27 +69,27 @@ class Crash(Bench):
         await load.start()
         await asyncio.sleep(STEADY_SECONDS)
         stream = load.streams[0]
-        port = await self._owner(slots[shard])
+        port = await self._primary_port(slots[shard])
         pid = (await self.admin(port).info("server"))["process_id"]
         if not supervised:
             os.kill(int((self.base / str(port) / "data/supervisor.pid").read_text()), signal.SIGKILL)
         others = [self.admin(p) for p in self.servers if p != port]
         roles = [(await other.role())[0] for other in others]
         replicas = [o for o, role in zip(others, roles, strict=True) if role == "slave"]
-        at = time.monotonic()
+        killed_at = time.monotonic()
         os.kill(pid, signal.SIGKILL)
         promotion = asyncio.create_task(_promotion_time(replicas))
         await asyncio.sleep(0.01)  # replies in flight belong to writes before the crash
         after_crash = time.monotonic()
         while not (stream.times and stream.times[-1] > after_crash):
-            if time.monotonic() - at > 120:
+            if time.monotonic() - killed_at > 120:
                 raise SystemExit("writes did not come back")
             await asyncio.sleep(0.05)
         await asyncio.sleep(STEADY_SECONDS)
         await load.stop()
-        window = stream.outage_seconds(at) * 1000
+        window = stream.outage_seconds(killed_at) * 1000
         if promotion.done():
-            promoted = (promotion.result() - at) * 1000
+            promoted = (promotion.result() - killed_at) * 1000
         else:
             promoted = None  # the old primary restarted
             promotion.cancel()
@@ -101,7 +99,7 @@ class Crash(Bench):
 
         async def read(_: Any, keys: list[str]) -> list[Any]:
             deadline = time.monotonic() + 60
-            while True:  # other nodes may still report the Cluster as down
+            while True:  # other nodes might still report the Cluster as down
                 try:
                     return list(await reader.mget(keys))
                 except RedisError:
@@ -113,7 +111,7 @@ class Crash(Bench):
         await reader.aclose()
         return CrashResult(window, promoted, audited.acknowledged, audited.lost)
 
-    async def _owner(self, slot: int | None) -> int:
+    async def _primary_port(self, slot: int | None) -> int:
         for port in self.servers:
             info = await self.admin(port).info("replication")
             if info["role"] != "master":
@@ -126,7 +124,7 @@ class Crash(Bench):
                 return port
         raise SystemExit("no server is the primary")
 
-    def without_hooks(self) -> None:
+    def disable_hooks(self) -> None:
         """Makes the supervisor only restart the server, until the next apply."""
         for name in ("gate", "crashed"):
             path = self.base / "bin" / name
@@ -137,12 +135,12 @@ class Crash(Bench):
 
 async def measure(mode: str, engine: str, crashes: int, port: int, lean: bool) -> None:
     with tempfile.TemporaryDirectory(prefix="redkeep-bench-") as folder:
-        bench = Crash(Path(folder), mode, engine, port, MODES[mode], lean=lean)
+        bench = CrashBench(Path(folder), mode, engine, port, MODES[mode], lean=lean)
         show = partial(_show, mode, engine)
         try:
             await bench.prepare()
             (bench.base / "drill-until").write_text(f"{int(time.time()) + 7200}\n")
-            # Rotate the shards, because a primary votes only once in two node timeouts for the same shard.
+            # Crash the shards in turn: a primary votes for the same shard only once within twice the node timeout.
             with_hook = []
             for number in range(crashes):
                 await bench.settled()
@@ -152,7 +150,7 @@ async def measure(mode: str, engine: str, crashes: int, port: int, lean: bool) -
             show("with the crash hook", with_hook)
             await asyncio.sleep(31)
             await bench.settled()
-            bench.without_hooks()
+            bench.disable_hooks()
             restarts = []
             for number in range(min(3, crashes)):
                 restarts.append(await bench.kill(number, supervised=True))
@@ -163,7 +161,7 @@ async def measure(mode: str, engine: str, crashes: int, port: int, lean: bool) -
             show("the engine's timeout", [await bench.kill(0, supervised=False)])
         finally:
             await bench.redkeep("destroy", "--yes", "--delete-data")
-        print(f"{'':17} goal {GOALS[mode]} ms", flush=True)
+        print(f"{'':17} goal {GOAL_WINDOW_MS[mode]} ms", flush=True)
 
 
 async def _promotion_time(replicas: list[Any]) -> float:
@@ -175,13 +173,13 @@ async def _promotion_time(replicas: list[Any]) -> float:
         await asyncio.sleep(0.005)
 
 
-def _show(mode: str, engine: str, side: str, runs: list[CrashResult]) -> None:
+def _show(mode: str, engine: str, setup: str, runs: list[CrashResult]) -> None:
     windows = [r.window for r in runs]
     promoted = [r.promoted for r in runs if r.promoted is not None]
-    new = f", a new primary after {statistics.median(promoted):.0f} ms" if promoted else ""
+    promotion = f", a new primary after {statistics.median(promoted):.0f} ms" if promoted else ""
     print(
-        f"{mode:10} {engine:6} {side:27} window {statistics.median(windows):7.0f} ms ({min(windows):.0f} to "
-        f"{max(windows):.0f}, {len(windows)} crashes){new}, {sum(r.acknowledged for r in runs)} acknowledged, "
+        f"{mode:10} {engine:6} {setup:27} window {statistics.median(windows):7.0f} ms ({min(windows):.0f} to "
+        f"{max(windows):.0f}, {len(windows)} crashes){promotion}, {sum(r.acknowledged for r in runs)} acknowledged, "
         f"{sum(r.lost for r in runs)} lost, load {os.getloadavg()[0]:.0f}",
         flush=True,
     )

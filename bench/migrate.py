@@ -1,16 +1,15 @@
-"""Migrates a million mixed keys from a primary with a replica and three Sentinels to a Cluster of 3 + 3, while an
-application writes 5,000 times a second. At the end, redis-py reads and compares every key.
+"""Migrates a million mixed keys from a primary with a replica and three Sentinels to a Cluster of three primaries and
+three replicas, while an application writes 5,000 times a second. At the end, redis-py reads and compares every key.
 
     python -m bench.migrate                        redkeep migrate, and then redis-cli --cluster import of the same data
     python -m bench.migrate --keys 100000 --runs 5
     python -m bench.migrate --redis-shake PATH     also RedisShake 4, until it has copied the snapshot
     python -m bench.migrate --keys 20000 --cut-overs 50    repeated --cut-over and --back
-    python -m bench.migrate --keys 20000 --killed 100      kills these at a random moment (in half of the runs also the
-                                                           script on the host), then recovers with one command
+    python -m bench.migrate --keys 20000 --killed 100      kills these two commands at a random time (in half of
+                                                           the runs also cutover.sh), then runs one to recover
 
-The application runs in a separate process, and switches when the old server refuses writes. It records acknowledged
-writes and its longest wait in each phase. It does not run during the copies by redis-cli and RedisShake, whose times
-include no comparison.
+The application runs in a separate process, and moves to the Cluster when the old server refuses writes. It does not
+run while redis-cli or RedisShake copies. The times of these two tools include no comparison of the keys.
 """
 
 from __future__ import annotations
@@ -36,14 +35,12 @@ import redis
 from tests.live.servers import Server, available, running, until
 from tests.live.site import Site
 
-#: Writes in one batch, and batches a second.
-BATCH, RATE = 25, 200
-#: Number of keys that the application writes to.
-STRINGS = 10_000
+WRITES_PER_BATCH, BATCHES_PER_SECOND = 25, 200
+WRITTEN_KEYS = 10_000
 
 
 def fill(client: Any, count: int) -> None:
-    """Strings, hashes, lists, sets, sorted sets and streams in turn; a third expires."""
+    """Writes strings, hashes, lists, sets, sorted sets and streams in turn. A third of the keys expire."""
     for first in range(0, count, 1000):
         pipe = client.pipeline(transaction=False)
         for i in range(first, min(first + 1000, count)):
@@ -67,14 +64,12 @@ def fill(client: Any, count: int) -> None:
 
 
 class Application:
-    """A process that sets consecutive bits in many strings, on whichever deployment accepts writes. Records its
-    longest wait in each phase.
-    """
+    """A process that sets bits on whichever deployment accepts writes, and records its longest wait per phase."""
 
-    def __init__(self, old: int, site: Site) -> None:
-        self.old, self.new, self.password = old, site.port, site.password()
+    def __init__(self, old_port: int, site: Site) -> None:
+        self.old_port, self.new_port, self.password = old_port, site.port, site.password()
         self.phase: Any = mp.Value("i", 0)
-        self.answers: Any = mp.SimpleQueue()
+        self.results: Any = mp.SimpleQueue()
         self.process = mp.Process(target=self.run)
         self.acknowledged: list[int] = []
         self.waits: dict[int, float] = {}
@@ -85,25 +80,25 @@ class Application:
 
     def __exit__(self, *_: object) -> None:
         self.phase.value = -1
-        self.acknowledged, self.waits = self.answers.get()
+        self.acknowledged, self.waits = self.results.get()
         self.process.join()
 
     def run(self) -> None:
-        client: Any = redis.Redis(port=self.old)
+        client: Any = redis.Redis(port=self.old_port)
         acknowledged: list[int] = []
         waits: dict[int, float] = {}
-        last, number = time.monotonic(), 0
-        due = last
+        last_accepted, number = time.monotonic(), 0
+        due = last_accepted
         while (phase := self.phase.value) >= 0:
-            due = max(due + 1 / RATE, time.monotonic() - 1)
+            due = max(due + 1 / BATCHES_PER_SECOND, time.monotonic() - 1)
             time.sleep(max(0.0, due - time.monotonic()))
-            pending = list(range(number, number + BATCH))
-            number += BATCH
+            pending = list(range(number, number + WRITES_PER_BATCH))
+            number += WRITES_PER_BATCH
             while pending:
                 try:
                     pipe = client.pipeline(transaction=False)
                     for n in pending:
-                        pipe.setbit(f"w:{n % STRINGS}", n // STRINGS, 1)
+                        pipe.setbit(f"w:{n % WRITTEN_KEYS}", n // WRITTEN_KEYS, 1)
                     replies = pipe.execute(raise_on_error=False)
                 except redis.RedisError as error:
                     replies = [error] * len(pending)
@@ -111,37 +106,36 @@ class Application:
                 acknowledged += accepted
                 now = time.monotonic()
                 if accepted:
-                    waits[phase], last = max(waits.get(phase, 0.0), now - last), now
+                    waits[phase], last_accepted = max(waits.get(phase, 0.0), now - last_accepted), now
                 pending = [n for n in pending if n not in accepted]
                 if pending:
-                    client = self.primary()
-        self.answers.put((acknowledged, waits))
+                    client = self.connect_to_primary()
+        self.results.put((acknowledged, waits))
 
-    def primary(self) -> Any:
-        old: Any = redis.Redis(port=self.old, socket_timeout=5)
+    def connect_to_primary(self) -> Any:
+        old: Any = redis.Redis(port=self.old_port, socket_timeout=5)
         if old.info("replication")["role"] == "master":
             return old
         with suppress(redis.RedisError):
             return redis.RedisCluster(
-                host="127.0.0.1", port=self.new, password=self.password, socket_timeout=5
+                host="127.0.0.1", port=self.new_port, password=self.password, socket_timeout=5
             )
         return old
 
-    def lost(self) -> int:
-        """Returns the number of acknowledged writes that are missing."""
-        client = self.primary()
-        bits = [client.get(f"w:{i}") or b"" for i in range(STRINGS)]
-        places = ((bits[n % STRINGS], n // STRINGS) for n in self.acknowledged)
+    def lost_count(self) -> int:
+        client = self.connect_to_primary()
+        bits = [client.get(f"w:{i}") or b"" for i in range(WRITTEN_KEYS)]
+        places = ((bits[n % WRITTEN_KEYS], n // WRITTEN_KEYS) for n in self.acknowledged)
         return sum(len(text) <= n // 8 or not text[n // 8] & 128 >> n % 8 for text, n in places)
 
 
-READY = ("--yes", "--applications-ready")
+CONFIRM = ("--yes", "--applications-ready")
 PHASES = ("before", "copy and compare", "cut-over", "join", "reshard", "after")
 
 
 @contextmanager
 def deployments(keys: int) -> Iterator[tuple[Site, Server, str]]:
-    """An empty Cluster of 3 + 3, the old primary with its keys, and the URL of one of its Sentinels."""
+    """Yields an empty Cluster, the old primary with its keys, and the URL of one of its Sentinels."""
     with ExitStack() as stack:
         folder = Path(stack.enter_context(tempfile.TemporaryDirectory()))
         site = Site(folder, "cluster", 6, engine=available()[-1])
@@ -195,9 +189,9 @@ def migrate_with_application(keys: int) -> None:
             for phase, commands in enumerate(
                 (
                     (),
-                    (("migrate", url, *READY),),
-                    (("migrate", "--cut-over", *READY),),
-                    (("migrate", "--finish", *READY), ("apply", "--yes")),
+                    (("migrate", url, *CONFIRM),),
+                    (("migrate", "--cut-over", *CONFIRM),),
+                    (("migrate", "--finish", *CONFIRM), ("apply", "--yes")),
                     (("reshard", "--rebalance", "--yes"),),
                     (),
                 )
@@ -211,7 +205,7 @@ def migrate_with_application(keys: int) -> None:
         print(f"\n{'phase':18} {'seconds':>8} {'longest wait, ms':>17}")
         for phase, name in enumerate(PHASES):
             print(f"{name:18} {times[phase]:8.1f} {application.waits.get(phase, 0) * 1000:17.0f}")
-        print(f"acknowledged writes: {len(application.acknowledged):,}; lost: {application.lost()}")
+        print(f"acknowledged writes: {len(application.acknowledged):,}; lost: {application.lost_count()}")
         print(f"keys read by redis-py: {keys:,}; different: {count_differences(site, old, keys)}")
 
 
@@ -219,44 +213,44 @@ def repeat_cut_overs(keys: int, count: int) -> None:
     held = []
     with deployments(keys) as (site, old, url):
         with Application(old.port, site) as application:
-            site.run("migrate", url, *READY).ok()
+            site.run("migrate", url, *CONFIRM).ok()
             for number in range(1, count + 1):
                 application.phase.value = number
-                held.append(site.run("migrate", "--cut-over", *READY, "--json").ok().json["writes_held_ms"])
+                held.append(site.run("migrate", "--cut-over", *CONFIRM, "--json").ok().json["writes_held_ms"])
                 application.phase.value = 0
-                site.run("migrate", "--back", *READY).ok()
+                site.run("migrate", "--back", *CONFIRM).ok()
         waits = sorted(application.waits[number] * 1000 for number in range(1, count + 1))
         print(f"{count} cut-overs: writes stopped for {median(held):.0f} ms (median), at most {max(held)} ms")
         print(f"longest wait of the application: {median(waits):.0f} ms (median), at most {waits[-1]:.0f} ms")
-        print(f"acknowledged writes: {len(application.acknowledged):,}; lost: {application.lost()}")
+        print(f"acknowledged writes: {len(application.acknowledged):,}; lost: {application.lost_count()}")
 
 
 def kill_cut_overs(keys: int, count: int) -> None:
     outcomes: Counter[str] = Counter()
     with deployments(keys) as (site, old, url):
         with Application(old.port, site) as application:
-            site.run("migrate", url, *READY).ok()
-            longest = 0.0
-            for way in ("--cut-over", "--back"):
+            site.run("migrate", url, *CONFIRM).ok()
+            longest_seconds = 0.0
+            for direction in ("--cut-over", "--back"):
                 begun = time.monotonic()
-                site.run("migrate", way, *READY).ok()
-                longest = max(longest, time.monotonic() - begun)
+                site.run("migrate", direction, *CONFIRM).ok()
+                longest_seconds = max(longest_seconds, time.monotonic() - begun)
             forward = True
             for number in range(count):
-                command = site.run.argv("migrate", "--cut-over" if forward else "--back", *READY)
+                command = site.run.argv("migrate", "--cut-over" if forward else "--back", *CONFIRM)
                 with subprocess.Popen(
                     command, cwd=site.run.folder, env=site.run.variables(), stdout=PIPE, stderr=PIPE
                 ) as process:
-                    time.sleep(random.uniform(0, longest))
+                    time.sleep(random.uniform(0, longest_seconds))
                     process.kill()
                 if number % 2:
                     kill_script(site)
                 forward = random.random() < 0.5
-                result = site.run("migrate", "--cut-over" if forward else "--back", *READY, "--json")
+                result = site.run("migrate", "--cut-over" if forward else "--back", *CONFIRM, "--json")
                 outcomes["succeeded" if result.status == 0 else result.json["error"]["what"]] += 1
                 forward = old.client().info("replication")["role"] == "master"
         print(f"{count} killed runs, and one command after each: {dict(outcomes)}")
-        print(f"acknowledged writes: {len(application.acknowledged):,}; lost: {application.lost()}")
+        print(f"acknowledged writes: {len(application.acknowledged):,}; lost: {application.lost_count()}")
 
 
 def kill_script(site: Site) -> None:
@@ -271,12 +265,11 @@ def copy_and_compare(keys: int) -> None:
     """Times ``redkeep migrate`` as the other tools are timed: without an application."""
     with deployments(keys) as (site, _, url):
         begun = time.monotonic()
-        compared = site.run("migrate", url, *READY, "--json").ok().json["compared"]
+        compared = site.run("migrate", url, *CONFIRM, "--json").ok().json["compared"]
         print(f"redkeep: {time.monotonic() - begun:.1f} s, {compared:,} of {keys:,} keys, compared")
 
 
 def copy_with_other_tool(keys: int, redis_shake: Path | None = None) -> None:
-    """Copies with RedisShake if its path is given, and otherwise with redis-cli."""
     with deployments(keys) as (site, old, _):
         source, target, password = f"127.0.0.1:{old.port}", f"127.0.0.1:{site.port}", site.password("admin")
         command = ["redis-cli", "--cluster", "import", target, "--cluster-copy", "--cluster-from", source]

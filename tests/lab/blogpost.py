@@ -1,7 +1,7 @@
 """Servers set up by hand, as in a typical blog post. They work until their first failure.
 
-A primary and two replicas in two clouds from the distribution's packages, Sentinels that monitor 127.0.0.1, and a
-Cluster created with private addresses although its clients are outside.
+The servers come from the distribution's packages: a primary and two replicas in two clouds, Sentinels that monitor
+127.0.0.1, and a Cluster created with private addresses although its clients are on the internet.
 """
 
 from __future__ import annotations
@@ -24,8 +24,8 @@ CLUSTER_PORTS = (7000, 7001)
 NAME = "mymaster"
 WEAK_PASSWORD = "redis123"
 
-_SERVER = "bind 0.0.0.0\nprotected-mode no\nrequirepass {password}\n"
-_SENTINEL = """\
+_SERVER_CONF = "bind 0.0.0.0\nprotected-mode no\nrequirepass {password}\n"
+_SENTINEL_CONF = """\
 port 26379
 bind 0.0.0.0
 protected-mode no
@@ -36,7 +36,7 @@ sentinel monitor {name} 127.0.0.1 6379 2
 sentinel auth-pass {name} {password}
 sentinel down-after-milliseconds {name} 3000
 """
-_NODE = """\
+_NODE_CONF = """\
 port {port}
 bind 0.0.0.0
 protected-mode no
@@ -59,7 +59,7 @@ WantedBy=multi-user.target
 
 @dataclass
 class BlogPost:
-    """The blog post's setup, in a lab with the layer ``flavor`` (redis or valkey)."""
+    """The blog post's setup, in a lab whose hosts have the packages of ``flavor`` (redis or valkey) installed."""
 
     lab: Lab
     flavor: str
@@ -71,7 +71,7 @@ class BlogPost:
         eventually(lambda: self._assert_linked("a12") and self._assert_linked("b21"))
         for name in SENTINEL_HOSTS:
             folder, file = f"/var/lib/{self.flavor}", f"/etc/{self.flavor}/sentinel.conf"
-            text = _SENTINEL.format(dir=folder, flavor=self.flavor, name=NAME, password=WEAK_PASSWORD)
+            text = _SENTINEL_CONF.format(dir=folder, flavor=self.flavor, name=NAME, password=WEAK_PASSWORD)
             (self.lab.root_of(name) / file[1:]).write_text(text)
             self.lab.exec(name, f"systemctl restart {self.flavor}-sentinel")
         if cluster:
@@ -80,7 +80,7 @@ class BlogPost:
     def set_up_server(self, name: str) -> None:
         lab, flavor = self.lab, self.flavor
         file = f"/etc/{flavor}/{flavor}.conf"
-        text = _SERVER.format(password=WEAK_PASSWORD)
+        text = _SERVER_CONF.format(password=WEAK_PASSWORD)
         if name != "a11":  # private address in the primary's cloud, public address from the other cloud
             primary = lab["a11"].private if lab[name].cloud == lab["a11"].cloud else lab["a11"].public
             text += f"replicaof {primary} 6379\nmasterauth {WEAK_PASSWORD}\n"
@@ -97,7 +97,9 @@ class BlogPost:
             for name in CLUSTER_HOSTS:
                 root = lab.root_of(name)
                 (root / f"srv/{port}").mkdir(parents=True)
-                (root / f"srv/{port}/node.conf").write_text(_NODE.format(port=port, password=WEAK_PASSWORD))
+                (root / f"srv/{port}/node.conf").write_text(
+                    _NODE_CONF.format(port=port, password=WEAK_PASSWORD)
+                )
                 unit = root / f"etc/systemd/system/node{port}.service"
                 unit.write_text(_UNIT.format(flavor=self.flavor, port=port))
                 lab.exec(name, f"systemctl daemon-reload; systemctl enable --now node{port}")
@@ -120,30 +122,30 @@ class BlogPost:
         return self._assert_reply(name, port, "INFO replication", "master_link_status:up")
 
     def has_rejoined(self, name: str, port: int) -> bool:
-        """Whether the server has become a replica again by itself."""
+        """Waits up to 90 s until the server is a linked replica again. Raises an error instead of returning False."""
         return bool(eventually(lambda: self._assert_linked(name, port), 90))
 
-    def servers(self) -> list[str]:
+    def server_urls(self) -> list[str]:
         return [f"redis://:{self.password}@{self.lab[n].public}:6379" for n in SENTINEL_HOSTS]
 
-    def sentinels(self) -> list[str]:
+    def sentinel_urls(self) -> list[str]:
         return [f"sentinel://{self.lab[n].public}:26379/{NAME}" for n in SENTINEL_HOSTS]
 
-    def cluster(self) -> list[str]:
+    def cluster_urls(self) -> list[str]:
         addresses = [f"{self.lab[n].public}:{p}" for n in CLUSTER_HOSTS for p in CLUSTER_PORTS]
-        return [f"redis://:{self.password}@{w}" for w in addresses]
+        return [f"redis://:{self.password}@{address}" for address in addresses]
 
     @property
     def _client_options(self) -> dict[str, Any]:
         retry = Retry(NoBackoff(), 0)
-        limits = {"socket_timeout": 2.0, "socket_connect_timeout": 2.0}
-        return {"password": self.password, "decode_responses": True, "retry": retry, **limits}
+        timeouts = {"socket_timeout": 2.0, "socket_connect_timeout": 2.0}
+        return {"password": self.password, "decode_responses": True, "retry": retry, **timeouts}
 
     def client(self) -> Any:
         """Returns a client that uses the Sentinels' public addresses. Call it inside the client's network."""
         addresses = [(self.lab[n].public, 26379) for n in SENTINEL_HOSTS]
-        limits = {"socket_timeout": 2.0, "socket_connect_timeout": 2.0}
-        sentinel: Any = Sentinel(addresses, sentinel_kwargs=limits, **self._client_options)
+        timeouts = {"socket_timeout": 2.0, "socket_connect_timeout": 2.0}
+        sentinel: Any = Sentinel(addresses, sentinel_kwargs=timeouts, **self._client_options)
         return sentinel.master_for(NAME)
 
     def cluster_client(self) -> Any:

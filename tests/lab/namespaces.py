@@ -1,4 +1,4 @@
-"""Entering the namespaces of a lab, by a command or by a thread of this process."""
+"""Runs a command or a thread in a lab's namespaces, which the keeper process holds (see keeper.py)."""
 
 from __future__ import annotations
 
@@ -16,19 +16,19 @@ _CLONE_NEWNET = 0x40000000
 _libc = ctypes.CDLL(None, use_errno=True)
 
 
-def network_path(keeper: int, name: str) -> Path:
-    """A network namespace of a lab, seen from outside through the root of the lab's first process."""
-    return Path(f"/proc/{keeper}/root/run/netns/{name}")
+def network_path(keeper_pid: int, name: str) -> Path:
+    """Returns the path under which processes outside the lab find one of its network namespaces."""
+    return Path(f"/proc/{keeper_pid}/root/run/netns/{name}")
 
 
-def within_lab(keeper: int, *argv: str) -> list[str]:
+def within_lab(keeper_pid: int, *argv: str) -> list[str]:
     """A command line that runs in the mounts and the process namespace of the lab."""
-    return ["nsenter", "--target", str(keeper), "--mount", "--pid", "--", *argv]
+    return ["nsenter", "--target", str(keeper_pid), "--mount", "--pid", "--", *argv]
 
 
-def within_network(keeper: int, name: str, *argv: str) -> list[str]:
-    """A command line that runs here (our files, our processes) but with the network of a namespace."""
-    return ["nsenter", f"--net={network_path(keeper, name)}", "--", *argv]
+def within_network(keeper_pid: int, name: str, *argv: str) -> list[str]:
+    """A command line that uses this machine's files and processes, but the lab's network namespace ``name``."""
+    return ["nsenter", f"--net={network_path(keeper_pid, name)}", "--", *argv]
 
 
 @contextmanager

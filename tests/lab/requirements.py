@@ -24,7 +24,7 @@ _TOOLS = (
     "unshare",
 )
 
-_TRIAL = """
+_TRIAL_SCRIPT = """
 set -e
 mount -t tmpfs tmpfs /mnt
 mkdir /mnt/low /mnt/up /mnt/work /mnt/root
@@ -37,7 +37,7 @@ nft 'add table inet trial; add chain inet trial nat { type nat hook prerouting p
 
 @cache
 def why_unavailable() -> str | None:
-    """Returns why this machine cannot run a lab, or None if it can."""
+    """Returns why this machine cannot run a lab. If it can, increases the inotify limit and returns None."""
     if os.geteuid() != 0:
         return "the lab needs root"
     missing = [tool for tool in _TOOLS if shutil.which(tool) is None]
@@ -45,7 +45,7 @@ def why_unavailable() -> str | None:
         return f"the lab needs {', '.join(missing)}: install what tests/lab/packages.txt lists"
     try:
         groups = lab_groups("trial")
-        output_of(["unshare", "--mount", "--net", "--pid", "--fork", "sh", "-c", _TRIAL])
+        output_of(["unshare", "--mount", "--net", "--pid", "--fork", "sh", "-c", _TRIAL_SCRIPT])
     except (LabError, LabUnavailable) as reason:
         return f"this machine cannot run a lab: {reason}"
     if not all(os.access(group.parent, os.W_OK) for group in groups):
@@ -55,13 +55,13 @@ def why_unavailable() -> str | None:
 
 
 #: Each host's systemd and its services hold several inotify instances; kernels allow root 128 in all by default.
-_INOTIFY, _MIN_INOTIFY_INSTANCES = Path("/proc/sys/fs/inotify/max_user_instances"), 1024
+_INOTIFY_LIMIT_FILE, _MIN_INOTIFY_INSTANCES = Path("/proc/sys/fs/inotify/max_user_instances"), 1024
 
 
 def _raise_inotify_limit() -> None:
-    """With the default limit, the last host of two concurrent labs fails to boot without a message. The limit stays
-    raised, because other labs may depend on it.
+    """With the default limit, the last host of two concurrent labs silently fails to boot. The limit stays
+    raised, because other labs might depend on it.
     """
     with suppress(OSError):
-        if int(_INOTIFY.read_text()) < _MIN_INOTIFY_INSTANCES:
-            _INOTIFY.write_text(str(_MIN_INOTIFY_INSTANCES))
+        if int(_INOTIFY_LIMIT_FILE.read_text()) < _MIN_INOTIFY_INSTANCES:
+            _INOTIFY_LIMIT_FILE.write_text(str(_MIN_INOTIFY_INSTANCES))

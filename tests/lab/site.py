@@ -1,4 +1,4 @@
-"""A deployment in the lab: its file, the command line on the lab's internet, and clients there."""
+"""A deployment in the lab: its deployment file, and ``redkeep`` and clients on the lab's simulated internet."""
 
 from __future__ import annotations
 
@@ -72,7 +72,7 @@ class Site:
         return [n for n in self.status()["nodes"] if n["role"] == "primary"]
 
     def client(self) -> Any:
-        """Returns an application's redis-py client, seeded with any running host. Call it in the client's network."""
+        """Returns an application's redis-py client for the deployment's mode. Call it in the client's network."""
         access = self.access()
         if access["mode"] == "cluster":
             nodes: Any = [ClusterNode(*pair) for pair in access["servers"]]
@@ -86,7 +86,7 @@ class Site:
         return Redis(host=host, port=port, retry=Retry(NoBackoff(), 0), **access["common"])
 
     def access(self) -> dict[str, Any]:
-        """The application's connection settings, read only once as an application would."""
+        """The application's connection settings, cached because an application reads them only once."""
         if not self._access:
             urls = self.run("url", "--reveal", "--json").ok().json
             common: dict[str, Any] = {
@@ -99,8 +99,8 @@ class Site:
                 common |= {"ssl": True, "ssl_ca_certs": urls["ca"]}
             self._access = {
                 "mode": urls["mode"],
-                "servers": [_pair(u.rpartition("@")[2]) for u in urls["urls"]],
-                "sentinels": [_pair(s) for s in urls["sentinels"]],
+                "servers": [_host_and_port(u.rpartition("@")[2]) for u in urls["urls"]],
+                "sentinels": [_host_and_port(s) for s in urls["sentinels"]],
                 "primary_name": urls["primary_name"],
                 "common": common,
             }
@@ -114,13 +114,13 @@ class Site:
         return Redis(host=self.lab[host].public, port=int(port), **common)
 
 
-def _pair(address: str) -> tuple[str, int]:
+def _host_and_port(address: str) -> tuple[str, int]:
     host, _, port = address.rpartition(":")
     return host, int(port)
 
 
 def eventually(action: Callable[[], Any], seconds: float = 180.0) -> Any:
-    """Retries a function until it succeeds or the time limit is reached."""
+    """Retries ``action`` until it raises no exception. After ``seconds``, raises its last exception."""
     deadline = time.monotonic() + seconds
     while True:
         try:

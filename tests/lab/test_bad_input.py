@@ -20,16 +20,16 @@ from .conftest import LabFactory
 from .site import NAME, Site, unit
 
 HOSTS = ("a11", "a12", "a13", "b21")
-THREE = ("a11", "a12", "a13")
+CLOUD_A = ("a11", "a12", "a13")
 CLUSTER = "mode: cluster\nreplicas: 0\naccept_risk: true"
 STANDALONE = "mode: standalone"
-PAIR = "mode: standalone\nreplicas: 1\naccept_risk: true"
+REPLICATED = "mode: standalone\nreplicas: 1\naccept_risk: true"
 BUNDLED = "engine: {source: bundled}"
 BASE = f"/var/lib/redkeep/{NAME}"
 #: Characters that are special in configuration files, shells or URLs.
 SPECIAL_CHARACTERS = "a b\"c'd#e ü€ %@:/\\x$(id)`id`"
 
-_CLEAN = f"""
+_CLEANUP_SCRIPT = f"""
 systemctl list-units --all --plain --no-legend 'redkeep-*' | while read -r unit rest; do systemctl stop "$unit"; done
 rm -rf /etc/systemd/system/redkeep-* /etc/systemd/system/*.wants/redkeep-* /etc/sysctl.d/90-redkeep.conf /usr/local/bin/*
 for folder in {BASE} /opt; do while mountpoint -q $folder; do umount -l $folder; done; done
@@ -48,13 +48,13 @@ def lab(lab_factory: LabFactory) -> Lab:
 def site(lab: Lab, tmp_path: Path) -> Iterator[Site]:
     yield Site.at(lab, tmp_path)
     for name in HOSTS:
-        lab.exec(name, _CLEAN)
+        lab.exec(name, _CLEANUP_SCRIPT)
 
 
-def write(
+def write_yaml(
     site: Site, text: str, hosts: Sequence[str] = ("a11",), *, user: str = "root", host_options: str = ""
 ) -> None:
-    """Writes the deployment file, with both addresses of each host and no zones."""
+    """Writes the deployment file, with each host's private and public address, and no zones."""
     lines = [
         f"  - {{name: {h.name}, ssh: {user}@{h.public}, private: {h.private}, public: {h.public}{host_options}}}"
         for h in map(site.lab.__getitem__, hosts)
@@ -108,7 +108,7 @@ def test_unreachable_host_is_reported_with_the_reason(site: Site, ssh: str, word
 def test_one_unreachable_host_stops_apply_on_all_hosts(site: Site) -> None:
     site.lab.network.close_port(22, "a12")
     try:
-        write(site, PAIR, ("a11", "a12"))
+        write_yaml(site, REPLICATED, ("a11", "a12"))
         site.run("apply", "--yes").error(1, "a12 did not answer", "host a12", "security group")
         assert [n["role"] for n in site.status()["nodes"]] == ["unreachable", "unreachable"]
     finally:
@@ -117,9 +117,9 @@ def test_one_unreachable_host_stops_apply_on_all_hosts(site: Site) -> None:
 
 
 def test_url_is_unchanged_while_a_host_is_down(site: Site) -> None:
-    """The lost host's address was discovered, and is read from the other host's record."""
+    """The deployment file lacks the stopped host's private address, so `url` reads it from the other host."""
     lines = [f"  - {{name: {h}, ssh: root@{site.lab[h].public}, network: one}}\n" for h in ("a11", "a12")]
-    site.run.write(f"name: {NAME}\n{PAIR}\n{BUNDLED}\nhosts:\n{''.join(lines)}")
+    site.run.write(f"name: {NAME}\n{REPLICATED}\n{BUNDLED}\nhosts:\n{''.join(lines)}")
     assert_apply_finishes(site)
     before = site.run("url", "--reveal", "--json").ok().json
     assert len(before["urls"]) == 2
@@ -138,7 +138,7 @@ def test_one_machine_under_two_names_is_refused(site: Site) -> None:
     keys = config.parent / "known_hosts"
     keys.write_text(keys.read_text() + keys.read_text().replace(site.lab["a11"].public, "other"))
     names = f"{{name: a11, ssh: root@{site.lab['a11'].public}}}, {{name: twin, ssh: other}}"
-    site.run.write(f"name: {NAME}\n{PAIR}\n{BUNDLED}\nhosts: [{names}]\n")
+    site.run.write(f"name: {NAME}\n{REPLICATED}\n{BUNDLED}\nhosts: [{names}]\n")
     for command in (("plan",), ("apply", "--yes")):
         site.run(*command).error(2, "a11 and twin are the same machine", "list it once")
     assert_untouched(site.lab)
@@ -149,7 +149,7 @@ def test_wrong_login_key_is_reported(site: Site, tmp_path: Path) -> None:
     config = tmp_path / "home/.ssh/config"
     original_config = config.read_text()
     config.write_text(original_config.replace(str(site.lab.ssh.key), str(tmp_path / "other")))
-    write(site, STANDALONE)
+    write_yaml(site, STANDALONE)
     site.run("apply", "--yes").error(
         1, "does not accept this login: it rejected all SSH keys", "host a11", "ssh-add"
     )
@@ -160,24 +160,24 @@ def test_wrong_login_key_is_reported(site: Site, tmp_path: Path) -> None:
 def test_unknown_host_key_needs_the_right_fingerprint(site: Site, tmp_path: Path) -> None:
     (tmp_path / "home/.ssh/known_hosts").write_text("")
     a11_key, a12_key = site.lab.ssh.fingerprint("a11"), site.lab.ssh.fingerprint("a12")
-    write(site, STANDALONE)
+    write_yaml(site, STANDALONE)
     for command in (("plan",), ("apply", "--yes"), ("apply", "--yes", "--json")):
         site.run(*command).error(4, "not an interactive terminal", "a11", a11_key, "fingerprint:")
-    write(site, PAIR, ("a11", "a12"))
+    write_yaml(site, REPLICATED, ("a11", "a12"))
     site.run("apply", "--yes").error(4, "2 hosts", a11_key, a12_key, "fingerprint:")
-    write(site, STANDALONE, host_options=f', fingerprint: "{a12_key}"')
+    write_yaml(site, STANDALONE, host_options=f', fingerprint: "{a12_key}"')
     site.run("apply", "--yes").error(
         1, "host key of a11", "changed", f"expected {a12_key}", f"offered {a11_key}"
     )
     assert not (tmp_path / ".redkeep/known_hosts").exists()
     assert_untouched(site.lab)
-    write(site, STANDALONE, host_options=f', fingerprint: "{a11_key}"')
+    write_yaml(site, STANDALONE, host_options=f', fingerprint: "{a11_key}"')
     site.run("plan").ok()
 
 
 def test_changed_host_key_is_refused(site: Site, tmp_path: Path) -> None:
     lab = site.lab
-    write(site, STANDALONE, ("a13",))
+    write_yaml(site, STANDALONE, ("a13",))
     before = lab.ssh.fingerprint("a13")
     after = lab.change_host_key("a13")
     try:
@@ -191,10 +191,10 @@ def test_changed_host_key_is_refused(site: Site, tmp_path: Path) -> None:
 
 
 def test_login_user_needs_sudo_without_a_password(site: Site) -> None:
-    write(site, STANDALONE, user="nosudo")
+    write_yaml(site, STANDALONE, user="nosudo")
     site.run("apply", "--yes").error(1, "sudo asks nosudo on a11 for a password", "host a11", "NOPASSWD")
     assert_untouched(site.lab)
-    write(site, STANDALONE, user="ops")
+    write_yaml(site, STANDALONE, user="ops")
     assert_apply_finishes(site)
     site.run("destroy", "--yes").ok()
 
@@ -202,7 +202,7 @@ def test_login_user_needs_sudo_without_a_password(site: Site) -> None:
 def test_host_without_systemd_is_refused(site: Site) -> None:
     site.lab.exec("a11", "mv /run/systemd/system /run/systemd/away")
     try:
-        write(site, STANDALONE)
+        write_yaml(site, STANDALONE)
         site.run("apply", "--yes").error(4, "systemd does not run", "a11", "a host with systemd")
     finally:
         site.lab.exec("a11", "mv /run/systemd/away /run/systemd/system")
@@ -212,14 +212,14 @@ def test_host_without_systemd_is_refused(site: Site) -> None:
 # The server software ----------------------------------------------------------------------------------------
 
 
-def fake_tool(lab: Lab, tool: str, answer: str) -> None:
-    """Puts a fake tool first in root's PATH."""
+def fake_tool(lab: Lab, tool: str, body: str) -> None:
+    """Puts a fake tool first in root's PATH on a11."""
     script = f"/usr/local/bin/{tool}"
-    lab.exec("a11", f"cat >{script} <<'END'\n#!/bin/sh\n{answer}\nEND\nchmod 755 {script}")
+    lab.exec("a11", f"cat >{script} <<'END'\n#!/bin/sh\n{body}\nEND\nchmod 755 {script}")
 
 
 def test_bundled_server_is_refused_for_another_architecture_or_an_old_glibc(site: Site) -> None:
-    write(site, f"{STANDALONE}\n{BUNDLED}")
+    write_yaml(site, f"{STANDALONE}\n{BUNDLED}")
     fake_tool(site.lab, "uname", '[ "$1" = -m ] && echo aarch64 || exec /usr/bin/uname "$@"')
     site.run("apply", "--yes").error(
         1, "a11 is aarch64", "bundled server is built for x86_64", "source: package"
@@ -233,15 +233,15 @@ def test_bundled_server_is_refused_for_another_architecture_or_an_old_glibc(site
 
 
 def test_unavailable_packages_are_reported(site: Site) -> None:
-    write(site, f"{STANDALONE}\nengine: {{flavor: valkey, source: package}}")
+    write_yaml(site, f"{STANDALONE}\nengine: {{flavor: valkey, source: package}}")
     words = "debian 12 has no package valkey-server", "host a11 (debian 12)", "source: bundled"
     site.run("apply", "--yes").error(1, *words)
-    write(site, f"{STANDALONE}\nengine: {{flavor: redis, source: package, version: '9.9'}}")
+    write_yaml(site, f"{STANDALONE}\nengine: {{flavor: redis, source: package, version: '9.9'}}")
     site.run("apply", "--yes", "--json").error(
         1, "redis-server 9.9 is not available", "only 5:7.0", "host a11"
     )
     assert_untouched(site.lab)
-    write(site, f"{STANDALONE}\nengine: {{flavor: redis, source: package, version: '7.0'}}")
+    write_yaml(site, f"{STANDALONE}\nengine: {{flavor: redis, source: package, version: '7.0'}}")
     assert_apply_finishes(site)
 
 
@@ -252,14 +252,16 @@ def test_old_or_broken_compiler_is_reported(site: Site, tmp_path: Path) -> None:
     (tree / "src/server.c").write_text("int main(void) { return 0; }\n")
     with tarfile.open(tmp_path / "redis.tar.gz", "w:gz") as archive:
         archive.add(tree, "redis-7.2.5")
-    write(site, f"{STANDALONE}\nengine: {{flavor: redis, source: tarball, path: redis.tar.gz}}", ("a11",))
+    write_yaml(
+        site, f"{STANDALONE}\nengine: {{flavor: redis, source: tarball, path: redis.tar.gz}}", ("a11",)
+    )
     fake_tool(site.lab, "cc", "echo 'gcc (GCC) 4.8.5 20150623 (Red Hat 4.8.5-44)'")
     site.run("apply", "--yes").error(1, "too old for redis 7.2.5", "4.8.5", "gcc 4.9", "source: package")
     fake_tool(site.lab, "cc", "echo 'cc: internal error: no headers here' >&2; exit 1")
     fake_tool(site.lab, "apt-get", "echo 'E: Unable to locate package gcc' >&2; exit 100")
     site.run("apply", "--yes").error(1, "could not be installed", "Unable to locate package", "host a11")
     site.lab.exec("a11", "rm /usr/local/bin/*")
-    write(site, f"{STANDALONE}\n{BUNDLED}")
+    write_yaml(site, f"{STANDALONE}\n{BUNDLED}")
     assert_apply_finishes(site)
 
 
@@ -268,7 +270,7 @@ def test_old_or_broken_compiler_is_reported(site: Site, tmp_path: Path) -> None:
 
 def test_ports_used_by_other_programs_are_refused(site: Site) -> None:
     lab = site.lab
-    write(site, f"{CLUSTER}\n{BUNDLED}", THREE)
+    write_yaml(site, f"{CLUSTER}\n{BUNDLED}", CLOUD_A)
     lab.exec("a11", "apt-get update -qq && apt-get install -qq redis-server && systemctl stop redis-server")
     lab.exec(
         "a11",
@@ -309,7 +311,7 @@ def test_ports_used_by_other_programs_are_refused(site: Site) -> None:
 def test_foreign_nodes_conf_is_refused_and_kept(site: Site) -> None:
     data = f"{BASE}/6379/data"
     site.lab.exec("a12", f"mkdir -p {data} && echo theirs >{data}/nodes.conf")
-    write(site, CLUSTER, THREE)
+    write_yaml(site, CLUSTER, CLOUD_A)
     site.run("apply", "--yes").error(4, "did not create", f"a12: {data}/nodes.conf", "nothing was changed")
     assert_untouched(site.lab, "a11", "a13")
     assert site.lab.exec("a12", f"cat {data}/nodes.conf").stdout == "theirs\n"
@@ -328,7 +330,7 @@ def closed_port(lab: Lab, port: int, host: str) -> Iterator[None]:
 
 
 def test_closed_port_is_reported_with_the_security_group_rule_to_add(site: Site) -> None:
-    write(site, f"{CLUSTER}\nclients: public\ntls: false", THREE)
+    write_yaml(site, f"{CLUSTER}\nclients: public\ntls: false", CLOUD_A)
     rule = "add to the security group of a12: inbound, TCP, port"
     with closed_port(site.lab, 6379, "a12"):
         site.run("apply", "--yes").error(
@@ -341,14 +343,14 @@ def test_closed_port_is_reported_with_the_security_group_rule_to_add(site: Site)
 
 
 def test_unroutable_missing_or_wrong_addresses_are_reported(site: Site) -> None:
-    write(site, PAIR, ("a11", "b21"), host_options=", network: one")
+    write_yaml(site, REPLICATED, ("a11", "b21"), host_options=", network: one")
     site.run("apply", "--yes").error(1, "cannot reach 10.", "10.88.0.21", "`network`", "`public`")
     lines = "".join(f"  - {{name: {n}, ssh: root@{site.lab[n].public}}}\n" for n in ("a11", "b21"))
-    site.run.write(f"name: {NAME}\n{PAIR}\nhosts:\n{lines}")
+    site.run.write(f"name: {NAME}\n{REPLICATED}\nhosts:\n{lines}")
     site.run("apply", "--yes").error(
         2, "no public address is known for a11", "redkeep.yaml: hosts: a11", "add the key `public`"
     )
-    write(site, STANDALONE)
+    write_yaml(site, STANDALONE)
     site.run.write(site.run.file.read_text().replace("private: 10.77.0.11", "private: 10.77.0.99"))
     site.run("apply", "--yes").error(2, "10.77.0.99 is not an address of a11", "has 10.77.0.11")
     assert_untouched(site.lab)
@@ -359,7 +361,7 @@ def test_unroutable_missing_or_wrong_addresses_are_reported(site: Site) -> None:
 
 def test_full_disks_are_reported_and_apply_resumes(site: Site) -> None:
     lab = site.lab
-    write(site, f"{CLUSTER}\n{BUNDLED}", THREE)
+    write_yaml(site, f"{CLUSTER}\n{BUNDLED}", CLOUD_A)
     lab.exec("a11", f"mkdir -p {BASE}")
     lab.disk.shrink("a11", BASE, "16M")
     site.run("apply", "--yes").error(1, "16 MiB of disk space are free", "a11", "free some space")
@@ -387,8 +389,8 @@ def test_full_disks_are_reported_and_apply_resumes(site: Site) -> None:
 
 
 @contextlib.contextmanager
-def apply_paused_at(site: Site, word: str) -> Iterator[subprocess.Popen[str]]:
-    """Runs apply and pauses it when it prints this word. Always ends the process."""
+def apply_paused_at(site: Site, text: str) -> Iterator[subprocess.Popen[str]]:
+    """Runs apply and pauses it when it prints this text. Kills the process at the end."""
     process = site.lab.popen(
         site.run.argv("apply", "--yes"),
         cwd=site.run.folder,
@@ -403,7 +405,7 @@ def apply_paused_at(site: Site, word: str) -> Iterator[subprocess.Popen[str]]:
             lines = []
             for line in process.stdout or ():
                 lines.append(line)
-                if word in line:
+                if text in line:
                     process.send_signal(signal.SIGSTOP)
                     break
             assert process.poll() is None, "".join(lines)
@@ -412,8 +414,8 @@ def apply_paused_at(site: Site, word: str) -> Iterator[subprocess.Popen[str]]:
             process.kill()
 
 
-def test_concurrent_killed_and_interrupted_applies(site: Site) -> None:
-    write(site, CLUSTER, THREE)
+def test_second_apply_is_refused_and_interrupted_apply_resumes(site: Site) -> None:
+    write_yaml(site, CLUSTER, CLOUD_A)
     with apply_paused_at(site, "write configuration: ") as first:
         words = (
             "another operator is working",
@@ -441,29 +443,29 @@ def test_concurrent_killed_and_interrupted_applies(site: Site) -> None:
 
 def test_invalid_changes_leave_a_running_deployment_alone(site: Site) -> None:
     lab = site.lab
-    write(site, CLUSTER, THREE)
+    write_yaml(site, CLUSTER, CLOUD_A)
     assert_apply_finishes(site)
-    pids = [lab.exec(h, f"systemctl show -P MainPID {unit(6379)}").stdout for h in THREE]
+    pids = [lab.exec(h, f"systemctl show -P MainPID {unit(6379)}").stdout for h in CLOUD_A]
     for text, word in (
         (STANDALONE, "the mode changed from cluster to standalone"),
         (f"{CLUSTER}\nport: 7000", "port changed from 6379 to 7000"),
     ):
-        write(site, text, THREE, host_options=", network: one")
+        write_yaml(site, text, CLOUD_A, host_options=", network: one")
         site.run("apply", "--yes").error(4, word, "nothing was changed")
-    write(site, CLUSTER, THREE)
+    write_yaml(site, CLUSTER, CLOUD_A)
     second = site.run.file.read_text().replace(f"name: {NAME}\n", "name: second\n")
     site.run.write(second)
     site.run("apply", "--yes").error(
         4, "port 6379 is taken: redis-server", "leaves it alone", "`port` to a different port"
     )
     assert lab.exec("a11", "ls /var/lib/redkeep").stdout.split() == [NAME]
-    write(site, f"{CLUSTER}\nsettings: {{nonsense: 1}}", THREE)
+    write_yaml(site, f"{CLUSTER}\nsettings: {{nonsense: 1}}", CLOUD_A)
     words = "redis 7.0.15 refuses the setting nonsense 1: Bad directive", "settings: nonsense"
     site.run("apply", "--yes").error(1, *words, "correct or remove it")
     assert "nonsense" not in lab.exec("a11", f"cat {BASE}/6379/conf/managed.conf").stdout
     lab.power_cut("a13")
     try:
-        write(site, CLUSTER, THREE)
+        write_yaml(site, CLUSTER, CLOUD_A)
         site.run("apply", "--yes").error(
             1, "a13 did not answer", "host a13", "start the host", "redkeep apply --lost a13"
         )
@@ -472,16 +474,16 @@ def test_invalid_changes_leave_a_running_deployment_alone(site: Site) -> None:
         assert roles == {"a11:6379": "primary", "a12:6379": "primary", "a13:6379": "unreachable"}
     finally:
         lab.power_on("a13")
-    write(site, CLUSTER, THREE)
+    write_yaml(site, CLUSTER, CLOUD_A)
     site.wait_ok()
     assert site.apply()["steps"] == []
-    assert [lab.exec(h, f"systemctl show -P MainPID {unit(6379)}").stdout for h in THREE[:2]] == pids[:2]
+    assert [lab.exec(h, f"systemctl show -P MainPID {unit(6379)}").stdout for h in CLOUD_A[:2]] == pids[:2]
 
 
 @pytest.mark.parametrize(
     "engine", ["engine: {flavor: redis, source: package}", BUNDLED], ids=["redis", "bundled"]
 )
-def test_password_with_special_characters(site: Site, engine: str) -> None:
+def test_password_with_special_characters_works(site: Site, engine: str) -> None:
     users = "passwords: {app: {env: APP}, admin: {env: ADMIN}, replication: {env: REPLICATION}}"
     site.run.environment = {
         **site.run.environment,
@@ -489,7 +491,7 @@ def test_password_with_special_characters(site: Site, engine: str) -> None:
         "ADMIN": f"{SPECIAL_CHARACTERS}2",
         "REPLICATION": f"{SPECIAL_CHARACTERS}3",
     }
-    write(site, f"{PAIR}\nclients: public\ntls: false\n{users}\n{engine}", ("a11", "a12"))
+    write_yaml(site, f"{REPLICATED}\nclients: public\ntls: false\n{users}\n{engine}", ("a11", "a12"))
     site.run("apply", "--yes").ok()
     assert site.apply()["steps"] == []
     url = site.run("url", "--reveal", "--json").ok().json["urls"][0]
@@ -497,7 +499,7 @@ def test_password_with_special_characters(site: Site, engine: str) -> None:
         assert client.set("k", "v")
         assert client.get("k") == "v"
         assert client.wait(1, 5000) == 1
-    # A changed password in the source is rotated in; servers accept both in between.
-    other = {"ADMIN": f"{SPECIAL_CHARACTERS}4"}
-    site.run("apply", "--yes", env=other).ok()
-    assert site.run("apply", "--yes", "--json", env=other).ok().json["steps"] == []
+    # If the variable holds a new password, apply switches to it. Meanwhile, servers accept both passwords.
+    new_password = {"ADMIN": f"{SPECIAL_CHARACTERS}4"}
+    site.run("apply", "--yes", env=new_password).ok()
+    assert site.run("apply", "--yes", "--json", env=new_password).ok().json["steps"] == []

@@ -48,7 +48,7 @@ class Case:
 
     @property
     def sentinel_targets(self) -> list[str]:
-        return [*self.post.servers(), *self.post.sentinels()]
+        return [*self.post.server_urls(), *self.post.sentinel_urls()]
 
 
 @pytest.fixture(scope="module", params=ENGINES)
@@ -73,7 +73,7 @@ def finding_of(findings: list[Finding], rule: str, *words: str) -> Finding:
 
 
 def test_sentinels_that_announce_loopback_are_found(case: Case) -> None:
-    findings = case.check(case.post.servers()[0])
+    findings = case.check(case.post.server_urls()[0])
     finding_of(
         findings,
         "announce-loopback",
@@ -113,7 +113,7 @@ def test_all_sentinel_mistakes_are_reported(case: Case) -> None:
 
 
 def test_all_cluster_mistakes_are_reported(case: Case) -> None:
-    targets = case.post.cluster()
+    targets = case.post.cluster_urls()
     findings = case.check(*targets)
     unreachable = [f for f in findings if f.rule == "announce-unroutable"]
     assert {f.subject for f in unreachable} == {t.rpartition("@")[2] for t in targets}
@@ -139,12 +139,12 @@ def test_check_fix_repairs_the_mistakes_and_a_second_run_changes_nothing(case: C
     }
     other_rules = {"primary-cannot-rejoin", "protected-mode-off", "sentinels-disagree", "overcommit"}
     assert not rules & (address_rules | other_rules), fixed
-    fixed = case.fix(*case.post.cluster())
+    fixed = case.fix(*case.post.cluster_urls())
     case.repaired = True
     assert fixed["fix"]["changed"]
     rules = {f["rule"] for f in fixed["findings"]}
     assert not rules & {"announce-unroutable", "announce-differs", "protected-mode-off"}, fixed
-    for targets in (case.sentinel_targets, case.post.cluster()):
+    for targets in (case.sentinel_targets, case.post.cluster_urls()):
         again = case.fix(*targets)
         assert not again["fix"]["changed"], again["fix"]
         assert not {f["rule"] for f in again["findings"]} & address_rules
@@ -155,7 +155,7 @@ def repaired(case: Case) -> None:
     """Runs ``check --fix``, unless an earlier test has run it."""
     if not case.repaired:
         case.fix(*case.sentinel_targets)
-        case.fix(*case.post.cluster())
+        case.fix(*case.post.cluster_urls())
         case.repaired = True
 
 
@@ -165,7 +165,7 @@ def new_password(case: Case, repaired: None) -> None:
     if case.post.password != WEAK_PASSWORD:
         return
     post = case.post
-    sentinel_findings, cluster_findings = case.check(*case.sentinel_targets), case.check(*post.cluster())
+    sentinel_findings, cluster_findings = case.check(*case.sentinel_targets), case.check(*post.cluster_urls())
     lines = [
         line
         for findings in (sentinel_findings, cluster_findings)
@@ -187,7 +187,7 @@ def test_the_password_is_changed_by_the_printed_commands(case: Case) -> None:
     post = case.post
     assert not [
         f
-        for t in (case.sentinel_targets, post.cluster())
+        for t in (case.sentinel_targets, post.cluster_urls())
         for f in case.check(*t)
         if f.rule == "weak-password"
     ]
@@ -197,7 +197,7 @@ def test_the_password_is_changed_by_the_printed_commands(case: Case) -> None:
 def test_init_from_writes_a_working_file_for_running_servers(case: Case) -> None:
     """``status`` and ``check`` work with the file, and ``plan`` says that ``apply`` would take over the servers."""
     run, password_env = case.run, {"REDKEEP_PASSWORD": case.post.password}
-    run("init", "--from", case.post.servers()[0], ALLOW_CLEAR_TEXT, "--trust-discovered").ok()
+    run("init", "--from", case.post.server_urls()[0], ALLOW_CLEAR_TEXT, "--trust-discovered").ok()
     text = run.file.read_text()
     assert "mode: sentinel" in text
     assert all(f"public: {case.post.lab[n].public}" in text for n in SENTINEL_HOSTS)

@@ -25,15 +25,15 @@ def test_init_and_apply_give_a_working_deployment_in_two_clouds(
     primary = site.primaries()[0]["host"]
     assert site.run("cli", "set", "greeting", "hello").ok().text == "OK"
     lab.power_cut(primary)
-    screens = {command: site.run(command) for command in ("status", "check", "log")}
-    for screen in screens.values():
-        assert max(map(len, screen.stdout.splitlines())) <= 80, screen.transcript
-    assert f"ERRORS\n  host-down  {primary}\n" in screens["check"].stdout, screens["check"].transcript
+    results = {command: site.run(command) for command in ("status", "check", "log")}
+    for result in results.values():
+        assert max(map(len, result.stdout.splitlines())) <= 80, result.transcript
+    assert f"ERRORS\n  host-down  {primary}\n" in results["check"].stdout, results["check"].transcript
 
 
 @pytest.mark.long
-def test_old_package_lists_are_updated(fresh_lab: LabFactory, tmp_path: Path) -> None:
-    """The lists in a cloud's image name files that the mirror has deleted."""
+def test_apply_updates_outdated_package_lists(fresh_lab: LabFactory, tmp_path: Path) -> None:
+    """The apt lists in a cloud's image refer to files that the mirror has deleted."""
     lab = fresh_lab({"a11": "bookworm"})
     lab.exec(
         "a11",

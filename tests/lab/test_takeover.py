@@ -48,7 +48,7 @@ class OldServers:
         lab = factory(dict.fromkeys(SENTINEL_HOSTS, distribution), layers=[flavor])
         post = BlogPost(lab, flavor)
         post.set_up(cluster=False)
-        return cls(post, Site.at(lab, folder)).write_file(*post.servers())
+        return cls(post, Site.at(lab, folder)).write_file(*post.server_urls())
 
     def write_file(self, *addresses: str) -> OldServers:
         """Creates the deployment file with ``init --from``."""

@@ -33,12 +33,10 @@ needs_network = pytest.mark.skipif(
 
 
 def in_public_network(body: Callable[[], T], *addresses: str) -> T:
-    """Calls ``body`` in a new network namespace, which its child processes inherit. ``addresses`` replace the
-    defaults.
-    """
-    holder = subprocess.Popen(["unshare", "--net", "sleep", "infinity"])
+    """Calls ``body`` in a new network namespace, which child processes inherit. It has ``addresses``, if given."""
+    sleeper = subprocess.Popen(["unshare", "--net", "sleep", "infinity"])
     try:
-        _wait_for_namespace(holder.pid)
+        _wait_for_namespace(sleeper.pid)
         for command in (
             ["link", "set", "lo", "up"],
             *(
@@ -47,15 +45,15 @@ def in_public_network(body: Callable[[], T], *addresses: str) -> T:
             ),
         ):
             subprocess.run(
-                ["nsenter", f"--net=/proc/{holder.pid}/ns/net", "ip", *command], check=True, timeout=60
+                ["nsenter", f"--net=/proc/{sleeper.pid}/ns/net", "ip", *command], check=True, timeout=60
             )
-        return call_in_network(Path(f"/proc/{holder.pid}/ns/net"), body)
+        return call_in_network(Path(f"/proc/{sleeper.pid}/ns/net"), body)
     finally:
-        holder.kill()
-        holder.wait()
+        sleeper.kill()
+        sleeper.wait()
 
 
-#: Addresses of the two ends of the veth pair to a neighbour.
+#: Addresses of the two ends of the veth pair that ``neighbour`` creates: this machine's end, and the other's.
 NEAR, FAR = "10.99.0.1", "10.99.0.2"
 
 
@@ -66,11 +64,11 @@ def neighbour(*addresses: str) -> Iterator[Path]:
     ``addresses`` are added to its loopback interface. Call this inside ``in_public_network``, because it adds an
     interface to the caller's network.
     """
-    holder = subprocess.Popen(["unshare", "--net", "sleep", "infinity"])
-    path = Path(f"/proc/{holder.pid}/ns/net")
+    sleeper = subprocess.Popen(["unshare", "--net", "sleep", "infinity"])
+    path = Path(f"/proc/{sleeper.pid}/ns/net")
     try:
-        _wait_for_namespace(holder.pid)
-        _ip("link", "add", "near", "type", "veth", "peer", "name", "far", "netns", str(holder.pid))
+        _wait_for_namespace(sleeper.pid)
+        _ip("link", "add", "near", "type", "veth", "peer", "name", "far", "netns", str(sleeper.pid))
         _ip("addr", "add", f"{NEAR}/24", "dev", "near")
         _ip("link", "set", "near", "up")
         _ip("addr", "add", f"{FAR}/24", "dev", "far", network=path)
@@ -80,19 +78,19 @@ def neighbour(*addresses: str) -> Iterator[Path]:
             _ip("addr", "add", f"{address}/32", "dev", "lo", network=path)
         yield path
     finally:
-        holder.kill()
-        holder.wait()
+        sleeper.kill()
+        sleeper.wait()
 
 
 def _ip(*words: str, network: Path | None = None) -> None:
-    inside = ["nsenter", f"--net={network}"] if network else []
-    subprocess.run([*inside, "ip", *words], check=True, timeout=60)
+    nsenter = ["nsenter", f"--net={network}"] if network else []
+    subprocess.run([*nsenter, "ip", *words], check=True, timeout=60)
 
 
 def _wait_for_namespace(pid: int) -> None:
     """``unshare`` enters its new namespace shortly after it starts."""
-    ours = Path("/proc/thread-self/ns/net").stat().st_ino
+    own_namespace = Path("/proc/thread-self/ns/net").stat().st_ino
     deadline = time.monotonic() + 60
-    while Path(f"/proc/{pid}/ns/net").stat().st_ino == ours:
+    while Path(f"/proc/{pid}/ns/net").stat().st_ino == own_namespace:
         assert time.monotonic() < deadline, "unshare did not enter a new network namespace"
         time.sleep(0.01)

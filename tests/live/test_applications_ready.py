@@ -17,24 +17,24 @@ pytestmark = [
 ]
 
 
-def assert_needs_approval(site: TlsSite, expected: str, *command: str) -> None:
-    """Asserts that the command is refused with ``--yes`` alone, explains why, and succeeds with the option."""
-    site.run(*command, "--yes").error(4, expected, "--applications-ready")
+def assert_needs_approval(site: TlsSite, warning: str, *command: str) -> None:
+    """Asserts that the command fails with this warning with ``--yes`` alone, and works with ``--applications-ready``."""
+    site.run(*command, "--yes").error(4, warning, "--applications-ready")
     site.run(*command, "--yes", "--applications-ready").ok()
 
 
 def test_yes_alone_does_not_lock_applications_out(tmp_path: Path) -> None:
     site = TlsSite(tmp_path, "standalone", 2, next(b for b in available() if b.engine.tls))
-    common = "replicas: 1\ntls: true\naccept_risk: true\n"
-    site.write(common)
+    base_yaml = "replicas: 1\ntls: true\naccept_risk: true\n"
+    site.write(base_yaml)
     site.apply()
     try:
-        site.write(common + "auth: none\nallow_from: [127.0.0.1]\n")
+        site.write(base_yaml + "auth: none\nallow_from: [127.0.0.1]\n")
         password = site.password()
         assert_needs_approval(site, "must not send a password", "apply")
         with pytest.raises(redis.AuthenticationError, match="without any password configured"):
-            site.application().execute_command("AUTH", password)  # as libraries do without a user name
-        site.write(common)
+            site.application().execute_command("AUTH", password)  # as libraries send it if no user is set
+        site.write(base_yaml)
         assert site.run("plan", "--json").ok().json["applications"] == [
             "applications must send the password: redkeep url --reveal"
         ]

@@ -35,7 +35,7 @@ def leaked(port: int, host: str = "127.0.0.1") -> Iterator[list[socket.socket]]:
                 connection.recv(100)
                 break
             connections.append(connection)
-        # A busy server refuses late. It answers in order, so all earlier refusals have arrived by now.
+        # Refusals from a busy server arrive late. It answers in order, so all earlier refusals have arrived by now.
         with selectors.DefaultSelector() as selector:
             for connection in connections:
                 selector.register(connection, selectors.EVENT_READ)
@@ -54,7 +54,7 @@ def server_states(site: Site) -> list[Any]:
 
 @pytest.mark.parametrize(("mode", "tls"), [("sentinel", True), ("cluster", False)])
 @pytest.mark.report("https://github.com/redis/node-redis/issues/1278")
-def test_apply_closes_leaked_connections_and_keeps_those_of_servers(
+def test_apply_closes_leaked_connections_but_not_those_of_replicas_or_sentinels(
     tmp_path: Path, mode: str, tls: bool
 ) -> None:
     binary = next(b for b in available() if b.engine.tls or not tls)

@@ -31,14 +31,12 @@ pytestmark = [
     pytest.mark.skipif(not BINARIES, reason="no server with TLS here"),
 ]
 
-KEYS = 500
+KEY_COUNT = 500
 
 
 class ExpiringSite(TlsSite):
     def expire_certificates(self) -> None:
-        """Makes all certificates expire yesterday: on the operator's computer, on the host, and in the running
-        servers.
-        """
+        """Replaces all certificates with expired ones: in the local state, on the host, and in the running nodes."""
         settings = self.admin(self.port).config_get("tls-*-file")
         for local_copy, server_copy in (
             (self.pki / "ca.crt", settings["tls-ca-cert-file"]),
@@ -63,7 +61,6 @@ def crash(server: Any) -> None:
 
 
 def expired_copy(certificate: bytes, authority_key: bytes) -> bytes:
-    """Returns a copy of the certificate, with the same key, that expired yesterday."""
     original = x509.load_pem_x509_certificate(certificate)
     yesterday = datetime.now(UTC) - timedelta(days=1)
     builder = (
@@ -95,16 +92,16 @@ def site(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[ExpiringSit
 
 def fill(site: ExpiringSite) -> None:
     application = site.application()
-    for number in range(KEYS):
+    for number in range(KEY_COUNT):
         application.set(f"key:{number}", number)
     for port, role in site.roles().items():
         assert role != "master" or until(partial(site.admin(port).wait, 1, 1000), what="the replicas")
 
 
-def is_healthy(site: ExpiringSite) -> bool:
+def is_linked_and_has_all_keys(site: ExpiringSite) -> bool:
     application = site.application()
-    values = [application.get(f"key:{number}") for number in range(KEYS)]
-    return site.linked() and values == [str(number).encode() for number in range(KEYS)]
+    values = [application.get(f"key:{number}") for number in range(KEY_COUNT)]
+    return site.linked() and values == [str(number).encode() for number in range(KEY_COUNT)]
 
 
 def test_apply_renews_expired_certificates(site: ExpiringSite) -> None:
@@ -122,12 +119,12 @@ def test_apply_renews_expired_certificates(site: ExpiringSite) -> None:
         assert "certificates are not accepted" in result.stderr  # no switchover before the primary stops
 
     site.apply()
-    assert is_healthy(site)
+    assert is_linked_and_has_all_keys(site)
     assert site.apply() == []
 
 
 def gate_decided(site: ExpiringSite, port: int, log: Path) -> bool:
-    """Returns whether the start gate has either blocked the server or let it start."""
+    """Returns whether the gate (the script that runs before a server starts) has blocked the server or let it start."""
     return "waiting: the certificate" in log.read_text() or bool(site.admin(port).ping())
 
 
@@ -150,11 +147,11 @@ def test_crashed_primaries_do_not_return_with_old_snapshots(site: ExpiringSite) 
         until(lambda: "has writes that this node lacks" in logs[0].read_text(), what="the gate")
         until(lambda: not logs[0].with_name("gate.returns").exists(), what="the end of the recovery")
     elif site.mode == "sentinel":
-        # The operator promotes a replica, as the gate advises. Sentinels that started after the links broke never do:
-        # they skip a replica whose link has been down much longer than they have seen the primary down.
+        # The operator promotes a replica, as the gate advises. Sentinels that started after the links broke promote
+        # none: they skip a replica whose link has been down much longer than they have seen the primary down.
         site.run("apply", "--yes")
         until(lambda: "promote it" in logs[0].read_text(), what="the gate")
         site.admin(site.servers[1]).replicaof("NO", "ONE")
         site.admin(site.servers[1]).config_rewrite()
     site.apply()
-    assert is_healthy(site)
+    assert is_linked_and_has_all_keys(site)

@@ -1,4 +1,4 @@
-"""If the operator's computer has no network, Redkeep reports that, instead of three hosts that are down."""
+"""If the operator's computer has no network, Redkeep says so. It does not report the hosts as down."""
 
 from __future__ import annotations
 
@@ -17,14 +17,14 @@ def test_missing_network_is_reported(tmp_path: Path) -> None:
     hosts = "".join(f"  - {{name: h{i}, ssh: root@192.0.2.{i}, private: 10.0.0.{i}}}\n" for i in (1, 2, 3))
     run.write(f"name: shop\nmode: sentinel\nhosts:\n{hosts}")
 
-    def offline(command: str) -> subprocess.CompletedProcess[str]:
+    def run_offline(command: str) -> subprocess.CompletedProcess[str]:
         words = ["unshare", "--net", *run.argv(command)]
         return subprocess.run(
             words, cwd=tmp_path, env=run.variables(), capture_output=True, text=True, timeout=120, check=False
         )
 
     for command in ("status", "check"):
-        result = offline(command)
+        result = run_offline(command)
         assert (result.returncode, result.stdout) == (1, ""), "without a network, there are no nodes to show"
         assert "this computer reaches none of the 3 hosts" in result.stderr
         assert "check this computer's network" in result.stderr

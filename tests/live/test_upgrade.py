@@ -1,4 +1,4 @@
-"""Engine upgrades under writes. No acknowledged write is lost, even if the upgrade is killed."""
+"""Upgrades of Redis or Valkey while clients write. No acknowledged write is lost, even if the upgrade is killed."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ def versions(site: Site) -> set[str]:
 
 
 def assert_order(steps: list[dict[str, Any]], roles: dict[int, str]) -> None:
-    """Asserts the order in each shard: the replica, the switchover, then the old primary."""
+    """Asserts the order in each shard: restart the replica, switch over, then restart the old primary."""
     actions = [(s["action"], int(s["node"].partition(":")[2])) for s in steps if s["stage"] == "restart"]
     for index, (action, port) in enumerate(actions):
         if action == "restart" and roles.get(port) == "master":
@@ -41,18 +41,18 @@ def assert_order(steps: list[dict[str, Any]], roles: dict[int, str]) -> None:
 
 
 @pytest.mark.parametrize("mode", ["cluster", "sentinel"])
-def test_from_redis_to_valkey_and_not_back(mode: str, tmp_path: Path) -> None:
+def test_upgrade_to_valkey_works_and_the_downgrade_is_refused(mode: str, tmp_path: Path) -> None:
     """The downgrade is refused before any change, because Redis cannot load the data of Valkey 9."""
     old, new = newest("redis"), newest("valkey")
-    count, more = (6, "") if mode == "cluster" else (3, "replicas: 2\n")
+    count, extra_yaml = (6, "") if mode == "cluster" else (3, "replicas: 2\n")
     site = Site(tmp_path, mode, count, engine=old)
-    site.write(more)
+    site.write(extra_yaml)
     try:
         site.apply()
         roles = site.roles()
         with Traffic({f"app-{i}": site.client for i in range(2)}) as traffic:
             site.engine = new
-            site.write(more)
+            site.write(extra_yaml)
             steps = site.apply()
         assert_order(steps, roles)
         assert versions(site) == {str(new.engine.version)}
@@ -60,28 +60,26 @@ def test_from_redis_to_valkey_and_not_back(mode: str, tmp_path: Path) -> None:
         assert traffic.unexpected(site.mode) == []
         assert site.apply() == []
         site.engine = old
-        site.write(more)
+        site.write(extra_yaml)
         site.run("apply", "--yes").error(4, "cannot load the data of valkey", "the data has version 80")
         assert versions(site) == {str(new.engine.version)}
     finally:
         site.destroy()
 
 
-def test_from_redis_6_to_7_with_an_append_only_file(tmp_path: Path) -> None:
-    """The upgrade keeps the data, although 7.0 stores the append-only file as a folder and changes the syntax of users
-    and settings.
-    """
+def test_upgrade_from_redis_6_to_7_keeps_the_append_only_data(tmp_path: Path) -> None:
+    """Redis 7.0 stores the append-only file as a folder, and changes the syntax of users and settings."""
     site = Site(
         tmp_path, "sentinel", 2, engine=Binary(downloaded("redis-6.2"), Engine("redis", Version(6, 2)))
     )
-    more = "replicas: 1\npersistence: aof\n"
-    site.write(more)
+    extra_yaml = "replicas: 1\npersistence: aof\n"
+    site.write(extra_yaml)
     try:
         site.apply()
         roles = site.roles()
         with Traffic({"app": site.client}) as traffic:
             site.engine = newest("redis")
-            site.write(more)
+            site.write(extra_yaml)
             steps = site.apply()
         assert_order(steps, roles)
         assert {v[:3] for v in versions(site)} == {"7.0"}
@@ -93,7 +91,6 @@ def test_from_redis_6_to_7_with_an_append_only_file(tmp_path: Path) -> None:
 
 
 def test_upgrade_resumes_after_a_kill_at_each_step(tmp_path: Path) -> None:
-    """Upgrades a primary, a replica and Sentinels, while one client keeps writing."""
     old, new = newest("redis"), newest("valkey")
     site = Site(tmp_path, "sentinel", 2, engine=old)
     site.write("replicas: 1\n")

@@ -1,4 +1,4 @@
-"""A snapshot of a running server: its latest changes are in the journal only."""
+"""A disk snapshot of a running host: the latest changes are only in the file system's journal."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ import pytest
 from tests.cli import CliResult, Redkeep
 from tests.rescue import disks, olddisk
 
-LATE = {
+FILES_ONLY_IN_JOURNAL = {
     "var/lib/redis/dump.rdb": olddisk.rdb({b"user:%d" % i: b"v" for i in range(50)}),
     "etc/hostname": b"late\n",
 }
@@ -24,10 +24,10 @@ def snapshot(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFa
     (root / "etc/hostname").unlink()
     olddisk.put(root, "/backup/dump.rdb", olddisk.rdb({b"old": b"v"}))
     make = disks.ext4 if request.param == "ext4" else disks.xfs
-    return disks.snapshot_in_use(make(root, folder / "disk"), LATE)
+    return disks.snapshot_in_use(make(root, folder / "disk"), FILES_ONLY_IN_JOURNAL)
 
 
-def test_the_journal_is_replayed_on_a_copy(snapshot: Path, tmp_path: Path) -> None:
+def test_inspect_replays_the_journal_without_changing_the_snapshot(snapshot: Path, tmp_path: Path) -> None:
     before = snapshot.read_bytes()
     document = Redkeep(tmp_path)("rescue", "inspect", str(snapshot), "--mount", "--json").json
     assert document["system"]["hostname"] == "late"
@@ -42,7 +42,7 @@ def assert_warns(result: CliResult, status: int) -> None:
 
 
 def test_directory_mounted_without_journal_replay_gives_a_warning(snapshot: Path, tmp_path: Path) -> None:
-    """Every command warns and fails, also when it reads a bundle of that directory."""
+    """Every command warns and fails, also when it reads the bundle that `rescue extract` made from the directory."""
     run = Redkeep(tmp_path)
     disk = tmp_path / "mnt"
     disk.mkdir()

@@ -39,7 +39,7 @@ def source_rdb(tmp_path_factory: pytest.TempPathFactory) -> tuple[Path, dict[byt
 def test_all_keys_are_copied_and_existing_keys_stay(
     which: Any, source_rdb: tuple[Path, dict[bytes, Any]], run: Redkeep, tmp_path: Path
 ) -> None:
-    """Uses RESTORE for the same engine, and commands for each type if the target rejects the payloads."""
+    """The copy uses RESTORE, or ordinary write commands if the target rejects the RESTORE payloads."""
     file, expected = source_rdb
     with running(which(), tmp_path / "target", f"requirepass {PASSWORD}\nmaxmemory 500mb\n") as server:
         client = server.client(password=PASSWORD)
@@ -82,8 +82,7 @@ def many(tmp_path_factory: pytest.TempPathFactory) -> tuple[Path, int]:
     return file, 30_000
 
 
-def _kill_when(run: Redkeep, server: Server, arguments: tuple[str, ...], keys: int) -> None:
-    """Sends kill -9 as soon as the target has the given number of keys."""
+def _kill_rescue_at_key_count(run: Redkeep, server: Server, arguments: tuple[str, ...], keys: int) -> None:
     process = subprocess.Popen(
         list(run.argv("rescue", "redis", *arguments)),
         cwd=run.folder,
@@ -93,26 +92,26 @@ def _kill_when(run: Redkeep, server: Server, arguments: tuple[str, ...], keys: i
         stderr=subprocess.DEVNULL,
     )
     with process:
-        until = time.monotonic() + 300
-        while process.poll() is None and _count(server) < keys:
-            assert time.monotonic() < until
+        deadline = time.monotonic() + 300
+        while process.poll() is None and _key_count(server) < keys:
+            assert time.monotonic() < deadline
             time.sleep(0.005)
         process.send_signal(signal.SIGKILL)
     assert process.returncode == -signal.SIGKILL, "the command finished before the test could kill it"
 
 
-def _count(server: Server) -> int:
+def _key_count(server: Server) -> int:
     return sum(d["keys"] for d in server.client().info("keyspace").values())
 
 
-def _strings(server: Server, database: int) -> dict[str, str]:
+def _string_values(server: Server, database: int) -> dict[str, str]:
     client = server.client(db=database)
     keys = list(client.scan_iter(count=5000))
     return dict(zip(keys, client.mget(keys), strict=True))
 
 
-def _engines_in(work: Path) -> list[str]:
-    """Processes whose working directory is the engine's."""
+def _temporary_servers(work: Path) -> list[str]:
+    """Returns the command lines of the temporary servers that run in this work directory."""
     command_lines = []
     for entry in Path("/proc").iterdir():
         try:
@@ -130,21 +129,21 @@ def test_killed_copy_resumes_with_the_same_result(
     with running(valkey(), tmp_path / "target") as server, running(valkey(), tmp_path / "other") as other:
         arguments = (str(file), "--into", url(server), "--work", "work")
         for keys_before_kill in (2_000, 14_000):
-            _kill_when(run, server, arguments, keys_before_kill)
-            assert _count(server) < keys
-            until = time.monotonic() + 30
-            while _engines_in(tmp_path / "work"):  # the engine ends with the command
-                assert time.monotonic() < until
+            _kill_rescue_at_key_count(run, server, arguments, keys_before_kill)
+            assert _key_count(server) < keys
+            deadline = time.monotonic() + 30
+            while _temporary_servers(tmp_path / "work"):  # they exit when the command is killed
+                assert time.monotonic() < deadline
                 time.sleep(0.02)
-        after = rescue_json(run, *arguments)
-        assert after["into"]["equal"] == keys
-        assert after["into"]["complete"]
-        assert after["into"]["copied_now"] < keys
-        at_once = rescue_json(run, file, "--into", url(other), "--work", "other-work")
-        assert at_once["contents"]["databases"] == after["contents"]["databases"]
-        assert at_once["into"]["copied_now"] == keys
+        resumed = rescue_json(run, *arguments)
+        assert resumed["into"]["equal"] == keys
+        assert resumed["into"]["complete"]
+        assert resumed["into"]["copied_now"] < keys
+        uninterrupted = rescue_json(run, file, "--into", url(other), "--work", "other-work")
+        assert uninterrupted["contents"]["databases"] == resumed["contents"]["databases"]
+        assert uninterrupted["into"]["copied_now"] == keys
         for database in range(3):
-            assert _strings(server, database) == _strings(other, database)
+            assert _string_values(server, database) == _string_values(other, database)
         again = rescue_json(run, *arguments)["into"]
         assert (again["copied_now"], again["equal"]) == (0, keys)
         server.client(db=1).delete("k7")
@@ -201,15 +200,15 @@ def test_only_one_database_is_copied_into_a_cluster(
         ("maxmemory 2mb\n", ("below maxmemory", "raise maxmemory")),
     ],
 )
-def test_data_larger_than_the_memory_is_refused(
+def test_target_with_too_few_databases_or_too_little_memory_is_refused(
     config: str, words: tuple[str, ...], many: tuple[Path, int], run: Redkeep, tmp_path: Path
 ) -> None:
     with running(valkey(), tmp_path / "target", config) as server:
         rescue(run, many[0], "--into", url(server)).error(4, *words)
-        assert _count(server) == 0
+        assert _key_count(server) == 0
 
 
-def test_copy_into_a_deployment_of_redkeep(source_rdb: tuple[Path, dict[bytes, Any]], tmp_path: Path) -> None:
+def test_keys_reach_a_redkeep_deployment(source_rdb: tuple[Path, dict[bytes, Any]], tmp_path: Path) -> None:
     """The target is a Cluster given by its deployment file, so no password has to be typed."""
     site = Site(tmp_path, "cluster", 3)
     site.write("replicas: 0\n")
@@ -248,10 +247,9 @@ def test_lost_expiry_of_hash_fields_is_reported(run: Redkeep, tmp_path: Path) ->
                 assert expiry_times == [4102444800000]
 
 
-def test_user_without_restore_copies_type_by_type(
+def test_keys_are_copied_by_type_if_the_user_may_not_run_restore(
     run: Redkeep, tmp_path: Path, source_rdb: tuple[Path, dict[bytes, Any]]
 ) -> None:
-    """An application's user cannot run RESTORE, so the copy uses ordinary commands."""
     config = f"user default on >{PASSWORD} ~* &* +@all -@dangerous +info\n"
     with running(valkey(), tmp_path / "target", config) as server:
         with_password = Redkeep(tmp_path, environment={"REDKEEP_PASSWORD": PASSWORD})
@@ -290,8 +288,8 @@ def test_second_copy_at_the_same_time_is_refused(
     run: Redkeep, tmp_path: Path, many: tuple[Path, int]
 ) -> None:
     (tmp_path / "work").mkdir()
-    held = os.open(tmp_path / "work", os.O_RDONLY)
-    fcntl.flock(held, fcntl.LOCK_EX)
+    locked_folder = os.open(tmp_path / "work", os.O_RDONLY)
+    fcntl.flock(locked_folder, fcntl.LOCK_EX)
     rescue(run, many[0], "--work", "work").error(1, "another rescue is using")
-    os.close(held)
+    os.close(locked_folder)
     assert [p.name for p in (tmp_path / "work").iterdir()] == []

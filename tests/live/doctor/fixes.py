@@ -19,24 +19,23 @@ from redkeep.model.finding import Finding
 from tests.live.doctor.diagnosis import doctor
 from tests.live.servers import Server
 
-#: Matches a command inside a sentence.
-_IN_TEXT = re.compile(r"redis-cli .+?(?=; | \(|, |: | and |$)")
-#: Matches error replies, because redis-cli exits with status 0 even after an error.
-_REFUSED = re.compile(
+_COMMAND_IN_SENTENCE = re.compile(r"redis-cli .+?(?=; | \(|, |: | and |$)")
+#: Needed because redis-cli exits with status 0 even after an error.
+_ERROR_REPLY = re.compile(
     r"^(?:\(error\) )?(?:[A-Z]*ERR|NO[A-Z]+|WRONG[A-Z]+|[A-Z]+DOWN|READONLY|MISCONF|LOADING) .*"
 )
 
 
 def commands(finding: Finding, **placeholders: str) -> list[str]:
     """Returns the finding's command lines or, if it has none, the ``redis-cli`` commands in its text."""
-    lines = list(finding.commands) or _IN_TEXT.findall(finding.fix)
+    lines = list(finding.commands) or _COMMAND_IN_SENTENCE.findall(finding.fix)
     for placeholder, value in placeholders.items():
         lines = [re.sub(rf"\b{placeholder}\b", lambda _, m=value: m, line) for line in lines]
     return lines
 
 
 def with_yes(finding: Finding) -> Finding:
-    """Answers yes to the prompts of ``redis-cli --cluster fix`` and ``create``."""
+    """Returns a copy whose fix answers yes to the prompts of ``redis-cli --cluster fix`` and ``create``."""
     return replace(
         finding, fix=re.sub(r"redis-cli (--tls )?--cluster (fix|create)", r"echo yes | \g<0>", finding.fix)
     )
@@ -62,7 +61,7 @@ def run_lines(lines: Sequence[str], *, auth: str = "", refused: bool = False) ->
         timeout=300,
     )
     output = f"{process.stdout}{process.stderr}"
-    errors = [line for line in output.splitlines() if _REFUSED.match(line)]
+    errors = [line for line in output.splitlines() if _ERROR_REPLY.match(line)]
     assert process.returncode == 0, f"{lines}\n{output}"
     assert refused or not errors, f"{lines}\n{output}"
     return output

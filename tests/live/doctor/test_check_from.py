@@ -41,7 +41,7 @@ def binary() -> Binary:
 
 @dataclass
 class RemoteHost:
-    """The remote host, and a local user that may log in to it."""
+    """The remote host, and a ``redkeep`` command whose SSH key that host accepts."""
 
     run: Redkeep
     sshd: Sshd
@@ -85,55 +85,54 @@ def remote_host(folder: Path, *addresses: str, settings: tuple[str, ...] = ()) -
 
 
 @contextmanager
-def single_node_cluster(binary: Binary, folder: Path, announced: str) -> Iterator[Server]:
-    """A one-node Cluster that announces this address."""
-    config = f"cluster-enabled yes\ncluster-announce-ip {announced}\n{OPEN_CONFIG}"
+def single_node_cluster(binary: Binary, folder: Path, announced_ip: str) -> Iterator[Server]:
+    config = f"cluster-enabled yes\ncluster-announce-ip {announced_ip}\n{OPEN_CONFIG}"
     with running(binary, folder / "node", config) as server:
         server.client().execute_command("CLUSTER", "ADDSLOTSRANGE", 0, 16383)
         until(lambda: server.client().cluster("INFO")["cluster_state"] == "ok")
         yield server
 
 
-def test_address_is_unreachable_from_the_remote_host(binary: Binary, tmp_path: Path) -> None:
+def test_check_reports_an_address_that_the_remote_host_cannot_reach(binary: Binary, tmp_path: Path) -> None:
     def body() -> None:
-        with remote_host(tmp_path) as app, single_node_cluster(binary, tmp_path, PUBLIC) as server:
+        with remote_host(tmp_path) as remote, single_node_cluster(binary, tmp_path, PUBLIC) as server:
             target = f"{NEAR}:{server.port}"
-            assert not app.findings("announce-unroutable", target)
-            (finding,) = app.findings("announce-unroutable", target, "--from", f"root@{FAR}")
+            assert not remote.findings("announce-unroutable", target)
+            (finding,) = remote.findings("announce-unroutable", target, "--from", f"root@{FAR}")
             assert finding["severity"] == "error"
             assert f"{PUBLIC}:{server.port} (CLUSTER SLOTS" in finding["evidence"]
             assert f"from {FAR}: " in finding["evidence"]
             assert "unreachable" in finding["evidence"]
-            (finding,) = app.findings("announce-unroutable", target, "--from", "app", "--from", "here")
+            (finding,) = remote.findings("announce-unroutable", target, "--from", "app", "--from", "here")
             assert "from app: " in finding["evidence"]
-            result = app.check(target, "--from", "app")
+            result = remote.check(target, "--from", "app")
             assert "reachability as seen from app" in result.stdout
             assert result.status == 3
             server.client().config_set("cluster-announce-ip", NEAR)
-            assert not app.findings("announce-unroutable", target, "--from", "app")
+            assert not remote.findings("announce-unroutable", target, "--from", "app")
 
     in_public_network(body)
 
 
-def test_address_reaches_another_server_from_the_remote_host(binary: Binary, tmp_path: Path) -> None:
+def test_check_reports_that_the_remote_host_reaches_another_server(binary: Binary, tmp_path: Path) -> None:
     def body() -> None:
         with (
-            remote_host(tmp_path, PUBLIC) as app,
+            remote_host(tmp_path, PUBLIC) as remote,
             single_node_cluster(binary, tmp_path, PUBLIC) as server,
             running(
                 binary,
                 tmp_path / "other",
                 f"bind {PUBLIC} 127.0.0.1\nprotected-mode no\n",
                 port=server.port,
-                network=app.network,
+                network=remote.network,
             ),
         ):
             target = f"{NEAR}:{server.port}"
-            assert not app.findings("announce-unroutable", target)
-            (finding,) = app.findings("announce-unroutable", target, "--from", "app")
+            assert not remote.findings("announce-unroutable", target)
+            (finding,) = remote.findings("announce-unroutable", target, "--from", "app")
             assert "from app: another server answers there (run ID " in finding["evidence"]
             server.client().config_set("cluster-announce-ip", NEAR)
-            assert not app.findings("announce-unroutable", target, "--from", "app")
+            assert not remote.findings("announce-unroutable", target, "--from", "app")
 
     in_public_network(body)
 
@@ -145,25 +144,25 @@ def test_servers_that_only_the_remote_host_reaches_are_checked(binary: Binary, t
 
     def body() -> None:
         with (
-            remote_host(tmp_path, PUBLIC) as app,
+            remote_host(tmp_path, PUBLIC) as remote,
             running(
-                binary, tmp_path / "x", f"bind 127.0.0.1 {PUBLIC}\n{auth_config}", network=app.network
+                binary, tmp_path / "x", f"bind 127.0.0.1 {PUBLIC}\n{auth_config}", network=remote.network
             ) as server,
         ):
             loopback = f"127.0.0.1:{server.port}"
-            app.check(loopback, env=environment).error(1, "connection refused")
-            document = app.check(loopback, "--from", "app", "--json", env=environment).json
+            remote.check(loopback, env=environment).error(1, "connection refused")
+            document = remote.check(loopback, "--from", "app", "--json", env=environment).json
             assert document["vantages"] == ["app"]
             assert "dangerous-commands" in {f["rule"] for f in document["findings"]}
 
             public = f"{PUBLIC}:{server.port}"
-            document = app.check(public, "--from", "app", "--json", env=environment).json
-            withheld = [f for f in document["findings"] if "--allow-clear-text" in f["evidence"]]
-            assert withheld, document
+            document = remote.check(public, "--from", "app", "--json", env=environment).json
+            password_withheld = [f for f in document["findings"] if "--allow-clear-text" in f["evidence"]]
+            assert password_withheld, document
             (finding,) = [f for f in document["findings"] if f["rule"] == "public-exposure"]
             assert "from app" in finding["evidence"]
-            allowed = app.check(public, "--from", "app", "--allow-clear-text", "--json", env=environment).json
-            assert not [f for f in allowed["findings"] if "--allow-clear-text" in f["evidence"]]
+            sent = remote.check(public, "--from", "app", "--allow-clear-text", "--json", env=environment).json
+            assert not [f for f in sent["findings"] if "--allow-clear-text" in f["evidence"]]
 
     in_public_network(body)
 
@@ -173,37 +172,37 @@ def test_password_is_not_sent_to_the_remote_loopback(binary: Binary, tmp_path: P
 
     def body() -> None:
         auth_config = f"requirepass {PASSWORD}\n"
-        with remote_host(tmp_path) as app, ExitStack() as stack:
+        with remote_host(tmp_path) as remote, ExitStack() as stack:
             server = stack.enter_context(running(binary, tmp_path / "here", auth_config))
             other = stack.enter_context(
-                running(binary, tmp_path / "there", auth_config, port=server.port, network=app.network)
+                running(binary, tmp_path / "there", auth_config, port=server.port, network=remote.network)
             )
-            app.check(f"127.0.0.1:{server.port}", "--from", "app", env={"REDKEEP_PASSWORD": PASSWORD})
+            remote.check(f"127.0.0.1:{server.port}", "--from", "app", env={"REDKEEP_PASSWORD": PASSWORD})
 
             def command_stats() -> dict[str, Any]:
                 return dict(other.client(password=PASSWORD).info("commandstats"))
 
-            stats = call_in_network(app.network, command_stats)
+            stats = call_in_network(remote.network, command_stats)
             assert "cmdstat_ping" in stats
             assert "cmdstat_auth" not in stats
 
     in_public_network(body)
 
 
-def test_ssh_host_is_examined(binary: Binary, tmp_path: Path) -> None:
+def test_ssh_option_enables_the_checks_of_the_host(binary: Binary, tmp_path: Path) -> None:
     def body() -> None:
         config = f"bind 127.0.0.1 {FAR}\nprotected-mode no\n"
         with (
-            remote_host(tmp_path) as app,
-            running(binary, tmp_path / "x", config, network=app.network) as server,
+            remote_host(tmp_path) as remote,
+            running(binary, tmp_path / "x", config, network=remote.network) as server,
         ):
             target = f"{FAR}:{server.port}"
-            assert not app.findings("not-supervised", target)
-            not_checked = app.findings("not-checked", target)
+            assert not remote.findings("not-supervised", target)
+            not_checked = remote.findings("not-checked", target)
             assert any("--ssh USER@HOST" in f["fix"] for f in not_checked)
-            (finding,) = app.findings("not-supervised", target, "--ssh", "app")
+            (finding,) = remote.findings("not-supervised", target, "--ssh", "app")
             assert "/proc/PID/cgroup" in finding["evidence"]
-            assert not app.findings("not-checked", target, "--ssh", "app")
+            assert not remote.findings("not-checked", target, "--ssh", "app")
 
     in_public_network(body)
 
@@ -215,7 +214,7 @@ def test_unusable_remote_host_gives_an_error_and_the_check_continues(
 
     def body() -> None:
         with (
-            remote_host(tmp_path, settings=("AllowTcpForwarding no",)) as app,
+            remote_host(tmp_path, settings=("AllowTcpForwarding no",)) as remote,
             running(binary, tmp_path / "x", f"{OPEN_CONFIG}tcp-keepalive 0\n") as server,
         ):
             target = f"{NEAR}:{server.port}"
@@ -224,23 +223,23 @@ def test_unusable_remote_host_gives_an_error_and_the_check_continues(
                 ("root@nowhere.invalid", "could not be resolved"),
                 (f"root@{FAR}:1", "nothing listens on that port"),
             ):
-                result = app.check(target, option, login)
+                result = remote.check(target, option, login)
                 assert result.status == 3, result.transcript
                 assert "keepalive-off" in result.stdout
-                assert expected in " ".join(result.stdout.split())  # as not-checked
+                assert expected in " ".join(result.stdout.split())  # in a not-checked finding
                 lines = result.stderr.splitlines()
                 assert len(lines) == 3, result.transcript
                 assert expected in lines[0]
-            app.check(target, option, "not a login").error(2, "not an SSH login")
-            app.sshd.new_host_key()
-            result = app.check(target, option, "app")
+            remote.check(target, option, "not a login").error(2, "not an SSH login")
+            remote.sshd.new_host_key()
+            result = remote.check(target, option, "app")
             assert "has changed" in result.stderr, result.transcript
-            app.known_hosts.unlink()
-            result = app.check(target, option, "app", "--yes")
+            remote.known_hosts.unlink()
+            result = remote.check(target, option, "app", "--yes")
             assert "confirmation needed, but this is not an interactive terminal" in result.stderr, (
                 result.transcript
             )
-            assert not app.known_hosts.exists()
+            assert not remote.known_hosts.exists()
 
     in_public_network(body)
 
@@ -248,15 +247,15 @@ def test_unusable_remote_host_gives_an_error_and_the_check_continues(
 def test_sshd_without_port_forwarding_is_reported_as_not_checked(binary: Binary, tmp_path: Path) -> None:
     def body() -> None:
         with (
-            remote_host(tmp_path, settings=("AllowTcpForwarding no",)) as app,
+            remote_host(tmp_path, settings=("AllowTcpForwarding no",)) as remote,
             single_node_cluster(binary, tmp_path, PUBLIC) as server,
         ):
             target = f"{NEAR}:{server.port}"
-            findings = app.findings("not-checked", target, "--from", "app")
+            findings = remote.findings("not-checked", target, "--from", "app")
             assert any(
                 "from app: sshd of app does not allow forwarding (AllowTcpForwarding)" in f["evidence"]
                 for f in findings
             )
-            assert not app.findings("announce-unroutable", target, "--from", "app")
+            assert not remote.findings("announce-unroutable", target, "--from", "app")
 
     in_public_network(body)

@@ -20,7 +20,7 @@ from tests.live.servers import Binary, Server, running, until
 
 pytestmark = pytest.mark.live
 
-OLD, NEW = "123456", "a4f09c1be77d4c55b12f8e02d9c3a6e1"
+OLD_PASSWORD, NEW_PASSWORD = "123456", "a4f09c1be77d4c55b12f8e02d9c3a6e1"
 
 
 def command_blocks(topic: str, heading: str) -> Iterator[list[str]]:
@@ -33,7 +33,7 @@ def command_blocks(topic: str, heading: str) -> Iterator[list[str]]:
 def run_on(
     server: Server, lines: list[str], *, auth: str = "", refused: bool = False, **variables: str
 ) -> str:
-    """Runs the lines, with the server's address for HOST and PORT."""
+    """Runs the lines in a shell, after replacing HOST and PORT with the server's address."""
     filled_in = [
         re.sub(r"\bPORT\b|\b26379\b", str(server.port), re.sub(r"\b[A-Z]*HOST\b", "127.0.0.1", line))
         for line in lines
@@ -71,33 +71,33 @@ def test_servers_accept_the_read_only_commands(binary: Binary, tmp_path: Path) -
             run_on(sentinel if "26379" in line else node, [command])
 
 
-def test_the_first_password_keeps_connections_and_failovers(binary: Binary, tmp_path: Path) -> None:
+def test_setting_a_first_password_breaks_no_connection_or_failover(binary: Binary, tmp_path: Path) -> None:
     masterauth, requirepass, auth_pass = command_blocks("no-password", "Fix it")
     with sentinel_deployment(binary, tmp_path) as (servers, sentinels):
         application = servers[0].client()
         application.ping()
         for lines, targets in ((masterauth, servers), (requirepass, servers), (auth_pass, sentinels)):
             for server in targets:
-                run_on(server, [line.replace("NAME", "shop") for line in lines], NEW=NEW)
+                run_on(server, [line.replace("NAME", "shop") for line in lines], NEW=NEW_PASSWORD)
         assert application.set("connected before", "1")
         with pytest.raises(redis.AuthenticationError):
             servers[0].client().ping()
-        assert_failover(servers, NEW)
+        assert_failover(servers, NEW_PASSWORD)
 
 
 def test_new_password_works_alongside_the_old_one_and_after_a_restart(binary: Binary, tmp_path: Path) -> None:
     generate, add, remove = command_blocks("weak-password", "Fix it")
     new_password = run_lines(generate).strip()
-    with running(binary, tmp_path / "first", f"requirepass {OLD}\n") as server:
-        run_on(server, add, auth=OLD, NEW=new_password)
+    with running(binary, tmp_path / "first", f"requirepass {OLD_PASSWORD}\n") as server:
+        run_on(server, add, auth=OLD_PASSWORD, NEW=new_password)
         assert server.client(password=new_password).ping()
-        assert server.client(password=OLD).ping()
-        run_on(server, remove, auth=new_password, OLD=OLD)
+        assert server.client(password=OLD_PASSWORD).ping()
+        run_on(server, remove, auth=new_password, OLD=OLD_PASSWORD)
         server.client(password=new_password).config_rewrite()
     with running(binary, tmp_path / "second", saved_config(tmp_path / "first")) as server:
         assert server.client(password=new_password).ping()
         with pytest.raises(redis.AuthenticationError):
-            server.client(password=OLD).ping()
+            server.client(password=OLD_PASSWORD).ping()
 
 
 def test_script_that_has_written_is_only_stopped_by_shutdown(binary: Binary, tmp_path: Path) -> None:
@@ -115,13 +115,13 @@ def test_cluster_works_with_the_tls_settings_of_the_page(binary: Binary, tmp_pat
     tls_files(tmp_path, "127.0.0.1")
     for word, file in (("CERT_FILE", "host.crt"), ("KEY_FILE", "host.key"), ("CA_FILE", "ca.crt")):
         lines = lines.replace(f" {word}", f" {tmp_path}/{file}")
-    with clustered(binary, tmp_path) as before:
-        for server in before:
+    with clustered(binary, tmp_path) as plain_servers:
+        for server in plain_servers:
             server.client().config_rewrite()
     with ExitStack() as stack:
-        for server in before:
+        for server in plain_servers:
             config = f"{saved_config(server.folder)}\n{lines.replace('tls-port 6379', '')}"
-            after = stack.enter_context(running(binary, server.folder, config, port=server.port, tls=True))
-        client = after.client(ssl=True, ssl_ca_certs=f"{tmp_path}/ca.crt")
+            node = stack.enter_context(running(binary, server.folder, config, port=server.port, tls=True))
+        client = node.client(ssl=True, ssl_ca_certs=f"{tmp_path}/ca.crt")
         until(lambda: [n["connected"] for n in client.cluster("NODES").values()] == [True] * 2, seconds=30)
         until(lambda: client.cluster("INFO")["cluster_state"] == "ok", seconds=30)

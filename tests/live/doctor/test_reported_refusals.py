@@ -1,4 +1,4 @@
-"""Public reports in which a server runs, but refuses commands. The first fix must lose no keys."""
+"""Publicly reported cases in which a server runs but refuses commands. The first finding's fix must lose no keys."""
 
 from __future__ import annotations
 
@@ -43,7 +43,7 @@ def wait_for_refusal(server: Server, message: str) -> None:
 
 
 @pytest.mark.report("https://github.com/opencollective/opencollective-api/pull/10005")
-def test_no_key_can_be_evicted(binary: Binary, tmp_path: Path) -> None:
+def test_fix_for_full_memory_without_evictable_keys(binary: Binary, tmp_path: Path) -> None:
     with running(binary, tmp_path, "maxmemory 8mb\nmaxmemory-policy volatile-lru\n") as server:
         client = server.client()
         with suppress(redis.OutOfMemoryError):
@@ -58,7 +58,7 @@ def test_no_key_can_be_evicted(binary: Binary, tmp_path: Path) -> None:
 @pytest.mark.skipif(os.geteuid() != 0, reason="only root may close the connections of others")
 @pytest.mark.report("https://github.com/redis/redis/issues/905")
 @pytest.mark.report("https://github.com/getsentry/sentry/issues/3815")
-def test_idle_connections_reach_maxclients(binary: Binary, tmp_path: Path) -> None:
+def test_fix_for_idle_connections_that_reach_maxclients(binary: Binary, tmp_path: Path) -> None:
     with running(binary, tmp_path, "maxclients 20\n") as server, ExitStack() as stack:
         with server.client() as client:
             client.set("k", "v")
@@ -71,7 +71,7 @@ def test_idle_connections_reach_maxclients(binary: Binary, tmp_path: Path) -> No
 
 
 @pytest.mark.report("https://github.com/redis/redis/issues/11215")
-def test_a_function_that_never_ends(binary: Binary, tmp_path: Path) -> None:
+def test_fix_stops_an_endless_function(binary: Binary, tmp_path: Path) -> None:
     with (
         running(binary, tmp_path, "busy-reply-threshold 100\n") as server,
         socket.create_connection(("127.0.0.1", server.port)) as caller,
@@ -86,7 +86,7 @@ def test_a_function_that_never_ends(binary: Binary, tmp_path: Path) -> None:
 
 
 @pytest.mark.report("https://github.com/valkey-io/valkey/issues/1783")
-def test_a_script_that_has_written_and_never_ends(binary: Binary, tmp_path: Path) -> None:
+def test_fix_for_an_endless_script_that_has_written(binary: Binary, tmp_path: Path) -> None:
     """The primary has no persistence, so its replica would copy an empty server after a restart."""
     with (
         replicated(binary, tmp_path, primary="busy-reply-threshold 100\n") as (primary, replica),
@@ -104,7 +104,7 @@ def test_a_script_that_has_written_and_never_ends(binary: Binary, tmp_path: Path
 
 
 @pytest.mark.report("https://github.com/redis/redis/issues/3031")
-def test_more_replicas_are_required_than_exist(binary: Binary, tmp_path: Path) -> None:
+def test_fix_for_a_primary_that_requires_more_replicas_than_exist(binary: Binary, tmp_path: Path) -> None:
     with replicated(binary, tmp_path, primary="min-replicas-to-write 2\n") as (primary, replica):
         wait_for_refusal(primary, "NOREPLICAS")
         cure("server-refuses", replica)
@@ -112,7 +112,7 @@ def test_more_replicas_are_required_than_exist(binary: Binary, tmp_path: Path) -
 
 
 @pytest.mark.report("https://github.com/dokku/dokku-redis/issues/77")
-def test_the_data_folder_was_deleted(binary: Binary, tmp_path: Path) -> None:
+def test_fix_recreates_a_deleted_data_folder(binary: Binary, tmp_path: Path) -> None:
     folder = tmp_path / "data"
     folder.mkdir()
     with running(binary, tmp_path, f"{NO_SYNC_DELAY}save 60 1000\ndir {folder}\n") as server:
@@ -131,7 +131,7 @@ def test_the_data_folder_was_deleted(binary: Binary, tmp_path: Path) -> None:
 
 @pytest.mark.long
 @pytest.mark.report("https://github.com/redis/redis/issues/4561")
-def test_the_primary_loads_for_minutes_after_a_restart(binary: Binary, tmp_path: Path) -> None:
+def test_fix_replaces_a_primary_that_loads_its_data_for_minutes(binary: Binary, tmp_path: Path) -> None:
     """Sentinels accept LOADING as an answer, and start no failover."""
     with (
         replicated(binary, tmp_path, replicas=(NO_SYNC_DELAY,)) as (old, replica),
@@ -155,7 +155,7 @@ def test_the_primary_loads_for_minutes_after_a_restart(binary: Binary, tmp_path:
 
 @pytest.mark.long
 @pytest.mark.report("https://github.com/StackExchange/StackExchange.Redis/issues/2994")
-def test_a_replica_that_serves_no_stale_data(binary: Binary, tmp_path: Path) -> None:
+def test_fix_for_a_replica_that_refuses_reads_during_its_sync(binary: Binary, tmp_path: Path) -> None:
     """The replica answers MASTERDOWN, because its full sync never ends."""
     config = f"{NO_SYNC_DELAY}client-output-buffer-limit replica 1mb 1mb 1\nrepl-backlog-size 16kb\n"
     config += "rdb-key-save-delay 1000\n"
@@ -169,7 +169,7 @@ def test_a_replica_that_serves_no_stale_data(binary: Binary, tmp_path: Path) -> 
 
 
 @pytest.mark.report("https://github.com/redis/redis/issues/1144")
-def test_one_command_went_far_beyond_maxmemory(binary: Binary, tmp_path: Path) -> None:
+def test_fix_after_one_command_went_far_beyond_maxmemory(binary: Binary, tmp_path: Path) -> None:
     with running(binary, tmp_path, "maxmemory 10mb\n") as server:
         server.client().setbit("bits", 8 * 50_000_000, 1)
         wait_for_refusal(server, "maxmemory")
@@ -178,13 +178,13 @@ def test_one_command_went_far_beyond_maxmemory(binary: Binary, tmp_path: Path) -
         assert server.client().bitcount("bits") == 1
 
 
-def test_the_primary_cannot_write_the_snapshot_for_its_replica(binary: Binary, tmp_path: Path) -> None:
+def test_fix_for_a_primary_that_cannot_write_the_sync_snapshot(binary: Binary, tmp_path: Path) -> None:
     with running(binary, tmp_path / "a", "repl-diskless-sync no\n") as primary:
         write(primary)
         (primary.folder / "dump.rdb").mkdir()
         with running(binary, tmp_path / "b", f"replicaof 127.0.0.1 {primary.port}\n") as replica:
             until(lambda: primary.client().info("stats")["sync_full"] > 4)
-            # BGSAVE is refused if the replica's next attempt has already started one
+            # BGSAVE is refused if the replica's next attempt has already started a snapshot
             run_fix(first_finding(doctor(replica), "persistence-failing"), refused=True)
             until(lambda: replica.client().get("k"))
 
@@ -198,7 +198,7 @@ def test_the_primary_cannot_write_the_snapshot_for_its_replica(binary: Binary, t
     [("bind 0.0.0.0\nprotected-mode yes\n", "server-refuses"), ("bind 127.0.0.1\n", "host-down")],
     ids=["protected", "loopback"],
 )
-def test_sentinels_accept_only_their_own_host(binary: Binary, tmp_path: Path, bind: str, rule: str) -> None:
+def test_fix_for_local_only_sentinels(binary: Binary, tmp_path: Path, bind: str, rule: str) -> None:
     """The Sentinels discover each other through the primary, but cannot ask each other for votes."""
 
     def body() -> None:

@@ -46,12 +46,12 @@ class Operator:
             f"Host *\n  IdentityFile {self.key}\n  IdentitiesOnly yes\n  IdentityAgent none\n"
         )
         self.prompts: list[tuple[str, str]] = []
-        self.answer = True
+        self.accepts_keys = True
         self.keys = HostKeys(folder / ".redkeep" / "known_hosts", self.accept, user=folder / "known_hosts")
 
     async def accept(self, keys: Mapping[str, str]) -> bool:
         self.prompts += keys.items()
-        return self.answer
+        return self.accepts_keys
 
     @asynccontextmanager
     async def host(self, login: str, fingerprint: str | None = None) -> AsyncIterator[SshHost]:
@@ -98,7 +98,7 @@ def plain_user() -> Iterator[str]:
 def agent(operator: Operator) -> Iterator[Path]:
     """The socket of an ssh-agent that holds the operator's key."""
     folder = Path(tempfile.mkdtemp(prefix="redkeep-agent-"))
-    server = subprocess.Popen(["ssh-agent", "-D", "-a", str(folder / "s")], stdout=subprocess.DEVNULL)
+    process = subprocess.Popen(["ssh-agent", "-D", "-a", str(folder / "s")], stdout=subprocess.DEVNULL)
     environment = os.environ | {"SSH_AUTH_SOCK": str(folder / "s")}
     for _ in range(50):
         if (
@@ -110,12 +110,12 @@ def agent(operator: Operator) -> Iterator[Path]:
             break
         time.sleep(0.1)
     yield folder / "s"
-    server.terminate()
-    server.wait(60)
+    process.terminate()
+    process.wait(60)
     shutil.rmtree(folder)
 
 
-async def test_stdin_stdout_and_stderr(operator: Operator, login: str) -> None:
+async def test_run_passes_stdin_and_returns_status_and_output(operator: Operator, login: str) -> None:
     async with operator.host(login) as host:
         result = await host.run("cat; echo out; echo err >&2; exit 3", stdin=b"in\n", check=False)
         assert (result.status, result.stdout, result.stderr) == (3, "in\nout\n", "err\n")
@@ -133,7 +133,7 @@ async def test_failed_command_gives_a_three_line_error(operator: Operator, login
     assert "free space" in failure.value.next
 
 
-async def test_many_commands_at_once_on_one_session(operator: Operator, login: str) -> None:
+async def test_one_session_runs_many_commands_at_once(operator: Operator, login: str) -> None:
     async with operator.host(login) as host:
         results = await asyncio.gather(*(host.run(f"echo {n}") for n in range(40)))
     assert [r.stdout for r in results] == [f"{n}\n" for n in range(40)]
@@ -260,7 +260,7 @@ async def test_new_host_key_is_confirmed_once_and_stored(operator: Operator, ssh
 
 
 async def test_declined_host_key_is_not_stored(operator: Operator, login: str) -> None:
-    operator.answer = False
+    operator.accepts_keys = False
     async with operator.host(login) as host:
         with pytest.raises(HostUnreachable, match="not known") as failure:
             await host.run("true")
@@ -278,7 +278,7 @@ async def test_host_key_in_known_hosts_needs_no_confirmation(
     assert operator.prompts == []
 
 
-async def test_a_changed_key_is_never_accepted(operator: Operator, sshd: Sshd, login: str) -> None:
+async def test_changed_host_key_is_never_accepted(operator: Operator, sshd: Sshd, login: str) -> None:
     async with operator.host(login) as host:
         await host.run("true")
     before = fingerprint(sshd.host_key)
@@ -299,7 +299,7 @@ async def test_fingerprint_in_the_deployment_file_needs_no_confirmation(
     operator: Operator, sshd: Sshd, login: str, kind: str, tmp_path: Path
 ) -> None:
     key = sshd.host_key
-    if kind != "ed25519":  # a second key of the server, which it would not offer first
+    if kind != "ed25519":  # a second host key, which sshd would not offer first
         key = keygen(tmp_path / "second_key", kind)
         sshd.stop()
         sshd.settings = (f"HostKey {key}",)
@@ -319,7 +319,7 @@ async def test_host_key_with_another_fingerprint_is_refused(
     assert f"expected {expected}, offered {fingerprint(sshd.host_key)}" in failure.value.where
 
 
-async def test_unauthorized_key_suggests_ssh_copy_id(operator: Operator, sshd: Sshd, login: str) -> None:
+async def test_rejected_login_suggests_ssh_copy_id(operator: Operator, sshd: Sshd, login: str) -> None:
     sshd.authorized.write_text("")
     async with operator.host(login) as host:
         with pytest.raises(HostUnreachable, match="does not accept this login") as failure:

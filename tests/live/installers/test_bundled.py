@@ -1,4 +1,4 @@
-"""The bundled server: downloaded, used in place, copied, and refused where it cannot run."""
+"""The bundled server: downloaded, run from the cache, copied to a host, and refused where it cannot run."""
 
 from __future__ import annotations
 
@@ -28,14 +28,14 @@ def host() -> LocalHost:
     return LocalHost()
 
 
-async def test_demo_uses_the_download_in_place(host: LocalHost) -> None:
+async def test_in_place_request_runs_the_server_from_the_download_cache(host: LocalHost) -> None:
     facts = await facts_of(host)
     request = replace(REQUEST, in_place=True)
     installed = await installers.install(host, facts, request, print)
     assert installed.server == downloaded("valkey")
     assert installed == await installers.find(host, facts, request)
     assert installed.engine == await installers.expected(request)
-    # as the programs report it, including TLS
+    # the installed programs report the same version and TLS support
     assert installed == await identify_server(host, installed.server)
 
 
@@ -68,11 +68,11 @@ async def test_server_is_copied_once_with_its_aliases(
     )
     facts = replace(await facts_of(host), root=True)
     assert await installers.find(host, facts, REQUEST) is None
-    notes: list[str] = []
-    installed = await installers.install(host, facts, REQUEST, notes.append)
-    again = await installers.install(host, facts, REQUEST, notes.append)
+    progress_messages: list[str] = []
+    installed = await installers.install(host, facts, REQUEST, progress_messages.append)
+    again = await installers.install(host, facts, REQUEST, progress_messages.append)
     assert installed == again == await installers.find(host, facts, REQUEST)
-    assert len(notes) == 1
+    assert len(progress_messages) == 1
     folder = Path(installed.server).parent
     for name in ("valkey-check-rdb", "valkey-check-aof"):
         result = await host.run(shlex.quote(str(folder / name)), check=False)

@@ -1,4 +1,4 @@
-"""``redkeep drill alert`` causes a real interruption, and each message about it arrives once."""
+"""``redkeep drill alert`` causes a real write outage, which ``redkeep watch`` must report."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from tests.live.site import Site
 pytestmark = [pytest.mark.live, pytest.mark.long, pytest.mark.timeout(400)]
 
 
-def test_each_message_arrives_once(tmp_path: Path) -> None:
+def test_drill_alert_sends_one_outage_message_and_one_recovery_message(tmp_path: Path) -> None:
     site, receiver = Site(tmp_path, "cluster", 6), Receiver()
     site.run.environment = {**site.run.environment, "SHOP_ALERTS": receiver.url}
     site.write("alerts: {to: [{env: SHOP_ALERTS}]}\ndrills: allowed\n")

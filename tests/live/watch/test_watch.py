@@ -50,14 +50,14 @@ class WatchedSite(Site):
         }
         self.write(ALERTS)
         self.apply()
-        self.log, self.page = folder / "watch.log", free_block(1)
-        self.start("Writes work.")
+        self.log, self.page_port = folder / "watch.log", free_block(1)
+        self.start_watch("Writes work.")
 
-    def start(self, expected: str, *options: str) -> None:
+    def start_watch(self, expected: str, *options: str) -> None:
         """Starts ``redkeep watch``, and waits until its output contains ``expected``."""
         with self.log.open("w") as log:
             self.process = subprocess.Popen(
-                self.run.argv("watch", "--page", str(self.page), *options),
+                self.run.argv("watch", "--page", str(self.page_port), *options),
                 cwd=self.log.parent,
                 env=self.run.variables(),
                 stdout=log,
@@ -65,25 +65,25 @@ class WatchedSite(Site):
             )
         until(lambda: expected in self.log.read_text(), seconds=60, what="the first observation")
 
-    def stop(self, signal_number: signal.Signals = signal.SIGINT) -> None:
+    def stop_watch(self, signal_number: signal.Signals = signal.SIGINT) -> None:
         self.process.send_signal(signal.SIGCONT)
         self.process.send_signal(signal_number)
         assert self.process.wait(30) == 0, self.log.read_text()
 
     def close(self) -> None:
         try:
-            self.stop()
+            self.stop_watch()
         finally:
             self.process.kill()
             self.receiver.close()
             self.destroy()
 
     def get_json(self, path: str = "state", host: str = "localhost") -> Any:
-        request = Request(f"http://127.0.0.1:{self.page}/{path}", headers={"Host": host})
+        request = Request(f"http://127.0.0.1:{self.page_port}/{path}", headers={"Host": host})
         with urlopen(request, timeout=60) as answer:
             return json.load(answer)
 
-    def primary(self) -> int:
+    def primary_port(self) -> int:
         return next(port for port, role in self.roles().items() if role == "master")
 
     def events(self) -> list[dict[str, Any]]:
@@ -93,10 +93,10 @@ class WatchedSite(Site):
         """Returns the unplanned incidents."""
         return [event for event in self.events() if event["kind"] == "incident"]
 
-    def wait_for_incident_end(self, before: int) -> dict[str, Any]:
-        """Waits for the end of the incident that follows the first ``before`` incidents, and returns it."""
+    def wait_for_incident_end(self, earlier_count: int) -> dict[str, Any]:
+        """Waits until one more incident than ``earlier_count`` exists and has ended. Returns that incident."""
         until(
-            lambda: len(self.incidents()) == before + 1 and self.incidents()[-1]["ended"],
+            lambda: len(self.incidents()) == earlier_count + 1 and self.incidents()[-1]["ended"],
             seconds=150,
             what="the end of the incident",
         )
@@ -165,8 +165,8 @@ def test_watch_does_not_load_pydantic(site: WatchedSite) -> None:
     assert "pydantic_core" not in Path(f"/proc/{site.process.pid}/maps").read_text()
 
 
-def test_warning_about_a_disk_that_fills(site: WatchedSite) -> None:
-    site.stop()
+def test_watch_warns_before_a_disk_is_full(site: WatchedSite) -> None:
+    site.stop_watch()
     free, now = shutil.disk_usage("/var/lib").free, int(time.time())
     with closing(sqlite3.connect(history.database_path(site.run.file, site.name))) as database:
         with database:  # in each of the last ten hours, the disk lost half of the space that is free now
@@ -174,7 +174,7 @@ def test_warning_about_a_disk_that_fills(site: WatchedSite) -> None:
             rows = [(now - hours * 3600, free + hours * free // 2) for hours in range(1, 11)]
             database.executemany("insert into disk values ('local', ?, ?)", rows)
         try:
-            site.start("Writes work.")
+            site.start_watch("Writes work.")
             until(lambda: site.receiver.titles, seconds=60, what="the message")
             assert site.receiver.titles == [f"{site.name}: the disk of local will be full in 2.0 h"]
             assert site.get_json()["notices"][0]["en"].startswith("The disk of local will be full in 2.0 h.")
@@ -183,7 +183,7 @@ def test_warning_about_a_disk_that_fills(site: WatchedSite) -> None:
                 database.execute("delete from disk")
 
 
-def test_drill_alert_causes_no_failover(site: WatchedSite) -> None:
+def test_drill_alert_is_refused_if_it_would_cause_a_failover(site: WatchedSite) -> None:
     site.run("drill", "alert", "--yes").error(4, "the Sentinels would treat a pause", "redkeep watch --test")
 
 
@@ -195,7 +195,7 @@ def test_switchover_and_pause_of_the_watch_send_no_message(site: WatchedSite) ->
         what="an observation after the change",
     )
     site.process.send_signal(signal.SIGSTOP)
-    time.sleep(3)  # longer than an outage may last without a message
+    time.sleep(3)  # an outage of this length would cause a message
     site.process.send_signal(signal.SIGCONT)
     assert site.run("watch", "--once").ok().stdout == "Writes work.\n"
     # a busy machine also pauses the servers, but only briefly
@@ -203,8 +203,8 @@ def test_switchover_and_pause_of_the_watch_send_no_message(site: WatchedSite) ->
     assert site.receiver.titles == []
 
 
-def test_two_messages_about_a_primary_that_hangs(site: WatchedSite) -> None:
-    before, primary = len(site.incidents()), site.primary()
+def test_hanging_primary_causes_at_most_two_messages(site: WatchedSite) -> None:
+    earlier_count, primary = len(site.incidents()), site.primary_port()
     pid = int(site.admin(primary).info("server")["process_id"])
     with site.measuring_writes() as times:
         os.kill(pid, signal.SIGSTOP)
@@ -216,7 +216,7 @@ def test_two_messages_about_a_primary_that_hangs(site: WatchedSite) -> None:
             )
         finally:
             os.kill(pid, signal.SIGCONT)
-    incident = site.wait_for_incident_end(before)
+    incident = site.wait_for_incident_end(earlier_count)
     assert incident["without_writes"]["0"] == pytest.approx(max_gap(times), abs=TOLERANCE_SECONDS)
     assert f"took over from local:{primary}" in incident["text"]
     until(lambda: len(site.receiver.titles) > 0, what="the message")
@@ -228,9 +228,9 @@ def max_gap(times: list[float]) -> float:
     return max(b - a for a, b in itertools.pairwise(sorted(times)))
 
 
-def test_message_about_full_memory(site: WatchedSite) -> None:
-    incidents, admin = len(site.incidents()), site.admin(site.primary())
-    before = admin.config_get("maxmemory")["maxmemory"]
+def test_watch_reports_full_memory_and_the_recovery(site: WatchedSite) -> None:
+    earlier_count, admin = len(site.incidents()), site.admin(site.primary_port())
+    maxmemory = admin.config_get("maxmemory")["maxmemory"]
     admin.config_set("maxmemory", "1")
     try:
         until(lambda: len(site.receiver.titles) == 1, seconds=60, what="the message")
@@ -244,30 +244,30 @@ def test_message_about_full_memory(site: WatchedSite) -> None:
         result = site.run("watch", "--once", "--json")
         assert (result.status, result.json["state"]) == (3, "error")
     finally:
-        admin.config_set("maxmemory", before)
-    site.wait_for_incident_end(incidents)
+        admin.config_set("maxmemory", maxmemory)
+    site.wait_for_incident_end(earlier_count)
     until(lambda: len(site.receiver.titles) == 2, seconds=60, what="the recovery message")
 
 
 def test_restarted_watch_continues_the_open_incident(site: WatchedSite) -> None:
-    incidents, admin = len(site.incidents()), site.admin(site.primary())
-    before = admin.config_get("maxmemory")["maxmemory"]
+    earlier_count, admin = len(site.incidents()), site.admin(site.primary_port())
+    maxmemory = admin.config_get("maxmemory")["maxmemory"]
     admin.config_set("maxmemory", "1")
     try:
         until(lambda: len(site.receiver.titles) == 1, seconds=60, what="the message")
         began = site.incidents()[-1]["time"]
-        site.stop(signal.SIGTERM)  # as systemd does
-        site.start("The primary takes no writes.")
+        site.stop_watch(signal.SIGTERM)  # as systemd does
+        site.start_watch("The primary takes no writes.")
     finally:
-        admin.config_set("maxmemory", before)
-    incident = site.wait_for_incident_end(incidents)
+        admin.config_set("maxmemory", maxmemory)
+    incident = site.wait_for_incident_end(earlier_count)
     assert incident["time"] == began
     until(lambda: len(site.receiver.titles) == 2, seconds=60, what="the recovery message")
     assert site.receiver.titles[1].startswith(f"{site.name}: recovered. The primary took no writes for ")
 
 
-def test_message_about_an_interrupted_command(site: WatchedSite) -> None:
-    incidents = len(site.incidents())
+def test_watch_reports_an_interrupted_command_once(site: WatchedSite) -> None:
+    earlier_count = len(site.incidents())
     site.write(ALERTS + "settings: {tcp-backlog: 256}\n")  # needs a rolling restart, as an upgrade does
     assert killed_after(site.run, ("apply", "--yes"), 1) == 1
     until(lambda: site.receiver.titles, seconds=120, what="the message")
@@ -277,10 +277,10 @@ def test_message_about_an_interrupted_command(site: WatchedSite) -> None:
         seconds=60,
         what="the incident in the history",
     )
-    site.stop()
-    site.start("Writes work.")
+    site.stop_watch()
+    site.start_watch("Writes work.")
     site.apply()
-    assert site.wait_for_incident_end(incidents)["text"] == "redkeep apply was interrupted"
+    assert site.wait_for_incident_end(earlier_count)["text"] == "redkeep apply was interrupted"
     until(lambda: len(site.receiver.titles) > 1, seconds=60, what="the second message")
     assert site.receiver.titles == [
         f"{site.name}: redkeep apply was interrupted",
@@ -293,8 +293,8 @@ def test_page_for_other_machines_needs_tls_and_the_token(site: WatchedSite, tmp_
     site.run("watch", "--page", "99999").error(2, "65535")
     command = "openssl req -x509 -newkey ed25519 -nodes -subj /CN=page -addext subjectAltName=IP:127.0.0.2"
     subprocess.run([*command.split(), "-out", "cert", "-keyout", "key"], cwd=tmp_path, check=True)
-    site.stop()
-    site.start(
+    site.stop_watch()
+    site.start_watch(
         "Writes work.", "--listen=127.0.0.2", f"--page-cert={tmp_path}/cert", f"--page-key={tmp_path}/key"
     )
     context = ssl.create_default_context(cafile=tmp_path / "cert")
@@ -302,7 +302,9 @@ def test_page_for_other_machines_needs_tls_and_the_token(site: WatchedSite, tmp_
 
     def status(path: str, **headers: str) -> int:
         try:
-            with browser.open(Request(f"https://127.0.0.2:{site.page}/{path}", headers=headers)) as answer:
+            with browser.open(
+                Request(f"https://127.0.0.2:{site.page_port}/{path}", headers=headers)
+            ) as answer:
                 return int(answer.status)
         except HTTPError as error:
             return error.code
@@ -317,18 +319,18 @@ def test_page_for_other_machines_needs_tls_and_the_token(site: WatchedSite, tmp_
         assert status("state", Authorization=f"Bearer {token}", Host="example.com") == 400
         assert (status(f"?token={token}"), status("state")) == (200, 200)
         with ExitStack() as stack:  # idle connections must not accumulate
-            address = ("127.0.0.2", site.page)
+            address = ("127.0.0.2", site.page_port)
             idle = [stack.enter_context(socket.create_connection(address, 30)) for _ in range(70)]
             assert status("state") == 200
             assert idle[0].recv(1) == b""
     finally:
-        site.stop()
-        site.start("Writes work.")
+        site.stop_watch()
+        site.start_watch("Writes work.")
 
 
-def test_history_fills_a_gap_from_the_logs(site: WatchedSite) -> None:
+def test_history_uses_the_logs_for_times_when_no_watch_ran(site: WatchedSite) -> None:
     assert not [event for event in site.events() if event["kind"] == "log"]
-    site.stop()
+    site.stop_watch()
     try:
         with (
             closing(sqlite3.connect(site.log.parent / ".redkeep" / site.name / "history.sqlite")) as database,
@@ -336,9 +338,9 @@ def test_history_fills_a_gap_from_the_logs(site: WatchedSite) -> None:
         ):
             database.execute("update watched set began = began - 61, ended = ended - 61")
         site.run("switchover", "--yes").ok()
-        assert f"local:{site.primary()}" in {e["subject"] for e in site.events() if e["kind"] == "log"}
+        assert f"local:{site.primary_port()}" in {e["subject"] for e in site.events() if e["kind"] == "log"}
         assert (
             "redkeep: switchover" in site.run("history").ok().stdout.partition("except in these periods:")[2]
         )
     finally:
-        site.start("Writes work.")
+        site.start_watch("Writes work.")

@@ -48,6 +48,6 @@ def test_missing_report_directory_is_refused_before_the_drill(run: Redkeep) -> N
     )
 
 
-def test_sequence_needs_known_faults(run: Redkeep) -> None:
+def test_drill_sequence_refuses_missing_or_unknown_faults(run: Redkeep) -> None:
     run("drill", "sequence", "--yes").error(2, "give either a fault")
     run("drill", "sequence", "primary-kill", "luck", "--yes").error(2, "no such fault: luck")

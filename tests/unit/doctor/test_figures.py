@@ -1,4 +1,4 @@
-"""Figures on the explain pages: a key's shard, the replica that is promoted, and the number of votes needed."""
+"""Values that ``redkeep explain`` computes: a key's shard, the replica that is promoted, and the number of votes needed."""
 
 from __future__ import annotations
 
@@ -14,16 +14,16 @@ from redkeep.doctor.figures.shape import DeploymentShape, Figure, ServerSummary,
 from redkeep.model.slots import SlotRange
 
 
-def figure_with_key(candidates: tuple[Figure, ...], key: str) -> Figure:
+def figure_named(candidates: tuple[Figure, ...], key: str) -> Figure:
     (figure,) = [f for f in candidates if f.key == key]
     return figure
 
 
-def sentinel(*replicas: ServerSummary, **more: object) -> DeploymentShape:
+def sentinel_shape(*replicas: ServerSummary, **changes: object) -> DeploymentShape:
     members = (ServerSummary("p", "h0", "primary", 0, offset=1000), *replicas)
     voters = {"s1": "h0", "s2": "h1", "s3": "h2"}
     shape = DeploymentShape("shop", "sentinel", "seen", members, voters, 1000, quorum=2)
-    return replace(shape, **more)  # type: ignore[arg-type]
+    return replace(shape, **changes)  # type: ignore[arg-type]
 
 
 def replica(
@@ -45,86 +45,86 @@ def replica(
 def test_sentinels_choose_by_priority_then_offset_then_run_id(
     replicas: tuple[ServerSummary, ...], reason: str, successor: str
 ) -> None:
-    computed = figures("election", sentinel(*replicas))
-    assert figure_with_key(computed, f"election.{reason}").values["successor"] == successor
+    computed = figures("election", sentinel_shape(*replicas))
+    assert figure_named(computed, f"election.{reason}").values["successor"] == successor
 
 
-def test_no_replica_can_be_elected() -> None:
-    assert figure_with_key(figures("election", sentinel()), "election.nobody").values["primary"] == "p"
-    barred = sentinel(replica("a", why_ineligible="replica-priority 0"))
-    assert figure_with_key(figures("election", barred), "election.all-barred").key
+def test_election_figures_say_why_no_replica_can_be_promoted() -> None:
+    assert figure_named(figures("election", sentinel_shape()), "election.nobody").values["primary"] == "p"
+    excluded = sentinel_shape(replica("a", why_ineligible="replica-priority 0"))
+    assert figure_named(figures("election", excluded), "election.all-barred").key
     assert (
-        figure_with_key(figures("election", barred), "election.barred").values["why"] == "replica-priority 0"
+        figure_named(figures("election", excluded), "election.barred").values["why"] == "replica-priority 0"
     )
-    assert figure_with_key(
-        figures("election", replace(sentinel(replica("a")), mode="standalone")), "election.none"
+    assert figure_named(
+        figures("election", replace(sentinel_shape(replica("a")), mode="standalone")), "election.none"
     ).key
 
 
-def cluster(offsets: tuple[int, ...], *, at_once: bool) -> DeploymentShape:
+def cluster_shape(offsets: tuple[int, ...], *, no_delay: bool) -> DeploymentShape:
     replicas = [replica(f"r{i}", offset, id=f"{9 - i}") for i, offset in enumerate(offsets)]
     primary = ServerSummary("p", "h0", "primary", 0, (SlotRange(0, 16383),), 1000)
     return replace(
         DeploymentShape("c", "cluster", "seen", (primary, *replicas), {"p": "h0"}, 2000),
-        elects_at_once=at_once,
+        elects_at_once=no_delay,
     )
 
 
 def test_cluster_replicas_wait_according_to_their_rank() -> None:
-    computed = figures("election", cluster((900, 1000, 950), at_once=False))
+    computed = figures("election", cluster_shape((900, 1000, 950), no_delay=False))
     ranks = [f.values for f in computed if f.key == "election.cluster-rank"]
     assert [(r["node"], r["rank"], r["wait"], r["behind"]) for r in ranks] == [
         ("r1", 0, "500-1000", 0),
         ("r2", 1, "1500-2000", 50),
         ("r0", 2, "2500-3000", 100),
     ]
-    assert figure_with_key(computed, "election.cluster-time").values["soonest"] == 2500
-    newer = figures("election", cluster((900, 1000), at_once=True))
-    assert [f.values["wait"] for f in newer if f.key == "election.cluster-rank"] == ["0", "1500-2000"]
-    assert figure_with_key(newer, "election.cluster-time").values["soonest"] == 2000
+    assert figure_named(computed, "election.cluster-time").values["soonest"] == 2500
+    without_delay = figures("election", cluster_shape((900, 1000), no_delay=True))
+    assert [f.values["wait"] for f in without_delay if f.key == "election.cluster-rank"] == ["0", "1500-2000"]
+    assert figure_named(without_delay, "election.cluster-time").values["soonest"] == 2000
 
 
-def test_equal_offsets_are_decided_by_node_id_or_by_chance() -> None:
+def test_node_id_or_chance_decides_between_replicas_with_equal_offsets() -> None:
     assert (
-        figure_with_key(figures("election", cluster((7, 7), at_once=True)), "election.by-node-id").values[
+        figure_named(figures("election", cluster_shape((7, 7), no_delay=True)), "election.by-node-id").values[
             "successor"
         ]
         == "r1"
     )
-    assert figure_with_key(figures("election", cluster((7, 7), at_once=False)), "election.by-chance").key
+    assert figure_named(figures("election", cluster_shape((7, 7), no_delay=False)), "election.by-chance").key
 
 
 def test_quorum_figures_count_the_needed_and_spare_votes() -> None:
     computed = figures("quorum", example())
-    assert figure_with_key(computed, "quorum.cluster").values == {"voters": 3, "needed": 2, "spare": 1}
-    assert figure_with_key(computed, "quorum.one-dead").values["left"] == 2
+    assert figure_named(computed, "quorum.cluster").values == {"voters": 3, "needed": 2, "spare": 1}
+    assert figure_named(computed, "quorum.one-dead").values["left"] == 2
     assert [f.key for f in computed].count("quorum.host-ok") == 3
     shared_host = replace(example(), voters={"a": "h1", "b": "h1", "c": "h2"})
-    assert figure_with_key(figures("quorum", shared_host), "quorum.host-stops").values["host"] == "h1"
+    assert figure_named(figures("quorum", shared_host), "quorum.host-stops").values["host"] == "h1"
     two_voters = replace(example(), voters={"a": "h1", "b": "h2"})
-    assert figure_with_key(figures("quorum", two_voters), "quorum.one-dead-stops").values == {
+    assert figure_named(figures("quorum", two_voters), "quorum.one-dead-stops").values == {
         "left": 1,
         "needed": 2,
     }
-    assert figure_with_key(figures("quorum", two_voters), "quorum.even").key
-    high_quorum = replace(sentinel(replica("a")), quorum=3)
-    assert figure_with_key(figures("quorum", high_quorum), "quorum.sentinel").values["spare"] == 0
+    assert figure_named(figures("quorum", two_voters), "quorum.even").key
+    high_quorum = replace(sentinel_shape(replica("a")), quorum=3)
+    assert figure_named(figures("quorum", high_quorum), "quorum.sentinel").values["spare"] == 0
 
 
 def test_new_shard_takes_its_share_of_the_existing_slots() -> None:
-    change = figure_with_key(figures("slots", example()), "slots.change").values
+    change = figure_named(figures("slots", example()), "slots.change").values
     assert (change["shards"], change["wanted"], change["slots"]) == (3, 4, 4096)
     members = (
         ServerSummary("a", "h", "primary", 0, (SlotRange(0, 12287),)),
         ServerSummary("b", "h", "primary", 1, (SlotRange(12288, 16000),)),
     )
     uneven = replace(example(), members=members)
-    assert figure_with_key(figures("slots", uneven), "slots.uncovered").values["count"] == 383
+    assert figure_named(figures("slots", uneven), "slots.uncovered").values["count"] == 383
     keys = {f.values["key"]: f.values["node"] for f in figures("slots", uneven) if f.key == "slots.key"}
     assert keys == {"user:1000": "a", "{user:1000}.cart": "a", "{user:1000}.orders": "a", "user:1001": "a"}
 
 
-def test_share_of_keys_that_each_method_moves() -> None:
+def test_slots_and_ring_move_fewer_keys_than_modulo_hashing() -> None:
     grown, shrunk = compare_hashing(4, 5), compare_hashing(4, 3)
     assert grown["slots"].moved == pytest.approx(1 / 5, abs=0.02)
     assert grown["ring"].moved == pytest.approx(1 / 5, abs=0.05)
@@ -150,7 +150,7 @@ def test_lost_writes_come_from_the_last_drill_of_each_fault() -> None:
         ("partition", 12, "80"),
     ]
     observed = replace(example(), source="seen")
-    assert figure_with_key(figures("consistency", observed), "consistency.no-drill").key
+    assert figure_named(figures("consistency", observed), "consistency.no-drill").key
     bounded = replace(
         observed, settings={"min-replicas-to-write": "1", "appendonly": "yes", "appendfsync": "always"}
     )
@@ -174,9 +174,9 @@ def test_every_figure_has_its_sentence() -> None:
     shapes = [
         example(),
         replace(example(), source="seen"),
-        cluster((1, 2), at_once=True),
-        sentinel(replica("a"), crash_failover=True),
-        replace(sentinel(replica("a")), mode="standalone", voters={}),
+        cluster_shape((1, 2), no_delay=True),
+        sentinel_shape(replica("a"), crash_failover=True),
+        replace(sentinel_shape(replica("a")), mode="standalone", voters={}),
         replace(example(), members=(ServerSummary("r", "h", "replica", 0),), voters={}),
     ]
     texts = sentences("en")

@@ -1,4 +1,4 @@
-"""The doctor's rules on 200 nodes whose views differ: each difference is reported once."""
+"""The rules of ``redkeep check`` on 200 nodes whose CLUSTER NODES replies (views) differ."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ PRIMARIES = 100
 ENGINE = Engine("valkey", Version(9, 1, 2))
 
 
-def lines() -> list[ClusterNode]:
+def healthy_view() -> list[ClusterNode]:
     """Returns 100 primaries and one replica of each, as a healthy node lists them."""
     nodes = []
     for i in range(2 * PRIMARIES):
@@ -40,10 +40,9 @@ def lines() -> list[ClusterNode]:
     return nodes
 
 
-def node_with_view(known: Iterable[ClusterNode], number: int) -> Node:
-    """Returns the node with this number and this view of the Cluster."""
+def node_with_view(cluster_nodes: Iterable[ClusterNode], number: int) -> Node:
     own_id = f"{number:040x}"
-    listed = tuple(replace(n, flags=n.flags | {"myself"}) if n.id == own_id else n for n in known)
+    listed = tuple(replace(n, flags=n.flags | {"myself"}) if n.id == own_id else n for n in cluster_nodes)
     own_line = next(n for n in listed if n.id == own_id)
     view = NodeView(
         "primary" if own_line.is_primary else "replica",
@@ -67,14 +66,14 @@ def findings_by_rule(nodes: list[Node]) -> dict[str, list[Finding]]:
 
 
 def test_no_findings_if_all_nodes_agree() -> None:
-    healthy = lines()
+    healthy = healthy_view()
     assert findings_by_rule([node_with_view(healthy, i) for i in range(200)]) == {}
 
 
 @pytest.mark.timeout(60)
 def test_each_difference_is_reported_once() -> None:
-    """75 of 200 views differ in four ways. Their 15,000 lines give five findings."""
-    healthy = lines()
+    """75 of 200 views differ in four ways. They must cause only five findings."""
+    healthy = healthy_view()
     nodes = [node_with_view(healthy, i) for i in range(200)]
     for i in range(100, 130):  # these nodes list the second primary as the owner of slot 0
         nodes[i] = node_with_view([_with_moved_slot(n, 0, 1, i) for n in healthy], i)
@@ -92,13 +91,13 @@ def test_each_difference_is_reported_once() -> None:
         "node-failing": 1,
         "node-stale": 2,
     }
-    forgotten, disputed = sorted(by_rule["slots-disputed"], key=lambda f: f.subject, reverse=True)
+    unowned, disputed = sorted(by_rule["slots-disputed"], key=lambda f: f.subject, reverse=True)
     assert disputed.subject == "slot 0"
     assert "192.0.2.2:7001 owns them according to 192.0.2.1:7100," in disputed.evidence
-    assert "and 24 more" in disputed.evidence  # 30 of them, six named
-    assert forgotten.subject == "slots 1147-1474"
-    assert "192.0.2.8:7007, 192.0.2.9:7008 owns them according to" in forgotten.evidence
-    assert "no node owns them according to 192.0.2.11:7150" in forgotten.evidence
+    assert "and 24 more" in disputed.evidence  # 30 nodes, of which six are named
+    assert unowned.subject == "slots 1147-1474"
+    assert "192.0.2.8:7007, 192.0.2.9:7008 owns them according to" in unowned.evidence
+    assert "no node owns them according to 192.0.2.11:7150" in unowned.evidence
     assert by_rule["node-failing"][0].subject == "192.0.2.6:7005, 192.0.2.7:7006"
     forgotten = next(f for f in by_rule["node-stale"] if "not known to" in f.evidence)
     assert forgotten.subject == "192.0.2.8:7007, 192.0.2.9:7008, 192.0.2.11:7190"

@@ -1,4 +1,4 @@
-"""Rules for the cloud's console, and the host's firewall."""
+"""Security group rules for the cloud, and each host's nftables firewall."""
 
 from __future__ import annotations
 
@@ -29,6 +29,7 @@ VALKEY = Engine("valkey", Version(8, 1, 1))
 
 
 def spec_of(networks: str = "aaa", mode: str = "cluster", **keys: Any) -> Spec:
+    """Each letter of ``networks`` is one host, and names that host's private network."""
     hosts = tuple(
         {"name": f"h{i}", "private": f"10.0.0.{i}", "public": f"203.0.113.{i}", "network": network}
         for i, network in enumerate(networks, start=1)
@@ -66,16 +67,16 @@ def test_public_clients_reach_server_ports_but_not_the_bus() -> None:
     assert len(rules) == 7
 
 
-def test_the_plan_says_when_any_address_can_connect() -> None:
-    apart = spec_of("aab", clients="private")  # no private network in common
-    assert "although the file says clients: private" in open_ports_warning(apart, rules_of(apart))
-    outside = spec_of(clients="public")
-    assert open_ports_warning(outside, rules_of(outside)).startswith("Any address on the internet")
-    for narrow in (spec_of(), spec_of("aab", allow_from=("198.51.100.0/24",))):
-        assert open_ports_warning(narrow, rules_of(narrow)) == ""
+def test_plan_warns_if_any_address_can_connect() -> None:
+    two_nets = spec_of("aab", clients="private")
+    assert "although the file says clients: private" in open_ports_warning(two_nets, rules_of(two_nets))
+    public = spec_of(clients="public")
+    assert open_ports_warning(public, rules_of(public)).startswith("Any address on the internet")
+    for restricted in (spec_of(), spec_of("aab", allow_from=("198.51.100.0/24",))):
+        assert open_ports_warning(restricted, rules_of(restricted)) == ""
 
 
-def test_allow_from_narrows_clients_but_not_peers() -> None:
+def test_allow_from_restricts_clients_but_not_the_other_hosts() -> None:
     rules = rules_of(spec_of(clients="public", allow_from=("198.51.100.200", "198.51.100.201")))
     assert allows(rules, "h1", 6379, "198.51.100.200")
     assert not allows(rules, "h1", 6379, "198.51.100.202")
@@ -84,10 +85,10 @@ def test_allow_from_narrows_clients_but_not_peers() -> None:
     assert [rule.source for rule in rules if "allow_from" in rule.why] == ["198.51.100.200/31"]
 
 
-def test_private_clients_do_not_open_the_internet() -> None:
+def test_no_port_is_open_to_the_internet_if_clients_are_private() -> None:
     rules = rules_of(spec_of())
-    inside = ipaddress.IPv4Network("10.0.0.0/8")
-    assert all(ipaddress.IPv4Network(rule.source).subnet_of(inside) for rule in rules)
+    private_range = ipaddress.IPv4Network("10.0.0.0/8")
+    assert all(ipaddress.IPv4Network(rule.source).subnet_of(private_range) for rule in rules)
     assert not any(rule.first >= 16379 and rule.source == "10.0.0.0/8" for rule in rules)
 
 
@@ -107,7 +108,7 @@ def test_clients_and_peers_reach_the_sentinels() -> None:
     assert not any(rule.last > 16000 and rule.first < 20000 for rule in rules)
 
 
-def test_this_machine_needs_no_rules() -> None:
+def test_local_deployment_needs_no_rules() -> None:
     assert rules_of(Spec.model_validate({"mode": "cluster", "hosts": ("local",)})) == ()
 
 
@@ -180,9 +181,9 @@ def test_firewall_opens_the_bus_only_to_the_hosts() -> None:
 
 def test_no_firewall_without_allow_from_or_nodes() -> None:
     assert firewall_of(spec_of()) == ""
-    idle = spec_of("aa", "standalone", allow_from=("10.9.0.0/16",))
-    assert firewall_of(idle, "h1") != ""
-    assert firewall_of(idle, "h2") == ""
+    h2_unused = spec_of("aa", "standalone", allow_from=("10.9.0.0/16",))
+    assert firewall_of(h2_unused, "h1") != ""
+    assert firewall_of(h2_unused, "h2") == ""
 
 
 @pytest.mark.skipif(
@@ -198,7 +199,7 @@ def test_no_firewall_without_allow_from_or_nodes() -> None:
     ],
 )
 @pytest.mark.parametrize("mode", ["cluster", "sentinel"])
-def test_nft_accepts_the_text(mode: str, allowed: tuple[str, ...]) -> None:
+def test_nft_accepts_the_generated_firewall(mode: str, allowed: tuple[str, ...]) -> None:
     text = firewall_of(spec_of("aab", mode, name="shop-2", clients="public", allow_from=allowed))
     text = text.replace("{ root, redkeep }", "{ root, nobody }")  # this machine has no user redkeep
     checked = subprocess.run(
@@ -210,8 +211,8 @@ def test_nft_accepts_the_text(mode: str, allowed: tuple[str, ...]) -> None:
 
 
 @given(st.lists(st.tuples(st.integers(0, 2**32 - 1), st.integers(0, 32)), min_size=1, max_size=8))
-def test_collapsed_ranges_are_the_same_addresses_without_overlap(drawn: list[tuple[int, int]]) -> None:
-    given_ranges = [ipaddress.IPv4Network((number, length), strict=False) for number, length in drawn]
+def test_merged_ranges_cover_the_same_addresses_without_overlap(cidrs: list[tuple[int, int]]) -> None:
+    given_ranges = [ipaddress.IPv4Network((number, length), strict=False) for number, length in cidrs]
     merged = [ipaddress.IPv4Network(text) for text in merge_cidrs(str(network) for network in given_ranges)]
     assert all(not a.overlaps(b) for i, a in enumerate(merged) for b in merged[:i])
     assert all(any(network.subnet_of(wide) for wide in merged) for network in given_ranges)
@@ -236,7 +237,7 @@ def test_former_hosts_can_still_reach_the_server_ports() -> None:
     assert 'ip saddr { 10.9.9.9/32 } tcp dport { 6379-6380 } accept comment "former hosts"' in text
 
 
-def test_other_users_cannot_open_the_ports_of_servers_without_tls() -> None:
+def test_other_system_users_cannot_answer_on_server_ports_without_tls() -> None:
     spec = spec_of(mode="standalone")
     placement, plan = place(spec), plan_addresses(spec, None, REDIS)
     text = nftables_rules(spec, placement, plan, "h1", tls=False, nft=True)

@@ -19,51 +19,53 @@ from redkeep.planning.reshard import (
 )
 
 
-def even_shards(count: int, *, keys: int = 0, spare: int = 0) -> list[Shard]:
+def even_shards(count: int, *, keys: int = 0, empty: int = 0) -> list[Shard]:
     names = "abcdefghijklmnopqrstuvwxyz"
-    served = [
+    with_slots = [
         Shard(n, (share,), keys, keys * 100) for n, share in zip(names, even_shares(count), strict=False)
     ]
-    return served + [Shard(names[count + i], ()) for i in range(spare)]
+    return with_slots + [Shard(names[count + i], ()) for i in range(empty)]
 
 
 def after_moves(shards: list[Shard], moves: tuple[SlotMove, ...]) -> list[Shard]:
     """Returns the shards after the moves, assuming the average number of keys per slot."""
-    own = {s.name: set(in_ranges(s.slots)) for s in shards}
+    owned = {s.name: set(in_ranges(s.slots)) for s in shards}
     for move in moves:
         slots = set(in_ranges(move.slots))
         assert slots
-        assert slots <= own[move.source]
-        own[move.source] -= slots
-        own[move.target] |= slots
+        assert slots <= owned[move.source]
+        owned[move.source] -= slots
+        owned[move.target] |= slots
     total = sum(s.keys for s in shards)
     return [
-        Shard(s.name, to_ranges(own[s.name]), len(own[s.name]) * total // SLOTS, len(own[s.name]) * total)
+        Shard(
+            s.name, to_ranges(owned[s.name]), len(owned[s.name]) * total // SLOTS, len(owned[s.name]) * total
+        )
         for s in shards
     ]
 
 
-def counts(shards: list[Shard]) -> list[int]:
+def slot_counts(shards: list[Shard]) -> list[int]:
     return [s.count for s in shards]
 
 
 def test_a_new_shard_gets_its_share_from_all_others_in_one_range_each() -> None:
-    shards = even_shards(3, spare=1)
+    shards = even_shards(3, empty=1)
     moves = rebalance(shards)
-    assert counts(after_moves(shards, moves)) == [4096] * 4
+    assert slot_counts(after_moves(shards, moves)) == [4096] * 4
     assert all(len(m.slots) == 1 and m.target == "d" for m in moves)
 
 
 @settings(max_examples=10)
 @given(st.integers(1, 12), st.integers(0, 4), st.data())
-def test_shares_follow_the_weights_and_a_second_time_moves_nothing(
-    count: int, spare: int, data: st.DataObject
+def test_slots_follow_the_weights_and_a_second_rebalance_moves_nothing(
+    count: int, empty: int, data: st.DataObject
 ) -> None:
-    shards = even_shards(count, spare=spare)
+    shards = even_shards(count, empty=empty)
     weights = {s.name: data.draw(st.sampled_from([0.5, 1.0, 2.0])) for s in shards}
     result = after_moves(shards, rebalance(shards, weights=weights))
     total = sum(weights.values())
-    assert sum(counts(result)) == SLOTS
+    assert sum(slot_counts(result)) == SLOTS
     for shard in result:
         assert abs(shard.count - SLOTS * weights[shard.name] / total) < 1
     assert rebalance(result, weights=weights) == ()
@@ -71,10 +73,10 @@ def test_shares_follow_the_weights_and_a_second_time_moves_nothing(
 
 @settings(max_examples=10)
 @given(st.integers(2, 8), st.integers(0, 3))
-def test_keys_are_spread_within_the_tolerance(count: int, spare: int) -> None:
-    shards = even_shards(count, keys=100_000, spare=spare)
+def test_rebalance_by_keys_is_even_within_three_percent(count: int, empty: int) -> None:
+    shards = even_shards(count, keys=100_000, empty=empty)
     result = after_moves(shards, rebalance(shards, by="keys"))
-    assert max(s.keys for s in result) <= 1.03 * count * 100_000 / (count + spare)
+    assert max(s.keys for s in result) <= 1.03 * count * 100_000 / (count + empty)
     assert rebalance(result, by="keys") == ()
 
 
@@ -87,7 +89,7 @@ def test_key_counts_of_single_slots_are_used_if_known() -> None:
 
 
 def test_without_keys_slots_are_spread_evenly() -> None:
-    assert rebalance(even_shards(2, spare=1), by="memory") == rebalance(even_shards(2, spare=1))
+    assert rebalance(even_shards(2, empty=1), by="memory") == rebalance(even_shards(2, empty=1))
 
 
 @settings(max_examples=10)
@@ -106,13 +108,13 @@ def test_emptied_shard_gives_its_slots_to_the_others(count: int, which: int) -> 
 def test_weight_0_empties_a_shard() -> None:
     for by in ("slots", "keys", "memory"):
         shards = even_shards(3, keys=90)
-        assert counts(after_moves(shards, rebalance(shards, by=by, weights={"b": 0})))[1] == 0
+        assert slot_counts(after_moves(shards, rebalance(shards, by=by, weights={"b": 0})))[1] == 0
 
 
 @settings(max_examples=10)
 @given(st.integers(1, 9000))
 def test_slots_are_taken_from_the_sources_in_proportion(count: int) -> None:
-    shards = even_shards(3, spare=1)
+    shards = even_shards(3, empty=1)
     result = after_moves(shards, take_slots(shards, ["a", "b"], "d", count))
     assert result[3].count == count
     assert result[2].count == shards[2].count
@@ -120,7 +122,7 @@ def test_slots_are_taken_from_the_sources_in_proportion(count: int) -> None:
 
 
 def test_shards_that_lose_all_slots_are_listed() -> None:
-    shards = even_shards(3, spare=1)
+    shards = even_shards(3, empty=1)
     assert emptied_shards(shards, drain_shard(shards, "b")) == ("b",)
     assert emptied_shards(shards, rebalance(shards)) == ()
     assert emptied_shards(shards, take_slots(shards, ["a", "c"], "d", shards[0].count + shards[2].count)) == (
@@ -134,30 +136,29 @@ def test_impossible_moves_are_refused() -> None:
     with pytest.raises(ValueError, match=r"same shard \(primary: a"):
         take_slots(even_shards(3), ["a"], "a", 1)
     with pytest.raises(ValueError, match="only 5461 slots"):
-        take_slots(even_shards(3, spare=1), ["a", "d"], "d", 5462)
+        take_slots(even_shards(3, empty=1), ["a", "d"], "d", 5462)
 
 
 @settings(max_examples=10)
 @given(st.integers(1, 6), st.integers(1, 3), st.integers(0, 100))
-def test_interrupted_moves_end_at_the_same_goal(count: int, spare: int, share: int) -> None:
-    """The result does not depend on which moves were already done."""
-    shards = even_shards(count, spare=spare)
+def test_resumed_reshard_ends_like_an_uninterrupted_one(count: int, empty: int, percent_done: int) -> None:
+    shards = even_shards(count, empty=empty)
     moves = rebalance(shards)
     goal = {name: in_ranges(ranges) for name, ranges in slots_by_target(moves).items()}
-    part = tuple(
-        SlotMove(m.source, m.target, to_ranges(in_ranges(m.slots)[: m.count * share // 100]))
+    moves_done = tuple(
+        SlotMove(m.source, m.target, to_ranges(in_ranges(m.slots)[: m.count * percent_done // 100]))
         for m in moves
-        if m.count * share // 100
+        if m.count * percent_done // 100
     )
-    half = after_moves(shards, part)
-    result = after_moves(half, remaining_moves(half, goal))
-    assert counts(result) == counts(after_moves(shards, moves))
+    interrupted = after_moves(shards, moves_done)
+    result = after_moves(interrupted, remaining_moves(interrupted, goal))
+    assert slot_counts(result) == slot_counts(after_moves(shards, moves))
     assert remaining_moves(result, goal) == ()
 
 
 @settings(max_examples=10)
 @given(st.sets(st.integers(0, SLOTS - 1), min_size=1))
-def test_ranges_are_written_and_read(slots: set[int]) -> None:
+def test_slot_ranges_survive_formatting_and_parsing(slots: set[int]) -> None:
     assert in_ranges(parse_ranges(ranges_text(slots))) == sorted(slots)
 
 

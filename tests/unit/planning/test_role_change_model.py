@@ -1,8 +1,8 @@
-"""Model check of a switchover: every order in which its participants can act, stop and return.
+"""Model check of a switchover: every order in which its participants can act, stop and restart.
 
 Participants: the command (`redkeep switchover`, or the stop script, which has the same steps), the old primary, the
-candidate, a third server, and the Sentinels as one. Each can be killed at any point. A killed server restarts through
-``hooks/gate.sh``, or stays dead. The steps of `redkeep apply` come from the real planner.
+candidate, a third server, and all Sentinels as one participant. Each can be killed at any point. A killed server
+restarts through ``hooks/gate.sh``, or stays dead. The steps of `redkeep apply` come from the real planner.
 
 Two properties hold in every reachable state:
 - No acknowledged write is lost, unless all servers that had it were killed, which can happen without a switchover.
@@ -33,18 +33,18 @@ OLD, CANDIDATE, THIRD = SERVERS = range(3)
 NAMES = ("the old primary", "the candidate", "the third server", "127.0.0.1:1")
 #: Special replication sources: none (the server is a primary), or an address where nothing listens.
 NO_SERVER, DEAD_END = -1, 3
-ENDED = 9  # value of State.command after the command ended or was killed
+ENDED = 9  # value of State.command_step after the command ended or was killed
 
 
 class Server(NamedTuple):
     state: str = "up"  # up, down (will restart), or dead (will not)
     follows: int = NO_SERVER
-    file: int = NO_SERVER  # its primary after a restart, from node.conf
+    on_disk: int = NO_SERVER  # its primary after a restart, from node.conf
     linked: bool = False  # its replication link is up
     data: int = 1  # the writes that the server has, one bit for each
     failing_over: bool = False  # master_failover_state:failover-in-progress
-    # gate.returns: the server to copy newer writes from before becoming primary again
-    returns: int = NO_SERVER
+    # the file gate.returns: the server to copy newer writes from before becoming primary again
+    copy_from: int = NO_SERVER
     copied: bool = False  # its replication link has been up since its start
 
     @property
@@ -55,12 +55,12 @@ class Server(NamedTuple):
 class State(NamedTuple):
     servers: tuple[Server, ...] = (
         Server(),
-        Server(follows=OLD, file=OLD, linked=True),
-        Server(follows=OLD, file=OLD, linked=True),
+        Server(follows=OLD, on_disk=OLD, linked=True),
+        Server(follows=OLD, on_disk=OLD, linked=True),
     )
-    command: int = 0  # number of completed steps
+    command_step: int = 0  # number of completed steps
     kills: int = 0
-    acknowledged: int = 1
+    acknowledged: int = 1  # the acknowledged writes, as bits like Server.data
     # Sentinel state: the current primary, whether it failed the last check, and the replica being promoted
     sentinel_primary: int = OLD
     suspects_primary: bool = False
@@ -69,7 +69,7 @@ class State(NamedTuple):
     # has the best replica-priority until it restarts (run/steps/replicapriority.py)
     preferred: int = CANDIDATE
     # the command's connection to a Sentinel has ended (COMMAND_EXPIRY in sentinelswitchover.py)
-    expired: bool = False
+    timed_out: bool = False
 
     def with_server(self, number: int, **changes: object) -> State:
         servers = list(self.servers)
@@ -78,12 +78,12 @@ class State(NamedTuple):
 
     def following(self, number: int, primary: int, *, saved: bool = True) -> State:
         """Models REPLICAOF and, if ``saved``, CONFIG REWRITE."""
-        file = primary if saved else self.servers[number].file
+        on_disk = primary if saved else self.servers[number].on_disk
         same = self.servers[number].follows == primary
         return self.with_server(
             number,
             follows=primary,
-            file=file,
+            on_disk=on_disk,
             linked=same and self.servers[number].linked,
             failing_over=False,
         )
@@ -97,12 +97,11 @@ class Model:
     sentinels: bool
     #: every write survives a restart (an append-only file); otherwise a server comes back with nothing
     durable: bool
-    kills: int = 2
+    max_kills: int = 2
     # precautions that tests disable, to check that the model finds the loss
     fence: bool = True  # the old primary becomes a replica before another server is promoted
-    waits: bool = (
-        True  # a replica that died during a switchover does not start until the switchover has ended
-    )
+    # a replica that died during a switchover does not start until the switchover has ended
+    delays_start: bool = True
     replicas: int = 2
 
     # Automatic transitions ----------------------------------------------------------------------------------
@@ -111,37 +110,37 @@ class Model:
         for number in SERVERS:
             yield from self.link(state, number)
             if state.servers[number].state == "down":
-                yield from self.start(state, number)
+                yield from self.run_gate(state, number)
             yield from self.take_back(state, number)
-        yield from self.sentinel_transitions(state) if self.sentinels else self.engine(state)
+        yield from self.sentinel_transitions(state) if self.sentinels else self.failover_to_transitions(state)
 
     def take_back(self, state: State, number: int) -> Transitions:
-        """Models ``take_back`` in gate.sh."""
+        """Models ``take_back`` in gate.sh: a restarted primary copies newer writes, then takes its role back."""
         server = state.servers[number]
-        if server.state != "up" or server.returns == NO_SERVER:
+        if server.state != "up" or server.copy_from == NO_SERVER:
             return
-        source, source_name, name = state.servers[server.returns], NAMES[server.returns], NAMES[number]
-        primaries = [n for n in SERVERS if state.servers[n].is_primary and n != server.returns]
+        source, source_name, name = state.servers[server.copy_from], NAMES[server.copy_from], NAMES[number]
+        primaries = [n for n in SERVERS if state.servers[n].is_primary and n != server.copy_from]
         if server.is_primary:
-            yield f"{name} is a primary already", state.with_server(number, returns=NO_SERVER)
+            yield f"{name} is a primary already", state.with_server(number, copy_from=NO_SERVER)
         elif primaries:
-            after = state.with_server(number, returns=NO_SERVER).following(number, primaries[0])
+            after = state.with_server(number, copy_from=NO_SERVER).following(number, primaries[0])
             yield f"{name} follows {NAMES[primaries[0]]} permanently", after
         elif source.state != "up":
             return
         elif source.is_primary:
-            if server.linked and server.follows == server.returns:
-                yield f"{name} makes {source_name} refuse writes", state.following(server.returns, DEAD_END)
+            if server.linked and server.follows == server.copy_from:
+                yield f"{name} makes {source_name} refuse writes", state.following(server.copy_from, DEAD_END)
         elif source.follows != DEAD_END:
-            yield f"{name} makes {source_name} refuse writes", state.following(server.returns, DEAD_END)
+            yield f"{name} makes {source_name} refuse writes", state.following(server.copy_from, DEAD_END)
         elif server.copied:
             after = state.following(number, NO_SERVER)
             yield f"{name} becomes the primary again", after
-        elif (best := self.source(state, number)) != server.returns:
-            after = state.with_server(number, returns=best).following(number, best)
+        elif (best := self.best_source(state, number)) != server.copy_from:
+            after = state.with_server(number, copy_from=best).following(number, best)
             yield f"{name} chooses {NAMES[best]} instead", after
         else:
-            after = state.following(server.returns, NO_SERVER, saved=False)
+            after = state.following(server.copy_from, NO_SERVER, saved=False)
             yield f"{name} makes {source_name} the primary temporarily", after
 
     def link(self, state: State, number: int) -> Transitions:
@@ -159,13 +158,13 @@ class Model:
                 ),
             )
 
-    def source(self, state: State, number: int) -> int:
+    def best_source(self, state: State, number: int) -> int:
         """Models ``read_replicas`` in gate.sh: returns the running server with the most data."""
         server, servers = state.servers[number], state.servers
         candidates = [n for n in SERVERS if n != number and servers[n].state == "up"]
-        return max(candidates, key=lambda n: (servers[n].data, n == server.returns))
+        return max(candidates, key=lambda n: (servers[n].data, n == server.copy_from))
 
-    def engine(self, state: State) -> Transitions:
+    def failover_to_transitions(self, state: State) -> Transitions:
         """FAILOVER TO, after the old primary became the candidate's replica (replication.c, ``syncCommand``). If the
         candidate is dead, ``abort_stuck_failover`` in gate.sh ends the failover; in this model, `apply` does.
         """
@@ -190,10 +189,10 @@ class Model:
         """Models sentinel.c. Sentinels poll servers only every ten seconds."""
         primary = state.servers[state.sentinel_primary]
         if state.suspects_primary != (not primary.is_primary):
-            expired = state.expired or (not primary.is_primary and state.command != ENDED)
+            timed_out = state.timed_out or (not primary.is_primary and state.command_step != ENDED)
             yield (
                 "the Sentinels check the primary",
-                state._replace(suspects_primary=not primary.is_primary, expired=expired),
+                state._replace(suspects_primary=not primary.is_primary, timed_out=timed_out),
             )
         if state.promoting == NO_SERVER:
             if state.suspects_primary and (replica := select_replica(state)) != NO_SERVER:
@@ -234,75 +233,77 @@ class Model:
                 ),
             )
 
-    # The start script, hooks/gate.sh ------------------------------------------------------------------------
+    # The start script (gate), hooks/gate.sh -----------------------------------------------------------------
 
-    def started(self, state: State, number: int, file: int | None = None, **more: int) -> Transitions:
-        follows = state.servers[number].file if file is None else file
+    def boot(self, state: State, number: int, on_disk: int | None = None, **more: int) -> Transitions:
+        follows = state.servers[number].on_disk if on_disk is None else on_disk
         text = f"{NAMES[number]} starts as " + (
             f"a replica of {NAMES[follows]}" if follows != NO_SERVER else "a primary"
         )
         # A start takes at least a second. The command sends its requests within milliseconds.
-        state = state._replace(expired=state.command != ENDED)
-        yield text, state.with_server(number, state="up", follows=follows, file=follows, linked=False, **more)
+        state = state._replace(timed_out=state.command_step != ENDED)
+        yield (
+            text,
+            state.with_server(number, state="up", follows=follows, on_disk=follows, linked=False, **more),
+        )
 
-    def start(self, state: State, number: int) -> Transitions:
-        file = state.servers[number].file
+    def run_gate(self, state: State, number: int) -> Transitions:
+        on_disk = state.servers[number].on_disk
         if not self.sentinels:
-            followed = state.servers[file] if file in SERVERS else None
+            followed = state.servers[on_disk] if on_disk in SERVERS else None
             if followed and followed.state == "up" and followed.follows == number:  # was_promoted
-                if followed.failing_over and not self.waits:
-                    yield from self.started(state, number, file)
+                if followed.failing_over and not self.delays_start:
+                    yield from self.boot(state, number, on_disk)
                     return
                 if followed.failing_over:
                     yield (
                         f"{NAMES[number]} ends the failover before it starts",
-                        state.following(file, NO_SERVER, saved=False),
+                        state.following(on_disk, NO_SERVER, saved=False),
                     )
                     return
-                if state.servers[number].returns == NO_SERVER:
-                    file = NO_SERVER
+                if state.servers[number].copy_from == NO_SERVER:
+                    on_disk = NO_SERVER
             primaries = [n for n in SERVERS if n != number and state.servers[n].is_primary]
-            if file == NO_SERVER and primaries:  # gate_replication
-                file = primaries[0]
-        elif file == NO_SERVER and state.sentinel_primary != number:
-            file = state.sentinel_primary
-        if file != NO_SERVER:
-            yield from self.follow(state, number, file)
+            if on_disk == NO_SERVER and primaries:  # gate_replication
+                on_disk = primaries[0]
+        elif on_disk == NO_SERVER and state.sentinel_primary != number:
+            on_disk = state.sentinel_primary
+        if on_disk != NO_SERVER:
+            yield from self.wait_for_switchover(state, number, on_disk)
         elif not self.sentinels and (newer := replica_ahead(state, number)) != NO_SERVER:
-            yield from self.started(state, number, newer, returns=newer)
+            yield from self.boot(state, number, newer, copy_from=newer)
         elif replica_ahead(state, number) == NO_SERVER and state.promoting == NO_SERVER:
-            # If the Sentinels consider the server down, it gives them time to begin a failover before it starts.
-            begins = self.sentinels and state.suspects_primary and select_replica(state) != NO_SERVER
-            yield from () if begins else self.started(state._replace(suspects_primary=False), number, file)
+            # If the Sentinels consider the server down, the script first gives them time to begin a failover.
+            waits = self.sentinels and state.suspects_primary and select_replica(state) != NO_SERVER
+            yield from (() if waits else self.boot(state._replace(suspects_primary=False), number, on_disk))
 
-    def follow(self, state: State, number: int, file: int) -> Transitions:
-        """Models ``wait_for_switchover`` in gate.sh."""
-        followed = state.servers[file] if file in SERVERS else None
-        others = [s for n, s in enumerate(state.servers) if n not in (number, file) and s.state == "up"]
-        if not (self.sentinels and self.waits and followed and followed.state == "up"):
-            if self.sentinels and self.waits and state.promoting != NO_SERVER:
+    def wait_for_switchover(self, state: State, number: int, on_disk: int) -> Transitions:
+        followed = state.servers[on_disk] if on_disk in SERVERS else None
+        others = [s for n, s in enumerate(state.servers) if n not in (number, on_disk) and s.state == "up"]
+        if not (self.sentinels and self.delays_start and followed and followed.state == "up"):
+            if self.sentinels and self.delays_start and state.promoting != NO_SERVER:
                 return
-            yield from self.started(state, number, file)
+            yield from self.boot(state, number, on_disk)
         elif followed.is_primary:
-            if state.sentinel_primary != file or not state.suspects_primary:
-                yield from self.started(state, number, file)
-        elif state.sentinel_primary not in (file, number):
-            yield from self.follow(state, number, state.sentinel_primary)
-        elif not others and state.promoting == NO_SERVER and state.sentinel_primary == file:
-            text = f"the start script of {NAMES[number]} makes {NAMES[file]} the primary again"
-            yield text, state.following(file, NO_SERVER)
+            if state.sentinel_primary != on_disk or not state.suspects_primary:
+                yield from self.boot(state, number, on_disk)
+        elif state.sentinel_primary not in (on_disk, number):
+            yield from self.wait_for_switchover(state, number, state.sentinel_primary)
+        elif not others and state.promoting == NO_SERVER and state.sentinel_primary == on_disk:
+            text = f"the start script of {NAMES[number]} makes {NAMES[on_disk]} the primary again"
+            yield text, state.following(on_disk, NO_SERVER)
 
     # The command --------------------------------------------------------------------------------------------
 
     def command_transitions(self, state: State) -> Transitions:
-        if state.command == ENDED:
+        if state.command_step == ENDED:
             return
-        yield "the command is killed", state._replace(command=ENDED, expired=False)
+        yield "the command is killed", state._replace(command_step=ENDED, timed_out=False)
         steps = self.sentinel_steps() if self.sentinels else self.standalone_steps()
-        if state.command == len(steps):
-            yield "the command ends", state._replace(command=ENDED, expired=False)
-        elif (after := steps[state.command](state)) is not None:
-            yield after[0], after[1]._replace(command=state.command + 1)
+        if state.command_step == len(steps):
+            yield "the command ends", state._replace(command_step=ENDED, timed_out=False)
+        elif (after := steps[state.command_step](state)) is not None:
+            yield after[0], after[1]._replace(command_step=state.command_step + 1)
 
     def sentinel_steps(self) -> list[Callable[[State], tuple[str, State] | None]]:
         """Models run/steps/sentinelswitchover.py, and ``switchover_sentinel`` in hooks/switchover.sh."""
@@ -323,7 +324,7 @@ class Model:
         def request_failover(state: State) -> tuple[str, State] | None:
             if (
                 state.promoting != NO_SERVER
-                or state.expired
+                or state.timed_out
                 or (replica := select_replica(state)) == NO_SERVER
             ):
                 return None  # INPROG, NOGOODSLAVE
@@ -357,7 +358,7 @@ class Model:
                 server = state.servers[number]
                 if not state.servers[CANDIDATE].is_primary or server.state != "up":
                     return None
-                return f"{NAMES[number]} saves its role", state.with_server(number, file=server.follows)
+                return f"{NAMES[number]} saves its role", state.with_server(number, on_disk=server.follows)
 
             return step
 
@@ -377,7 +378,7 @@ class Model:
         if bit > 4:
             return
         for number in SERVERS:
-            # Any failover may lose writes that an unlinked replica lacks.
+            # Any failover can lose writes that an unlinked replica lacks.
             if state.servers[number].is_primary and all(
                 s.state != "up" or s.is_primary or s.linked for s in state.servers
             ):
@@ -386,7 +387,7 @@ class Model:
                 yield f"{NAMES[number]} acknowledges a write", replicate_writes(after, number)
 
     def kill_server(self, state: State) -> Transitions:
-        if state.kills == self.kills:
+        if state.kills == self.max_kills:
             return
         for number in SERVERS:
             server = state.servers[number]
@@ -404,12 +405,12 @@ class Model:
                     s._replace(linked=False) if s.follows == number and s.state == "up" else s
                     for s in servers
                 )
-                others = 0
+                data_of_others = 0
                 for n in SERVERS:
-                    others |= servers[n].data if n != number else 0
+                    data_of_others |= servers[n].data if n != number else 0
                 yield (
                     f"{NAMES[number]} {text}",
-                    after._replace(servers=servers, acknowledged=state.acknowledged & others),
+                    after._replace(servers=servers, acknowledged=state.acknowledged & data_of_others),
                 )
 
     def run_apply(self, state: State) -> Transitions:
@@ -420,14 +421,14 @@ class Model:
                     return  # apply waits for the Sentinels, and fails
                 state = state.following(number, NO_SERVER)
             elif action == "save-role":
-                state = state.with_server(number, file=state.servers[number].follows)
+                state = state.with_server(number, on_disk=state.servers[number].follows)
             else:
                 state = state.following(number, primary)
             yield f"redkeep apply: {action} {NAMES[number]}", state
 
 
 def replicate_writes(state: State, number: int) -> State:
-    """Copies each primary's writes to its linked replicas."""
+    """Copies this server's writes to its linked replicas, and from those to their replicas."""
     for n in SERVERS:
         server = state.servers[n]
         if (
@@ -477,7 +478,7 @@ def planned_steps(
         folder, facts, view = node.paths.folder.rpartition("/")[2], hosts[node.host], views[node.name]
         assert isinstance(facts, HostFacts)
         assert isinstance(view, NodeView)
-        saved = addresses.get(server.file)
+        saved = addresses.get(server.on_disk)
         hosts[node.host] = replace(
             facts, saved_primaries={folder: f"{saved.host} {saved.port}" if saved else ""}
         )
@@ -528,13 +529,13 @@ class Search:
             State() if model.replicas == 2 else State().with_server(THIRD, state="dead", linked=False, data=0)
         )
         self.reached_from: dict[State, tuple[State, str] | None] = {first: None}
-        self.predecessors: dict[State, list[State]] = {}  # predecessors, without faults and writes
-        self.lost: State | None = None
+        self.predecessors: dict[State, list[State]] = {}  # only by automatic transitions and by apply
+        self.state_with_loss: State | None = None
         waiting = deque(self.reached_from)
-        while waiting and self.lost is None:
+        while waiting and self.state_with_loss is None:
             state = waiting.popleft()
             automatic = list(model.automatic(state))
-            recovery = automatic or (list(model.run_apply(state)) if state.command == ENDED else [])
+            recovery = automatic or (list(model.run_apply(state)) if state.command_step == ENDED else [])
             for _, after in recovery:
                 self.predecessors.setdefault(after, []).append(state)
             for text, after in [
@@ -547,11 +548,11 @@ class Search:
                     continue
                 self.reached_from[after] = (state, text)
                 waiting.append(after)
-                if is_lost(after):
-                    self.lost = after
+                if has_lost_write(after):
+                    self.state_with_loss = after
                     break
 
-    def stuck(self) -> State | None:
+    def stuck_state(self) -> State | None:
         """Returns the first state from which no healthy state is reachable."""
         recoverable = {
             state for state in self.reached_from if is_healthy(state) or is_unrecoverable(self.model, state)
@@ -562,7 +563,7 @@ class Search:
                 if state not in recoverable:
                     recoverable.add(state)
                     waiting.append(state)
-        return next((s for s in self.reached_from if s.command == ENDED and s not in recoverable), None)
+        return next((s for s in self.reached_from if s.command_step == ENDED and s not in recoverable), None)
 
     def trace(self, state: State | None) -> str:
         lines = []
@@ -572,11 +573,11 @@ class Search:
         return "\n".join(f"{number}. {text}" for number, text in enumerate(reversed(lines), 1))
 
 
-def is_lost(state: State) -> bool:
-    kept = 0
+def has_lost_write(state: State) -> bool:
+    stored_writes = 0
     for server in state.servers:
-        kept |= server.data
-    return bool(state.acknowledged & ~kept)
+        stored_writes |= server.data
+    return bool(state.acknowledged & ~stored_writes)
 
 
 def is_healthy(state: State) -> bool:
@@ -586,8 +587,8 @@ def is_healthy(state: State) -> bool:
 
 
 def is_unrecoverable(model: Model, state: State) -> bool:
-    """Whether no server is left, or the primary of plain replication is permanently dead. This also happens without a
-    switchover, and the operator then removes the host.
+    """Whether no server is left, or the primary is permanently dead and there are no Sentinels. This also happens
+    without a switchover, and the operator then removes the host.
     """
     if model.sentinels:
         return all(s.state == "dead" for s in state.servers)
@@ -613,8 +614,8 @@ def chain_primary(state: State, number: int) -> int:
 @pytest.mark.parametrize("sentinels", [True, False], ids=["sentinel", "standalone"])
 def test_no_interruption_loses_writes_or_gets_stuck(sentinels: bool, durable: bool, replicas: int) -> None:
     search = Search(Model(sentinels, durable, replicas=replicas))
-    assert search.lost is None, search.trace(search.lost)
-    assert (stuck := search.stuck()) is None, search.trace(stuck)
+    assert search.state_with_loss is None, search.trace(search.state_with_loss)
+    assert (stuck := search.stuck_state()) is None, search.trace(stuck)
     assert len(search.reached_from) > 100
 
 
@@ -622,11 +623,11 @@ def test_no_interruption_loses_writes_or_gets_stuck(sentinels: bool, durable: bo
     ("model", "step"),
     [
         (Model(sentinels=True, durable=True, fence=False), "the old primary acknowledges a write"),
-        (Model(sentinels=True, durable=False, waits=False), "the candidate is killed"),
-        (Model(sentinels=False, durable=False, waits=False), "the candidate is killed"),
+        (Model(sentinels=True, durable=False, delays_start=False), "the candidate is killed"),
+        (Model(sentinels=False, durable=False, delays_start=False), "the candidate is killed"),
     ],
 )
 def test_model_finds_the_loss_if_a_precaution_is_missing(model: Model, step: str) -> None:
     search = Search(model)
-    assert search.lost is not None
-    assert step in search.trace(search.lost)
+    assert search.state_with_loss is not None
+    assert step in search.trace(search.state_with_loss)

@@ -49,15 +49,15 @@ def test_host_certificate_has_the_required_fields(pki: Pki) -> None:
     assert issued.key.decode() not in repr(issued)
 
 
-def test_certificates_outlive_the_deployment(pki: Pki) -> None:
+def test_certificates_are_valid_for_at_least_29_years(pki: Pki) -> None:
     issued = pki.certificate("sz-1", NAMES, NOW)
     for pem in (issued.certificate, issued.ca):
-        ends = x509.load_pem_x509_certificate(pem).not_valid_after_utc
-        assert ends - NOW >= timedelta(days=29 * 365)
+        expires = x509.load_pem_x509_certificate(pem).not_valid_after_utc
+        assert expires - NOW >= timedelta(days=29 * 365)
 
 
 def test_renewed_ca_accepts_existing_certificates(pki: Pki) -> None:
-    """Applications may have either CA file, and hosts get new certificates one at a time."""
+    """Applications might have the old or the new CA file, and hosts get new certificates one at a time."""
     before = pki.certificate("sz-1", NAMES, NOW)
     later = NOW + VALID - RENEW_BEFORE + timedelta(days=1)
     after = pki.certificate("sz-1", NAMES, later)
@@ -71,16 +71,15 @@ def test_renewed_ca_accepts_existing_certificates(pki: Pki) -> None:
 
 
 def test_plan_writes_no_certificates(pki: Pki, tmp_path: Path) -> None:
-    """A plan is made with the certificates that apply will issue."""
     pki.certificate("sz-1", NAMES, NOW)
     files = {path: path.read_bytes() for path in tmp_path.rglob("*") if path.is_file()}
-    reader = Pki(LocalState(tmp_path / "redkeep.yaml", "shop"), save_state=False)
-    renewed = reader.certificate("sz-1", NAMES, NOW + VALID)
-    assert reader.certificate("sz-1", NAMES, NOW + VALID) == renewed
+    read_only = Pki(LocalState(tmp_path / "redkeep.yaml", "shop"), save_state=False)
+    renewed = read_only.certificate("sz-1", NAMES, NOW + VALID)
+    assert read_only.certificate("sz-1", NAMES, NOW + VALID) == renewed
     assert {path: path.read_bytes() for path in tmp_path.rglob("*") if path.is_file()} == files
 
 
-def test_nothing_is_issued_twice(pki: Pki, tmp_path: Path) -> None:
+def test_valid_certificate_is_not_issued_again(pki: Pki, tmp_path: Path) -> None:
     first = pki.certificate("sz-1", NAMES, NOW)
     again = Pki(LocalState(tmp_path / "redkeep.yaml", "shop")).certificate(
         "sz-1", reversed(NAMES), NOW + timedelta(days=300)
@@ -119,32 +118,31 @@ def test_foreign_or_invalid_certificate_needs_renewal(pki: Pki, tmp_path: Path) 
     assert certificate_needs_renewal(b"nonsense", NAMES, pki.ca_certificate(NOW)) == "it is not a certificate"
 
 
-def accepted(certificate: bytes, trusted: bytes) -> bool:
-    """Returns whether one of the trusted CAs issued the certificate."""
-    for authority in x509.load_pem_x509_certificates(trusted):
+def is_trusted(certificate: bytes, ca_file: bytes) -> bool:
+    for authority in x509.load_pem_x509_certificates(ca_file):
         with suppress(InvalidSignature):
             x509.load_pem_x509_certificate(certificate).verify_directly_issued_by(authority)
             return True
     return False
 
 
-def test_old_and_new_ca_are_trusted_during_a_change(pki: Pki, tmp_path: Path) -> None:
-    """At any moment, some hosts may already be in the next phase."""
+def test_old_and_new_ca_are_trusted_while_the_ca_is_replaced(pki: Pki, tmp_path: Path) -> None:
+    """At any moment, some hosts might already be in the next phase."""
     local_state = LocalState(tmp_path / "redkeep.yaml", "shop")
     issued = [pki.certificate("sz-1", NAMES, NOW)]
-    key = local_state.read("pki/ca.key") or b""
+    old_ca_key = local_state.read("pki/ca.key") or b""
     for phase in (ACCEPT, WAIT, USE, END, None):
         pki.update_ca_files(phase, NOW)
         current = pki.certificate("sz-1", NAMES, NOW)
         pki.update_ca_files(phase, NOW)
         assert pki.certificate("sz-1", NAMES, NOW) == current, "repeating a phase changes nothing"
-        assert accepted(current.certificate, issued[-1].ca)
-        assert accepted(issued[-1].certificate, current.ca)
+        assert is_trusted(current.certificate, issued[-1].ca)
+        assert is_trusted(issued[-1].certificate, current.ca)
         # servers read the CA file only when their own certificate changes
         assert (current.ca == issued[-1].ca) or (current.certificate != issued[-1].certificate)
         issued.append(current)
-    assert not accepted(issued[0].certificate, issued[-1].ca)
-    assert key not in (local_state.read("pki/ca.key") or b"")
+    assert not is_trusted(issued[0].certificate, issued[-1].ca)
+    assert old_ca_key not in (local_state.read("pki/ca.key") or b"")
 
 
 def test_ca_change_resumes_if_only_the_new_key_was_written(pki: Pki, tmp_path: Path) -> None:
@@ -156,11 +154,11 @@ def test_ca_change_resumes_if_only_the_new_key_was_written(pki: Pki, tmp_path: P
     for phase in (ACCEPT, USE, END):
         pki.update_ca_files(phase, NOW)
         current = pki.certificate("sz-1", NAMES, NOW)
-        assert accepted(current.certificate, current.ca)
-    assert not accepted(before.certificate, current.ca)
+        assert is_trusted(current.certificate, current.ca)
+    assert not is_trusted(before.certificate, current.ca)
 
 
-def test_renewing_the_old_ca_during_a_change_keeps_the_new_ca(pki: Pki) -> None:
+def test_renewing_the_old_ca_during_its_replacement_keeps_the_new_ca(pki: Pki) -> None:
     pki.ca_certificate(NOW)
     pki.update_ca_files(ACCEPT, NOW)
     both = pki.certificate("sz-1", NAMES, NOW).ca
@@ -170,7 +168,7 @@ def test_renewing_the_old_ca_during_a_change_keeps_the_new_ca(pki: Pki) -> None:
     assert new == x509.load_pem_x509_certificates(both)[1]
     pki.update_ca_files(USE, later)
     current = pki.certificate("sz-1", NAMES, later)
-    assert accepted(current.certificate, current.ca)
+    assert is_trusted(current.certificate, current.ca)
 
 
 def test_keys_that_do_not_match_their_certificates_are_detected(pki: Pki, tmp_path: Path) -> None:

@@ -1,4 +1,4 @@
-"""Batch size adapts to the duration of a batch, or to the cost per key if batches are slow for other reasons."""
+"""The number of keys moved per batch adapts to the batch's duration, or to the time per key on a slow machine."""
 
 from __future__ import annotations
 
@@ -7,28 +7,28 @@ from statistics import mean
 
 from redkeep.run.slotmoves.throttle import Throttle
 
-LIMIT = 0.005
+LATENCY_LIMIT_SECONDS = 0.005
 
 
-def batches(seconds_of: Callable[[int], float]) -> list[int]:
+def batch_sizes(batch_duration: Callable[[int], float]) -> list[int]:
     """Returns the sizes of 200 batches, after 100 batches of warm-up."""
-    throttle = Throttle(LIMIT)
+    throttle = Throttle(LATENCY_LIMIT_SECONDS)
     sizes = []
     for _ in range(300):
         sizes.append(throttle.batch_size)
-        throttle.record_batch(throttle.batch_size, seconds_of(throttle.batch_size))
+        throttle.record_batch(throttle.batch_size, batch_duration(throttle.batch_size))
     return sizes[100:]
 
 
-def test_batch_takes_a_fifth_of_the_limit() -> None:
-    sizes = batches(lambda keys: keys * 25e-6)
+def test_batch_lasts_a_fifth_of_the_latency_limit() -> None:
+    sizes = batch_sizes(lambda keys: keys * 25e-6)
     assert 30 <= min(sizes) <= max(sizes) <= 40
 
 
 def test_large_keys_move_one_at_a_time() -> None:
-    assert set(batches(lambda keys: keys * 0.0012)) == {1}
+    assert set(batch_sizes(lambda keys: keys * 0.0012)) == {1}
 
 
-def test_slow_machine_does_not_lead_to_single_keys() -> None:
+def test_batches_keep_several_keys_on_a_slow_machine() -> None:
     """A fixed 2 ms per batch already exceeds the target. Single-key batches would pay that for every key."""
-    assert mean(batches(lambda keys: 0.002 + keys * 25e-6)) > 4
+    assert mean(batch_sizes(lambda keys: 0.002 + keys * 25e-6)) > 4

@@ -15,7 +15,7 @@ from redkeep.watch.incidents import Incident, Outage
 from redkeep.watch.texts import Texts, incident_json
 
 
-def test_long_periods_keep_the_mean_and_the_worst(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_summary_keeps_means_and_maximums(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     history = History(file := tmp_path / "redkeep.yaml", "shop")
     monkeypatch.setattr("redkeep.watch.history.now", iter([0, 60, 120, SUMMARY_STEP_S]).__next__)
     for values in ((10, 1, 5), (20, 900, 7), (60, 2, 6), (1, 1, 1)):
@@ -24,7 +24,7 @@ def test_long_periods_keep_the_mean_and_the_worst(tmp_path: Path, monkeypatch: p
     assert read_metrics(file, "shop", 0, SUMMARY_STEP_S) == {1: [(0, 30, 900, 7), (SUMMARY_STEP_S, 1, 1, 1)]}
 
 
-def test_gap_is_cut_at_the_start_of_the_requested_period(tmp_path: Path) -> None:
+def test_unwatched_time_is_reported_only_within_the_requested_period(tmp_path: Path) -> None:
     history, at = History(file := tmp_path / "redkeep.yaml", "shop"), now()
     history.save_alive(at - 9000)
     history.save_alive(at)
@@ -63,7 +63,7 @@ def test_report_lists_incidents_changes_and_gaps(tmp_path: Path) -> None:
     assert [incident_json(i)["kind"] for i in incidents] == ["incident", "change"]
 
 
-def test_unfinished_incident_lasts_as_long_as_it_was_observed(tmp_path: Path) -> None:
+def test_unfinished_incident_counts_only_until_the_watch_stopped(tmp_path: Path) -> None:
     file, began = tmp_path / "redkeep.yaml", now() - 3000
     history = History(file, "shop")
     history.save_alive(began)
@@ -80,7 +80,7 @@ def test_incident_is_saved_when_the_history_works_again(tmp_path: Path) -> None:
     damaged.write_bytes(b"not a database" * 1000)
     history, incident = History(file, "shop"), Incident(now() - 20, now() - 10)
     history.save(incident)
-    assert history.save_alive(now())
+    assert history.save_alive(now())  # returns the text of the error
     damaged.unlink()
     assert history.save_alive(now()) == ""
     history.close()

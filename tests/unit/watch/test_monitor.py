@@ -83,10 +83,10 @@ def test_watch_survives_a_damaged_history_and_a_clock_set_back(
 @pytest.mark.parametrize("works", [False, True], ids=["still down", "works again"])
 def test_restarted_watch_continues_an_open_outage(tmp_path: Path, works: bool) -> None:
     file, now = tmp_path / "redkeep.yaml", clock.now()
-    previous = history.History(file, "shop")
-    previous.save(Incident(now - 30, outages=[Outage(0, now - 30, "a:1")], announced=["no writes"]))
-    previous.save_alive(now - 10)
-    previous.close()
+    old_history = history.History(file, "shop")
+    old_history.save(Incident(now - 30, outages=[Outage(0, now - 30, "a:1")], announced=["no writes"]))
+    old_history.save_alive(now - 10)
+    old_history.close()
 
     watch = Watch(WatchedDeployment("shop", file), print)
     probe = watch._probes[0] = Probe(0)
@@ -103,26 +103,26 @@ def test_restarted_watch_continues_an_open_outage(tmp_path: Path, works: bool) -
     watch._history.close()
     assert event == "recovered"
     (saved,), _ = history.read(file, "shop", 0)
-    length = 20 if works else 30
-    assert saved.ended == now - 30 + length
-    assert saved.without_writes(now + 60) == {0: pytest.approx(length)}
+    outage_seconds = 20 if works else 30
+    assert saved.ended == now - 30 + outage_seconds
+    assert saved.without_writes(now + 60) == {0: pytest.approx(outage_seconds)}
 
 
-STOPPED, CUT_OFF, REPLICA = "no server listens", "host: no route", "READONLY"
+STOPPED, UNREACHABLE, READ_ONLY = "no server listens", "host: no route", "READONLY"
 
 
 @pytest.mark.parametrize(
     ("errors", "no_replica", "expected"),
     [
-        ((STOPPED, REPLICA, REPLICA), False, True),
-        ((CUT_OFF, REPLICA, REPLICA), False, True),
-        ((STOPPED, REPLICA, REPLICA), True, False),
+        ((STOPPED, READ_ONLY, READ_ONLY), False, True),
+        ((UNREACHABLE, READ_ONLY, READ_ONLY), False, True),
+        ((STOPPED, READ_ONLY, READ_ONLY), True, False),
         ((STOPPED, STOPPED, STOPPED), False, False),
-        ((CUT_OFF, CUT_OFF, REPLICA), False, False),
+        ((UNREACHABLE, UNREACHABLE, READ_ONLY), False, False),
     ],
     ids=["stopped", "cut off", "no replica in sync", "no replica runs", "1 of 3 Sentinels"],
 )
-def test_failover_is_announced_only_where_it_can_happen(
+def test_message_predicts_a_failover_only_if_one_is_possible(
     errors: tuple[str, ...], no_replica: bool, expected: bool
 ) -> None:
     probe, unused = Probe(0), cast("Any", None)
@@ -139,8 +139,8 @@ def test_failover_is_announced_only_where_it_can_happen(
     assert "redkeep check" in text
 
 
-def test_failover_of_a_cluster_needs_most_of_its_primaries() -> None:
-    probes, source = (
+def test_cluster_failover_needs_a_majority_of_the_primaries() -> None:
+    probes, info = (
         {n: Probe(n) for n in (1, 2, 3)},
         DeploymentInfo("Valkey 9", "cluster", cast("Any", None)),
     )
@@ -150,7 +150,7 @@ def test_failover_of_a_cluster_needs_most_of_its_primaries() -> None:
         probe = probes[number]
         probe._outage = Outage(number, 1.0, probe.primary)
         probe._errors = {probe.primary: STOPPED, f"r{number}:1": "it is a replica"}
-        assert failover_possible(probes, source) == expected
+        assert failover_possible(probes, info) == expected
 
 
 def test_page_drops_findings_of_a_check_that_outlasted_its_incident(
@@ -176,16 +176,16 @@ def test_page_drops_findings_of_a_check_that_outlasted_its_incident(
         await watch._check()
         assert page.findings
         page.findings = None
-        late = asyncio.create_task(watch._check())
+        late_check = asyncio.create_task(watch._check())
         await asyncio.sleep(0.1)
         watch._incidents.current = None
-        await late
+        await late_check
         assert page.findings is None
 
     asyncio.run(run())
 
 
-def test_network_of_the_watch_is_not_blamed_while_a_host_answers(tmp_path: Path) -> None:
+def test_watch_suspects_its_own_network_only_if_no_host_answers(tmp_path: Path) -> None:
     file, now = tmp_path / "redkeep.yaml", clock.now()
     watch = Watch(WatchedDeployment("shop", file), print)
     probe = watch._probes[0] = Probe(0)
@@ -194,7 +194,7 @@ def test_network_of_the_watch_is_not_blamed_while_a_host_answers(tmp_path: Path)
     incident = Incident(now - 20, outages=[outage])
     watch._mark_unreachable(incident, now)
     assert incident.unreachable
-    probe._errors = {"b:1": REPLICA}
+    probe._errors = {"b:1": READ_ONLY}
     watch._mark_unreachable(incident, now + 1)
     assert incident.unreachable, "the network has just come back"
     watch._mark_unreachable(incident, now + 10)
