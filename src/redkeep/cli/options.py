@@ -146,8 +146,8 @@ SourceArgument = Annotated[
     typer.Argument(
         metavar="SOURCE",
         readable=False,  # an unreadable path gets our own error message, with the next step
-        help="The old disk. Give its device on the host that it is attached to (root@HOST:/dev/vdb), the folder where "
-        "it is mounted, or a folder that 'redkeep rescue extract' wrote.",
+        help="The old disk. Give one of these: a host and a device (root@HOST:/dev/vdb), the folder where "
+        "the disk is mounted, or a folder that 'redkeep rescue extract' wrote.",
     ),
 ]
 PartitionOption = Annotated[

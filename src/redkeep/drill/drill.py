@@ -135,7 +135,7 @@ def _save_record(
             "rate": options.rate,
             "target": options.target,
             "hold_seconds": options.hold,
-            "clients": measure.load_connector(deployment, state)[1],
+            "clients": measure.connector_for_load(deployment, state)[1],
             "client": options.client,
         },
         runs=tuple(runs),
@@ -199,7 +199,7 @@ async def _run_once(
     """Writes test keys, causes one fault, waits for the recovery, and reads all test keys back."""
     fault = prepare(deployment, state, target)
     shards = await measure.current_primaries(deployment, state)
-    connect, _ = measure.load_connector(deployment, state, avoid=target.hosts)
+    connect, _ = measure.connector_for_load(deployment, state, avoid=target.hosts)
     tags = measure.new_hash_tags({name: slot for name, (_, slot) in shards.items()})
     load = Load(connect, tags, interval=1 / options.rate, read_interval=READ_INTERVAL_S)
     affected_shards = set(map(measure.shard_name, target.shards))

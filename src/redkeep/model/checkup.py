@@ -40,7 +40,7 @@ SILENT = "accepts connections but does not answer"
 #: Start of ``Visit.detail`` if a host name cannot be resolved. The name follows this text.
 UNKNOWN_NAME = "no address is known for the name"
 #: ``Visit.detail`` if a program answers, but not like a server.
-BREAKS_OFF, NOT_THIS_PROTOCOL = "disconnects in the middle of its answers", "not this protocol"
+STOPS_ANSWERING, NOT_THIS_PROTOCOL = "disconnects in the middle of its answers", "not this protocol"
 #: Start of the error that Redis and Valkey send before they disconnect at `maxclients` (acceptCommonHandler in
 #: networking.c). With TLS, servers disconnect without sending this error.
 TOO_MANY_CLIENTS = "ERR max number of clients"

@@ -28,7 +28,7 @@ SLICE_MS = 50
 #: A one-line description of each fault.
 FAULTS: dict[FaultKind, str] = {
     "primary-kill": "kill -9 of a primary; the process is then restarted automatically",
-    "primary-hang": "a primary is frozen (SIGSTOP); when it continues, a replica might have replaced it",
+    "primary-hang": "a primary is frozen (SIGSTOP) and later resumed; meanwhile, a replica can replace it",
     "replica-kill": "kill -9 of a replica",
     "sentinel-kill": "kill -9 of a Sentinel",
     "host-loss": "every process of a host is killed, and the host is cut off from the network, except for SSH",

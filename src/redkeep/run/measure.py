@@ -72,12 +72,12 @@ def app_access(deployment: Deployment, state: State) -> AppAccess:
     )
 
 
-def load_connector(
+def connector_for_load(
     deployment: Deployment, state: State, *, avoid: Collection[str] = ()
 ) -> tuple[Connect, str]:
     """Returns the function that connects the test clients, and a text that says where they run.
 
-    If the deployment is local or has public clients, the test clients use redis-py on this computer. Otherwise they
+    If the deployment is local or sets ``clients: public``, the test clients use redis-py on this computer. Otherwise they
     connect from a host, if possible from one that is not in ``avoid`` (the hosts that are about to fail).
     """
     app = app_access(deployment, state)

@@ -14,7 +14,7 @@ from dataclasses import replace
 from typing import Any
 
 from redkeep.errors import HostError, NodeUnreachable, NotForwarded, RedkeepError, ReplyError
-from redkeep.model.checkup import BREAKS_OFF, SILENT, TOO_MANY_CLIENTS, Certificate, Visit
+from redkeep.model.checkup import SILENT, STOPS_ANSWERING, TOO_MANY_CLIENTS, Certificate, Visit
 from redkeep.model.values import Value
 from redkeep.wire import replies
 from redkeep.wire.client import NO_ANSWER, NO_LISTENER, Client, Login, Opener
@@ -110,8 +110,10 @@ async def _ping(client: Client, visit: Visit) -> ContactResult:
             detail = _PROTECTED if reason.startswith("DENIED") else reason
             return ContactResult(replace(visit, ping=reason, detail=detail))
         detail = error.what
-        if detail == NO_ANSWER:  # a hung server answers neither command; a fake server might answer only PING
-            detail = BREAKS_OFF if client.was_answered else SILENT
+        if (
+            detail == NO_ANSWER
+        ):  # a hung server answers neither command; a program that imitates Redis might answer only PING
+            detail = STOPS_ANSWERING if client.was_answered else SILENT
         elif visit.tls:
             detail += (
                 ", after the TLS handshake: the server might require a client certificate (--cert, --key)"

@@ -24,8 +24,8 @@ def apply(
         None,
         "--remove",
         metavar="HOST",
-        help="Confirm that this host's servers may be removed. You need this option if a colleague added the host "
-        "from another computer, and your deployment file does not list the host. Repeatable.",
+        help="Allow removing a host that is in the deployment but not in your deployment file. Needed only if the "
+        "host was added from another computer. To keep the host, add it to your file. Repeatable.",
     ),
     lost: list[str] | None = typer.Option(
         None,

@@ -41,8 +41,8 @@ def drill(
         None,
         "--hold",
         metavar="SECONDS",
-        help="Duration of the fault. The faults named *-kill have no duration. Default: 3 x the failure "
-        "detection time + 5 seconds.",
+        help="Duration of the fault. The faults named *-kill have no duration. Default: 5 seconds more than "
+        "3 x cluster-node-timeout or down-after-milliseconds.",
         min=1,
         max=600,
     ),

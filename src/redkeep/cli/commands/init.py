@@ -47,7 +47,7 @@ def init(
     host: list[str] | None = typer.Option(
         None,
         help="Host to deploy to: user@address, an SSH alias, or 'local' for this computer. Repeatable.\n"
-        "You can put a name before the host, and public=IP, private=IP or zone=CLOUD/ZONE after it, as in "
+        "Full format: [NAME=]HOST, then optionally ,public=IP ,private=IP ,zone=CLOUD/ZONE. Example: "
         "h1=root@10.0.0.5,public=203.0.113.11",
     ),
     mode: str | None = typer.Option(
@@ -59,13 +59,13 @@ def init(
     flavor: str | None = typer.Option(
         None,
         metavar="<redis|valkey>",
-        help="Server software. Default: redis. With --source bundled: valkey.",
+        help="Server software. Default: redis, or valkey if you use --source bundled.",
     ),
     source: str | None = typer.Option(
         None,
         help="Where the server program comes from:\n"
         "- package: the hosts' Linux distribution\n"
-        "- bundled: Redkeep downloads it\n"
+        "- bundled: a ready-made build that Redkeep downloads\n"
         "- tarball: it is built from the archive at --path\n"
         "- binary: it is already on the hosts, at --path\n"
         "Default: package. For Valkey on the host 'local', the default is bundled.",

@@ -47,7 +47,9 @@ def reshard(
         help="Cancel an unfinished reshard, and repair slots that are in the middle of a move.",
     ),
     max_latency: str = typer.Option(
-        "5ms", metavar="TIME", help="Latency that moving keys may add to clients' commands (99th percentile)."
+        "5ms",
+        metavar="TIME",
+        help="Maximum extra latency for clients' commands during the move (99th percentile).",
     ),
     max_pause: str = typer.Option(
         "",

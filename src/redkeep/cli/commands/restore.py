@@ -66,8 +66,9 @@ def restore(
     mode or number of shards.
 
     If the deployment file has a backup schedule (the key 'every'), Redkeep also stores the writes between two backups.
-    Use --at to restore the data of a given time. Without --at, Redkeep restores these writes only if all hosts were
-    lost and you give no backup ID.
+    Use --at to restore the data of a given time. Without --at, you get the data from the time of the backup.
+
+    Exception: if all hosts were lost and you give no ID, Redkeep also restores all writes that were stored later.
     """
     spec = load_spec(file)
     from redkeep.backup.backups import local_time

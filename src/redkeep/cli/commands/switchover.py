@@ -53,8 +53,8 @@ def switchover(
 
     In the example, sz-2 is the name of a host in the deployment file.
 
-    After an interruption, run the command again to finish. If you name a node or a host, repeating a finished
-    switchover changes nothing. If you name a shard number, the primary changes again.
+    After an interruption, run the command again to finish. If the switchover has already finished, the same command
+    changes nothing when it names a node or a host. When it names a shard number, it starts a new switchover.
     """
     if restore and (target or to):
         raise UsageError(

@@ -106,14 +106,14 @@ class RepairInput(Value):
         peer = Peer(
             address,
             named=node.address in self.named,
-            from_trusted=node.address in self._listed_by_named_nodes,
+            from_trusted=node.address in self._listed_by_given_nodes,
             encrypted=certificate_trusted,
             own_ca=self.own_ca,
         )
         return not self.policy.withheld(peer)
 
     @cached_property
-    def _listed_by_named_nodes(self) -> frozenset[Address]:
+    def _listed_by_given_nodes(self) -> frozenset[Address]:
         addresses = set()
         for advertised in advertised_addresses(self.checkup):
             if any(node.address in self.named for node in advertised.advertisers):
@@ -159,7 +159,7 @@ Repairs = Iterator[Repair]
 
 
 class HostRepair(Value):
-    """Shell commands that ``check --fix`` runs as root on a host. ``node`` is the name of that host."""
+    """Shell commands that ``check --fix`` runs as root on a host. ``node`` holds the host's name, to match ``Repair``."""
 
     rule: str
     node: str

@@ -18,7 +18,7 @@ from redkeep.model.checkup import Node
 
 
 def repair_primary_login(primary: Node, inputs: RepairInput) -> Repairs:
-    """Gives a primary a login that its replicas accept. It needs the login after a failover, as a replica."""
+    """After a failover, a primary becomes a replica and must log in. Gives it a login that its current replicas accept."""
     replicas = [node for node, _ in inputs.checkup.replicas_of(primary)]
     if change := _change_login(inputs, primary, replicas, accepted_by=replicas):
         why = "let it log in to the next primary, with the login that its replicas use"
@@ -36,13 +36,13 @@ def repair_replica_login(replica: Node, primary: Node, inputs: RepairInput) -> R
 def _change_login(
     inputs: RepairInput, node: Node, replicas: list[Node], accepted_by: list[Node]
 ) -> tuple[tuple[ServerCommand, ...], str] | None:
-    """Returns the result of ``config_set`` that gives ``node`` a login which all of ``accepted_by`` accept, or ``None``.
+    """Finds a login that works on all servers in ``accepted_by``. Returns its ``config_set`` for ``node``, or ``None``.
 
     It tries the logins of the ``replicas`` first, then the login that the user gave.
     """
     current = replication_login(node)
-    # If no server refuses the current login, either that login works, or the servers' users could not be read.
-    # In the second case, no other login can be verified.
+    # Change nothing if no server refuses the current login: either that login works, or the ACL users are
+    # unreadable, and no other login can be verified.
     if (
         current is None
         or not any(why_login_refused(s, current) for s in accepted_by)

@@ -19,27 +19,27 @@ def cli(checkup: Checkup, node: Node, *command: str) -> Command:
         file = [] if checkup.target == "redkeep.yaml" else ["-f", checkup.target]
         options = ["--"] if any(word.startswith("-") for word in command) else []
         return Command(shlex.join(["redkeep", "cli", *file, *options, node.name, *command]))
-    if command and (name := new_command_names([node]).get(command[0].lower())):
+    if command and (name := command_renames([node]).get(command[0].lower())):
         command = (name, *command[1:])
     words = ["redis-cli", "-h", node.address.host, "-p", str(node.address.port)]
     return Command(shlex.join([*words, *tls_options(checkup, node), *user_option(checkup, node), *command]))
 
 
-def new_command_names(nodes: Iterable[Node]) -> dict[str, str]:
+def command_renames(nodes: Iterable[Node]) -> dict[str, str]:
     """Maps each command to its new name, from the ``rename-command`` lines of these nodes."""
     lines = [line.split() for node in nodes for line in node.file_values("rename-command")]
     unquoted = [[word.strip("\"'") for word in words] for words in lines if len(words) == 2]
     return {old.lower(): new for old, new in unquoted if new}
 
 
-def user_of_check(checkup: Checkup, node: Node) -> str:
+def login_user_name(checkup: Checkup, node: Node) -> str:
     """Returns the user that this check logged in as. It is empty for ``default``, and if Redkeep manages the node."""
     visit = checkup.visit(node)
     return visit.user if visit and not checkup.spec else ""
 
 
 def user_option(checkup: Checkup, node: Node) -> tuple[str, ...]:
-    return ("--user", user) if (user := user_of_check(checkup, node)) else ()
+    return ("--user", user) if (user := login_user_name(checkup, node)) else ()
 
 
 def tls_options(checkup: Checkup, node: Node) -> tuple[str, ...]:
@@ -67,11 +67,11 @@ def explain_command(topic: str) -> Command:
 
 
 def set_and_save(checkup: Checkup, node: Node, name: str, value: str) -> str:
-    """Returns a line of a fix that changes a setting at run time and in the node's configuration file.
+    """Returns one line for a finding's fix. The line changes a setting at run time and in the configuration file.
 
     The line is advice, not a ``Command``, if CONFIG cannot be used, or if Redkeep manages the deployment.
     """
-    renamed = "config" in new_command_names([node])
+    renamed = "config" in command_renames([node])
     if node.live_view and not node.live_view.config and not renamed:
         if node.info.get("config_file") and "config" not in (node.details.commands or ("config",)):
             return (
@@ -123,7 +123,7 @@ def on_host(checkup: Checkup, node: Node, command: str) -> Command:
     login = login_in_file or host.login or node.host
     if login == "local":
         return Command(command)
-    destination = f"ssh://{login}" if ":" in login else login  # ssh takes a port in this form only
+    destination = f"ssh://{login}" if ":" in login else login  # ssh accepts host:port only in a URL
     return Command(shlex.join(["ssh", *checkup.ssh_options, destination, command]))
 
 

@@ -7,7 +7,7 @@ from dataclasses import field
 from hashlib import sha256
 
 from redkeep.doctor.rulehelpers.aclrights import AclUser, is_harmless, may_run, parse_acl_list
-from redkeep.doctor.rulehelpers.commands import change_user_commands, user_of_check
+from redkeep.doctor.rulehelpers.commands import change_user_commands, login_user_name
 from redkeep.model.checkup import Checkup, Node, number
 from redkeep.model.finding import Command
 from redkeep.model.topology import Unreachable
@@ -64,7 +64,7 @@ def missing_sentinel_rights(node: Node) -> dict[str, Sequence[str]]:
     return {name: rights for name, rights in lacking.items() if rights}
 
 
-def grant_fix(checkup: Checkup, node: Node, user: str, rights: Sequence[str]) -> tuple[Command, ...]:
+def missing_rights_fix(checkup: Checkup, node: Node, user: str, rights: Sequence[str]) -> tuple[Command, ...]:
     """Returns commands that grant the ``rights`` to the user. A right is a command, or ``&`` followed by a channel."""
     return change_user_commands(
         checkup, node, user, *(right if right[0] == "&" else f"+{right}" for right in rights)
@@ -106,7 +106,8 @@ class RefusedSentinel(Value):
     last_ok_ms: int
 
 
-#: If the last valid PING reply is this much older than the last reply, the server is answering with errors.
+#: A Sentinel records the time of the last PING reply, and of the last one without an error. A larger gap between the two
+#: means that the server answers with errors.
 _MAX_REPLY_GAP_MS = 1000
 
 
@@ -135,7 +136,7 @@ def sentinel_setting(node: Node, directive: str, name: str) -> str | None:
     lines = [line.split(maxsplit=2) for line in node.file_values("sentinel")]
     values = [w[2] for w in lines if len(w) == 3 and w[0].lower() == directive and w[1] == name]
     value = values[-1] if values else ""
-    # only the server parses escapes reliably
+    # Redkeep does not parse backslash escapes
     return value.strip("\"'") if lines and "\\" not in value else None
 
 
@@ -163,7 +164,7 @@ def replication_login_error(checkup: Checkup, node: Node) -> str:
     # Redkeep logged in to the replica with the replica's requirepass. If masterauth is the same password, and the
     # primary refused Redkeep's login, then the primary also refuses the replica.
     requirepass_login = ReplicaLogin("", node.setting("requirepass") or "")
-    same_as_check = login == requirepass_login and not user_of_check(checkup, node)
-    if same_as_check and login.password and refuses_password(checkup, primary):
+    uses_login_of_redkeep = login == requirepass_login and not login_user_name(checkup, node)
+    if uses_login_of_redkeep and login.password and refuses_password(checkup, primary):
         return PASSWORD_REFUSED
     return why_login_refused(primary, login)

@@ -7,13 +7,13 @@ from functools import partial
 
 from redkeep.doctor.rulehelpers.commands import (
     cli,
+    command_renames,
     config_file_of,
-    new_command_names,
     save_role_commands,
     set_now,
 )
 from redkeep.doctor.rulehelpers.dataloss import newest_copy
-from redkeep.doctor.rulehelpers.logins import grant_fix, missing_sentinel_rights, refused_sentinels
+from redkeep.doctor.rulehelpers.logins import missing_rights_fix, missing_sentinel_rights, refused_sentinels
 from redkeep.doctor.rulehelpers.sentinelfixes import failover_fix, repoint_fix, sentinel_password_fix
 from redkeep.doctor.rulehelpers.sentinelgroups import SentinelAndEntry
 from redkeep.doctor.rulehelpers.timeouts import down_after_ms, node_timeout_ms
@@ -139,7 +139,7 @@ def renamed_sentinel_command(checkup: Checkup) -> Obstacle | None:
     if not entries:
         return None
     nodes = [node for node, _ in entries]
-    new = new_command_names(nodes).get("sentinel", "NEWNAME")
+    new = command_renames(nodes).get("sentinel", "NEWNAME")
     file = config_file_of(nodes[0])
     fix = (
         f"tell every Sentinel the new name ({new}, from the line rename-command SENTINEL in {file}):",
@@ -210,7 +210,7 @@ def promotion_obstacle(checkup: Checkup, node: Node, sentinel: Node, entry: Sent
         return Obstacle(f"{node} has no command {listed(missing).upper()} (rename-command)", forced_failover)
     for user, rights in missing_sentinel_rights(node).items():
         evidence = f"{node} refuses {listed(rights)} to {user}, the user of the Sentinels"
-        return Obstacle(evidence, (*grant_fix(checkup, node, user, rights), *forced_failover))
+        return Obstacle(evidence, (*missing_rights_fix(checkup, node, user, rights), *forced_failover))
     refused = [r.sentinel for r in refused_sentinels(checkup) if r.server is node and r.name == entry.name]
     if refused:
         evidence = f"they cannot log in to {node} (last-ok-ping-reply of SENTINEL REPLICAS {entry.name})"

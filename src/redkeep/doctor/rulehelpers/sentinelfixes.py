@@ -6,7 +6,7 @@ import shlex
 from collections.abc import Iterable
 from functools import partial
 
-from redkeep.doctor.rulehelpers.commands import cli, save_role_commands, user_of_check
+from redkeep.doctor.rulehelpers.commands import cli, login_user_name, save_role_commands
 from redkeep.doctor.rulehelpers.sentinelgroups import SentinelAndEntry, SentinelGroup
 from redkeep.model.checkup import Checkup, Node
 from redkeep.model.finding import Command, listed
@@ -66,7 +66,9 @@ def monitor_fix(checkup: Checkup, sentinel: Node, entry: SentinelEntry, primary:
         Command(command("SET", entry.name, *settings) + password),
         *(
             f"this Sentinel might log in as {user}: if so, set its auth-user and auth-pass again"
-            for user in sorted(primary.details.sentinel_users - {"default", user_of_check(checkup, primary)})
+            for user in sorted(
+                primary.details.sentinel_users - {"default", login_user_name(checkup, primary)}
+            )
         ),
     )
 
@@ -87,7 +89,7 @@ def repoint_fix(
 
 def _sentinel_login(checkup: Checkup, server: Node) -> str:
     """Returns the arguments of SENTINEL SET for the login that this check used on the server."""
-    user = user_of_check(checkup, server)
+    user = login_user_name(checkup, server)
     password = 'auth-pass "$REDISCLI_AUTH"'
     return f"auth-user {shlex.quote(user)} {password}" if user else password
 

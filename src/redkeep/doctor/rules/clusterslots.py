@@ -19,7 +19,7 @@ from redkeep.doctor.rulehelpers.clusterfixes import (
     uncovered_slots_fix,
 )
 from redkeep.doctor.rulehelpers.clusterviews import Cluster, clusters, is_blank_node, slots_text
-from redkeep.doctor.rulehelpers.commands import cli, explain_command, set_on_each, user_of_check
+from redkeep.doctor.rulehelpers.commands import cli, explain_command, login_user_name, set_on_each
 from redkeep.doctor.rulehelpers.registry import FindingDraft, Fix, rule
 from redkeep.model.checkup import Checkup, Node
 from redkeep.model.finding import Command, by_key, listed
@@ -229,7 +229,7 @@ def _move_keys_fix(checkup: Checkup, cluster: Cluster, source: str, target: str)
         return (f"{advice}:",)
     client, to = cli(checkup, owner), target_line.address
     migrate = f"MIGRATE {shlex.quote(to.host)} {to.port}"
-    auth = f"AUTH2 {shlex.quote(user)}" if (user := user_of_check(checkup, owner)) else "AUTH"
+    auth = f"AUTH2 {shlex.quote(user)}" if (user := login_user_name(checkup, owner)) else "AUTH"
     return (
         f'{advice}. A key that is on both nodes ("Target key exists") keeps the value that clients read now, from {owner}; '
         "the value on the other node is overwritten:",

@@ -10,11 +10,11 @@ from redkeep.doctor.rulehelpers.clusterviews import clusters
 from redkeep.doctor.rulehelpers.commands import (
     RESTART_ORDER,
     cli,
-    new_command_names,
+    command_renames,
     set_and_save,
     set_on_each,
 )
-from redkeep.doctor.rulehelpers.logins import grant_fix, missing_sentinel_rights
+from redkeep.doctor.rulehelpers.logins import missing_rights_fix, missing_sentinel_rights
 from redkeep.doctor.rulehelpers.promotion import (
     renamed_commands,
     renamed_sentinel_command,
@@ -51,7 +51,7 @@ def failover_blocked(checkup: Checkup) -> Iterator[FindingDraft]:
         denied = listed(right.upper().replace("|", " ") for right in rights)
         source = "ACL DRYRUN" if nodes[0].details.missing_sentinel_rights else "ACL LIST"
         evidence = f"Sentinels log in as {user} (CLIENT LIST), and {user} may not use {denied} ({source})"
-        fix = [command for node in nodes for command in grant_fix(checkup, node, user, rights)]
+        fix = [command for node in nodes for command in missing_rights_fix(checkup, node, user, rights)]
         yield FindingDraft(listed(nodes), evidence, fix)
     by_missing_commands = by_key((tuple(renamed_commands(checkup, n)), n) for n, _ in checkup.servers)
     for missing, nodes in by_missing_commands.items():
@@ -78,7 +78,7 @@ def failover_blocked(checkup: Checkup) -> Iterator[FindingDraft]:
 
 def _rename_fix(checkup: Checkup, nodes: list[Node], missing: Sequence[str]) -> Fix:
     """Returns the fix: give the Sentinels the new names from the servers' files, or else restore the commands."""
-    names = new_command_names(nodes)
+    names = command_renames(nodes)
     if names.keys() >= set(missing):
         return [
             cli(checkup, sentinel, "SENTINEL", "SET", entry.name, "rename-command", name.upper(), names[name])

@@ -7,7 +7,7 @@ from collections.abc import Iterator
 
 from redkeep.doctor.rulehelpers.commands import cli
 from redkeep.doctor.rulehelpers.registry import FindingDraft, rule
-from redkeep.model.checkup import BREAKS_OFF, NOT_THIS_PROTOCOL, Checkup, Node
+from redkeep.model.checkup import NOT_THIS_PROTOCOL, STOPS_ANSWERING, Checkup, Node
 from redkeep.model.finding import listed
 from redkeep.model.privateranges import is_public
 from redkeep.model.topology import Address, NodeView
@@ -119,7 +119,9 @@ def _unknown_peers(checkup: Checkup, node: Node, view: NodeView) -> Iterator[str
     if view.primary is not None and (primary is None or primary.live_view is None):
         visit = checkup.visits.get(view.primary)
         # a missing reply is no evidence: the server might hang, have too many clients, or require a certificate
-        is_fake = visit and not visit.tls and any(w in visit.detail for w in (BREAKS_OFF, NOT_THIS_PROTOCOL))
+        is_fake = (
+            visit and not visit.tls and any(w in visit.detail for w in (STOPS_ANSWERING, NOT_THIS_PROTOCOL))
+        )
         # an attacker uses REPLICAOF, which a Cluster refuses
         if visit and visit.connects and not visit.ping and is_fake and not view.cluster:
             yield f"it replicates from {view.primary} (INFO replication), where no Redis or Valkey answers PING and INFO"

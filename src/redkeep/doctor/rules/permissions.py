@@ -6,7 +6,7 @@ from collections.abc import Iterator
 
 from redkeep.doctor.rulehelpers.aclrights import AclUser, is_harmless, may_run
 from redkeep.doctor.rulehelpers.commands import cli, save_users_command
-from redkeep.doctor.rulehelpers.logins import acl_users, grant_fix
+from redkeep.doctor.rulehelpers.logins import acl_users, missing_rights_fix
 from redkeep.doctor.rulehelpers.registry import FindingDraft, Fix, rule
 from redkeep.model.checkup import Checkup, Node
 from redkeep.model.deploymentfile.application import alternative_to
@@ -102,7 +102,9 @@ def refused_command(checkup: Checkup) -> Iterator[FindingDraft]:
 
 def _allow_fix(checkup: Checkup, node: Node, user: str, commands: list[str]) -> Fix:
     if checkup.spec is None:
-        return "on every server, if the application needs it:", *grant_fix(checkup, node, user, commands)
+        return "on every server, if the application needs it:", *missing_rights_fix(
+            checkup, node, user, commands
+        )
     current = checkup.spec.application
     words = ", ".join(f'"{word}"' for word in dict.fromkeys((*current.allow, *commands)))
     denied = [word for word in commands if word in current.deny]

@@ -11,7 +11,7 @@ from redkeep.doctor.repairs.replicationrepairs import (
     repair_replica_login,
     repair_sentinel_login,
 )
-from redkeep.doctor.rulehelpers.commands import cli, save_role_commands, set_now, set_on_each, user_of_check
+from redkeep.doctor.rulehelpers.commands import cli, login_user_name, save_role_commands, set_now, set_on_each
 from redkeep.doctor.rulehelpers.logins import (
     PASSWORD_REFUSED,
     RefusedSentinel,
@@ -75,7 +75,7 @@ def _login_fix(checkup: Checkup, nodes: list[Node], reason: str) -> Fix:
     fix = ["give the server the login that this check used (the password is read from REDISCLI_AUTH):"]
     for node in nodes:
         # The password in REDISCLI_AUTH is valid only for the user that this check logged in as.
-        login, user = replication_login(node), user_of_check(checkup, node) or "default"
+        login, user = replication_login(node), login_user_name(checkup, node) or "default"
         if login and (login.user or "default") != user:
             fix.append(set_now(checkup, node, "masteruser", user))
         save = cli(checkup, node, "CONFIG", "REWRITE")
@@ -121,7 +121,12 @@ def replication_auth(checkup: Checkup) -> Iterator[FindingDraft]:
 def _replicas_with_old_password(checkup: Checkup, primary: Node, view: NodeView) -> list[Node]:
     """If the primary has lost all its replicas, returns the replicas that refuse the primary's password."""
     login = replication_login(primary)
-    if checkup.spec or view.replicas or not primary.setting("requirepass") or user_of_check(checkup, primary):
+    if (
+        checkup.spec
+        or view.replicas
+        or not primary.setting("requirepass")
+        or login_user_name(checkup, primary)
+    ):
         return []
     if login is None or login.user not in ("", "default"):
         return []

@@ -54,7 +54,7 @@ _DISK_ERROR = re.compile(
 )
 _SYNCED = re.compile(r"Synchronization with (?:replica|slave) .* succeeded|sync: Finished with success")
 
-#: Each replica needs one full sync. This number of additional syncs indicates a loop; fewer can come from restarts.
+#: Each replica needs one full sync, and restarts can add one or two. Three or more extra syncs indicate a loop.
 _EXTRA_SYNCS = 3
 #: Minimum repl-timeout to suggest; the default is 60.
 _SUGGESTED_TIMEOUT_S = 300
@@ -75,8 +75,8 @@ def resync_loop(checkup: Checkup) -> Iterator[FindingDraft]:
             node, error = disk_errors[0]
             fix: Fix = (
                 f"{node.setting('dir') or '/'} on {node.host} must be writable and have free space (df -h), and "
-                f"{node.setting('dbfilename') or 'dump.rdb'} in it must not be a folder or a mount point. To sync "
-                "without the disk until then:",
+                f"{node.setting('dbfilename') or 'dump.rdb'} in it must not be a folder or a mount point. "
+                "Until that is fixed, sync without the disk:",
                 set_now(checkup, node, "repl-diskless-load", "swapdb"),
             )
             yield FindingDraft(

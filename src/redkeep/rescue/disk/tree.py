@@ -279,7 +279,7 @@ def chunks(content: Content, begin: int, end: int) -> Iterator[bytes]:
         begin += len(data)
 
 
-#: If a sparse file has more bytes in holes, only its non-zero blocks are hashed: hashing the zeros could take hours.
+#: If the holes of a file exceed this size, only its non-zero blocks are hashed: hashing the zeros could take hours.
 MAX_HOLE_BYTES = 1 << 30
 _BLOCK_BYTES = 4096
 _ZEROS = bytes(_BLOCK_BYTES)

@@ -71,7 +71,8 @@ def redis(
         "--flush",
         metavar="N",
         help="Recover the data as it was before flush number N. Run without this option to see the numbered "
-        "FLUSHALL and FLUSHDB commands. Use 0 to confirm that the flushes were intended.",
+        "FLUSHALL and FLUSHDB commands. Use 0 if the flushes were intended: Redkeep then "
+        "leaves the flushed keys out, and does not warn about them.",
         min=0,
     ),
     without_intruders: bool = typer.Option(
