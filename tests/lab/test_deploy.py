@@ -97,12 +97,21 @@ def check_rewrite_and_restart(site: Site) -> None:
 def check_connection_leak(site: Site) -> None:
     """An application leaks connections. ``apply`` closes them, but keeps the connections of nodes behind NAT."""
     (primary,) = site.primaries()
-    list_connections = "ss -Htn state established 'sport = :6379' | sort"
-    before = site.lab.exec(primary["host"], list_connections).stdout
+
+    def peers() -> set[str]:
+        lines = site.lab.exec(
+            primary["host"], "ss -Htn state established 'sport = :6379'"
+        ).stdout.splitlines()
+        return {line.split()[-1] for line in lines}
+
+    before = peers()
     with site.lab.inside("cli"), leaked(6379, site.lab[primary["host"]].public):
         (step,) = site.apply()["steps"]
         assert step["id"].startswith("close-connections"), step
-        assert site.lab.exec(primary["host"], list_connections).stdout == before
+        after = peers()
+        assert before <= after
+        # Redkeep recognizes a node's connection by its source port, which a leaked connection can have too.
+        assert {peer.rpartition(":")[2] for peer in after} == {peer.rpartition(":")[2] for peer in before}
         assert site.client().set("after", "the leak")
 
 

@@ -282,6 +282,7 @@ def test_wrong_key_and_damaged_receipt_are_reported(site: Site, store: Store) ->
 
 
 @pytest.mark.long
+@pytest.mark.timeout(900)  # scheduled backups run with low CPU priority, so other tests slow them down
 def test_new_hosts_do_not_overwrite_the_last_backup_of_lost_hosts(site: Site) -> None:
     assert not (first := run_backup_script(site, "due")).returncode, first.stderr
     backup = scheduled_backup(site)
