@@ -151,7 +151,7 @@ clients: {clients:<19}# private: inside the hosts' network | public
 
 # Common options. All keys: redkeep schema
 # maxmemory: 2GiB           # data limit of each server; default: no limit
-# eviction: allkeys-lru     # delete old keys when memory is full; default: never
+# eviction: allkeys-lru     # delete old keys if memory is full; default: never
 # persistence: aof          # a crash loses at most one second of writes
 # allow_from: [10.0.0.0/8]  # addresses that may connect; default: any
 """

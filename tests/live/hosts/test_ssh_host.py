@@ -130,7 +130,7 @@ async def test_failed_command_gives_a_three_line_error(operator: Operator, login
     assert failure.value.status == 5
     assert len(str(failure.value).splitlines()) == 3
     assert failure.value.where == "host sz-1"
-    assert "free space" in failure.value.next
+    assert "free up space" in failure.value.next
 
 
 async def test_one_session_runs_many_commands_at_once(operator: Operator, login: str) -> None:
