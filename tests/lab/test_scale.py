@@ -110,4 +110,6 @@ def test_sentinels_and_servers_announce_the_new_address_of_their_host(
                 listed += [*sentinel.sentinel_slaves(NAME), *sentinel.sentinel_sentinels(NAME)]
                 assert len(listed) == 5
                 assert old not in {entry["ip"] for entry in listed}
+    # Just after its start, a primary follows any other address that the Sentinels report, but not its own new one.
+    assert "198.51.100.92:6379 was elected" not in site.lab.exec(host, "journalctl --no-pager").stdout
     assert_unchanged(site)

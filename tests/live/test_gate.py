@@ -885,6 +885,20 @@ def test_sentinel_deployment_recovers_from_a_total_power_cut(lab: Lab, installed
 
 
 @on_engines(engines=BUNDLED)
+def test_primary_follows_a_server_that_is_elected_just_after_its_start(
+    lab: Lab, installed: Installed
+) -> None:
+    deployment = Sentinels.create(lab, installed, "rdb")
+    old = deployment.nodes[0]
+    (old.folder / "conf/gate.env").write_text(gate_env(replace(old.settings, wait_peers_seconds=60)))
+    with subprocess.Popen([old.base / "bin/gate", "--after", old.folder], stderr=subprocess.PIPE) as watcher:
+        old.processes.append(watcher)
+        until(lambda: call(deployment.ports[0], "SENTINEL", "FAILOVER", "main"))
+        assert b"was elected during our start" in watcher.communicate(timeout=200)[1]
+    assert info(old.port)["role"] == "slave"
+
+
+@on_engines(engines=BUNDLED)
 def test_sentinel_gate_waits_until_the_sentinels_are_back(lab: Lab, installed: Installed) -> None:
     deployment = Sentinels.create(lab, installed, "rdb")
     old = deployment.nodes[0]
