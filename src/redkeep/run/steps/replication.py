@@ -56,10 +56,18 @@ async def promote(context: Context, step: Step) -> None:
         views = await context.fleet.views(context.desired.servers)
         return any(isinstance(v, NodeView) and v.role == "primary" for v in views.values())
 
+    async def sentinels_report_a_primary() -> bool:
+        views = await context.fleet.views(context.desired.nodes)
+        primaries = [name for name, v in views.items() if isinstance(v, NodeView) and v.role == "primary"]
+        reported = [context.desired.at(e.address) for e in context.desired.sentinel_entries(views).values()]
+        return all(server and server.name in primaries for server in reported)
+
     if context.desired.sentinels:
         context.note("waiting for the Sentinels to promote a replica")
         limit = (context.spec.timing.detection_ms + ELECTION_MS) / 1000
         if await becomes_true(has_primary, within=limit, poll=0.2):
+            # While a Sentinel still reports the old primary, the next plan would make the new one its replica.
+            await becomes_true(sentinels_report_a_primary, within=limit, poll=0.2)
             return
         if not await _is_only_candidate(context, node):
             raise EngineError(
