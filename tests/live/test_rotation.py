@@ -130,6 +130,13 @@ def test_apply_rotates_a_password_whose_source_changed(pair: Site) -> None:
     assert pair.links() == link_states
 
 
+def test_request_after_an_interrupted_rotation_is_not_dropped(pair: Site) -> None:
+    before = {role: pair.secrets["passwords"][role] for role in ("gate", "watch")}
+    assert killed_after(pair.run, ("rotate", "gate", "--yes"), 1) is not None
+    pair.rotate("watch")
+    assert all(pair.secrets["passwords"][role] != password for role, password in before.items())
+
+
 def test_killed_rotation_resumes(pair: Site) -> None:
     """The current password authenticates at all times. In the end, only the new password remains."""
     password = pair.password()

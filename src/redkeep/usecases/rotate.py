@@ -63,8 +63,8 @@ async def rotate(
 ) -> RotateResult:
     """Rotates the roles in ``wanted`` (or ``all``). With ``revoke`` (``--finish``), revokes their old values instead.
 
-    If a rotation was interrupted, only finishes that rotation. Raises ``RefusedError`` if the servers differ from the
-    deployment file, or if an old value from an earlier rotation is still valid.
+    An interrupted rotation is finished first. Raises ``RefusedError`` if the servers differ from the deployment
+    file, or if an old value from an earlier rotation is still valid.
     """
     started = time.monotonic()
     async with open_deployment(spec, file, save_state=True, approve=approve) as deployment:
@@ -79,9 +79,9 @@ async def rotate(
         else:
             roles = _select_roles(deployment, wanted, emit, revoke=revoke, tls=state.tls.on)
             revoked = revoke
-            if steps := list(whole_plan(state.desired, state.observed)):
+            if whole_plan(state.desired, state.observed):
                 raise RefusedError(
-                    f"the deployment differs from its file: {len(steps)} steps are needed first",
+                    "the deployment differs from its file",
                     where=str(file),
                     next="redkeep apply, then run the command again",
                 )
@@ -98,15 +98,19 @@ async def rotate(
         await confirm(approve, approval, next="run the command again")
         done, _, checks = await run_plan(deployment, approve, emit, command="rotate")
         waiting = waiting_roles(deployment.secrets_file)
+        remaining = []
         if unfinished and not revoke:
             all_roles = _select_roles(deployment, [ALL], emit, revoke=False, tls=state.tls.on)
-            skipped = [r for r in all_roles if r not in (*roles, *waiting) and (ALL in wanted or r in wanted)]
-            if skipped:
-                names = describe_roles(skipped)
-                emit(Note(f"only the interrupted change was finished. Run the command again for {names}"))
+            remaining = [
+                r for r in all_roles if r not in (*roles, *waiting) and (ALL in wanted or r in wanted)
+            ]
         ca = str(deployment.local_state.ca_file) if CA in waiting else ""
         seconds = time.monotonic() - started
-        return RotateResult(roles, revoked, waiting, ca, seconds, tuple(done), tuple(checks))
+        result = RotateResult(roles, revoked, waiting, ca, seconds, tuple(done), tuple(checks))
+    if remaining and result.ok:
+        emit(Note(f"finished the interrupted change of {describe_roles(roles)}"))
+        return await rotate(spec, file, remaining, revoke=False, approve=approve, emit=emit)
+    return result
 
 
 def _select_roles(

@@ -63,9 +63,9 @@ def _text(result: RotateResult) -> str:
             "Old and new passwords both work. Run the command again."
         )
     if not result.roles and result.finished:
-        return "The old passwords and the old CA do not work any more."
+        return "There is nothing to finish. To replace passwords and the CA: redkeep rotate all"
     if not result.roles:
-        return "There is nothing to finish."
+        return "There is nothing to replace."
     if result.finished:
         return f"no longer accepted: {result.names}"
     lines = [f"replaced in {result.seconds:.1f} s: {result.names}"]
