@@ -399,7 +399,8 @@ def test_no_write_is_lost_if_redkeep_is_killed_during_the_promotion(tmp_path: Pa
             until(lambda: old.info("replication")["role"] == "slave", seconds=60, what="one primary")
             writer.wait_for_writes()
         assert writer.lost() == []
-        deployment.run("apply", "--yes").ok()
+        deployment.run("switchover", *YES).ok()  # finishes the interrupted one, and resets replica-priority
+        deployment.assert_settled()
         deployment.run("switchover", "--restore", *YES).ok()
         deployment.assert_settled()
     finally:

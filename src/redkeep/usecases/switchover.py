@@ -265,7 +265,7 @@ def _primary(state: State, shard: int) -> DesiredNode:
         raise RefusedError(
             "the shard does not have exactly one reachable primary, so a switchover without loss is impossible",
             where=f"shard {shard + 1}",
-            next="wait until automatic failover replaces a dead primary (see redkeep status)",
+            next="see redkeep status. If the primary is down, wait for the failover. If the shard is new, run redkeep apply",
         )
     return primary
 

@@ -20,14 +20,14 @@ async def prefer_replica(context: Context, new_primary: DesiredNode) -> AsyncIte
     if len(context.desired.all_servers) < 3:  # a primary and at most one replica
         yield
         return
-    await _set_priorities(context, new_primary)
+    await set_priorities(context, new_primary)
     try:
         yield
     finally:
-        await _set_priorities(context, None)
+        await set_priorities(context, None)
 
 
-async def _set_priorities(context: Context, preferred: DesiredNode | None) -> None:
+async def set_priorities(context: Context, preferred: DesiredNode | None) -> None:
     """Sets priority 1 (the best) on ``preferred``, and the configured priority on all other servers.
 
     This also resets a priority that an interrupted switchover has left behind.

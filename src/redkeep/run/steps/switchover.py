@@ -21,6 +21,7 @@ from redkeep.planning.switchover import choose_candidate, is_primary
 from redkeep.run.steps.cluster import cluster_id
 from redkeep.run.steps.context import Context, in_failover, reports_primary, role_of
 from redkeep.run.steps.processes import spawn_gate
+from redkeep.run.steps.replicapriority import set_priorities
 from redkeep.run.steps.sentinelswitchover import (
     disconnect_clients,
     sentinel_switchover,
@@ -68,6 +69,8 @@ async def switch_over(context: Context, step: Step) -> None:
                 # an unreachable node might still run as a primary; gate.sh demotes it as soon as it answers
                 await spawn_gate(context, new, "--fence")
         await asyncio.sleep(QUIET_SECONDS)
+    elif context.desired.sentinels:
+        await set_priorities(context, None)  # an interrupted run left the candidate's priority at 1
     if context.spec.mode != "cluster":
         if not await becomes_true(lambda: sentinels_agree(context, new), within=FOLLOW_LIMIT):
             raise _replicas_error(old, new)
