@@ -90,6 +90,15 @@ def test_rotation_must_finish_before_the_next_one(sentinel_site: Site) -> None:
     sentinel_site.rotate("app", "--finish")
 
 
+def test_request_after_an_interrupted_finish_replaces_the_password(sentinel_site: Site) -> None:
+    sentinel_site.rotate("app")
+    before = sentinel_site.password()
+    assert killed_after(sentinel_site.run, ("rotate", "--finish", "--yes", "--applications-ready"), 1)
+    sentinel_site.rotate("app")
+    assert sentinel_site.password() != before
+    sentinel_site.rotate("--finish")
+
+
 @pytest.fixture(scope="module")
 def pair(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Site]:
     """A primary and a replica, with user-supplied app and admin passwords."""

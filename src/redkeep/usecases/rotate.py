@@ -101,9 +101,8 @@ async def rotate(
         remaining = []
         if unfinished and not revoke:
             all_roles = _select_roles(deployment, [ALL], emit, revoke=False, tls=state.tls.on)
-            remaining = [
-                r for r in all_roles if r not in (*roles, *waiting) and (ALL in wanted or r in wanted)
-            ]
+            replaced = waiting if revoked else (*roles, *waiting)  # ``rotate --finish`` replaces nothing
+            remaining = [r for r in all_roles if r not in replaced and (ALL in wanted or r in wanted)]
         ca = str(deployment.local_state.ca_file) if CA in waiting else ""
         seconds = time.monotonic() - started
         result = RotateResult(roles, revoked, waiting, ca, seconds, tuple(done), tuple(checks))
