@@ -6,7 +6,6 @@ import gc
 import os
 import signal
 from fnmatch import fnmatch
-from itertools import groupby
 from pathlib import Path
 
 import pytest
@@ -57,11 +56,10 @@ def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
     The tests of some folders mostly compute (``lab``), and those of others mostly wait (``live/doctor``). So the files
     of each folder are spread evenly over the run. The quick unit tests come last.
     """
-    position: dict[Path, float] = {}
-    for _, group in groupby(
-        sorted({item.path for item in items}, key=lambda f: (f.parent, f)), lambda f: f.parent
-    ):
-        files = list(group)
+    paths = {item.path for item in items}
+    position: dict[Path, float] = {}  # 0 for the first file of a folder, and almost 1 for its last file
+    for folder in {path.parent for path in paths}:
+        files = sorted(path for path in paths if path.parent == folder)
         position |= {file: index / len(files) for index, file in enumerate(files)}
     items.sort(
         key=lambda item: (

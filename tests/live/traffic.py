@@ -22,7 +22,6 @@ class TrafficWriter:
         self.name = name
         self.acknowledged: list[int] = []
         self.errors: list[str] = []
-        self.longest_gap = 0.0
         self._connect = connect
         self._fresh = fresh
         self._stopping = threading.Event()
@@ -41,7 +40,7 @@ class TrafficWriter:
 
     def _write_until_stopped(self) -> None:
         client: Any = None
-        number, last_ack = 0, time.monotonic()
+        number = 0
         while not self._stopping.is_set():
             number += 1
             try:
@@ -51,9 +50,7 @@ class TrafficWriter:
                 self.errors.append(f"{type(error).__name__}: {error}")
                 time.sleep(0.01)
             else:
-                now = time.monotonic()
                 self.acknowledged.append(number)
-                self.longest_gap, last_ack = max(self.longest_gap, now - last_ack), now
             if self._fresh and client is not None:
                 client.close()
                 client = None

@@ -31,7 +31,7 @@ ERROR_PROBABILITY = 0.01
 EQUAL_PERCENT = 5.0
 #: Seconds of full load in each round. With this value, the longest comparison takes just under a minute.
 _ROUND_SECONDS = 0.2
-#: Number of requests whose latency is measured in each round. Fewer if they would take longer than ``_ROUND_SECONDS``.
+#: Maximum number of requests for measuring latency in one round. ``_ROUND_SECONDS`` also limits a round.
 _LATENCY_REQUESTS = 600
 #: Load at which latency is compared, as a fraction of the slower server's throughput.
 _LATENCY_LOAD = 0.25

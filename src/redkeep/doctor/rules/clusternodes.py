@@ -77,7 +77,7 @@ def node_stale(checkup: Checkup) -> Iterator[FindingDraft]:
 
 def _handshake_and_noaddr_entries(checkup: Checkup, cluster: Cluster) -> Iterator[FindingDraft]:
     why = (
-        "This is an entry of a former node, or of one whose bus port cannot be reached. It has no vote, and might come "
+        "This node no longer exists, or its bus port cannot be reached. It has no vote, and might come "
         "back later."
     )
     lines = (
