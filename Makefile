@@ -93,7 +93,7 @@ LOCK_NEWEST = $(BIN)/uv pip compile --quiet --universal --generate-hashes --upgr
 # Locks the newest versions that pyproject.toml allows, and the newest servers of conda-forge.
 lock: install
 	$(LOCK_NEWEST) --output-file requirements.txt
-	$(BIN)/python -m redkeep.run.condaforge.pin
+	$(BIN)/python -m redkeep.install.condaforge.pin
 
 # All tests with the newest versions, in an environment of their own. Where they pass, make lock takes them over.
 newest: install

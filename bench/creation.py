@@ -38,9 +38,9 @@ from redkeep.planning.hostfiles.acl import ADMIN
 from redkeep.planning.reconfigure import reconfigure_steps
 from redkeep.run.converge import Round, converge
 from redkeep.run.deployment import Deployment
-from redkeep.run.journal import Journal
 from redkeep.run.opening import open_deployment
 from redkeep.run.steps import ACTIONS, Context
+from redkeep.state.journal import Journal
 from redkeep.wire.client import Client, direct
 from redkeep.wire.replies import cluster_view
 

@@ -19,7 +19,7 @@ from typer.testing import CliRunner
 
 from redkeep.cli.commandline import NAMES, app
 from redkeep.cli.drillreport import report
-from redkeep.doctor.explain import page
+from redkeep.doctor.explain.explain import page
 from redkeep.doctor.rules import RULES
 from redkeep.drill.demo import Demo, demo
 from redkeep.model.events import ignore

@@ -31,8 +31,8 @@ import redis
 from redis.backoff import NoBackoff
 from redis.retry import Retry
 
+from redkeep.install import condaforge
 from redkeep.model.engine import Engine
-from redkeep.run import condaforge
 from tests.lab.namespaces import call_in_network
 from tests.ports import free_block
 

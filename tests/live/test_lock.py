@@ -14,8 +14,8 @@ import pytest
 from redkeep.errors import LockedError
 from redkeep.hosts.facts import OPERATOR_LOCK, FactsQuery, gather_facts
 from redkeep.hosts.local import LocalHost
-from redkeep.run import lock
-from redkeep.run.lock import locked
+from redkeep.state import lock
+from redkeep.state.lock import locked
 
 pytestmark = pytest.mark.live
 
@@ -75,7 +75,7 @@ def test_user_without_a_name_is_shown_by_uid() -> None:
         [
             sys.executable,
             "-c",
-            "import os; from redkeep.run import lock; os.setuid(54321); print(lock._user())",
+            "import os; from redkeep.state import lock; os.setuid(54321); print(lock._user())",
         ],
         env={k: v for k, v in os.environ.items() if k not in ("LOGNAME", "USER", "LNAME", "USERNAME")},
         capture_output=True,

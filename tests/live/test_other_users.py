@@ -21,7 +21,7 @@ from redkeep.hosts.facts import FactsQuery, gather_facts, listeners
 from redkeep.hosts.local import LocalHost
 from redkeep.hosts.processes import ServerProcess, processes
 from redkeep.model.files import RemoteFile
-from redkeep.run.lock import locked
+from redkeep.state.lock import locked
 from tests.cli import Redkeep
 from tests.live.servers import available, free_port
 

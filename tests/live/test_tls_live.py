@@ -14,8 +14,8 @@ import pytest
 import redis
 import redis.cluster
 
-from redkeep.run.localstate import LocalState
-from redkeep.run.pki import RENEW_BEFORE, VALID, Pki, certificate_names
+from redkeep.state.localstate import LocalState
+from redkeep.state.secrets.pki import RENEW_BEFORE, VALID, Pki, certificate_names
 from redkeep.wire.client import Client, direct
 from redkeep.wire.tls import tls_context
 from tests.live.doctor.diagnosis import doctor

@@ -23,7 +23,7 @@ from redkeep.model.values import Value
 from redkeep.planning.desired import DesiredNode
 from redkeep.run.deployment import Deployment, State
 from redkeep.run.opening import open_deployment
-from redkeep.run.passwords import BACKUP
+from redkeep.state.secrets.passwords import BACKUP
 
 
 class BackupResult(Value):

@@ -16,15 +16,15 @@ from redkeep.backup.store import remotes
 from redkeep.backup.timer import enable_timers_command, remove_timers_command, script_path, units
 from redkeep.errors import RedkeepError, RefusedError, UsageError
 from redkeep.hosts.base import Host
+from redkeep.install import condaforge
+from redkeep.install.installation import install_folder
 from redkeep.model.deploymentfile.sections import BackupSpec
 from redkeep.model.events import Emit, Note
 from redkeep.model.files import RemoteFile
 from redkeep.model.topology import HostFacts
 from redkeep.planning.hostfiles.gate import expand_includes
-from redkeep.run import condaforge
 from redkeep.run.deployment import Deployment, State
-from redkeep.run.installers.installation import install_folder
-from redkeep.run.passwords import BACKUP
+from redkeep.state.secrets.passwords import BACKUP
 
 #: Time limit for one call of the script. It must be enough for a large snapshot.
 _TIMEOUT_S = 12 * 3600.0

@@ -18,13 +18,13 @@ from redkeep.errors import EngineError, RefusedError, WireError
 from redkeep.hosts.base import Host, RunningCommand
 from redkeep.hosts.local import LocalHost
 from redkeep.hosts.sessions import host_key_prompt
+from redkeep.install import condaforge
 from redkeep.keys.primaries import primaries_at_url
 from redkeep.model.events import Approve, Emit, Note
 from redkeep.model.slots import hash_tag
 from redkeep.model.targets import Access, parse_target
 from redkeep.model.values import Value
 from redkeep.observe.vantages import HostSelection, vantage_points
-from redkeep.run import condaforge
 from redkeep.wire.client import Opener
 
 #: Port of the first temporary server. In a comparison, the second server has the next port.

@@ -155,7 +155,7 @@ async def source_of_file(
     spec: Spec, file: Path, access: Access, approve: Approve
 ) -> AsyncIterator[CheckSource]:
     """Yields a ``CheckSource`` for the deployment in this file. Raises ``UsageError`` before the first apply."""
-    from redkeep.run.localstate import LocalState
+    from redkeep.state.localstate import LocalState
 
     prompt = host_key_prompt(approve)
     if spec.adopted:
@@ -166,7 +166,7 @@ async def source_of_file(
         async with vantage_points(wanted, prompt) as points:
             yield CheckSource(lambda: examine_adopted(spec, file, access, points), points, spec)
         return
-    from redkeep.run.checkup import examine_deployment
+    from redkeep.doctor.managed import examine_deployment
     from redkeep.run.opening import open_deployment
     from redkeep.run.removedhosts import contact_removed
 

@@ -25,7 +25,7 @@ from redkeep.model.topology import NodeView
 from redkeep.model.values import Value
 from redkeep.observe.visits import Visitor
 from redkeep.run.converge import Round, StepResult, converge
-from redkeep.run.journal import Journal
+from redkeep.state.journal import Journal
 from redkeep.wire.client import Client
 from redkeep.wire.nodeview import observe
 from redkeep.wire.replies import text

@@ -16,13 +16,13 @@ from redkeep.drill.drill import DrillOptions, drill
 from redkeep.errors import RedkeepError
 from redkeep.hosts.local import LocalHost
 from redkeep.hosts.ports import free_block
+from redkeep.install import bundled
 from redkeep.model.deploymentfile.load import load
 from redkeep.model.deploymentfile.spec import Mode
 from redkeep.model.drill import Drill
 from redkeep.model.events import Approval, Emit, Note, ignore
 from redkeep.model.values import Value
 from redkeep.planning.hostfiles.acl import APP
-from redkeep.run.installers import bundled
 from redkeep.run.opening import open_deployment
 from redkeep.usecases.apply import apply
 

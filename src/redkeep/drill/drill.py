@@ -19,6 +19,7 @@ from redkeep.clients.libraries import find
 from redkeep.drill import clientprograms, targeting
 from redkeep.drill.clientprograms import BuiltProgram
 from redkeep.drill.clientwatch import client_load, remove_keys
+from redkeep.drill.eventlog import EventLog, record_events
 from redkeep.drill.inject import PreparedFault, prepare
 from redkeep.errors import RedkeepError, RefusedError
 from redkeep.meter.load import Load, WriteStream, audit
@@ -38,9 +39,8 @@ from redkeep.model.events import Approval, Approve, Emit, Note
 from redkeep.model.values import Value
 from redkeep.run import drillrecord, measure
 from redkeep.run.deployment import Deployment, State
-from redkeep.run.eventlog import EventLog, record_events
-from redkeep.run.localstate import LocalState
 from redkeep.run.opening import open_deployment
+from redkeep.state.localstate import LocalState
 from redkeep.usecases import client as client_settings
 
 #: Seconds of undisturbed load before the fault and after the recovery.

@@ -82,7 +82,7 @@ echo @unknownfiles; for d in BASE/*/data; do
   ls -A "$d" 2>/dev/null | grep -vxE 'lost\+found|\.redkeep-.*' | head -n 3 | sed "s|^|$d/|"
 done
 echo @identity; show BASE/identity
-# The lock holder has the file open as descriptor 9 (run/lock.py). Taking the lock would block others, and /proc/locks
+# The lock holder has the file open as descriptor 9 (state/lock.py). Taking the lock would block others, and /proc/locks
 # does not list the lock in a container.
 echo @operator; l=BASE/OPERATOR_LOCK
 for f in /proc/[0-9]*/fd/9; do [ "$f" -ef "$l" ] && [ -s "$l" ] && cat "$l" && echo && break; done

@@ -19,10 +19,10 @@ from functools import partial
 from pathlib import Path
 
 from redkeep.errors import EngineError, NodeUnreachable, RedkeepError, ReplyError, UnreadableData
+from redkeep.install import bundled
 from redkeep.keys.primaries import Primaries, primaries_of_client
 from redkeep.model.engine import Capability, Engine, Flavor
 from redkeep.model.events import Emit, Note, Progress
-from redkeep.run.installers import bundled
 from redkeep.wire import replies
 from redkeep.wire.client import Client
 

@@ -16,7 +16,7 @@ from redkeep.model.deploymentfile.spec import Spec
 from redkeep.model.events import Approve, Emit, Note
 from redkeep.model.plan import Step
 from redkeep.planning.switchover import NOWHERE
-from redkeep.run.unfinished import MIGRATE
+from redkeep.state.unfinished import MIGRATE
 
 
 async def finish(spec: Spec, file: Path, *, approve: Approve, emit: Emit) -> MigrationResult:

@@ -32,7 +32,7 @@ from redkeep.run.deployment import Deployment, State
 from redkeep.run.opening import open_deployment
 from redkeep.run.preconditions import require_majority
 from redkeep.run.steps import ACTIONS, Context
-from redkeep.run.unfinished import MIGRATE
+from redkeep.state.unfinished import MIGRATE
 from redkeep.wire import replies
 from redkeep.wire.client import Client, Opener, direct
 

@@ -20,7 +20,7 @@ from redkeep.model.targets import parse_target
 from redkeep.model.topology import Address
 from redkeep.planning.hostfiles.acl import HELLO
 from redkeep.planning.switchover import NOWHERE
-from redkeep.run.tasks import becomes_true
+from redkeep.tasks import becomes_true
 from redkeep.wire import replies
 from redkeep.wire.client import Client
 

@@ -17,7 +17,7 @@ from redkeep.errors import EngineError
 from redkeep.migrate.migration import CERTIFICATES, Sides, script_text
 from redkeep.model.files import RemoteFile
 from redkeep.model.topology import Address
-from redkeep.run.tasks import becomes_true
+from redkeep.tasks import becomes_true
 
 #: Tunnel ports, as offsets from the new server's port.
 _OLD_OFFSET, _NEW_OFFSET = 3000, 2000

@@ -15,8 +15,8 @@ from redkeep.errors import StuckError
 from redkeep.model.events import Emit, StageStarted, StepDone, StepStarted, StepStatus
 from redkeep.model.plan import Plan, Step
 from redkeep.model.values import Value
-from redkeep.run.journal import Journal
-from redkeep.run.tasks import raise_first_error
+from redkeep.state.journal import Journal
+from redkeep.tasks import raise_first_error
 
 #: Stages whose steps run one at a time, with a new observation after each.
 ONE_BY_ONE = frozenset({"restart", "in-turn", "switchover", "reset"})

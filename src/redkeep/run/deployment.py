@@ -15,6 +15,7 @@ from typing import Any
 from redkeep.errors import HostUnreachable, RefusedError, SpecError, UsageError
 from redkeep.hosts.facts import FactsQuery
 from redkeep.hosts.sessions import connect_removed
+from redkeep.install import installers
 from redkeep.model.deploymentfile.spec import Spec
 from redkeep.model.engine import Engine, EngineRequest, Installed, Version
 from redkeep.model.topology import HostFacts, NodeView, Observed, Unreachable
@@ -40,16 +41,17 @@ from redkeep.planning.replication import current_primary
 from redkeep.planning.switchover import is_writable
 from redkeep.planning.takeover import existing_members
 from redkeep.planning.upgrade import retained_engines
-from redkeep.run import installers, members, oldnodes
+from redkeep.run import oldnodes
 from redkeep.run.fleet import Fleet
-from redkeep.run.hostsecrets import HostRecord, newer_record
-from redkeep.run.journal import Journal
-from redkeep.run.localstate import LocalState
-from redkeep.run.lock import locked
-from redkeep.run.passwords import secrets_of
-from redkeep.run.rotation import for_hosts, next_phase, rotating_roles
-from redkeep.run.secretsfile import CA, SecretsFile
-from redkeep.run.unfinished import Unfinished
+from redkeep.state import members
+from redkeep.state.journal import Journal
+from redkeep.state.localstate import LocalState
+from redkeep.state.lock import locked
+from redkeep.state.secrets.hostsecrets import HostRecord, newer_record
+from redkeep.state.secrets.passwords import secrets_of
+from redkeep.state.secrets.rotation import for_hosts, next_phase, rotating_roles
+from redkeep.state.secrets.secretsfile import CA, SecretsFile
+from redkeep.state.unfinished import Unfinished
 from redkeep.wire.client import Login
 from redkeep.wire.tls import client_context
 
@@ -145,7 +147,7 @@ class Deployment:
             self.local_state.save(self.secrets_file)
             self.save_state, self._pki = True, None
         if phase := self.secrets_file.phases.get(CA):
-            from redkeep.run.pki import Pki
+            from redkeep.state.secrets.pki import Pki
 
             Pki(self.local_state).update_ca_files(phase, datetime.now(UTC))
 
@@ -388,7 +390,7 @@ class Deployment:
             self.local_state.read("pki/ca.crt") and self.local_state.read("pki/ca.key")
         ):
             return {}  # redkeep plan writes nothing, so only apply creates the CA
-        from redkeep.run.pki import Pki, certificate_names
+        from redkeep.state.secrets.pki import Pki, certificate_names
 
         self._pki = self._pki or Pki(self.local_state, save_state=self.save_state)
         pki, now = self._pki, datetime.now(UTC)

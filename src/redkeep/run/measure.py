@@ -21,7 +21,7 @@ from redkeep.model.topology import NodeView
 from redkeep.planning.desired import DesiredNode
 from redkeep.planning.switchover import is_primary
 from redkeep.run.deployment import Deployment, State
-from redkeep.run.tasks import becomes_true
+from redkeep.tasks import becomes_true
 from redkeep.wire.client import Client
 
 #: Seconds that a deployment may take to become healthy again.

@@ -18,11 +18,11 @@ from redkeep.planning.hostfiles.quoting import check_secret
 from redkeep.planning.placing.membership import plan_membership
 from redkeep.run.deployment import Deployment
 from redkeep.run.fleet import Fleet, layout_for
-from redkeep.run.hostsecrets import load_from_hosts
-from redkeep.run.localstate import LocalState
-from redkeep.run.passwords import read_external, with_backup_key, with_external_passwords
-from redkeep.run.secretsfile import SecretsFile
-from redkeep.run.unfinished import Unfinished
+from redkeep.state.localstate import LocalState
+from redkeep.state.secrets.hostsecrets import load_from_hosts
+from redkeep.state.secrets.passwords import read_external, with_backup_key, with_external_passwords
+from redkeep.state.secrets.secretsfile import SecretsFile
+from redkeep.state.unfinished import Unfinished
 
 
 @contextlib.asynccontextmanager

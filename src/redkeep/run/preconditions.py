@@ -8,8 +8,8 @@ from redkeep.errors import RefusedError, SpecError
 from redkeep.model.topology import Unreachable
 from redkeep.planning.identity import check_identity, identities, removal_reports
 from redkeep.run.deployment import Deployment, State
-from redkeep.run.lock import require_unlocked
-from redkeep.run.unfinished import MIGRATE
+from redkeep.state.lock import require_unlocked
+from redkeep.state.unfinished import MIGRATE
 
 
 async def observe_for_change(deployment: Deployment) -> State:

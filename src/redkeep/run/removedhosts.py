@@ -15,8 +15,8 @@ from redkeep.hosts.facts import FactsQuery, gather_facts
 from redkeep.hosts.sessions import Sessions, connect_removed
 from redkeep.model.topology import HostFacts
 from redkeep.planning.identity import hosts_with_old_servers
-from redkeep.run import members
 from redkeep.run.deployment import Deployment, State
+from redkeep.state import members
 
 #: The timeout is short, because most removed hosts never answer.
 _CONNECT_TIMEOUT_S = 5.0

@@ -32,18 +32,18 @@ from redkeep.planning.planner import plan as whole_plan
 from redkeep.planning.switchover import replica_to_promote
 from redkeep.planning.takeover import final_switchover
 from redkeep.planning.upgrade import check_upgrade
-from redkeep.run import members
 from redkeep.run.converge import Round, StepResult, converge
 from redkeep.run.deployment import Deployment, State
-from redkeep.run.lock import require_unlocked
 from redkeep.run.opening import open_deployment
 from redkeep.run.preconditions import require_majority
 from redkeep.run.removedhosts import ReachedHosts, contact_removed
-from redkeep.run.rotation import begin_rotation
-from redkeep.run.secretsfile import make_password
 from redkeep.run.slotmoves.movestate import MoveState
 from redkeep.run.steps import ACTIONS, Context
 from redkeep.run.verify import Check, Verified, verify
+from redkeep.state import members
+from redkeep.state.lock import require_unlocked
+from redkeep.state.secrets.rotation import begin_rotation
+from redkeep.state.secrets.secretsfile import make_password
 from redkeep.usecases.destroy import take_down
 from redkeep.usecases.plan import (
     PlanReport,

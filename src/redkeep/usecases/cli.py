@@ -13,6 +13,7 @@ from typing import Any
 
 from redkeep.errors import EngineError, HostError, RefusedError, ReplyError
 from redkeep.hosts.base import Host
+from redkeep.install import bundled
 from redkeep.model.deploymentfile.spec import Spec
 from redkeep.model.events import Approve, Emit, Note
 from redkeep.model.slots import key_slot
@@ -20,7 +21,6 @@ from redkeep.planning.desired import DesiredNode
 from redkeep.planning.hostfiles.acl import ADMIN, APP
 from redkeep.run.deployment import State
 from redkeep.run.fleet import Fleet
-from redkeep.run.installers import bundled
 from redkeep.run.opening import open_deployment
 
 #: Timeout in seconds for connecting from a host to a server on that host.

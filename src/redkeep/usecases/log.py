@@ -1,6 +1,6 @@
 """A timeline of events from the servers' logs, systemd's logs, and Redkeep's journal.
 
-Redkeep's journal is a file in the local state. It lists the steps that commands have run (``run/journal.py``).
+Redkeep's journal is a file in the local state. It lists the steps that commands have run (``state/journal.py``).
 """
 
 from __future__ import annotations
@@ -26,9 +26,9 @@ from redkeep.model.finding import listed
 from redkeep.model.serverlog import GREP_PATTERN, LogEvent, server_events, unit_events
 from redkeep.model.values import Value
 from redkeep.planning.hostfiles.layout import Layout
-from redkeep.run.journal import read_journal
-from redkeep.run.localstate import LocalState
 from redkeep.run.opening import open_deployment
+from redkeep.state.journal import read_journal
+from redkeep.state.localstate import LocalState
 
 #: Maximum bytes read from the end of one server's log. One day of logs is a few kilobytes.
 _TAIL_BYTES = 2_000_000

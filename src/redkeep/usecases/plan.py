@@ -33,9 +33,9 @@ from redkeep.run.deployment import Deployment, State
 from redkeep.run.opening import open_deployment
 from redkeep.run.preconditions import check_hosts, refuse_outdated_adopted_file
 from redkeep.run.removedhosts import contact_removed
-from redkeep.run.rotation import rotation_lines
-from redkeep.run.secretsfile import CA
-from redkeep.run.unfinished import restarts_left, unfinished_lines
+from redkeep.state.secrets.rotation import rotation_lines
+from redkeep.state.secrets.secretsfile import CA
+from redkeep.state.unfinished import restarts_left, unfinished_lines
 from redkeep.usecases.preflight import run_preflight
 
 if TYPE_CHECKING:

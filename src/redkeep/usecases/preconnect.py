@@ -9,7 +9,7 @@ from pathlib import Path
 from redkeep.hosts.sessions import Sessions, connect, host_key_prompt, refuse_adopted
 from redkeep.model.deploymentfile.spec import Spec
 from redkeep.model.events import Approve
-from redkeep.run.localstate import LocalState
+from redkeep.state.localstate import LocalState
 
 
 async def connect_early(spec: Spec, file: Path, approve: Approve, *, module: str) -> Sessions:

@@ -9,6 +9,7 @@ from functools import partial
 
 from redkeep.errors import EngineError, RefusedError
 from redkeep.hosts.facts import listeners
+from redkeep.install.installation import is_requested
 from redkeep.model.finding import Finding, listed
 from redkeep.model.plan import Plan
 from redkeep.observe.reachability import probe
@@ -16,7 +17,6 @@ from redkeep.planning.placing.preflight import memory_findings, preflight
 from redkeep.planning.placing.probes import wanted_probes
 from redkeep.planning.provision import is_started
 from redkeep.run.deployment import Deployment, State
-from redkeep.run.installers.installation import is_requested
 
 #: Conflicts with software that Redkeep does not own. They raise ``RefusedError``, not ``EngineError``.
 _CONFLICT_RULES = frozenset({"preflight-port-taken", "preflight-other-redis"})

@@ -45,8 +45,8 @@ from redkeep.run.slotmoves.emptyshards import keep_empty_shards
 from redkeep.run.slotmoves.keycounts import stray_slots, with_key_counts
 from redkeep.run.slotmoves.movestate import MAX_LATENCY, MoveState
 from redkeep.run.steps import ACTIONS, Context
-from redkeep.run.unfinished import ReshardGoal
 from redkeep.run.verify import Check, Verified, verify
+from redkeep.state.unfinished import ReshardGoal
 from redkeep.usecases.apply import confirm_risk
 
 #: Maximum wait before the move, for servers that are starting or failing over.

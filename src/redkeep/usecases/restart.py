@@ -1,6 +1,6 @@
 """Restarts servers one at a time without losing writes: before a primary restarts, a replica takes over its role.
 
-The run IDs of the processes to restart are first stored on the hosts (``run/unfinished.py``). After an interruption,
+The run IDs of the processes to restart are first stored on the hosts (``state/unfinished.py``). After an interruption,
 ``restart`` and ``apply`` continue with the processes that still have these IDs.
 """
 
@@ -21,8 +21,8 @@ from redkeep.run.converge import StepResult
 from redkeep.run.deployment import State
 from redkeep.run.opening import open_deployment
 from redkeep.run.preconditions import observe_for_change
-from redkeep.run.unfinished import restarts_left
 from redkeep.run.verify import Check, Verified
+from redkeep.state.unfinished import restarts_left
 from redkeep.usecases.apply import ShowPlan, run_plan
 from redkeep.usecases.plan import plan_report
 

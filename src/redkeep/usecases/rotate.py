@@ -1,7 +1,7 @@
 """Rotates passwords and the CA without downtime. The applications' old credentials work until ``--finish``.
 
-A *role* is the name of one secret: a Redis user such as ``app``, or ``ca``. ``run/rotation.py`` describes the phases
-of a rotation.
+A *role* is the name of one secret: a Redis user such as ``app``, or ``ca``. ``state/secrets/rotation.py`` describes
+the phases of a rotation.
 """
 
 from __future__ import annotations
@@ -21,7 +21,8 @@ from redkeep.run.converge import StepResult
 from redkeep.run.deployment import Deployment
 from redkeep.run.opening import open_deployment
 from redkeep.run.preconditions import observe_for_change
-from redkeep.run.rotation import (
+from redkeep.run.verify import Check, Verified
+from redkeep.state.secrets.rotation import (
     begin_ca_rotation,
     begin_rotation,
     describe_roles,
@@ -29,8 +30,7 @@ from redkeep.run.rotation import (
     rotating_roles,
     waiting_roles,
 )
-from redkeep.run.secretsfile import CA, DONE, END, USE, make_password
-from redkeep.run.verify import Check, Verified
+from redkeep.state.secrets.secretsfile import CA, DONE, END, USE, make_password
 from redkeep.usecases.apply import run_plan
 
 ALL = "all"

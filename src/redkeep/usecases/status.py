@@ -26,12 +26,12 @@ from redkeep.planning.switchover import is_writable, primary_hints
 from redkeep.planning.writewarnings import maxmemory_of, write_warnings
 from redkeep.run.backuptimes import backup_times
 from redkeep.run.deployment import State
-from redkeep.run.lock import lock_holder
 from redkeep.run.opening import open_deployment
 from redkeep.run.preconditions import check_duplicate_hosts
 from redkeep.run.removedhosts import contact_removed
-from redkeep.run.rotation import rotation_lines
-from redkeep.run.unfinished import migration_status, unfinished_lines
+from redkeep.state.lock import lock_holder
+from redkeep.state.secrets.rotation import rotation_lines
+from redkeep.state.unfinished import migration_status, unfinished_lines
 
 #: Warn if a certificate expires within this time. ``apply`` renews certificates earlier than that.
 _EXPIRY_WARNING = timedelta(days=14)

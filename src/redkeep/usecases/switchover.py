@@ -1,7 +1,7 @@
 """A planned change of primary, without losing a write.
 
 A request such as "shard 2" becomes a list of changes. Each ``PrimaryChange`` is a primary and the replica that
-replaces it. The changes are stored on the hosts until they are done (``run/unfinished.py``). After an interruption, the
+replaces it. The changes are stored on the hosts until they are done (``state/unfinished.py``). After an interruption, the
 next run continues with them.
 
 A request for a specific node (``switchover local:7000`` or ``--to local:7003``) is idempotent, and overrides an

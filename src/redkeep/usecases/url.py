@@ -14,8 +14,8 @@ from redkeep.planning.hostfiles.acl import ADMIN, APP, WATCH
 from redkeep.planning.hostfiles.quoting import redis_url
 from redkeep.planning.identity import stored_decisions
 from redkeep.run.deployment import Deployment, State
-from redkeep.run.localstate import LocalState
 from redkeep.run.opening import open_deployment
+from redkeep.state.localstate import LocalState
 
 User = Literal["app", "admin", "watch"]
 _ACL_USERS: dict[User, str] = {"app": APP, "admin": ADMIN, "watch": WATCH}

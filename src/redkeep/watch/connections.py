@@ -27,7 +27,7 @@ from redkeep.model.topology import Address
 from redkeep.model.values import Value
 from redkeep.planning.hostfiles.acl import WATCH
 from redkeep.planning.hostfiles.layout import Layout
-from redkeep.run.localstate import LocalState
+from redkeep.state.localstate import LocalState
 from redkeep.watch import clock
 from redkeep.watch.deployments import RESUMABLE_COMMANDS, WatchedDeployment
 from redkeep.watch.probe import FIRST_WRITE_TIMEOUT_S, WRITE_INTERVAL_S, Probe
@@ -41,7 +41,7 @@ if TYPE_CHECKING:
     from redkeep.observe.visits import Visitor
 
 
-#: The line that ``run/lock.py`` writes into the lock file.
+#: The line that ``state/lock.py`` writes into the lock file.
 _LOCK_HOLDER = re.compile(r"(?P<user>\S+) since (?P<since>[-0-9]+ [:0-9]+) UTC \((?P<command>.*)\)")
 #: If there are more shards than this, each is probed less often, to keep the total at 40 writes a second. But
 #: each shard is still probed at least once a second.

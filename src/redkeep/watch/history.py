@@ -12,7 +12,7 @@ from dataclasses import asdict
 from pathlib import Path
 
 from redkeep.errors import RedkeepError, RefusedError
-from redkeep.run.localstate import LocalState
+from redkeep.state.localstate import LocalState
 from redkeep.watch.clock import now
 from redkeep.watch.incidents import Incident
 

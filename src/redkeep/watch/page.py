@@ -14,7 +14,7 @@ from pathlib import Path
 from typing import Any
 
 from redkeep.errors import RedkeepError, UsageError
-from redkeep.run.localstate import LocalState
+from redkeep.state.localstate import LocalState
 from redkeep.watch import history
 from redkeep.watch.clock import now
 from redkeep.watch.incidents import Incident

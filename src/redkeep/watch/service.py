@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING
 from redkeep.errors import RedkeepError, RefusedError
 from redkeep.hosts.local import LocalHost
 from redkeep.model.files import RemoteFile
-from redkeep.run.localstate import LocalState
+from redkeep.state.localstate import LocalState
 from redkeep.watch.notify import urls
 
 if TYPE_CHECKING:
@@ -55,7 +55,7 @@ def _files(
 
     The service runs as the user who owns the local state (``.redkeep/``), because that user has the SSH keys.
     """
-    from redkeep.run.passwords import password_from_environment
+    from redkeep.state.secrets.passwords import password_from_environment
 
     file, arguments = deployment.file, deployment.arguments
     if os.geteuid() or not Path("/run/systemd/system").is_dir():

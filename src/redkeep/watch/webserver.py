@@ -19,7 +19,7 @@ from starlette.requests import Request
 from starlette.responses import JSONResponse, PlainTextResponse, RedirectResponse, Response
 
 from redkeep.errors import UsageError
-from redkeep.run.localstate import LocalState
+from redkeep.state.localstate import LocalState
 from redkeep.watch.page import TOKEN_FILE, StatusPage
 
 #: Enough for ten browsers that load the page at the same time.

@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 import redis
 
-from redkeep.doctor.explain import page, pages
+from redkeep.doctor.explain.explain import page, pages
 from tests.live.deployments import clustered, one_sentinel
 from tests.live.doctor.fixes import run_lines
 from tests.live.doctor.test_pasted_fixes import assert_failover, sentinel_deployment

@@ -16,8 +16,8 @@ import pytest
 import redis
 
 from redkeep.model.finding import Finding
-from redkeep.run.localstate import LocalState
-from redkeep.run.pki import VALID, Pki, certificate_names
+from redkeep.state.localstate import LocalState
+from redkeep.state.secrets.pki import VALID, Pki, certificate_names
 from tests.live.deployments import REMOTE_ACCESS, replicated
 from tests.live.doctor.diagnosis import doctor
 from tests.live.doctor.fixes import run_fix, run_lines

@@ -20,9 +20,9 @@ from redkeep.errors import CommandFailed, HostError, HostUnreachable
 from redkeep.hosts.facts import FactsQuery, gather_facts
 from redkeep.hosts.hostkeys import HostKeys
 from redkeep.hosts.ssh import SshHost
+from redkeep.install import installers
 from redkeep.model.engine import EngineRequest
 from redkeep.model.files import RemoteFile
-from redkeep.run import installers
 from redkeep.wire.client import Client
 from tests.live.servers import available, free_port, running
 from tests.live.sshd import Sshd, fingerprint, keygen
@@ -399,9 +399,7 @@ async def test_user_with_sudo_runs_commands_as_root(
 async def test_the_bundled_server_is_copied_over_ssh(
     operator: Operator, login: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(
-        "redkeep.run.installers.bundled.install_folder", lambda host, facts: f"{tmp_path}/engines"
-    )
+    monkeypatch.setattr("redkeep.install.bundled.install_folder", lambda host, facts: f"{tmp_path}/engines")
     request = EngineRequest("valkey", "bundled")
     async with operator.host(login) as host:
         facts = await gather_facts(host, FactsQuery("/var/lib/redkeep"))

@@ -12,9 +12,9 @@ import pytest
 
 from redkeep.errors import EngineError
 from redkeep.hosts.local import LocalHost
+from redkeep.install import condaforge, installers
+from redkeep.install.installation import identify_server
 from redkeep.model.engine import EngineRequest, Flavor
-from redkeep.run import condaforge, installers
-from redkeep.run.installers.installation import identify_server
 from tests.live.engine_help import facts_of
 from tests.live.servers import downloaded
 
@@ -49,7 +49,7 @@ async def test_download_from_a_mirror_is_verified(tmp_path: Path, monkeypatch: p
         def log_message(self, *words: object) -> None:
             pass
 
-    monkeypatch.setattr("redkeep.run.condaforge.cache_path", lambda program: tmp_path / program.folder)
+    monkeypatch.setattr("redkeep.install.condaforge.cache_path", lambda program: tmp_path / program.folder)
     with ThreadingHTTPServer(("127.0.0.1", 0), Mirror) as mirror:
         Thread(target=mirror.serve_forever, daemon=True).start()
         monkeypatch.setenv("REDKEEP_MIRROR", f"http://127.0.0.1:{mirror.server_port}/conda-forge/")
@@ -63,9 +63,7 @@ async def test_download_from_a_mirror_is_verified(tmp_path: Path, monkeypatch: p
 async def test_server_is_copied_once_with_its_aliases(
     host: LocalHost, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(
-        "redkeep.run.installers.bundled.install_folder", lambda host, facts: f"{tmp_path}/engines"
-    )
+    monkeypatch.setattr("redkeep.install.bundled.install_folder", lambda host, facts: f"{tmp_path}/engines")
     facts = replace(await facts_of(host), root=True)
     assert await installers.find(host, facts, REQUEST) is None
     progress_messages: list[str] = []

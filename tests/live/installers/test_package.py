@@ -8,8 +8,8 @@ import pytest
 
 from redkeep.errors import EngineError
 from redkeep.hosts.local import LocalHost
+from redkeep.install import installers
 from redkeep.model.engine import EngineRequest
-from redkeep.run import installers
 from tests.live.engine_help import facts_of
 
 pytestmark = pytest.mark.live

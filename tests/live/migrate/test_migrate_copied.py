@@ -12,8 +12,8 @@ import pytest
 from redis import Redis, ResponseError
 
 from redkeep.model.engine import Engine, Version
-from redkeep.run.localstate import LocalState
-from redkeep.run.pki import Pki
+from redkeep.state.localstate import LocalState
+from redkeep.state.secrets.pki import Pki
 from tests.live.migrate.test_migrate import FUNCTION, migrate
 from tests.live.servers import Binary, available, downloaded, running, until
 from tests.live.site import Site

@@ -6,8 +6,8 @@ from pathlib import Path
 
 import pytest
 
-from redkeep.run.localstate import LocalState
-from redkeep.run.pki import Pki
+from redkeep.state.localstate import LocalState
+from redkeep.state.secrets.pki import Pki
 from tests.live.servers import available, running, until
 from tests.live.site import Site, TlsSite
 from tests.live.test_tls_live import settings, with_tls_clients

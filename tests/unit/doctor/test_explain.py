@@ -9,8 +9,8 @@ from pathlib import Path
 
 import pytest
 
-from redkeep.doctor import explain as explain_module
-from redkeep.doctor.explain import LANGUAGES, Page, join_lines, language, page, pages, topics
+from redkeep.doctor.explain import explain as explain_module
+from redkeep.doctor.explain.explain import LANGUAGES, Page, join_lines, language, page, pages, topics
 from redkeep.doctor.rules import RULES
 from redkeep.errors import UsageError
 
@@ -46,7 +46,7 @@ RISKY_COMMAND = re.compile(
     r"|SENTINEL FAILOVER|systemctl stop|start-anyway|redkeep (switchover|reshard|rotate|restart|drill|apply --lost)",
     re.MULTILINE,
 )
-PAGES = Path(explain_module.__file__).parents[1] / "pages"
+PAGES = Path(explain_module.__file__).parents[2] / "pages"
 EVERY_PAGE = [(lang, file.stem) for lang in LANGUAGES for file in sorted((PAGES / lang).glob("*.md"))]
 
 

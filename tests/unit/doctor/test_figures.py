@@ -7,10 +7,10 @@ from dataclasses import replace
 
 import pytest
 
-from redkeep.doctor.explain import LANGUAGES
-from redkeep.doctor.figures import TOPICS, figures, sentences
-from redkeep.doctor.figures.keys import compare_hashing
-from redkeep.doctor.figures.shape import DeploymentShape, Figure, ServerSummary, example
+from redkeep.doctor.explain.explain import LANGUAGES
+from redkeep.doctor.explain.figures import TOPICS, figures, sentences
+from redkeep.doctor.explain.figures.keys import compare_hashing
+from redkeep.doctor.explain.figures.shape import DeploymentShape, Figure, ServerSummary, example
 from redkeep.model.slots import SlotRange
 
 

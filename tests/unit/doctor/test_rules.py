@@ -9,8 +9,8 @@ from typing import Any
 
 import pytest
 
+from redkeep.doctor.registry import Rule
 from redkeep.doctor.rulehelpers.commands import on_host
-from redkeep.doctor.rulehelpers.registry import Rule
 from redkeep.doctor.rules import RULES, FindingDraft, run_rules
 from redkeep.model.checkup import Checkup, HostView, Node, Visit
 from redkeep.model.deploymentfile.load import load

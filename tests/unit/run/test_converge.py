@@ -17,8 +17,8 @@ from redkeep.planning.desired import Desired
 from redkeep.planning.hostfiles.layout import Layout
 from redkeep.run.converge import Round, StepResult, converge
 from redkeep.run.fleet import Fleet
-from redkeep.run.journal import Journal, read_journal
 from redkeep.run.steps import Context
+from redkeep.state.journal import Journal, read_journal
 
 StepEffect = Callable[[Step], Awaitable[None]]
 

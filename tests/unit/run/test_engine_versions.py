@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
+from redkeep.install.installation import is_requested, version_matches
 from redkeep.model.engine import Engine, EngineRequest, Version
-from redkeep.run.installers.installation import is_requested, version_matches
 
 DEBIAN_VERSION = "5:7.0.15-1~deb12u7"
 

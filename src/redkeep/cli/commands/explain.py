@@ -25,8 +25,8 @@ from redkeep.cli.running import run
 from redkeep.errors import UsageError
 
 if TYPE_CHECKING:
-    from redkeep.doctor.explain import Page
-    from redkeep.doctor.figures import Figures
+    from redkeep.doctor.explain.explain import Page
+    from redkeep.doctor.explain.figures import Figures
     from redkeep.model.targets import Access
 
 _FOOTERS = {
@@ -64,8 +64,8 @@ def explain(
 
     Without RULE, the command lists all pages. Some pages show numbers from your own deployment.
     """
-    from redkeep.doctor.explain import language, page, pages
-    from redkeep.doctor.figures import TOPICS
+    from redkeep.doctor.explain.explain import language, page, pages
+    from redkeep.doctor.explain.figures import TOPICS
 
     page_language = language(lang, os.environ)
     if rule is None:
@@ -96,8 +96,8 @@ def _figures(topic: str, target: str | None, file: Path | None, access: Access, 
 
     If the user gave no address or file, uses redkeep.yaml. If that file does not exist, uses an example deployment.
     """
-    from redkeep.doctor import figures
     from redkeep.doctor.check import parse_targets
+    from redkeep.doctor.explain import figures
 
     figures.check_topic(topic)
     if target is not None and file is not None:

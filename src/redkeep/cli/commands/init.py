@@ -99,8 +99,8 @@ def init(
         if host or mode:
             what = "--from cannot be combined with --host or --mode"
             raise UsageError(what, where="redkeep init", next="remove --host and --mode")
+        from redkeep.doctor.adopted.initfrom import generate_deployment_file
         from redkeep.doctor.check import parse_targets
-        from redkeep.doctor.initfrom import generate_deployment_file
 
         targets = parse_targets(from_)
         text = run(lambda approve, emit: generate_deployment_file(targets, access))

@@ -26,7 +26,7 @@ def status(access: Access = FROM_OPTIONS, file: FileOption = DEFAULT_FILE, json:
     """
     spec = load_spec(file)
     if spec.adopted:
-        from redkeep.doctor.adoptedstatus import adopted_status
+        from redkeep.doctor.adopted.adoptedstatus import adopted_status
 
         access = with_adopted_password(access, spec, file)
         result = run(lambda approve, emit: adopted_status(spec, file, access, approve))

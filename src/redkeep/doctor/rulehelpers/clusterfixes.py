@@ -5,10 +5,10 @@ from __future__ import annotations
 import shlex
 from collections.abc import Iterable
 
+from redkeep.doctor.registry import Fix
 from redkeep.doctor.rulehelpers.clusterviews import Cluster, clusters
 from redkeep.doctor.rulehelpers.commands import cli, explain_command, tls_options, user_option
 from redkeep.doctor.rulehelpers.dataloss import newest_copy
-from redkeep.doctor.rulehelpers.registry import Fix
 from redkeep.doctor.rulehelpers.startadvice import how_to_start, overwrite_warning
 from redkeep.model.checkup import Checkup, Node
 from redkeep.model.finding import Command, listed

@@ -44,9 +44,9 @@ from pathlib import Path
 from pkgutil import iter_modules
 from typing import TYPE_CHECKING, Any
 
+from redkeep.doctor.registry import RULES, FindingDraft, Rule
 from redkeep.doctor.rulehelpers.acceptedrisks import accepted_reason
 from redkeep.doctor.rulehelpers.causes import with_causes
-from redkeep.doctor.rulehelpers.registry import RULES, FindingDraft, Rule
 from redkeep.doctor.rulehelpers.sentinelgroups import sentinel_nodes
 from redkeep.doctor.rules.notchecked import not_checked, skipped_rules
 from redkeep.errors import RedkeepError

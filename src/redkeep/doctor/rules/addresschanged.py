@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
+from redkeep.doctor.registry import FindingDraft, Fix, rule
 from redkeep.doctor.rulehelpers.clusterviews import Cluster, clusters
 from redkeep.doctor.rulehelpers.commands import loop_cli, shell_loop
 from redkeep.doctor.rulehelpers.dataloss import replicaof_risk
-from redkeep.doctor.rulehelpers.registry import FindingDraft, Fix, rule
 from redkeep.doctor.rulehelpers.sentinelfixes import repoint_fix
 from redkeep.model.checkup import Checkup, Node
 from redkeep.model.finding import Command, by_key, listed

@@ -9,12 +9,12 @@ import shlex
 from collections import Counter
 from collections.abc import Iterable, Iterator
 
+from redkeep.doctor.registry import FindingDraft, Fix, rule
 from redkeep.doctor.repairs.addressrepairs import repair_cluster_nodes, repair_replicas, repair_sentinels
 from redkeep.doctor.repairs.sentinelrepairs import monitor_usable_address
 from redkeep.doctor.rulehelpers.addresses import announcing_peers, reachable_address, serves_other_hosts
 from redkeep.doctor.rulehelpers.commands import cli, explain_command, set_and_save
 from redkeep.doctor.rulehelpers.logins import replication_login, why_login_refused
-from redkeep.doctor.rulehelpers.registry import FindingDraft, Fix, rule
 from redkeep.doctor.rulehelpers.startadvice import start_advice
 from redkeep.model.checkup import SILENT, Checkup, Node, Visit, number
 from redkeep.model.finding import Command, by_key, listed

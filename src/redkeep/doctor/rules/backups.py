@@ -5,7 +5,7 @@ from __future__ import annotations
 import shlex
 from collections.abc import Iterator
 
-from redkeep.doctor.rulehelpers.registry import FindingDraft, rule
+from redkeep.doctor.registry import FindingDraft, rule
 from redkeep.model.checkup import Checkup
 from redkeep.model.finding import Command
 from redkeep.model.sizes import duration

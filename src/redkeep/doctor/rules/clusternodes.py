@@ -6,12 +6,12 @@ from collections import defaultdict
 from collections.abc import Iterator
 from functools import partial
 
+from redkeep.doctor.registry import FindingDraft, Fix, rule
 from redkeep.doctor.repairs.clusterrepairs import forget_node
 from redkeep.doctor.rulehelpers.clusterfixes import forget_commands, meet_command
 from redkeep.doctor.rulehelpers.clusterviews import Cluster, clusters, is_blank_node
 from redkeep.doctor.rulehelpers.commands import cli, explain_command
 from redkeep.doctor.rulehelpers.dataloss import contested_slots, forget_risk, meet_risk
-from redkeep.doctor.rulehelpers.registry import FindingDraft, Fix, rule
 from redkeep.doctor.rulehelpers.startadvice import start_advice
 from redkeep.model.checkup import Checkup, Node
 from redkeep.model.finding import Command, by_key, listed

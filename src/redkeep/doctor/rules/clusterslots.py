@@ -7,6 +7,7 @@ from collections import defaultdict
 from collections.abc import Iterator
 from functools import partial
 
+from redkeep.doctor.registry import FindingDraft, Fix, rule
 from redkeep.doctor.repairs.clusterrepairs import cancel_move
 from redkeep.doctor.rulehelpers.clusterfixes import (
     cluster_cli,
@@ -20,7 +21,6 @@ from redkeep.doctor.rulehelpers.clusterfixes import (
 )
 from redkeep.doctor.rulehelpers.clusterviews import Cluster, clusters, is_blank_node, slots_text
 from redkeep.doctor.rulehelpers.commands import cli, explain_command, login_user_name, set_on_each
-from redkeep.doctor.rulehelpers.registry import FindingDraft, Fix, rule
 from redkeep.model.checkup import Checkup, Node
 from redkeep.model.finding import Command, by_key, listed
 from redkeep.model.slots import SLOTS, to_ranges

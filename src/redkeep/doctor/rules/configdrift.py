@@ -6,8 +6,8 @@ from collections import defaultdict
 from collections.abc import Iterator
 from datetime import datetime
 
+from redkeep.doctor.registry import FindingDraft, rule
 from redkeep.doctor.rulehelpers.downnodes import down_nodes
-from redkeep.doctor.rulehelpers.registry import FindingDraft, rule
 from redkeep.doctor.rulehelpers.settingdifferences import SettingDifference, setting_differences
 from redkeep.model.checkup import Checkup, Node, number
 from redkeep.model.engine import immutable_settings

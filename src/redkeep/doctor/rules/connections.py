@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
+from redkeep.doctor.registry import FindingDraft, Fix, rule
 from redkeep.doctor.rulehelpers.commands import explain_command, on_host, set_and_save
-from redkeep.doctor.rulehelpers.registry import FindingDraft, Fix, rule
 from redkeep.model.checkup import TOO_MANY_CLIENTS, Checkup, Node
 from redkeep.model.finding import Command
 from redkeep.model.topology import Unreachable

@@ -5,9 +5,9 @@ from __future__ import annotations
 import shlex
 from collections.abc import Iterator
 
+from redkeep.doctor.registry import FindingDraft, rule
 from redkeep.doctor.rulehelpers.commands import set_and_save
 from redkeep.doctor.rulehelpers.inspectedhosts import inspected_hosts
-from redkeep.doctor.rulehelpers.registry import FindingDraft, rule
 from redkeep.model.checkup import Checkup, number
 from redkeep.model.finding import Command, by_key, listed
 from redkeep.model.sizes import duration, human

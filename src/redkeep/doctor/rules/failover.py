@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Callable, Iterator, Sequence
 
+from redkeep.doctor.registry import FindingDraft, Fix, rule
 from redkeep.doctor.rulehelpers.clusterfixes import cluster_cli_prefix
 from redkeep.doctor.rulehelpers.clusterviews import clusters
 from redkeep.doctor.rulehelpers.commands import (
@@ -21,7 +22,6 @@ from redkeep.doctor.rulehelpers.promotion import (
     sentinels_in_tilt,
     why_ineligible,
 )
-from redkeep.doctor.rulehelpers.registry import FindingDraft, Fix, rule
 from redkeep.doctor.rulehelpers.sentinelfixes import sentinel_set
 from redkeep.doctor.rulehelpers.sentinelgroups import sentinel_groups
 from redkeep.doctor.rulehelpers.timeouts import (

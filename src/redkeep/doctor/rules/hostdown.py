@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from functools import partial
 
+from redkeep.doctor.registry import FindingDraft, Fix, rule
 from redkeep.doctor.rulehelpers.clusterfixes import (
     newest_replica,
     orphaned_replicas,
@@ -25,7 +26,6 @@ from redkeep.doctor.rulehelpers.promotion import (
     sentinels_in_tilt,
     why_ineligible,
 )
-from redkeep.doctor.rulehelpers.registry import FindingDraft, Fix, rule
 from redkeep.doctor.rulehelpers.sentinelfixes import failover_fix, reset_fix
 from redkeep.doctor.rulehelpers.sentinelgroups import sentinel_nodes
 from redkeep.doctor.rulehelpers.startadvice import (

@@ -5,8 +5,8 @@ from __future__ import annotations
 import re
 from collections.abc import Iterator
 
+from redkeep.doctor.registry import FindingDraft, rule
 from redkeep.doctor.rulehelpers.commands import cli
-from redkeep.doctor.rulehelpers.registry import FindingDraft, rule
 from redkeep.model.checkup import NOT_THIS_PROTOCOL, STOPS_ANSWERING, Checkup, Node
 from redkeep.model.finding import listed
 from redkeep.model.privateranges import is_public

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Sequence
 
-from redkeep.doctor.rulehelpers.registry import Need, Rule
+from redkeep.doctor.registry import Need, Rule
 from redkeep.model.checkup import Checkup, Node
 from redkeep.model.finding import Finding, by_key, listed
 from redkeep.model.topology import Unreachable

@@ -5,10 +5,10 @@ from __future__ import annotations
 import shlex
 from collections.abc import Iterator
 
+from redkeep.doctor.registry import FindingDraft, Fix, rule
 from redkeep.doctor.rulehelpers.addresses import address_suffix, listen_setting, listens_beyond_loopback
 from redkeep.doctor.rulehelpers.commands import NEW_PASSWORD, config_file_of, loop_cli, shell_loop
 from redkeep.doctor.rulehelpers.logins import acl_users, protected_mode_would_lock_out
-from redkeep.doctor.rulehelpers.registry import FindingDraft, Fix, rule
 from redkeep.model.checkup import Checkup, Node
 from redkeep.model.engine import Capability
 from redkeep.model.finding import by_key, listed

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
+from redkeep.doctor.registry import FindingDraft, Fix, rule
 from redkeep.doctor.rulehelpers.aclrights import AclUser, is_harmless, may_run
 from redkeep.doctor.rulehelpers.commands import cli, save_users_command
 from redkeep.doctor.rulehelpers.logins import acl_users, missing_rights_fix
-from redkeep.doctor.rulehelpers.registry import FindingDraft, Fix, rule
 from redkeep.model.checkup import Checkup, Node
 from redkeep.model.deploymentfile.application import alternative_to
 from redkeep.model.finding import by_key, listed

@@ -6,9 +6,9 @@ import re
 import shlex
 from collections.abc import Iterator
 
+from redkeep.doctor.registry import FindingDraft, Fix, rule
 from redkeep.doctor.rulehelpers.commands import cli, on_host, set_now
 from redkeep.doctor.rulehelpers.promotion import replace_primary_fix
-from redkeep.doctor.rulehelpers.registry import FindingDraft, Fix, rule
 from redkeep.doctor.rulehelpers.startfailures import (
     DEFAULT_DATA_DIR,
     allow_write_command,

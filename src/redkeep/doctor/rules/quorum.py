@@ -7,9 +7,9 @@ from collections import defaultdict
 from collections.abc import Callable, Iterator
 from functools import partial
 
+from redkeep.doctor.registry import FindingDraft, rule
 from redkeep.doctor.repairs.sentinelrepairs import set_quorum
 from redkeep.doctor.rulehelpers.commands import cli, on_host
-from redkeep.doctor.rulehelpers.registry import FindingDraft, rule
 from redkeep.doctor.rulehelpers.sentinelfixes import SENTINELS_BY_APPLY, quorum_fix
 from redkeep.doctor.rulehelpers.sentinelgroups import monitored_primaries, sentinel_groups
 from redkeep.model.checkup import Checkup, Node

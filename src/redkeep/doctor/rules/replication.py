@@ -7,10 +7,10 @@ from collections import defaultdict
 from collections.abc import Iterator, Sequence
 from functools import partial
 
+from redkeep.doctor.registry import FindingDraft, Fix, rule
 from redkeep.doctor.repairs.replicationrepairs import save_replicaof
 from redkeep.doctor.rulehelpers.commands import cli, set_on_each
 from redkeep.doctor.rulehelpers.logins import replication_login_error
-from redkeep.doctor.rulehelpers.registry import FindingDraft, Fix, rule
 from redkeep.doctor.rulehelpers.startadvice import start_advice
 from redkeep.doctor.rulehelpers.timeouts import detection_seconds
 from redkeep.model.checkup import Checkup, Node, number

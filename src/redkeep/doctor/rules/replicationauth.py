@@ -6,6 +6,7 @@ from collections import defaultdict
 from collections.abc import Iterator
 from functools import partial
 
+from redkeep.doctor.registry import FindingDraft, Fix, rule
 from redkeep.doctor.repairs.replicationrepairs import (
     repair_primary_login,
     repair_replica_login,
@@ -22,7 +23,6 @@ from redkeep.doctor.rulehelpers.logins import (
     replication_login_error,
     why_login_refused,
 )
-from redkeep.doctor.rulehelpers.registry import FindingDraft, Fix, rule
 from redkeep.doctor.rulehelpers.sentinelfixes import sentinel_password_fix
 from redkeep.doctor.rulehelpers.sentinelgroups import sentinel_nodes
 from redkeep.model.checkup import Checkup, Node

@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Iterator
 
+from redkeep.doctor.registry import FindingDraft, Fix, rule
 from redkeep.doctor.rulehelpers.commands import cli, on_host, set_now
-from redkeep.doctor.rulehelpers.registry import FindingDraft, Fix, rule
 from redkeep.doctor.rulehelpers.startadvice import start_risks_data
 from redkeep.doctor.rulehelpers.startfailures import restart_command, start_failure
 from redkeep.doctor.rulehelpers.timeouts import detection_seconds

@@ -6,9 +6,9 @@ from collections.abc import Iterator
 from datetime import timedelta
 from fnmatch import fnmatchcase
 
+from redkeep.doctor.registry import FindingDraft, rule
 from redkeep.doctor.rulehelpers.addresses import parse_ip
 from redkeep.doctor.rulehelpers.commands import set_now
-from redkeep.doctor.rulehelpers.registry import FindingDraft, rule
 from redkeep.model.checkup import Certificate, Checkup
 from redkeep.model.finding import by_key, listed
 from redkeep.model.privateranges import is_loopback

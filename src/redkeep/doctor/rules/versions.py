@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Iterator
 
-from redkeep.doctor.rulehelpers.registry import FindingDraft, rule
+from redkeep.doctor.registry import FindingDraft, rule
 from redkeep.model.checkup import Checkup, Node
 from redkeep.model.endoflife import (
     VULNERABILITIES,

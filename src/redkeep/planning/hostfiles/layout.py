@@ -101,7 +101,7 @@ class Layout(Value):
     key = _Path("{base}/tls/node.key")
     #: All passwords, readable only by root. Used for recovery if the local state (``.redkeep/``) is lost.
     secrets = _Path("{base}/secrets.json")
-    #: What an interrupted command was asked to do, readable only by root; see ``run/unfinished.py``.
+    #: What an interrupted command was asked to do, readable only by root; see ``state/unfinished.py``.
     unfinished = _Path("{base}/unfinished.json")
     #: Holds a Unix time. Until then, crashed.sh allows repeated failovers in a shard, which ``redkeep drill`` needs.
     drill_until = _Path("{base}/drill-until")

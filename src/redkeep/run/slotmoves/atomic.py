@@ -22,7 +22,7 @@ from redkeep.wire.replies import flat_map, text
 
 if TYPE_CHECKING:
     from redkeep.planning.desired import DesiredNode
-    from redkeep.run.steps.context import Context
+    from redkeep.run.context import Context
 
 _POLL_SECONDS = 0.01
 #: Seconds to wait for other migrations to the same target.

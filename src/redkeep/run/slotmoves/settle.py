@@ -25,7 +25,7 @@ from redkeep.run.slotmoves.windows import confirm_large_keys
 
 if TYPE_CHECKING:
     from redkeep.model.topology import ClusterView
-    from redkeep.run.steps.context import Context
+    from redkeep.run.context import Context
 
 #: Seconds to wait until all primaries agree on the owners of the settled slots.
 _AGREEMENT_TIMEOUT_S = 30.0

@@ -21,7 +21,7 @@ from statistics import linear_regression
 
 from redkeep.planning.desired import DesiredNode
 from redkeep.run.fleet import Fleet
-from redkeep.run.tasks import in_background
+from redkeep.tasks import in_background
 from redkeep.wire.client import Client
 
 #: Seconds between two probes, and the number of probes evaluated together.

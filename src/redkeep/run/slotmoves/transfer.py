@@ -23,7 +23,7 @@ from redkeep.model.topology import ClusterView
 from redkeep.model.values import Value
 from redkeep.planning.desired import DesiredNode
 from redkeep.run.fleet import Fleet
-from redkeep.run.tasks import becomes_true
+from redkeep.tasks import becomes_true
 from redkeep.wire.client import Client, Login
 from redkeep.wire.replies import cluster_view, info, text
 

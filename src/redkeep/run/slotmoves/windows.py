@@ -23,7 +23,7 @@ from redkeep.run.slotmoves.transfer import Transfer, open_node, wait_for_cluster
 
 if TYPE_CHECKING:
     from redkeep.planning.desired import DesiredNode
-    from redkeep.run.steps.context import Context
+    from redkeep.run.context import Context
 
 #: Limits for the number of slots and keys in a window.
 _MAX_SLOTS, _MAX_KEYS = 64, 5000

@@ -8,6 +8,7 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable
 
 from redkeep.model.plan import Step
+from redkeep.run.context import Context
 from redkeep.run.steps import (
     cluster,
     maxclients,
@@ -22,7 +23,6 @@ from redkeep.run.steps import (
     switchover,
     takeover,
 )
-from redkeep.run.steps.context import Context
 
 __all__ = ["ACTIONS", "Context"]
 

@@ -13,8 +13,8 @@ from redkeep.model.topology import BUS_OFFSET, ClusterView
 from redkeep.planning.cluster import FULL_MESH_MAX_NODES, in_creation, meet_pairs
 from redkeep.planning.desired import DesiredNode
 from redkeep.planning.hostfiles.redisconf import creation_settings
-from redkeep.run.steps.context import Context, reports_primary
-from redkeep.run.tasks import becomes_true, raise_first_error
+from redkeep.run.context import Context, reports_primary
+from redkeep.tasks import becomes_true, raise_first_error
 from redkeep.wire import replies
 
 #: Seconds to wait until all nodes know each other.

@@ -9,9 +9,9 @@ from redkeep.hosts.facts import listeners
 from redkeep.hosts.tcpconnections import TcpConnection, connections
 from redkeep.model.plan import Step
 from redkeep.planning.desired import DesiredNode
-from redkeep.run.steps.context import Context
+from redkeep.run.context import Context
 from redkeep.run.steps.processes import ping_error
-from redkeep.run.tasks import becomes_true
+from redkeep.tasks import becomes_true
 
 #: Seconds to wait until the server notices the closed connections and accepts Redkeep's connection.
 _ACCEPT_SECONDS = 10.0

@@ -17,9 +17,9 @@ from redkeep.hosts.shell import as_user
 from redkeep.model.plan import Step
 from redkeep.model.topology import NodeView
 from redkeep.planning.desired import DesiredNode
-from redkeep.run.steps.context import Context
+from redkeep.run.context import Context
 from redkeep.run.steps.validate import rejected_setting
-from redkeep.run.tasks import becomes_true
+from redkeep.tasks import becomes_true
 
 #: Seconds to wait until a server answers after its start. Loading its data can take long.
 START_LIMIT = 120.0

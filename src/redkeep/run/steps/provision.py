@@ -6,12 +6,12 @@ import asyncio
 import shlex
 
 from redkeep.errors import CommandFailed, EngineError
+from redkeep.install import installers
 from redkeep.model.events import Approval
 from redkeep.model.plan import Step
 from redkeep.planning.desired import DesiredHost, DesiredNode
 from redkeep.planning.provision import changed_files
-from redkeep.run import installers
-from redkeep.run.steps.context import Context
+from redkeep.run.context import Context
 from redkeep.run.steps.validate import validated_changes
 
 #: The shell's exit status for a program that exists but cannot be executed.

@@ -12,9 +12,9 @@ from redkeep.model.plan import Step
 from redkeep.model.topology import NodeView
 from redkeep.planning.desired import DesiredNode
 from redkeep.planning.hostfiles.layout import Layout
-from redkeep.run.steps.context import Context
+from redkeep.run.context import Context
 from redkeep.run.steps.processes import stop_supervised
-from redkeep.run.tasks import becomes_true
+from redkeep.tasks import becomes_true
 
 #: Seconds to wait until the remaining replicas have synchronized. No server is removed before that.
 _SYNC_TIMEOUT_S = 3600.0

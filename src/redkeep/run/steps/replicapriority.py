@@ -11,7 +11,7 @@ from collections.abc import AsyncIterator
 
 from redkeep.errors import WireError
 from redkeep.planning.desired import DesiredNode
-from redkeep.run.steps.context import Context
+from redkeep.run.context import Context
 
 
 @contextlib.asynccontextmanager

@@ -9,11 +9,11 @@ from redkeep.model.plan import Step
 from redkeep.model.topology import NodeView
 from redkeep.planning.desired import DesiredNode
 from redkeep.planning.placing.placement import majority
+from redkeep.run.context import Context, in_failover, role_of
 from redkeep.run.steps.cluster import cluster_id
-from redkeep.run.steps.context import Context, in_failover, role_of
 from redkeep.run.steps.processes import spawn_gate, wait_until_ready
 from redkeep.run.steps.sentinels import point_sentinels_to
-from redkeep.run.tasks import becomes_true
+from redkeep.tasks import becomes_true
 
 #: Time that Sentinels need, in addition to ``down-after-milliseconds``, to replace a primary that reports itself as a
 #: replica. It covers two INFO periods (``sentinelCheckSubjectivelyDown``) and two elections.

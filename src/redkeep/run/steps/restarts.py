@@ -14,10 +14,10 @@ from redkeep.errors import EngineError, RedkeepError, RefusedError
 from redkeep.model.plan import Step
 from redkeep.model.topology import NodeView, Unreachable
 from redkeep.planning.desired import Desired, DesiredNode
-from redkeep.run.steps.context import Context
+from redkeep.run.context import Context
 from redkeep.run.steps.processes import is_linked, launch, stop, wait_until_ready
 from redkeep.run.steps.validate import validated_changes
-from redkeep.run.tasks import becomes_true
+from redkeep.tasks import becomes_true
 
 #: Seconds to wait until the other nodes are healthy.
 HEALTHY_LIMIT = 120.0

@@ -11,8 +11,8 @@ from redkeep.planning.desired import DesiredNode
 from redkeep.planning.hostfiles.acl import HELLO
 from redkeep.planning.hostfiles.redisconf import sentinel_settings
 from redkeep.planning.quorum import MAX_PLAUSIBLE_EPOCH
-from redkeep.run.steps.context import Context
-from redkeep.run.tasks import raise_first_error
+from redkeep.run.context import Context
+from redkeep.tasks import raise_first_error
 from redkeep.wire import replies
 
 #: Added to the highest current epoch (the Sentinels' election counter), in case elections start during the change.

@@ -31,9 +31,9 @@ from redkeep.errors import EngineError, RedkeepError, RefusedError, WireError
 from redkeep.model.topology import Address
 from redkeep.planning.desired import DesiredNode
 from redkeep.planning.switchover import NOWHERE
-from redkeep.run.steps.context import Context, reports_primary, role_of
+from redkeep.run.context import Context, reports_primary, role_of
 from redkeep.run.steps.replicapriority import prefer_replica
-from redkeep.run.tasks import becomes_true, in_background, raise_first_error
+from redkeep.tasks import becomes_true, in_background, raise_first_error
 from redkeep.wire import replies
 from redkeep.wire.client import Client
 

@@ -12,8 +12,8 @@ from redkeep.planning.cluster import FULL_MESH_MAX_NODES
 from redkeep.planning.desired import DesiredNode
 from redkeep.planning.hostfiles.acl import acl_changes
 from redkeep.planning.hostfiles.redisconf import creation_settings
-from redkeep.run.steps.context import Context
-from redkeep.run.tasks import POLL
+from redkeep.run.context import Context
+from redkeep.tasks import POLL
 from redkeep.wire.replies import cluster_view, text
 
 #: Seconds to wait until a node of a new Cluster is ready.

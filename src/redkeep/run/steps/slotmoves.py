@@ -13,12 +13,12 @@ from redkeep.model.plan import Step
 from redkeep.model.slots import in_ranges
 from redkeep.planning.desired import DesiredNode
 from redkeep.planning.reshard import ATOMIC_PAUSE_SECONDS, move_method
+from redkeep.run.context import Context
 from redkeep.run.slotmoves.atomic import move_atomically, wait_for_migrations
 from redkeep.run.slotmoves.largekeys import find_large_keys
 from redkeep.run.slotmoves.settle import settle
 from redkeep.run.slotmoves.transfer import MoveNode, open_node
 from redkeep.run.slotmoves.windows import group_slots, move_in_windows
-from redkeep.run.steps.context import Context
 
 #: Seconds to wait for another program's migration, and for a cancelled move to stop cleanly.
 _IDLE_LIMIT, _STOP_LIMIT = 600.0, 60.0

@@ -18,8 +18,8 @@ from redkeep.model.topology import NodeView, Observed, Unreachable
 from redkeep.planning.desired import DesiredNode
 from redkeep.planning.placing.placement import majority
 from redkeep.planning.switchover import choose_candidate, is_primary
+from redkeep.run.context import Context, in_failover, reports_primary, role_of
 from redkeep.run.steps.cluster import cluster_id
-from redkeep.run.steps.context import Context, in_failover, reports_primary, role_of
 from redkeep.run.steps.processes import spawn_gate
 from redkeep.run.steps.replicapriority import set_priorities
 from redkeep.run.steps.sentinelswitchover import (
@@ -28,7 +28,7 @@ from redkeep.run.steps.sentinelswitchover import (
     sentinels_agree,
     sentinels_idle,
 )
-from redkeep.run.tasks import becomes_true, in_background
+from redkeep.tasks import becomes_true, in_background
 from redkeep.wire import replies
 
 #: Maximum milliseconds that FAILOVER pauses writes before the server aborts it.

@@ -20,12 +20,12 @@ from redkeep.model.topology import NodeView
 from redkeep.planning.desired import DesiredNode
 from redkeep.planning.provision import changed_files
 from redkeep.planning.takeover import preparation_commands
+from redkeep.run.context import Context, reports_primary
 from redkeep.run.oldnodes import REPLACE_LIMIT, TAKEOVER_UNIT
-from redkeep.run.steps.context import Context, reports_primary
 from redkeep.run.steps.processes import is_linked, wait_until_ready
 from redkeep.run.steps.restarts import SAVE_AT_SHUTDOWN, SYNC_LIMIT, wait_for_others
 from redkeep.run.steps.validate import validate_settings
-from redkeep.run.tasks import becomes_true
+from redkeep.tasks import becomes_true
 
 #: Stops the old service, copies its data, and starts the new service. After a failure, starts the old one again.
 #: ``old`` and ``new`` are the two systemd units. ``config`` is the file that decides which unit can start.

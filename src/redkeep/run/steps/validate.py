@@ -15,7 +15,7 @@ from redkeep.hosts.shell import as_user
 from redkeep.model.files import RemoteFile
 from redkeep.planning.desired import DesiredNode
 from redkeep.planning.provision import changed_files
-from redkeep.run.steps.context import Context
+from redkeep.run.context import Context
 
 _INVALID_LINE = "redkeep-asks-only yes"
 _REJECTION = re.compile(r">>> '(?P<line>.*)'\n(?P<reason>.*)")

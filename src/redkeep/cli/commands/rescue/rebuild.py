@@ -106,7 +106,7 @@ def runbook(
     The commands are for the cloud's own tool, tccli or aliyun. Each comes with its expected output. Redkeep does not
     run them.
     """
-    from redkeep.doctor.explain import language
+    from redkeep.doctor.explain.explain import language
     from redkeep.rescue import runbook as rescue_runbook
 
     ids = {"region": region, "zone": zone, "instance": instance, "disk": disk}

@@ -1,0 +1,1 @@
+"""``init --from`` and ``status`` for servers that Redkeep did not deploy."""

@@ -1,0 +1,1 @@
+"""``redkeep explain``: its pages, and the figures that they draw."""

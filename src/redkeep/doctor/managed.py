@@ -1,0 +1,154 @@
+"""Examines a deployment for ``redkeep check``: its nodes, its hosts, and whether clients can reach the nodes."""
+
+from __future__ import annotations
+
+import asyncio
+from contextlib import suppress
+from dataclasses import replace
+from datetime import UTC, datetime
+from functools import partial
+
+from redkeep.errors import RedkeepError, WireError
+from redkeep.model.checkup import Checkup, HostView, Node, SkippedHost, Visit
+from redkeep.model.plan import Step
+from redkeep.model.topology import BUS_OFFSET, Address, Unreachable
+from redkeep.observe.discovery import visit_from_all
+from redkeep.observe.hostfacts import with_processes
+from redkeep.observe.passwordpolicy import PasswordPolicy
+from redkeep.observe.reachability import probe
+from redkeep.observe.vantages import VantagePoints
+from redkeep.observe.visits import TIMEOUT, NodeReport, Route, Visitor, examine_node
+from redkeep.planning.desired import DesiredNode
+from redkeep.planning.placing.probes import HERE, THE_HOSTS, wanted_probes
+from redkeep.planning.planner import steps_left
+from redkeep.run.backuptimes import backup_times
+from redkeep.run.deployment import Deployment, State
+from redkeep.run.removedhosts import RemovedHosts
+from redkeep.state.unfinished import MIGRATE, migration_status
+from redkeep.wire.client import Login, Opener, direct
+
+
+async def examine_deployment(
+    deployment: Deployment, removed: RemovedHosts, *, allow_clear_text: bool, points: VantagePoints
+) -> Checkup:
+    """Collects the data that the rules of ``redkeep check`` need.
+
+    ``points`` has the vantage points that the user gave: additional hosts from which to test connections to the nodes.
+
+    Raises ``HostUnreachable`` if none of several hosts is reachable, and ``UsageError`` before the first apply.
+    """
+    failed = deployment.fleet.failed
+    if len(failed) > 1 and not deployment.fleet.reachable_hosts:
+        raise deployment.fleet.none_reachable_error()
+    deployment.require_created()
+    state = await deployment.observe()
+    spec = deployment.spec
+    reports = await asyncio.gather(*(_examine(deployment, state, n) for n in state.desired.nodes))
+    addresses = [Address(n.network.for_clients or n.host, n.port) for n in state.desired.nodes]
+    nodes = tuple(
+        Node(n.name, address, n.host, report.view, report.details, desired_settings=n.settings)
+        for n, address, report in zip(state.desired.nodes, addresses, reports, strict=True)
+    )
+    hosts = {h.name: HostView(state.observed.hosts[h.name], h.zone or "") for h in spec.hosts}
+    vantage, route = _client_vantage(deployment, state)
+    visitor = _visitor(deployment, {n.address for n in nodes}, route, allow_clear_text)
+    checkup = Checkup(str(deployment.file), datetime.now(UTC), nodes, hosts=hosts, spec=spec)
+    reachable = deployment.fleet.reachable_hosts
+    here = replace(visitor, route=direct)
+    visitors = {HERE: here, **points.visitors(here)}
+    by_vantage, bus_paths, inspected, backup = await asyncio.gather(
+        visit_from_all(checkup, {**{name: visitors[name] for name in points.names}, vantage: visitor}),
+        _bus_paths(deployment, state),
+        with_processes(checkup, reachable),
+        backup_times(deployment, reachable),
+    )
+    skipped = [
+        SkippedHost(n, "host", e.what, e.next) for n, e in deployment.fleet.failed.items() if n in hosts
+    ]
+    steps: tuple[Step, ...] = ()
+    # The planned steps are offered as repairs. After an edit of the deployment file, or during a migration, the steps
+    # would not be repairs, so they are left out.
+    if deployment.unfinished.was_applied(spec) and MIGRATE not in deployment.unfinished.requests:
+        with suppress(RedkeepError):
+            steps = steps_left(state.desired, state.observed)
+    return replace(
+        checkup,
+        visits=by_vantage[vantage].visits,
+        by_vantage={name: by_vantage[name] for name in points.names or (vantage,)},
+        bus_paths=bus_paths,
+        nodes=inspected.nodes,
+        ssh_options=points.ssh_options,
+        skipped_hosts=(*points.skipped_hosts, *skipped),
+        backup=backup,
+        migration=migration_status(deployment.unfinished, state.observed),
+        steps=steps,
+        returned_hosts={
+            name: tuple(
+                Address(address, sock.port) for sock in facts.listeners for address in facts.addresses
+            )
+            for name, (_, facts) in (await removed.with_old_servers(state)).items()
+        },
+    )
+
+
+async def _examine(deployment: Deployment, state: State, node: DesiredNode) -> NodeReport:
+    """Returns the node's view with the details that the rules of ``redkeep check`` need."""
+    view = state.observed.nodes[node.name]
+    if isinstance(view, Unreachable):
+        return NodeReport(view)
+    try:
+        return await examine_node(await deployment.fleet.client(node))
+    except WireError as error:
+        return NodeReport(Unreachable(error.what))
+
+
+def _visitor(
+    deployment: Deployment, addresses: set[Address], route: Route, allow_clear_text: bool
+) -> Visitor:
+    """Returns a ``Visitor``, which tests whether a client can connect to the nodes.
+
+    It gets only the application's password, which is enough to read a server's run ID.
+    """
+    password = deployment.secrets.app
+    policy = PasswordPolicy(frozenset(a.host for a in addresses), allow_clear_text=allow_clear_text)
+    tls = deployment.fleet.tls
+    return Visitor(
+        policy,
+        {None: Login("default", password)} if password else {},
+        frozenset(addresses),
+        tls=tls is not None,
+        context=tls,
+        own_ca=True,
+        route=route,
+    )
+
+
+def _client_vantage(deployment: Deployment, state: State) -> tuple[str, Route]:
+    """Returns the name of the place that applications connect from, and how to connect from there.
+
+    That place is this computer, or the deployment's hosts. Each node is then tested from another host, if possible.
+    """
+    spec, fleet = deployment.spec, deployment.fleet
+    names = list(fleet.reachable_hosts)
+    if spec.is_local:
+        return HERE, lambda ip, port: partial(fleet.hosts[names[0]].connect, ip, port, timeout=TIMEOUT)
+    if spec.clients == "public" or not names:
+        return HERE, direct
+
+    def route(ip: str, port: int) -> Opener:
+        own_hosts = {n for n, h in state.addresses.hosts.items() if ip in (h.private, h.public, h.announce)}
+        host = fleet.hosts[next((n for n in names if n not in own_hosts), names[0])]
+        return lambda: host.connect(ip, port, timeout=TIMEOUT)
+
+    return THE_HOSTS, route
+
+
+async def _bus_paths(deployment: Deployment, state: State) -> dict[tuple[str, str], Visit]:
+    """Tests the cluster bus between the hosts. Returns (source host, target node) -> the result."""
+    if deployment.spec.mode != "cluster":
+        return {}
+    wanted = wanted_probes(deployment.spec, deployment.placement, state.addresses)
+    reachable = deployment.fleet.reachable_hosts
+    bus = [w for w in wanted if w.purpose == "bus" and w.source in reachable]
+    probes = await probe(deployment.fleet.hosts, bus) if bus else []
+    return {(p.source, f"{p.target}:{p.port - BUS_OFFSET}"): Visit(p.outcome, p.detail) for p in probes}

@@ -1,0 +1,1 @@
+"""Gets an engine onto a host. Start reading at ``installers.py``."""

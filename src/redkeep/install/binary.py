@@ -1,0 +1,50 @@
+"""``source: binary``: uses a server program that is already on the host, at the path in the deployment file."""
+
+from __future__ import annotations
+
+from redkeep.errors import EngineError
+from redkeep.hosts.base import Host
+from redkeep.install.installation import (
+    Installation,
+    check_engine,
+    find_usable,
+    identify_server,
+    is_requested,
+)
+from redkeep.model.engine import EngineRequest, Installed
+from redkeep.model.topology import HostFacts
+
+
+async def find(host: Host, _facts: HostFacts | None, request: EngineRequest) -> Installed | None:
+    return await find_usable(host, request, _path(host, request))
+
+
+async def install(job: Installation) -> Installed:
+    """Installs nothing. Identifies the server program, or raises ``EngineError`` if it is not usable."""
+    host, request = job.host, job.request
+    path, where = _path(host, request), f"host {host.name}"
+    installed = await identify_server(host, path)
+    if installed is None:
+        raise EngineError(
+            f"no server program at {path}",
+            where=where,
+            next="correct the key `engine.path`, or install the server at that path on every host",
+        )
+    check_engine(host, request, installed.engine, job.note)
+    if not is_requested(request, installed.engine):
+        raise EngineError(
+            f"{path} is {installed.engine}, but version {request.version} was requested",
+            where=where,
+            next="correct the key `engine.version` or `engine.path`",
+        )
+    return installed
+
+
+def _path(host: Host, request: EngineRequest) -> str:
+    if not request.path or not request.path.startswith("/"):
+        raise EngineError(
+            f"`source: binary` needs the absolute path of a server program, not {request.path!r}",
+            where=f"engine.path, for host {host.name}",
+            next="write `path: /usr/local/bin/redis-server` under the key `engine`",
+        )
+    return request.path

@@ -1,0 +1,98 @@
+"""``source: bundled``: conda-forge's build of the server, downloaded to this computer and copied to the hosts.
+
+``redkeep demo`` runs the server from the download cache. Other deployments use a copy, in case the cache is cleared.
+"""
+
+from __future__ import annotations
+
+import os
+import re
+import shlex
+
+from redkeep.errors import EngineError
+from redkeep.hosts.base import Host
+from redkeep.install import condaforge
+from redkeep.install.condaforge import Program
+from redkeep.install.installation import (
+    Installation,
+    Notify,
+    check_engine,
+    install_folder,
+    is_requested,
+)
+from redkeep.model.engine import Engine, EngineRequest, Flavor, Installed, Version
+from redkeep.model.topology import HostFacts
+from redkeep.planning.placing.preflight import MIN_GLIBC
+
+
+async def find(host: Host, facts: HostFacts, request: EngineRequest) -> Installed | None:
+    """Returns the copy on the host or, if ``request.in_place`` is set, the server in the download cache."""
+    program = _newest(request, facts.architecture)
+    if program is None:
+        return None
+    copy_folder = f"{install_folder(host, facts)}/{program.folder}"
+    installed = _installed(program, str(condaforge.cache_path(program)) if request.in_place else copy_folder)
+    return installed if (await host.run(f"[ -x {shlex.quote(installed.server)} ]", check=False)).ok else None
+
+
+async def install(installation: Installation) -> Installed:
+    """Copies the server to the host, and checks that it runs there."""
+    host, facts, request = installation.host, installation.facts, installation.request
+    program = _newest(request, facts.architecture)
+    if program is None:
+        if available := ", ".join(map(str, _servers(request, facts.architecture))):
+            raise installation.failure(
+                f"{request} was requested, but for {facts.architecture} there is only {available}"
+            )
+        raise installation.failure(f"{request} was requested, but there is no build for {facts.architecture}")
+    glibc = re.fullmatch(r"glibc (\d+)\.(\d+).*", facts.libc)
+    if not glibc or (int(glibc[1]), int(glibc[2])) < MIN_GLIBC:
+        raise installation.failure(
+            f"the bundled server needs glibc {MIN_GLIBC[0]}.{MIN_GLIBC[1]} or later, and the host has "
+            f"{facts.libc or 'an unknown C library'}"
+        )
+    check_engine(host, request, _engine(program), installation.note)
+    if request.in_place:
+        folder = str(await condaforge.fetch(program, installation.note))
+    else:
+        folder = await condaforge.copy(program, host, install_folder(host, facts), installation.note)
+    installed = _installed(program, folder)
+    result = await host.run(f"{shlex.quote(installed.server)} --version", check=False)
+    if not result.ok:
+        reason = (result.stderr.strip() or "no output").splitlines()[-1]
+        raise installation.failure(f"the bundled server does not run there: {reason}")
+    return installed
+
+
+async def on_this_computer(note: Notify, flavor: Flavor = "valkey") -> Installed:
+    """Returns the newest server of this flavor (Redis or Valkey). Downloads it if necessary."""
+    program = _newest(EngineRequest(flavor, "bundled"), os.uname().machine)
+    if program is None or os.uname().sysname != "Linux":
+        raise EngineError(
+            "there is no bundled server for this computer",
+            where=f"{os.uname().sysname} on {os.uname().machine}",
+            next="install redis-server or valkey-server, and pass it with --server PATH",
+        )
+    return _installed(program, str(await condaforge.fetch(program, note)))
+
+
+def expected(request: EngineRequest) -> Engine:
+    """Returns the flavor and version that ``install`` would choose. If none matches the request, returns the newest."""
+    return _engine(_newest(request, "x86_64") or _servers(request, "x86_64")[0])
+
+
+def _newest(request: EngineRequest, architecture: str) -> Program | None:
+    return next((p for p in _servers(request, architecture) if is_requested(request, _engine(p))), None)
+
+
+def _servers(request: EngineRequest, architecture: str) -> list[Program]:
+    return [p for p in condaforge.pinned(architecture) if p.name == f"{request.flavor}-server"]
+
+
+def _engine(program: Program) -> Engine:
+    return Engine("valkey" if program.name == "valkey-server" else "redis", Version.parse(program.version))
+
+
+def _installed(program: Program, folder: str) -> Installed:
+    engine = _engine(program)
+    return Installed(f"{folder}/bin/{engine.server}", f"{folder}/bin/{engine.cli}", engine)

@@ -1,0 +1,115 @@
+"""Downloads conda-forge's builds of Redis, Valkey and rclone, with the libraries that they need.
+
+``x86_64.json`` lists the exact packages and their SHA-256; ``pin.py`` writes that file. A program is downloaded once
+(``download.py``), kept on this computer, and copied from here to the hosts, so the hosts need no internet access:
+
+    program = next(p for p in pinned("x86_64") if p.name == "valkey-server")    # the newest
+    folder = await fetch(program, note)                                         # with bin/ and lib/
+    path = await copy(program, host, "/opt/redkeep/engines", note)
+"""
+
+from __future__ import annotations
+
+import asyncio
+import functools
+import hashlib
+import json
+import os
+import secrets
+import shlex
+import sys
+from collections.abc import Callable
+from contextlib import suppress
+from importlib.resources import files
+from pathlib import Path
+from typing import Any
+
+from redkeep.errors import EngineError
+from redkeep.hosts.base import Host
+from redkeep.model.values import Value
+
+_MIRROR_EXAMPLE = "export REDKEEP_MIRROR=https://mirrors.tuna.tsinghua.edu.cn/anaconda/cloud/conda-forge"
+
+
+class Program(Value):
+    name: str
+    version: str
+    #: for each package: its path in the conda channel, its SHA-256, its size, and the files that are needed from it
+    packages: list[dict[str, Any]]
+
+    @property
+    def folder(self) -> str:
+        """The name of the program's folder, such as ``valkey-9.1.0-`` followed by a digest of the packages."""
+        digest = hashlib.sha256("".join(p["sha256"] for p in self.packages).encode()).hexdigest()
+        return f"{self.name.removesuffix('-server')}-{self.version}-{digest[:12]}"
+
+    def __str__(self) -> str:
+        return f"{self.name.removesuffix('-server')} {self.version}"
+
+
+@functools.cache
+def pinned(architecture: str) -> tuple[Program, ...]:
+    """Returns the programs that ``ARCHITECTURE.json`` lists for Linux, newest version first."""
+    file = files(__name__).joinpath(f"{architecture}.json")
+    return tuple(Program(**p) for p in json.loads(file.read_text("utf-8"))) if file.is_file() else ()
+
+
+def cache_path(program: Program) -> Path:
+    """Returns the program's cache folder. Root uses /var/cache, because the servers then run as other users."""
+    user_cache = os.environ.get("XDG_CACHE_HOME") or "~/.cache"
+    cache = Path("/var/cache" if os.geteuid() == 0 else user_cache).expanduser()
+    return cache / "redkeep/programs" / program.folder
+
+
+async def fetch(program: Program, note: Callable[[str], None]) -> Path:
+    """Downloads the program unless it is cached. Returns its cache folder. ``note`` receives progress messages."""
+    folder = cache_path(program)
+    if folder.exists():
+        return folder
+    args = (str(folder), json.dumps(program.packages), str(program))
+    child = await asyncio.create_subprocess_exec(
+        *(sys.executable, "-P", "-m", "redkeep.install.condaforge.download", *args),
+        stdin=asyncio.subprocess.DEVNULL,
+        stdout=asyncio.subprocess.PIPE,
+        stderr=asyncio.subprocess.PIPE,
+    )
+    assert child.stdout
+    assert child.stderr
+    try:
+        async for line in child.stdout:
+            note(line.decode().strip())
+        errors = (await child.stderr.read()).decode(errors="replace").strip().splitlines()
+        if await child.wait() == 0:
+            return folder
+    finally:
+        if child.returncode is None:
+            with suppress(ProcessLookupError):
+                child.kill()
+            await child.wait()
+    raise EngineError(
+        f"{program} could not be downloaded: {(errors or ['no reason given'])[-1]}",
+        where=os.environ.get("REDKEEP_MIRROR") or "conda-forge",
+        next=f"run the command again. If conda-forge is slow, use a mirror: {_MIRROR_EXAMPLE}",
+    )
+
+
+async def copy(program: Program, host: Host, base: str, note: Callable[[str], None]) -> str:
+    """Downloads the program and copies it into ``base`` on the host, unless it is there. Returns its folder there."""
+    path = f"{base}/{program.folder}"
+    if (await host.run(f"[ -e {shlex.quote(path)} ]", check=False)).ok:
+        return path
+    archive = await fetch(program, note) / "packed.tar.gz"
+    note(f"copying {program} to {host.name}")
+    staging_folder = f"{base}/.{program.folder}.{secrets.token_hex(4)}"
+    quoted = shlex.quote(staging_folder)
+    await host.run(f"umask 022; mkdir -p {quoted}")
+    try:
+        await host.upload(str(archive), f"{staging_folder}/packed", mode=0o600)
+        await host.run(
+            f"set -e; cd {quoted}; tar -xzpf packed --no-same-owner; rm packed; "
+            f"[ -e {shlex.quote(path)} ] || mv -T {quoted} {shlex.quote(path)}",
+            timeout=600,
+        )
+    finally:
+        await host.run(f"rm -rf {quoted}", check=False)
+    return path

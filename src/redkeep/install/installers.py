@@ -1,0 +1,83 @@
+"""Finds and installs the server software on a host. There is one module for each value of ``engine.source``:
+
+bundled.py   copies conda-forge's build from this computer
+package.py   installs the distribution's package, with apt.py or dnf.py
+tarball.py   compiles a source archive on the host, with archive.py and toolchain.py
+binary.py    uses a program that is already on the host
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Mapping
+from typing import Any
+
+from redkeep.errors import HostError
+from redkeep.hosts.base import Host
+from redkeep.install import binary, bundled, package, tarball
+from redkeep.install.installation import Ask, Installation, Notify
+from redkeep.model.engine import Engine, EngineRequest, Installed, Version
+from redkeep.model.topology import HostFacts, Unreachable
+
+#: Each module has the functions ``find`` and ``install``.
+_SOURCES: dict[str, Any] = {"bundled": bundled, "package": package, "tarball": tarball, "binary": binary}
+
+
+async def find(host: Host, facts: HostFacts | None, request: EngineRequest) -> Installed | None:
+    """Returns the requested server program if it is installed. This runs one command on the host, in about 10 ms.
+
+    Raises ``EngineError`` if something is missing on this computer, such as the source archive.
+    """
+    installed: Installed | None = await _SOURCES[request.source].find(host, facts, request)
+    return installed
+
+
+async def find_all(
+    hosts: Mapping[str, Host],
+    request: EngineRequest,
+    facts: Mapping[str, HostFacts | Unreachable] | None = None,
+) -> dict[str, Installed] | None:
+    """Returns host name -> the requested server, for the hosts where it is installed.
+
+    Without ``facts``, only the sources ``package`` and ``binary`` can be checked. For other sources, the result is ``None``.
+    """
+    if facts is None and request.source not in ("package", "binary"):
+        return None
+
+    async def find_on(name: str) -> Installed | None:
+        host_facts = facts[name] if facts else None
+        if isinstance(host_facts, Unreachable):
+            return None
+        try:
+            return await find(hosts[name], host_facts, request)
+        except HostError:
+            if facts:
+                raise
+            return None  # the caller gets the same error when it reads the host's facts
+
+    installed = await asyncio.gather(*map(find_on, hosts))
+    return {name: server for name, server in zip(hosts, installed, strict=True) if server}
+
+
+async def install(
+    host: Host, facts: HostFacts, request: EngineRequest, note: Notify, ask: Ask | None = None
+) -> Installed:
+    """Installs the server if it is missing. Safe to repeat and to interrupt.
+
+    ``note`` reports progress and warnings. ``ask`` requests confirmation before a compiler is installed.
+    Raises ``HostError``, or ``EngineError`` if the server cannot be obtained, built or run.
+    """
+    installed: Installed = await _SOURCES[request.source].install(
+        Installation(host, facts, request, note, ask)
+    )
+    return installed
+
+
+async def expected(request: EngineRequest) -> Engine:
+    """Returns the engine that a plan assumes before the installation, without contacting a host."""
+    if request.source == "tarball":
+        return await tarball.expected(request)
+    if request.source == "bundled":
+        return bundled.expected(request)
+    version = request.version or ("7.0" if request.flavor == "redis" else "7.2")
+    return Engine(request.flavor, Version.parse(version if "." in version else f"{version}.0"))

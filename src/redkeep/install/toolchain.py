@@ -1,0 +1,89 @@
+"""Checks that a host has a compiler, make and headers, and installs missing ones after confirmation."""
+
+from __future__ import annotations
+
+import re
+
+from redkeep.errors import EngineError
+from redkeep.install.archive import SourceArchive
+from redkeep.install.installation import Installation
+from redkeep.install.package import install_build_tools, package_manager
+from redkeep.model.values import Value
+
+#: Valkey and Redis 6.0 and later need C11 with <stdatomic.h> (Redis's src/Makefile tests the same include).
+_OLDEST_GCC = (4, 9)
+
+#: Prints one ``NAME=VALUE`` line for each tool or feature that it tests.
+_SCRIPT = """\
+export LC_ALL=C
+cc=
+for c in cc gcc clang; do if command -v $c >/dev/null; then cc=$c; break; fi; done
+command -v make >/dev/null && make=yes || make=
+cxx=
+for c in c++ g++ clang++; do if command -v $c >/dev/null; then cxx=$c; break; fi; done
+echo "cc=$cc"; echo "make=$make"; echo "c++=$cxx"
+[ -n "$cc" ] || exit 0
+echo "version=$($cc --version 2>&1 | head -n 1)"
+t=$(mktemp -d)
+trap 'rm -rf "$t"' EXIT
+printf '#include <stdatomic.h>\\n#include <stdio.h>\\n_Atomic int x;\\nint main(void){return atomic_load(&x);}\\n' >"$t/a.c"
+$cc -std=c11 -o "$t/a" "$t/a.c" >"$t/out" 2>&1 && echo c11=yes
+grep -m 1 error "$t/out" | sed 's/^/error=/'
+printf '#include <openssl/ssl.h>\\n' | $cc -E - >/dev/null 2>&1 && echo openssl=yes
+exit 0
+"""
+
+
+class Toolchain(Value):
+    """The compiler's name, and whether OpenSSL's headers are installed."""
+
+    cc: str
+    tls: bool
+
+
+async def prepare_toolchain(installation: Installation, archive: SourceArchive) -> Toolchain:
+    """Installs missing tools if the operator approves. Raises ``EngineError`` if a required tool is still missing."""
+    detected, missing = await _detect(installation, archive)
+    host, manager = installation.host.name, package_manager(installation.facts)
+    packages = manager.packages_for_tools([*missing, "openssl"]) if manager else ()
+    command = manager.install_command(packages) if manager else "the distribution's package manager"
+    if manager and installation.ask and installation.facts.root and (missing or not detected.get("openssl")):
+        what = ", ".join([*missing, "openssl"])
+        if await installation.ask(f"{host} needs {what} to build {archive.engine}. Run {command}?"):
+            installation.note(f"installing {' '.join(packages)}")
+            await install_build_tools(installation, manager, packages)
+            detected, missing = await _detect(installation, archive)
+    if missing:
+        names = {"cc": "a C compiler", "c++": "a C++ compiler"}
+        what = " and ".join(names.get(name, name) for name in missing)
+        if detected.get("cc") and "cc" in missing:
+            reason = detected.get("error", "it cannot compile C11")
+            what = f"a working C compiler ({detected['cc']}: {reason})"
+        raise EngineError(
+            f"{archive.engine} cannot be built on this host: {what} is missing",
+            where=installation.where,
+            next=f"install it: {command}; or use `source: package` or `source: bundled`, which need no compiler",
+        )
+    if not detected.get("openssl"):
+        installation.note(f"{host} has no OpenSSL headers: {archive.engine} is built without TLS")
+    return Toolchain(detected["cc"], tls=bool(detected.get("openssl")))
+
+
+async def _detect(installation: Installation, archive: SourceArchive) -> tuple[dict[str, str], list[str]]:
+    """Returns the output of ``_SCRIPT`` as a dictionary, and the names of the missing tools.
+
+    Raises ``EngineError`` if the compiler is too old.
+    """
+    result = await installation.host.run(_SCRIPT, check=False)
+    detected = dict(line.split("=", 1) for line in result.stdout.splitlines() if "=" in line)
+    version = re.search(r"(?i)\b(?:gcc|cc)\b.*?(\d+)\.(\d+)", detected.get("version", ""))
+    if version and (int(version[1]), int(version[2])) < _OLDEST_GCC:
+        raise EngineError(
+            f"the compiler is too old for {archive.engine}: {detected['version']}; it needs C11 atomics, gcc 4.9 or later",
+            where=installation.where,
+            next="install gcc 5 or later as cc; or use `source: package` or `source: bundled`, which need no compiler",
+        )
+    # a compiler without the C library's headers also fails the C11 test
+    missing = [] if detected.get("c11") else ["cc"]
+    others = ("make", "c++") if archive.needs_cplusplus else ("make",)
+    return detected, missing + [name for name in others if not detected.get(name)]

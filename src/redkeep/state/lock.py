@@ -1,0 +1,129 @@
+"""A lock on every host, so that only one operator changes a deployment at a time.
+
+The lock is released when its shell session ends, so a killed command never leaves a lock behind. The command that
+holds the lock sends heartbeats. If the network fails, the hosts release the lock after 30 seconds.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import getpass
+import os
+import shlex
+import socket
+from collections.abc import AsyncIterator, Sequence
+from datetime import UTC, datetime
+
+from redkeep.errors import HostError, LockedError
+from redkeep.hosts.base import Host, RunningCommand
+from redkeep.hosts.facts import OPERATOR_LOCK
+from redkeep.model.topology import Observed
+from redkeep.tasks import raise_first_error
+
+_HEARTBEAT_SECONDS = 10.0
+
+#: Holds the lock until the shell ends. The lock file names the current or last holder, and its modification time is
+#: the time of release. With the name and the time, ``redkeep watch`` distinguishes planned interruptions from faults.
+_LOCK_SCRIPT = r"""
+umask 022; mkdir -p {folder} && umask 077 && exec 9>>{lock} || exit 3
+flock -n 9 || {{ echo "held $(cat {lock})"; exit 4; }}
+printf '%s' {holder} >{lock}; echo locked
+while IFS= read -r -t 30 beat; do :; done
+touch {lock}
+"""
+
+
+@contextlib.asynccontextmanager
+async def locked(hosts: Sequence[tuple[Host, str]], *, purpose: str) -> AsyncIterator[None]:
+    """Holds the deployment's lock on all hosts while the block runs, or raises ``LockedError``.
+
+    Each entry of ``hosts`` is a host and the deployment's folder on that host. The first host is locked before the
+    others, so only one of two simultaneous operators wins. If the lock is lost, the block is cancelled.
+    """
+    holder = f"{_user()}@{socket.gethostname()} since {datetime.now(UTC):%Y-%m-%d %H:%M:%S} UTC ({purpose})"
+    sessions: list[RunningCommand] = []
+    heartbeat: asyncio.Task[None] | None = None
+    try:
+        for group in (hosts[:1], hosts[1:]):
+            results = await asyncio.gather(
+                *(_acquire(host, base, holder) for host, base in group), return_exceptions=True
+            )
+            sessions += [s for s in results if not isinstance(s, BaseException)]
+            raise_first_error(results)
+        heartbeat = asyncio.create_task(_heartbeat(sessions, asyncio.current_task()))
+        yield
+    except asyncio.CancelledError:
+        if heartbeat is None or not heartbeat.done() or heartbeat.cancelled():
+            raise
+        raise LockedError(
+            "the lock was lost: no connection to a host for 30 seconds",
+            where=hosts[0][0].name if hosts else "",
+            next="run the same command again; another operator might have started a command meanwhile",
+        ) from None
+    finally:
+        if heartbeat is not None:
+            heartbeat.cancel()
+        await asyncio.gather(*(s.close() for s in sessions), return_exceptions=True)
+
+
+def lock_holder(observed: Observed) -> tuple[str, str]:
+    """Returns the first locked host and the holder of its lock, or two empty strings."""
+    holders = ((n, f.lock_holder) for n, f in observed.facts.items() if f.lock_holder)
+    return next(holders, ("", ""))
+
+
+def require_unlocked(observed: Observed) -> None:
+    """Raises ``LockedError`` if a host is locked.
+
+    Call this before asking the user anything, because another operator's running change looks like an interrupted one.
+    """
+    host, holder = lock_holder(observed)
+    if holder:
+        raise _locked_error(host, holder)
+
+
+def _locked_error(host: str, holder: str) -> LockedError:
+    return LockedError(
+        "another operator is working on this deployment",
+        where=f"{host}: {holder or 'holder unknown'}",
+        next="wait for that command to end. The lock is released even if the command is killed",
+    )
+
+
+def _user() -> str:
+    try:
+        return getpass.getuser()
+    except (KeyError, OSError):  # in a container, the user might have no name
+        return f"uid {os.getuid()}"
+
+
+async def _acquire(host: Host, base: str, holder: str) -> RunningCommand:
+    script = _LOCK_SCRIPT.format(
+        folder=shlex.quote(base), lock=shlex.quote(f"{base}/{OPERATOR_LOCK}"), holder=shlex.quote(holder)
+    )
+    session = await host.start(f"bash -c {shlex.quote(script)}")
+    line = (await session.line(timeout=20.0)).strip()
+    if line == "locked":
+        return session
+    await session.close()
+    if line.startswith("held"):
+        raise _locked_error(host.name, line.removeprefix("held").removeprefix(" "))
+    raise HostError(
+        "the lock could not be taken",
+        where=f"{host.name}: {base}/{OPERATOR_LOCK}",
+        next="check on that host that the disk is not full or read-only: df -h; dmesg | tail",
+    )
+
+
+async def _heartbeat(sessions: Sequence[RunningCommand], worker: asyncio.Task[None] | None) -> None:
+    """Keeps the lock alive. Cancels ``worker`` if the lock is lost, for example after a network outage."""
+    try:
+        while all(session.alive for session in sessions):
+            for session in sessions:
+                await session.send(b"\n")
+            await asyncio.sleep(_HEARTBEAT_SECONDS)
+    except OSError:
+        pass
+    if worker is not None:
+        worker.cancel()

@@ -1,0 +1,61 @@
+"""``.redkeep/NAME/members.json``: the nodes and hosts that have appeared in deployment files on this computer.
+
+These are the members of the deployment. The hosts also store a list of members, but a host might be compromised, and
+the deployment file might be outdated. So Redkeep does not connect to a host that appears only in other hosts' records,
+and it does not remove servers that were added from another computer. The operator can allow both for one host with
+``redkeep apply --remove HOST``.
+"""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Collection, Mapping
+from dataclasses import field
+from typing import Any
+
+from redkeep.model.values import Value
+from redkeep.planning.identity import Identity
+from redkeep.planning.placing.placement import host_of
+from redkeep.state.localstate import LocalState
+
+_FILE = "members.json"
+
+
+class Members(Value):
+    #: the names of the nodes
+    nodes: frozenset[str] = frozenset()
+    #: host name -> its entry in the deployment file
+    hosts: Mapping[str, Any] = field(default_factory=dict)
+
+
+def read(local_state: LocalState) -> Members:
+    document = json.loads(local_state.read(_FILE) or b"{}")
+    return Members(frozenset(document.get("nodes", ())), document.get("hosts", {}))
+
+
+def save(
+    local_state: LocalState, identity: Identity, *, done: bool, unreachable: Collection[str] = ()
+) -> None:
+    """Saves the members from ``identity``, the record of the deployment that each host stores.
+
+    Removed members stay in the file until the change is ``done``. Removed hosts that are ``unreachable`` stay even
+    then, because their servers might still run (``removedhosts.py``).
+    """
+    before = read(local_state)
+    nodes = frozenset(identity.nodes) | (frozenset() if done else before.nodes)
+    staying = {host_of(node) for node in identity.nodes}
+    entries = {
+        name: entry["entry"]
+        for name, entry in identity.hosts.items()
+        # for a host that is being removed, keep the saved entry: the one in ``identity`` comes from other hosts
+        if entry.get("entry") and (name in staying or name not in before.hosts)
+    }
+    hosts = {**{n: e for n, e in before.hosts.items() if not done or n in unreachable}, **entries}
+    if Members(nodes, hosts) != before:
+        local_state.write(_FILE, json.dumps({"nodes": sorted(nodes), "hosts": hosts}, indent=2).encode())
+
+
+def removed_here(local_state: LocalState) -> frozenset[str]:
+    """Returns the recorded hosts whose servers this computer has removed from the deployment."""
+    members = read(local_state)
+    return frozenset(members.hosts) - {host_of(node) for node in members.nodes}

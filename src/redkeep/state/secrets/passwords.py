@@ -1,0 +1,109 @@
+"""Reads a deployment's passwords from the environment variables or commands that the deployment file gives.
+
+Such passwords are called external. Redkeep generates all others. A role is the purpose of a password, such as ``app``.
+"""
+
+from __future__ import annotations
+
+import os
+import subprocess
+from collections.abc import Mapping
+from dataclasses import replace
+
+from redkeep.errors import UsageError
+from redkeep.model.deploymentfile.sections import Passwords
+from redkeep.planning.hostfiles.acl import ROLES, Secrets
+from redkeep.planning.hostfiles.quoting import check_secret
+from redkeep.state.secrets.rotation import begin_rotation
+from redkeep.state.secrets.secretsfile import SecretsFile, make_password
+
+#: Timeout for a command that prints a password.
+_COMMAND_SECONDS = 60
+#: The name under which the backup key is stored with the passwords, and the environment variable that can supply it.
+BACKUP, BACKUP_KEY_VARIABLE = "backup", "REDKEEP_BACKUP_KEY"
+
+
+def read_external(sources: Passwords, file: str) -> dict[str, str]:
+    """Reads the passwords for which the deployment file gives a source. Returns them by role."""
+    passwords = {}
+    for role, source in sources:
+        where = f"{file}: passwords.{role}"
+        if source and source.env:
+            passwords[role] = password_from_environment(source.env, where)
+        elif source:
+            passwords[role] = _from_command(source.command, where)
+    return passwords
+
+
+def with_external_passwords(
+    secrets_file: SecretsFile, external: Mapping[str, str], *, fresh: bool, file: str
+) -> SecretsFile:
+    """Adds the external passwords. If one has changed, starts a rotation to the new password (``rotation.py``).
+
+    If ``fresh`` is true, nothing is deployed yet, so the passwords are simply replaced.
+    """
+    secrets_file = replace(secrets_file, external_roles=frozenset(external))
+    if fresh:
+        return replace(secrets_file, passwords={**secrets_file.passwords, **external})
+    return begin_rotation(secrets_file, external, where=f"{file}: passwords")
+
+
+def with_backup_key(secrets_file: SecretsFile) -> SecretsFile:
+    """Adds the key that encrypts backups. The key is never replaced, because older backups need it.
+
+    To read the backups of a lost deployment, set REDKEEP_BACKUP_KEY to the old key when you create the new deployment.
+    """
+    stored, external = secrets_file.passwords.get(BACKUP), os.environ.get(BACKUP_KEY_VARIABLE)
+    if stored and external and external != stored:
+        raise UsageError(
+            "this deployment already has a different backup key",
+            where=BACKUP_KEY_VARIABLE,
+            next=f"unset {BACKUP_KEY_VARIABLE}. Or, if these hosts are new and empty: redkeep destroy, then redkeep apply",
+        )
+    key = check_secret(stored or external or make_password(), where=BACKUP_KEY_VARIABLE)
+    return replace(secrets_file, passwords={**secrets_file.passwords, BACKUP: key})
+
+
+def secrets_of(secrets_file: SecretsFile, *, auth: bool = True) -> Secrets:
+    """Returns the passwords for planning.
+
+    ``auth`` is false if the deployment file has ``auth: none``. Applications then need no password.
+    """
+    app = secrets_file.passwords["app"] if auth else None
+    # A role that a newer Redkeep version added has an empty password until the next apply.
+    others = {role: secrets_file.passwords.get(role, "") for role in ROLES[1:]}
+    return Secrets(app, **others, previous=secrets_file.previous)
+
+
+def password_from_environment(name: str, where: str) -> str:
+    if name not in os.environ:
+        raise UsageError(
+            f"the environment variable {name} is not set",
+            where=f"{where}.env",
+            next=f"set it: read -rs {name} && export {name}",
+        )
+    return check_secret(os.environ[name], where=f"{where}.env ({name})")
+
+
+def _from_command(command: str, where: str) -> str:
+    """Returns the command's output without the final line break. Never shows the output: it may be the password."""
+    where = f"{where}.command"
+    by_hand = "run the command by hand to see its output"
+    try:
+        result = subprocess.run(
+            ["sh", "-c", command],
+            stdout=subprocess.PIPE,
+            stderr=subprocess.DEVNULL,
+            timeout=_COMMAND_SECONDS,
+            check=False,
+        )
+    except subprocess.TimeoutExpired:
+        message = f"the command gave no password within {_COMMAND_SECONDS} s"
+        raise UsageError(message, where=where, next=by_hand) from None
+    if result.returncode:
+        raise UsageError(f"the command ended with status {result.returncode}", where=where, next=by_hand)
+    try:
+        password = result.stdout.decode()
+    except UnicodeDecodeError:
+        raise UsageError("the command's output is not UTF-8 text", where=where, next=by_hand) from None
+    return check_secret(password.removesuffix("\n").removesuffix("\r"), where=where)

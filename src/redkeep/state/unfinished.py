@@ -1,0 +1,219 @@
+"""The file ``unfinished.json`` on each host: the requests of commands that have not finished. Only root can read it.
+
+A request such as "move 1,000 more slots" depends on the state at its start, so it cannot simply be repeated. Its exact
+goal is therefore stored before the work starts, and removed afterwards. ``apply``, or the same command, can continue
+the work from any computer. Each change increases a counter in the file, the *generation*. It shows which copies are
+outdated, for example on a host that was down.
+
+The file also holds the digest of the last applied deployment file. Two digests in one generation mean that two
+computers made changes, and neither could reach the other's hosts.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import hashlib
+import json
+from collections import defaultdict
+from collections.abc import Mapping, Sequence
+from contextlib import suppress
+from datetime import UTC, datetime
+from typing import Any
+
+from redkeep.errors import HostError, RefusedError
+from redkeep.hosts.base import Host
+from redkeep.model.checkup import MigrationStatus
+from redkeep.model.deploymentfile.spec import Spec
+from redkeep.model.files import RemoteFile
+from redkeep.model.slots import SlotRange, in_ranges, parse_ranges, ranges_text
+from redkeep.model.topology import Observed
+from redkeep.model.values import Value
+from redkeep.planning.hostfiles.layout import Layout
+from redkeep.planning.switchover import PrimaryChange
+from redkeep.state.secrets.hostsecrets import common_generation, read_from_members
+
+#: The name of a migration among the requests (``migrate/migration.py``).
+MIGRATE = "migrate"
+
+
+class ReshardGoal(Value):
+    #: the options of ``redkeep reshard``, as the user typed them
+    request: str
+    #: node name -> the slots that its shard gets
+    slots: Mapping[str, tuple[SlotRange, ...]]
+    #: when the goal was stored (ISO 8601)
+    at: str = ""
+
+
+class Unfinished:
+    """Reads and writes the file on all hosts. Call ``read`` first, and write only with the deployment's lock held."""
+
+    def __init__(self, hosts: Mapping[str, Host], layout: Layout) -> None:
+        self._hosts = hosts
+        self._layout = layout
+        self._generation = 0
+        #: command name -> its goal, as a JSON value
+        self.requests: dict[str, Any] = {}
+        self._applied_digest = ""
+        #: The host names, grouped by the deployment file that was last applied to them, if there is a tie for the
+        #: largest group. Otherwise empty.
+        self.conflict: tuple[tuple[str, ...], ...] = ()
+
+    async def read(self) -> None:
+        """Finds the highest generation that at least half of the hosts have reached, and loads its most common record."""
+        records: dict[str, dict[str, Any]] = {}
+        texts = await read_from_members(self._hosts, self._layout, self._layout.unfinished)
+        for name, text in texts.items():
+            records[name] = {"generation": 0, "file": "", "requests": {}}  # if missing or damaged
+            with suppress(ValueError, KeyError, TypeError):
+                document = json.loads(text or b"")
+                records[name] = {
+                    "generation": int(document["generation"]),
+                    "file": str(document["file"]),
+                    "requests": dict(document["requests"]),
+                }
+        if not records:
+            return
+        self._generation = max(record["generation"] for record in records.values())
+        generation = common_generation([record["generation"] for record in records.values()])
+        groups = defaultdict(list)
+        for name, record in records.items():
+            if record["generation"] == generation:
+                groups[record["file"]].append(name)
+        largest, *others = sorted(groups.values(), key=len, reverse=True)
+        tied = any(len(group) == len(largest) for group in others)
+        self.conflict = tuple(map(tuple, (largest, *others))) if tied else ()
+        chosen = records[largest[0]]
+        self._applied_digest, self.requests = chosen["file"], chosen["requests"]
+
+    async def put(self, command: str, request: Any) -> None:
+        """Stores a request on all hosts; ``None`` removes it. Raises ``HostError`` if that fails on most hosts."""
+        if self.requests.get(command) == request:
+            return
+        self.requests = {k: v for k, v in {**self.requests, command: request}.items() if v is not None}
+        await self._write()
+
+    async def record_applied(self, spec: Spec) -> None:
+        if not self.was_applied(spec):
+            self._applied_digest = _digest(spec)
+            await self._write()
+
+    def was_applied(self, spec: Spec) -> bool:
+        """Whether the last ``apply`` started with this deployment file."""
+        return self._applied_digest == _digest(spec)
+
+    @property
+    def switchover(self) -> tuple[PrimaryChange, ...]:
+        try:
+            moves = self.requests.get("switchover") or ()
+            return tuple(PrimaryChange(int(m["shard"]), str(m["from"]), str(m["to"])) for m in moves)
+        except (ValueError, KeyError, TypeError, AttributeError):
+            return ()  # damaged record: rely on the servers' actual roles
+
+    async def put_switchover(self, moves: Sequence[PrimaryChange]) -> None:
+        """Stores the switchovers that are still to do, or removes the request if there are none."""
+        left = [{"shard": m.shard, "from": m.primary, "to": m.replica} for m in moves]
+        await self.put("switchover", left or None)
+
+    @property
+    def reshard(self) -> ReshardGoal | None:
+        """The goal of the unfinished reshard. Raises ``RefusedError`` if the record is invalid."""
+        document = self.requests.get("reshard")
+        if document is None:
+            return None
+        try:
+            slots = {str(name): parse_ranges(ranges) for name, ranges in document["slots"].items()}
+            return ReshardGoal(str(document["request"]), slots, str(document["at"]))
+        except (ValueError, KeyError, TypeError, AttributeError):
+            raise RefusedError(
+                "the hosts' record of an unfinished reshard cannot be read",
+                where="unfinished.json",
+                next="redkeep reshard --abandon discards the record; moved slots stay where they are",
+            ) from None
+
+    async def put_reshard(self, goal: ReshardGoal) -> None:
+        document = {
+            "at": datetime.now(UTC).isoformat(timespec="seconds"),
+            "request": goal.request,
+            "slots": {name: ranges_text(in_ranges(ranges)) for name, ranges in goal.slots.items()},
+        }
+        await self.put("reshard", document)
+
+    async def _write(self) -> None:
+        self._generation += 1
+        document = {
+            "version": 1,
+            "generation": self._generation,
+            "file": self._applied_digest,
+            "requests": self.requests,
+        }
+        file = RemoteFile(self._layout.unfinished, (json.dumps(document, indent=2) + "\n").encode(), 0o600)
+        results = await asyncio.gather(
+            *(h.write([file]) for h in self._hosts.values()), return_exceptions=True
+        )
+        failed = [error for error in results if error is not None]
+        for error in failed:
+            if len(failed) * 2 > len(results) or not isinstance(error, HostError):
+                raise error
+
+
+def _digest(spec: Spec) -> str:
+    return hashlib.sha256(spec.model_dump_json().encode()).hexdigest()
+
+
+def restarts_left(unfinished: Unfinished, observed: Observed) -> dict[str, str]:
+    """Returns node -> run ID for the processes that an interrupted restart has not yet restarted."""
+    run_ids = unfinished.requests.get("restart")
+    return {
+        name: view.run_id
+        for name, view in observed.views.items()
+        if isinstance(run_ids, dict) and run_ids.get(name) == view.run_id
+    }
+
+
+def unfinished_lines(unfinished: Unfinished, observed: Observed) -> tuple[str, ...]:
+    """Returns messages about interrupted commands. ``planning/switchover.py`` reports switchovers."""
+    lines = []
+    if left := restarts_left(unfinished, observed):
+        lines.append(f"a restart was interrupted before {', '.join(left)}; redkeep apply continues it")
+    if reshard := unfinished.requests.get("reshard"):
+        request = reshard.get("request", "") if isinstance(reshard, dict) else ""
+        lines.append(f"a reshard is unfinished (redkeep reshard {request}); redkeep apply continues it")
+    if restore := unfinished.requests.get("restore"):
+        name = restore.get("id", "") if isinstance(restore, dict) else ""
+        lines.append(
+            f"a restore was interrupted, and no backups are taken until it has ended: redkeep restore {name}"
+        )
+    if migration := migration_status(unfinished, observed):
+        lines.append(f"{migration.text}. To continue: {migration.next}")
+    return tuple(lines)
+
+
+def migration_status(unfinished: Unfinished, observed: Observed) -> MigrationStatus | None:
+    request = unfinished.requests.get(MIGRATE)
+    if not request:
+        return None
+    source, phase, node, copied = request["source"], request["phase"], request["node"], request.get("copied")
+    view = observed.views.get(node)
+    # In the phase "following", this deployment receives the old server's data. In the phase "moved", it is the
+    # primary. Any other phase is the name of the option of ``redkeep migrate`` that is running or was interrupted.
+    # ``copied`` is true if keys are copied instead of replicated.
+    if phase == "moved":
+        # ``reshaped`` means that the servers differ from the deployment file. Until --finish, a Cluster has all keys
+        # on one server, and a single server runs with an append-only file.
+        is_cluster = any(v.cluster for v in observed.views.values())
+        reshaped = not copied and (is_cluster or len(observed.nodes) == 1)
+        text = f"this deployment is the primary, but the migration from {source} is not finished"
+        healthy = not reshaped or view is not None
+        return MigrationStatus(text, "redkeep migrate --finish", healthy=healthy, reshaped=reshaped)
+    if phase != "following" and any(facts.lock_holder for facts in observed.facts.values()):
+        text = f"redkeep migrate --{phase} is running"
+        return MigrationStatus(text, "redkeep status", reshaped=not copied)
+    if phase != "following":
+        text = f"redkeep migrate --{phase} was interrupted, and perhaps no server accepts writes"
+        return MigrationStatus(text, f"redkeep migrate --{phase}", healthy=False, reshaped=not copied)
+    if copied or (view and view.role == "replica" and (view.link_up or view.syncing)):
+        text = f"the migration from {source} is under way, and applications still use the old server"
+        return MigrationStatus(text, "redkeep migrate --cut-over", reshaped=not copied)
+    text = f"{node} does not replicate from the old server, so its copy is out of date"
+    return MigrationStatus(text, f"redkeep migrate {source}", healthy=False)
