@@ -25,6 +25,7 @@ from typing import Any, ClassVar
 import hiredis
 import pytest
 
+from redkeep.hostscripts import script
 from redkeep.model.deploymentfile.spec import Mode, Persistence
 from redkeep.model.engine import Engine
 from redkeep.model.topology import Address
@@ -32,7 +33,6 @@ from redkeep.planning.hostfiles.gate import (
     GateSettings,
     gate_acl_rules,
     gate_env,
-    hook,
 )
 from tests.live.servers import available
 from tests.ports import free_block
@@ -303,7 +303,7 @@ class Lab:
         self.cleanups: list[Callable[[], None]] = []
         (base / "bin").mkdir(parents=True)
         for name in ("gate", "supervise"):
-            (base / "bin" / name).write_text(hook(name))
+            (base / "bin" / name).write_text(script(name))
             (base / "bin" / name).chmod(0o755)
 
     _allocating: ClassVar[threading.Lock] = threading.Lock()  # scenarios run in threads

@@ -1,6 +1,6 @@
 """Determines which backups the backup store has, and which of them are verified.
 
-``backup.sh`` stores two JSON files next to each snapshot: a receipt after the upload, and a proof after a temporary
+``backup/main.sh`` stores two JSON files next to each snapshot: a receipt after the upload, and a proof after a temporary
 server has loaded the snapshot. A snapshot with a proof is verified.
 """
 

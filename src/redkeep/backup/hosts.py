@@ -8,7 +8,6 @@ import os
 import re
 import shlex
 from collections.abc import Sequence
-from importlib.resources import files
 from pathlib import Path
 from typing import Any
 
@@ -16,13 +15,13 @@ from redkeep.backup.store import remotes
 from redkeep.backup.timer import enable_timers_command, remove_timers_command, script_path, units
 from redkeep.errors import RedkeepError, RefusedError, UsageError
 from redkeep.hosts.base import Host
+from redkeep.hostscripts import script
 from redkeep.install import condaforge
 from redkeep.install.installation import install_folder
 from redkeep.model.deploymentfile.sections import BackupSpec
 from redkeep.model.events import Emit, Note
 from redkeep.model.files import RemoteFile
 from redkeep.model.topology import HostFacts
-from redkeep.planning.hostfiles.gate import expand_includes
 from redkeep.run.deployment import Deployment, State
 from redkeep.state.secrets.passwords import BACKUP
 
@@ -78,7 +77,7 @@ async def install_script(deployment: Deployment, state: State, emit: Emit) -> No
         text = "".join(f"{key}={shlex.quote(value)}\n" for key, value in host_settings.items())
         text += _exports(remotes(backup_spec.to, deployment.spec.name))
         uploads = [
-            RemoteFile(script_path(deployment.layout), script().encode(), 0o755),
+            RemoteFile(script_path(deployment.layout), script("backup").encode(), 0o755),
             RemoteFile(f"{layout.base}/backup/settings", text.encode(), 0o600),
         ]
         if not missing_variables:
@@ -145,14 +144,6 @@ async def _require_shared(deployment: Deployment, names: Sequence[str], folder: 
                 where=f"{deployment.file}: backup.to: {folder}",
                 next="mount the same directory on all hosts (NFS), or use S3",
             )
-
-
-def script() -> str:
-    """Returns the text of the backup script, with each ``#include`` line replaced by that file."""
-    folder = files("redkeep.backup")
-    chain = folder.joinpath("chain.sh").read_text(encoding="utf-8")
-    text = folder.joinpath("backup.sh").read_text(encoding="utf-8")
-    return expand_includes(text.replace("#include chain.sh\n", chain))
 
 
 def _exports(values: dict[str, str]) -> str:

@@ -44,7 +44,7 @@ from redkeep.run.progress import ProgressMeter
 
 #: Number of databases in the temporary server. It is high so that a snapshot with any usual setting can be loaded.
 _DATABASES = 1024
-#: Key in unfinished.json on the hosts. While it is there, backup.sh takes no scheduled backups.
+#: Key in unfinished.json on the hosts. While it is there, backup/main.sh takes no scheduled backups.
 _REQUEST_KEY = "restore"
 #: Seconds until a write is certainly in the append-only file. chain.sh has the same constant.
 _AOF_DELAY_S = 3
@@ -439,7 +439,7 @@ async def _download_snapshot(
 async def _download_file(
     deployment: Deployment, host: str, path: Path, words: Sequence[str], progress: ProgressMeter
 ) -> str:
-    """Runs backup.sh with the arguments ``words``, saves its output to ``path``, and returns the file's SHA-256.
+    """Runs backup/main.sh with the arguments ``words``, saves its output to ``path``, and returns the file's SHA-256.
 
     The download goes through the host, so the operator's computer needs no access to the store.
     """

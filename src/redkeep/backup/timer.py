@@ -8,7 +8,7 @@ from redkeep.model.files import RemoteFile
 from redkeep.planning.hostfiles.layout import Layout
 
 _FOLDER = "/etc/systemd/system"
-#: Subcommand of backup.sh -> (suffix of the unit's name, systemd schedule).
+#: Subcommand of backup/main.sh -> (suffix of the unit's name, systemd schedule).
 #: ``due`` runs every five minutes and takes a snapshot if the last one is too old. So a failed backup is retried soon.
 #: ``writes`` backs up new writes every minute. It has its own unit, so that it never waits for a snapshot.
 _TIMERS = {"due": ("backup", "*:0/5"), "writes": ("backup-writes", "*:*")}

@@ -9,8 +9,8 @@ from __future__ import annotations
 import ipaddress
 import shlex
 from collections.abc import Iterable, Sequence
-from importlib.resources import files
 
+from redkeep.hostscripts import script
 from redkeep.model.values import Value
 
 #: The undo timer on the host fires this number of seconds after the planned end of the fault.
@@ -88,8 +88,7 @@ def hang(process: Process) -> FaultScripts:
 
 def _call(*words: object) -> str:
     """Returns a script that calls a function of ``faults.sh``. ``words`` are the function's name and arguments."""
-    script = files("redkeep.drill").joinpath("faults.sh").read_text(encoding="utf-8")
-    return f"{script}\n{shlex.join(map(str, words))}"
+    return f"{script('drill/faults')}\n{shlex.join(map(str, words))}"
 
 
 def host_loss(processes: Sequence[Process], *, name: str, ssh_port: int) -> FaultScripts:

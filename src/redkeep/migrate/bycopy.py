@@ -15,6 +15,7 @@ from collections.abc import AsyncIterator, Mapping
 
 from redkeep.errors import RefusedError, ReplyError
 from redkeep.hosts.facts import OPERATOR_LOCK
+from redkeep.hostscripts import script
 from redkeep.keys.comparing import CompareResult
 from redkeep.keys.copying import copy, copy_functions, copy_keys
 from redkeep.keys.primaries import Primaries, primaries_of_file
@@ -25,7 +26,6 @@ from redkeep.migrate.migration import (
     config_set,
     delete_all,
     replication_info,
-    script_text,
 )
 from redkeep.migrate.verify import compare_all, diff_keys
 from redkeep.model.events import Note
@@ -153,7 +153,7 @@ async def _stop_writes(sides: Sides) -> None:
     texts = {
         **migration.certificates,
         "settings": shell_variables(settings),
-        "unfence": script_text("unfence.sh"),
+        "unfence": script("migrate/unfence"),
     }
     await sides.new_host.run(f"rm -rf {folder}")  # makes the unfence.sh of an earlier run exit
     await sides.new_host.write(

@@ -62,7 +62,7 @@ async def remove_append_only_file(sides: Sides) -> None:
 async def recover_new_server(sides: Sides) -> None:
     """Starts the new server if it is down. If it crashed while the servers swapped roles, also chooses a primary.
 
-    After such a crash, the start script ``gate.sh`` delays the server's start until a failover. That failover never
+    After such a crash, the start script ``gate/main.sh`` delays the server's start until a failover. That failover never
     comes, because the Sentinels do not monitor during the swap. So this function makes the server with the newest writes
     the primary. That is the old server, unless another server of the deployment has a higher replication offset.
     """
@@ -88,7 +88,7 @@ async def recover_new_server(sides: Sides) -> None:
         set_role = (
             f"sed -i '/^replicaof /d' node.conf && echo replicaof {shlex.quote(host)} {port} >>node.conf"
         )
-        # If the file gate.returns remained, gate.sh would make this server the primary again.
+        # If the file gate.returns remained, gate/main.sh would make this server the primary again.
         await _in_data_folder(sides, f"{set_role} && rm -f gate.returns")
         for other in others:
             upstream = ("NO", "ONE") if other == primary else primary.announced

@@ -12,6 +12,7 @@ from dataclasses import replace
 from pathlib import Path
 
 from redkeep.errors import EngineError, RefusedError
+from redkeep.hostscripts import script
 from redkeep.migrate.bycopy import allow_writes, copy_all, stop_writes_and_copy
 from redkeep.migrate.crashes import recover_new_server, two_primaries_error, write_to_disk
 from redkeep.migrate.intocluster import forget_old_server
@@ -23,7 +24,6 @@ from redkeep.migrate.migration import (
     is_primary,
     open_sides,
     replication_info,
-    script_text,
 )
 from redkeep.migrate.oldsentinels import disable_failover, enable_failover
 from redkeep.migrate.replicate import (
@@ -240,7 +240,7 @@ async def _swap_roles(sides: Sides, *, back: bool) -> int:
         "COMPLETE": "yes",
     }
     path, stdin = f"{deployment.layout.base}/bin/cutover", shell_variables(values).encode()
-    await sides.new_host.write([RemoteFile(path, script_text("cutover.sh").encode(), 0o755)])
+    await sides.new_host.write([RemoteFile(path, script("migrate/cutover").encode(), 0o755)])
     result = await sides.new_host.run(
         f"exec setsid --wait {shlex.quote(path)}", stdin=stdin, timeout=_TIMEOUT_S
     )

@@ -8,7 +8,6 @@ from __future__ import annotations
 import contextlib
 from collections.abc import AsyncIterator, Iterable, Mapping, Sequence
 from dataclasses import asdict, dataclass, field, replace
-from importlib.resources import files
 from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import Any
@@ -26,7 +25,6 @@ from redkeep.model.topology import Address
 from redkeep.model.values import Value
 from redkeep.observe.visits import Visitor, visitor_for
 from redkeep.planning.desired import DesiredNode
-from redkeep.planning.hostfiles.gate import expand_includes
 from redkeep.planning.hostfiles.redisconf import server_file
 from redkeep.run.deployment import Deployment, State
 from redkeep.run.opening import open_deployment
@@ -411,8 +409,3 @@ async def delete_all(client: Client) -> None:
     await client.call("FLUSHALL")
     with contextlib.suppress(ReplyError):  # Redis 6.2 has no functions
         await client.call("FUNCTION", "FLUSH")
-
-
-def script_text(name: str) -> str:
-    """Returns the text of a script in this folder, with each ``#include`` line replaced by that file."""
-    return expand_includes(files("redkeep.migrate").joinpath(name).read_text(encoding="utf-8"))

@@ -11,10 +11,11 @@ connects to the servers with TLS. PORT is the new server's port:
 from __future__ import annotations
 
 import json
+from importlib.resources import files
 from typing import Any
 
 from redkeep.errors import EngineError
-from redkeep.migrate.migration import CERTIFICATES, Sides, script_text
+from redkeep.migrate.migration import CERTIFICATES, Sides
 from redkeep.model.files import RemoteFile
 from redkeep.model.topology import Address
 from redkeep.tasks import becomes_true
@@ -88,7 +89,7 @@ async def open_tunnels(sides: Sides, *, restart: bool) -> None:
             f"port {port_numbers} is in use", where=sides.new_node.host, next="stop the program that uses it"
         )
     texts = {**sides.migration.certificates, "ports": json.dumps(ports)}
-    texts["program"] = script_text("tunnel.py")
+    texts["program"] = files("redkeep.migrate").joinpath("tunnel.py").read_text(encoding="utf-8")
     await host.write([RemoteFile(f"{folder}/{name}", text.encode(), 0o600) for name, text in texts.items()])
     command = f'"$python" {folder}/program {folder}/ports'
     if sides.state.desired.hosts[sides.new_node.host].systemd:

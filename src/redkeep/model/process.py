@@ -39,7 +39,7 @@ class ProcessFacts(Value):
     restart: str = ""  # the supervisor's restart policy
     starts_at_boot: bool | None = None
     restart_seconds: float | None = None  # the supervisor's delay before a restart
-    #: the command that runs gate.sh, the script that delays a start which could lose data; empty if there is none
+    #: the command that runs gate/main.sh, the script that delays a start which could lose data; empty if there is none
     gate: str = ""
     rewritten: frozenset[str] = frozenset()  # directives that the server wrote with CONFIG REWRITE
     file_changed: float | None = None  # when the configuration file last changed: Unix time on the host

@@ -229,7 +229,7 @@ class HostFacts(Value):
     #: node folder -> "ADDRESS PORT" that the server will replicate from after its next start; empty for a primary
     saved_primaries: Mapping[str, str] = field(default_factory=dict)
     unknown_files: tuple[str, ...] = ()  # files in the data folders of nodes that were never started
-    #: the folders of former primaries that the start script gate.sh holds back until most hosts answer, because
+    #: the folders of former primaries that the start script gate/main.sh holds back until most hosts answer, because
     #: another server might be the primary now
     awaiting_majority: frozenset[str] = frozenset()
     #: ``bash``, and ``systemd`` if we use it -> its version as (major, minor)

@@ -6,6 +6,7 @@ from collections.abc import Mapping
 from dataclasses import field, replace
 from functools import cached_property
 
+from redkeep.hostscripts import script
 from redkeep.model.deploymentfile.spec import Spec
 from redkeep.model.engine import Engine, EngineRequest, Installed
 from redkeep.model.files import RemoteFile
@@ -13,7 +14,7 @@ from redkeep.model.topology import Address
 from redkeep.model.values import Value
 from redkeep.planning.desired import Desired, DesiredHost, DesiredNode
 from redkeep.planning.hostfiles import acl, redisconf, units
-from redkeep.planning.hostfiles.gate import GateSettings, gate_acl_rules, gate_env, hook
+from redkeep.planning.hostfiles.gate import GateSettings, gate_acl_rules, gate_env
 from redkeep.planning.hostfiles.layout import Layout
 from redkeep.planning.identity import Identity
 from redkeep.planning.placing.addresses import AddressPlan, removed_host_addresses
@@ -113,13 +114,13 @@ def _desired_host(inputs: ComposeInputs, name: str) -> DesiredHost:
     layout, installed = inputs.layout, inputs.installed.get(name)
     files = [
         RemoteFile(layout.identity, (inputs.identity.text() + "\n").encode(), 0o600),
-        RemoteFile(layout.gate, hook("gate").encode(), 0o755),
-        RemoteFile(layout.switchover, hook("switchover").encode(), 0o755),
-        RemoteFile(layout.crashed, hook("crashed").encode(), 0o755),
+        RemoteFile(layout.gate, script("gate").encode(), 0o755),
+        RemoteFile(layout.switchover, script("switchover").encode(), 0o755),
+        RemoteFile(layout.crashed, script("crashed").encode(), 0o755),
         RemoteFile(layout.secrets, inputs.secrets_file, 0o600),
     ]
     if not inputs.systemd:
-        files.append(RemoteFile(layout.supervise, hook("supervise").encode(), 0o755))
+        files.append(RemoteFile(layout.supervise, script("supervise").encode(), 0o755))
     else:
         files.append(
             RemoteFile(layout.sysctl, units.sysctl_file(inputs.somaxconn.get(name, 0)).encode(), 0o644)

@@ -28,7 +28,7 @@ _FILE_DESCRIPTIONS = {
     "90-redkeep.conf": "kernel settings",
     "firewall.nft": "the firewall",
 }
-#: Unit states in which a start would do nothing: the server runs, or its start script (gate.sh) waits for other nodes.
+#: Unit states in which a start would do nothing: the server runs, or its start script (gate/main.sh) waits for other nodes.
 _STARTED_STATES = frozenset({"active", "activating", "reloading"})
 
 

@@ -100,7 +100,7 @@ def _down_servers_with_data(desired: Desired, observed: Observed) -> list[Desire
 def _primary_with_last_copy(desired: Desired, observed: Observed) -> DesiredNode | None:
     """Returns the former primary if it has the last copy of the data, but does not start.
 
-    The script hostfiles/hooks/gate.sh delays its start and waits for newer writes, which only the lost hosts had.
+    The script hostscripts/gate/main.sh delays its start and waits for newer writes, which only the lost hosts had.
     """
     down = _down_servers_with_data(desired, observed)
     if not desired.sentinels or len(down) != 1:

@@ -1,4 +1,4 @@
-"""Reads when the hosts last stored and verified backups. ``backup/backup.sh`` records these times."""
+"""Reads when the hosts last stored and verified backups. ``backup/main.sh`` records these times."""
 
 from __future__ import annotations
 

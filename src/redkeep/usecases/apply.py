@@ -342,7 +342,7 @@ def _fence_lost_hosts(deployment: Deployment, state: State, emit: Emit) -> None:
     """Rotates the replication password if a host that is being removed is unreachable.
 
     The host might still run, with a broken network. If it returns, its servers cannot replicate, so no Sentinel can
-    promote them. The passwords of the users ``sentinel`` and ``gate`` (for gate.sh) stay the same: a former primary needs
+    promote them. The passwords of the users ``sentinel`` and ``gate`` (for the gate) stay the same: a former primary needs
     them to detect the new primary and stop accepting writes (measured: 10 s after the network was repaired).
     """
     hosts = sorted({n.host for n in state.desired.leaving})

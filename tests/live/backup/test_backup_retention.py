@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from redkeep.backup.hosts import script as script_text
+from redkeep.hostscripts import script as script_text
 from tests.live.servers import downloaded
 
 pytestmark = pytest.mark.live
@@ -46,7 +46,7 @@ def prune(
                 (store / name / f"{part}.proof.json").write_text(json.dumps({**identity, "keys": 5}) + "\n")
     for path in (script.parent, folder / "backup"):
         path.mkdir()
-    script.write_text(script_text())
+    script.write_text(script_text("backup"))
     (folder / "backup" / "settings").write_text(
         f"RCLONE={downloaded('rclone')}\nBACKUP_KEY=key\nEVERY=3600\n"
         "KEEP_HOURLY=2\nKEEP_DAILY=2\nKEEP_WEEKLY=1\n"

@@ -2,7 +2,7 @@
 
 Participants: the command (`redkeep switchover`, or the stop script, which has the same steps), the old primary, the
 candidate, a third server, and all Sentinels as one participant. Each can be killed at any point. A killed server
-restarts through ``hooks/gate.sh``, or stays dead. The steps of `redkeep apply` come from the real planner.
+restarts through ``hostscripts/gate/main.sh``, or stays dead. The steps of `redkeep apply` come from the real planner.
 
 Two properties hold in every reachable state:
 - No acknowledged write is lost, unless all servers that had it were killed, which can happen without a switchover.
@@ -115,7 +115,7 @@ class Model:
         yield from self.sentinel_transitions(state) if self.sentinels else self.failover_to_transitions(state)
 
     def take_back(self, state: State, number: int) -> Transitions:
-        """Models ``take_back`` in gate.sh: a restarted primary copies newer writes, then takes its role back."""
+        """Models ``take_back`` in gate/main.sh: a restarted primary copies newer writes, then takes its role back."""
         server = state.servers[number]
         if server.state != "up" or server.copy_from == NO_SERVER:
             return
@@ -159,14 +159,14 @@ class Model:
             )
 
     def best_source(self, state: State, number: int) -> int:
-        """Models ``read_replicas`` in gate.sh: returns the running server with the most data."""
+        """Models ``read_replicas`` in gate/main.sh: returns the running server with the most data."""
         server, servers = state.servers[number], state.servers
         candidates = [n for n in SERVERS if n != number and servers[n].state == "up"]
         return max(candidates, key=lambda n: (servers[n].data, n == server.copy_from))
 
     def failover_to_transitions(self, state: State) -> Transitions:
         """FAILOVER TO, after the old primary became the candidate's replica (replication.c, ``syncCommand``). If the
-        candidate is dead, ``abort_stuck_failover`` in gate.sh ends the failover; in this model, `apply` does.
+        candidate is dead, ``abort_stuck_failover`` in gate/main.sh ends the failover; in this model, `apply` does.
         """
         old, new = state.servers[OLD], state.servers[CANDIDATE]
         if not old.failing_over or new.state != "up":
@@ -233,7 +233,7 @@ class Model:
                 ),
             )
 
-    # The start script (gate), hooks/gate.sh -----------------------------------------------------------------
+    # The start script (gate), hostscripts/gate/main.sh -----------------------------------------------------------------
 
     def boot(self, state: State, number: int, on_disk: int | None = None, **more: int) -> Transitions:
         follows = state.servers[number].on_disk if on_disk is None else on_disk
@@ -306,7 +306,7 @@ class Model:
             yield after[0], after[1]._replace(command_step=state.command_step + 1)
 
     def sentinel_steps(self) -> list[Callable[[State], tuple[str, State] | None]]:
-        """Models run/steps/sentinelswitchover.py, and ``switchover_sentinel`` in hooks/switchover.sh."""
+        """Models run/steps/sentinelswitchover.py, and ``switchover_sentinel`` in hostscripts/switchover.sh."""
 
         def demote_to(primary: int) -> Callable[[State], tuple[str, State] | None]:
             def step(state: State) -> tuple[str, State] | None:
@@ -442,7 +442,7 @@ def replicate_writes(state: State, number: int) -> State:
 
 
 def replica_ahead(state: State, number: int) -> int:
-    """Models ``is_ahead`` in gate.sh: returns a replica with writes that this server's disk lacks."""
+    """Models ``is_ahead`` in gate/main.sh: returns a replica with writes that this server's disk lacks."""
     own_data = state.servers[number].data
     ahead = [
         n

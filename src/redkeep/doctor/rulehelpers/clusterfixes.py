@@ -123,7 +123,7 @@ def owners_down_fix(
     """Returns the fix for primaries that are down. ``owners`` has their node IDs.
 
     Their replicas are promoted first, because a primary that restarts empty overwrites its replicas. If Redkeep
-    manages the deployment, its start script gate.sh prevents that, so the primaries are started first.
+    manages the deployment, its start script gate/main.sh prevents that, so the primaries are started first.
     """
     start = how_to_start(checkup, addresses)
     replicas = [n for owner in owners if (n := newest_replica(cluster, owner))]

@@ -19,7 +19,7 @@ def overwrite_warning(replicas: Iterable[Node] = ()) -> str:
 def start_risks_data(checkup: Checkup, addresses: Sequence[Address]) -> bool:
     """Whether replicas might lose keys when these servers start.
 
-    If Redkeep manages the deployment, its start script gate.sh prevents that loss.
+    If Redkeep manages the deployment, its start script gate/main.sh prevents that loss.
     """
     if checkup.spec:
         return False

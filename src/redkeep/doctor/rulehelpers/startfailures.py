@@ -235,7 +235,7 @@ def _make_bind_optional(log: ServerLog, groups: Groups) -> tuple[str, ...]:
 #: Each known cause: its pattern in the log, the advice, and the function for the commands to run before the restart.
 _CAUSES: tuple[tuple[str, str, MakeCommands | None], ...] = (
     (
-        r"most hosts do not answer, and may have elected another primary",  # planning/hostfiles/hooks/gate.sh
+        r"most hosts do not answer, and may have elected another primary",  # hostscripts/gate/main.sh
         "start the other hosts, and this server starts by itself. If they will never return, redkeep status shows "
         "the command to run. To retry now:",
         None,

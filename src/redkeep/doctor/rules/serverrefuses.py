@@ -76,7 +76,7 @@ def _refusal_fix(checkup: Checkup, node: Node, reply: str) -> Fix:
 
 def _busy_fix(checkup: Checkup, node: Node, reply: str, promotion_fix: Sequence[str]) -> Fix:
     kill = cli(checkup, node, "FUNCTION" if "FUNCTION KILL" in reply else "SCRIPT", "KILL")
-    # A restart is safe if Redkeep manages the server: gate.sh, run before each start, protects the replicas' data.
+    # A restart is safe if Redkeep manages the server: gate/main.sh, run before each start, protects the replicas' data.
     if checkup.spec:
         return (
             "stop the script. If it has written data, the reply is UNKILLABLE, and the server must restart. Writes "

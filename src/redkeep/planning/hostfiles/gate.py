@@ -1,9 +1,4 @@
-"""The hooks (the scripts in ``hooks/``, which run on the hosts), and their settings in ``gate.env``.
-
-- ``gate.sh``, the start gate, delays the start of a server while that start could lose data.
-- ``switchover.sh`` does a switchover before a primary stops.
-- ``crashed.sh`` requests a failover after a crash.
-- ``supervise.sh`` replaces systemd where there is none.
+"""The hooks (the scripts in ``hostscripts/`` that run around a server): their settings in ``gate.env``.
 
 The hooks run as the server's user. If they are started as root, they switch to the owner of the data folder.
 """
@@ -12,16 +7,12 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from dataclasses import field
-from functools import cache
-from importlib.resources import files
 
 from redkeep.model.deploymentfile.spec import Mode, Persistence
 from redkeep.model.engine import Capability, Engine
 from redkeep.model.topology import Address
 from redkeep.model.values import Value
 from redkeep.planning.hostfiles.layout import Layout
-
-_HOOKS = files("redkeep.planning.hostfiles") / "hooks"
 
 
 class GateSettings(Value):
@@ -115,14 +106,3 @@ def gate_acl_rules(engine: Engine, mode: Mode, *, sentinel: bool = False) -> str
 def _addresses(addresses: tuple[Address, ...]) -> str:
     """Returns ``host,port host,port``. Uses a comma because IPv6 addresses contain colons."""
     return " ".join(f"{address.host},{address.port}" for address in addresses)
-
-
-@cache
-def hook(name: str) -> str:
-    """Returns a script from ``hooks`` as it is installed on the hosts."""
-    return expand_includes((_HOOKS / f"{name}.sh").read_text(encoding="utf-8"))
-
-
-def expand_includes(text: str) -> str:
-    """Replaces ``#include client.sh`` with the shared code, so that each script is a single file on the host."""
-    return text.replace("#include client.sh\n", (_HOOKS / "client.sh").read_text(encoding="utf-8"))

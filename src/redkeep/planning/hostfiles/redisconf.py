@@ -81,7 +81,7 @@ def server_settings(
         "protected-mode": "no" if spec.auth == "none" else "yes",
         "dir": paths.data,
         "aclfile": paths.acl,
-        # gate.sh, which runs before every start, reads the log to see whether the last shutdown was clean.
+        # gate/main.sh, which runs before every start, reads the log to see whether the last shutdown was clean.
         "logfile": f"{paths.data}/server.log",
         "tcp-keepalive": str(TCP_KEEPALIVE_SECONDS),
         "masteruser": "replication",

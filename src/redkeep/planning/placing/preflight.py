@@ -25,7 +25,7 @@ MIN_DISK_BYTES = 256 * _MIB
 _MAX_CLOCK_SKEW_SECONDS = 0.5
 #: The architecture of the bundled servers, and the oldest glibc that they run with.
 _ARCHITECTURE, MIN_GLIBC = "x86_64", (2, 17)
-#: The oldest versions that can run gate.sh, which delays a start that could lose data. Before systemd 231,
+#: The oldest versions that can run gate/main.sh, which delays a start that could lose data. Before systemd 231,
 #: ``ExecStartPre=+...`` is ignored. Before bash 4.4, an empty array counts as unset, and the script fails.
 _MIN_VERSIONS = {"systemd": (231, 0), "bash": (4, 4)}
 

@@ -1,7 +1,7 @@
 """Starts and stops servers and Sentinels, and reads their logs when a start fails.
 
 The start gate is a script on the host that delays a server's start until the start cannot lose data
-(``planning/hostfiles/hooks/gate.sh``).
+(``hostscripts/gate/main.sh``).
 """
 
 from __future__ import annotations
@@ -79,7 +79,7 @@ async def launch(context: Context, node: DesiredNode) -> None:
 
 
 async def spawn_gate(context: Context, node: DesiredNode, option: str) -> None:
-    """Runs ``gate.sh OPTION`` in the background, for a running server. The script continues if Redkeep exits."""
+    """Runs ``gate/main.sh OPTION`` in the background, for a running server. The script continues if Redkeep exits."""
     command = shlex.join([context.fleet.layout.gate, option, node.paths.folder])
     script = (
         f"systemd-run --quiet --collect {command}" if context.fleet.systemd else _DETACHED.format(command)

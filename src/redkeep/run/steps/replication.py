@@ -83,7 +83,7 @@ async def promote(context: Context, step: Step) -> None:
         await client.call("FAILOVER", "ABORT")
     await client.all([("MULTI",), ("REPLICAOF", "NO", "ONE"), ("CONFIG", "REWRITE"), ("EXEC",)])
     if not context.desired.sentinels:
-        # A former primary might come back. ``fence_others`` in gate.sh keeps it from accepting writes.
+        # A former primary might come back. ``fence_others`` in gate/main.sh keeps it from accepting writes.
         await spawn_gate(context, node, "--fence")
 
 
@@ -101,7 +101,7 @@ async def _is_only_candidate(context: Context, node: DesiredNode) -> bool:
 async def start_anyway(context: Context, step: Step) -> None:
     """Lets a former primary that is waiting to start become the primary again, with the data that it has.
 
-    The start gate (``gate.sh``) makes a server wait if its start could lose data.
+    The start gate (``gate/main.sh``) makes a server wait if its start could lose data.
     """
     node = context.desired.node(step.node)
     # Otherwise the Sentinels would still report the lost primary, and this server would replicate from it.
@@ -110,7 +110,7 @@ async def start_anyway(context: Context, step: Step) -> None:
     await context.run_as_server_user(node, f"touch {file}")
     try:
         await wait_until_ready(context, node)
-    finally:  # gate.sh might have ended before it saw the file
+    finally:  # gate/main.sh might have ended before it saw the file
         await context.run_as_server_user(node, f"rm -f {file}")
 
 

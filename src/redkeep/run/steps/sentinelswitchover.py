@@ -13,7 +13,7 @@ one test). So the old primary becomes a replica *before* another server is promo
 4. Run SENTINEL FAILOVER. The Sentinels do not vote on that command, so Redkeep checks the quorum beforehand.
 
 Redkeep never undoes step 2: REPLICAOF NO ONE could coincide with a promotion and give two primaries. The hosts' stop
-script uses the same protocol (``planning/hostfiles/hooks/switchover.sh``).
+script uses the same protocol (``hostscripts/switchover.sh``).
 
 Valkey 9's SENTINEL FAILOVER name COORDINATED also loses nothing, but if that Sentinel dies midway, no server accepts
 writes for 41 to 71 s (measured).

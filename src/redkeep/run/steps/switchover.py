@@ -66,7 +66,7 @@ async def switch_over(context: Context, step: Step) -> None:
         else:
             await _failover_to(context, old, new)
             if any(isinstance(view, Unreachable) for view in views.values()):
-                # an unreachable node might still run as a primary; gate.sh demotes it as soon as it answers
+                # an unreachable node might still run as a primary; gate/main.sh demotes it as soon as it answers
                 await spawn_gate(context, new, "--fence")
         await asyncio.sleep(QUIET_SECONDS)
     elif context.desired.sentinels:
@@ -171,7 +171,7 @@ async def _failover_to(context: Context, old: DesiredNode, new: DesiredNode) -> 
     async def ended() -> bool:
         return await reports_primary(context, new) or not await in_failover(context, old)
 
-    # If both the replica and Redkeep die just before the promotion, gate.sh on the old primary's host aborts FAILOVER.
+    # If both the replica and Redkeep die just before the promotion, gate/main.sh on the old primary's host aborts FAILOVER.
     await spawn_gate(context, old, "--failover")
     await context.fleet.call(old, "FAILOVER", "TO", *new.announced, "TIMEOUT", CATCH_UP_MS)
     async with in_background(request_acks()):

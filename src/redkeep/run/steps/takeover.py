@@ -179,7 +179,7 @@ async def _copy_data_script(context: Context, node: DesiredNode, view: NodeView)
 
     The data always comes from the shutdown snapshot. A server with AOF reads only the append-only file, so the
     snapshot is copied to ``appendonly.aof``. The file ``gate.boot`` marks the copy as complete for the script
-    that checks the data before each start (``record_start`` in gate.sh).
+    that checks the data before each start (``record_start`` in gate/main.sh).
     """
     facts, spec = context.observed.facts[node.host], context.spec
     if facts.disk_free < 2 * view.memory:

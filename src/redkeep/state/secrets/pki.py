@@ -50,7 +50,7 @@ NOT_BEFORE = datetime(2000, 1, 1, tzinfo=UTC)
 #: Added to the subject of host certificates while two CAs are trusted. A server loads its certificate and the CA file
 #: together but presents only the certificate, so this marker shows that it has loaded the file with both CAs.
 TWO_CAS_MARKER = "trusts the former and the new CA"
-#: Names for local connections: health checks, the script that runs before each start (gate.sh), and redis-cli.
+#: Names for local connections: health checks, the script that runs before each start (gate/main.sh), and redis-cli.
 LOOPBACK_NAMES = ("127.0.0.1", "::1", "localhost")
 
 

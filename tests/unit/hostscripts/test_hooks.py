@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-HOOKS = files("redkeep.planning.hostfiles").joinpath("hooks")
+HOOKS = files("redkeep.hostscripts")
 CALL_IS_AHEAD = """
 EMPTY=false DISK_COMPLETE=false DISK_REPLID='' NEWEST=$(date +%s)
 is_maybe_ahead() { return 1; }
@@ -25,7 +25,9 @@ def shell_function(file: str, name: str) -> str:
 @pytest.mark.parametrize(("down", "ahead"), [("a[$(touch HERE)]", False), ("3", False), ("0", True)])
 def test_command_in_a_reply_of_a_replica_is_not_executed(down: str, ahead: bool, tmp_path: Path) -> None:
     info = f"x\nrole:slave\nmaster_link_status:down\nmaster_link_down_since_seconds:{down}\nend:1"
-    script = shell_function("client.sh", "field") + shell_function("gate.sh", "is_ahead") + CALL_IS_AHEAD
+    script = (
+        shell_function("lib/client.sh", "field") + shell_function("gate/peers.sh", "is_ahead") + CALL_IS_AHEAD
+    )
     result = subprocess.run(["bash", "-c", script], cwd=tmp_path, env={"INFO": info, "PATH": "/usr/bin:/bin"})
     assert (result.returncode == 0) == ahead
     assert not list(tmp_path.iterdir())

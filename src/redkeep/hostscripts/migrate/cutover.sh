@@ -22,7 +22,7 @@
 set -u
 export LC_ALL=C
 
-#include client.sh
+#include lib/client.sh
 
 IFS= read -r -d '' settings
 eval "$settings"

@@ -13,7 +13,7 @@
 set -u
 export LC_ALL=C # lengths in bytes; messages in English
 
-#include client.sh
+#include lib/client.sh
 
 log() { echo "switchover: $*" >&2; }
 skip_switchover() {

@@ -7,7 +7,7 @@
 set -u
 export LC_ALL=C
 
-#include client.sh
+#include lib/client.sh
 
 exec 8>>"$1"
 for _ in {1..720}; do # an old server may be down or unreachable: try for an hour

@@ -15,7 +15,7 @@
 set -u
 export LC_ALL=C # lengths in bytes; messages in English
 
-#include client.sh
+#include lib/client.sh
 
 log() { echo "crashed: $*" >&2; }
 skip_failover() {

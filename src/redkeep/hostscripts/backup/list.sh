@@ -1,0 +1,24 @@
+# ---------------------------------------------------------------- list
+
+# download_json FOLDER PATTERN: downloads the matching JSON files into $TEMP/list. A file that cannot be decrypted (wrong
+# key, or damage) is printed as {"unreadable": "ID/NAME.json"}.
+download_json() {
+    rm -rf "$TEMP/list" && mkdir "$TEMP/list"
+    store copy "backup:$1" "$TEMP/list" --include "$2" --transfers 16 --checkers 16 --no-update-dir-modtime ||
+        [ $? = 3 ] || { [ -s "$TEMP/store.log" ] && ! grep -qv crypted "$TEMP/store.log"; } || store_failed
+    sed -n 's/.*ERROR : \([0-9-]*\/[^ :"]*\.json\): .*/{"unreadable": "\1"}/p' "$TEMP/store.log" | sort -u
+}
+
+# list_objects FOLDER PATTERN: prints the names of the matching objects. Status 3 of rclone: no such folder.
+list_objects() { store lsf -R --files-only --include "$2" "backup:$1" || [ $? = 3 ] || store_failed; }
+
+# list: prints all receipts and proofs, except the proof of a snapshot that is no longer in the store.
+list() {
+    TRIES=2
+    download_json '' '/*/*.json'
+    list_objects '' '/*/*.rdb.gz' >"$TEMP/snapshots"
+    find "$TEMP/list" -name '*.proof.json' -printf '%P\n' | grep -vxFf <(sed 's/rdb\.gz$/proof.json/' "$TEMP/snapshots") |
+        (cd "$TEMP/list" && xargs -r -d '\n' rm --)
+    find "$TEMP/list" -name '*.json' -exec cat {} +
+}
+

@@ -1,0 +1,99 @@
+#!/usr/bin/env bash
+# Takes, verifies and deletes backups on one host. hosts.py installs this script as bin/backup.
+#
+# backup due                          for the timer: takes and verifies the backups that are due, and deletes old ones
+# backup writes                       for the timer: uploads the writes made since its last run (chain.sh)
+# backup take ID NODE_FOLDER KIND     streams a server's snapshot into the store. KIND is timer (scheduled),
+#                                     now (manual), or restore (the keys that a restore is going to replace)
+# backup prove ID NAME                verifies a stored snapshot: loads it into a temporary server
+# backup list                         prints all receipts and proofs (see below), one JSON document per line
+# backup fetch ID NAME                prints a stored snapshot (RDB, compressed by gzip)
+# backup chains                       lists the stored chains (append-only files, see chain.sh)
+# backup appended NAME/CHAIN          prints the commands of a chain
+#
+# The store has up to three files for each backup ID and server NAME (HOST-PORT):
+#   ID/NAME.rdb.gz        the snapshot
+#   ID/NAME.json          the receipt, written after the upload. A snapshot without a receipt is ignored.
+#   ID/NAME.proof.json    the proof, written after the verification. It has the number of keys.
+# The contents of these files are encrypted, but their names are not.
+#
+# Needs bash >= 4.4, coreutils and gzip. Only root may read the host's backup/settings and backup/credentials:
+# they contain the encryption key and the store's credentials.
+set -u
+set -o pipefail
+export LC_ALL=C
+umask 077
+
+#include lib/client.sh
+
+BASE=$(cd "${BASH_SOURCE[0]%/*}/.." && pwd)
+# shellcheck source=/dev/null
+. "$BASE/backup/settings"
+# shellcheck source=/dev/null
+[ ! -e "$BASE/backup/credentials" ] || . "$BASE/backup/credentials"
+: "${RCLONE_CONFIG_BACKUP_PASSWORD:=$(printf '%s' "$BACKUP_KEY" | "$RCLONE" obscure -)}"
+export RCLONE_CONFIG_BACKUP_PASSWORD
+unset BACKUP_KEY
+case ${1-} in
+    list | fetch | chains | appended) ;; # keep the normal priority: a restore waits for these commands
+    *)
+        renice -n 15 -p $$ >/dev/null 2>&1
+        ionice -c 3 -p $$ 2>/dev/null
+        ;;
+esac
+
+TEMP=$(mktemp -d) || exit
+SERVER_PID=
+trap 'kill -9 $SERVER_PID 2>/dev/null; rm -rf "$TEMP"' EXIT
+trap 'exit 130' HUP INT TERM
+
+fail() {
+    echo "$*" >&2
+    exit 1
+}
+
+# record_failure MESSAGE: fails. Under a timer, named in SCHEDULED, also saves the message for run/backuptimes.py.
+record_failure() {
+    [ -z "${SCHEDULED-}" ] || echo "$*" >"$BASE/backup/problem-$SCHEDULED"
+    fail "$@"
+}
+
+# How often rclone tries a request. Each retry waits longer: 2 tries take seconds, 10 take minutes.
+TRIES=5
+# store ARGUMENTS: runs rclone, which reads and writes the store. Its errors go to $TEMP/store.log.
+store() { "$RCLONE" --config /dev/null --log-level ERROR --retries 1 --low-level-retries $TRIES "$@" 2>"$TEMP/store.log"; }
+# The last line of rclone's log, without its timestamp and error prefix.
+store_error() { sed -n '$s/^[0-9/]* [0-9:]* *\(ERROR : \)\{0,1\}\(.*request send failed, \)\{0,1\}//p' "$TEMP/store.log"; }
+store_failed() { record_failure "error from the backup store: $(store_error)"; }
+
+# Prints the words that must come before a command so that it runs as the service user.
+as_service() {
+    [ "$EUID" != 0 ] || [ -z "$SERVICE_USER" ] ||
+        echo "setpriv --reuid=$(id -u "$SERVICE_USER") --regid=$(id -g "$SERVICE_USER") --clear-groups"
+}
+
+# tee_sha256 FILE: copies standard input to standard output, and writes its SHA-256 to FILE.
+tee_sha256() {
+    mkfifo "$1.pipe"
+    sha256sum <"$1.pipe" >"$1" &
+    tee "$1.pipe"
+    local status=$?
+    wait $! && return $status
+}
+
+free_memory_kb() { sed -n 's/^MemAvailable: *\([0-9]*\) kB/\1/p' /proc/meminfo; }
+
+# id_time ID [FORMAT]: prints the time of a backup or chain, by default in Unix seconds.
+id_time() { date -u -d "${1:0:8} ${1:9:2}:${1:11:2}:${1:13:2}" +"${2:-%s}"; }
+
+#include backup/take.sh
+#include backup/prove.sh
+#include backup/schedule.sh
+#include backup/prune.sh
+#include backup/chain.sh
+
+#include backup/list.sh
+case ${1-} in
+    due | is_source | take | prove | prune | list | fetch | writes | upload_writes | prove_chain | chains | appended) "$@" ;;
+    *) fail "usage: backup due|take|prove|list|fetch" ;;
+esac

@@ -1,0 +1,75 @@
+# prune: deletes old backups. It keeps the newest verified backup of each of the last KEEP_HOURLY hours, KEEP_DAILY
+# days and KEEP_WEEKLY weeks that have a backup. Manual backups, and those taken before a restore, are kept for a week.
+# An unverified backup is deleted after a day, if a newer one is verified and its interval (EVERY seconds) has ended.
+# Until then, the hosts can still take or verify it again.
+prune() {
+    local id time age keep last unit format count now proved
+    now=$(date +%s)
+    list >"$TEMP/all"
+    # The complete and verified backups, newest first.
+    # Ignore IDs in the future: they come from a host whose clock was ahead.
+    id=$(date -u -d "@$now" +%Y%m%d-%H%M%S)
+    proved=$(comm -23 <(complete_ids "$TEMP/all" | sort) <(unverified_ids "$TEMP/all") | sort -r - <(echo "$id") | sed "0,/^$id\$/d")
+    [ -n "$proved" ] || return 0
+    id_time "${proved%%$'\n'*}" >"$BASE/backup/proved" # redkeep check reads it
+    proved=$(comm -12 <(sort <<<"$proved") <(grep '"keys": [1-9]' "$TEMP/all" | ids_and_names | cut -d ' ' -f 1 | sort -u) | sort -r)
+    [ -n "$proved" ] || return 0 # a backup without keys is no reason to delete older backups
+    keep=$(
+        for unit in "hour %Y%m%d%H $KEEP_HOURLY" "day %Y%m%d $KEEP_DAILY" "week %G%V $KEEP_WEEKLY"; do
+            read -r _ format count <<<"$unit"
+            last=
+            for id in $proved; do
+                time=$(id_time "$id" "$format")
+                [ "$time" != "$last" ] || continue
+                last=$time
+                [ $((count--)) -gt 0 ] || break
+                echo "$id"
+            done
+        done
+    )
+    for id in $(store lsf --dirs-only backup:); do # includes interrupted backups without a receipt
+        id=${id%/}
+        [[ $id =~ ^[0-9]{8}-[0-9]{6}$ ]] || continue
+        time=$(id_time "$id")
+        age=$((now - time))
+        [[ $'\n'$keep$'\n' != *$'\n'$id$'\n'* ]] || continue
+        [[ $'\n'$proved$'\n' = *$'\n'$id$'\n'* ]] || [ "$age" -gt $((EVERY > DAY ? EVERY : DAY)) ] || continue
+        [ $((time % EVERY)) = 0 ] || [ "$age" -gt $((7 * DAY)) ] || continue # keep an unscheduled backup for a week
+        [[ $id < ${proved%%$'\n'*} ]] || continue
+        ! grep -qF "{\"unreadable\": \"$id/" "$TEMP/all" || continue # might be encrypted with an earlier key
+        delete "$id" || return 0
+    done
+    prune_chains
+}
+
+# delete FOLDER: returns status 1 only if the store denies access. Its lifecycle rules must then delete old backups.
+delete() {
+    store purge "backup:$1" && return
+    ! grep -q AccessDenied "$TEMP/store.log" || { echo "$1 could not be deleted: the store refuses it" >&2 && return 1; }
+    echo "$1 could not be deleted: $(store_error)" >&2
+}
+
+# complete_ids FILE: IDs of backups that cover every slot exactly once. An isolated former primary can add a duplicate.
+complete_ids() {
+    local -A next=()
+    local id slots range first last
+    while read -r id first last; do
+        [ "${next[$id]-0}" = "$first" ] && next[$id]=$((last + 1)) || next[$id]=none
+    done < <(
+        sed -n 's/.*"id": "\([^"]*\)".*"slots": "\([^"]*\)".*/\1 \2/p' "$1" | while read -r id slots; do
+            for range in ${slots//,/ }; do
+                [ "$range" != all ] || range=0-16383
+                [[ $range =~ ^[0-9]{1,5}(-[0-9]{1,5})?$ ]] || continue # validate it: any host can write receipts
+                echo "$id ${range%-*} ${range#*-}"
+            done
+        done | sort -k 1,1 -k 2,2n
+    )
+    for id in "${!next[@]}"; do [ "${next[$id]}" != 16384 ] || echo "$id"; done
+}
+
+# unverified_ids FILE: IDs of backups that have a snapshot without a proof.
+unverified_ids() {
+    comm -23 <(grep sha256 "$1" | ids_and_names) <(grep '"keys": [0-9]' "$1" | ids_and_names) | cut -d ' ' -f 1 | sort -u
+}
+ids_and_names() { sed 's/.*"id": "\([^"]*\)", "name": "\([^"]*\)".*/\1 \2/' | sort -u; }
+

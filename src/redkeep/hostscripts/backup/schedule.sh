@@ -1,0 +1,97 @@
+# ---------------------------------------------------------------- scheduled backups
+
+# is_source NODE_FOLDER: whether this server takes the backups of its shard. That is the first healthy replica, or the
+# primary if there is none. Each server decides by itself, so no leader is needed. Status 2 means that it cannot be
+# decided at the moment.
+is_source() {
+    open_node "$1"
+    local info primary_info first
+    if [ "$MODE" = cluster ]; then
+        is_cluster_source "$(query_node CLUSTER NODES)"
+        return
+    fi
+    info=$(query_node INFO)
+    primary_info=$info
+    [ "$(field role "$info")" != slave ] || primary_info=$(query "$(field master_host "$info"),$(field master_port "$info")" INFO)
+    sentinels_agree "$(field run_id "$primary_info")" || { echo "$HOST:$PORT: no majority of Sentinels confirms this server's primary" >&2 && exit 2; }
+    first=$(grep -o 'ip=[^,]*,port=[0-9]*,state=online' <<<"$primary_info" | sort | head -n 1)
+    if [ "$(field role "$info")" = master ]; then
+        [ -z "$first" ]
+    else
+        [[ $first =~ ip=(.*),port=(.*),state ]] && is_self "${BASH_REMATCH[1]}" "${BASH_REMATCH[2]}"
+    fi
+}
+
+# sentinels_agree RUN_ID: whether a majority of Sentinels reports the server with this run ID as the primary. If not,
+# it might be an isolated former primary with diverged data.
+sentinels_agree() {
+    local answer count=0
+    [ "$MODE" = sentinel ] || return 0
+    TARGETS=($SENTINELS)
+    query_all SENTINEL MASTER "$PRIMARY_NAME"
+    for answer in "${REPLIES[@]}"; do [[ -z $1 || $answer != *"$1"* ]] || ((count++)); done
+    [ $((count * 2)) -gt ${#TARGETS[@]} ]
+}
+
+# is_cluster_source NODES: like is_source for a Cluster, from CLUSTER NODES. A primary without slots has nothing to back up.
+is_cluster_source() {
+    local -a line
+    local id='' primary='' slots='' replicas=''
+    while read -r -a line; do
+        [[ ,${line[2]-}, != *,myself,* ]] || { id=${line[0]} primary=${line[3]}; }
+    done <<<"$1"
+    [ "$primary" != - ] || primary=$id
+    while read -r -a line; do
+        if [ "${line[0]-}" = "$primary" ]; then
+            slots=${line[8]-}
+        elif [ "${line[3]-}" = "$primary" ] && [[ ${line[2]} != *fail* && ${line[7]} = connected ]]; then
+            replicas+=${line[0]}$'\n'
+        fi
+    done <<<"$1"
+    [ -n "$slots" ] && [ "$(sort <<<"${replicas:-$primary}" | grep -m 1 .)" = "$id" ]
+}
+
+# due: takes and verifies each of this host's snapshots that is due. All hosts derive the same backup ID from the time.
+# A failure is retried in the timer's next run. The file backup/done-PORT has the result of the server's last run: the
+# ID of the finished backup, "unverified", or "damaged ID".
+due() {
+    local now id node port status last result taken failed=0 any_due=0
+    export SCHEDULED=due
+    now=$(date +%s)
+    id=$(date -u -d "@$((now - now % EVERY))" +%Y%m%d-%H%M%S)
+    for node in "$BASE"/[0-9]*; do
+        port=${node##*/}
+        "$SELF" prove_chain "$port" || failed=1
+        last=$(cat "$BASE/backup/done-$port" 2>/dev/null)
+        [ "$last" != "$id" ] || continue
+        any_due=1 result=$id taken=0
+        "$SELF" is_source "$node"
+        status=$?
+        [ $status != 2 ] || { failed=1 && continue; }
+        if [ $status = 0 ]; then
+            # A new server must not add its snapshot to a complete backup: that backup is from the hosts it replaces.
+            "$SELF" list >"$TEMP/all" || { failed=1 && continue; }
+            if [ -e "$BASE/backup/done-$port" ] || ! complete_ids "$TEMP/all" | grep -qx "$id"; then
+                # Earlier hosts might have had the same names. So a server overwrites a snapshot only if it took that
+                # snapshot itself and found it damaged.
+                if [ "$last" = "damaged $id" ] ||
+                    ! grep -q "\"id\": \"$id\", \"name\": \"$HOST-$port\", \"kind\"\|{\"unreadable\": \"$id/" "$TEMP/all"; then
+                    "$SELF" take "$id" "$node" timer || { failed=1 && continue; }
+                    taken=1
+                fi
+                "$SELF" prove "$id" "$HOST-$port"
+                case $?,$taken in # status 3 of prove: the stored snapshot is damaged
+                    0,*) ;;
+                    3,1) failed=1 result="damaged $id" ;;
+                    3,0) failed=1 ;;
+                    *) failed=1 result=unverified ;;
+                esac
+            fi
+            prune
+        fi
+        echo "$result" >"$BASE/backup/done-$port"
+    done
+    [ $any_due,$failed != 1,0 ] || rm -f "$BASE/backup/problem-due"
+    return $failed
+}
+

@@ -1,0 +1,94 @@
+# ---------------------------------------------------------------- take
+
+# open_node FOLDER: loads a server's connection settings and replication password. That server is then the "open node".
+open_node() {
+    local line
+    # shellcheck source=/dev/null
+    . "$1/conf/gate.env"
+    line=$(sed -n 's/^\(masterauth\|primaryauth\) "\(.*\)"$/\2/p' "$1/conf/managed.conf")
+    printf -v PASSWORD '%b' "$line"
+    QUERY_SECONDS=20 # overrides the default timeout of a query
+    CLI_OPTIONS=(${GATE_USER:+--user "$GATE_USER"} ${TLS_CA:+--tls --cacert "$TLS_CA" --cert "$TLS_CERT" --key "$TLS_KEY"})
+}
+
+query_node() { query "127.0.0.1,$PORT" "$@"; }
+
+# Prints the snapshot of the open node. The server sends it as it would to a replica, without using its disk.
+snapshot() {
+    if [ -n "$CLI" ]; then
+        REDISCLI_AUTH=$PASSWORD VALKEYCLI_AUTH=$PASSWORD "$CLI" -h 127.0.0.1 -p "$PORT" --user replication \
+            ${TLS_CA:+--tls --cacert "$TLS_CA" --cert "$TLS_CERT" --key "$TLS_KEY"} --rdb - 2>"$TEMP/snapshot.log"
+        return
+    fi
+    local fd line
+    exec {fd}<>"/dev/tcp/127.0.0.1/$PORT" || return
+    printf '*3\r\n$4\r\nAUTH\r\n$11\r\nreplication\r\n$%d\r\n%s\r\n' ${#PASSWORD} "$PASSWORD" >&"$fd"
+    printf 'REPLCONF capa eof\r\nREPLCONF rdb-only 1\r\n' >&"$fd"
+    for _ in 1 2 3; do # read the three replies first: the server refuses SYNC while it has unsent replies
+        IFS= read -r -u "$fd" line
+        [[ $line = +OK* ]] || { echo "${line:-no answer}" >"$TEMP/snapshot.log" && return 1; }
+    done
+    printf 'SYNC\r\n' >&"$fd"
+    while IFS= read -r -u "$fd" line; do
+        line=${line%$'\r'}
+        case $line in
+            '$EOF:'*) break ;;
+            -*) echo "${line#-}" >"$TEMP/snapshot.log" && return 1 ;;
+        esac
+    done
+    # The server repeats the 40-byte end mark after the last byte. If the mark is missing, the connection broke.
+    mkfifo "$TEMP/end.pipe"
+    tail -c 40 <"$TEMP/end.pipe" >"$TEMP/end" &
+    tee "$TEMP/end.pipe" <&"$fd"
+    wait $!
+    [ "$(tr -d '\0' <"$TEMP/end")" = "${line#\$EOF:}" ] || { echo "the connection broke" >"$TEMP/snapshot.log" && return 1; }
+}
+
+# shard_slots: prints the slots of the open node's shard, or "all" outside Cluster mode. It asks the shard's primary,
+# because a replica might not report migrating slots. It prints nothing while slots migrate (the snapshot could miss
+# their keys), or if the primary cannot reach most other primaries (a failover might have replaced it).
+shard_slots() {
+    local nodes primary
+    [ "$MODE" = cluster ] || { echo all && return; }
+    nodes=$(query_node CLUSTER NODES)
+    primary=$(sed -n 's/.* myself,slave[^ ]* \([^ ]*\) .*/\1/p' <<<"$nodes")
+    [ -z "$primary" ] || nodes=$(query "$(sed -n "s/^$primary \([^@ ]*\):\([0-9]*\).*/\1,\2/p" <<<"$nodes")" CLUSTER NODES)
+    # Continue only if more than half of the primaries that have slots are not marked as failing.
+    [ $(($(grep -c ' \(myself,\)*master - .* connected [0-9]' <<<"$nodes") * 2)) -gt \
+        "$(grep -c ' [^ ]*master[^ ]* - .*connected [0-9]' <<<"$nodes")" ] || return
+    # The slots follow the first eight fields of the primary's own line. A "[" in that line marks a migrating slot.
+    sed -n '/ myself,master/{/\[/!s/^\([^ ]* \)\{8\}//p}' <<<"$nodes" | tr ' ' ,
+}
+
+# require_idle KIND: fails if KIND is timer and a Redkeep command runs or a restore is unfinished, because the
+# keys might be partly replaced.
+require_idle() {
+    [ "$1" != timer ] || {
+        flock -n "$BASE/operator.lock" true && ! grep -qs '"restore": ' "$BASE/unfinished.json"
+    } || fail "a Redkeep command is running, or a restore is unfinished; the next try is in 5 minutes"
+}
+
+# take ID NODE_FOLDER KIND: uploads a snapshot and then its receipt, and prints the receipt.
+take() {
+    local id=$1 node=$2 kind=$3 slots name size status begun=$SECONDS
+    open_node "$node"
+    name=$HOST-$PORT
+    require_idle "$kind"
+    slots=$(shard_slots)
+    [ -n "$slots" ] || fail "hash slots of $HOST:$PORT are moving, or the Cluster is down"
+    date -u +%Y-%m-%dT%H:%M:%SZ >"$TEMP/time"
+    snapshot | tee_sha256 "$TEMP/sum" | gzip -1 | store rcat "backup:$id/$name.rdb.gz"
+    status=("${PIPESTATUS[@]}")
+    [ "${status[3]}" = 0 ] || store_failed # checked first: it makes the other commands fail too
+    [ "${status[0]}" = 0 ] || fail "the snapshot of $HOST:$PORT stopped: $(tail -n 1 "$TEMP/snapshot.log")"
+    [ "${status[1]}${status[2]}" = 00 ] || fail "the snapshot could not be compressed"
+    size=$(store lsf --format s "backup:$id/$name.rdb.gz") || store_failed
+    [ "$(shard_slots)" = "$slots" ] || fail "hash slots of $HOST:$PORT moved during the snapshot"
+    require_idle "$kind"
+    printf '{"id": "%s", "name": "%s", "kind": "%s", "slots": "%s", "time": "%s", "seconds": %d, "bytes": %d, "sha256": "%s", "installation": "%s"}\n' \
+        "$id" "$name" "$kind" "$slots" "$(<"$TEMP/time")" $((SECONDS - begun)) "$size" "$(cut -c -64 "$TEMP/sum")" \
+        "$INSTALLATION" >"$TEMP/receipt"
+    store rcat "backup:$id/$name.json" <"$TEMP/receipt" || store_failed
+    cat "$TEMP/receipt"
+}
+

@@ -1,0 +1,201 @@
+# ---------------------------------------------------------------- Cluster
+
+# read_own_node: sets MY_ID, MY_EPOCH, MY_SLOT (one of our slots) and REPLICA_IDS (our replicas) from nodes.conf. Fails
+# unless this node is a primary with slots. For up to a second after a promotion (measured), the file lists the old
+# primary as a primary without slots. Such a node counts as our replica, too.
+read_own_node() {
+    local line
+    MY_ID='' REPLICA_IDS=''
+    while read -r -a line; do
+        if [[ ${line[2]-} == *myself,master* ]] && has_slots "${line[@]}"; then
+            MY_ID=${line[0]} MY_EPOCH=${line[6]} MY_SLOT=${line[8]%-*}
+        fi
+    done <nodes.conf
+    [ -n "$MY_ID" ] || return 1
+    while read -r -a line; do ! may_be_replica_of "$MY_ID" "${line[@]}" || REPLICA_IDS+=" ${line[0]}"; done <nodes.conf
+}
+
+# read_view ADDRESS TEXT: parses one peer's reply to CLUSTER NODES, and updates the variables that read_cluster lists.
+read_view() {
+    local -a line
+    local flags owner_epoch=-1 my_slots=0 size=0 slot myself=''
+    while read -r -a line; do
+        [ ${#line[@]} -ge 8 ] && [ ${#line[0]} -eq 40 ] || continue
+        flags=,${line[2]},
+        if [[ $flags == *,master,* ]] && has_slots "${line[@]}"; then
+            ((size++))
+            [ "${line[0]}" != "$MY_ID" ] || my_slots=1
+            for slot in "${line[@]:8}"; do
+                [[ $slot == \[* ]] && continue
+                [ "${slot%-*}" -le "$MY_SLOT" ] && [ "$MY_SLOT" -le "${slot#*-}" ] && owner_epoch=${line[6]}
+            done
+        fi
+        [[ $flags != *,myself,* ]] || myself=${line[*]}
+    done <<<"$2"
+    [ -n "$myself" ] || return
+    read -r -a line <<<"$myself"
+    ANSWERING_IDS+=" ${line[0]}"
+    ((size <= PRIMARIES)) || PRIMARIES=$size
+    if [[ ${line[2]} == *master* ]]; then
+        ! has_slots "${line[@]}" || ((VOTERS++))
+    elif [ "${line[3]}" = "$MY_ID" ]; then
+        if [[ ${line[2]} == *nofailover* ]]; then NO_FAILOVER+=("$1"); else REPLICAS+=("$1"); fi
+    fi
+    # Only a higher epoch can take our slots. A view that gives them to a lower epoch is outdated.
+    if [ $my_slots = 0 ] && [ "$owner_epoch" -gt "$MY_EPOCH" ]; then REPLACED=true; fi
+}
+
+# read_cluster sets:
+#   REPLACED               true if another primary has our slots
+#   ANSWERING_IDS          the IDs of the peers that answer
+#   PRIMARIES, VOTERS      the number of primaries with slots, and of those that answer
+#   REPLICAS, NO_FAILOVER  our replicas that may be promoted, and those that must not
+#   MISSING                true if one of our replicas might be running but does not answer, or no peer answers
+read_cluster() {
+    local i id any_silent=false
+    REPLACED=false MISSING=false BAD_CERTIFICATES='' ANSWERING_IDS='' PRIMARIES=0 VOTERS=0 REPLICAS=() NO_FAILOVER=()
+    TARGETS=($PEERS)
+    query_all CLUSTER NODES
+    ! password_is_refused || wait_for_password
+    for i in "${!TARGETS[@]}"; do
+        ! is_silent "${REPLIES[i]}" || any_silent=true
+        note_bad_certificate "${TARGETS[i]}" "${REPLIES[i]}"
+        read_view "${TARGETS[i]}" "${REPLIES[i]}"
+    done
+    for id in $REPLICA_IDS; do [[ " $ANSWERING_IDS " == *" $id "* ]] || MISSING=$any_silent; done
+    [ -n "$ANSWERING_IDS" ] || MISSING=true
+}
+
+# The voter is a temporary server with this node's ID, without data and closed to clients. It is needed if the running
+# primaries are not a majority: the stopped primaries would otherwise wait for each other's votes forever. No replica
+# can copy the voter's empty data set, since only the gates can log in to it.
+VOTER_PID=0
+start_voter() {
+    [ "$VOTER_PID" != 0 ] && kill -0 "$VOTER_PID" 2>/dev/null && return
+    local hash=nopass
+    [ -z "$GATE_PASSWORD" ] || { hash=$(printf '%s' "$GATE_PASSWORD" | sha256sum) && hash="#${hash%% *}"; }
+    {
+        [ -z "$GATE_USER" ] || echo "user default off"
+        echo "user ${GATE_USER:-default} on $hash resetkeys -@all +ping +info +cluster|nodes"
+    } >voter.acl
+    cat >voter.conf <<CONF
+include "${PWD%/data}/conf/managed.conf"
+dir "$PWD"
+logfile "$PWD/voter.log"
+aclfile "$PWD/voter.acl"
+dbfilename voter.rdb
+save ""
+appendonly no
+daemonize no
+supervised no
+CONF
+    env -u NOTIFY_SOCKET "$SERVER" "$PWD/voter.conf" </dev/null >>voter.log 2>&1 &
+    VOTER_PID=$!
+    echo "$VOTER_PID" >voter.pid
+    ROUNDS_TO_WAIT=8
+}
+
+stop_voter() {
+    [ "$VOTER_PID" != 0 ] || return
+    kill -KILL "$VOTER_PID" 2>/dev/null
+    wait "$VOTER_PID" 2>/dev/null # the voter holds a lock on nodes.conf until it has exited
+    VOTER_PID=0
+    rm -f voter.pid voter.acl voter.conf voter.rdb
+}
+
+# A gate that was killed might have left its voter running, which would hold our port.
+stop_old_voter() {
+    [ -e voter.pid ] || return
+    local pid
+    pid=$(<voter.pid)
+    if [ "/proc/$pid/cwd" -ef . ]; then
+        kill -KILL "$pid" 2>/dev/null
+        while kill -0 "$pid" 2>/dev/null; do sleep 0.05; done
+    fi
+    rm -f voter.pid voter.acl voter.conf voter.rdb
+}
+
+LAST_FORCE=-10
+ROUNDS_TO_WAIT=0
+# request_election: asks the replica AHEAD to start an election, as soon as enough primaries can vote.
+request_election() {
+    local needed=$((PRIMARIES / 2 + 1)) votes=$VOTERS pause=0.05 ms
+    local why="the replica ${AHEAD/,/:} holds writes that this node lacks; its election needs $needed of $PRIMARIES primaries"
+    if [ "$votes" -lt $needed ]; then
+        start_voter
+        ((votes++))
+    fi
+    if [ "$votes" -lt $needed ]; then
+        ROUNDS_TO_WAIT=8 pause=0.5
+    elif [ $ROUNDS_TO_WAIT != 0 ]; then
+        # A replica that asks too early gets too few votes, and retries only after four node timeouts. So give new
+        # voters time to connect.
+        ((ROUNDS_TO_WAIT--))
+        pause=0.2
+    elif [ $((SECONDS - LAST_FORCE)) -ge 5 ]; then # the server abandons a failover after 5 s (CLUSTER_MF_TIMEOUT)
+        # Simultaneous elections compete for the votes of one epoch, so each shard uses a different delay.
+        if [ $((VOTERS + 1)) -lt "$PRIMARIES" ] || [ "$VOTER_PID" != 0 ]; then
+            ms=$((MY_SLOT * 1500 / 16384))
+            sleep_for "$((ms / 1000)).$(printf %03d $((ms % 1000)))"
+        fi
+        LAST_FORCE=$SECONDS
+        query "$AHEAD" CLUSTER FAILOVER FORCE >/dev/null
+    fi
+    delay_start $pause "$why, $votes answer, $ANYWAY"
+}
+
+# clear_slot_marks: removes the migrating and importing marks from nodes.conf. A former primary that completes a slot
+# move takes a new config epoch (on SETSLOT NODE; in Valkey also when the source releases the slot). That epoch
+# is higher than the promoted replica's, so this node would take the shard back with its old data.
+SLOT_MARKS=' \[[0-9]+-[<>]-[0-9a-f]+\]'
+has_slot_marks() { grep -Eq "$SLOT_MARKS" nodes.conf; }
+clear_slot_marks() {
+    has_slot_marks || return 0
+    cp -p nodes.conf nodes.conf.new && sed -E "s/$SLOT_MARKS//g" nodes.conf >nodes.conf.new && sync nodes.conf.new &&
+        mv -f nodes.conf.new nodes.conf && log "removed the marks of unfinished slot moves from nodes.conf"
+}
+
+# gate_cluster: waits until this node may start. If a replica is ahead, that replica must be promoted first.
+gate_cluster() {
+    read_own_node || allow_start "not a primary with slots"
+    [ -n "$REPLICA_IDS" ] || allow_start "this primary has no replica"
+    if $DISK_COMPLETE; then
+        if has_slot_marks; then
+            read_cluster
+            ! $REPLACED || clear_slot_marks
+        fi
+        allow_start "the append-only file holds every write"
+    fi
+    while :; do
+        read_cluster
+        if $REPLACED; then
+            stop_voter
+            clear_slot_marks
+            allow_start "another primary has these slots now"
+        fi
+        TARGETS=("${REPLICAS[@]}")
+        read_peers
+        if [ -n "$AHEAD" ]; then
+            request_election
+            continue
+        fi
+        # The replica answered a moment ago. Either it was promoted since, or its host is overloaded.
+        [ -z "$NEW_PRIMARY" ] || { sleep_for 0.05 && continue; }
+        [ -z "$SILENT" ] || mark_maybe_ahead "$SILENT"
+        TARGETS=("${NO_FAILOVER[@]}")
+        read_peers
+        if [ -n "$AHEAD" ]; then
+            delay_start 1 "the replica ${AHEAD/,/:} holds writes that this node lacks, and its" \
+                "cluster-replica-no-failover prevents its promotion; set that to no, $ANYWAY"
+        elif $MISSING && [ -n "$BAD_CERTIFICATES" ]; then
+            wait_for_certificates
+        elif awaits_maybe_ahead; then
+            delay_start 0.2 "no answer from replicas that might be ahead:${MAYBE_AHEAD//,/:}"
+        elif $MISSING && may_wait_longer; then
+            delay_start 0.2 "peers do not answer (limit: $WAIT_PEERS s)"
+        else
+            allow_start "no replica is ahead of this primary"
+        fi
+    done
+}
+

@@ -1,0 +1,120 @@
+# ---------------------------------------------------------------- deciding
+
+log() { echo "gate: $*" >&2; }
+
+# allow_start WHY: lets the server start, and exits.
+allow_start() {
+    log "$*; starting"
+    rm -f gate.waits
+    stop_voter
+    keep_snapshot
+    record_start
+    exit 0
+}
+
+record_start() {
+    local size=0 state
+    [ ! -e server.log ] || size=$(stat -c %s server.log)
+    state="$BOOT $PERSISTENCE $size"
+    # The file's modification time records the last start.
+    [ -e gate.boot ] && [ "$(<gate.boot)" = "$state" ] && touch gate.boot && return
+    echo "$state" >gate.boot
+    # Sync it: without this file, the next start could pass the gate as a first start.
+    sync gate.boot 2>/dev/null
+}
+
+# follow HOST PORT WHY: starts the server as a replica of HOST:PORT.
+follow() {
+    write_role "$1" "$2"
+    allow_start "$1:$2 $3: following it"
+}
+
+# write_role [HOST PORT]: sets or clears replicaof in node.conf. While a primary recovers newer writes (gate.returns),
+# applications must not read its old data. The file is replaced atomically: if a full disk left it empty, this node
+# would start as a primary with old data.
+write_role() {
+    local line text=
+    while IFS= read -r line || [ -n "$line" ]; do
+        [[ ${line,,} =~ ^[[:space:]]*(replicaof|slaveof|replica-serve-stale-data)[[:space:]] ]] || text+=$line$'\n'
+    done <node.conf
+    [ $# = 0 ] || text+="replicaof $1 $2"$'\n'
+    [ ! -e gate.returns ] || text+="replica-serve-stale-data no"$'\n'
+    if ! { printf '%s' "$text" >node.conf.gate && chmod --reference=node.conf node.conf.gate; } 2>/dev/null; then
+        rm -f node.conf.gate
+        delay_start 10 "node.conf cannot be written; is the disk full?"
+        exit 1 # the gate is started again
+    fi
+    sync node.conf.gate 2>/dev/null
+    mv -f node.conf.gate node.conf
+}
+
+sleep_for() {
+    sleep "$1" &
+    wait $! # unlike a foreground command, a signal interrupts `wait` at once
+}
+
+LAST_LOGGED=-10
+# delay_start SECONDS WHY...: waits, and logs the reason at most once in 10 s. Calls allow_start if start-anyway exists.
+delay_start() {
+    local seconds=$1
+    shift
+    if [ $((SECONDS - LAST_LOGGED)) -ge 10 ]; then
+        LAST_LOGGED=$SECONDS
+        log "waiting: $*"
+    fi
+    sleep_for "$seconds"
+    if [ -e start-anyway ]; then
+        rm -f start-anyway
+        allow_start "the operator asked for it (start-anyway), although: $*"
+    fi
+}
+
+may_wait_longer() { [ "$SECONDS" -lt "$WAIT_PEERS" ]; }
+
+# read_peers: reads INFO from all TARGETS, and fences those in gate.fences that are primaries. Adds to INFORMED_HOSTS. Sets:
+#   AHEAD, AHEAD_OFFSET  the replica that is furthest ahead (empty if none is), and its replication offset
+#   NEW_PRIMARY          a peer that is a primary with keys or replicas
+#   FOLLOWED_BY_PEER     another primary that a peer replicates from, which this host might be unable to reach
+#   SILENT               the peers that did not answer, with the reason
+read_peers() {
+    local i info offset
+    AHEAD='' AHEAD_OFFSET=-1 NEW_PRIMARY='' FOLLOWED_BY_PEER='' SILENT=''
+    [ ${#TARGETS[@]} -gt 0 ] || return
+    query_all INFO
+    for i in "${!TARGETS[@]}"; do
+        info=${REPLIES[i]}
+        if replicates_from_self "$info"; then
+            INFORMED_HOSTS+=" ${TARGETS[i]%,*} "
+        elif is_fenced "${TARGETS[i]}"; then
+            [ "$(field role "$info")" = master ] || continue
+            # If this node was down for a long time, the operator might have made the fenced server the primary.
+            while [ -e gate.fences ] && [ "$(field connected_slaves "$info")" != 0 ] &&
+                [ $(($(date +%s) - $(stat -c %Y gate.fences))) -gt 600 ]; do
+                delay_start 0.2 "${TARGETS[i]/,/:} accepts writes and has replicas, and this node has writes of its own." \
+                    "To keep that server as the primary: rm $PWD/gate.fences, $ANYWAY"
+            done
+            [ ! -e gate.fences ] || set_primary "${TARGETS[i]}" 127.0.0.1 1
+            continue
+        fi
+        if is_silent "$info"; then
+            note_bad_certificate "${TARGETS[i]}" "$info"
+            SILENT+="${SILENT:+, }${TARGETS[i]/,/:} (${info%%$'\n'*})"
+        elif [ "$(field role "$info")" = master ]; then
+            # A node that was just added is a primary too, but it is empty and has no replica.
+            if has_keys "$info" || [ "$(field connected_slaves "$info")" != 0 ]; then NEW_PRIMARY=${TARGETS[i]}; fi
+        elif [ "$MODE,$(field master_link_status "$info")" = standalone,up ] &&
+            ! replicates_from_self "$info"; then
+            FOLLOWED_BY_PEER=$(field master_host "$info"),$(field master_port "$info")
+        elif is_ahead "${TARGETS[i]}" "$info"; then
+            mark_maybe_ahead "${TARGETS[i]}"
+            offset=$(field slave_repl_offset "$info")
+            if [ "${offset:-0}" -gt "$AHEAD_OFFSET" ]; then AHEAD=${TARGETS[i]} AHEAD_OFFSET=$offset; fi
+        fi
+    done
+    [ -n "$FOLLOWED_BY_PEER" ] || return
+    case $(field role "$(query "$FOLLOWED_BY_PEER" INFO replication)") in
+        master) NEW_PRIMARY=$FOLLOWED_BY_PEER ;;
+        slave) FOLLOWED_BY_PEER='' ;;
+    esac
+}
+

@@ -1,0 +1,83 @@
+#!/usr/bin/env bash
+# The start gate delays a server's start while that start would lose writes. "Peers" are the other servers of the
+# deployment. A replica is "ahead" if it has writes that the disk of this node lacks. To "fence" a server means to
+# make it a replica of 127.0.0.1:1, so that it accepts no writes.
+#
+# gate N: runs before the server whose folder is N starts, and exits with 0 when the start is safe.
+# gate --after N: runs in the background after a start, except in Cluster mode; see watch_elections and take_back.
+# gate --failover N: runs during a switchover without Sentinels; see abort_stuck_failover.
+# gate --fence N: runs after the operator promoted this server without Sentinels; see fence_others.
+#
+# A crashed primary might come back with old data: a snapshot, an append-only file truncated by a power cut, or nothing.
+# Its replicas would copy that data and lose acknowledged writes. So a former primary checks its peers first.
+# Replicas, Sentinels and nodes that have never run start at once.
+#
+# The gate never elects a primary. In a Cluster it asks the best replica for a failover that the majority votes on
+# (CLUSTER FAILOVER FORCE; never TAKEOVER). With Sentinels it waits for their election and accepts the result. In
+# standalone mode the node copies the newer writes from its replica, and then becomes the primary again.
+#
+# Needs bash >= 4.4, coreutils, grep and sed. Settings are in N/conf/gate.env. Files in N/data:
+#   gate.boot     boot ID, persistence mode and log size at the last start
+#   gate.waits    exists while the gate waits for a majority of hosts
+#   gate.returns  the replica whose newer writes this node copies before it is the primary again (take_back)
+#   gate.fences   the servers that must not accept writes when they come back (fence_others)
+#   start-anyway  created by the operator: lets a waiting node start once, even if that loses data
+set -u
+export LC_ALL=C # lengths in bytes; messages in English
+
+#include lib/client.sh
+
+#include gate/disk.sh
+#include gate/peers.sh
+#include gate/decide.sh
+#include gate/replication.sh
+#include gate/after.sh
+#include gate/cluster.sh
+# ---------------------------------------------------------------- main
+
+OPTION=
+[[ ${1-} != --* ]] || { OPTION=$1 && shift; }
+NODE=${1:?usage: gate [--after | --failover | --fence] NODE_FOLDER}
+[[ ${NODE##*/} != sentinel-* ]] || exit 0
+NODE=$(cd "$NODE" && pwd) || exit 1
+
+load_settings $OPTION
+
+cd "$NODE/data" || exit 1
+umask 077
+trap 'stop_voter' EXIT
+trap 'log "asked to stop"; exit 143' TERM INT HUP
+BOOT=$(</proc/sys/kernel/random/boot_id)
+
+case $OPTION in
+    --after)
+        [ "$MODE" != sentinel ] || is_replica || watch_elections
+        [ ! -e gate.returns ] || take_back
+        [ ! -e gate.fences ] || fence_others
+        ;;
+    --failover) abort_stuck_failover ;;
+    --fence) rm -f gate.fences && fence_others ;;
+esac
+[ -z "$OPTION" ] || exit 0
+
+ANYWAY="or, to give up those writes: touch $PWD/start-anyway"
+stop_old_voter
+
+if [ "$MODE" = cluster ]; then
+    [ -s nodes.conf ] || allow_start "the first start"
+else
+    [ -e gate.boot ] || [ -e dump.rdb ] || [ -e appendonlydir ] || [ -e appendonly.aof ] || allow_start "the first start"
+    if is_replica; then
+        PRIMARY=$FOLLOWED
+        # Remove replica-serve-stale-data from node.conf if take_back left it there.
+        [ -e gate.returns ] || ! grep -q ^replica-serve-stale-data node.conf || write_role "${FOLLOWED%,*}" "${FOLLOWED##*,}"
+        [ "$MODE" != sentinel ] || wait_for_switchover
+        [ "$PRIMARY" = "$FOLLOWED" ] || follow "${FOLLOWED%,*}" "${FOLLOWED##*,}" "is the primary according to the Sentinels"
+        [ "$MODE" = standalone ] && was_promoted && [ ! -e gate.returns ] || allow_start "a replica"
+        log "${FOLLOWED/,/:} replicates from this node, so this node is the primary"
+        write_role
+    fi
+fi
+[ -n "$PEERS" ] || allow_start "no peers"
+read_disk
+if [ "$MODE" = cluster ]; then gate_cluster; else gate_replication; fi

@@ -1,0 +1,84 @@
+# ---------------------------------------------------------------- data on peers
+
+has_keys() { [[ $1 == *$'\n'db[0-9]*:keys=[1-9]* ]]; }
+
+# MAYBE_AHEAD lists replicas that were ahead, or that answered without reporting their state. If such a replica then stops
+# answering or restarts, the gate waits for it six times as long as for other peers.
+MAYBE_AHEAD='' MAYBE_AHEAD_AT=0
+mark_maybe_ahead() {
+    MAYBE_AHEAD_AT=$SECONDS
+    is_maybe_ahead "$1" || MAYBE_AHEAD+=" $1 "
+}
+is_maybe_ahead() { [[ $MAYBE_AHEAD == *" $1 "* ]]; }
+awaits_maybe_ahead() { [ -n "$MAYBE_AHEAD" ] && [ $((SECONDS - MAYBE_AHEAD_AT)) -lt $((6 * WAIT_PEERS)) ]; }
+
+# is_ahead ADDRESS INFO: true if this replica has, or might have, writes that our disk lacks.
+is_ahead() {
+    local replica=$1 down now
+    shift
+    [ "$(field role "$1")" = slave ] || return 1
+    if $EMPTY; then
+        has_keys "$1" || [ "$(field loading "$1")" = 1 ]
+        return
+    fi
+    down=$(field master_link_down_since_seconds "$1")
+    [ "$(field master_link_status "$1")" != up ] || down=0
+    [[ $down =~ ^[0-9]{1,10}$ ]] || down=-1 # bash arithmetic would run commands embedded in the value
+    printf -v now '%(%s)T' -1
+    if $DISK_COMPLETE; then
+        # If the replica was connected long after our disk last changed, this host was restored from an older disk
+        # image. (After a power cut, a replica notices the lost link after repl-timeout, 60 s.)
+        [ -n "$STOPPED_AT" ] && [ "$down" -ge 0 ] && [ "$down" -lt 1000000000 ] && [ $((now - down)) -gt $((STOPPED_AT + 120)) ]
+        return
+    fi
+    if [ "$(field loading "$1")" = 1 ]; then
+        is_maybe_ahead "$replica"
+        return
+    fi
+    if [ -n "$DISK_REPLID" ] && [ "$(field master_replid "$1")" = "$DISK_REPLID" ]; then
+        [ "$(field slave_repl_offset "$1")" -gt "$DISK_OFFSET" ] # same replication ID, so offsets are comparable
+        return
+    fi
+    # If `down` is -1, or the time since 1970 (Redis 6.0), the replica has had no link since its start. So it started
+    # together with this node, and its data also comes only from a snapshot.
+    if [ "$down" -lt 0 ] || [ "$down" -ge 1000000000 ]; then
+        is_maybe_ahead "$replica" || return 1
+        down=0
+    fi
+    # Otherwise compare times. A replica that lost its link before our newest write is behind, and promoting it would
+    # lose data. If the clock is earlier than our newest write, it is wrong: assume that the replica is ahead.
+    [ "$now" -lt "$NEWEST" ] || [ "$NEWEST" -le $((now - down + 2)) ]
+}
+
+# is_silent ANSWER: true if the peer's state is unknown, because it did not reply or denied access. False for a refused
+# connection: that process is down, and when it starts again it has only the data on its disk.
+is_silent() { [[ $1 != *"Connection refused"* && $1 != *$'\n'role:* && $1 != *[\ ,]myself,* && $1 != *LOADING* ]]; }
+
+# note_bad_certificate ADDRESS ANSWER: adds the peer to BAD_CERTIFICATES if we rejected its certificate. Such a peer is
+# up and might have newer writes. The option --insecure would get a reply, but could send our password to an attacker. So
+# we wait. Clients reject such a certificate too, so a start would not help them.
+note_bad_certificate() { [[ $2 != *"certificate verify failed"* ]] || BAD_CERTIFICATES+="${BAD_CERTIFICATES:+, }${1/,/:}"; }
+wait_for_certificates() {
+    delay_start 1 "the certificate of $BAD_CERTIFICATES is not accepted, and that server might hold newer writes; the certificate" \
+        "has expired, or this host's clock is wrong. redkeep apply renews certificates, $ANYWAY"
+}
+
+# password_is_refused: true if more servers in REPLIES reject our password than accept it. Then the password changed
+# while this host was down, and the primary might have changed too.
+password_is_refused() {
+    local answer count=0
+    for answer in "${REPLIES[@]}"; do
+        case $answer in
+            *"WRONGPASS "*) ((count++)) ;;
+            *$'\n'role:* | *[\ ,]myself,*) ((count--)) ;;
+        esac
+    done
+    [ "$count" -gt 0 ]
+}
+wait_for_password() {
+    LAST_LOGGED=-10 # always log this message
+    delay_start 10 "the other servers refuse this node's password, which was changed while this host was down: clients would write" \
+        "to a former primary. redkeep apply repairs the node, or removes it if its host was replaced, $ANYWAY"
+    exit 1 # the gate is started again, and reads the password that redkeep apply might have written meanwhile
+}
+

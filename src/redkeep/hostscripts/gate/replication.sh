@@ -1,0 +1,196 @@
+# ---------------------------------------------------------------- replication, plain or with Sentinels
+
+# is_replica: true if node.conf has a replicaof line. Sets FOLLOWED to the address of that primary.
+is_replica() {
+    local line
+    while IFS= read -r line || [ -n "$line" ]; do
+        line=${line,,}
+        [[ $line =~ ^[[:space:]]*(replicaof|slaveof)[[:space:]]+([^[:space:]]+)[[:space:]]+([0-9]+) ]] || continue
+        FOLLOWED=${BASH_REMATCH[2]},${BASH_REMATCH[3]}
+        return
+    done <node.conf
+    return 1
+}
+
+# was_promoted: true if the primary given in node.conf is now our replica. This means that a switchover (FAILOVER TO)
+# promoted this node and was interrupted before the role was saved.
+#
+# If FAILOVER TO is still in progress, this node died before its promotion. The servers check only the replication ID.
+# So this node would be promoted with an old snapshot, which the other server would copy. This function aborts it first.
+was_promoted() {
+    local info
+    while :; do
+        info=$(query "$FOLLOWED" INFO replication)
+        [ "$(field role "$info")" = slave ] && replicates_from_self "$info" || return
+        case $(field master_failover_state "$info") in
+            no-failover) return ;;
+            failover-in-progress) query "$FOLLOWED" FAILOVER ABORT >/dev/null ;;
+            *) return 1 ;;
+        esac
+        delay_start 0.1 "${FOLLOWED/,/:} was about to make this node the primary; FAILOVER ABORT on that server cancels the switchover"
+    done
+}
+
+# wait_for_switchover: in a switchover with Sentinels, the primary first becomes a replica of 127.0.0.1:1, then of the
+# candidate (switchover.sh and run/steps/sentinelswitchover.py). If this node died meanwhile, its disk might be old, and
+# promoting it would lose the newer writes. So wait until the Sentinels report the new primary, and replicate from it.
+# If no other replica is left, the former primary, which has every write, gets its role back.
+# tests/unit/planning/test_role_change_model.py checks this.
+wait_for_switchover() {
+    local info i others restored_at=''
+    while :; do
+        info=$(query "$FOLLOWED" INFO replication)
+        case $(field role "$info") in
+            slave) ;;
+            master)
+                # Sentinels that still list that server as a replica would promote us. They refresh every ten seconds.
+                [ -n "$restored_at" ] && [ $((SECONDS - restored_at)) -lt 30 ] && read_sentinels && [[ $FLAGS == *slave* ]] || return
+                delay_start 0.2 "the Sentinels do not report yet that ${FOLLOWED/,/:} is the primary again"
+                continue
+                ;;
+            *)
+                # That server is down, and the Sentinels might have chosen this node just before it died.
+                read_sentinels
+                [[ $FLAGS == *failover_in_progress* ]] || return
+                delay_start 0.2 "the Sentinels are promoting a replica"
+                continue
+                ;;
+        esac
+        read_sentinels
+        if [ "$ANSWERING" -gt 0 ] && [ "${ELECTED_HOST,,},$ELECTED_PORT" != "$FOLLOWED" ] &&
+            ! is_self "$ELECTED_HOST" "$ELECTED_PORT"; then
+            FOLLOWED=$ELECTED_HOST,$ELECTED_PORT
+            continue
+        fi
+        TARGETS=($PEERS) others=0
+        query_all INFO replication
+        for i in "${!TARGETS[@]}"; do
+            case $(field role "${REPLIES[i]}") in
+                ?*) ((others++)) ;;
+                *) ! is_silent "${REPLIES[i]}" || [ "$SECONDS" -ge $((12 * WAIT_PEERS)) ] || ((others++)) ;;
+            esac
+        done
+        if [ "$others" = 1 ] && [[ $FLAGS != *failover_in_progress* ]]; then
+            log "a switchover was interrupted: ${FOLLOWED/,/:} is the primary again"
+            set_primary "$FOLLOWED" NO ONE
+            restored_at=$SECONDS
+        fi
+        delay_start 0.2 "a switchover was interrupted, and the Sentinels are about to promote another replica"
+    done
+}
+
+# read_sentinels sets:
+#   ANSWERING                   the number of Sentinels that answer and monitor this deployment
+#   ELECTED_HOST, ELECTED_PORT  the primary with the highest config epoch
+#   FLAGS                       that primary's flags and last reported role, from all Sentinels
+#   INFORMED_HOSTS              this host, and the hosts whose Sentinel answers; see lacks_majority
+#   LOCALLY_MONITORED           true if the Sentinel on this host has seen our server run
+read_sentinels() {
+    local sentinel line lines i epoch=-1 protocol='^([$*][0-9]+$|[-+][A-Z]|AUTH failed)'
+    local -A entry
+    ANSWERING=0 ELECTED_HOST='' ELECTED_PORT='' FLAGS='' INFORMED_HOSTS=" $ADDRESS " LOCALLY_MONITORED=false
+    TARGETS=($SENTINELS)
+    [ ${#TARGETS[@]} -gt 0 ] || return
+    query_all SENTINEL MASTER "$PRIMARY_NAME"
+    for sentinel in "${!TARGETS[@]}"; do
+        lines=() entry=()
+        while IFS= read -r line; do # alternating names and values; skip the RESP framing
+            [[ $line =~ $protocol ]] || lines+=("$line")
+        done <<<"${REPLIES[sentinel]}"
+        for ((i = 0; i + 1 < ${#lines[@]}; i += 2)); do entry[${lines[i]:-none}]=${lines[i + 1]}; done
+        [[ -n ${entry[ip]-} && ${entry[port]-} =~ ^[0-9]+$ && ${entry[config-epoch]-} =~ ^[0-9]+$ ]] || continue
+        ((ANSWERING++))
+        INFORMED_HOSTS+=" ${TARGETS[sentinel]%,*} "
+        [ "${TARGETS[sentinel]%,*}" != "$ADDRESS" ] || [ -z "${entry[runid]-}" ] || LOCALLY_MONITORED=true
+        FLAGS+=,${entry[flags]-},${entry[role-reported]-}
+        if [ "${entry[config-epoch]}" -gt "$epoch" ]; then
+            epoch=${entry[config-epoch]} ELECTED_HOST=${entry[ip]} ELECTED_PORT=${entry[port]}
+        fi
+    done
+}
+
+# lacks_majority: true if most Sentinel hosts are unreachable, so they might have elected another primary. A host is in
+# INFORMED_HOSTS if its Sentinel answers or its server replicates from this node.
+lacks_majority() {
+    local sentinel count=0
+    for sentinel in $SENTINELS; do
+        if [[ $INFORMED_HOSTS == *" ${sentinel%,*} "* ]]; then ((count--)); else ((count++)); fi
+    done
+    [ "$count" -gt 0 ]
+}
+
+# wait_for_hosts WHY: delays the start because hosts are missing. Exits with 1 once the gate has run for 60 s.
+wait_for_hosts() {
+    echo majority >gate.waits # for hosts/facts.py
+    delay_start 0.2 "$1; start the other hosts, or say which are lost for good (redkeep apply --lost HOST), $ANYWAY"
+    [ "$SECONDS" -lt 60 ] || exit 1 # the gate is started again, and reads the settings that redkeep apply might have written
+}
+
+# gate_replication: waits until this former primary may start, as the primary or as a replica.
+gate_replication() {
+    local sentinels=($SENTINELS) answering_text
+    while :; do
+        read_sentinels
+        answering_text="$ANSWERING of ${#sentinels[@]} Sentinels answer"
+        if [ ${#sentinels[@]} -gt 0 ] && [ $((ANSWERING * 2)) -le ${#sentinels[@]} ] && may_wait_longer; then
+            delay_start 0.2 "$answering_text (limit: $WAIT_PEERS s)"
+            continue
+        fi
+        if [ "$ANSWERING" -gt 0 ] && ! is_self "$ELECTED_HOST" "$ELECTED_PORT"; then
+            FOLLOWED=$ELECTED_HOST,$ELECTED_PORT
+            wait_for_switchover
+            # If we started as a replica that cannot reach this primary, we could be elected with our old data.
+            if [ "$(field role "$(query "$FOLLOWED" INFO replication)")" != master ]; then
+                wait_for_hosts "${FOLLOWED/,/:} is the primary according to the Sentinels, and does not answer; it has newer writes"
+                continue
+            fi
+            follow "${FOLLOWED%,*}" "${FOLLOWED##*,}" "is the primary according to the Sentinels ($answering_text)"
+        fi
+        TARGETS=($PEERS) BAD_CERTIFICATES=''
+        read_peers
+        if [ ${#sentinels[@]} = 0 ] || lacks_majority; then ! password_is_refused || wait_for_password; fi
+        if [ "$ANSWERING" = 0 ] && [ -n "$NEW_PRIMARY" ]; then
+            follow "${NEW_PRIMARY%,*}" "${NEW_PRIMARY##*,}" "is the primary now"
+        elif [ -n "$FOLLOWED_BY_PEER" ]; then
+            delay_start 0.2 "${FOLLOWED_BY_PEER/,/:} has a replica, so it is the primary now, but this host cannot reach it"
+        elif [[ $FLAGS == *failover_in_progress* ]]; then
+            delay_start 0.1 "the Sentinels are electing a primary"
+        elif [ -n "$AHEAD" ] && [ ${#sentinels[@]} -gt 0 ]; then
+            delay_start 0.2 "the replica ${AHEAD/,/:} holds writes that are lost if this node starts as its primary; the Sentinels" \
+                "will promote it ($answering_text); if they do not, promote it (REPLICAOF NO ONE and CONFIG REWRITE there), $ANYWAY"
+        elif [ -n "$AHEAD" ]; then
+            if [ -n "$SILENT" ] && may_wait_longer; then
+                delay_start 0.2 "no answer from $SILENT (limit: $WAIT_PEERS s)"
+                continue
+            fi
+            if ! echo "$AHEAD" 2>/dev/null >gate.returns; then
+                rm -f gate.returns
+                delay_start 10 "gate.returns cannot be written; is the disk full?"
+                continue
+            fi
+            sync gate.returns 2>/dev/null
+            follow "${AHEAD%,*}" "${AHEAD##*,}" "has writes that this node lacks. This node copies them, then is the primary again"
+        elif [ -n "$NEW_PRIMARY" ]; then
+            # The operator promoted that server. If this node starts as primary, Sentinels make that server
+            # our replica, and its data is lost.
+            delay_start 0.2 "${NEW_PRIMARY/,/:} accepts writes, which are lost if this node starts as the primary;" \
+                "the Sentinels will switch to it ($answering_text); if not, check their quorum and its replica-priority, $ANYWAY"
+        elif [[ $FLAGS == *_down* ]] && may_wait_longer; then
+            # Sentinels finish an election even if the primary comes back. That primary then accepts writes for about 10 s.
+            delay_start 0.1 "the Sentinels might be about to elect a primary (limit: $WAIT_PEERS s)"
+        elif [ -n "$BAD_CERTIFICATES" ]; then
+            wait_for_certificates
+        elif lacks_majority && ! { $DISK_COMPLETE && $LOCALLY_MONITORED; }; then
+            # The exception: only our process died, no write is missing, and the local Sentinel was running all the
+            # time. A restart is then no worse than if the process had kept running.
+            wait_for_hosts "most hosts do not answer, and may have elected another primary, which has newer writes"
+        elif awaits_maybe_ahead; then
+            delay_start 0.2 "no answer from replicas that were ahead:${MAYBE_AHEAD//,/:}"
+        elif [ -n "$SILENT" ] && may_wait_longer; then
+            delay_start 0.2 "no answer from $SILENT (limit: $WAIT_PEERS s)"
+        else
+            allow_start "no replica is ahead of this primary${SILENT:+ (no answer from $SILENT)}"
+        fi
+    done
+}
+
