@@ -47,6 +47,7 @@ check: install
 	$(BIN)/ruff format --check
 	$(BIN)/mypy
 	$(BIN)/lint-imports
+	$(BIN)/python .ci/shellcheck.py
 
 # Runs six files at a time, also on two cores, because many tests wait for a failover. The slowest files start first
 # (START_FIRST in tests/conftest.py), and the quick unit tests start last.
