@@ -42,6 +42,9 @@ def test_yes_alone_does_not_lock_applications_out(tmp_path: Path) -> None:
 
         old_primary = f"local:{site.port}"
         assert_needs_approval(site, f"not to {old_primary}", "switchover", old_primary)
+        back = site.run("switchover", "--to", old_primary, "--yes").ok()  # naming the new primary is enough
+        assert "applications must write to" in back.stderr
+        assert site.admin(site.port).info("replication")["role"] == "master"
 
         # early versions did not store the CA in secrets.json
         (site.pki / "ca.crt").unlink()

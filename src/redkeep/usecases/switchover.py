@@ -119,7 +119,7 @@ async def switchover(
             return SwitchoverResult((), _no_change_reason(request))
         # the user has already confirmed the switchovers of an interrupted run
         if {c.shard for c in changes} - {c.shard for c in unfinished}:
-            await _confirm(state.desired, changes, approve)
+            await _confirm(state.desired, request, changes, approve, emit)
         async with deployment.locked("switchover"):
             return await _run_switchovers(deployment, request, changes, unfinished, approve, emit)
 
@@ -278,12 +278,22 @@ def _no_change_reason(request: SwitchoverRequest) -> str:
     return f"there is no primary on {request.target}"
 
 
-async def _confirm(desired: Desired, changes: Sequence[PrimaryChange], approve: Approve) -> None:
+async def _confirm(
+    desired: Desired,
+    request: SwitchoverRequest,
+    changes: Sequence[PrimaryChange],
+    approve: Approve,
+    emit: Emit,
+) -> None:
     text = "; ".join(map(str, changes))
     detail = "Writes pause for a moment, and no write is lost"
     applications = [line for c in changes for line in change_of_primary(desired, c.primary, c.replica)]
     if not applications:
         detail += ". Clients find the new primary by themselves"
+    if request.to is not None:  # the user has named the new address, so --yes is enough
+        for line in applications:
+            emit(Note(line))
+        applications = []
     approval = question(f"{text}: continue?", detail, applications=applications)
     await confirm(approve, approval, next="run redkeep switchover again")
 
