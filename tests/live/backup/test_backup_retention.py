@@ -24,11 +24,12 @@ def prune(
     backups: dict[datetime, bool],
     incomplete: Sequence[datetime] = (),
     deleted: Sequence[datetime] = (),
+    newer: Sequence[datetime] = (),
 ) -> set[datetime]:
     """Returns the backups that remain when two hourly, two daily and one weekly backup are kept.
 
     ``backups`` maps each time to whether the backup is verified. ``incomplete`` backups lack all files of the second
-    shard. ``deleted`` backups lack only the snapshot file of the second shard.
+    shard. ``deleted`` backups lack only the snapshot file of the second shard. ``newer`` backups have a newer format.
     """
     store, script = folder / "store", folder / "bin" / "backup"
     by_name = {f"{time:%Y%m%d-%H%M%S}": time for time in backups}
@@ -38,7 +39,7 @@ def prune(
             identity = {"id": name, "name": part}
             if part == "b-6379" and time in incomplete:
                 continue
-            receipt = {**identity, "slots": slots, "sha256": "0"}
+            receipt = {**identity, "slots": slots, "sha256": "0"} | ({"version": 2} if time in newer else {})
             (store / name / f"{part}.json").write_text(json.dumps(receipt) + "\n")
             if time not in deleted or part == "a-6379":
                 (store / name / f"{part}.rdb.gz").touch()
@@ -105,3 +106,15 @@ def test_unverified_backups_are_deleted_after_a_newer_one_is_verified(tmp_path: 
 def test_incomplete_backups_do_not_replace_older_ones(tmp_path: Path) -> None:
     old, incomplete = NOW - timedelta(days=90), [NOW - n * 24 * HOUR for n in range(3)]
     assert prune(tmp_path, {old: True, **dict.fromkeys(incomplete, True)}, incomplete) == {old, *incomplete}
+
+
+def test_backups_with_a_newer_format_are_kept_and_replace_no_other(tmp_path: Path) -> None:
+    days = [NOW - timedelta(days=n) for n in (0, 10, 20, 30, 40, 50)]
+    chains = {}
+    for version in (1, 2):
+        folder = chains[version] = tmp_path / f"store/chains/a-6379/{days[version]:%Y%m%d-%H%M%S}"
+        folder.mkdir(parents=True)
+        (folder / "chain.json").write_text(json.dumps({"version": version}) + "\n")
+    remaining = prune(tmp_path, dict.fromkeys(days, True), newer=[days[0], days[1], days[5]])
+    assert remaining == set(days) - {days[4]}
+    assert [version for version, folder in chains.items() if folder.exists()] == [2]

@@ -125,7 +125,7 @@ clock_ahead() {
     [ ! -e "$folder/ahead" ] || read -r ahead run <"$folder/ahead"
     if [ "$now" -lt "${last:-0}" ]; then
         if [ -e "$folder/id" ]; then
-            printf '{"name": "%s", "chain": "%s", "limit": %d}\n' "$name" "$(<"$folder/id")" $((now - up + ${last_up:-0} - 1)) >"$TEMP/limit"
+            printf '{"name": "%s", "chain": "%s", "limit": %d, "version": 1}\n' "$name" "$(<"$folder/id")" $((now - up + ${last_up:-0} - 1)) >"$TEMP/limit"
             store rcat "backup:chains/$name/$(<"$folder/id")/limit.json" <"$TEMP/limit" || store_failed
             rm -f "$folder"/{id,*.rdb,*.aof}
         fi
@@ -165,7 +165,7 @@ begin_chain() {
     local folder=$1 base=$2 since=$3 slots=$4 run_id=$5 id
     id=$(date -u +%Y%m%d-%H%M%S)
     tee_sha256 "$TEMP/sum" <"$folder/$base" | gzip -1 | store rcat "backup:chains/$name/$id/base.rdb.gz" || store_failed
-    printf '{"name": "%s", "chain": "%s", "slots": "%s", "since": %d, "bytes": %d, "sha256": "%s", "installation": "%s"}\n' \
+    printf '{"name": "%s", "chain": "%s", "slots": "%s", "since": %d, "bytes": %d, "sha256": "%s", "installation": "%s", "version": 1}\n' \
         "$name" "$id" "$slots" "$since" "$(stat -c %s "$folder/$base")" "$(cut -c -64 "$TEMP/sum")" "$INSTALLATION" >"$TEMP/receipt"
     store rcat "backup:chains/$name/$id/chain.json" <"$TEMP/receipt" || store_failed
     [ -e "$folder/unproved" ] || date +%s >"$folder/unproved"
@@ -244,7 +244,7 @@ prove_chain() {
     digest_of "$ended/chain" && replayed=$DIGEST && digest_of "$ended/next" || exit 1
     rm -rf "$ended"
     [ "$replayed" = "$DIGEST" ] || fail "chain $name/$id and the next base have different keys; this is normal after a full resynchronization"
-    printf '{"name": "%s", "chain": "%s", "proved": %d}\n' "$name" "$id" $((next - 1)) >"$TEMP/proof"
+    printf '{"name": "%s", "chain": "%s", "proved": %d, "version": 1}\n' "$name" "$id" $((next - 1)) >"$TEMP/proof"
     store rcat "backup:chains/$name/$id/proof.json" <"$TEMP/proof" || store_failed
     echo $((next - 1)) >"$BASE/backup/chain-$1/unproved"
 }
@@ -315,6 +315,8 @@ prune_chains() {
         [[ $id =~ ^[0-9]{8}-[0-9]{6}$ ]] && [ "$(id_time "$id")" -lt "$oldest" ] || continue
         until=$(store lsf "backup:chains/$chain" --include '*.aof.gz') || continue
         until=$(sed 's/.*-\([0-9]*\)\.aof\.gz$/\1/' <<<"$until" | sort -n | tail -n 1)
-        [ "${until:-0}" -ge "$oldest" ] || delete "chains/$chain" || return 0
+        [ "${until:-0}" -lt "$oldest" ] || continue
+        download_json "chains/$chain" '*.json' >/dev/null
+        [ -n "$(newer_format "$TEMP/list")" ] || delete "chains/$chain" || return 0
     done
 }

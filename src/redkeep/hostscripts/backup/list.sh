@@ -12,6 +12,10 @@ download_json() {
 # list_objects FOLDER PATTERN: prints the names of the matching objects. Status 3 of rclone: no such folder.
 list_objects() { store lsf -R --files-only --include "$2" "backup:$1" || [ $? = 3 ] || store_failed; }
 
+# newer_format PATH: prints the JSON files at or below PATH that have a newer format than this script writes. The same
+# rule is RECEIPT in backups.py.
+newer_format() { grep -rlsE '"version": *([2-9]|[1-9][0-9])' "$1"; }
+
 # list: prints all receipts and proofs, except the proof of a snapshot that is no longer in the store.
 list() {
     TRIES=2

@@ -15,6 +15,7 @@
 #   ID/NAME.rdb.gz        the snapshot
 #   ID/NAME.json          the receipt, written after the upload. A snapshot without a receipt is ignored.
 #   ID/NAME.proof.json    the proof, written after the verification. It has the number of keys.
+# The key "version" of a receipt or proof is its format (docs/compatibility.md). Without it, the format is 1.
 # The contents of these files are encrypted, but their names are not.
 #
 # Needs bash >= 4.4, coreutils and gzip. Only root may read the host's backup/settings and backup/credentials:

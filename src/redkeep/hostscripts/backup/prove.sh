@@ -15,6 +15,7 @@ fetch() { store cat "backup:$1/$2.rdb.gz"; }
 prove() {
     local id=$1 name=$2 line log pipe_fd unread keys='' expired='' load_error='' expected run_as='' free used SERVER
     store cat "backup:$id/$name.json" >"$TEMP/receipt" || store_failed
+    [ -z "$(newer_format "$TEMP/receipt")" ] || record_failure "$id/$name was written by a newer Redkeep: upgrade Redkeep"
     expected=$(sed -n 's/.*"sha256": *"\([^"]*\).*/\1/p' "$TEMP/receipt")
     for line in "$BASE"/[0-9]*/conf/gate.env; do SERVER=$(. "$line" && echo "$SERVER"); done
     mkdir -p "$TEMP/server/own"
@@ -77,7 +78,7 @@ prove() {
 }
 
 write_proof() {
-    printf '{"id": "%s", "name": "%s", "proved": "%s", "keys": %s}\n' \
+    printf '{"id": "%s", "name": "%s", "proved": "%s", "keys": %s, "version": 1}\n' \
         "$1" "$2" "$(date -u +%Y-%m-%dT%H:%M:%SZ)" "$3" >"$TEMP/proof"
     store rcat "backup:$1/$2.proof.json" <"$TEMP/proof"
 }

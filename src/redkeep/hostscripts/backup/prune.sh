@@ -2,14 +2,16 @@
 # days and KEEP_WEEKLY weeks that have a backup. Manual backups, and those taken before a restore, are kept for a week.
 # An unverified backup is deleted after a day, if a newer one is verified and its interval (EVERY seconds) has ended.
 # Until then, the hosts can still take or verify it again.
+# A backup with a newer format is never deleted, and is no reason to delete another one.
 prune() {
-    local id time age keep last unit format count now proved
+    local id time age keep last unit format count now proved newer
     now=$(date +%s)
     list >"$TEMP/all"
+    newer=$(cd "$TEMP/list" && newer_format . | cut -d / -f 2 | sort -u)
     # The complete and verified backups, newest first.
     # Ignore IDs in the future: they come from a host whose clock was ahead.
     id=$(date -u -d "@$now" +%Y%m%d-%H%M%S)
-    proved=$(comm -23 <(complete_ids "$TEMP/all" | sort) <(unverified_ids "$TEMP/all") | sort -r - <(echo "$id") | sed "0,/^$id\$/d")
+    proved=$(comm -23 <(complete_ids "$TEMP/all" | sort) <(sort <(unverified_ids "$TEMP/all") - <<<"$newer") | sort -r - <(echo "$id") | sed "0,/^$id\$/d")
     [ -n "$proved" ] || return 0
     id_time "${proved%%$'\n'*}" >"$BASE/backup/proved" # redkeep check reads it
     proved=$(comm -12 <(sort <<<"$proved") <(grep '"keys": [1-9]' "$TEMP/all" | ids_and_names | cut -d ' ' -f 1 | sort -u) | sort -r)
@@ -32,7 +34,7 @@ prune() {
         [[ $id =~ ^[0-9]{8}-[0-9]{6}$ ]] || continue
         time=$(id_time "$id")
         age=$((now - time))
-        [[ $'\n'$keep$'\n' != *$'\n'$id$'\n'* ]] || continue
+        [[ $'\n'$keep$'\n'$newer$'\n' != *$'\n'$id$'\n'* ]] || continue
         [[ $'\n'$proved$'\n' = *$'\n'$id$'\n'* ]] || [ "$age" -gt $((EVERY > DAY ? EVERY : DAY)) ] || continue
         [ $((time % EVERY)) = 0 ] || [ "$age" -gt $((7 * DAY)) ] || continue # keep an unscheduled backup for a week
         [[ $id < ${proved%%$'\n'*} ]] || continue

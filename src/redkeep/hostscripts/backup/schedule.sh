@@ -71,6 +71,8 @@ due() {
         if [ $status = 0 ]; then
             # A new server must not add its snapshot to a complete backup: that backup is from the hosts it replaces.
             "$SELF" list >"$TEMP/all" || { failed=1 && continue; }
+            [ -z "$(grep -F "\"id\": \"$id\"" "$TEMP/all" | newer_format -)" ] ||
+                record_failure "backup $id was written by a newer Redkeep: upgrade Redkeep"
             if [ -e "$BASE/backup/done-$port" ] || ! complete_ids "$TEMP/all" | grep -qx "$id"; then
                 # Earlier hosts might have had the same names. So a server overwrites a snapshot only if it took that
                 # snapshot itself and found it damaged.

@@ -85,7 +85,7 @@ take() {
     size=$(store lsf --format s "backup:$id/$name.rdb.gz") || store_failed
     [ "$(shard_slots)" = "$slots" ] || fail "hash slots of $HOST:$PORT moved during the snapshot"
     require_idle "$kind"
-    printf '{"id": "%s", "name": "%s", "kind": "%s", "slots": "%s", "time": "%s", "seconds": %d, "bytes": %d, "sha256": "%s", "installation": "%s"}\n' \
+    printf '{"id": "%s", "name": "%s", "kind": "%s", "slots": "%s", "time": "%s", "seconds": %d, "bytes": %d, "sha256": "%s", "installation": "%s", "version": 1}\n' \
         "$id" "$name" "$kind" "$slots" "$(<"$TEMP/time")" $((SECONDS - begun)) "$size" "$(cut -c -64 "$TEMP/sum")" \
         "$INSTALLATION" >"$TEMP/receipt"
     store rcat "backup:$id/$name.json" <"$TEMP/receipt" || store_failed
