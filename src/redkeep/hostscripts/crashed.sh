@@ -28,15 +28,6 @@ skip_failover() {
 # Writes are blocked until this script ends, and starting a process is slow on a busy host. So the script prefers
 # shell builtins, sends requests in parallel, and reads the log meanwhile. Every wait has a time limit.
 
-# read_field NAME TEXT: sets VALUE to a field of INFO.
-read_field() {
-    VALUE=${2#*$'\n'"$1":}
-    if [ "$VALUE" = "$2" ]; then VALUE=; else VALUE=${VALUE%%$'\n'*}; fi
-}
-
-# read_number TEXT: sets NUMBER to TEXT, or to 0 if it is not a number.
-read_number() { [[ ${1-} =~ ^[0-9]+$ ]] && NUMBER=$1 || NUMBER=0; }
-
 # fast_query_all COMMAND...: like query_all, but without TLS it does not start the command-line client.
 fast_query_all() {
     local target fd i fds=() pids=() text
@@ -60,7 +51,7 @@ fast_query_all() {
         fds+=("$fd") pids+=("$!")
     done
     for i in "${!fds[@]}"; do
-        text= fd=${fds[i]}
+        text='' fd=${fds[i]}
         IFS= read -r -d '' -t $((QUERY_SECONDS + 1)) -u "$fd" text
         [ $? -le 128 ] || kill "${pids[i]}" 2>/dev/null # the read timed out
         exec {fd}<&-
@@ -84,15 +75,14 @@ search_log() { exec {LOG}< <(exec grep -aF -- "$1" data/server.log 2>/dev/null);
 
 # promoted_recently: true if the last promotion was less than ten minutes ago, or if its time cannot be read.
 promoted_recently() {
-    local line= when now
+    local line='' drill_until='' when now
     IFS= read -r -d '' -t $((QUERY_SECONDS + 1)) -u "$LOG" line
     [ $? -le 128 ] || return 0
     line=${line%$'\n'} line=${line##*$'\n'}
     [ -n "$line" ] || return 1
     printf -v now '%(%s)T' -1
-    read_number ''
-    [ ! -r "${NODE%/*}/drill-until" ] || read_number "$(<"${NODE%/*}/drill-until")"
-    [ "$now" -ge "$NUMBER" ] || return 1
+    [ ! -r "${NODE%/*}/drill-until" ] || drill_until=$(<"${NODE%/*}/drill-until")
+    ! is_number "$drill_until" || [ "$now" -ge "$drill_until" ] || return 1
     # 1234:M 24 Nov 2026 21:02:19.123 * ...
     read -r _ day month year clock _ <<<"$line"
     when=$(date -d "$day $month $year ${clock%.*}" +%s 2>/dev/null) || return 0
@@ -103,26 +93,16 @@ promoted_recently() {
 # best_replica: sets BEST to the replica in TARGETS with the highest offset. Skips replicas whose link was down before
 # the crash, since they lack the writes made after that.
 best_replica() {
-    local i host furthest=-1
-    BEST=
+    local i
+    BEST='' BEST_OFFSET=-1
     fast_query_all INFO replication
     for i in "${!TARGETS[@]}"; do
-        read_field role "${REPLIES[i]}"
-        [ "$VALUE" = slave ] || continue
-        read_field master_host "${REPLIES[i]}"
-        host=$VALUE
-        read_field master_port "${REPLIES[i]}"
-        is_self "$host" "$VALUE" || continue
-        read_field master_sync_in_progress "${REPLIES[i]}"
-        [ "$VALUE" = 0 ] || continue
-        read_field master_link_status "${REPLIES[i]}"
-        if [ "$VALUE" != up ]; then
-            read_field master_link_down_since_seconds "${REPLIES[i]}"
-            [[ $VALUE =~ ^[0-9]+$ ]] && [ "$VALUE" -le 3 ] || continue
+        field_is role slave "${REPLIES[i]}" && replicates_from_self "${REPLIES[i]}" || continue
+        field_is master_sync_in_progress 0 "${REPLIES[i]}" || continue
+        if ! field_is master_link_status up "${REPLIES[i]}"; then
+            read_number master_link_down_since_seconds "${REPLIES[i]}" && [ "$VALUE" -le 3 ] || continue
         fi
-        read_field slave_repl_offset "${REPLIES[i]}"
-        read_number "$VALUE"
-        if [ "$NUMBER" -gt "$furthest" ]; then furthest=$NUMBER BEST=${TARGETS[i]}; fi
+        consider_replica "${TARGETS[i]}" "${REPLIES[i]}"
     done
 }
 
@@ -132,8 +112,7 @@ wait_for_promotion() {
     while [ "$SECONDS" -lt 3 ]; do
         fast_query_all INFO replication
         for i in "${!TARGETS[@]}"; do
-            read_field role "${REPLIES[i]}"
-            if [ "$VALUE" = master ]; then
+            if field_is role master "${REPLIES[i]}"; then
                 log "${TARGETS[i]/,/:} is the primary now"
                 return
             fi
@@ -144,22 +123,14 @@ wait_for_promotion() {
 }
 
 crashed_cluster() {
-    local -a line
-    local id='' flags address
+    local line id nodes=''
     [ -r data/nodes.conf ] || exit 0
     search_log "Forced failover user request accepted"
-    while read -r -a line; do
-        flags=,${line[2]-},
-        [[ $flags == *,myself,* ]] || continue
-        [[ $flags == *,master,* ]] && has_slots "${line[@]}" || exit 0
-        id=${line[0]}
-    done <data/nodes.conf
-    [ -n "$id" ] || exit 0
-    TARGETS=()
-    while read -r -a line; do
-        may_be_replica_of "$id" "${line[@]}" && [[ ${line[2]} != *fail* ]] || continue # nofailover, fail, fail?
-        address=${line[1]%%@*}
-        TARGETS+=("${address%:*},${address##*:}")
+    IFS= read -r -d '' nodes <data/nodes.conf
+    read_myself "$nodes" && node_owns_slots || exit 0
+    id=$NODE_ID TARGETS=()
+    while read -r line; do
+        read_node "$line" && node_may_be_replica_of "$id" && node_may_be_promoted && TARGETS+=("$NODE_ADDRESS")
     done <data/nodes.conf
     [ ${#TARGETS[@]} -gt 0 ] || skip_failover "it has no replica that may be promoted"
     best_replica
@@ -182,9 +153,9 @@ crashed_sentinel() {
         sentinel=${sentinels[i]}
         TARGETS=("$sentinel")
         fast_query_all SENTINEL CKQUORUM "$PRIMARY_NAME"
-        [[ ${REPLIES[0]} == *"OK "* && ${REPLIES[0]} != *NOQUORUM* ]] || continue
+        [[ ${REPLIES[0]} == *"OK "* ]] && succeeded "${REPLIES[0]}" || continue
         fast_query_all SENTINEL MASTER "$PRIMARY_NAME"
-        reports_self_as_primary "${REPLIES[0]}" || exit 0
+        read_sentinel_reply "${REPLIES[0]}" && is_self "$MONITORED_HOST" "$MONITORED_PORT" || exit 0
         log "asking the Sentinel ${sentinel/,/:} to fail over"
         send "$sentinel" SENTINEL FAILOVER "$PRIMARY_NAME"
         TARGETS=($PEERS)
@@ -194,21 +165,9 @@ crashed_sentinel() {
     skip_failover "no Sentinel has a quorum"
 }
 
-# reports_self_as_primary TEXT: true if this reply to SENTINEL MASTER names the crashed server as the primary.
-reports_self_as_primary() {
-    local line lines=() i host='' port='' protocol='^([$*][0-9]+$|[-+][A-Z]|AUTH failed)'
-    while IFS= read -r line; do [[ $line =~ $protocol ]] || lines+=("$line"); done <<<"$1"
-    for ((i = 0; i + 1 < ${#lines[@]}; i += 2)); do
-        case ${lines[i]} in
-            ip) host=${lines[i + 1]} ;;
-            port) port=${lines[i + 1]} ;;
-        esac
-    done
-    [ -n "$host" ] && is_self "$host" "$port"
-}
-
 # ---------------------------------------------------------------- main
 
+[ "${BASH_SOURCE[0]}" = "$0" ] || return 0 # tests load only the functions
 NODE=${1:?usage: crashed NODE_FOLDER}
 HERE=$PWD
 [[ ${NODE##*/} != sentinel-* ]] || exit 0

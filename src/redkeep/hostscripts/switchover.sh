@@ -23,14 +23,6 @@ skip_switchover() {
 
 has_time_left() { [ "$SECONDS" -lt "$SWITCHOVER_SECONDS" ]; }
 
-# succeeded REPLY: true if the reply has an OK and no error. An OK alone could be the reply to AUTH.
-succeeded() {
-    local refused='(^|'$'\n'')-?(ERR|NOPERM|NOAUTH|WRONGPASS|NOQUORUM|INPROG|NOGOODSLAVE|LOADING|READONLY|UNKNOWN|AUTH failed)'
-    [[ $1 == *OK* && ! $1 =~ $refused ]]
-}
-
-number_or_zero() { [[ ${1-} =~ ^[0-9]+$ ]] && printf '%s' "$1" || printf 0; }
-
 # is_primary: asks our own server for its role. Also sets OWN_INFO.
 is_primary() {
     OWN_INFO=$(query "$LOCAL_SERVER" INFO replication)
@@ -39,17 +31,15 @@ is_primary() {
 
 # find_candidates: sets CANDIDATES to our connected replicas among TARGETS. The first has the highest offset. Also sets REPLIES.
 find_candidates() {
-    local i offset best=-1
-    CANDIDATES=()
+    local i
+    CANDIDATES=() BEST='' BEST_OFFSET=-1
     query_all INFO replication
     for i in "${!TARGETS[@]}"; do
         [ "$(field role "${REPLIES[i]}")" = slave ] || continue
         [ "$(field master_link_status "${REPLIES[i]}")" = up ] || continue
         [ "$(field slave_priority "${REPLIES[i]}")" != 0 ] || [ "$MODE" = cluster ] || continue
         [ "$MODE" = cluster ] || replicates_from_self "${REPLIES[i]}" || continue
-        offset=$(number_or_zero "$(field slave_repl_offset "${REPLIES[i]}")")
-        if [ "$offset" -gt "$best" ]; then
-            best=$offset
+        if consider_replica "${TARGETS[i]}" "${REPLIES[i]}"; then
             CANDIDATES=("${TARGETS[i]}" "${CANDIDATES[@]}")
         else
             CANDIDATES+=("${TARGETS[i]}")
@@ -62,20 +52,18 @@ find_candidates() {
 # read_nodes: parses our CLUSTER NODES. Sets TARGETS (our healthy replicas that may be promoted), PRIMARIES (number of
 # primaries with slots) and VOTERS (number of those that are healthy).
 read_nodes() {
-    local -a line
-    local id='' flags address nodes
+    local line id nodes
     PRIMARIES=0 VOTERS=0 TARGETS=()
     nodes=$(query "$LOCAL_SERVER" CLUSTER NODES)
-    while read -r -a line; do [[ ,${line[2]-}, != *,myself,* ]] || id=${line[0]}; done <<<"$nodes"
-    while read -r -a line; do
-        [ ${#line[@]} -ge 8 ] || continue
-        flags=,${line[2]},
-        if [[ $flags == *,master,* ]] && has_slots "${line[@]}"; then
+    read_myself "$nodes" || return
+    id=$NODE_ID
+    while read -r line; do
+        read_node "$line" || continue
+        if node_owns_slots; then
             ((PRIMARIES++))
-            [[ $flags == *,fail* || ($flags != *,myself,* && ${line[7]} != connected) ]] || ((VOTERS++))
-        elif [ "${line[3]}" = "$id" ] && [[ $flags != *fail* && ${line[7]} = connected ]]; then
-            address=${line[1]%%@*}
-            TARGETS+=("${address%:*},${address##*:}")
+            if node_is_myself || { ! node_is_failing && [ "$NODE_LINK" = connected ]; }; then ((VOTERS++)); fi
+        elif [ "$NODE_PRIMARY" = "$id" ] && node_may_be_promoted && [ "$NODE_LINK" = connected ]; then
+            TARGETS+=("$NODE_ADDRESS")
         fi
     done <<<"$nodes"
 }
@@ -101,7 +89,7 @@ switchover_cluster() {
 # Sentinels on this host come last, since they might be stopping too. The others are tried in reverse order to avoid
 # the first Sentinel: clients ask that one, and the Sentinel that runs a failover reports the new primary last.
 find_sentinel() {
-    local sentinel answer own='' others=''
+    local sentinel own='' others=''
     for sentinel in $SENTINELS; do
         if [ "${sentinel%,*}" = "$ADDRESS" ]; then own="$sentinel $own"; else others="$sentinel $others"; fi
     done
@@ -115,8 +103,8 @@ find_sentinel() {
     done
     for sentinel in $others $own; do
         succeeded "$(query "$sentinel" SENTINEL CKQUORUM "$PRIMARY_NAME")" || continue
-        answer=$(query "$sentinel" SENTINEL MASTER "$PRIMARY_NAME")
-        [[ $answer != *failover_in_progress* && $answer != *_down* ]] || continue
+        read_sentinel_reply "$(query "$sentinel" SENTINEL MASTER "$PRIMARY_NAME")" || continue
+        [[ $MONITORED_FLAGS != *failover_in_progress* && $MONITORED_FLAGS != *_down* ]] || continue
         SENTINEL=$sentinel
         return
     done
@@ -125,11 +113,11 @@ find_sentinel() {
 # caught_up: true if every replica in CANDIDATES has all writes of this node. Overwrites TARGETS.
 caught_up() {
     local i own_offset
-    own_offset=$(number_or_zero "$(field master_repl_offset "$(query "$LOCAL_SERVER" INFO replication)")")
+    own_offset=$(number_field master_repl_offset "$(query "$LOCAL_SERVER" INFO replication)") || return
     TARGETS=("${CANDIDATES[@]}")
     query_all INFO replication
     for i in "${!TARGETS[@]}"; do
-        [ "$(number_or_zero "$(field slave_repl_offset "${REPLIES[i]}")")" -ge "$own_offset" ] || return 1
+        read_number slave_repl_offset "${REPLIES[i]}" && [ "$VALUE" -ge "$own_offset" ] || return 1
     done
     [ "$own_offset" -gt 0 ]
 }
@@ -184,6 +172,7 @@ switchover_sentinel() {
 
 # ---------------------------------------------------------------- main
 
+[ "${BASH_SOURCE[0]}" = "$0" ] || return 0 # tests load only the functions
 NODE=${1:?usage: switchover NODE_FOLDER}
 [[ ${NODE##*/} != sentinel-* ]] || exit 0
 NODE=$(cd "$NODE" && pwd) || exit 0

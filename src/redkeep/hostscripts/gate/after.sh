@@ -64,14 +64,15 @@ take_back() {
 # read_replicas: sets `other` and `other_info` (the server that we copy from, and its INFO), and FURTHEST (the peer with
 # the highest offset). If a third server is already the primary, makes this node its replica permanently and exits.
 read_replicas() {
-    local i offset best
+    local i
     other=$(<gate.returns) other_info='' FURTHEST=$other
     TARGETS=($PEERS)
     query_all INFO
     for i in "${!TARGETS[@]}"; do [ "${TARGETS[i]}" != "$other" ] || other_info=${REPLIES[i]}; done
-    best=$(field slave_repl_offset "$other_info")
+    BEST=$other BEST_OFFSET=0
+    consider_replica "$other" "$other_info"
     # An append-only file has every write, but not the offset, which is 1 after a restart.
-    if [ "${best:-0}" -le 1 ] && { has_keys "$other_info" || [ "$(field loading "$other_info")" = 1 ]; }; then best=$((2 ** 62)); fi
+    if [ "$BEST_OFFSET" -le 1 ] && { has_keys "$other_info" || [ "$(field loading "$other_info")" = 1 ]; }; then BEST_OFFSET=$((2 ** 62)); fi
     for i in "${!TARGETS[@]}"; do
         [ "${TARGETS[i]}" != "$other" ] || continue
         if [ "$(field role "${REPLIES[i]}")" = master ]; then
@@ -79,8 +80,7 @@ read_replicas() {
             rm -f gate.returns
             exit
         fi
-        offset=$(field slave_repl_offset "${REPLIES[i]}")
-        if [ "${offset:-0}" -gt "${best:-0}" ]; then best=$offset FURTHEST=${TARGETS[i]}; fi
+        consider_replica "${TARGETS[i]}" "${REPLIES[i]}" && FURTHEST=$BEST
     done
 }
 
@@ -108,14 +108,16 @@ set_primary() {
 # with an older snapshot.) If they differ, the other server has restarted and sends nothing more. Then it is enough
 # that we have synced once since our start.
 has_all_writes() {
-    local down
-    if [ "$(field master_replid "$1")" = "$(field master_replid "$2")" ]; then
-        [ "$(field loading "$1")" = 0 ] && [ "$(field master_repl_offset "$1")" -ge "$(field master_repl_offset "$2")" ]
+    local down own_id own_offset
+    own_id=$(field master_replid "$1") && read_field master_replid "$2" || return 1
+    if [ "$own_id" = "$VALUE" ]; then
+        field_is loading 0 "$1" && own_offset=$(number_field master_repl_offset "$1") &&
+            read_number master_repl_offset "$2" && [ "$own_offset" -ge "$VALUE" ]
         return
     fi
-    down=$(field master_link_down_since_seconds "$1")
+    down=$(number_field master_link_down_since_seconds "$1")
     # A link that was never up shows as -1, or as the time since 1970 (Redis 6.0).
-    [ "$(field master_link_status "$1")" = up ] || [[ $down =~ ^[0-9]{1,9}$ ]]
+    [ "$(field master_link_status "$1")" = up ] || { [ -n "$down" ] && [ "$down" -lt 1000000000 ]; }
 }
 
 # abort_stuck_failover: aborts a switchover (FAILOVER TO) whose candidate has died.

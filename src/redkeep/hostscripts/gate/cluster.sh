@@ -1,45 +1,35 @@
 # ---------------------------------------------------------------- Cluster
 
 # read_own_node: sets MY_ID, MY_EPOCH, MY_SLOT (one of our slots) and REPLICA_IDS (our replicas) from nodes.conf. Fails
-# unless this node is a primary with slots. For up to a second after a promotion (measured), the file lists the old
-# primary as a primary without slots. Such a node counts as our replica, too.
+# unless this node is a primary with slots.
 read_own_node() {
     local line
-    MY_ID='' REPLICA_IDS=''
-    while read -r -a line; do
-        if [[ ${line[2]-} == *myself,master* ]] && has_slots "${line[@]}"; then
-            MY_ID=${line[0]} MY_EPOCH=${line[6]} MY_SLOT=${line[8]%-*}
-        fi
+    read_myself "$(<nodes.conf)" && node_owns_slots || return 1
+    MY_ID=$NODE_ID MY_EPOCH=$NODE_EPOCH MY_SLOT=${NODE_SLOTS[0]%-*} REPLICA_IDS=''
+    while read -r line; do
+        read_node "$line" && node_may_be_replica_of "$MY_ID" && REPLICA_IDS+=" $NODE_ID"
     done <nodes.conf
-    [ -n "$MY_ID" ] || return 1
-    while read -r -a line; do ! may_be_replica_of "$MY_ID" "${line[@]}" || REPLICA_IDS+=" ${line[0]}"; done <nodes.conf
+    return 0
 }
 
 # read_view ADDRESS TEXT: parses one peer's reply to CLUSTER NODES, and updates the variables that read_cluster lists.
 read_view() {
-    local -a line
-    local flags owner_epoch=-1 my_slots=0 size=0 slot myself=''
-    while read -r -a line; do
-        [ ${#line[@]} -ge 8 ] && [ ${#line[0]} -eq 40 ] || continue
-        flags=,${line[2]},
-        if [[ $flags == *,master,* ]] && has_slots "${line[@]}"; then
-            ((size++))
-            [ "${line[0]}" != "$MY_ID" ] || my_slots=1
-            for slot in "${line[@]:8}"; do
-                [[ $slot == \[* ]] && continue
-                [ "${slot%-*}" -le "$MY_SLOT" ] && [ "$MY_SLOT" -le "${slot#*-}" ] && owner_epoch=${line[6]}
-            done
-        fi
-        [[ $flags != *,myself,* ]] || myself=${line[*]}
+    local line owner_epoch=-1 my_slots=0 size=0 slot
+    while read -r line; do
+        read_node "$line" && node_owns_slots || continue
+        ((size++))
+        [ "$NODE_ID" != "$MY_ID" ] || my_slots=1
+        for slot in "${NODE_SLOTS[@]}"; do
+            [ "${slot%-*}" -le "$MY_SLOT" ] && [ "$MY_SLOT" -le "${slot#*-}" ] && owner_epoch=$NODE_EPOCH
+        done
     done <<<"$2"
-    [ -n "$myself" ] || return
-    read -r -a line <<<"$myself"
-    ANSWERING_IDS+=" ${line[0]}"
+    read_myself "$2" || return
+    ANSWERING_IDS+=" $NODE_ID"
     ((size <= PRIMARIES)) || PRIMARIES=$size
-    if [[ ${line[2]} == *master* ]]; then
-        ! has_slots "${line[@]}" || ((VOTERS++))
-    elif [ "${line[3]}" = "$MY_ID" ]; then
-        if [[ ${line[2]} == *nofailover* ]]; then NO_FAILOVER+=("$1"); else REPLICAS+=("$1"); fi
+    if node_owns_slots; then
+        ((VOTERS++))
+    elif [ "$NODE_PRIMARY" = "$MY_ID" ]; then
+        if node_may_be_promoted; then REPLICAS+=("$1"); else NO_FAILOVER+=("$1"); fi
     fi
     # Only a higher epoch can take our slots. A view that gives them to a lower epoch is outdated.
     if [ $my_slots = 0 ] && [ "$owner_epoch" -gt "$MY_EPOCH" ]; then REPLACED=true; fi

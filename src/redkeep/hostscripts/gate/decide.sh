@@ -72,13 +72,13 @@ delay_start() {
 may_wait_longer() { [ "$SECONDS" -lt "$WAIT_PEERS" ]; }
 
 # read_peers: reads INFO from all TARGETS, and fences those in gate.fences that are primaries. Adds to INFORMED_HOSTS. Sets:
-#   AHEAD, AHEAD_OFFSET  the replica that is furthest ahead (empty if none is), and its replication offset
+#   AHEAD                the replica that is furthest ahead; empty if none is
 #   NEW_PRIMARY          a peer that is a primary with keys or replicas
 #   FOLLOWED_BY_PEER     another primary that a peer replicates from, which this host might be unable to reach
 #   SILENT               the peers that did not answer, with the reason
 read_peers() {
-    local i info offset
-    AHEAD='' AHEAD_OFFSET=-1 NEW_PRIMARY='' FOLLOWED_BY_PEER='' SILENT=''
+    local i info
+    AHEAD='' BEST='' BEST_OFFSET=-1 NEW_PRIMARY='' FOLLOWED_BY_PEER='' SILENT=''
     [ ${#TARGETS[@]} -gt 0 ] || return
     query_all INFO
     for i in "${!TARGETS[@]}"; do
@@ -107,8 +107,7 @@ read_peers() {
             FOLLOWED_BY_PEER=$(field master_host "$info"),$(field master_port "$info")
         elif is_ahead "${TARGETS[i]}" "$info"; then
             mark_maybe_ahead "${TARGETS[i]}"
-            offset=$(field slave_repl_offset "$info")
-            if [ "${offset:-0}" -gt "$AHEAD_OFFSET" ]; then AHEAD=${TARGETS[i]} AHEAD_OFFSET=$offset; fi
+            consider_replica "${TARGETS[i]}" "$info" && AHEAD=$BEST
         fi
     done
     [ -n "$FOLLOWED_BY_PEER" ] || return

@@ -47,7 +47,8 @@ read_disk() {
         NEWEST=$(rdb_field ctime)
         DISK_REPLID=$(rdb_field repl-id)
         DISK_OFFSET=$(rdb_field repl-offset)
-        : "${NEWEST:=0}" "${DISK_OFFSET:=0}"
+        is_number "$NEWEST" || NEWEST=0
+        is_number "$DISK_OFFSET" || DISK_OFFSET=0
     fi
 }
 

@@ -35,6 +35,7 @@ export LC_ALL=C # lengths in bytes; messages in English
 #include gate/cluster.sh
 # ---------------------------------------------------------------- main
 
+[ "${BASH_SOURCE[0]}" = "$0" ] || return 0 # tests load only the functions
 OPTION=
 [[ ${1-} != --* ]] || { OPTION=$1 && shift; }
 NODE=${1:?usage: gate [--after | --failover | --fence] NODE_FOLDER}

@@ -1,7 +1,5 @@
 # ---------------------------------------------------------------- data on peers
 
-has_keys() { [[ $1 == *$'\n'db[0-9]*:keys=[1-9]* ]]; }
-
 # MAYBE_AHEAD lists replicas that were ahead, or that answered without reporting their state. If such a replica then stops
 # answering or restarts, the gate waits for it six times as long as for other peers.
 MAYBE_AHEAD='' MAYBE_AHEAD_AT=0
@@ -21,9 +19,8 @@ is_ahead() {
         has_keys "$1" || [ "$(field loading "$1")" = 1 ]
         return
     fi
-    down=$(field master_link_down_since_seconds "$1")
+    down=$(number_field master_link_down_since_seconds "$1") || down=-1
     [ "$(field master_link_status "$1")" != up ] || down=0
-    [[ $down =~ ^[0-9]{1,10}$ ]] || down=-1 # bash arithmetic would run commands embedded in the value
     printf -v now '%(%s)T' -1
     if $DISK_COMPLETE; then
         # If the replica was connected long after our disk last changed, this host was restored from an older disk
@@ -36,7 +33,7 @@ is_ahead() {
         return
     fi
     if [ -n "$DISK_REPLID" ] && [ "$(field master_replid "$1")" = "$DISK_REPLID" ]; then
-        [ "$(field slave_repl_offset "$1")" -gt "$DISK_OFFSET" ] # same replication ID, so offsets are comparable
+        ! read_number slave_repl_offset "$1" || [ "$VALUE" -gt "$DISK_OFFSET" ] # same replication ID: comparable offsets
         return
     fi
     # If `down` is -1, or the time since 1970 (Redis 6.0), the replica has had no link since its start. So it started

@@ -86,25 +86,19 @@ wait_for_switchover() {
 #   INFORMED_HOSTS              this host, and the hosts whose Sentinel answers; see lacks_majority
 #   LOCALLY_MONITORED           true if the Sentinel on this host has seen our server run
 read_sentinels() {
-    local sentinel line lines i epoch=-1 protocol='^([$*][0-9]+$|[-+][A-Z]|AUTH failed)'
-    local -A entry
+    local sentinel epoch=-1
     ANSWERING=0 ELECTED_HOST='' ELECTED_PORT='' FLAGS='' INFORMED_HOSTS=" $ADDRESS " LOCALLY_MONITORED=false
     TARGETS=($SENTINELS)
     [ ${#TARGETS[@]} -gt 0 ] || return
     query_all SENTINEL MASTER "$PRIMARY_NAME"
     for sentinel in "${!TARGETS[@]}"; do
-        lines=() entry=()
-        while IFS= read -r line; do # alternating names and values; skip the RESP framing
-            [[ $line =~ $protocol ]] || lines+=("$line")
-        done <<<"${REPLIES[sentinel]}"
-        for ((i = 0; i + 1 < ${#lines[@]}; i += 2)); do entry[${lines[i]:-none}]=${lines[i + 1]}; done
-        [[ -n ${entry[ip]-} && ${entry[port]-} =~ ^[0-9]+$ && ${entry[config-epoch]-} =~ ^[0-9]+$ ]] || continue
+        read_sentinel_reply "${REPLIES[sentinel]}" || continue
         ((ANSWERING++))
         INFORMED_HOSTS+=" ${TARGETS[sentinel]%,*} "
-        [ "${TARGETS[sentinel]%,*}" != "$ADDRESS" ] || [ -z "${entry[runid]-}" ] || LOCALLY_MONITORED=true
-        FLAGS+=,${entry[flags]-},${entry[role-reported]-}
-        if [ "${entry[config-epoch]}" -gt "$epoch" ]; then
-            epoch=${entry[config-epoch]} ELECTED_HOST=${entry[ip]} ELECTED_PORT=${entry[port]}
+        [ "${TARGETS[sentinel]%,*}" != "$ADDRESS" ] || [ -z "$MONITORED_RUN_ID" ] || LOCALLY_MONITORED=true
+        FLAGS+=$MONITORED_FLAGS
+        if [ "$MONITORED_EPOCH" -gt "$epoch" ]; then
+            epoch=$MONITORED_EPOCH ELECTED_HOST=$MONITORED_HOST ELECTED_PORT=$MONITORED_PORT
         fi
     done
 }

@@ -41,6 +41,8 @@ if [ "${1-}" = --query ]; then
     exit
 fi
 
+#include lib/replies.sh
+
 # query HOST,PORT COMMAND...: prints the reply as lines, or the error. Passwords are passed in the environment.
 query() {
     local host=${1%,*} port=${1##*,}
@@ -71,12 +73,6 @@ query_all() {
     done
 }
 
-# field NAME TEXT: prints a field of INFO.
-field() {
-    local rest=${2#*$'\n'"$1":}
-    [ "$rest" = "$2" ] || printf '%s' "${rest%%$'\n'*}"
-}
-
 # is_self HOST PORT: true if this is one of the addresses of this node.
 is_self() {
     local name
@@ -86,21 +82,9 @@ is_self() {
 }
 
 # replicates_from_self INFO: true if the server that sent this INFO is a replica of this node.
-replicates_from_self() { is_self "$(field master_host "$1")" "$(field master_port "$1")"; }
-
-# has_slots WORD...: true if the node in this line of CLUSTER NODES owns hash slots.
-has_slots() {
-    shift 8 2>/dev/null || return 1
-    local slot
-    for slot; do [[ $slot == \[* ]] || return 0; done
-    return 1
-}
-
-# may_be_replica_of ID WORD...: true if this line of nodes.conf describes a replica of the primary ID. Also true for a
-# primary without slots, since nodes.conf might still list a replica of ID as such a primary.
-may_be_replica_of() {
-    [ "${5-}" != "$1" ] || return 0
-    [[ ,${4-}, == *,master,* && ,${4-}, != *,myself,* ]] && ! has_slots "${@:2}"
+replicates_from_self() {
+    local host
+    read_field master_host "$1" && host=$VALUE && read_field master_port "$1" && is_self "$host" "$VALUE"
 }
 
 # load_settings WORD...: reads the node's settings from NODE/conf/gate.env. The server's user might be unable to open
