@@ -21,6 +21,7 @@ engine:
   # version: "7.0.15"             # or "7.0", or the full version of a package, such as 5:7.0.15-1~deb12u1
   # path: redis-7.2.6.tar.gz      # tarball: a source archive, relative to this file; binary: the server's
   #                               # absolute path on the hosts (on local, relative to this file too)
+  # run_tests: true               # tarball: run the test suite of the sources after the build; needs tclsh
 
 shards: 3                         # primaries; more than 1 only in a cluster. Default: 3 in a cluster, else 1
 replicas: 1                       # for each primary. Default: 1 in a cluster, 2 with sentinel, 0 standalone

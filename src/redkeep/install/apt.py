@@ -114,7 +114,7 @@ class Apt:
 
     def packages_for_tools(self, names: Sequence[str]) -> tuple[str, ...]:
         """Returns the packages with these build tools, and the packages that every build needs."""
-        known = {"cc": "gcc", "c++": "g++", "make": "make", "openssl": "libssl-dev"}
+        known = {"cc": "gcc", "c++": "g++", "make": "make", "openssl": "libssl-dev", "tclsh": "tcl"}
         return tuple(dict.fromkeys(["libc6-dev", "pkg-config", *(known[name] for name in names)]))
 
     def install_command(self, packages: Sequence[str]) -> str:

@@ -49,7 +49,13 @@ class Dnf(Value):
         return fill_script(_INSTALL, PACKAGES=shlex.join(wanted), UNITS=shlex.join(units), TOOL=self.tool)
 
     def packages_for_tools(self, names: Sequence[str]) -> tuple[str, ...]:
-        package_by_tool = {"cc": "gcc", "c++": "gcc-c++", "make": "make", "openssl": "openssl-devel"}
+        package_by_tool = {
+            "cc": "gcc",
+            "c++": "gcc-c++",
+            "make": "make",
+            "openssl": "openssl-devel",
+            "tclsh": "tcl",
+        }
         return tuple(dict.fromkeys(package_by_tool[name] for name in names))
 
     def install_command(self, packages: Sequence[str]) -> str:

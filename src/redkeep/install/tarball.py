@@ -31,10 +31,14 @@ from redkeep.model.engine import Engine, EngineRequest, Installed
 from redkeep.model.topology import HostFacts
 
 #: Long enough for a small host.
-_BUILD_TIMEOUT_S = 3600.0
+_BUILD_TIMEOUT_S, _TESTS_TIMEOUT_S = 3600.0, 3 * 3600.0
 
 #: Exit status of the build script -> message.
-_FAILURES = {71: "the build failed", 72: "the server was built but does not work"}
+_FAILURES = {
+    71: "the build failed",
+    72: "the server was built but does not work",
+    73: "the test suite failed",
+}
 
 #: Matches the lines of build output that explain a failure.
 _ERROR_LINE = re.compile(
@@ -86,6 +90,7 @@ $as timeout 5 "$cli" -s "$socket" set redkeep works >>"$log" 2>&1 || fail 72
 [ "$($as timeout 5 "$cli" -s "$socket" get redkeep)" = works ] || fail 72
 $as timeout 5 "$cli" -s "$socket" shutdown nosave >>"$log" 2>&1 || true
 wait
+if [ "$tests" = yes ]; then make_ test MALLOC="$malloc" || fail 73; fi
 
 stage=$(mktemp -d "$prefix/.$name.XXXXXX")
 mkdir "$stage/bin"
@@ -138,7 +143,9 @@ async def expected(request: EngineRequest) -> Engine:
 
 async def _build(job: Installation, sources: SourceArchive, tools: Toolchain) -> None:
     host, base = job.host, install_folder(job.host, job.facts)
-    job.note(f"building {sources.engine}")
+    job.note(
+        f"building {sources.engine}" + (", then running its test suite" if job.request.run_tests else "")
+    )
     # Do not upload to /tmp: other users see the file name in the process list, and could create the file first.
     archive = f"{base}/.{sources.name}.{secrets.token_hex(4)}"
     if not sources.includes_jemalloc:
@@ -152,11 +159,13 @@ async def _build(job: Installation, sources: SourceArchive, tools: Toolchain) ->
         "cc": tools.cc,
         "tls": "yes" if tools.tls else "no",
         "malloc": "jemalloc" if sources.includes_jemalloc else "libc",
+        "tests": "yes" if job.request.run_tests else "no",
     }
     await host.run(f"umask 022; mkdir -p {shlex.quote(base)}")
     await host.upload(str(sources.path), archive, mode=0o600)
     variables = "".join(f"{name}={shlex.quote(value)}\n" for name, value in settings.items())
-    result = await host.run(variables + _BUILD_SCRIPT, check=False, timeout=_BUILD_TIMEOUT_S)
+    timeout = _BUILD_TIMEOUT_S + (_TESTS_TIMEOUT_S if job.request.run_tests else 0)
+    result = await host.run(variables + _BUILD_SCRIPT, check=False, timeout=timeout)
     if result.ok:
         if sources.includes_jemalloc and "malloc=libc" in result.stdout:
             job.note(f"jemalloc could not be built on {host.name}: libc's allocator is used")

@@ -21,7 +21,7 @@ for c in cc gcc clang; do if command -v $c >/dev/null; then cc=$c; break; fi; do
 command -v make >/dev/null && make=yes || make=
 cxx=
 for c in c++ g++ clang++; do if command -v $c >/dev/null; then cxx=$c; break; fi; done
-echo "cc=$cc"; echo "make=$make"; echo "c++=$cxx"
+echo "cc=$cc"; echo "make=$make"; echo "c++=$cxx"; echo "tclsh=$(command -v tclsh)"
 [ -n "$cc" ] || exit 0
 echo "version=$($cc --version 2>&1 | head -n 1)"
 t=$(mktemp -d)
@@ -54,7 +54,7 @@ async def prepare_toolchain(installation: Installation, archive: SourceArchive) 
             await install_build_tools(installation, manager, packages)
             detected, missing = await _detect(installation, archive)
     if missing:
-        names = {"cc": "a C compiler", "c++": "a C++ compiler"}
+        names = {"cc": "a C compiler", "c++": "a C++ compiler", "tclsh": "tclsh (for `run_tests`)"}
         what = " and ".join(names.get(name, name) for name in missing)
         if detected.get("cc") and "cc" in missing:
             reason = detected.get("error", "it cannot compile C11")
@@ -85,5 +85,6 @@ async def _detect(installation: Installation, archive: SourceArchive) -> tuple[d
         )
     # a compiler without the C library's headers also fails the C11 test
     missing = [] if detected.get("c11") else ["cc"]
-    others = ("make", "c++") if archive.needs_cplusplus else ("make",)
+    others = ["make", "c++"] if archive.needs_cplusplus else ["make"]
+    others += ["tclsh"] if installation.request.run_tests else []
     return detected, missing + [name for name in others if not detected.get(name)]

@@ -241,6 +241,8 @@ class EngineRequest(Value):
     #: Run the bundled server directly from the download cache. Only for demos, because cleaning the cache removes the
     #: server.
     in_place: bool = False
+    #: for a tarball: run the test suite of the sources after the build
+    run_tests: bool = False
 
     def __str__(self) -> str:
         pinned = f" {self.version}" if self.version else ""

@@ -131,7 +131,9 @@ class Deployment:
         if path and (engine.source == "tarball" or self.spec.is_local):
             # Do not resolve symlinks, because the name of the program decides whether it runs as a server or a Sentinel.
             path = os.path.abspath(self.file.parent / os.path.expanduser(path))  # noqa: PTH100, PTH111
-        return EngineRequest(engine.flavor, engine.source, engine.version, path, in_place=self.temporary)
+        return EngineRequest(
+            engine.flavor, engine.source, engine.version, path, self.temporary, engine.run_tests
+        )
 
     def require_created(self) -> None:
         """Raises ``UsageError`` before the first ``apply``."""

@@ -21,6 +21,7 @@ from redkeep.model.engine import EngineRequest, Version
 from redkeep.model.topology import HostFacts
 from tests.live.engine_help import facts_of, replace_tools
 from tests.live.server_sources import cache_folder, debian_redis, redislite
+from tests.live.servers import available
 
 pytestmark = pytest.mark.live
 needs_compiler = pytest.mark.skipif(
@@ -241,3 +242,26 @@ async def test_redis_6_0_is_built_with_a_warning(host: LocalHost, facts: HostFac
     with pytest.raises(EngineError, match="enough"):
         await installers.install(host, facts, request, notes.append)
     assert any("past its end of life" in note for note in notes)
+
+
+@needs_compiler
+@pytest.mark.skipif(
+    not shutil.which("redis-server") or not shutil.which("tclsh"), reason="needs Redis and Tcl"
+)
+async def test_run_tests_installs_only_a_build_that_passes(
+    host: LocalHost, facts: HostFacts, tmp_path: Path
+) -> None:
+    version = str(next(b for b in available() if b.path == shutil.which("redis-server")).engine.version)
+    build = "all:\n\tfor p in server cli benchmark; do cp -L `command -v redis-$$p` src/redis-$$p; done\n"
+    failing = source_archive(
+        tmp_path / "f.tar.gz", version, build + "test:\n\t@echo '[err]: a test'; exit 1\n"
+    )
+    request = EngineRequest("redis", "tarball", path=str(failing), run_tests=True)
+    with pytest.raises(EngineError, match=r"the test suite failed: \[err\]: a test"):
+        await installers.install(host, facts, request, print)
+    assert await installers.find(host, facts, request) is None
+    assert await installers.install(host, facts, replace(request, run_tests=False), print)
+
+    passing = source_archive(tmp_path / "p.tar.gz", version, build + "test:\n\t@echo all tests passed\n")
+    installed = await installers.install(host, facts, replace(request, path=str(passing)), print)
+    assert "all tests passed" in (Path(installed.server).parents[1] / "build.log").read_text()

@@ -7,7 +7,7 @@ import re
 from contextlib import suppress
 from typing import Annotated, Any, Literal
 
-from pydantic import AfterValidator, BeforeValidator, Field, StrictInt, StrictStr, model_validator
+from pydantic import AfterValidator, BeforeValidator, Field, StrictBool, StrictInt, StrictStr, model_validator
 
 from redkeep.model.deploymentfile.hosts import SpecModel, Text
 from redkeep.model.deploymentfile.problems import BadValue, shorten
@@ -103,6 +103,12 @@ class EngineSpec(SpecModel):
         default=None,
         description="tarball: a source archive, relative to this file; binary: the server program's absolute "
         "path on the hosts (on the host `local`, it may also be relative to this file).",
+    )
+    # Excluded from the digest of the applied file (state/unfinished.py), because it does not change the servers.
+    run_tests: StrictBool = Field(
+        default=False,
+        exclude=True,
+        description="tarball: run the test suite of the sources after each build, and install only if it passes.",
     )
 
 
