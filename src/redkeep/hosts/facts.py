@@ -14,6 +14,7 @@ from collections.abc import Iterator, Mapping, Sequence
 
 from redkeep.errors import HostError
 from redkeep.hosts.base import Host
+from redkeep.hosts.keptcopies import kept_query, parse_kept
 from redkeep.hosts.shell import as_user, fill_script, sections, systemd_units
 from redkeep.model.topology import HostFacts, Listener
 from redkeep.model.values import Value
@@ -87,6 +88,7 @@ echo @identity; show BASE/identity
 echo @operator; l=BASE/OPERATOR_LOCK
 for f in /proc/[0-9]*/fd/9; do [ "$f" -ef "$l" ] && [ -s "$l" ] && cat "$l" && echo && break; done
 echo @users; grep -sH '^user ' BASE/*/conf/users.acl
+echo @kept; LIST_KEPT
 echo @certificates; show BASE/tls/ca.crt; show BASE/tls/node.crt
 echo @services; if [ $manager = systemd ]; then SHOW_UNITS; else SHOW_SUPERVISED; fi
 """
@@ -126,6 +128,7 @@ class FactsQuery(Value):
             BASE=shlex.quote(self.base),
             AS_USER=as_user(self.user),
             OPERATOR_LOCK=OPERATOR_LOCK,
+            LIST_KEPT=kept_query(self.base, self.user),
             FILES=shlex.join(self.files) or "''",
             PRESENT=shlex.join(self.paths) or "''",
             MAY_USE_SYSTEMD="true" if self.systemd else "false",
@@ -158,7 +161,7 @@ def parse(output: str, name: str, *, ran_between: tuple[float, float]) -> HostFa
     separate the offset of the host's clock from the network delay.
     """
     try:
-        return _facts(sections(output, _SCRIPT), ran_between=ran_between)
+        return _facts(sections(output, _SCRIPT), name, ran_between=ran_between)
     except (ValueError, KeyError, IndexError) as error:
         raise HostError(
             f"unexpected output of commands on the host ({error!r:.80})",
@@ -167,7 +170,7 @@ def parse(output: str, name: str, *, ran_between: tuple[float, float]) -> HostFa
         ) from error
 
 
-def _facts(parts: Mapping[str, list[str]], *, ran_between: tuple[float, float]) -> HostFacts:
+def _facts(parts: Mapping[str, list[str]], name: str, *, ran_between: tuple[float, float]) -> HostFacts:
     system = {k: v.strip('"') for k, _, v in (line.partition("=") for line in parts["os"])}
     system_ids = set(f"{system.get('ID', '')} {system.get('ID_LIKE', '')}".split())
     memory = {line.split(":")[0]: int(line.split()[1]) * 1024 for line in parts["memory"]}
@@ -217,6 +220,7 @@ def _facts(parts: Mapping[str, list[str]], *, ran_between: tuple[float, float]) 
         boot_id=parts["machine"][2],
         acl_lines=tuple(parts["users"]),
         certificates="\n".join(parts["certificates"]),
+        kept=parse_kept("".join(parts["kept"]), name),
     )
 
 

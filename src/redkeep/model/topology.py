@@ -13,6 +13,7 @@ from functools import cached_property
 from typing import Literal, NamedTuple
 
 from redkeep.model.engine import Engine
+from redkeep.model.kept import KeptOnHost
 from redkeep.model.process import ProcessFacts
 from redkeep.model.slots import SlotRange
 from redkeep.model.values import Value
@@ -237,6 +238,7 @@ class HostFacts(Value):
     boot_id: str = ""
     acl_lines: tuple[str, ...] = field(default=(), repr=False)  # lines of the nodes' aclfiles: PATH:user ...
     certificates: str = ""  # the CA certificate and the servers' certificate on the host, as PEM text
+    kept: KeptOnHost = field(default_factory=KeptOnHost)
 
 
 class Observed(Value):

@@ -1,0 +1,111 @@
+"""Reads the records of kept copies on a host. The servers' user can write them, so their text is untrusted.
+
+``gather_facts`` includes this query. ``planning/keptcopies.py`` decides which records mean that writes may be missing.
+"""
+
+from __future__ import annotations
+
+import base64
+import re
+import shlex
+from collections import defaultdict
+from collections.abc import Mapping
+
+from redkeep import hostscripts
+from redkeep.hosts.base import Host
+from redkeep.hosts.shell import as_user
+from redkeep.model.kept import KeptCopy, KeptOnHost
+
+#: The highest format of a record that this Redkeep reads.
+RECORD_FORMAT = 1
+#: Enough for thousands of records.
+_MAX_BYTES = 2_000_000
+_MAX_ERROR_LENGTH = 300
+
+_KEPT = r"/(?P<port>\d{1,5})/data/kept"
+_LINE = re.compile(
+    rf"(?:(?P<kind>folder|unreadable|copy|seen|size (?P<size>\d{{1,18}})) )?(?P<kept>/.*?{_KEPT})"
+    r"(?:/(?P<name>[\w-]{1,40})(?:/(?P<file>[\w./-]+))?)?(?::(?P<text>.*))?",
+    re.ASCII,
+)
+
+
+def kept_query(base: str, user: str) -> str:
+    """Returns the shell command whose output ``parse_kept`` reads. It starts no process if no server has kept/."""
+    listing = shlex.quote(hostscripts.script("kept/list"))
+    # base64 keeps a record's text from being read as a section of the host facts.
+    return (
+        f'set -- {shlex.quote(base)}/[0-9]*/data/kept; [ ! -e "$1" ] || {{ printf "folder %s\\n" "$@"; '
+        f'{as_user(user)}sh -c {listing} sh "$@"; }} | head -c {_MAX_BYTES} | base64'
+    )
+
+
+async def read_kept(host: Host, base: str, user: str) -> KeptOnHost:
+    """Reads only the kept copies, in one round trip. Raises ``HostError``."""
+    result = await host.run(f"export LC_ALL=C; {kept_query(base, user)}", title="reading the kept copies")
+    return parse_kept(result.stdout, host.name)
+
+
+def parse_kept(output: str, host: str) -> KeptOnHost:
+    """A folder or record that cannot be read becomes a ``KeptCopy`` with a ``problem``."""
+    lines = base64.b64decode(output).decode(errors="replace").split("\n")
+    ports: dict[str, int] = {}
+    records: dict[str, dict[str, str]] = defaultdict(dict)
+    files: dict[str, dict[str, int]] = defaultdict(dict)
+    seen: set[str] = set()
+    unreadable: dict[str, int] = {}
+    complete_since: dict[int, int] = {}
+    for line in filter(None, map(_LINE.fullmatch, lines)):
+        port, path = int(line["port"]), f"{line['kept']}/{line['name']}"
+        if line["kind"] == "unreadable" or (line["kind"] == "folder" and "end" not in lines):
+            unreadable[line["kept"]] = port
+        elif line["kind"] == "copy" and line["name"]:
+            ports[path] = port
+        elif line["kind"] == "seen":
+            seen.add(path)
+        elif line["size"] and line["file"]:
+            files[path][line["file"]] = int(line["size"])
+        elif line["name"] == "complete-since" and (time := _time(line["text"])) is not None:
+            complete_since[port] = time
+        elif line["file"] == "record":
+            key, _, value = (line["text"] or "").partition("=")
+            records[path][key] = value.strip()
+    copies = [
+        _copy(host, port, path, records[path], files[path], dismissed=path in seen)
+        for path, port in ports.items()
+    ]
+    copies += [KeptCopy(host, port, p, problem="the folder cannot be read") for p, port in unreadable.items()]
+    return KeptOnHost(tuple(copies), complete_since)
+
+
+def _copy(
+    host: str, port: int, path: str, record: Mapping[str, str], files: Mapping[str, int], *, dismissed: bool
+) -> KeptCopy:
+    version, problem = _time(record.get("format")), ""
+    if version is not None and version > RECORD_FORMAT:
+        problem = "a newer Redkeep wrote its record: upgrade Redkeep"
+    elif not version or not re.fullmatch(r"[a-z-]{1,30}", record.get("reason", "")):
+        problem = "its record is damaged" if record else "its record is missing or empty"
+    if problem:
+        return KeptCopy(host, port, path, files=files, dismissed=dismissed, problem=problem)
+    primary = re.fullmatch(r"([\w.:-]+),(\d{1,5})", record.get("primary", ""), re.ASCII)
+    return KeptCopy(
+        host,
+        port,
+        path,
+        record["reason"],
+        since=_time(record.get("from")),
+        until=_time(record.get("until")),
+        kept=_time(record.get("kept")),
+        expires=_time(record.get("expires")),
+        files=files,
+        removed=record.get("files") == "removed",
+        dismissed=dismissed,
+        error=record.get("error", "")[:_MAX_ERROR_LENGTH],
+        primary=(primary[1], int(primary[2])) if primary else None,
+        linked=_time(record.get("linked")),
+    )
+
+
+def _time(text: str | None) -> int | None:
+    return int(text) if text and re.fullmatch(r"[0-9]{1,10} *", text) else None

@@ -1,0 +1,77 @@
+"""Kept copies: the files that a server had before it replaced its data, and the record of which writes may be missing.
+
+The host scripts write them, ``hosts/keptcopies.py`` reads them, and ``model/lossnotices.py`` describes them to users.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import field
+from datetime import UTC, datetime
+from typing import Any
+
+from redkeep.model.values import Value
+
+
+class KeptCopy(Value):
+    """One folder ``kept/ID`` in a server's data folder. Times are Unix times; ``None`` means unknown."""
+
+    host: str
+    port: int
+    #: the folder on the host
+    path: str
+    #: former-primary, replica, damaged or rollback; empty if the record cannot be read
+    reason: str = ""
+    #: writes that were acknowledged between these times may be missing
+    since: int | None = None
+    until: int | None = None
+    kept: int | None = None
+    #: when the host deletes the folder
+    expires: int | None = None
+    #: name -> size in bytes of each data file
+    files: Mapping[str, int] = field(default_factory=dict)
+    #: whether the host deleted the files early, because its disk was getting full
+    removed: bool = False
+    #: whether the operator has run ``redkeep kept dismiss``
+    dismissed: bool = False
+    #: the server's own error line
+    error: str = ""
+    #: the address and port of the primary that a replica followed both before and after it replaced its data
+    primary: tuple[str, int] | None = None
+    #: the last time at which the replica is known to have followed ``primary``
+    linked: int | None = None
+    #: why the record cannot be read
+    problem: str = ""
+
+    @property
+    def node(self) -> str:
+        return f"{self.host}:{self.port}"
+
+    @property
+    def id(self) -> str:
+        """Names the copy in the whole deployment: ``sz-1:6379/20260301-021500``."""
+        return f"{self.node}/{self.path.rpartition('/')[2]}"
+
+    @property
+    def size(self) -> int:
+        return sum(self.files.values())
+
+    def as_json(self) -> dict[str, Any]:
+        times = {"from": self.since, "until": self.until, "kept": self.kept, "expires": self.expires}
+        return {
+            **self.as_dict("id", "host", "node", "path", "reason"),
+            **{
+                k: None if t is None else datetime.fromtimestamp(t, UTC).isoformat() for k, t in times.items()
+            },
+            "files": sorted(self.files),
+            "bytes": self.size,
+            **self.as_dict("removed", "dismissed", "error", "problem"),
+        }
+
+
+class KeptOnHost(Value):
+    """What the folders ``kept/`` of one host's servers hold."""
+
+    copies: tuple[KeptCopy, ...] = ()
+    #: port -> the time since which that server has been a primary without losing a write; missing if unknown
+    complete_since: Mapping[int, int] = field(default_factory=dict)

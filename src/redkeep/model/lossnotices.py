@@ -1,0 +1,109 @@
+"""The words in which ``status``, ``check`` and ``log`` say that writes may be missing."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from datetime import UTC, datetime
+
+from redkeep.model.finding import Command, listed
+from redkeep.model.kept import KeptCopy
+from redkeep.model.values import Value
+
+#: Records that follow each other within this time belong to one incident, and share a notice.
+_INCIDENT_SECONDS = 6 * 3600
+_MAX_NOTICES = _MAX_PLACES = 3
+
+_REASONS = {
+    "former-primary": "was the primary, and then copied another primary's data",
+    "replica": "copied the data of a primary that may have had fewer writes",
+    "damaged": "had files that were cut off or damaged",
+    "rollback": "started as the primary from files that lack its last writes",
+}
+
+
+class LossNotice(Value):
+    copies: tuple[KeptCopy, ...]
+    #: which writes may be missing, and why
+    what: str
+    #: what became of the old files; if ``places`` follow, the text ends with a colon
+    files: str
+    #: ``HOST:FOLDER`` of the copies that have files
+    places: tuple[str, ...]
+    #: what ``command`` does; ends with a colon
+    advice: str
+    command: Command
+
+
+def loss_notices(copies: Sequence[KeptCopy], options: str = "") -> list[LossNotice]:
+    """Returns one notice for each incident. ``copies`` are oldest first. ``options`` is added to each command."""
+    incidents: list[list[KeptCopy]] = []
+    for copy in copies:
+        if incidents and (copy.until or 0) - (incidents[-1][-1].until or 0) <= _INCIDENT_SECONDS:
+            incidents[-1].append(copy)
+        else:
+            incidents.append([copy])
+    while len(incidents) > _MAX_NOTICES:
+        incidents[:2] = [incidents[0] + incidents[1]]
+    return [_notice(incident, options) for incident in incidents]
+
+
+def _notice(copies: Sequence[KeptCopy], options: str) -> LossNotice:
+    first, with_files = copies[0], [copy for copy in copies if copy.files]
+    nodes = listed((copy.node for copy in copies), 3)
+    why = cause(first) if len(copies) == 1 else f"{len(copies)} records on {nodes}"
+    what = f"{missing_writes(copies)}: {why}"
+    shown = with_files or [copy for copy in copies if copy.problem]
+    places = [f"{copy.host}:{copy.path}" for copy in shown[:_MAX_PLACES]]
+    places += [f"and {len(shown) - _MAX_PLACES} more"] if len(shown) > _MAX_PLACES else []
+    if with_files:
+        expires = min((copy.expires for copy in with_files if copy.expires), default=None)
+        files = f"The old files are kept{f' until {clock_time(expires)}' if expires else ''} in:"
+        advice, words = "To see the keys that differ:", f"show {shown[0].id if len(shown) == 1 else '--all'}"
+    else:
+        files = "No old files were found in:" if places else no_files(copies)
+        advice, words = "To end this notice:", f"dismiss {first.id}"
+        if len(copies) > 1:
+            advice, words = "To list the records:", "list"
+    return LossNotice(
+        tuple(copies), what, files, tuple(places), advice, Command(f"redkeep kept {words}{options}")
+    )
+
+
+def no_files(copies: Sequence[KeptCopy]) -> str:
+    """Says why these records have no data files."""
+    if any(copy.removed for copy in copies):
+        return "The old files were deleted early, because the disk was getting full."
+    if any(copy.dismissed for copy in copies):
+        return "The record was dismissed, and has no files."
+    return "No file holds these writes."
+
+
+def cause(copy: KeptCopy) -> str:
+    """Returns a sentence such as "sz-1:6379 had files that were cut off or damaged"."""
+    if copy.problem:
+        return f"{copy.node} has a kept copy, but {copy.problem}"
+    text = f"{copy.node} {_REASONS.get(copy.reason, 'replaced its data')}"
+    return f"{text} ({copy.error})" if copy.error else text
+
+
+def missing_writes(copies: Sequence[KeptCopy]) -> str:
+    """Returns "writes between A and B may be missing", for the period that covers all these records."""
+    starts, ends = [c.since for c in copies if c.since], [c.until for c in copies if c.until]
+    if len(ends) < len(copies):
+        return "writes of an unknown time may be missing"
+    end = clock_time(max(ends))
+    if len(starts) < len(copies):
+        return f"writes before {end} may be missing"
+    # The times can come from two hosts, whose clocks can differ.
+    start, end = clock_time(min(starts + ends)), clock_time(max(starts + ends))
+    (start_day, start_time, start_zone), (end_day, end_time, end_zone) = start.split(), end.split()
+    if (start_day, start_zone) == (end_day, end_zone):
+        start, end = f"{start_day} {start_time}", f"{end_time} {end_zone}"
+    return f"writes between {start} and {end} may be missing"
+
+
+def clock_time(time: int) -> str:
+    """Formats a Unix time in this computer's zone: ``2026-03-01 10:15:00 UTC+08:00``."""
+    local = datetime.fromtimestamp(time, UTC).astimezone()
+    offset = f"{local:%z}"
+    return f"{local:%Y-%m-%d %H:%M:%S} UTC" + (f"{offset[:3]}:{offset[3:5]}" if local.utcoffset() else "")
