@@ -22,7 +22,7 @@ COMMANDS = {
     "Change": ("switchover", "reshard", "restart", "rotate", "release", "destroy"),
     "Prepare for failures": ("watch", "drill", "backup"),
     "Recover": ("restore", "rescue"),
-    "Other": ("schema",),
+    "Other": ("schema", "completion"),
 }
 NAMES = [name for names in COMMANDS.values() for name in names]
 #: Parameter type -> placeholder in the help. Other types use the option's name. With None, Typer lists the choices.
@@ -103,6 +103,10 @@ class LazyGroup(TyperGroup):
                 self.commands[name] = _load_command(name)
         return super().get_command(ctx, cmd_name)
 
+    def list_commands(self, ctx: Any) -> list[str]:
+        """The names that shell completion offers."""
+        return NAMES
+
     def format_commands(self, ctx: Any, formatter: Any) -> None:
         for title, names in COMMANDS.items():
             with formatter.section(title):
@@ -112,7 +116,7 @@ class LazyGroup(TyperGroup):
 
 def _load_command(name: str) -> Any:
     command = getattr(import_module(f"redkeep.cli.commands.{name}"), name)
-    parent = typer.Typer(rich_markup_mode=None)
+    parent = typer.Typer(rich_markup_mode=None, add_completion=False)
     if isinstance(command, typer.Typer):
         parent.add_typer(command, name=name)
         for subcommand in command.registered_commands:
@@ -130,7 +134,6 @@ app = typer.Typer(
     "For help on a command, run 'redkeep COMMAND --help'.",
     rich_markup_mode=None,
     pretty_exceptions_enable=False,
-    add_completion=False,
     context_settings={"help_option_names": ["-h", "--help"], "max_content_width": 100},
 )
 
@@ -160,7 +163,7 @@ def run(arguments: list[str]) -> int:
         context = getattr(error, "ctx", None)
         command = context.command_path if context else "redkeep"
         raise CommandLineError(
-            error.format_message().rstrip("."), where=command, next=f"{command} --help"
+            error.format_message().replace("\n\t", " ").rstrip("."), where=command, next=f"{command} --help"
         ) from None
     except typer.Abort:
         raise KeyboardInterrupt from None

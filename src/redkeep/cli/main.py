@@ -52,6 +52,12 @@ def _run_command(arguments: list[str]) -> int:
     as_json = "--json" in arguments
     verbose = not {"-v", "--verbose"}.isdisjoint(arguments)
     try:
+        if sys.platform == "win32" or os.name == "nt":
+            raise RedkeepError(
+                "Redkeep does not run on Windows itself; install and run it in WSL, Windows' built-in Linux",
+                where="this computer",
+                next="wsl --install",
+            )
         from redkeep.cli.commandline import run
 
         status = run(arguments)
@@ -78,6 +84,10 @@ def _run_command(arguments: list[str]) -> int:
 
 def _local_error(error: Exception) -> RedkeepError | None:
     """Explains an error of the operator's computer, such as a full disk. Returns ``None`` for other errors."""
+    if isinstance(error, ImportError):
+        from redkeep.libraries import explain_import_error
+
+        return explain_import_error(error)
     if isinstance(error, RuntimeError) and "home directory" in str(error):  # pathlib's message
         return RedkeepError(
             "this user has no home folder",

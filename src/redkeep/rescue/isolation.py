@@ -23,6 +23,7 @@ from typing import Any
 from redkeep import errors
 from redkeep.errors import RedkeepError, UnreadableData
 from redkeep.hosts.hostkeys import refuse
+from redkeep.libraries import explain_import_error
 from redkeep.model.events import Approve, Emit, Note, Progress
 from redkeep.rescue.disk.helperhost import CONNECTION_VARIABLE, connect_helper, parse_remote
 
@@ -132,6 +133,7 @@ def main(function_path: str, parent_pid: int) -> None:
         raise
     except Exception as error:
         # Report unexpected errors without a traceback, which could reveal data from the disk.
+        error = explain_import_error(error) or error
         if not isinstance(error, RedkeepError):
             what = f"{type(error).__name__}: {' '.join(str(error).split())[:300]}"
             hint = "this is a Redkeep bug, or an unknown kind of disk damage"

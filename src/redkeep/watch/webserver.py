@@ -1,4 +1,4 @@
-"""Serves the status page (``page.py``) from a separate thread. Needs the extra ``redkeep[watch]``."""
+"""Serves the status page (``page.py``) from a separate thread."""
 
 from __future__ import annotations
 

@@ -21,7 +21,6 @@ from redkeep.cli.options import (
 )
 from redkeep.cli.output import OutputError, out, out_json, show, wrapped_lines
 from redkeep.cli.running import ERRORS_FOUND, run
-from redkeep.errors import RedkeepError
 
 if TYPE_CHECKING:
     from redkeep.model.deploymentfile.spec import Spec
@@ -146,14 +145,8 @@ def _watch_until_stopped(deployment: WatchedDeployment, page: StatusPage | None)
     from redkeep.watch.monitor import Watch
 
     if page:
-        try:
-            from redkeep.watch.webserver import serve
-        except ImportError as error:
-            raise RedkeepError(
-                f"the page needs {error.name}, which is not installed",
-                where="redkeep watch --page",
-                next="pip install 'redkeep[watch]'",
-            ) from None
+        from redkeep.watch.webserver import serve
+
         serve(page)
         out(page.instructions)
 

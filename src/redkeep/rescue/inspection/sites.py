@@ -8,6 +8,8 @@ from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any
 
+import crossplane
+
 from redkeep.rescue.disk.tree import is_file, text_of, to_bytes
 from redkeep.rescue.inspection.diskscan import DiskScan
 
@@ -56,11 +58,6 @@ def _nginx_sites(scan: DiskScan) -> list[dict[str, Any]]:
 
 
 def nginx_configurations(scan: DiskScan) -> list[NginxConfig]:
-    try:
-        import crossplane
-    except ImportError:
-        scan.not_looked_at.append("nginx: crossplane is not installed (pip install 'redkeep[rescue]')")
-        return []
     main_files = sorted(scan.by_real_path(scan.index.nginx_conf).values())[:_MAX_CONFIGURATIONS]
     configs = [NginxConfig(scan, main, crossplane.parse) for main in main_files]
     for config in configs:
