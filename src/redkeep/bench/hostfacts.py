@@ -8,20 +8,12 @@ import re
 import shlex
 from typing import TYPE_CHECKING, Any
 
+from redkeep.hostscripts import invocation
+
 if TYPE_CHECKING:
     from redkeep.hosts.base import Host
 
 _TEST_SECONDS = 2
-#: Prints six lines: the CPU model, the number of vCPUs, the threads of the first core, the memory in KiB, the clock
-#: source, and the CPU time counters. ARM hosts report no CPU model, so the architecture replaces it.
-_FACTS_SCRIPT = r"""sys=/sys/devices/system
-{ sed -n 's/^model name[^:]*: //p' /proc/cpuinfo; uname -m; } | head -n 1
-getconf _NPROCESSORS_ONLN
-cat $sys/cpu/cpu0/topology/thread_siblings_list || echo
-sed -n 's/^MemTotal: *\([0-9]*\).*/\1/p' /proc/meminfo
-cat $sys/clocksource/clocksource0/current_clocksource || echo
-head -n 1 /proc/stat
-"""
 #: Tool -> its shell command. Each command runs in an empty folder of its own.
 _TOOLS = {
     "fio": "fio --name=f --rw=write --bs=4k --size=64m --fdatasync=1 --time_based --output-format=json "
@@ -36,7 +28,8 @@ async def measure_host(host: Host, cli: str) -> dict[str, Any]:
 
     ``cli`` is the path of valkey-cli on the host.
     """
-    cpu, vcpus, siblings, memory, clock, counters_before = (await _run(host, _FACTS_SCRIPT)).split("\n")[:6]
+    hardware = await _run(host, invocation("bench/hardware"))
+    cpu, vcpus, siblings, memory, clock, counters_before = hardware.split("\n")[:6]
     thread_ranges = [part.split("-") for part in siblings.split(",") if part]
     metrics: dict[str, Any] = {
         "cpu": cpu,
@@ -76,10 +69,7 @@ async def measure_network(source: Host, host: Host, address: str, port: int) -> 
     """
     metrics: dict[str, Any] = {}
     client_options = f"-c {address} -p {port} -t {_TEST_SECONDS}"
-    session = await host.start(f"""
-iperf3 -s -p {port} >/dev/null 2>&1 & first=$!
-sockperf server --tcp -i {address} -p {port + 1} >/dev/null 2>&1 & trap "kill $first $!" EXIT
-trap exit HUP INT TERM; sleep 1; echo started; cat""")
+    session = await host.start(invocation("bench/listeners", ADDRESS=address, PORT=port))
     await session.line(timeout=20)
     commands = {
         "iperf3": f"iperf3 -J {client_options}; iperf3 -J -u -b 0 -l 64 {client_options}",
@@ -104,9 +94,7 @@ async def _run_tools(host: Host, commands: dict[str, str]) -> tuple[dict[str, st
     """Returns each tool's output, and the missing tools. A tool that prints nothing counts as missing."""
     outputs, missing = {}, []
     for tool, command in commands.items():
-        script = f"""command -v {tool} >/dev/null || exit 127
-d=$(mktemp -d /var/tmp/redkeep-bench.XXXXXX) && cd "$d" || exit; {command}; rm -rf "$d\""""
-        outputs[tool] = await _run(host, script)
+        outputs[tool] = await _run(host, invocation("bench/tool", TOOL=tool, MEASURE=command))
         if not outputs[tool]:
             missing.append(tool)
     return outputs, missing

@@ -18,6 +18,7 @@ from redkeep.errors import EngineError, RefusedError, WireError
 from redkeep.hosts.base import Host, RunningCommand
 from redkeep.hosts.local import LocalHost
 from redkeep.hosts.sessions import host_key_prompt
+from redkeep.hostscripts import invocation
 from redkeep.install import condaforge
 from redkeep.keys.primaries import primaries_at_url
 from redkeep.model.events import Approve, Emit, Note
@@ -35,20 +36,6 @@ _GRACE_SECONDS = 60.0
 #: Starts Python, which reads the source code of ``load.py`` from the first line of standard input (a JSON string) and
 #: runs it. ``load.py`` then reads its settings and requests from the following lines.
 _START_GENERATOR = "exec {python} -u -c 'import sys, json; exec(json.loads(sys.stdin.readline()))'"
-#: Shell script that runs a temporary server. It reads the server's configuration from standard input, up to an empty
-#: line, and stops the server when standard input is closed.
-_SERVER_SCRIPT = """d=$(mktemp -d) && chmod 755 "$d" && cd "$d" || exit
-conf=; while IFS= read -r line && [ "$line" ]; do conf="$conf$line
-"; done
-[ "$(id -u)" != 0 ] || as='setpriv --reuid=65534 --regid=65534 --clear-groups'
-printf '%s' "$conf" | $as {server} - >log 2>&1 & pid=$!
-trap 'kill $pid; wait $pid; rm -rf "$d" {program_folder}' EXIT; trap exit HUP INT TERM
-for i in $(seq 50); do
-  sleep 0.3; grep -q 'Ready to accept' log && echo ready && break
-  kill -0 $pid || {{ tail -n 1 log; break; }}
-done
-cat >/dev/null
-"""
 
 
 class BenchOptions(Value):
@@ -209,7 +196,7 @@ async def _start_server(
     password = secrets.token_hex(16)
     settings = [f"port {port}", f"bind {address}", f"requirepass {password}", 'save ""', "appendonly no"]
     session = await host.start(
-        _SERVER_SCRIPT.format(server=shlex.quote(f"{folder}/bin/valkey-server"), program_folder=base)
+        invocation("bench/server", SERVER=f"{folder}/bin/valkey-server", PROGRAM_FOLDER=base)
     )
     stack.push_async_callback(session.close)
     await session.send("\n".join([*settings, "", ""]).encode())

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import contextlib
 import os
-import shlex
 import shutil
 import tempfile
 import time
@@ -16,6 +15,7 @@ from redkeep.drill.drill import DrillOptions, drill
 from redkeep.errors import RedkeepError
 from redkeep.hosts.local import LocalHost
 from redkeep.hosts.ports import free_block
+from redkeep.hostscripts import invocation
 from redkeep.install import bundled
 from redkeep.model.deploymentfile.load import load
 from redkeep.model.deploymentfile.spec import Mode
@@ -93,13 +93,7 @@ async def _temporary_folder() -> AsyncIterator[Path]:
             where=os.environ.get("TMPDIR", "/tmp"),
             next="set TMPDIR to a writable folder with free space",
         ) from None
-    quoted = shlex.quote(str(folder))
-    pids = f"{quoted}/servers/*/data/{{supervisor,server}}.pid"
-    kill = f'for p in {pids}; do [ -f "$p" ] && kill -9 $(cat "$p") 2>/dev/null; done'
-    cleaner = await LocalHost(sudo=False).start(
-        f"trap '' HUP INT TERM; cat >/dev/null; kill_all() {{ bash -c {shlex.quote(kill)}; }}; "
-        f"kill_all; sleep 0.2; kill_all; rm -rf {quoted}"
-    )
+    cleaner = await LocalHost(sudo=False).start(invocation("drill/enddemo", FOLDER=str(folder)))
     try:
         yield folder
     finally:

@@ -10,7 +10,7 @@ import ipaddress
 import shlex
 from collections.abc import Iterable, Sequence
 
-from redkeep.hostscripts import script
+from redkeep.hostscripts import invocation, script
 from redkeep.model.values import Value
 
 #: The undo timer on the host fires this number of seconds after the planned end of the fault.
@@ -38,7 +38,7 @@ def cause_script(fault: FaultScripts, *, name: str, seconds: float, systemd: boo
             f"/bin/sh -c {shlex.quote(fault.undo)}"
         )
     else:
-        inner = f"sleep {wait}; {fault.undo}; rm -f {_pid_file(folder, name)}"
+        inner = f"sleep {wait}\n{fault.undo}\nrm -f {_pid_file(folder, name)}"
         timer = f"setsid sh -c {shlex.quote(inner)} </dev/null >/dev/null 2>&1 &\necho $! >{_pid_file(folder, name)}"
     return f"set -e\n{timer}\n{fault.cause}"
 
@@ -122,28 +122,12 @@ def full_disk(folder: str, *, name: str, user: str) -> FaultScripts:
 SLOW_WRITES_PER_SECOND = 10
 #: Prefix of a script's message if the host does not support the fault.
 REFUSED = "refused: "
-#: This script must not contain ``${``, because systemd-run would expand that itself.
-_UNDO_SLOW_DISK = """for group in $(find /sys/fs/cgroup -type d -name {name} 2>/dev/null); do
-    tries=0
-    until rmdir "$group" 2>/dev/null || [ $tries = 50 ]; do
-        for pid in $(cat "$group/cgroup.procs"); do echo "$pid" >"$group/../cgroup.procs" 2>/dev/null || true; done
-        tries=$((tries + 1))
-    done
-done
-for unit in {units}; do
-    control=/run/systemd/system.control/$unit.d
-    [ -e "$control/50-IOWriteIOPSMax.conf" ] || continue
-    systemctl set-property --runtime "$unit" IOWriteIOPSMax= || true
-    rm -f "$control/50-IOWriteIOPSMax.conf"
-    rmdir "$control" 2>/dev/null || true
-    systemctl daemon-reload || true
-done"""
 
 
 def slow_disk(processes: Sequence[Process], units: Sequence[str], folder: str, *, name: str) -> FaultScripts:
     """Slows down the disk writes of the servers. ``units`` are their systemd units, if the host has systemd."""
     pids = " ".join(str(p.pid) for p in processes)
     slow = _call("slow_disk", name, SLOW_WRITES_PER_SECOND, folder, pids, " ".join(units))
-    undo = _UNDO_SLOW_DISK.format(name=name, units=" ".join(map(shlex.quote, units)))
+    undo = invocation("drill/undoslowdisk", *units, GROUP_NAME=name)
     checks = "\n".join(p.identity_test for p in processes)
     return FaultScripts(f"{checks}\n{slow}", undo)

@@ -17,7 +17,8 @@ from pathlib import Path
 from typing import Any
 
 from redkeep.errors import CommandFailed
-from redkeep.hosts.shell import GRACE_SECONDS, WRITING_PREAMBLE, as_user, install_script, sha256
+from redkeep.hosts.shell import GRACE_SECONDS, as_user, install_script, sha256
+from redkeep.hostscripts import invocation
 from redkeep.model.files import RemoteFile
 from redkeep.model.values import Value
 
@@ -178,21 +179,16 @@ class Host(ABC):
     async def upload(self, source: str, path: str, *, mode: int = 0o755) -> None:
         """Copies a local file of any size to the host. Verifies its SHA-256 there before moving it into place."""
         digest = await asyncio.to_thread(sha256, Path(source))
-        folder = shlex.quote(str(Path(path).parent))
-        temporary = shlex.quote(f"{Path(path).parent}/.redkeep-{os.urandom(4).hex()}")
-        script = (
-            f"{WRITING_PREAMBLE}folder {folder}\n"
-            f"trap {shlex.quote(f'rm -f -- {temporary}')} EXIT\n"
-            f"(umask 077; cat > {temporary})\n"
-            f"set -- $(sha256sum < {temporary})\n"
-            f'[ "$1" = {digest} ] || {{ echo "the copy differs from the original (SHA-256)" >&2; exit 1; }}\n'
-            f"chmod {mode:o} {temporary}\nsync {temporary}\nmv -fT -- {temporary} {shlex.quote(path)}\n"
+        folder = str(Path(path).parent)
+        temporary = f"{folder}/.redkeep-{os.urandom(4).hex()}"
+        script = invocation(
+            "files/upload", TARGET=path, FOLDER=folder, TEMPORARY=temporary, MODE=f"{mode:o}", DIGEST=digest
         )
         title = f"copying {Path(source).name} to {path}"
         await self.run(script, stdin=Path(source), timeout=_UPLOAD_TIMEOUT_SECONDS, title=title)
 
     def _failure(self, title: str, result: Result, timeout: float) -> CommandFailed:
-        first_line = next((line.strip() for line in title.splitlines() if line.strip()), "command")
+        first_line = next((line.strip("# ") for line in title.splitlines() if line.strip()), "command")
         subject = first_line if len(first_line) <= 100 else first_line[:97] + "..."
         output = result.stderr.strip()[-4000:]
         if result.timed_out:

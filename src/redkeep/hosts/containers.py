@@ -10,20 +10,9 @@ from typing import Any
 
 from redkeep.errors import HostError
 from redkeep.hosts.base import Host
-from redkeep.hosts.shell import fill_script, split_at_marks
+from redkeep.hosts.shell import split_at_marks
+from redkeep.hostscripts import invocation
 from redkeep.model.nodedetails import ServerLog
-
-_SCRIPT = r"""
-for tool in docker podman; do
-  command -v $tool >/dev/null 2>&1 || continue
-  $tool ps -a --filter status=exited --filter status=restarting --filter status=created --filter status=dead \
-    --format '{{.ID}} {{.Image}} {{.Names}} {{.Command}}' 2>/dev/null | grep -iE 'redis|valkey|keydb|sentinel' |
-  while read -r id rest; do
-    echo "MARK$tool"; $tool inspect --format '{{json .}}' "$id"
-    $tool logs --tail 60 "$id" 2>&1 | tail -c 20000; echo
-  done
-done
-"""
 
 
 async def stopped_containers(host: Host) -> dict[str, ServerLog]:
@@ -33,7 +22,7 @@ async def stopped_containers(host: Host) -> dict[str, ServerLog]:
     """
     mark = secrets.token_hex(8)  # a random separator, because clients can inject lines into the log
     try:
-        result = await host.run(fill_script(_SCRIPT, MARK=mark), check=False)
+        result = await host.run(invocation("facts/containers", MARK=mark), check=False)
     except HostError:
         return {}
     logs: dict[str, ServerLog] = {}

@@ -1,21 +1,20 @@
 """Gathers all facts about a host that planning needs, in one read-only round trip.
 
-The script needs POSIX sh and standard Linux tools; a missing tool leaves its section empty. It reads files with shell
-builtins where possible, because starting processes is the main cost on a small host.
+The script ``facts/host.sh`` prints the facts, and this module parses them.
 """
 
 from __future__ import annotations
 
 import ipaddress
 import re
-import shlex
 import time
 from collections.abc import Iterator, Mapping, Sequence
 
 from redkeep.errors import HostError
 from redkeep.hosts.base import Host
 from redkeep.hosts.keptcopies import kept_query, parse_kept
-from redkeep.hosts.shell import as_user, fill_script, sections, systemd_units
+from redkeep.hosts.shell import sections, systemd_units
+from redkeep.hostscripts import invocation, script
 from redkeep.model.topology import HostFacts, Listener
 from redkeep.model.values import Value
 
@@ -45,61 +44,6 @@ _INTERNAL_INTERFACES = (
 #: Package manager -> the IDs in ``/etc/os-release`` of the systems that use it.
 _FAMILIES = {"apt": {"debian", "ubuntu"}, "dnf": {"rhel", "fedora", "centos"}}
 
-#: ``echo @NAME`` starts a section of the output, which ``_facts`` parses. ``FactsQuery.script`` replaces the
-#: upper-case placeholders.
-_SCRIPT = r"""
-export LC_ALL=C PATH="$PATH:/usr/sbin:/sbin"
-show() { [ -r "$1" ] && while IFS= read -r l || [ -n "$l" ]; do printf '%s\n' "$l"; done <"$1"; }
-echo @os; show /etc/os-release
-echo @machine; uname -m; u=$(id -u); echo "$u"; cat /proc/sys/kernel/random/boot_id
-manager=supervise; MAY_USE_SYSTEMD && [ -d /run/systemd/system ] && [ "$u" = 0 ] && manager=systemd
-echo $manager
-echo @libc; getconf GNU_LIBC_VERSION 2>/dev/null || ldd --version 2>&1 | head -n 1
-echo @versions; [ $manager != systemd ] || systemctl --version | head -n 1; bash --version 2>/dev/null | head -n 1
-echo @memory; while read -r l; do
-  case $l in MemTotal:*|SwapTotal:*) echo "$l" ;; SwapFree:*) echo "$l"; break ;; esac
-done </proc/meminfo
-echo @clock; date +%s.%N
-echo @address; ip -o addr show 2>/dev/null
-echo @route; ip -o route get 192.0.2.1 2>/dev/null
-echo @kernel; grep -sH . KERNEL_FILES
-echo @writable; for f in KERNEL_FILES; do { true >>$f; } 2>/dev/null && echo $f; done
-echo @listen; ss -Hltn 2>/dev/null
-echo @sockets; command -v ss >/dev/null 2>&1 || cat /proc/net/tcp /proc/net/tcp6 2>/dev/null
-echo @tools; for t in systemctl gcc cc make pkg-config apt-get dnf yum useradd ss flock bash sudo; do
-  command -v $t >/dev/null 2>&1 && echo $t
-done
-nft list tables >/dev/null 2>&1 && echo nft # some containers have the program, but no permission to use it
-echo @disk; d=BASE; while [ ! -e "$d" ]; do d=${d%/*}; [ -n "$d" ] || d=/; done; df -Pk "$d"
-echo @files; for f in FILES; do [ -f "$f" ] && set -- "$@" "$f"; done; [ $# -gt 0 ] && sha256sum "$@"
-echo @present; for f in PRESENT; do [ -e "$f" ] && echo "$f"; done
-echo @started; for d in BASE/*/data; do
-  if [ -e "$d/node.conf" ] || [ -e "$d/sentinel.conf" ]; then n=${d%/data}; echo "${n##*/}"; fi
-done
-echo @replicaof; AS_USER grep -siE '^ *(replicaof|slaveof) ' /dev/null BASE/*/data/node.conf
-echo @waiting; AS_USER grep -s majority /dev/null BASE/*/data/gate.waits
-echo @unknownfiles; for d in BASE/*/data; do
-  [ ! -d "$d" ] || [ -e "$d/node.conf" ] || [ -e "$d/sentinel.conf" ] ||
-  ls -A "$d" 2>/dev/null | grep -vxE 'lost\+found|\.redkeep-.*' | head -n 3 | sed "s|^|$d/|"
-done
-echo @identity; show BASE/identity
-# The lock holder has the file open as descriptor 9 (state/lock.py). Taking the lock would block others, and /proc/locks
-# does not list the lock in a container.
-echo @operator; l=BASE/OPERATOR_LOCK
-for f in /proc/[0-9]*/fd/9; do [ "$f" -ef "$l" ] && [ -s "$l" ] && cat "$l" && echo && break; done
-echo @users; grep -sH '^user ' BASE/*/conf/users.acl
-echo @kept; LIST_KEPT
-echo @certificates; show BASE/tls/ca.crt; show BASE/tls/node.crt
-echo @services; if [ $manager = systemd ]; then SHOW_UNITS; else SHOW_SUPERVISED; fi
-"""
-
-_SHOW_UNITS = "systemctl show -p Id,ActiveState,SubState,UnitFileState {units}"
-#: For hosts without systemd: prints the node folders whose supervisor process runs and is not a zombie (state Z).
-_SHOW_SUPERVISED = (
-    'for n in {folders}; do p=$(cat "$n/data/supervisor.pid" 2>/dev/null) && '
-    's=$(cat "/proc/$p/stat" 2>/dev/null) && [ "${{s##*) Z }}" = "$s" ] && echo "supervised $n"; done'
-)
-
 
 class FactsQuery(Value):
     """What to gather about one deployment, in addition to the general facts about the host."""
@@ -120,20 +64,18 @@ class FactsQuery(Value):
     user: str = ""
 
     def script(self) -> str:
-        show_units = _SHOW_UNITS.format(units=shlex.join(self.units)) if self.units else ":"
-        show_supervised = _SHOW_SUPERVISED.format(folders=shlex.join(self.folders)) if self.folders else ":"
-        return fill_script(
-            _SCRIPT,
-            KERNEL_FILES=shlex.join(KERNEL.values()),
-            BASE=shlex.quote(self.base),
-            AS_USER=as_user(self.user),
+        return invocation(
+            "facts/host",
+            BASE=self.base,
             OPERATOR_LOCK=OPERATOR_LOCK,
-            LIST_KEPT=kept_query(self.base, self.user),
-            FILES=shlex.join(self.files) or "''",
-            PRESENT=shlex.join(self.paths) or "''",
-            MAY_USE_SYSTEMD="true" if self.systemd else "false",
-            SHOW_UNITS=show_units,
-            SHOW_SUPERVISED=show_supervised,
+            SERVER_USER=self.user,
+            MAY_USE_SYSTEMD=self.systemd,
+            KERNEL_FILES=list(KERNEL.values()),
+            FILES=self.files,
+            PRESENT=self.paths,
+            UNITS=self.units,
+            FOLDERS=self.folders,
+            KEPT_QUERY=kept_query(self.base, self.user),
         )
 
 
@@ -161,7 +103,7 @@ def parse(output: str, name: str, *, ran_between: tuple[float, float]) -> HostFa
     separate the offset of the host's clock from the network delay.
     """
     try:
-        return _facts(sections(output, _SCRIPT), name, ran_between=ran_between)
+        return _facts(sections(output, script("facts/host")), name, ran_between=ran_between)
     except (ValueError, KeyError, IndexError) as error:
         raise HostError(
             f"unexpected output of commands on the host ({error!r:.80})",

@@ -11,33 +11,13 @@ import time
 from collections.abc import Iterator, Sequence
 from pathlib import Path
 
+from redkeep.hostscripts import script
 from redkeep.model.files import RemoteFile
 
 #: Seconds between SIGTERM and SIGKILL for a command that timed out.
 GRACE_SECONDS = 2.0
 #: The exit status of the program ``timeout`` if its command timed out.
 TIMEOUT_STATUS = 124
-
-#: The beginning of every script that writes files. It defines two shell functions: ``folder PATH`` creates PATH and
-#: its parents with mode 0750, and ``own OWNER FILE...`` changes the files' owner if the script runs as root.
-#:
-#: Root never writes into another user's folder. That user could replace our temporary folder with a link while root
-#: works in it, and so get files that only root may read. Use ``as_user`` for such folders.
-WRITING_PREAMBLE = """\
-set -eu
-trap 'exit 130' HUP INT TERM
-umask 027
-own() { [ "$1" = root ] || [ "$(id -u)" != 0 ] || { o=$1; shift; chown -- "$o:" "$@"; }; }
-folder() {
-  [ -d "$1" ] || mkdir -p -- "$1"
-  [ -O "$1" ] || [ "$(id -u)" != 0 ] || { echo "$1 does not belong to root" >&2; exit 1; }
-}
-"""
-
-
-def fill_script(script: str, **values: str) -> str:
-    """Replaces placeholders in the script: ``UNITS="a b"`` replaces each ``UNITS``. Does not quote the values."""
-    return re.sub("|".join(values), lambda match: values[match[0]], script)
 
 
 def sections(output: str, script: str) -> dict[str, list[str]]:
@@ -128,7 +108,7 @@ def install_script(files: Sequence[RemoteFile]) -> tuple[str, bytes]:
             by_folder.setdefault(folder, []).append(staged_path)
     staging_folders = shlex.join(f"{folder}/{staging}" for folder in by_folder)
     lines = [
-        WRITING_PREAMBLE + f"trap {shlex.quote(f'rm -rf -- {staging_folders}')} EXIT",
+        script("files/writing") + f"trap {shlex.quote(f'rm -rf -- {staging_folders}')} EXIT",
         *(f"folder {shlex.quote(folder)}" for folder in by_folder),
         "umask 077",
         "tar -xpof - -C /",

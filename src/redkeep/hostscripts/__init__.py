@@ -4,13 +4,19 @@
 - ``switchover.sh`` does a switchover before a primary stops.
 - ``crashed.sh`` requests a failover after a crash.
 - ``supervise.sh`` replaces systemd where there is none.
-- ``backup/``, ``migrate/`` and ``drill/`` belong to the commands of these names.
+- ``lock.sh`` holds the operator's lock.
+- ``facts/`` and ``logs/`` read the state of a host and its servers. They change nothing.
+- ``files/`` writes files, ``install/`` installs an engine, and ``setup/`` prepares a host for its nodes.
+- ``nodes/`` starts and stops nodes, ``removal/`` removes them, and ``takeover/`` replaces servers that were set up by hand.
+- ``backup/``, ``bench/``, ``drill/``, ``migrate/`` and ``rescue/`` belong to the commands of these names.
 - ``lib/`` has the functions that several programs use.
 """
 
 from __future__ import annotations
 
 import re
+import shlex
+from collections.abc import Sequence
 from functools import cache
 from importlib.resources import files
 
@@ -24,3 +30,20 @@ def script(name: str) -> str:
     if not file.is_file():
         file = files(__name__).joinpath(name, "main.sh")
     return _INCLUDE.sub(lambda include: script(include[1]), file.read_text(encoding="utf-8"))
+
+
+def invocation(name: str, /, *arguments: str | int, **variables: str | int | Sequence[str]) -> str:
+    """Returns shell text that runs ``script(name)`` with these arguments and variables, for ``Host.run``.
+
+    True is ``yes`` and false is empty. A list is a variable of quoted words, which the script reads with
+    ``eval "set -- $NAME"``. Pass no secrets: other users of the host can see the text in the process list.
+    """
+    lines = [f"# {name}.sh"]  # errors show the first line
+    for variable, value in variables.items():
+        if isinstance(value, bool):
+            text = "yes" if value else ""
+        else:
+            text = str(value) if isinstance(value, str | int) else shlex.join(value)
+        lines.append(f"{variable}={shlex.quote(text)}")
+    lines.append(shlex.join(["set", "--", *map(str, arguments)]))
+    return "\n".join([*lines, script(name)])

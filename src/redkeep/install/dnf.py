@@ -6,21 +6,8 @@ import re
 import shlex
 from collections.abc import Sequence
 
-from redkeep.hosts.shell import fill_script
+from redkeep.hostscripts import invocation
 from redkeep.model.values import Value
-
-#: Fedora neither starts nor enables a newly installed server, but a derived distribution might do so.
-#: So new units are disabled afterwards.
-_INSTALL = """\
-set -eu
-export LC_ALL=C
-fresh=
-for unit in UNITS; do [ -e "/usr/lib/systemd/system/$unit" ] || fresh="$fresh $unit"; done
-log=$(mktemp)
-trap 's=$?; [ $s = 0 ] || tail -n 40 "$log"; rm -f "$log"' EXIT
-TOOL install -y --setopt=install_weak_deps=False PACKAGES >"$log" 2>&1 </dev/null
-for unit in $fresh; do systemctl disable --now "$unit" >/dev/null 2>&1 || true; done
-"""
 
 
 class Dnf(Value):
@@ -46,7 +33,7 @@ class Dnf(Value):
     def install_script(self, packages: Sequence[str], version: str | None, units: Sequence[str]) -> str:
         without_epoch = version.rpartition(":")[2] if version else None
         wanted = [f"{package}-{without_epoch}" if without_epoch else package for package in packages]
-        return fill_script(_INSTALL, PACKAGES=shlex.join(wanted), UNITS=shlex.join(units), TOOL=self.tool)
+        return invocation("install/dnf", *wanted, UNITS=units, TOOL=self.tool)
 
     def packages_for_tools(self, names: Sequence[str]) -> tuple[str, ...]:
         package_by_tool = {

@@ -9,6 +9,7 @@ from collections.abc import Awaitable, Callable
 
 from redkeep.errors import EngineError
 from redkeep.hosts.base import Host
+from redkeep.hostscripts import invocation
 from redkeep.model.engine import Engine, EngineRequest, Installed
 from redkeep.model.topology import HostFacts
 from redkeep.model.values import Value
@@ -20,35 +21,6 @@ Ask = Callable[[str], Awaitable[bool]]
 
 #: The exit status of the installers' scripts if the server is not installed.
 ABSENT = 66
-
-#: Examines the first file that matches PATTERN. Prints its version line, ``server=PATH``, ``tls=yes|no`` and ``cli=PATH``.
-#:
-#: TLS support is detected from the linked libraries (1 ms). ``--version`` keeps the server from starting if the
-#: dynamic loader ignores LD_TRACE_LOADED_OBJECTS.
-#:
-#: If OpenSSL is not linked, the server is started with TLS and a missing certificate. A server with TLS support prints
-#: "Failed to configure TLS". Other servers print "Bad directive" (Redis, Valkey 8) or "Failed finding TLS support"
-#: (Valkey 9). The server always exits before it listens.
-_IDENTIFY_SCRIPT = """\
-export LC_ALL=C
-set -- PATTERN
-s=$1
-[ -x "$s" ] || exit 66
-"$s" --version &
-libraries=$(LD_TRACE_LOADED_OBJECTS=1 "$s" --version 2>&1)
-wait $! || exit
-echo "server=$s"
-case $libraries in
-*libssl*) echo tls=yes ;;
-*)
-  case $(timeout 5 "$s" --port 0 --tls-port 1 --tls-cert-file /nonexistent --save '' 2>&1) in
-  *"Failed to configure TLS"*) echo tls=yes ;;
-  *) echo tls=no ;;
-  esac ;;
-esac
-for c in "${s%/*}/redis-cli" "${s%/*}/valkey-cli"; do [ -x "$c" ] && echo "cli=$c"; done
-exit 0
-"""
 
 
 class Installation(Value):
@@ -84,7 +56,7 @@ async def identify_server(host: Host, path: str, *, glob: str = "", guard: str =
     ``EngineError`` if the file cannot be run or is not a server.
     """
     pattern = shlex.quote(path) + glob
-    result = await host.run(guard + _IDENTIFY_SCRIPT.replace("PATTERN", pattern), check=False)
+    result = await host.run(guard + invocation("install/identify", SERVER=path, GLOB=glob), check=False)
     if result.status == ABSENT:
         return None
     lines = result.stdout.splitlines()

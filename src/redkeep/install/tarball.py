@@ -17,6 +17,7 @@ from pathlib import Path
 
 from redkeep.errors import EngineError
 from redkeep.hosts.base import Host
+from redkeep.hostscripts import invocation
 from redkeep.install.archive import SourceArchive, archive_digest, read_archive
 from redkeep.install.installation import (
     Installation,
@@ -44,63 +45,6 @@ _FAILURES = {
 _ERROR_LINE = re.compile(
     r"\berror\b:|fatal error|undefined reference|cannot find -l|No space left|not found|Killed|\[err\]|No such file"
 )
-
-_BUILD_SCRIPT = """\
-set -eu
-export LC_ALL=C
-umask 022
-log=$prefix/$name.log
-work=$(mktemp -d /var/tmp/redkeep-build.XXXXXX)
-trap 'exit 130' HUP INT TERM
-trap '' PIPE  # continue if the SSH session is lost
-trap 'rm -rf "$work" "$archive"' EXIT
-mkdir -p "$prefix"
-: >"$log"
-tar -xf "$archive" -C "$work" --no-same-owner
-source=$work/$tree
-as="setpriv --reuid=65530 --regid=65530 --clear-groups"
-if [ "$(id -u)" = 0 ] && $as true 2>/dev/null; then chown -R 65530:65530 "$work"; else as=; fi
-jobs=$(nproc 2>/dev/null || echo 1)
-make_() { $as env HOME="$work" make -C "$source" CC="$cc" BUILD_TLS="$tls" USE_SYSTEMD=no "$@" >>"$log" 2>&1; }
-fail() { tail -n 200 "$log"; exit "$1"; }
-
-# If jemalloc is the reason for a failed build, build again with the C library's allocator.
-if ! make_ -j"$jobs" MALLOC="$malloc"; then
-  [ "$malloc" = jemalloc ] && tail -n 100 "$log" | grep -q 'deps/jemalloc\\|jemalloc.*Error' || fail 71
-  make_ distclean || true
-  malloc=libc
-  make_ -j"$jobs" MALLOC=libc || fail 71
-fi
-echo "malloc=$malloc" || true
-
-# Start the new server, and test it with one write and one read.
-src=$source/src
-server=$src/$flavor-server cli=$src/$flavor-cli socket=$work/s
-$as "$server" --version >>"$log" 2>&1 || fail 72
-$as timeout 30 "$server" --check-system >>"$log" 2>&1 || true  # logs advice about the host; 6.x lacks this option
-cd "$work"
-$as "$server" --port 0 --unixsocket "$socket" --save '' --appendonly no >>"$log" 2>&1 &
-tries=0
-until $as timeout 5 "$cli" -s "$socket" ping >/dev/null 2>&1; do
-  tries=$((tries + 1))
-  [ $tries -lt 100 ] || fail 72
-  sleep 0.1
-done
-$as timeout 5 "$cli" -s "$socket" set redkeep works >>"$log" 2>&1 || fail 72
-[ "$($as timeout 5 "$cli" -s "$socket" get redkeep)" = works ] || fail 72
-$as timeout 5 "$cli" -s "$socket" shutdown nosave >>"$log" 2>&1 || true
-wait
-if [ "$tests" = yes ]; then make_ test MALLOC="$malloc" || fail 73; fi
-
-stage=$(mktemp -d "$prefix/.$name.XXXXXX")
-mkdir "$stage/bin"
-for program in server cli benchmark; do cp "$src/$flavor-$program" "$stage/bin/"; done
-for program in sentinel check-rdb check-aof; do ln -s "$flavor-server" "$stage/bin/$flavor-$program"; done
-mv "$log" "$stage/build.log"
-chmod 755 "$stage"
-sync
-[ -e "$prefix/$name" ] && rm -rf "$stage" || mv -T "$stage" "$prefix/$name"
-"""
 
 
 async def find(host: Host, facts: HostFacts, request: EngineRequest) -> Installed | None:
@@ -163,9 +107,8 @@ async def _build(job: Installation, sources: SourceArchive, tools: Toolchain) ->
     }
     await host.run(f"umask 022; mkdir -p {shlex.quote(base)}")
     await host.upload(str(sources.path), archive, mode=0o600)
-    variables = "".join(f"{name}={shlex.quote(value)}\n" for name, value in settings.items())
     timeout = _BUILD_TIMEOUT_S + (_TESTS_TIMEOUT_S if job.request.run_tests else 0)
-    result = await host.run(variables + _BUILD_SCRIPT, check=False, timeout=timeout)
+    result = await host.run(invocation("install/compile", **settings), check=False, timeout=timeout)
     if result.ok:
         if sources.includes_jemalloc and "malloc=libc" in result.stdout:
             job.note(f"jemalloc could not be built on {host.name}: libc's allocator is used")

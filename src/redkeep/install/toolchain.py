@@ -5,6 +5,7 @@ from __future__ import annotations
 import re
 
 from redkeep.errors import EngineError
+from redkeep.hostscripts import invocation
 from redkeep.install.archive import SourceArchive
 from redkeep.install.installation import Installation
 from redkeep.install.package import install_build_tools, package_manager
@@ -12,26 +13,6 @@ from redkeep.model.values import Value
 
 #: Valkey and Redis 6.0 and later need C11 with <stdatomic.h> (Redis's src/Makefile tests the same include).
 _OLDEST_GCC = (4, 9)
-
-#: Prints one ``NAME=VALUE`` line for each tool or feature that it tests.
-_SCRIPT = """\
-export LC_ALL=C
-cc=
-for c in cc gcc clang; do if command -v $c >/dev/null; then cc=$c; break; fi; done
-command -v make >/dev/null && make=yes || make=
-cxx=
-for c in c++ g++ clang++; do if command -v $c >/dev/null; then cxx=$c; break; fi; done
-echo "cc=$cc"; echo "make=$make"; echo "c++=$cxx"; echo "tclsh=$(command -v tclsh)"
-[ -n "$cc" ] || exit 0
-echo "version=$($cc --version 2>&1 | head -n 1)"
-t=$(mktemp -d)
-trap 'rm -rf "$t"' EXIT
-printf '#include <stdatomic.h>\\n#include <stdio.h>\\n_Atomic int x;\\nint main(void){return atomic_load(&x);}\\n' >"$t/a.c"
-$cc -std=c11 -o "$t/a" "$t/a.c" >"$t/out" 2>&1 && echo c11=yes
-grep -m 1 error "$t/out" | sed 's/^/error=/'
-printf '#include <openssl/ssl.h>\\n' | $cc -E - >/dev/null 2>&1 && echo openssl=yes
-exit 0
-"""
 
 
 class Toolchain(Value):
@@ -70,11 +51,11 @@ async def prepare_toolchain(installation: Installation, archive: SourceArchive) 
 
 
 async def _detect(installation: Installation, archive: SourceArchive) -> tuple[dict[str, str], list[str]]:
-    """Returns the output of ``_SCRIPT`` as a dictionary, and the names of the missing tools.
+    """Returns the output of ``toolchain.sh`` as a dictionary, and the names of the missing tools.
 
     Raises ``EngineError`` if the compiler is too old.
     """
-    result = await installation.host.run(_SCRIPT, check=False)
+    result = await installation.host.run(invocation("install/toolchain"), check=False)
     detected = dict(line.split("=", 1) for line in result.stdout.splitlines() if "=" in line)
     version = re.search(r"(?i)\b(?:gcc|cc)\b.*?(\d+)\.(\d+)", detected.get("version", ""))
     if version and (int(version[1]), int(version[2])) < _OLDEST_GCC:

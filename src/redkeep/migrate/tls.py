@@ -15,6 +15,7 @@ from importlib.resources import files
 from typing import Any
 
 from redkeep.errors import EngineError
+from redkeep.hostscripts import invocation
 from redkeep.migrate.migration import CERTIFICATES, Sides
 from redkeep.model.files import RemoteFile
 from redkeep.model.topology import Address
@@ -24,9 +25,6 @@ from redkeep.tasks import becomes_true
 _OLD_OFFSET, _NEW_OFFSET = 3000, 2000
 #: Time limit for the tunnel to start or stop.
 _TIMEOUT_S = 10.0
-_FIND_PYTHON = """python=$(command -v python3 || command -v /usr/libexec/platform-python) || {
-  echo "TLS needs Python 3 on this host" >&2; exit 1; }
-"""
 
 
 def local_addresses(sides: Sides) -> tuple[Address, Address]:
@@ -91,13 +89,8 @@ async def open_tunnels(sides: Sides, *, restart: bool) -> None:
     texts = {**sides.migration.certificates, "ports": json.dumps(ports)}
     texts["program"] = files("redkeep.migrate").joinpath("tunnel.py").read_text(encoding="utf-8")
     await host.write([RemoteFile(f"{folder}/{name}", text.encode(), 0o600) for name, text in texts.items()])
-    command = f'"$python" {folder}/program {folder}/ports'
-    if sides.state.desired.hosts[sides.new_node.host].systemd:
-        settings = "-p Restart=on-failure -p RestartSec=1 -p ProtectSystem=strict -p NoNewPrivileges=yes"
-        start = f"systemd-run --quiet --collect {settings} {command}"
-    else:
-        start = f"setsid {command} </dev/null >/dev/null 2>{folder}/log &"
-    await host.run(_FIND_PYTHON + start)
+    systemd = sides.state.desired.hosts[sides.new_node.host].systemd
+    await host.run(invocation("migrate/tunnel", FOLDER=folder, WITH_SYSTEMD=systemd))
     if not await becomes_true(listens, within=_TIMEOUT_S):
         raise EngineError(
             f"the TLS tunnel does not listen on port {port_numbers}",

@@ -13,6 +13,7 @@ from dataclasses import replace
 
 from redkeep.errors import HostError
 from redkeep.hosts.base import Host
+from redkeep.hostscripts import invocation
 from redkeep.model.checkup import Outcome
 from redkeep.planning.placing.probes import HERE, Probe
 
@@ -20,13 +21,6 @@ from redkeep.planning.placing.probes import HERE, Probe
 TIMEOUT_SECONDS = 3
 #: Maximum number of concurrent connections from this computer.
 _MAX_CONNECTIONS = 64
-
-#: Uses bash's /dev/tcp, so the host needs no extra tool. Prints one line per probe: index, exit status, message.
-_SCRIPT = r"""
-try() {{ e=$(timeout {limit} bash -c ": </dev/tcp/$2/$3" 2>&1); echo "$1 $? $(echo $e | tr '\n' ' ')"; }}
-{calls}
-wait
-"""
 
 
 async def probe(hosts: Mapping[str, Host], wanted: Collection[Probe]) -> list[Probe]:
@@ -61,12 +55,12 @@ async def _from_here(wanted: list[Probe]) -> list[Probe]:
 
 
 async def _from_host(host: Host, wanted: list[Probe]) -> list[Probe]:
-    calls = "\n".join(f"try {i} {item.address} {item.port} &" for i, item in enumerate(wanted))
+    targets = (word for item in wanted for word in (item.address, str(item.port)))
     # a small host needs more time to start many probes
     timeout = 30 + TIMEOUT_SECONDS * (1 + len(wanted) // 50)
     try:
         result = await host.run(
-            _SCRIPT.format(limit=TIMEOUT_SECONDS, calls=calls), timeout=timeout, check=False
+            invocation("facts/ports", *targets, LIMIT=TIMEOUT_SECONDS), timeout=timeout, check=False
         )
     except HostError:
         return []

@@ -7,13 +7,13 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import shlex
 from collections.abc import Iterable, Mapping
 from dataclasses import replace
 
 from redkeep.errors import RefusedError, WireError
 from redkeep.hosts.base import Host
 from redkeep.hosts.processes import ServerProcess, processes
+from redkeep.hostscripts import invocation
 from redkeep.model.process import ProcessFacts
 from redkeep.model.topology import HostFacts, NodeView, Unreachable
 from redkeep.planning.desired import DesiredNode
@@ -30,38 +30,11 @@ TAKEOVER_UNIT = "redkeep-takeover-{}-{}"
 #: Timeout in seconds for replacing one old server: it saves its data, and that file is copied.
 REPLACE_LIMIT = 3600.0
 
-#: ``down PORT FILE`` stops the old server on PORT, and prints its data folder. It stops nothing if FILE (the new node's
-#: configuration file) exists, because Redkeep's service has then replaced the old one. ``down`` recognizes an old server by
-#: the ACL user ``redkeep``, which the takeover added to its files. For any other server, it only prints a message.
-_STOP_OLD = r"""
-set -eu
-down() {
-  for dropin in $(grep -lsxF "ConditionPathExists=!$2" /etc/systemd/system/*.service.d/redkeep.conf); do
-    dropin=${dropin%.d/redkeep.conf}
-    systemctl disable -q "${dropin##*/}" || true
-  done
-  [ ! -e "$2" ] || return 0
-  pid=$(ss -Hltnp "sport = :$1" | sed -nE 's/.*\("(redis|valkey)[^"]*",pid=([0-9]+).*/\2/p' | head -n 1)
-  [ -n "$pid" ] || return 0
-  unit=$(sed -nE 's,.*/([^/]+\.service)$,\1,p' "/proc/$pid/cgroup" | head -n 1)
-  case $unit in '' | redkeep-*) return 0 ;; esac
-  conf=$(systemctl show -p ExecStart --value "$unit" | grep -oE '/[^ ;]+\.conf' | head -n 1)
-  if ! grep -qsE '^user redkeep ' "${conf%/*}"/*.conf "${conf%/*}"/*.acl; then
-    echo "$unit runs on port $1, and was not stopped. If it is an old server: systemctl disable --now $unit"
-    return 0
-  fi
-  folder=$(readlink "/proc/$pid/cwd")
-  systemctl disable -q "$unit" || true
-  systemctl stop "$unit"
-  echo "$folder"
-}
-"""
-
 
 def stop_old_script(nodes: Iterable[NodePaths]) -> str:
     """Returns a script that stops and disables the old servers that an interrupted takeover did not replace."""
-    calls = (f"down {node.name.rpartition('-')[2]} {shlex.quote(node.own_config)}" for node in nodes)
-    return _STOP_OLD + "\n".join(calls)
+    words = (word for node in nodes for word in (node.name.rpartition("-")[2], node.own_config))
+    return invocation("takeover/stopold", *words)
 
 
 async def wait_for_replacements(hosts: Mapping[str, Host], name: str) -> None:

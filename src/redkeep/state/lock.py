@@ -18,20 +18,11 @@ from datetime import UTC, datetime
 from redkeep.errors import HostError, LockedError
 from redkeep.hosts.base import Host, RunningCommand
 from redkeep.hosts.facts import OPERATOR_LOCK
+from redkeep.hostscripts import invocation
 from redkeep.model.topology import Observed
 from redkeep.tasks import raise_first_error
 
 _HEARTBEAT_SECONDS = 10.0
-
-#: Holds the lock until the shell ends. The lock file names the current or last holder, and its modification time is
-#: the time of release. With the name and the time, ``redkeep watch`` distinguishes planned interruptions from faults.
-_LOCK_SCRIPT = r"""
-umask 022; mkdir -p {folder} && umask 077 && exec 9>>{lock} || exit 3
-flock -n 9 || {{ echo "held $(cat {lock})"; exit 4; }}
-printf '%s' {holder} >{lock}; echo locked
-while IFS= read -r -t 30 beat; do :; done
-touch {lock}
-"""
 
 
 @contextlib.asynccontextmanager
@@ -99,9 +90,7 @@ def _user() -> str:
 
 
 async def _acquire(host: Host, base: str, holder: str) -> RunningCommand:
-    script = _LOCK_SCRIPT.format(
-        folder=shlex.quote(base), lock=shlex.quote(f"{base}/{OPERATOR_LOCK}"), holder=shlex.quote(holder)
-    )
+    script = invocation("lock", FOLDER=base, LOCK=f"{base}/{OPERATOR_LOCK}", HOLDER=holder)
     session = await host.start(f"bash -c {shlex.quote(script)}")
     line = (await session.line(timeout=20.0)).strip()
     if line == "locked":

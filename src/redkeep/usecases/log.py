@@ -14,12 +14,11 @@ from datetime import UTC, datetime, timedelta
 from itertools import groupby
 from operator import itemgetter
 from pathlib import Path
-from shlex import quote
 from typing import Any
 
 from redkeep.errors import RedkeepError
 from redkeep.hosts.base import Host
-from redkeep.hosts.shell import as_user
+from redkeep.hostscripts import invocation
 from redkeep.model.deploymentfile.spec import Spec
 from redkeep.model.events import Approve
 from redkeep.model.finding import listed
@@ -97,19 +96,18 @@ async def _host_events(
     name: str, host: Host, layout: Layout, since: datetime
 ) -> tuple[list[LogEvent], list[str]]:
     """Reads a host's events and IP addresses with one command. Skips rotated logs, which are compressed."""
-    units = quote(f"redkeep-{layout.name}-*")
     separator = f"== {secrets.token_hex(8)} "  # random, because applications can inject lines into a log
-    script = f"""
-echo "$(date +%z) $(hostname -I 2>/dev/null)"
-journalctl -q --no-pager -o short-unix --since=@{int(since.timestamp())} --unit={units} 2>/dev/null |
-    grep -E 'killed|exited|Failed|too quickly|odown master|switch-master|failover-abort' | tail -n 500
-for log in {quote(layout.base)}/*/data/server.log; do
-    [ -f "$log" ] || continue
-    echo "{separator}$log"
-    {as_user(layout.user)}tail -c {_TAIL_BYTES} "$log" | grep -aE {quote(GREP_PATTERN)} | tail -n 1000
-done | head -c {_MAX_BYTES}
-true
-"""
+    script = invocation(
+        "logs/events",
+        UNITS=f"redkeep-{layout.name}-*",
+        SINCE=int(since.timestamp()),
+        PATTERN=GREP_PATTERN,
+        SEPARATOR=separator,
+        BASE=layout.base,
+        SERVER_USER=layout.user,
+        TAIL_BYTES=_TAIL_BYTES,
+        MAX_BYTES=_MAX_BYTES,
+    )
     first, *parts = (await host.run(script, timeout=60)).stdout.split(f"\n{separator}")
     header, _, systemd_log = first.partition("\n")
     utc_offset, _, addresses = header.partition(" ")

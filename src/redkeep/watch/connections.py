@@ -22,6 +22,7 @@ from redkeep.errors import RedkeepError, UsageError, WireError
 from redkeep.hosts.facts import OPERATOR_LOCK
 from redkeep.hosts.hostkeys import HostKeys
 from redkeep.hosts.local import LocalHost
+from redkeep.hostscripts import invocation
 from redkeep.model.targets import Access, Target
 from redkeep.model.topology import Address
 from redkeep.model.values import Value
@@ -234,15 +235,13 @@ class _ManagedHosts:
         self._version = deployment.version
         #: an unfinished command that is not running, and the time at which that was first seen
         self._pending, self._pending_since = "", 0.0
-        lock = quote(f"{layout.base}/{OPERATOR_LOCK}")
-        # This script prints four fields: the seconds since the deployment lock was released (-1 if it is held, see
-        # ``hosts/facts.py``), the lock's last holder, the unfinished commands, and the digest for ``Changes.version``.
-        self._script = f"""
-age=$(echo "$(date +%s.%N) $(stat -c %.3Y {lock})" | awk '{{print $1 - $2}}')
-for f in /proc/[0-9]*/fd/9; do [ "$f" -ef {lock} ] && age=-1; done
-request=$(grep -oE '"({"|".join(RESUMABLE_COMMANDS)})"' {quote(layout.unfinished)} 2>/dev/null)
-echo "$age|$(cat {lock})|$request|$(cat {quote(layout.unfinished)} {quote(layout.secrets)} 2>/dev/null | sha256sum)"
-"""
+        self._script = invocation(
+            "facts/changes",
+            LOCK=f"{layout.base}/{OPERATOR_LOCK}",
+            UNFINISHED=layout.unfinished,
+            SECRETS=layout.secrets,
+            COMMANDS="|".join(RESUMABLE_COMMANDS),
+        )
 
     def _ssh_host(self, name: str) -> SshHost:
         from redkeep.hosts.ssh import SshHost  # imported late, because it needs 14 MB of memory

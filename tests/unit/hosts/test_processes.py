@@ -1,6 +1,9 @@
-"""Parsing the facts about a host's server processes. The script itself runs in the live and lab tests."""
+"""Parsing the facts about a host's server processes."""
 
 from __future__ import annotations
+
+import subprocess
+from pathlib import Path
 
 import pytest
 
@@ -133,12 +136,23 @@ def test_container_is_recognized_and_other_processes_are_ignored() -> None:
     assert parse("", [SERVER]) == {}
 
 
-def test_file_names_are_quoted_in_the_script() -> None:
-    text = script(
-        [ServerProcess(7, "/etc/$(reboot)/a b.conf", executable="/usr/bin/x;reboot", folder="/d'd")]
-    )
-    assert "'/etc/$(reboot)/a b.conf'" in text
-    assert "'/usr/bin/x;reboot'" in text
+@pytest.mark.skipif(not Path("/proc/self/limits").exists(), reason="the script needs Linux")
+def test_file_names_reach_the_script_as_text(tmp_path: Path) -> None:
+    folder = tmp_path / "d'd $(touch ran)"
+    folder.mkdir()
+    config = folder / "a;touch ran.conf"
+    config.write_text("port 7000\n")
+    program = tmp_path / "redis-server"
+    program.symlink_to("/bin/sh")
+    with subprocess.Popen([program, "-c", "read line"], stdin=subprocess.PIPE) as process:
+        server = ServerProcess(
+            process.pid, str(config), executable="/usr/bin/x;touch ran", folder=str(folder)
+        )
+        command = ["sh", "-c", script([server])]
+        output = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True, check=True).stdout
+    assert f"{config}:port 7000" in output
+    assert f" {folder}\n" in output
+    assert not list(tmp_path.glob("ran*"))
 
 
 @pytest.mark.parametrize(

@@ -26,6 +26,7 @@ from typing import Any
 
 from redkeep.errors import EngineError
 from redkeep.hosts.base import Host
+from redkeep.hostscripts import invocation
 from redkeep.model.values import Value
 
 _MIRROR_EXAMPLE = "export REDKEEP_MIRROR=https://mirrors.tuna.tsinghua.edu.cn/anaconda/cloud/conda-forge"
@@ -105,11 +106,7 @@ async def copy(program: Program, host: Host, base: str, note: Callable[[str], No
     await host.run(f"umask 022; mkdir -p {quoted}")
     try:
         await host.upload(str(archive), f"{staging_folder}/packed", mode=0o600)
-        await host.run(
-            f"set -e; cd {quoted}; tar -xzpf packed --no-same-owner; rm packed; "
-            f"[ -e {shlex.quote(path)} ] || mv -T {quoted} {shlex.quote(path)}",
-            timeout=600,
-        )
+        await host.run(invocation("install/unpack", STAGING=staging_folder, TARGET=path), timeout=600)
     finally:
         await host.run(f"rm -rf {quoted}", check=False)
     return path

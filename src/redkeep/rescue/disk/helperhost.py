@@ -17,25 +17,18 @@ from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager, closing, suppress
 from importlib.resources import files
 from pathlib import Path
-from shlex import quote
 from typing import TYPE_CHECKING, Any
 
 from redkeep.errors import RefusedError, UnreadableData
 from redkeep.hosts.hostkeys import Accept, HostKeys
 from redkeep.hosts.local import LocalHost
+from redkeep.hostscripts import invocation
 
 if TYPE_CHECKING:
     from redkeep.hosts.base import Host
 
 #: A source on a helper host is written as for scp: the login, a colon, then devices, images or directories.
 _REMOTE_SOURCE = re.compile(r"(?P<login>[^/]+):(?P<paths>/.*)")
-#: Runs ``helper.py``, which needs Python 3.6. Red Hat systems may have only platform-python: that is Python 3.6 in
-#: version 8, but Python 2.7 in version 7. The directory ``$top`` holds only mount points, in a private namespace.
-_START_SCRIPT = """python=$(command -v python3 || command -v /usr/libexec/platform-python) &&
-  "$python" -I -c 'import sys; sys.exit(sys.version_info < (3, 6))' 2>/dev/null || {
-  echo '{"error": "that host has no Python 3.6 or later", "next": "install the package python3 there"}'; exit; }
-top=$(mktemp -d) && unshare --mount --propagation private "$python" -I -c %s "$top" %s; rmdir "$top"
-"""
 #: Environment variable with the connection's file descriptor, which the child process inherits.
 CONNECTION_VARIABLE = "REDKEEP_HELPER"
 #: Timeouts for one reply, and for mounting. Mounting can take hours, because it may copy a whole disk.
@@ -79,7 +72,7 @@ async def connect_helper(source: str, accept: Accept) -> AsyncIterator[socket.so
     program = (files("redkeep.rescue.disk") / "helper.py").read_text()
     forwarders = []
     try:
-        session = await host.start(_START_SCRIPT % (quote(program), " ".join(map(quote, paths))))
+        session = await host.start(invocation("rescue/starthelper", *paths, HELPER=program))
         parent_end, child_end = socket.socketpair()
         replies, requests = session.streams
         reader, writer = await asyncio.open_connection(sock=parent_end)

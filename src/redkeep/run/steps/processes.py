@@ -14,6 +14,7 @@ from functools import partial
 
 from redkeep.errors import EngineError, WireError
 from redkeep.hosts.shell import as_user
+from redkeep.hostscripts import invocation
 from redkeep.model.plan import Step
 from redkeep.model.topology import NodeView
 from redkeep.planning.desired import DesiredNode
@@ -69,13 +70,7 @@ async def launch(context: Context, node: DesiredNode) -> None:
         command = shlex.join([context.fleet.layout.supervise, node.paths.folder, *node.command])
         await host.run(_DETACHED.format(command), root=False)
         return
-    # Run daemon-reload only if the first attempt fails. A new unit needs no reload, which is slow on a small host.
-    await host.run(
-        f"systemctl enable -q --no-reload {unit} || exit; systemctl reset-failed {unit} 2>/dev/null; "
-        f"systemctl start --no-block {unit} && "
-        f'[ "$(systemctl show -p UnitFileState --value {unit})" = enabled ] && exit; '
-        f"systemctl daemon-reload; systemctl start --no-block {unit}"
-    )
+    await host.run(invocation("nodes/start", unit))
 
 
 async def spawn_gate(context: Context, node: DesiredNode, option: str) -> None:
@@ -170,9 +165,4 @@ def stop_supervised(data: str) -> str:
 
     ``data`` is the server's data folder. It has the PID file of ``supervise.sh``, which replaces systemd.
     """
-    pid = shlex.quote(f"{data}/supervisor.pid")
-    return (
-        f"p=$(cat {pid} 2>/dev/null) || exit 0; kill -TERM $p 2>/dev/null || exit 0; "
-        "i=0; while kill -0 $p 2>/dev/null && [ $i -lt 300 ]; do sleep 0.1; i=$((i+1)); done; "
-        "kill -0 $p 2>/dev/null && exit 1; exit 0"
-    )
+    return invocation("nodes/stopsupervised", f"{data}/supervisor.pid")

@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 import asyncio
-import shlex
 
 from redkeep.errors import CommandFailed, EngineError
+from redkeep.hostscripts import invocation
 from redkeep.install import installers
 from redkeep.model.events import Approval
 from redkeep.model.plan import Step
@@ -63,55 +63,29 @@ async def _prepare(context: Context, host: DesiredHost, nodes: tuple[DesiredNode
 
 
 def _prepare_script(host: DesiredHost, nodes: tuple[DesiredNode, ...]) -> str:
-    layout = host.layout
-    folders = [f for n in nodes for f in (n.paths.folder, n.paths.conf)]
-    lines = ["set -e"]
-    if nodes and layout.user:
-        lines.append(
-            f"id {layout.user} >/dev/null 2>&1 || useradd --system --user-group --no-create-home "
-            f"--home-dir /nonexistent --shell /usr/sbin/nologin {layout.user}"
-        )
-    lines += [
-        "umask 022",
-        f"mkdir -p {shlex.quote(layout.base)} && chmod 0755 {shlex.quote(layout.base)}",
-        f"mkdir -p {shlex.join([layout.base, f'{layout.base}/bin', f'{layout.base}/tls', *folders])}",
-    ]
-    data_dirs = shlex.join(n.paths.data for n in nodes)
-    if nodes and layout.user:
-        lines.append(f"mkdir -p {data_dirs} && chmod 0700 {data_dirs} && chown {layout.user}: {data_dirs}")
-        # `redkeep release` might have given these folders to the servers' user (usecases/release.py).
-        lines.append(f"chown root: {shlex.join(n.paths.conf for n in nodes)}")
-    elif nodes:
-        lines.append(f"mkdir -p {data_dirs} && chmod 0700 {data_dirs}")
-    return "\n".join(lines)
+    return invocation(
+        "setup/folders",
+        BASE=host.layout.base,
+        SERVER_USER=host.layout.user,
+        NODE_FOLDERS=[n.paths.folder for n in nodes],
+        CONF_FOLDERS=[n.paths.conf for n in nodes],
+        DATA_FOLDERS=[n.paths.data for n in nodes],
+    )
 
 
 def _activate_script(host: DesiredHost) -> str:
-    """Returns a script that applies kernel settings and the firewall.
-
-    The script ignores kernel settings that cannot be changed, for example in a container.
-    """
-    paths = {f.path for f in host.files}
-    layout = host.layout
-    lines = [f"[ -x {shlex.quote(layout.gate)} ] || exit {_NOT_RUNNABLE}"]
-    if layout.sysctl in paths:
-        lines.append(f"sysctl -q -p {layout.sysctl} 2>/dev/null || true")
-        lines.append(f"systemd-tmpfiles --create {layout.tmpfiles} 2>/dev/null || true")
-    if layout.firewall in paths:
-        unit = layout.firewall_unit
-        lines += [
-            f"systemctl enable -q --no-reload {unit}",
-            f'[ "$(systemctl show -p NeedDaemonReload --value {unit})" = no ] || systemctl daemon-reload',
-            # reload if possible: a restart would remove the rules for a moment
-            f"systemctl reload-or-restart {unit} || {{ systemctl daemon-reload; systemctl restart {unit}; }}",
-        ]
-    elif host.systemd:
-        unit = shlex.quote(f"/etc/systemd/system/{layout.firewall_unit}")
-        lines.append(
-            f"if [ -e {unit} ]; then systemctl disable -q --now {layout.firewall_unit}; "
-            f"rm -f {unit} {shlex.quote(layout.firewall)}; systemctl daemon-reload; fi"
-        )
-    return "\n".join(["set -e", *lines])
+    layout, paths = host.layout, {f.path for f in host.files}
+    return invocation(
+        "setup/activate",
+        GATE=layout.gate,
+        WITH_KERNEL_SETTINGS=layout.sysctl in paths,
+        WITH_FIREWALL=layout.firewall in paths,
+        WITH_SYSTEMD=host.systemd,
+        SYSCTL=layout.sysctl,
+        TMPFILES=layout.tmpfiles,
+        FIREWALL=layout.firewall,
+        FIREWALL_UNIT=layout.firewall_unit,
+    )
 
 
 async def write_files(context: Context, step: Step) -> None:

@@ -8,6 +8,7 @@ from datetime import UTC, datetime
 from functools import partial
 
 from redkeep.errors import EngineError
+from redkeep.hostscripts import invocation
 from redkeep.model.plan import Step
 from redkeep.model.topology import NodeView
 from redkeep.planning.desired import DesiredNode
@@ -91,14 +92,8 @@ async def _is_synced(context: Context, node: DesiredNode) -> bool:
 
 def _move_aside_script(layout: Layout, node: DesiredNode) -> str:
     """Returns a script that moves the node's folder aside and prints the new path, or deletes a folder without data."""
-    folder, data = shlex.quote(node.paths.folder), shlex.quote(node.paths.data)
     archive = _removed_data_folder(layout)
-    return (
-        f"[ -e {folder} ] || exit 0\n"
-        f'if [ -n "$(ls -d {_data_files(data)} 2>/dev/null)" ]; then\n'
-        f"  mkdir -p {archive} && chmod 0700 {archive} && mv {folder} {archive}/ && echo {archive}\n"
-        f"else rm -rf {folder}; fi"
-    )
+    return invocation("removal/node", FOLDER=node.paths.folder, DATA=node.paths.data, ARCHIVE=archive)
 
 
 def remove_user_script(layout: Layout) -> str:
@@ -113,13 +108,8 @@ def remove_user_script(layout: Layout) -> str:
 
 
 def _removed_data_folder(layout: Layout) -> str:
-    """Returns the quoted path of a new folder for the data of removed nodes."""
-    return shlex.quote(f"{layout.base}.removed-{datetime.now(UTC):%Y%m%d-%H%M%S}")
-
-
-def _data_files(folder: str) -> str:
-    """Returns shell patterns for a server's data files. ``folder`` must already be quoted."""
-    return f"{folder}/*.rdb {folder}/*.aof {folder}/appendonlydir"
+    """Returns the path of a new folder for the data of removed nodes."""
+    return f"{layout.base}.removed-{datetime.now(UTC):%Y%m%d-%H%M%S}"
 
 
 async def reset_sentinel(context: Context, step: Step) -> None:
@@ -162,10 +152,9 @@ async def reset_sentinel(context: Context, step: Step) -> None:
 async def clean_host(context: Context, step: Step) -> None:
     """Removes Redkeep's files, passwords and firewall rules from a host that has no nodes. Keeps the servers' data."""
     layout = context.fleet.layout
-    base, archive = shlex.quote(layout.base), _removed_data_folder(layout)
     script = [
         *([remove_units_script(layout)] if context.fleet.systemd else []),
-        f"if ls {_data_files(f'{base}/*/data')} 2>/dev/null | grep -q .; then mv {base} {archive}; else rm -rf {base}; fi",
+        invocation("removal/base", BASE=layout.base, ARCHIVE=_removed_data_folder(layout)),
         remove_user_script(layout),
     ]
     await context.host(step.host).run("\n".join(script), timeout=120.0)
@@ -182,12 +171,10 @@ def remove_timers_script(layout: Layout) -> str:
 
 def remove_units_script(layout: Layout, units: Sequence[str] = (), files: Sequence[str] = ()) -> str:
     """Returns a script that stops these units and removes the deployment's files outside its base folder."""
-    names = shlex.join([*units, layout.firewall_unit])
-    paths = shlex.join([*files, f"/etc/systemd/system/{layout.firewall_unit}", layout.logrotate])
-    kernel_files = shlex.join([layout.sysctl, layout.tmpfiles])
-    return (
-        f"{remove_timers_script(layout)}; systemctl disable -q --now {names} 2>/dev/null; "
-        f"rm -f {paths}; systemctl daemon-reload; "
-        # delete the kernel settings only if no other deployment is on this host
-        f"ls /etc/systemd/system/redkeep-*.service >/dev/null 2>&1 || rm -f {kernel_files}"
+    remove_units = invocation(
+        "removal/units",
+        UNITS=[*units, layout.firewall_unit],
+        FILES=[*files, layout.firewall_unit_file, layout.logrotate],
+        KERNEL_FILES=[layout.sysctl, layout.tmpfiles],
     )
+    return f"{remove_timers_script(layout)}\n{remove_units}"

@@ -13,7 +13,7 @@ import shlex
 from collections import Counter
 
 from redkeep.errors import EngineError, RefusedError, ReplyError
-from redkeep.hosts.shell import as_user
+from redkeep.hostscripts import invocation
 from redkeep.model.files import RemoteFile
 from redkeep.model.plan import Step
 from redkeep.model.topology import NodeView
@@ -26,42 +26,6 @@ from redkeep.run.steps.processes import is_linked, wait_until_ready
 from redkeep.run.steps.restarts import SAVE_AT_SHUTDOWN, SYNC_LIMIT, wait_for_others
 from redkeep.run.steps.validate import validate_settings
 from redkeep.tasks import becomes_true
-
-#: Stops the old service, copies its data, and starts the new service. After a failure, starts the old one again.
-#: ``old`` and ``new`` are the two systemd units. ``config`` is the file that decides which unit can start.
-_SCRIPT = """\
-set -eu
-old={old} new={new} folder={folder} config={config}
-as_new() {{ {as_new}"$@"; }}
-read_old() {{ setpriv $(stat -c '--reuid=%u --regid=%g' "$1") --clear-groups cat "$1"; }}
-mkdir -p "/etc/systemd/system/$old.d"
-dropin="/etc/systemd/system/$old.d/redkeep.conf"
-cat >"$dropin" <<END
-# Written by Redkeep: $new has taken over.
-[Unit]
-ConditionPathExists=!$config
-[Service]
-TimeoutStopSec=infinity
-END
-systemctl daemon-reload
-systemctl enable -q "$new"
-trap '[ -e "$config" ] || systemctl start "$old"' EXIT
-systemctl stop "$old"
-cd "$folder"
-{copy_script}
-find data.new -exec sync {{}} +
-mv -T data.new data
-sync .
-systemctl disable -q "$old" || true
-systemctl start --no-block "$new"
-"""
-
-#: Copies the snapshot that the old server wrote at shutdown. An older snapshot would lack the last writes.
-_COPY_DATA = """\
-[ {dump} -nt "$dropin" ] || {{ echo "$old has not saved its data"; exit 1; }}
-read_old {dump} | as_new sh -c 'cat >data.new/{name}'"""
-_COPY_EPOCHS = """\
-read_old {file} | grep -E '^sentinel ({directives}) ' | as_new sh -c 'cat >>data.new/sentinel.conf'"""
 
 
 async def add_users(context: Context, step: Step) -> None:
@@ -115,22 +79,23 @@ async def take_over(context: Context, step: Step) -> None:
     if node.sentinel:
         epochs = (e.config_epoch for v in context.observed.views.values() for e in v.monitored)
         config += f"sentinel config-epoch {context.spec.name} {max(epochs)}\n".encode()
-        copy_script = await _copy_epochs_script(context, node, process.config_file)
+        copy = await _epochs_to_copy(context, node, process.config_file)
     else:
-        copy_script = await _copy_data_script(context, node, view)
+        copy = await _data_to_copy(context, node, view)
         # Report this now. If Redkeep is interrupted, the host finishes the step, and the next run skips it.
         context.note(
             f"{node.name}: the old data stays in {view.config['dir']}; delete it once the new server works"
         )
     name = node.paths.own_config.rpartition("/")[2]
     await host.write([RemoteFile(f"{staged}/{name}", config, 0o600, user)], user=user)
-    script = _SCRIPT.format(
-        old=shlex.quote(process.supervisor),
-        new=node.paths.unit,
-        folder=shlex.quote(node.paths.folder),
-        config=shlex.quote(node.paths.own_config),
-        as_new=as_user(user),
-        copy_script=copy_script,
+    script = invocation(
+        "takeover/replace",
+        OLD=process.supervisor,
+        NEW=node.paths.unit,
+        FOLDER=node.paths.folder,
+        CONFIG=node.paths.own_config,
+        SERVER_USER=user,
+        **copy,
     )
     context.fleet.drop(node)
     unit = TAKEOVER_UNIT.format(context.spec.name, node.port)
@@ -138,6 +103,7 @@ async def take_over(context: Context, step: Step) -> None:
         f"systemd-run --quiet --collect --wait --unit={unit} --description={unit} /bin/sh -c {shlex.quote(script)} || "
         f"{{ journalctl -u {unit} -n 5 --no-pager -o cat; exit 1; }}",
         timeout=REPLACE_LIMIT,
+        title=f"replacing {process.supervisor}",
         check=False,
     )
     if not result.ok:
@@ -160,8 +126,8 @@ async def take_over(context: Context, step: Step) -> None:
         await context.run_as_server_user(node, f"rm -f {shlex.quote(node.paths.data)}/dump.rdb")
 
 
-async def _copy_epochs_script(context: Context, node: DesiredNode, file: str) -> str:
-    """Returns a script that copies the Sentinel's epochs and its ID.
+async def _epochs_to_copy(context: Context, node: DesiredNode, file: str) -> dict[str, str]:
+    """Returns the variables with which ``replace.sh`` copies the Sentinel's epochs and its ID.
 
     The ID is left out if another Sentinel has the same ID, which happens when people copy a configuration file.
     """
@@ -171,11 +137,11 @@ async def _copy_epochs_script(context: Context, node: DesiredNode, file: str) ->
     )
     is_unique = Counter(map(str, ids))[str(ids[context.desired.sentinels.index(node)])] == 1
     directives = "myid|current-epoch|leader-epoch" if is_unique else "current-epoch|leader-epoch"
-    return _COPY_EPOCHS.format(file=shlex.quote(file), directives=directives)
+    return {"SOURCE": file, "DIRECTIVES": directives}
 
 
-async def _copy_data_script(context: Context, node: DesiredNode, view: NodeView) -> str:
-    """Returns a script that copies the data. Raises ``RefusedError`` if the disk is too full.
+async def _data_to_copy(context: Context, node: DesiredNode, view: NodeView) -> dict[str, str]:
+    """Returns the variables with which ``replace.sh`` copies the data. Raises ``RefusedError`` if the disk is too full.
 
     The data always comes from the shutdown snapshot. A server with AOF reads only the append-only file, so the
     snapshot is copied to ``appendonly.aof``. The file ``gate.boot`` marks the copy as complete for the script
@@ -193,9 +159,9 @@ async def _copy_data_script(context: Context, node: DesiredNode, view: NodeView)
             f"{node.name} has become the primary meanwhile", where=node.host, next="run redkeep apply again"
         )
     await context.fleet.call(node, "CONFIG", "SET", "save", SAVE_AT_SHUTDOWN)
-    dump = shlex.quote(f"{view.config['dir']}/{view.config['dbfilename']}")
-    copy = _COPY_DATA.format(dump=dump, name="appendonly.aof" if spec.aof else "dump.rdb")
-    if not spec.aof:
-        return copy
-    state = f"$(cat /proc/sys/kernel/random/boot_id) {spec.persistence} 0"
-    return f"{copy}\necho \"{state}\" | as_new sh -c 'cat >data.new/gate.boot'"
+    return {
+        "SOURCE": f"{view.config['dir']}/{view.config['dbfilename']}",
+        "DIRECTIVES": "",
+        "TARGET": "appendonly.aof" if spec.aof else "dump.rdb",
+        "PERSISTENCE": spec.persistence if spec.aof else "",
+    }

@@ -1,0 +1,75 @@
+#!/bin/sh
+# Prints facts about running servers, for hosts/processes.py. Each line @NAME starts a section of the output.
+#
+# The arguments are the servers' process IDs. Lists: CONFIG_FILES (each word is PID:PATH), FOLDERS, EXECUTABLES.
+# READ_CONFIG_FILES is the text of configfiles.sh.
+# shellcheck disable=SC2086 # lists are split into words on purpose, and set -f turns patterns off
+export LC_ALL=C PATH="$PATH:/usr/sbin:/sbin"
+set -f
+proc=
+for p; do proc="$proc /proc/$p/limits /proc/$p/status /proc/$p/cgroup"; done
+info=$(grep -sHE '^(Max open files|(Name|PPid|Uid|Gid|VmSwap|THP_enabled):|[0-9]+:)' $proc)
+# Collect the parent processes, the systemd units and the users (UID:GID) of the servers.
+parents='' units='' users='' servers=''
+IFS='
+'
+for l in $info; do
+    case $l in
+        */status:PPid:*) p=/proc/${l##*[!0-9]}/cmdline; case "$parents " in *" $p "*) ;; *) parents="$parents $p" ;; esac ;;
+        */status:Name:*) name=${l##*:} ;;
+        */status:Uid:*) uid=${l##*[!0-9]} ;;
+        */status:Gid:*)
+            # The PID comes from the server and is untrusted, so ignore root's processes that are not servers.
+            case $uid:$name in
+                [1-9]*|*redis*|*valkey*|*keydb*)
+                    p=${l#/proc/} u=$uid:${l##*[!0-9]}
+                    servers="$servers ${p%%/*}:$u "
+                    case "$users " in *" $u "*) ;; *) users="$users $u" ;; esac ;;
+            esac ;;
+        *.service) u=${l##*/}; case "$units " in *" $u "*) ;; *) units="$units $u" ;; esac ;;
+    esac
+done
+unset IFS
+echo @processes; printf '%s\n' "$info"; [ -z "$parents" ] || grep -saH '' $parents | tr '\0' ' '
+echo @units; [ -z "$units" ] ||
+    systemctl show -p Id,MainPID,Restart,RestartUSec,UnitFileState,ExecStart,ExecStartPre $units 2>/dev/null
+me=$(id -u)
+for u in $users; do
+    become=
+    if [ "$me" = 0 ] && [ "$u" != 0:0 ]; then
+        groups=--clear-groups; id "${u%:*}" >/dev/null 2>&1 && groups=--init-groups
+        become="setpriv --reuid=${u%:*} --regid=${u#*:} $groups"
+    fi
+    # Keep the files of the servers that run as this user.
+    eval "set -- $CONFIG_FILES"
+    for file; do
+        shift
+        case $servers in *" ${file%%:*}:$u "*) set -- "$@" "${file#*:}" ;; esac
+    done
+    $become sh -c "$READ_CONFIG_FILES" sh "$@"
+done
+eval "set -- $FOLDERS"
+echo @folders; stat -L -c '%d:%i %n' "$@" 2>/dev/null
+echo @disks; [ $# -eq 0 ] || stat -f -c '%i %a %b %S %n' "$@" 2>/dev/null
+echo @killed; cut -d ' ' -f 1 /proc/uptime
+dmesg 2>/dev/null | grep -aE 'oom-kill:.*,task=(redis|valkey|keydb)' | tail -n 50
+eval "set -- $EXECUTABLES"
+echo @packages
+for e; do
+    if [ -d /var/lib/dpkg/info ]; then
+        set +f; p=$(grep -slxF "$e" /var/lib/dpkg/info/*.list | head -n 1); set -f
+        p=${p##*/}; p=${p%.list}; p=${p%%:*}
+        [ -n "$p" ] || continue
+        dpkg-query -W -f "@package $e\t\${Package}\t\${Version}\t\${Maintainer}\n" "$p" 2>/dev/null
+        for log in changelog.Debian.gz changelog.gz; do
+            [ -r "/usr/share/doc/$p/$log" ] || continue
+            echo "@fixes"; gzip -dc "/usr/share/doc/$p/$log" | grep -o 'CVE-[0-9]*-[0-9]*' | sort -u
+            break
+        done
+    elif command -v rpm >/dev/null 2>&1; then
+        p=$(rpm -qf --qf '%{NAME}' "$e" 2>/dev/null) || continue
+        rpm -q --qf "@package $e\t%{NAME}\t%{VERSION}-%{RELEASE}\t%{VENDOR}\n" "$p"
+        echo "@fixes"; rpm -q --changelog "$p" | grep -o 'CVE-[0-9]*-[0-9]*' | sort -u
+    fi
+done
+echo @end

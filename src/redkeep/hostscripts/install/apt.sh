@@ -1,0 +1,62 @@
+#!/bin/sh
+# Installs the packages in the arguments. A temporary policy-rc.d keeps them from starting their service, and does not
+# affect other services. New units of the list UNITS are then disabled, and stay disabled after upgrades. If systemd is not
+# running, deb-systemd-helper disables them. Output goes to a file, so that a lost SSH session does not break a running dpkg.
+#
+# STATE is a folder that exists only during an installation.
+#include install/aptcommon.sh
+
+policy=/usr/sbin/policy-rc.d
+
+new_policy() {
+    cat >"$policy.new" <<END
+#!/bin/sh
+# Redkeep installs a server package: the package must not start its service. This file is temporary.
+case \$1 in redis-server*|redis-sentinel*|valkey-server*|valkey-sentinel*) exit 101 ;; esac
+[ ! -x $STATE/original ] || exec $STATE/original "\$@"
+exit 0
+END
+    chmod 755 "$policy.new"
+    mv -f "$policy.new" "$policy"
+}
+
+finish() {
+    status=$?
+    [ -d /run/systemd/system ] || export SYSTEMD_OFFLINE=1
+    while read -r unit; do
+        systemctl disable "$unit" >/dev/null 2>&1 || deb-systemd-helper disable "$unit" >/dev/null 2>&1 || true
+        [ ! -e "/etc/init.d/${unit%.service}" ] || update-rc.d "${unit%.service}" disable >/dev/null 2>&1 || true
+    done <"$STATE/units"
+    if [ -e "$STATE/original" ]; then
+        cp -p "$STATE/original" "$policy.new" && mv -f "$policy.new" "$policy"
+    else
+        rm -f "$policy"
+    fi
+    rm -rf "$STATE"
+    [ $status = 0 ] || tail -n 40 "$log"
+    rm -f "$log"
+}
+
+new_units() {
+    eval "set -- $UNITS"
+    for unit; do [ -e "/lib/systemd/system/$unit" ] || echo "$unit"; done
+}
+
+install() { # PACKAGE...
+    apt-get install -y -q --no-install-recommends -o DPkg::Lock::Timeout=600 -o Dpkg::Use-Pty=0 \
+        -o Dpkg::Options::=--force-confold "$@" >>"$log" 2>&1 </dev/null
+}
+
+log=$(mktemp)
+if [ ! -e "$STATE" ]; then
+    rm -rf "$STATE.new"
+    mkdir -m 755 "$STATE.new"
+    [ ! -e "$policy" ] || cp -p "$policy" "$STATE.new/original"
+    new_units >"$STATE.new/units"
+    mv -T "$STATE.new" "$STATE"
+fi
+trap finish EXIT
+new_policy
+[ -z "$(ls /var/lib/dpkg/updates)" ] || dpkg --configure -a >>"$log" 2>&1
+# Outdated package lists might refer to files that the mirror has deleted. If so, update the lists and try again.
+install "$@" || { grep -q 'Failed to fetch' "$log" && refresh >>"$log" 2>&1 && install "$@"; }

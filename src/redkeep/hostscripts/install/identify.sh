@@ -1,0 +1,29 @@
+#!/bin/sh
+# Examines the server program SERVER, or the first file that matches SERVER followed by the pattern GLOB. Prints its
+# version line, server=PATH, tls=yes|no and cli=PATH. Exits with 66 if there is no such program.
+#
+# TLS support is detected from the linked libraries (1 ms). --version keeps the server from starting if the dynamic loader
+# ignores LD_TRACE_LOADED_OBJECTS.
+#
+# If OpenSSL is not linked, the server is started with TLS and a missing certificate. A server with TLS support prints
+# "Failed to configure TLS". Other servers print "Bad directive" (Redis, Valkey 8) or "Failed finding TLS support"
+# (Valkey 9). The server always exits before it listens.
+export LC_ALL=C
+# shellcheck disable=SC2086 # GLOB is a pattern
+set -- "$SERVER"$GLOB
+s=$1
+[ -x "$s" ] || exit 66
+"$s" --version &
+libraries=$(LD_TRACE_LOADED_OBJECTS=1 "$s" --version 2>&1)
+wait $! || exit
+echo "server=$s"
+case $libraries in
+*libssl*) echo tls=yes ;;
+*)
+    case $(timeout 5 "$s" --port 0 --tls-port 1 --tls-cert-file /nonexistent --save '' 2>&1) in
+    *"Failed to configure TLS"*) echo tls=yes ;;
+    *) echo tls=no ;;
+    esac ;;
+esac
+for c in "${s%/*}/redis-cli" "${s%/*}/valkey-cli"; do [ -x "$c" ] && echo "cli=$c"; done
+exit 0

@@ -1,0 +1,12 @@
+#!/bin/sh
+# Stops a server that runs without systemd, and waits up to 30 s for it to exit.
+# The argument is the PID file of supervise.sh.
+p=$(cat "$1" 2>/dev/null) || exit 0
+kill -TERM "$p" 2>/dev/null || exit 0
+i=0
+while kill -0 "$p" 2>/dev/null && [ $i -lt 300 ]; do
+    sleep 0.1
+    i=$((i + 1))
+done
+kill -0 "$p" 2>/dev/null && exit 1
+exit 0

@@ -1,0 +1,8 @@
+# shellcheck shell=sh
+# Whether one of these folders has a server's data files.
+has_data() { # FOLDER...
+    for each; do
+        [ -z "$(ls -d "$each"/*.rdb "$each"/*.aof "$each/appendonlydir" 2>/dev/null)" ] || return 0
+    done
+    return 1
+}

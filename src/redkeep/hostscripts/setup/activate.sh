@@ -1,0 +1,21 @@
+#!/bin/sh
+# Applies the kernel settings and the firewall. Ignores kernel settings that cannot be changed, for example in a container.
+# Exits with 126 if the program GATE cannot be run.
+#
+# Switches: WITH_KERNEL_SETTINGS, WITH_FIREWALL, WITH_SYSTEMD. Paths: SYSCTL, TMPFILES, FIREWALL. Unit: FIREWALL_UNIT.
+set -e
+[ -x "$GATE" ] || exit 126
+if [ "$WITH_KERNEL_SETTINGS" ]; then
+    sysctl -q -p "$SYSCTL" 2>/dev/null || true
+    systemd-tmpfiles --create "$TMPFILES" 2>/dev/null || true
+fi
+if [ "$WITH_FIREWALL" ]; then
+    systemctl enable -q --no-reload "$FIREWALL_UNIT"
+    [ "$(systemctl show -p NeedDaemonReload --value "$FIREWALL_UNIT")" = no ] || systemctl daemon-reload
+    # reload if possible: a restart would remove the rules for a moment
+    systemctl reload-or-restart "$FIREWALL_UNIT" || { systemctl daemon-reload; systemctl restart "$FIREWALL_UNIT"; }
+elif [ "$WITH_SYSTEMD" ] && [ -e "/etc/systemd/system/$FIREWALL_UNIT" ]; then
+    systemctl disable -q --now "$FIREWALL_UNIT"
+    rm -f "/etc/systemd/system/$FIREWALL_UNIT" "$FIREWALL"
+    systemctl daemon-reload
+fi
