@@ -37,7 +37,8 @@ def test_replaced_host_that_comes_back_is_recognised(fresh_lab: LabFactory, tmp_
 
     site.lab.power_cut("a12")
     status = site.status()
-    assert (status["state"], status["problems"]) == ("degraded", [])
+    assert (status["state"], status["health"]["nodes"]) == ("degraded", "unknown")
+    assert any("the host cannot be reached" in problem for problem in status["problems"])
     assert {n["name"]: n["announced"] for n in status["nodes"]} == addresses
     rules = {f["rule"]: f for f in root_causes(site)}
     assert "10.77.0.12" in rules["host-down"]["fix"]

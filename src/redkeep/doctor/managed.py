@@ -21,8 +21,8 @@ from redkeep.observe.visits import TIMEOUT, NodeReport, Route, Visitor, examine_
 from redkeep.planning.desired import DesiredNode
 from redkeep.planning.placing.probes import HERE, THE_HOSTS, wanted_probes
 from redkeep.planning.planner import steps_left
-from redkeep.run.backuptimes import backup_times
 from redkeep.run.deployment import Deployment, State
+from redkeep.run.health import assess
 from redkeep.run.removedhosts import RemovedHosts
 from redkeep.state.unfinished import MIGRATE, migration_status
 from redkeep.wire.client import Login, Opener, direct
@@ -56,11 +56,11 @@ async def examine_deployment(
     reachable = deployment.fleet.reachable_hosts
     here = replace(visitor, route=direct)
     visitors = {HERE: here, **points.visitors(here)}
-    by_vantage, bus_paths, inspected, backup = await asyncio.gather(
+    by_vantage, bus_paths, inspected, assessment = await asyncio.gather(
         visit_from_all(checkup, {**{name: visitors[name] for name in points.names}, vantage: visitor}),
         _bus_paths(deployment, state),
         with_processes(checkup, reachable),
-        backup_times(deployment, reachable),
+        assess(deployment, state, removed),
     )
     skipped = [
         SkippedHost(n, "host", e.what, e.next) for n, e in deployment.fleet.failed.items() if n in hosts
@@ -79,7 +79,8 @@ async def examine_deployment(
         nodes=inspected.nodes,
         ssh_options=points.ssh_options,
         skipped_hosts=(*points.skipped_hosts, *skipped),
-        backup=backup,
+        backup=assessment.backup,
+        health=assessment.health,
         migration=migration_status(deployment.unfinished, state.observed),
         steps=steps,
         returned_hosts={

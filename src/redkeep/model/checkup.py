@@ -16,6 +16,7 @@ from functools import cached_property
 from typing import TYPE_CHECKING, Any, Literal, TypeVar
 
 from redkeep.model.finding import by_key
+from redkeep.model.health import Health
 from redkeep.model.nodedetails import Details, ServerLog
 from redkeep.model.plan import Step
 from redkeep.model.process import Disk, ProcessFacts
@@ -212,6 +213,10 @@ class BackupTimes(Value):
     unverified_since: int | None = None
     #: why the last upload or verification failed on a host
     problem: str = ""
+    #: when the timers were first enabled; ``None`` if that is unknown
+    scheduled_since: int | None = None
+    #: the hosts whose records could not be read
+    unreadable: tuple[str, ...] = ()
 
     def as_json(self) -> dict[str, Any]:
         return self.as_dict("snapshot", "writes")
@@ -244,6 +249,8 @@ class Checkup(Value):
     #: ``None`` if the hosts take no scheduled backups
     backup: BackupTimes | None = None
     migration: MigrationStatus | None = None
+    #: what ``redkeep status`` says; ``None`` if Redkeep did not create the deployment
+    health: Health | None = None
     #: what ``redkeep apply`` would do
     steps: tuple[Step, ...] = ()
     #: host name -> its servers' addresses, for hosts that were removed from the deployment file but still run servers

@@ -24,15 +24,15 @@ class WriteWarning(NamedTuple):
 def write_warnings(observed: Observed) -> Iterator[WriteWarning]:
     for name, view in observed.views.items():
         if view.role == "primary":
-            yield from _server_warnings(name, view)
+            yield from server_warnings(name, view)
     for host, facts in observed.facts.items():
         used = sum(v.memory for n, v in observed.views.items() if host_of(n) == host)
         if facts.disk_free < used:
-            text = f"{host}: {human(facts.disk_free)} of free disk space; a snapshot can need {human(used)}"
+            text = f"{host}: {human(facts.disk_free)} of free disk space; a snapshot can need {human(used)}. Make room there"
             yield WriteWarning(False, text)
 
 
-def _server_warnings(name: str, view: NodeView) -> Iterator[WriteWarning]:
+def server_warnings(name: str, view: NodeView) -> Iterator[WriteWarning]:
     info, limit = view.info, maxmemory_of(view)
     policy = info.get("maxmemory_policy", "noeviction")
     # volatile-* policies evict only keys with a TTL

@@ -18,16 +18,27 @@ async def backup_times(deployment: Deployment, hosts: Mapping[str, Host]) -> Bac
         return None
     folder = f"{deployment.layout.base}/backup"
 
-    async def read_all(file_name: str) -> list[str]:
-        return await asyncio.gather(*(_read(host, f"{folder}/{file_name}") for host in hosts.values()))
+    unreadable: set[str] = set()
 
+    async def read(name: str, file_name: str) -> str:
+        """Returns the printable characters in the file's first 500 bytes. Empty if there is no such file."""
+        try:
+            content = await hosts[name].read(f"{folder}/{file_name}") or b""
+        except RedkeepError:
+            unreadable.add(name)
+            return ""
+        return "".join(filter(str.isprintable, content[:500].decode(errors="replace")))
+
+    async def read_all(file_name: str) -> list[str]:
+        return await asyncio.gather(*(read(name, file_name) for name in hosts))
+
+    proved, written, write_problems, snapshot_problems = await asyncio.gather(
+        *map(read_all, ("proved", "writes", "problem-writes", "problem-due"))
+    )
     # the file "proved" holds the time of the newest verified snapshot
-    snapshots = [times[0] for text in await read_all("proved") if (times := _times(text))]
+    snapshots = [times[0] for text in proved if (times := _times(text))]
     if not deployment.systemd and not snapshots:  # without systemd, no timer runs the backup script
         return None
-    write_problems, snapshot_problems = await asyncio.gather(
-        read_all("problem-writes"), read_all("problem-due")
-    )
     problems = [
         f"{host}: {write_problem or snapshot_problem}"
         for host, write_problem, snapshot_problem in zip(
@@ -37,22 +48,25 @@ async def backup_times(deployment: Deployment, hosts: Mapping[str, Host]) -> Bac
     ]
     # The file "writes" holds the time up to which writes are backed up. If some of these writes are not verified yet,
     # it also holds the time of the oldest unverified write.
-    writes = [times for text in await read_all("writes") if (times := _times(text))]
+    writes = [times for text in written if (times := _times(text))]
     return BackupTimes(
         snapshot=max(snapshots, default=0),
         writes=min((times[0] for times in writes), default=None),
         unverified_since=min((times[1] for times in writes if len(times) > 1), default=None),
         problem=problems[0] if problems else "",
+        scheduled_since=None if snapshots else await _scheduled_since(deployment, hosts),
+        unreadable=tuple(sorted(unreadable)),
     )
 
 
-async def _read(host: Host, path: str) -> str:
-    """Returns the printable characters in the file's first 500 bytes, or an empty string if it cannot be read."""
-    try:
-        content = await host.read(path) or b""
-    except RedkeepError:
-        return ""
-    return "".join(filter(str.isprintable, content[:500].decode(errors="replace")))
+async def _scheduled_since(deployment: Deployment, hosts: Mapping[str, Host]) -> int | None:
+    """Returns when the oldest link that enables the timer was made. Enabling it again keeps the link."""
+    link = f"/etc/systemd/system/timers.target.wants/redkeep-{deployment.spec.name}-backup.timer"
+    runs = (host.run(f"stat -c %Y {link}", check=False) for host in hosts.values())
+    results = await asyncio.gather(*runs, return_exceptions=True)
+    return min(
+        (t for r in results if not isinstance(r, BaseException) for t in _times(r.stdout)), default=None
+    )
 
 
 def _times(text: str) -> list[int]:

@@ -1,7 +1,7 @@
 """Verifies that a deployment is ready for applications.
 
-All nodes must be healthy and agree on the primaries, and every replica must be connected to its primary. Then a test
-key is written and read on every shard, at the address that the primary announces to clients.
+The nodes must meet the conditions of health (``health.py``). Then a test key is written and read on every shard, at
+the address that the primary announces to clients.
 """
 
 from __future__ import annotations
@@ -10,20 +10,20 @@ import asyncio
 import itertools
 import secrets
 import time
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from functools import partial
 from typing import Any
 
 from redkeep.errors import RedkeepError, ReplyError
 from redkeep.hosts.base import Host
 from redkeep.hosts.local import LocalHost
-from redkeep.model.slots import SLOTS, SlotRange, key_slot
+from redkeep.model.slots import SlotRange, key_slot
 from redkeep.model.topology import NodeView, Observed, Unreachable
 from redkeep.model.values import Value
 from redkeep.planning.desired import Desired, DesiredNode
-from redkeep.planning.quorum import failover_conditions
 from redkeep.planning.switchover import is_primary
 from redkeep.run.deployment import Deployment, State
+from redkeep.run.health import readiness
 from redkeep.wire.client import Client
 
 _KEY_PREFIX = "redkeep:verify"
@@ -61,62 +61,14 @@ async def verify(deployment: Deployment, state: State, *, seconds: float) -> lis
     desired = state.desired
     views: Mapping[str, NodeView | Unreachable] = state.observed.nodes
     while True:
-        checks = list(_check_nodes(desired, views))
+        conditions = await readiness(deployment.fleet, desired, Observed(state.observed.hosts, views))
+        checks = [Check(c.name, c.answer == "yes", c.text) for c in conditions]
         if all(c.ok for c in checks):
             checks += await _check_writes(deployment, desired, views)
         if all(c.ok for c in checks) or time.monotonic() > deadline:
             return checks
         await asyncio.sleep(0.05)
         views = await deployment.fleet.views(desired.nodes)
-
-
-def _check_nodes(desired: Desired, views: Mapping[str, NodeView | Unreachable]) -> Iterator[Check]:
-    unreachable = [f"{n}: {v.reason}" for n, v in views.items() if isinstance(v, Unreachable)]
-    yield Check("every node answers", not unreachable, "; ".join(unreachable[:5]))
-    reachable = {n: v for n, v in views.items() if isinstance(v, NodeView)}
-    link_down = [n for n, v in reachable.items() if v.role == "replica" and not v.link_up]
-    yield Check("every replica is linked", not link_down, ", ".join(link_down[:5]))
-    if desired.spec.mode == "cluster":
-        yield from _check_cluster(reachable)
-    else:
-        primaries = [n for n, v in reachable.items() if v.role == "primary"]
-        yield Check("there is one primary", len(primaries) == 1, ", ".join(primaries))
-    if desired.sentinels:
-        yield from _check_sentinels(desired, reachable)
-
-
-def _check_cluster(reachable: dict[str, NodeView]) -> Iterator[Check]:
-    views = {n: v.cluster for n, v in reachable.items() if v.cluster}
-    unhealthy = [n for n, v in views.items() if not v.state_ok]
-    yield Check("every node reports a healthy cluster", not unhealthy, ", ".join(unhealthy[:5]))
-    slot_maps = {
-        n: tuple(sorted((r.first, r.last, m.id) for m in v.nodes for r in m.slots)) for n, v in views.items()
-    }
-    all_served = all(sum(last - first + 1 for first, last, _ in m) == SLOTS for m in slot_maps.values())
-    yield Check("all 16384 hash slots are served", all_served)
-    yield Check("all nodes agree on the owners of the slots", len(set(slot_maps.values())) == 1)
-    disconnected = {
-        n
-        for n, v in views.items()
-        for m in v.nodes
-        if m.id != v.my_id and (not m.link_up or m.flags & {"fail", "fail?", "handshake"})
-    }
-    yield Check(
-        "every node is connected with every other", not disconnected, ", ".join(sorted(disconnected)[:5])
-    )
-
-
-def _check_sentinels(desired: Desired, reachable: dict[str, NodeView]) -> Iterator[Check]:
-    entries = desired.sentinel_entries(reachable)
-    yield Check("every Sentinel watches the primary", len(entries) == len(desired.sentinels))
-    yield Check("the Sentinels agree on the primary", len({e.address for e in entries.values()}) == 1)
-    peers, replicas = len(desired.sentinels) - 1, len(desired.servers) - 1
-    yield Check("every Sentinel knows the others", all(len(e.sentinels) >= peers for e in entries.values()))
-    yield Check(
-        "every Sentinel knows all replicas", all(len(e.replicas) >= replicas for e in entries.values())
-    )
-    for title, fault in failover_conditions(desired, reachable):
-        yield Check(title, not fault, fault)
 
 
 async def _check_writes(

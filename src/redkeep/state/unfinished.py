@@ -179,11 +179,6 @@ def unfinished_lines(unfinished: Unfinished, observed: Observed) -> tuple[str, .
     if reshard := unfinished.requests.get("reshard"):
         request = reshard.get("request", "") if isinstance(reshard, dict) else ""
         lines.append(f"a reshard is unfinished (redkeep reshard {request}); redkeep apply continues it")
-    if restore := unfinished.requests.get("restore"):
-        name = restore.get("id", "") if isinstance(restore, dict) else ""
-        lines.append(
-            f"a restore was interrupted, and no backups are taken until it has ended: redkeep restore {name}"
-        )
     if migration := migration_status(unfinished, observed):
         lines.append(f"{migration.text}. To continue: {migration.next}")
     return tuple(lines)

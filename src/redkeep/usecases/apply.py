@@ -16,6 +16,7 @@ from redkeep.errors import HostError, RefusedError
 from redkeep.hosts.sessions import Sessions
 from redkeep.model.deploymentfile.spec import Spec
 from redkeep.model.events import Approval, ApprovalKind, Approve, Emit, Note, confirm, question, these_steps
+from redkeep.model.health import Health
 from redkeep.model.plan import Plan
 from redkeep.model.topology import Unreachable
 from redkeep.model.values import Value
@@ -34,6 +35,7 @@ from redkeep.planning.takeover import final_switchover
 from redkeep.planning.upgrade import check_upgrade
 from redkeep.run.converge import Round, StepResult, converge
 from redkeep.run.deployment import Deployment, State
+from redkeep.run.health import assess
 from redkeep.run.opening import open_deployment
 from redkeep.run.preconditions import require_majority
 from redkeep.run.removedhosts import ReachedHosts, contact_removed
@@ -53,7 +55,6 @@ from redkeep.usecases.plan import (
     plan_report,
 )
 from redkeep.usecases.preflight import raise_for_errors, run_preflight
-from redkeep.usecases.status import runtime_problems
 from redkeep.usecases.url import Endpoint, application_lines, endpoints
 
 #: Seconds to wait after the last step for elections, initial syncs and Sentinel discovery.
@@ -86,11 +87,17 @@ class ApplyResult(Verified, Value):
     application: tuple[str, ...] = ()
     #: the names of interrupted commands (reshard, switchover) that ``resume.py`` must finish
     unfinished: tuple[str, ...] = ()
-    #: the problems that ``redkeep status`` would list
-    problems: tuple[str, ...] = ()
+    #: what ``redkeep status`` would say
+    health: Health | None = None
+
+    @property
+    def problems(self) -> tuple[str, ...]:
+        return self.health.texts if self.health else ()
 
     def as_json(self) -> dict[str, Any]:
-        return self.as_dict("changed", "seconds", "steps", "verified", "problems", "endpoints", "application")
+        return self.as_dict(
+            "changed", "seconds", "steps", "verified", "problems", "health", "endpoints", "application"
+        )
 
 
 async def apply(
@@ -152,7 +159,7 @@ async def apply(
                 members.save(deployment.local_state, state.identity, done=True, unreachable=not_cleaned_up)
                 if after:
                     await after(deployment, state, emit)
-                return _result(deployment, state, started, [], checks)
+                return await _result(deployment, state, started, [], checks)
         if plan != shown_plan:  # not shown yet, or changed by the removal of old servers
             show(plan_report(deployment, state))
             _check_removals(deployment, state)
@@ -163,7 +170,7 @@ async def apply(
         members.save(deployment.local_state, state.identity, done=True, unreachable=not_cleaned_up)
         if after and all(c.ok for c in checks):
             await after(deployment, state, emit)
-        return _result(deployment, state, started, done, checks)
+        return await _result(deployment, state, started, done, checks)
 
 
 async def _ensure_primary(deployment: Deployment, state: State, approve: Approve, emit: Emit) -> None:
@@ -232,9 +239,10 @@ async def run_plan(
     return done, state, checks
 
 
-def _result(
+async def _result(
     deployment: Deployment, state: State, started: float, done: list[StepResult], checks: list[Check]
 ) -> ApplyResult:
+    assessment = await assess(deployment, state, stale=True)
     return ApplyResult(
         bool(done),
         time.monotonic() - started,
@@ -243,7 +251,7 @@ def _result(
         endpoints(deployment, state),
         application_lines(deployment, state),
         tuple(sorted(deployment.unfinished.requests.keys() & {"reshard", "switchover"})),
-        tuple(runtime_problems(state.observed)),
+        assessment.health,
     )
 
 

@@ -10,11 +10,12 @@ from tests.unit.planning.test_replication import WITH_SENTINELS, WITH_SENTINELS_
 from redkeep.cli.commands.apply import _text
 from redkeep.cli.terminal import event_line
 from redkeep.model.events import StageStarted
+from redkeep.model.health import Health
 from redkeep.model.plan import Step
 from redkeep.model.topology import Address
+from redkeep.planning.health.writes import limit_conditions
 from redkeep.planning.writewarnings import write_warnings
 from redkeep.usecases.apply import ApplyResult
-from redkeep.usecases.status import runtime_problems
 from redkeep.usecases.url import Endpoint
 
 
@@ -23,11 +24,11 @@ def test_apply_reports_a_full_disk_like_status() -> None:
     full = replace(
         healthy, hosts={name: replace(facts, disk_free=-1) for name, facts in healthy.facts.items()}
     )
-    assert list(runtime_problems(healthy)) == []
-    problems = tuple(runtime_problems(full))
-    assert problems == tuple(p.text for p in write_warnings(full)) != ()
+    assert list(limit_conditions(healthy)) == []
+    health = Health(tuple(limit_conditions(full)))
+    assert health.texts == tuple(p.text for p in write_warnings(full)) != ()
     endpoint = Endpoint("h1:6379", "server", Address("10.0.0.1", 6379))
-    output = _text(ApplyResult(False, 1.0, (), (), (endpoint,), problems=problems), "shop")
+    output = _text(ApplyResult(False, 1.0, (), (), (endpoint,), health=health), "shop")
     assert "has problems:" in output
     assert "of free disk space" in output
 

@@ -45,7 +45,7 @@ _HOST_PREFIX = "host: "
 
 
 def _text(result: Status) -> str:
-    if all(n.link == "not started" for n in result.nodes) and not result.problems:
+    if all(n.link == "not started" for n in result.nodes):
         text = f"{result.name} is not running. To create or start it: redkeep apply"
         return f"{text}\n{bullets(result.suggestions)}" if result.suggestions else text
     versions = {n.version for n in result.nodes} - {None}

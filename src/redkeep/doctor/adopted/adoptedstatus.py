@@ -12,11 +12,12 @@ from redkeep.model.checkup import Checkup, Node
 from redkeep.model.deploymentfile.spec import Spec
 from redkeep.model.events import Approve
 from redkeep.model.finding import listed
+from redkeep.model.health import HealthState
 from redkeep.model.slots import SLOTS
 from redkeep.model.targets import Access
 from redkeep.model.topology import Unreachable
 from redkeep.planning.hostfiles.layout import deployment_of
-from redkeep.usecases.status import Health, NodeStatus, Status
+from redkeep.usecases.status import NodeStatus, Status
 
 
 async def adopted_status(spec: Spec, file: Path, access: Access, approve: Approve) -> Status:
@@ -52,7 +53,7 @@ def _node_status(checkup: Checkup, node: Node) -> NodeStatus:
     return NodeStatus.of(node.name, node.host, str(node.address), view, str(primary or ""), primary_view)
 
 
-def _health(spec: Spec, checkup: Checkup) -> Health:
+def _health(spec: Spec, checkup: Checkup) -> HealthState:
     if spec.mode == "cluster":
         clusters = [v.cluster for _, v in checkup.primaries if v.cluster and v.cluster.state_ok]
         if sum(cluster.me.slot_count for cluster in clusters) < SLOTS:

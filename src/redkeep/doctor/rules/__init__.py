@@ -48,10 +48,12 @@ from redkeep.doctor.registry import RULES, FindingDraft, Rule
 from redkeep.doctor.rulehelpers.acceptedrisks import accepted_reason
 from redkeep.doctor.rulehelpers.causes import with_causes
 from redkeep.doctor.rulehelpers.sentinelgroups import sentinel_nodes
+from redkeep.doctor.rules.health import DEGRADED, unexplained
 from redkeep.doctor.rules.notchecked import not_checked, skipped_rules
 from redkeep.errors import RedkeepError
 from redkeep.model.checkup import Checkup
 from redkeep.model.finding import Command, Finding, Report, fix_lines
+from redkeep.model.health import Health
 from redkeep.model.values import Value
 
 if TYPE_CHECKING:
@@ -115,6 +117,8 @@ class CheckResult(Value):
     failed: tuple[RedkeepError, ...] = ()
     #: whether the commands in the fixes read a password from REDISCLI_AUTH
     needs_password: bool = False
+    #: what ``redkeep status`` says; ``None`` if Redkeep did not create the deployment
+    health: Health | None = None
 
     def as_json(self) -> dict[str, Any]:
         return {
@@ -125,6 +129,7 @@ class CheckResult(Value):
             "nodes": {"servers": self.servers, "sentinels": self.sentinels},
             "vantages": list(self.vantages),
             "failed": [{"what": e.what, "where": e.where, "next": e.next} for e in self.failed],
+            **self.as_dict("health"),
         }
 
 
@@ -138,6 +143,7 @@ def run_rules(checkup: Checkup, adopted_spec: Spec | None = None) -> CheckResult
     reshaped = checkup.migration is not None and checkup.migration.reshaped
     rules = [RULES[name] for name in (_RULES_DURING_MIGRATION if reshaped else RULES)]
     findings = [finding for rule in rules for finding in _run_rule(rule, checkup)]
+    findings += [_complete_finding(RULES[DEGRADED], draft, spec) for draft in unexplained(checkup, findings)]
     reported, suppressed = [], []
     for finding in with_causes(checkup, [*findings, *not_checked(checkup, rules)]):
         of_this_rule = (s for s in (spec.suppress if spec else ()) if s.rule == finding.rule)
@@ -150,7 +156,13 @@ def run_rules(checkup: Checkup, adopted_spec: Spec | None = None) -> CheckResult
     servers = len(checkup.nodes) - sentinels
     needs_password = not checkup.spec and any(visit.login == "ok" for visit in checkup.visits.values())
     return CheckResult(
-        report, servers, sentinels, tuple(suppressed), tuple(checkup.vantages), needs_password=needs_password
+        report,
+        servers,
+        sentinels,
+        tuple(suppressed),
+        tuple(checkup.vantages),
+        needs_password=needs_password,
+        health=checkup.health,
     )
 
 

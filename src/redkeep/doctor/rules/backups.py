@@ -8,13 +8,7 @@ from collections.abc import Iterator
 from redkeep.doctor.registry import FindingDraft, rule
 from redkeep.model.checkup import Checkup
 from redkeep.model.finding import Command
-from redkeep.model.sizes import duration
-
-#: New writes are backed up every minute. The limit is higher, because a large snapshot can delay that backup.
-_MAX_WRITES_AGE_S = 600
-
-#: Backed-up writes are verified when the next snapshot is taken, once a day.
-_MAX_UNVERIFIED_S = 3 * 86400
+from redkeep.planning.health.backups import overdue_snapshot, overdue_writes, unverified_writes
 
 
 @rule("backup-overdue", "error")
@@ -22,35 +16,25 @@ def backup_overdue(checkup: Checkup) -> Iterator[FindingDraft]:
     interval = checkup.spec.backup.every if checkup.spec and checkup.spec.backup else None
     if interval is None or checkup.backup is None:
         return
-    now, snapshot, writes = checkup.time.timestamp(), checkup.backup.snapshot, checkup.backup.writes
-    if now - snapshot >= 2 * interval:
-        state = (
-            f"the newest verified backup is {duration(now - snapshot)} old"
-            if snapshot
-            else "no backup is verified yet"
-        )
+    now = checkup.time.timestamp()
+    if evidence := overdue_snapshot(checkup.backup, interval, now):
         command = Command(f"redkeep backup now -f {shlex.quote(checkup.target)}")
-        fix = "Take a backup now. If it fails, the command shows why:", command
         yield FindingDraft(
-            "deployment", f"{state}; the deployment file requires one every {duration(interval)}", fix
+            "deployment", evidence, ("Take a backup now. If it fails, the command shows why:", command)
         )
-    elif writes is not None and now - writes > _MAX_WRITES_AGE_S:
+    elif evidence := overdue_writes(checkup.backup, now):
         fix = "see the log on the hosts:", Command(f"journalctl -u {_backup_unit(checkup)}-writes")
-        yield FindingDraft(
-            "deployment", f"new writes have not been backed up for {duration(now - writes)}", fix
-        )
+        yield FindingDraft("deployment", evidence, fix)
 
 
 @rule("backup-unproven", "warning")
 def backup_unproven(checkup: Checkup) -> Iterator[FindingDraft]:
-    since = checkup.backup.unverified_since if checkup.backup else None
     if checkup.backup and checkup.backup.problem:
         evidence = f"the last backup failed on {checkup.backup.problem}"
         yield FindingDraft(
             "deployment", evidence, f"see the log on that host: journalctl -u '{_backup_unit(checkup)}*'"
         )
-    elif since is not None and (age := checkup.time.timestamp() - since) > _MAX_UNVERIFIED_S:
-        evidence = f"the writes backed up in the last {duration(age)} were never verified by a test restore"
+    elif checkup.backup and (evidence := unverified_writes(checkup.backup, checkup.time.timestamp())):
         fix = "see the log on the hosts:", Command(f"journalctl -u {_backup_unit(checkup)}")
         yield FindingDraft("deployment", evidence, fix)
 

@@ -1,0 +1,70 @@
+"""Reports the problems of ``redkeep status`` that no rule explains, so that ``check`` never passes what ``status`` fails."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+
+from redkeep.doctor.registry import FindingDraft, Fix
+from redkeep.model.checkup import Checkup
+from redkeep.model.finding import Command, Finding
+from redkeep.model.health import APPLY, CHECK, Topic
+from redkeep.planning.health.nodes import FOR_THE_FIX
+
+DEGRADED = "deployment-degraded"
+
+#: A node that is down or cut off fails many conditions. These rules name the cause.
+_NODE_RULES = {
+    *("host-down", "start-failed", "address-changed", "maxclients-reached", "server-refuses", "oom-killed"),
+    *("replication-auth", "replication-broken", "cannot-load", "resync-loop", "wrong-primary", "no-replica"),
+    *("node-failing", "node-stale", "foreign-node", "bus-unreachable", "slots-uncovered", "slots-disputed"),
+    *("certificate-expiring", DEGRADED),
+}
+_FAILOVER_RULES = {
+    *(
+        "failover-blocked",
+        "no-eligible-replica",
+        "quorum-unreachable",
+        "sentinel-ghost",
+        "sentinels-disagree",
+    ),
+    *("sentinel-monitors-replica", "signs-of-intrusion"),
+}
+#: Topic -> the rules that say more about its problems.
+_RULES: dict[Topic, set[str]] = {
+    "writes": {*_NODE_RULES, "memory-full", "persistence-failing"},
+    "failover": _NODE_RULES | _FAILOVER_RULES,
+    "nodes": _NODE_RULES,
+    "backups": {"backup-overdue", "backup-unproven"},
+}
+#: The same for the conditions of the topic "deployment", which have nothing in common.
+_RULES_BY_CONDITION = {
+    "memory and disks have room": {"memory-full", "disk-low"},
+    "the certificates are valid": {"certificate-expiring", DEGRADED},
+    "removed hosts run no servers": {DEGRADED},
+    "the migration is in order": {DEGRADED},
+    "the deployment matches its file": {DEGRADED},
+}
+_WHY: dict[Topic, str] = {
+    "writes": "Applications cannot write.",
+    "failover": "A failed primary might not be replaced.",
+    "nodes": "The deployment has fewer copies of the data than its file requires.",
+    "backups": "The newest data might not be restorable.",
+    "deployment": "The deployment is not as its file describes it.",
+}
+
+
+def unexplained(checkup: Checkup, findings: Sequence[Finding]) -> Iterator[FindingDraft]:
+    """Yields drafts of the rule ``deployment-degraded``. ``findings`` are those of all rules."""
+    for problem in checkup.health.problems if checkup.health else ():
+        rules = _RULES.get(problem.topic) or _RULES_BY_CONDITION.get(problem.name, set())
+        serious = problem.topic in ("writes", "failover") or problem.name == "no restore is half done"
+        enough = ("error",) if serious else ("error", "warning")
+        if any(f.rule in rules and f.severity in enough for f in findings):
+            continue
+        evidence = problem.text.removesuffix(f". {FOR_THE_FIX}")
+        fix: Fix = Command(problem.command)
+        if problem.command == CHECK:
+            fix = "this command repairs what differs from the deployment file:", Command(APPLY)
+        yield FindingDraft(
+            problem.topic, evidence, fix, why=_WHY[problem.topic], severity="error" if serious else "warning"
+        )

@@ -1,0 +1,74 @@
+"""The result of the judgement of health (``run/health.py``). ``status``, ``check``, ``apply`` and ``watch`` show it."""
+
+from __future__ import annotations
+
+from typing import Any, Literal, get_args
+
+from redkeep.model.values import Value
+
+Answer = Literal["yes", "no", "unknown"]
+
+#: The questions, the most urgent first. Do writes work? Would a failover work? Do all nodes answer and replicate? Are
+#: the backups recent and verified? Does the deployment match its file, with no change half done and no limit near?
+Topic = Literal["writes", "failover", "nodes", "backups", "deployment"]
+TOPICS: tuple[Topic, ...] = get_args(Topic)
+
+HealthState = Literal["ok", "migrating", "degraded", "down"]
+
+#: The command that ends most problems, and the one that finds the cause if the problem can have several.
+APPLY, CHECK = "redkeep apply", "redkeep check"
+
+NODES_ANSWER = "every node answers"
+
+
+class Condition(Value):
+    """One thing that is true of a healthy deployment, and whether it is true now."""
+
+    topic: Topic
+    name: str
+    answer: Answer
+    #: unless the answer is "yes": what is wrong or unknown, and the command that ends that
+    text: str = ""
+    #: that command alone
+    command: str = CHECK
+
+    @classmethod
+    def unless(
+        cls, problem: str, topic: Topic, name: str, answer: Answer = "no", command: str = CHECK
+    ) -> Condition:
+        """Returns a condition that holds if ``problem`` is empty."""
+        return cls(topic, name, answer if problem else "yes", problem, command)
+
+
+class Health(Value):
+    conditions: tuple[Condition, ...]
+    #: whether a migration is under way
+    migrating: bool = False
+
+    @property
+    def problems(self) -> tuple[Condition, ...]:
+        """The conditions that are not known to hold, the most urgent first. A silent node is the cause of others."""
+        failing = (c for c in self.conditions if c.answer != "yes")
+        return tuple(sorted(failing, key=lambda c: (c.name != NODES_ANSWER, TOPICS.index(c.topic))))
+
+    @property
+    def texts(self) -> tuple[str, ...]:
+        return tuple(dict.fromkeys(c.text for c in self.problems))
+
+    def answer(self, topic: Topic) -> Answer | None:
+        """Returns the worst answer on a topic, or ``None`` if the deployment has no such thing (no backups, say)."""
+        answers = {c.answer for c in self.conditions if c.topic == topic}
+        worst_first: tuple[Answer, ...] = ("no", "unknown", "yes")
+        return next((answer for answer in worst_first if answer in answers), None)
+
+    @property
+    def state(self) -> HealthState:
+        """The state is "down" unless writes are known to work, and "ok" only if every condition is known to hold."""
+        if self.answer("writes") != "yes":
+            return "down"
+        if self.problems:
+            return "degraded"
+        return "migrating" if self.migrating else "ok"
+
+    def as_json(self) -> dict[str, Any]:
+        return {"state": self.state, **{t: self.answer(t) for t in TOPICS}, **self.as_dict("problems")}

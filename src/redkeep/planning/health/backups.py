@@ -1,0 +1,65 @@
+"""Whether the scheduled backups are recent and verified. Each function that returns a text returns "" if all is well."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from redkeep.model.checkup import BackupTimes
+from redkeep.model.finding import listed
+from redkeep.model.health import Condition
+from redkeep.model.sizes import duration
+
+#: The timer starts the first backup within five minutes. Taking and verifying a large snapshot can need the rest.
+_FIRST_BACKUP_S = 3600
+#: New writes are backed up every minute. The limit is higher, because a large snapshot can delay that backup.
+_MAX_WRITES_AGE_S = 600
+#: Backed-up writes are verified when the next snapshot is taken, once a day.
+_MAX_UNVERIFIED_S = 3 * 86400
+
+
+def backup_conditions(times: BackupTimes, interval: int, now: float, name: str) -> Iterator[Condition]:
+    """``interval`` is the number of seconds between snapshots, and ``name`` is the deployment's name."""
+    take_one = "To take one, or to see why that fails", "redkeep backup now"
+    log = "To see why, on the hosts", f"journalctl -u 'redkeep-{name}-backup*'"
+    unreadable = listed(times.unreadable)
+    yield Condition.unless(
+        unreadable and f"the backup records on {unreadable} cannot be read. For the cause: redkeep check",
+        "backups",
+        "the backup records can be read",
+        "unknown",
+    )
+    for title, problem, (advice, command) in (
+        ("no snapshot is overdue", overdue_snapshot(times, interval, now), take_one),
+        (
+            "the last backup succeeded",
+            times.problem and f"the last backup failed on {times.problem}",
+            take_one,
+        ),
+        ("new writes are backed up", overdue_writes(times, now), log),
+        ("the backed-up writes are verified", unverified_writes(times, now), log),
+    ):
+        yield Condition.unless(
+            problem and f"{problem}. {advice}: {command}", "backups", title, command=command
+        )
+
+
+def overdue_snapshot(times: BackupTimes, interval: int, now: float) -> str:
+    required = f"the deployment file requires one every {duration(interval)}"
+    if times.snapshot:
+        age = now - times.snapshot
+        return f"the newest verified backup is {duration(age)} old; {required}" if age >= 2 * interval else ""
+    if times.scheduled_since is not None and now - times.scheduled_since < min(2 * interval, _FIRST_BACKUP_S):
+        return ""
+    return f"no backup is verified yet; {required}"
+
+
+def overdue_writes(times: BackupTimes, now: float) -> str:
+    if times.writes is None or now - times.writes <= _MAX_WRITES_AGE_S:
+        return ""
+    return f"new writes have not been backed up for {duration(now - times.writes)}"
+
+
+def unverified_writes(times: BackupTimes, now: float) -> str:
+    if times.unverified_since is None or (age := now - times.unverified_since) <= _MAX_UNVERIFIED_S:
+        return ""
+    return f"the writes backed up in the last {duration(age)} were never verified by a test restore"

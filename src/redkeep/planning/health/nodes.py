@@ -1,0 +1,154 @@
+"""Whether all nodes answer, replicate and agree, and whether each shard has a replica that may be promoted."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from redkeep.model.finding import listed
+from redkeep.model.health import APPLY, CHECK, NODES_ANSWER, Answer, Condition
+from redkeep.model.slots import SLOTS
+from redkeep.model.topology import NodeView, Observed, Unreachable
+from redkeep.planning.clientlimit import describe_top_client
+from redkeep.planning.desired import Desired, DesiredNode
+from redkeep.planning.placing.placement import majority
+from redkeep.planning.switchover import is_primary, replicas_of
+
+FOR_THE_FIX = "For the cause and the fix: redkeep check"
+_NO_FAILOVER = "cluster-replica-no-failover"
+
+
+def node_conditions(desired: Desired, observed: Observed) -> Iterator[Condition]:
+    yield from answering_conditions(desired, observed)
+    views = {n.name: view for n in desired.nodes if (view := observed.views.get(n.name))}
+    unlinked = listed(n for n, v in views.items() if v.role == "replica" and not v.link_up)
+    yield Condition.unless(
+        unlinked and f"no replication link: {unlinked}. {FOR_THE_FIX}", "nodes", "every replica is linked"
+    )
+    if desired.spec.mode == "cluster":
+        yield from _cluster_conditions({n.name: views[n.name] for n in desired.servers if n.name in views})
+        return
+    primaries = [n for n, v in views.items() if v.role == "primary"]
+    problem = "" if primaries else f"no primary answers. {FOR_THE_FIX}"
+    if len(primaries) > 1:
+        problem = (
+            f"{listed(primaries)} are all primaries, but only one should be. The others lose their writes when they "
+            "become replicas again. For the fix: redkeep check"
+        )
+    yield Condition.unless(problem, "nodes", "there is one primary")
+
+
+def answering_conditions(desired: Desired, observed: Observed) -> Iterator[Condition]:
+    """Yields one condition for each reason why nodes do not answer, or one that holds."""
+    by_reason: dict[tuple[Answer, str], list[str]] = {}
+    for node in desired.nodes:
+        view = observed.nodes.get(node.name, Unreachable("not asked"))
+        if isinstance(view, Unreachable):
+            by_reason.setdefault(_why_silent(node, view, observed), []).append(node.name)
+    for (answer, reason), nodes in by_reason.items():
+        yield Condition(
+            "nodes", NODES_ANSWER, answer, f"{listed(nodes)}{reason}", APPLY if APPLY in reason else CHECK
+        )
+    if not by_reason:
+        yield Condition("nodes", NODES_ANSWER, "yes")
+
+
+def _why_silent(node: DesiredNode, view: Unreachable, observed: Observed) -> tuple[Answer, str]:
+    """Returns the answer, and the text that follows the node's name."""
+    if isinstance(observed.hosts.get(node.host), Unreachable):
+        return "unknown", f": the host cannot be reached. {FOR_THE_FIX}"
+    if view.client_counts:
+        top = describe_top_client(view)
+        return "no", f" accepts no new client: {top}; redkeep apply closes these connections"
+    return "no", f": {view.reason}. {FOR_THE_FIX}"
+
+
+def _cluster_conditions(servers: dict[str, NodeView]) -> Iterator[Condition]:
+    def condition(name: str, problem: str) -> Condition:
+        return Condition.unless(problem and f"{problem}. {FOR_THE_FIX}", "nodes", name)
+
+    views = {n: v.cluster for n, v in servers.items() if v.cluster}
+    failing = listed(n for n in servers if n not in views or not views[n].state_ok)
+    yield condition("every node reports a healthy cluster", failing and f"the Cluster is down for {failing}")
+    slot_maps = {
+        tuple(sorted((r.first, r.last, m.id) for m in v.nodes for r in m.slots)) for v in views.values()
+    }
+    missing = max((SLOTS - sum(last - first + 1 for first, last, _ in m) for m in slot_maps), default=0)
+    yield condition(
+        "all 16384 hash slots are served", f"{missing} hash slots have no owner" if missing else ""
+    )
+    yield condition(
+        "all nodes agree on the owners of the slots",
+        "the nodes disagree about the owners of hash slots" if len(slot_maps) > 1 else "",
+    )
+    cut_off = listed(
+        n
+        for n, v in views.items()
+        if any(
+            m.id != v.my_id and (not m.link_up or m.flags & {"fail", "fail?", "handshake"}) for m in v.nodes
+        )
+    )
+    yield condition(
+        "every node is connected with every other", cut_off and f"{cut_off} cannot reach all other nodes"
+    )
+
+
+def promotion_conditions(desired: Desired, observed: Observed) -> Iterator[Condition]:
+    """Whether each primary has its replicas, and could be replaced by one of them."""
+    spec = desired.spec
+    if not spec.replicas:
+        return
+    primaries = [n for n in desired.all_servers if is_primary(observed, n)]
+    linked = {
+        primary.name: [n for n in replicas_of(desired, observed, primary) if observed.views[n.name].link_up]
+        for primary in primaries
+    }
+    all_linked = all((view := observed.views.get(n.name)) and view.link_up for n in desired.servers)
+    # A replica that is down or has no link is reported already. Here, a replica follows the wrong server.
+    short = listed(name for name, replicas in linked.items() if all_linked and len(replicas) < spec.replicas)
+    yield Condition.unless(
+        short and f"too few replicas follow {short}. {FOR_THE_FIX}", "nodes", "every primary has its replicas"
+    )
+    if spec.mode == "standalone":
+        return
+    name = "every primary has a replica that may be promoted"
+    # Hosts that do not answer this computer might still answer the other hosts.
+    doubt: Answer = "no" if len(observed.facts) == len(observed.hosts) else "unknown"
+    if not primaries:
+        yield Condition("failover", name, "unknown", f"no primary answers. {FOR_THE_FIX}")
+    for primary, replicas in linked.items():
+        if not replicas:
+            yield Condition(
+                "failover", name, doubt, f"no replica is ready to replace {primary}. {FOR_THE_FIX}"
+            )
+        elif all(_is_barred(observed.views[n.name]) for n in replicas):
+            yield _barred_condition(desired, name, primary, replicas[0].name)
+        else:
+            yield Condition("failover", name, "yes")
+    if spec.mode == "cluster" and primaries:
+        # A failed primary still counts for the majority, but does not vote.
+        clusters = (observed.views[n.name].cluster for n in primaries)
+        total = max(sum(bool(m.slots) for m in cluster.nodes) for cluster in clusters if cluster)
+        problem = (
+            f"{len(primaries)} of {total} primaries answer, too few to elect a replica if another one fails. "
+            f"{FOR_THE_FIX}"
+        )
+        enough = len(primaries) - 1 >= majority(total)
+        yield Condition.unless("" if enough else problem, "failover", "enough primaries can vote", doubt)
+
+
+def _is_barred(replica: NodeView) -> bool:
+    """Whether a setting keeps this replica from being promoted. A Cluster ignores ``replica-priority``."""
+    if replica.cluster:
+        return replica.config.get(_NO_FAILOVER) == "yes"
+    return replica.config.get("replica-priority") == "0"
+
+
+def _barred_condition(desired: Desired, name: str, primary: str, replica: str) -> Condition:
+    key, value = (_NO_FAILOVER, "yes") if desired.spec.mode == "cluster" else ("replica-priority", "0")
+    advice, command = "To repair that", APPLY
+    if desired.spec.settings.get(key) == value:
+        advice = f"Remove {key} from the deployment file, then"
+    elif key not in desired.node(replica).settings:
+        command = f"redkeep cli {replica} CONFIG SET {key} no"
+    text = f"no replica may replace {primary}: {replica} has {key} {value}. {advice}: {command}"
+    return Condition("failover", name, "no", text, command)

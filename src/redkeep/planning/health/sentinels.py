@@ -1,0 +1,97 @@
+"""Whether the Sentinels would replace a failed primary: what they watch, where they are logged in, and their votes."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+
+from redkeep.model.finding import listed
+from redkeep.model.health import APPLY, CHECK, Condition
+from redkeep.model.topology import Observed, SentinelEntry
+from redkeep.planning.desired import Desired
+from redkeep.planning.health.nodes import FOR_THE_FIX
+from redkeep.planning.placing.placement import majority
+from redkeep.planning.quorum import failover_conditions
+
+#: (Sentinel, server) -> whether the Sentinel is logged in there as its own user. A pair is missing if that is unknown.
+Logins = Mapping[tuple[str, str], bool]
+
+
+def sentinel_conditions(desired: Desired, observed: Observed, logins: Logins) -> Iterator[Condition]:
+    """Judges the nodes that answer. ``nodes.py`` reports the others."""
+
+    def condition(name: str, problem: str, command: str = CHECK) -> Condition:
+        fix = FOR_THE_FIX if command == CHECK else f"To repair that: {command}"
+        return Condition.unless(problem and f"{problem}. {fix}", "failover", name, command=command)
+
+    if not desired.sentinels:
+        return
+    entries = desired.sentinel_entries(observed.nodes)
+    sentinels = [n.name for n in desired.sentinels if n.name in observed.views]
+    servers = [n for n in desired.servers if n.name in observed.views]
+    primaries = [n for n in servers if observed.views[n.name].role == "primary"]
+
+    idle = listed(name for name in sentinels if name not in entries)
+    yield condition(
+        "every Sentinel watches the primary", idle and f"the primary is not watched by {idle}", APPLY
+    )
+    watched = {entry.address for entry in entries.values()}
+    names = listed(sorted(node.name if (node := desired.at(a)) else str(a) for a in watched))
+    agree = len(watched) < 2 and (not primaries or all(desired.at(a) in primaries for a in watched))
+    yield condition(
+        "the Sentinels agree on the primary",
+        ""
+        if agree
+        else f"the Sentinels watch {names}, but the primary is {listed(n.name for n in primaries) or 'down'}",
+    )
+
+    def not_seen(entry: SentinelEntry) -> set[str]:
+        """The nodes that answer Redkeep, but that this Sentinel does not list, or lists as down."""
+        peers = (*entry.replica_details, *entry.sentinel_details)
+        up = [p.address for p in peers if not p.flags & {"s_down", "o_down"}]
+        up += [] if entry.flags & {"s_down", "o_down"} else [entry.address]
+        return {*sentinels, *(n.name for n in servers)} - {node.name for a in up if (node := desired.at(a))}
+
+    unseen = {name: not_seen(entry) - {name} for name, entry in entries.items()}
+    pairs = [(sentinel, server.name) for sentinel in entries for server in servers]
+    # A Sentinel does not try to log in to a server that it has not discovered yet.
+    known = {
+        s: {n.name for a in (e.address, *e.replicas) if (n := desired.at(a))} for s, e in entries.items()
+    }
+    refused = [(s, server) for s, server in pairs if logins.get((s, server)) is False and server in known[s]]
+    title = "every Sentinel is logged in to every server"
+    yield condition(title, _pairs(refused, "cannot log in to") if refused else "", APPLY)
+    if unknown := [pair for pair in pairs if pair not in logins]:
+        text = f"it is not known whether {_pairs(unknown, 'can log in to')}. {FOR_THE_FIX}"
+        yield Condition("failover", title, "unknown", text)
+    missed = [
+        (s, other) for s, others in unseen.items() for other in sorted(others) if (s, other) not in refused
+    ]
+    for name, of_sentinels in (
+        ("every Sentinel knows the others", True),
+        ("every Sentinel knows all replicas", False),
+    ):
+        these = [pair for pair in missed if (pair[1] in sentinels) == of_sentinels]
+        yield condition(name, _pairs(these, "cannot see") if these else "")
+
+    for name, problem in failover_conditions(desired, observed.nodes):
+        yield Condition.unless(problem, "failover", name, command=APPLY if APPLY in problem else CHECK)
+    # After a jump of the clock or a stall, a Sentinel is in TILT mode for 30 s, and takes part in no failover.
+    tilted = [name for name in entries if observed.views[name].info.get("sentinel_tilt") == "1"]
+    needed = max(desired.spec.quorum, majority(len(desired.sentinels)))
+    if len(entries) - len(tilted) < needed:
+        text = f"{len(entries) - len(tilted)} of {len(desired.sentinels)} Sentinels can vote, and {needed} must agree"
+        text += (
+            f": TILT mode on {listed(tilted)} ends 30 s after a stall or a jump of the clock"
+            if tilted
+            else ""
+        )
+        all_seen = len(observed.facts) == len(observed.hosts)
+        yield Condition(
+            "failover", "enough Sentinels can vote", "no" if all_seen else "unknown", f"{text}. {FOR_THE_FIX}"
+        )
+
+
+def _pairs(pairs: list[tuple[str, str]], verb: str) -> str:
+    """Returns a text such as "a:26379, b:26379 cannot log in to a:6379"."""
+    subjects, objects = (dict.fromkeys(names) for names in zip(*pairs, strict=True))
+    return f"{listed(subjects)} {verb} {listed(objects)}"

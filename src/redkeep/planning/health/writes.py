@@ -1,0 +1,45 @@
+"""Whether all keys can be written, and whether something will soon stop that."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+
+from redkeep.errors import ReplyError, WireError
+from redkeep.model.health import CHECK, Condition
+from redkeep.model.topology import Observed
+from redkeep.planning.desired import Desired
+from redkeep.planning.health.nodes import FOR_THE_FIX
+from redkeep.planning.switchover import is_writable
+from redkeep.planning.writewarnings import server_warnings, write_warnings
+
+
+def write_conditions(
+    desired: Desired, observed: Observed, test_writes: Mapping[str, WireError | None]
+) -> Iterator[Condition]:
+    """``test_writes`` maps each primary to the error of a test write, or to ``None`` if the write was accepted."""
+    problem = "no primary answers" + (" for some hash slots" if desired.spec.mode == "cluster" else "")
+    yield Condition.unless(
+        "" if is_writable(desired, observed) else f"{problem}. {FOR_THE_FIX}",
+        "writes",
+        "every key has a primary",
+        "no" if len(observed.facts) == len(observed.hosts) else "unknown",
+    )
+    for name, error in test_writes.items():
+        # The server's own figures say more than its error, and a full server can still accept a tiny write.
+        problem = next((w.text for w in server_warnings(name, observed.views[name]) if w.refused), "")
+        command = CHECK
+        if not problem and isinstance(error, ReplyError):
+            problem = f"{name} refuses writes: {error.what.rstrip('.')}. {FOR_THE_FIX}"
+        elif not problem and error:
+            command = f"redkeep cli {name} CLIENT UNPAUSE"
+            problem = (
+                f"{name} does not complete a write ({error.what}). If CLIENT PAUSE is the cause: {command}"
+            )
+        yield Condition.unless(problem, "writes", "every primary accepts a write", command=command)
+
+
+def limit_conditions(observed: Observed) -> Iterator[Condition]:
+    """Yields a failing condition for each limit that is near: memory or disk space."""
+    for warning in write_warnings(observed):
+        if not warning.refused:
+            yield Condition("deployment", "memory and disks have room", "no", warning.text)

@@ -1,0 +1,195 @@
+"""The one judgement of health. ``status``, ``check``, ``watch`` and the end of ``apply`` all use ``assess``.
+
+The conditions are in ``planning/health/``. Nothing here changes a host or a key.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from collections.abc import Iterator
+from contextlib import suppress
+from dataclasses import replace
+from datetime import UTC, datetime, timedelta
+
+from redkeep.errors import RedkeepError, WireError
+from redkeep.model.checkup import BackupTimes, MigrationStatus
+from redkeep.model.health import APPLY, Condition, Health
+from redkeep.model.topology import Observed
+from redkeep.model.values import Value
+from redkeep.observe.healthprobes import logged_in_sentinels, try_write
+from redkeep.planning.desired import Desired, DesiredNode
+from redkeep.planning.health.backups import backup_conditions
+from redkeep.planning.health.nodes import answering_conditions, node_conditions, promotion_conditions
+from redkeep.planning.health.sentinels import Logins, sentinel_conditions
+from redkeep.planning.health.writes import limit_conditions, write_conditions
+from redkeep.planning.planner import steps_left
+from redkeep.planning.switchover import is_primary
+from redkeep.run.backuptimes import backup_times
+from redkeep.run.deployment import Deployment, State
+from redkeep.run.fleet import Fleet
+from redkeep.run.removedhosts import RemovedHosts
+from redkeep.state.lock import lock_holder
+from redkeep.state.unfinished import migration_status
+from redkeep.wire import replies
+
+#: A switchover pauses writes for less than this time.
+_WRITE_TIMEOUT_S = 3.0
+#: After a change of the primary, Sentinels log in again within a second, and send their news every two seconds.
+_SETTLE_S = 2.5
+#: Warn if a certificate expires within this time. ``apply`` renews certificates earlier than that.
+_EXPIRY_WARNING = timedelta(days=14)
+
+
+class Assessment(Value):
+    health: Health
+    #: ``None`` if the hosts take no scheduled backups
+    backup: BackupTimes | None
+
+
+async def assess(
+    deployment: Deployment, state: State, removed: RemovedHosts | None = None, *, stale: bool = False
+) -> Assessment:
+    """Judges the deployment. With ``stale``, the nodes in ``state`` are out of date, and are asked again."""
+    fleet, spec = deployment.fleet, deployment.spec
+    if stale:
+        state = await deployment.observe(hosts=False)
+    migration = migration_status(deployment.unfinished, state.observed)
+    conditions, backup = await asyncio.gather(
+        _serving(fleet, state, migration), backup_times(deployment, fleet.reachable_hosts)
+    )
+    conditions += [*limit_conditions(state.observed), *_certificate_conditions(state.observed)]
+    if backup and spec.backup and spec.backup.every and _backups_expected(deployment, backup):
+        conditions += backup_conditions(backup, spec.backup.every, time.time(), spec.name)
+    for host in await removed.with_old_servers(state) if removed else ():
+        text = f"{host} is no longer in the deployment file, but its old servers still run: redkeep apply stops them"
+        conditions.append(Condition("deployment", "removed hosts run no servers", "no", text, APPLY))
+    conditions += _change_conditions(deployment, state, migration)
+    return Assessment(Health(tuple(conditions), migrating=migration is not None), backup)
+
+
+async def readiness(fleet: Fleet, desired: Desired, observed: Observed) -> list[Condition]:
+    """Returns the conditions that come true by themselves after a change, and that a command therefore waits for."""
+    logins = await _sentinel_logins(fleet, desired, observed)
+    return [*node_conditions(desired, observed), *sentinel_conditions(desired, observed, logins)]
+
+
+async def _serving(fleet: Fleet, state: State, migration: MigrationStatus | None) -> list[Condition]:
+    """Judges writes, nodes and failover. Looks again for a moment if the nodes might only be catching up."""
+    desired, observed = state.desired, state.observed
+    if migration and migration.reshaped and len(observed.views) == len(observed.nodes):
+        # The migration has changed the servers' roles on purpose.
+        problem = "" if migration.healthy else f"{migration.text}. To continue: {migration.next}"
+        conditions = [
+            Condition.unless(problem, "writes", "the migration is in order", command=migration.next)
+        ]
+        conditions += answering_conditions(desired, observed)
+        return conditions
+    deadline = time.monotonic() + _SETTLE_S
+    while True:
+        ready, test_writes = await asyncio.gather(
+            readiness(fleet, desired, observed), _test_writes(fleet, desired, observed)
+        )
+        conditions = [
+            *write_conditions(desired, observed, test_writes),
+            *ready,
+            *promotion_conditions(desired, observed),
+        ]
+        all_answer = all(n.name in observed.views for n in desired.nodes)
+        settled = all(c.answer == "yes" for c in ready)
+        if settled or not all_answer or time.monotonic() > deadline:
+            return conditions
+        await asyncio.sleep(0.25)
+        observed = replace(observed, nodes={**observed.nodes, **await fleet.views(desired.nodes)})
+
+
+async def _test_writes(fleet: Fleet, desired: Desired, observed: Observed) -> dict[str, WireError | None]:
+    async def test(node: DesiredNode) -> WireError | None:
+        try:  # on a connection of its own, because CLIENT PAUSE would block the shared one
+            async with await fleet.new_client(node, timeout=_WRITE_TIMEOUT_S) as client:
+                await try_write(client, observed.views[node.name])
+        except WireError as error:
+            return error
+        return None
+
+    primaries = [n for n in desired.all_servers if is_primary(observed, n)]
+    return dict(zip((n.name for n in primaries), await asyncio.gather(*map(test, primaries)), strict=True))
+
+
+async def _sentinel_logins(fleet: Fleet, desired: Desired, observed: Observed) -> Logins:
+    ids: dict[str, str] = {}
+    logged_in: dict[str, set[str]] = {}
+
+    async def ask(node: DesiredNode) -> None:
+        with suppress(WireError):  # the node's pairs are then missing, which means "unknown"
+            if node.sentinel:
+                ids[node.name] = replies.text(await fleet.call(node, "SENTINEL", "MYID"))[:8]
+            else:
+                logged_in[node.name] = await logged_in_sentinels(await fleet.client(node))
+
+    await asyncio.gather(*(ask(n) for n in desired.nodes if desired.sentinels and n.name in observed.views))
+    return {(name, server): id_ in found for name, id_ in ids.items() for server, found in logged_in.items()}
+
+
+def _certificate_conditions(observed: Observed) -> Iterator[Condition]:
+    title = "the certificates are valid"
+    for name, facts in observed.facts.items():
+        if not facts.certificates:
+            continue
+        from cryptography import x509  # slow to import
+
+        try:
+            certificates = x509.load_pem_x509_certificates(facts.certificates.encode())
+        except ValueError:
+            text = f"{name}: a certificate file cannot be read; redkeep apply replaces it"
+            yield Condition("deployment", title, "unknown", text, APPLY)
+            continue
+        end = min(c.not_valid_after_utc for c in certificates)
+        if end - datetime.now(UTC) < _EXPIRY_WARNING:
+            text = f"{name}: a certificate expires on {end:%Y-%m-%d}; redkeep apply replaces it"
+            yield Condition("deployment", title, "no", text, APPLY)
+
+
+def _backups_expected(deployment: Deployment, backup: BackupTimes) -> bool:
+    """False if the section ``backup`` was added to the deployment file, and has not been applied yet."""
+    return bool(backup.snapshot or backup.scheduled_since) or deployment.unfinished.was_applied(
+        deployment.spec
+    )
+
+
+def _change_conditions(
+    deployment: Deployment, state: State, migration: MigrationStatus | None
+) -> Iterator[Condition]:
+    """Whether no change is half done, and the hosts and nodes are as the last ``apply`` left them."""
+    _, holder = lock_holder(state.observed)
+    restore = deployment.unfinished.requests.get("restore")
+    command = f"redkeep restore {restore.get('id', '') if isinstance(restore, dict) else ''}".strip()
+    problem = (
+        f"a restore was interrupted: keys are missing, and no backups are taken until it has ended: {command}"
+    )
+    if holder.endswith("(restore)"):
+        command = "redkeep status"
+        problem = (
+            f"a restore is running, and keys are missing until it ends. To see when it has ended: {command}"
+        )
+    yield Condition.unless(
+        problem if restore else "", "deployment", "no restore is half done", command=command
+    )
+    if migration:
+        problem = "" if migration.healthy else f"{migration.text}. To continue: {migration.next}"
+        yield Condition.unless(problem, "deployment", "the migration is in order", command=migration.next)
+    elif not holder and deployment.unfinished.was_applied(deployment.spec):
+        pending = pending_steps(state)
+        problem = pending and f"the deployment differs from its file: redkeep apply ({pending})"
+        yield Condition.unless(problem, "deployment", "the deployment matches its file", command=APPLY)
+
+
+def pending_steps(state: State) -> str:
+    """Returns a text such as "3 steps" for what ``apply`` would run. Empty if it would run nothing."""
+    try:
+        steps = steps_left(state.desired, state.observed)
+    except RedkeepError:  # the deployment file is refused; redkeep plan shows why
+        return "the deployment file must be corrected first"
+    if not steps:
+        return ""
+    return "1 step" if len(steps) == 1 else f"{len(steps)} steps"
