@@ -12,6 +12,8 @@
 # time in the file drill-until, in the deployment's folder.
 #
 # Needs bash >= 4.4 and coreutils. Settings are in N/conf/gate.env.
+# SC2015: `A && B || C` runs C unless both succeed, as intended. SC2153: the settings files assign these variables.
+# shellcheck disable=SC2015,SC2153
 set -u
 export LC_ALL=C # lengths in bytes; messages in English
 
@@ -146,7 +148,9 @@ crashed_cluster() {
 # reporting the old primary until all replicas are reconfigured (in SENTINEL MASTERS, which redis-py uses). The others
 # report the new primary as soon as they learn of it.
 crashed_sentinel() {
-    local sentinel sentinels=($SENTINELS) i
+    local sentinel sentinels i
+    set_targets "$SENTINELS"
+    sentinels=("${TARGETS[@]}")
     search_log "MASTER MODE enabled"
     ! promoted_recently || skip_failover "this node was promoted less than ten minutes ago"
     for ((i = ${#sentinels[@]} - 1; i >= 0; i--)); do
@@ -158,7 +162,7 @@ crashed_sentinel() {
         read_sentinel_reply "${REPLIES[0]}" && is_self "$MONITORED_HOST" "$MONITORED_PORT" || exit 0
         log "asking the Sentinel ${sentinel/,/:} to fail over"
         send "$sentinel" SENTINEL FAILOVER "$PRIMARY_NAME"
-        TARGETS=($PEERS)
+        set_targets "$PEERS"
         wait_for_promotion
         return
     done

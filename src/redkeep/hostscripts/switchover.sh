@@ -10,6 +10,8 @@
 # slower, because it waits for acknowledgements that replicas send once per second.
 #
 # Needs bash >= 4.4 and coreutils. Settings are in N/conf/gate.env.
+# SC2015: `A && B || C` runs C unless both succeed, as intended. SC2153: the settings files assign these variables.
+# shellcheck disable=SC2015,SC2153
 set -u
 export LC_ALL=C # lengths in bytes; messages in English
 
@@ -32,7 +34,7 @@ is_primary() {
 # find_candidates: sets CANDIDATES to our connected replicas among TARGETS. The first has the highest offset. Also sets REPLIES.
 find_candidates() {
     local i
-    CANDIDATES=() BEST='' BEST_OFFSET=-1
+    CANDIDATES=() BEST_OFFSET=-1
     query_all INFO replication
     for i in "${!TARGETS[@]}"; do
         [ "$(field role "${REPLIES[i]}")" = slave ] || continue
@@ -94,7 +96,7 @@ find_sentinel() {
         if [ "${sentinel%,*}" = "$ADDRESS" ]; then own="$sentinel $own"; else others="$sentinel $others"; fi
     done
     SENTINEL=
-    TARGETS=($SENTINELS)
+    set_targets "$SENTINELS"
     query_all SENTINEL MASTER "$PRIMARY_NAME"
     while [[ ${REPLIES[*]} == *failover_in_progress* ]]; do
         [ "$SECONDS" -lt $((SWITCHOVER_SECONDS / 2)) ] || return
@@ -132,7 +134,7 @@ follow() {
 # The same steps as in run/steps/sentinelswitchover.py, which explains their order.
 switchover_sentinel() {
     local i tries=0 new=''
-    TARGETS=($PEERS)
+    set_targets "$PEERS"
     find_candidates
     [ ${#CANDIDATES[@]} -gt 0 ] || skip_switchover "none of its replicas has a link"
     find_sentinel

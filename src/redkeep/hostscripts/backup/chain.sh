@@ -1,5 +1,5 @@
 # ---------------------------------------------------------------- continuous backup of writes
-# Included by backup.sh; chains.py reads the result.
+# chains.py reads the result.
 #
 # A chain is the base of an append-only file (an RDB snapshot) and all commands appended to it. For each chain, the
 # folder chains/NAME/ID in the store has these files:
@@ -30,7 +30,7 @@ writes() {
     rm -f "$BASE/backup/problem-writes"
 }
 
-# upload_writes NODE_FOLDER: uploads new writes if is_source (backup.sh) chose this server in this run and also in the
+# upload_writes NODE_FOLDER: uploads new writes if is_source (schedule.sh) chose this server in this run and also in the
 # previous run. Without the second condition, each restart of a replica would make the primary upload a whole base. A
 # primary also uploads for ten minutes after a replica's full resynchronization, because that replica's chain lacks the
 # writes just before its new base.
@@ -64,7 +64,7 @@ upload_writes() {
     base=$(manifest_files b <<<"$manifest")
     case $base in
         *.rdb) ;;
-        appendonly.aof) # written by keep_snapshot in gate.sh
+        appendonly.aof) # written by keep_snapshot in gate/disk.sh
             query_node BGREWRITEAOF >/dev/null
             return
             ;;
@@ -106,7 +106,7 @@ check_clock() {
 # sent_full_sync FOLDER INFO NOW: whether this is a primary that sent a replica all keys in the last ten minutes.
 sent_full_sync() {
     local folder=$1 info=$2 now=$3 count last='' until=''
-    count=$(field sync_full "$info")
+    count=$(number_field sync_full "$info")
     [ ! -e "$folder/synchronized" ] || read -r last until <"$folder/synchronized"
     [ "${count:-0}" -le "${last:-${count:-0}}" ] || until=$((now + 600))
     echo "${count:-0} ${until:-0}" >"$folder/synchronized"
@@ -158,6 +158,7 @@ base_time() {
         echo $((16#${BASH_REMATCH[4]}${BASH_REMATCH[3]}${BASH_REMATCH[2]}${BASH_REMATCH[1]}))
 }
 
+# shellcheck disable=SC2010 # only ls sorts by number; manifest_files has checked the names
 command_files() { ls -v "$1" | grep '\.aof$'; }
 
 # begin_chain FOLDER BASE SINCE SLOTS RUN_ID: uploads the base, and then its receipt.
@@ -230,15 +231,15 @@ prove_chain() {
     [ -e "$ended/id" ] && [ -z "$(find "$ended/tried" -mmin -60 2>/dev/null)" ] || return 0
     has_room "$ended" || { rm -rf "$ended" && return 1; }
     open_node "$BASE/$1"
-    needed=$(field used_memory "$(query_node INFO)")
-    [ "$(free_memory_kb)" -gt $((${needed:-0} / 1024 * 5 / 4)) ] ||
+    needed=$(number_field used_memory "$(query_node INFO)") || fail "$HOST:$1 does not report how much memory it uses"
+    [ "$(free_memory_kb)" -gt $((needed * 5 / 4096)) ] ||
         fail "a temporary server needs $((needed >> 20)) MB of memory to load the writes of $HOST:$1; free some memory"
     touch "$ended/tried"
     id=$(<"$ended/id")
     cmp -s <(store cat "backup:chains/$name/$id/base.rdb.gz" | gzip -dc) "$ended"/chain/appendonlydir/*.rdb ||
         record_failure "the base of chain $name/$id is not in the store as the server wrote it: $(store_error)"
     cmp -s -n "$(cat "$ended"/chain/appendonlydir/*.aof | wc -c)" \
-        <(appended "$name/$id") <(cd "$ended/chain/appendonlydir" && cat $(command_files .)) ||
+        <(appended "$name/$id") <(cd "$ended/chain/appendonlydir" && command_files . | xargs cat) ||
         record_failure "the commands of chain $name/$id are not in the store as the server wrote them"
     next=$(base_time "$ended"/next/appendonlydir/*.rdb)
     digest_of "$ended/chain" && replayed=$DIGEST && digest_of "$ended/next" || exit 1
@@ -259,6 +260,7 @@ digest_of() {
     [ "$EUID" != 0 ] || [ -z "$SERVICE_USER" ] || chown -R --no-dereference "$SERVICE_USER" "$1"
     (
         cd "$1" && echo 1000 >/proc/self/oom_score_adj
+        # shellcheck disable=SC2046 # as_service prints a list of words
         exec env -i PATH="$PATH" LC_ALL=C $(as_service) "$SERVER" - >"$TEMP/server.log" 2>&1 <<CONF
 bind 127.0.0.1
 port $port
@@ -289,6 +291,7 @@ appended() {
     rm -rf "$TEMP/chain"
     store copy "backup:chains/$1" "$TEMP/chain" --include '*.aof.gz' --transfers 16 ||
         grep -q 'failed to authenticate decrypted block' "$TEMP/store.log" || store_failed
+    # shellcheck disable=SC2012 # sed accepts only names made of digits
     while piece=$(cd "$TEMP/chain" 2>/dev/null && ls | sed -n "s/^$start-\([0-9]*\)-\([0-9]*\)\.aof\.gz$/\1 \2/p" | sort -n | tail -n 1) && [ -n "$piece" ]; do
         read -r end next_until <<<"$piece"
         [ "$end" -gt "$start" ] || break
@@ -314,7 +317,7 @@ prune_chains() {
         id=${chain#*/} id=${id%/}
         [[ $id =~ ^[0-9]{8}-[0-9]{6}$ ]] && [ "$(id_time "$id")" -lt "$oldest" ] || continue
         until=$(store lsf "backup:chains/$chain" --include '*.aof.gz') || continue
-        until=$(sed 's/.*-\([0-9]*\)\.aof\.gz$/\1/' <<<"$until" | sort -n | tail -n 1)
+        until=$(sed -n 's/.*-\([0-9]*\)\.aof\.gz$/\1/p' <<<"$until" | sort -n | tail -n 1)
         [ "${until:-0}" -lt "$oldest" ] || continue
         download_json "chains/$chain" '*.json' >/dev/null
         [ -n "$(newer_format "$TEMP/list")" ] || delete "chains/$chain" || return 0

@@ -20,6 +20,8 @@
 #
 # Needs bash >= 4.4, coreutils and gzip. Only root may read the host's backup/settings and backup/credentials:
 # they contain the encryption key and the store's credentials.
+# SC2015: `A && B || C` runs C unless both succeed, as intended. SC2153: the settings files assign these variables.
+# shellcheck disable=SC2015,SC2153
 set -u
 set -o pipefail
 export LC_ALL=C
@@ -27,6 +29,17 @@ umask 077
 
 #include lib/client.sh
 
+#include backup/common.sh
+#include backup/take.sh
+#include backup/prove.sh
+#include backup/schedule.sh
+#include backup/prune.sh
+#include backup/chain.sh
+
+#include backup/list.sh
+# ---------------------------------------------------------------- main
+
+[ "${BASH_SOURCE[0]}" = "$0" ] || return 0 # tests load only the functions
 BASE=$(cd "${BASH_SOURCE[0]%/*}/.." && pwd)
 # shellcheck source=/dev/null
 . "$BASE/backup/settings"
@@ -48,52 +61,6 @@ SERVER_PID=
 trap 'kill -9 $SERVER_PID 2>/dev/null; rm -rf "$TEMP"' EXIT
 trap 'exit 130' HUP INT TERM
 
-fail() {
-    echo "$*" >&2
-    exit 1
-}
-
-# record_failure MESSAGE: fails. Under a timer, named in SCHEDULED, also saves the message for run/backuptimes.py.
-record_failure() {
-    [ -z "${SCHEDULED-}" ] || echo "$*" >"$BASE/backup/problem-$SCHEDULED"
-    fail "$@"
-}
-
-# How often rclone tries a request. Each retry waits longer: 2 tries take seconds, 10 take minutes.
-TRIES=5
-# store ARGUMENTS: runs rclone, which reads and writes the store. Its errors go to $TEMP/store.log.
-store() { "$RCLONE" --config /dev/null --log-level ERROR --retries 1 --low-level-retries $TRIES "$@" 2>"$TEMP/store.log"; }
-# The last line of rclone's log, without its timestamp and error prefix.
-store_error() { sed -n '$s/^[0-9/]* [0-9:]* *\(ERROR : \)\{0,1\}\(.*request send failed, \)\{0,1\}//p' "$TEMP/store.log"; }
-store_failed() { record_failure "error from the backup store: $(store_error)"; }
-
-# Prints the words that must come before a command so that it runs as the service user.
-as_service() {
-    [ "$EUID" != 0 ] || [ -z "$SERVICE_USER" ] ||
-        echo "setpriv --reuid=$(id -u "$SERVICE_USER") --regid=$(id -g "$SERVICE_USER") --clear-groups"
-}
-
-# tee_sha256 FILE: copies standard input to standard output, and writes its SHA-256 to FILE.
-tee_sha256() {
-    mkfifo "$1.pipe"
-    sha256sum <"$1.pipe" >"$1" &
-    tee "$1.pipe"
-    local status=$?
-    wait $! && return $status
-}
-
-free_memory_kb() { sed -n 's/^MemAvailable: *\([0-9]*\) kB/\1/p' /proc/meminfo; }
-
-# id_time ID [FORMAT]: prints the time of a backup or chain, by default in Unix seconds.
-id_time() { date -u -d "${1:0:8} ${1:9:2}:${1:11:2}:${1:13:2}" +"${2:-%s}"; }
-
-#include backup/take.sh
-#include backup/prove.sh
-#include backup/schedule.sh
-#include backup/prune.sh
-#include backup/chain.sh
-
-#include backup/list.sh
 case ${1-} in
     due | is_source | take | prove | prune | list | fetch | writes | upload_writes | prove_chain | chains | appended) "$@" ;;
     *) fail "usage: backup due|take|prove|list|fetch" ;;

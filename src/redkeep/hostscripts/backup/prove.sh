@@ -17,6 +17,7 @@ prove() {
     store cat "backup:$id/$name.json" >"$TEMP/receipt" || store_failed
     [ -z "$(newer_format "$TEMP/receipt")" ] || record_failure "$id/$name was written by a newer Redkeep: upgrade Redkeep"
     expected=$(sed -n 's/.*"sha256": *"\([^"]*\).*/\1/p' "$TEMP/receipt")
+    # shellcheck source=/dev/null
     for line in "$BASE"/[0-9]*/conf/gate.env; do SERVER=$(. "$line" && echo "$SERVER"); done
     mkdir -p "$TEMP/server/own"
     mkfifo "$TEMP/server/dump.rdb"
@@ -32,6 +33,7 @@ prove() {
     exec {log}< <(
         cd "$TEMP/server" && echo 1000 >/proc/self/oom_score_adj
         # env -i hides the store's credentials and the encryption key from the server.
+        # shellcheck disable=SC2086 # $run_as is a list of words
         exec env -i PATH="$PATH" LC_ALL=C $run_as "$SERVER" - 2>&1 <<<$'port 0\nunixsocket ./own/socket\nsave ""\nappendonly no\ndatabases 1024\nlogfile ""'
     )
     SERVER_PID=$!
@@ -40,7 +42,7 @@ prove() {
             *'RDB memory usage when created '*) # logged before the keys are loaded
                 used=${line##*created }
                 used=${used%%.*}
-                [[ $used =~ ^[0-9]{1,9}$ ]] || continue
+                is_number "$used" || continue
                 free=$(($(free_memory_kb) / 1024))
                 [ "$free" -gt $((used * 5 / 4)) ] || {
                     kill -9 $SERVER_PID
@@ -53,7 +55,7 @@ prove() {
                 keys=${line%%,*}
                 line=${line#*keys expired: }
                 expired=${line%%[.,]*}
-                [[ $keys,$expired =~ ^[0-9]{1,15},[0-9]{1,15}$ ]] || { keys='' && continue; }
+                is_number "$keys" && is_number "$expired" || { keys='' && continue; }
                 break
                 ;;
             # After these errors, some versions reopen the pipe instead of exiting.

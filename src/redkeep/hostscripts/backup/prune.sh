@@ -52,21 +52,24 @@ delete() {
 }
 
 # complete_ids FILE: IDs of backups that cover every slot exactly once. An isolated former primary can add a duplicate.
+# Snapshots of lost hosts and of their replacements (another "installation") do not add up. The same rule is
+# complete_backups in backup/backups.py; tests/unit/hostscripts/test_backup_functions.py runs both.
 complete_ids() {
     local -A next=()
-    local id slots range first last
-    while read -r id first last; do
-        [ "${next[$id]-0}" = "$first" ] && next[$id]=$((last + 1)) || next[$id]=none
+    local group slots range first last
+    while read -r group first last; do
+        [ "${next[$group]-0}" = "$first" ] && next[$group]=$((last + 1)) || next[$group]=none
     done < <(
-        sed -n 's/.*"id": "\([^"]*\)".*"slots": "\([^"]*\)".*/\1 \2/p' "$1" | while read -r id slots; do
-            for range in ${slots//,/ }; do
-                [ "$range" != all ] || range=0-16383
-                [[ $range =~ ^[0-9]{1,5}(-[0-9]{1,5})?$ ]] || continue # validate it: any host can write receipts
-                echo "$id ${range%-*} ${range#*-}"
-            done
-        done | sort -k 1,1 -k 2,2n
+        sed -n 's/.*"id": "\([^"]*\)".*"slots": "\([^"]*\)".*"installation": "\([^"]*\)".*/\1\/\3 \2/p' "$1" |
+            while read -r group slots; do
+                for range in ${slots//,/ }; do
+                    [ "$range" != all ] || range=0-16383
+                    # validate it: any host can write receipts
+                    is_number "${range%-*}" && is_number "${range#*-}" && echo "$group ${range%-*} ${range#*-}"
+                done
+            done | sort -k 1,1 -k 2,2n
     )
-    for id in "${!next[@]}"; do [ "${next[$id]}" != 16384 ] || echo "$id"; done
+    for group in "${!next[@]}"; do [ "${next[$group]}" != 16384 ] || echo "${group%%/*}"; done | sort -u
 }
 
 # unverified_ids FILE: IDs of backups that have a snapshot without a proof.

@@ -27,25 +27,26 @@ is_source() {
 sentinels_agree() {
     local answer count=0
     [ "$MODE" = sentinel ] || return 0
-    TARGETS=($SENTINELS)
+    set_targets "$SENTINELS"
     query_all SENTINEL MASTER "$PRIMARY_NAME"
-    for answer in "${REPLIES[@]}"; do [[ -z $1 || $answer != *"$1"* ]] || ((count++)); done
+    for answer in "${REPLIES[@]}"; do
+        [ -n "$1" ] && read_sentinel_reply "$answer" && [ "$MONITORED_RUN_ID" = "$1" ] && ((count++))
+    done
     [ $((count * 2)) -gt ${#TARGETS[@]} ]
 }
 
 # is_cluster_source NODES: like is_source for a Cluster, from CLUSTER NODES. A primary without slots has nothing to back up.
 is_cluster_source() {
-    local -a line
-    local id='' primary='' slots='' replicas=''
-    while read -r -a line; do
-        [[ ,${line[2]-}, != *,myself,* ]] || { id=${line[0]} primary=${line[3]}; }
-    done <<<"$1"
+    local line id primary slots='' replicas=''
+    read_myself "$1" || return
+    id=$NODE_ID primary=$NODE_PRIMARY
     [ "$primary" != - ] || primary=$id
-    while read -r -a line; do
-        if [ "${line[0]-}" = "$primary" ]; then
-            slots=${line[8]-}
-        elif [ "${line[3]-}" = "$primary" ] && [[ ${line[2]} != *fail* && ${line[7]} = connected ]]; then
-            replicas+=${line[0]}$'\n'
+    while read -r line; do
+        read_node "$line" || continue
+        if [ "$NODE_ID" = "$primary" ]; then
+            slots=${NODE_SLOTS[0]-}
+        elif [ "$NODE_PRIMARY" = "$primary" ] && node_may_be_promoted && [ "$NODE_LINK" = connected ]; then
+            replicas+=$NODE_ID$'\n'
         fi
     done <<<"$1"
     [ -n "$slots" ] && [ "$(sort <<<"${replicas:-$primary}" | grep -m 1 .)" = "$id" ]

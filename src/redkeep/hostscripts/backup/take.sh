@@ -14,6 +14,7 @@ open_node() {
 query_node() { query "127.0.0.1,$PORT" "$@"; }
 
 # Prints the snapshot of the open node. The server sends it as it would to a replica, without using its disk.
+# shellcheck disable=SC2016 # $ is part of the protocol
 snapshot() {
     if [ -n "$CLI" ]; then
         REDISCLI_AUTH=$PASSWORD VALKEYCLI_AUTH=$PASSWORD "$CLI" -h 127.0.0.1 -p "$PORT" --user replication \
@@ -48,16 +49,23 @@ snapshot() {
 # because a replica might not report migrating slots. It prints nothing while slots migrate (the snapshot could miss
 # their keys), or if the primary cannot reach most other primaries (a failover might have replaced it).
 shard_slots() {
-    local nodes primary
+    local nodes line primary slots='' primaries=0 healthy=0
     [ "$MODE" = cluster ] || { echo all && return; }
     nodes=$(query_node CLUSTER NODES)
-    primary=$(sed -n 's/.* myself,slave[^ ]* \([^ ]*\) .*/\1/p' <<<"$nodes")
-    [ -z "$primary" ] || nodes=$(query "$(sed -n "s/^$primary \([^@ ]*\):\([0-9]*\).*/\1,\2/p" <<<"$nodes")" CLUSTER NODES)
-    # Continue only if more than half of the primaries that have slots are not marked as failing.
-    [ $(($(grep -c ' \(myself,\)*master - .* connected [0-9]' <<<"$nodes") * 2)) -gt \
-        "$(grep -c ' [^ ]*master[^ ]* - .*connected [0-9]' <<<"$nodes")" ] || return
-    # The slots follow the first eight fields of the primary's own line. A "[" in that line marks a migrating slot.
-    sed -n '/ myself,master/{/\[/!s/^\([^ ]* \)\{8\}//p}' <<<"$nodes" | tr ' ' ,
+    read_myself "$nodes" || return
+    primary=$NODE_PRIMARY
+    if [ "$primary" != - ]; then
+        while read -r line; do read_node "$line" && [ "$NODE_ID" = "$primary" ] && break; done <<<"$nodes"
+        [ "$NODE_ID" = "$primary" ] || return
+        nodes=$(query "$NODE_ADDRESS" CLUSTER NODES)
+    fi
+    while read -r line; do
+        read_node "$line" && node_owns_slots || continue
+        ((primaries++))
+        node_is_failing || [ "$NODE_LINK" != connected ] || ((healthy++))
+        ! node_is_myself || $NODE_MOVING || slots=${NODE_SLOTS[*]}
+    done <<<"$nodes"
+    [ $((healthy * 2)) -gt "$primaries" ] && echo "${slots// /,}"
 }
 
 # require_idle KIND: fails if KIND is timer and a Redkeep command runs or a restore is unfinished, because the

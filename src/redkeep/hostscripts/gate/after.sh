@@ -66,7 +66,7 @@ take_back() {
 read_replicas() {
     local i
     other=$(<gate.returns) other_info='' FURTHEST=$other
-    TARGETS=($PEERS)
+    set_targets "$PEERS"
     query_all INFO
     for i in "${!TARGETS[@]}"; do [ "${TARGETS[i]}" != "$other" ] || other_info=${REPLIES[i]}; done
     BEST=$other BEST_OFFSET=0
@@ -149,14 +149,15 @@ abort_stuck_failover() {
 fence_others() {
     local i left=1 unreachable='' own_info
     if [ ! -e gate.fences ]; then
-        TARGETS=($PEERS)
+        set_targets "$PEERS"
         query_all INFO replication
         for i in "${!TARGETS[@]}"; do [ "$(field role "${REPLIES[i]}")" = slave ] || unreachable+=" ${TARGETS[i]}"; done
         [ -n "$unreachable" ] || return
         echo "$unreachable" >gate.fences
     fi
     while [ "$left" -gt 0 ]; do
-        TARGETS=($(<gate.fences)) left=0
+        set_targets "$(<gate.fences)"
+        left=0
         query_all INFO replication
         # Check our own role last: in a switchover, this node becomes a replica before another becomes the primary.
         own_info=$(query "127.0.0.1,$PORT" INFO replication)

@@ -44,7 +44,7 @@ read_view() {
 read_cluster() {
     local i id any_silent=false
     REPLACED=false MISSING=false BAD_CERTIFICATES='' ANSWERING_IDS='' PRIMARIES=0 VOTERS=0 REPLICAS=() NO_FAILOVER=()
-    TARGETS=($PEERS)
+    set_targets "$PEERS"
     query_all CLUSTER NODES
     ! password_is_refused || wait_for_password
     for i in "${!TARGETS[@]}"; do

@@ -22,6 +22,8 @@
 #   gate.returns  the replica whose newer writes this node copies before it is the primary again (take_back)
 #   gate.fences   the servers that must not accept writes when they come back (fence_others)
 #   start-anyway  created by the operator: lets a waiting node start once, even if that loses data
+# SC2015: `A && B || C` runs C unless both succeed, as intended. SC2153: the settings files assign these variables.
+# shellcheck disable=SC2015,SC2153
 set -u
 export LC_ALL=C # lengths in bytes; messages in English
 
@@ -42,7 +44,7 @@ NODE=${1:?usage: gate [--after | --failover | --fence] NODE_FOLDER}
 [[ ${NODE##*/} != sentinel-* ]] || exit 0
 NODE=$(cd "$NODE" && pwd) || exit 1
 
-load_settings $OPTION
+load_settings ${OPTION:+"$OPTION"}
 
 cd "$NODE/data" || exit 1
 umask 077

@@ -62,7 +62,8 @@ wait_for_switchover() {
             FOLLOWED=$ELECTED_HOST,$ELECTED_PORT
             continue
         fi
-        TARGETS=($PEERS) others=0
+        set_targets "$PEERS"
+        others=0
         query_all INFO replication
         for i in "${!TARGETS[@]}"; do
             case $(field role "${REPLIES[i]}") in
@@ -88,7 +89,7 @@ wait_for_switchover() {
 read_sentinels() {
     local sentinel epoch=-1
     ANSWERING=0 ELECTED_HOST='' ELECTED_PORT='' FLAGS='' INFORMED_HOSTS=" $ADDRESS " LOCALLY_MONITORED=false
-    TARGETS=($SENTINELS)
+    set_targets "$SENTINELS"
     [ ${#TARGETS[@]} -gt 0 ] || return
     query_all SENTINEL MASTER "$PRIMARY_NAME"
     for sentinel in "${!TARGETS[@]}"; do
@@ -122,7 +123,9 @@ wait_for_hosts() {
 
 # gate_replication: waits until this former primary may start, as the primary or as a replica.
 gate_replication() {
-    local sentinels=($SENTINELS) answering_text
+    local sentinels answering_text
+    set_targets "$SENTINELS"
+    sentinels=("${TARGETS[@]}")
     while :; do
         read_sentinels
         answering_text="$ANSWERING of ${#sentinels[@]} Sentinels answer"
@@ -140,7 +143,8 @@ gate_replication() {
             fi
             follow "${FOLLOWED%,*}" "${FOLLOWED##*,}" "is the primary according to the Sentinels ($answering_text)"
         fi
-        TARGETS=($PEERS) BAD_CERTIFICATES=''
+        set_targets "$PEERS"
+        BAD_CERTIFICATES=''
         read_peers
         if [ ${#sentinels[@]} = 0 ] || lacks_majority; then ! password_is_refused || wait_for_password; fi
         if [ "$ANSWERING" = 0 ] && [ -n "$NEW_PRIMARY" ]; then

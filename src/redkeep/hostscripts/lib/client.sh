@@ -3,6 +3,7 @@
 # Addresses are written HOST,PORT, because IPv6 addresses contain colons.
 
 SELF=${BASH_SOURCE[0]}
+: "${QUERY_SECONDS:=2}" # during an upgrade of Redkeep, gate.env can be older than this script
 
 # append_request COMMAND...: appends the command in RESP format to REQUESTS.
 append_request() {
@@ -55,6 +56,10 @@ query() {
             timeout "$QUERY_SECONDS" "$BASH" "$SELF" --query "$host" "$port" "$@" </dev/null 2>&1
     fi | tr -d '\r'
 }
+
+# set_targets ADDRESSES: splits a list of addresses into the array TARGETS.
+# shellcheck disable=SC2206 # addresses have no wildcards
+set_targets() { TARGETS=($1); }
 
 # query_all COMMAND...: sends the command to all addresses in the array TARGETS in parallel. Sets the array REPLIES, in
 # the same order.

@@ -30,6 +30,7 @@ has_keys() { [[ $1 == *$'\n'db[0-9]*:keys=[1-9]* ]]; }
 
 # consider_replica ADDRESS INFO: makes ADDRESS the BEST if its replication offset is above BEST_OFFSET. Callers begin
 # with BEST='' and BEST_OFFSET=-1. A replica that reports no offset is chosen only if there is no other.
+# shellcheck disable=SC2034 # each program uses only some of these variables
 consider_replica() {
     read_number slave_repl_offset "$2" || VALUE=0
     [ "$VALUE" -gt "$BEST_OFFSET" ] && BEST=$1 BEST_OFFSET=$VALUE
@@ -42,6 +43,7 @@ consider_replica() {
 #   NODE_EPOCH, NODE_LINK  its config epoch; "connected" or "disconnected"
 #   NODE_SLOTS             an array of the slots and ranges that it owns
 #   NODE_MOVING            true if a slot is marked as migrating or importing
+# shellcheck disable=SC2034 # each program uses only some of these variables
 read_node() {
     local -a words
     local word
@@ -81,6 +83,7 @@ read_myself() {
 #   MONITORED_FLAGS    the flags and the last reported role, with a comma at each end
 #   MONITORED_SILENCE  milliseconds since the Sentinel last had a valid reply to PING; empty if unknown
 #   MONITORED_LIMIT    down-after-milliseconds; empty if unknown
+# shellcheck disable=SC2034 # each program uses only some of these variables
 read_sentinel_reply() {
     local line name='' flags='' role='' framing='^([$*][0-9]+$|[-+][A-Z]|AUTH failed)'
     MONITORED_HOST='' MONITORED_PORT='' MONITORED_EPOCH='' MONITORED_RUN_ID='' MONITORED_SILENCE='' MONITORED_LIMIT=''

@@ -1,0 +1,85 @@
+"""The backup script's functions, from tables of replies and receipts."""
+
+import json
+
+import pytest
+from tests.bash import call, info
+
+from redkeep.backup.backups import complete_backups
+
+A, B, C, R = (letter * 40 for letter in "abcd")
+
+
+def nodes(myself, *, a="connected 0-99 200", b_flags="master", r_flags="slave"):
+    lines = {
+        A: f"10.0.0.1:6379@16379 master - 0 0 1 {a}",
+        B: f"10.0.0.2:6379@16379 {b_flags} - 0 0 2 connected 100-199",
+        C: f"10.0.0.3:6379@16379 {b_flags} - 0 0 3 connected 201-16383",
+        R: f"10.0.0.2:6380@16380 {r_flags} {A} 0 0 1 connected",
+    }
+    lines[myself] = lines[myself].replace(" ", " myself,", 1)
+    return "".join(f"{id_} {line}\n" for id_, line in lines.items())
+
+
+@pytest.mark.parametrize(
+    ("own", "of_primary", "slots"),
+    [
+        (nodes(A), "", "0-99,200"),
+        (nodes(R), nodes(A), "0-99,200"),
+        (nodes(R), nodes(A, a=f"connected 0-99 200 [5->-{B}]"), ""),
+        (nodes(A, b_flags="master,fail?"), "", ""),
+        (nodes(R), "Connection refused", ""),
+        ("NOAUTH Authentication required.", "", ""),
+    ],
+)
+def test_slots_of_a_shard(own, of_primary, slots, tmp_path):
+    code = 'query() { [ "$1" = 10.0.0.1,6379 ] && echo "$OF_PRIMARY" || echo "$OWN"; }; shard_slots'
+    variables = {"MODE": "cluster", "PORT": 1, "OWN": own, "OF_PRIMARY": of_primary}
+    assert call("backup", code, folder=tmp_path, **variables)[1].strip() == slots
+
+
+@pytest.mark.parametrize(
+    ("reply", "is_source"),
+    [
+        (nodes(R), True),
+        (nodes(A), False),
+        (nodes(A, r_flags="slave,fail"), True),
+        (nodes(B), True),
+        ("", False),
+    ],
+)
+def test_a_healthy_replica_takes_the_backup_of_its_shard(reply, is_source, tmp_path):
+    assert (call("backup", 'is_cluster_source "$1"', reply, folder=tmp_path)[0] == 0) == is_source
+
+
+def test_used_memory_of_a_server_is_not_executed(tmp_path):
+    (tmp_path / "backup/ended-6379").mkdir(parents=True)
+    (tmp_path / "backup/ended-6379/id").touch()
+    code = 'has_room() { :; }; open_node() { :; }; query_node() { echo "$REPLY"; }; prove_chain 6379 2>&1'
+    reply = info(used_memory="BASH_VERSINFO[$(touch HERE)]")
+    status, output = call("backup", code, folder=tmp_path, BASE=tmp_path, HOST="a", REPLY=reply)
+    assert (status, output) == (1, "a:6379 does not report how much memory it uses\n")
+    assert not (tmp_path / "HERE").exists()
+
+
+@pytest.mark.parametrize(
+    ("snapshots", "complete"),
+    [
+        ([("all", "x")], True),
+        ([("0-99,200-16383", "x"), ("100-199", "x")], True),
+        ([("0-99", "x"), ("101-16383", "x")], False),
+        ([("0-99", "x"), ("100-16383", "y")], False),  # lost hosts and their replacements
+        ([("0-99", "x"), ("100-16383", "x"), ("0-99", "y")], True),
+        ([("all", "x"), ("all", "x")], False),  # an isolated former primary
+        ([("0-a[0]", "x")], False),
+    ],
+)
+def test_shell_and_python_agree_on_complete_backups(snapshots, complete, tmp_path):
+    receipts = [
+        {"id": "20260101-000000", "name": f"h{i}-6379", "kind": "timer", "slots": slots}
+        | {"time": "2026-01-01T00:00:00Z", "bytes": 1, "sha256": "0", "installation": installation}
+        for i, (slots, installation) in enumerate(snapshots)
+    ]
+    (tmp_path / "all").write_text("".join(json.dumps(receipt) + "\n" for receipt in receipts))
+    assert bool(call("backup", "complete_ids all", folder=tmp_path)[1]) == complete
+    assert any(not backup.has_duplicate_slots for backup in complete_backups(receipts)) == complete
