@@ -4,6 +4,8 @@
     ├── UsageError            exit 2   invalid command line or deployment file
     │   └── SpecError                  invalid deployment file, with path and line
     ├── RefusedError          exit 4   the user did not accept a risk or confirm a plan
+    │   ├── DamagedRecord              a file that Redkeep stored cannot be read
+    │   └── NewerRecord                a newer Redkeep stored the file
     ├── HostError             exit 1   an error on one host
     │   ├── HostUnreachable            SSH failed: network, timeout, host key, login or sudo
     │   └── CommandFailed              a command on a host failed
@@ -54,6 +56,14 @@ class RefusedError(RedkeepError):
     """The user did not accept the risk of an operation, or the operation would change what Redkeep does not own."""
 
     exit_status = 4
+
+
+class DamagedRecord(RefusedError):
+    """A file that Redkeep stored cannot be read. ``where`` names it. This never counts as a missing file."""
+
+
+class NewerRecord(RefusedError):
+    """A file has a newer format than this Redkeep can read (``model/formats.py``)."""
 
 
 class HostError(RedkeepError):

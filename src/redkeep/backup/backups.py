@@ -11,18 +11,22 @@ import re
 from collections import defaultdict
 from collections.abc import Iterable, Mapping, Sequence
 from contextlib import suppress
-from dataclasses import field
+from dataclasses import field, replace
 from datetime import UTC, datetime
 from operator import attrgetter
 from typing import Any
 
+from redkeep.errors import NewerRecord, RefusedError
 from redkeep.model.deploymentfile.spec import Spec
+from redkeep.model.formats import MALFORMED, Format
 from redkeep.model.slots import SLOTS, in_ranges, parse_ranges
 from redkeep.model.values import Value
 
 _ID = re.compile(r"\d{8}-\d{6}", re.ASCII)  # the date and time in UTC: 20261224-140305
 _NAME = re.compile(r"\w[\w.-]*-\d{1,5}", re.ASCII)  # HOST-PORT
 _RECEIPT_FIELDS = ("name", "kind", "slots", "time", "bytes", "sha256", "installation")
+#: The format of the receipts and proofs of snapshots and chains. The same rule is ``newer_format`` in list.sh.
+RECEIPT = Format("the description of a backup", "redkeep backup list, and choose another backup")
 
 
 class Chain(Value):
@@ -131,19 +135,56 @@ class Backup(Value):
         return self.as_dict("id", "time", "keys", "bytes", "verified")
 
 
+def _stored_file(document: Mapping[str, Any]) -> str:
+    return f"{document.get('id')}/{document.get('name')}{'.proof' if 'proved' in document else ''}.json"
+
+
+def _parse(document: Mapping[str, Any]) -> ShardSnapshot | int | None:
+    """Returns the snapshot of a receipt, or the number of keys of a proof. Raises ``DamagedRecord`` or ``NewerRecord``."""
+    where = f"the backup store: {document.get('unreadable') or _stored_file(document)}"
+    try:
+        current = RECEIPT.migrated(document, where)
+        # Validate IDs and names: they are used in paths, and every host can write into the store.
+        if not (_ID.fullmatch(current["id"]) and _NAME.fullmatch(current["name"])):
+            raise ValueError
+        if "proved" in current:
+            return None if current["keys"] is None else int(current["keys"])
+        snapshot = ShardSnapshot(**{name: current[name] for name in _RECEIPT_FIELDS})
+        slots_of(snapshot.slots), datetime.fromisoformat(snapshot.time)  # these raise if it is malformed
+    except MALFORMED:
+        raise RECEIPT.damaged(where) from None
+    return snapshot
+
+
+def unreadable_backups(documents: Iterable[Mapping[str, Any]]) -> dict[str, RefusedError]:
+    """Returns backup ID -> its error, for the receipts and proofs that ``complete_backups`` leaves out."""
+    errors: dict[str, RefusedError] = {}
+    for document in documents:
+        try:
+            _parse(document)
+        except RefusedError as error:
+            id_ = str(document.get("unreadable") or document.get("id")).partition("/")[0]
+            if not isinstance(errors.get(id_), NewerRecord):
+                errors[id_] = error
+    return errors
+
+
 def complete_backups(documents: Iterable[Mapping[str, Any]]) -> list[Backup]:
     """Returns the complete backups, newest first. ``documents`` are the receipts and proofs, in any order."""
-    # Validate IDs and names: they are used in paths, and every host can write into the store.
-    valid = [d for d in documents if _ID.fullmatch(str(d.get("id"))) and _NAME.fullmatch(str(d.get("name")))]
-    verified_keys = {(proof["id"], proof["name"]): proof["keys"] for proof in valid if "proved" in proof}
+    receipts, verified_keys = [], {}
+    for document in documents:
+        with suppress(RefusedError):
+            parsed = _parse(document)
+            if isinstance(parsed, ShardSnapshot):
+                receipts.append((document["id"], parsed))
+            else:
+                verified_keys[document["id"], document["name"]] = parsed
     groups: defaultdict[tuple[str, str], list[ShardSnapshot]] = defaultdict(list)
-    for receipt in (d for d in valid if "proved" not in d):
-        with suppress(KeyError, TypeError, ValueError):  # skip malformed receipts
-            keys = verified_keys.get((receipt["id"], receipt["name"]))
-            snapshot = ShardSnapshot(**{name: receipt[name] for name in _RECEIPT_FIELDS}, keys=keys)
-            slots_of(snapshot.slots), datetime.fromisoformat(snapshot.time)  # these raise if it is malformed
-            # Group by installation: a backup must not mix snapshots of lost hosts and of their empty replacements.
-            groups[receipt["id"], str(snapshot.installation)].append(snapshot)
+    for id_, snapshot in receipts:
+        # Group by installation: a backup must not mix snapshots of lost hosts and of their empty replacements.
+        groups[id_, str(snapshot.installation)].append(
+            replace(snapshot, keys=verified_keys.get((id_, snapshot.name)))
+        )
     return [
         Backup(id_, tuple(sorted(snapshots, key=attrgetter("name"))))
         for (id_, _), snapshots in sorted(groups.items(), reverse=True)

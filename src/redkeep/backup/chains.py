@@ -6,7 +6,6 @@ Its receipt is the JSON description that is stored with it.
 
 from __future__ import annotations
 
-import json
 import math
 import mmap
 import os
@@ -17,7 +16,7 @@ from datetime import date, datetime, time, timedelta
 from pathlib import Path
 from typing import Any
 
-from redkeep.backup.backups import Backup, Chain, ShardSnapshot, slots_of
+from redkeep.backup.backups import RECEIPT, Backup, Chain, ShardSnapshot, slots_of
 from redkeep.errors import UsageError
 from redkeep.model.slots import SLOTS
 
@@ -30,7 +29,10 @@ _HPERSIST = re.compile(rb"\*(?P<words>\d+)\r\n\$8\r\nHPERSIST\r\n\$(?P<key_lengt
 
 
 def parse_chains(text: str) -> list[Chain]:
-    """Parses the output of ``chains`` in ``chain.sh``. Returns the complete chains, newest first."""
+    """Parses the output of ``chains`` in ``chain.sh``. Returns the complete chains, newest first.
+
+    Raises ``DamagedRecord`` or ``NewerRecord``.
+    """
     receipts: defaultdict[tuple[str, str], dict[str, Any]] = defaultdict(dict)
     pieces: defaultdict[tuple[str, str], list[tuple[int, ...]]] = defaultdict(list)
     lines = set(text.splitlines())
@@ -38,8 +40,10 @@ def parse_chains(text: str) -> list[Chain]:
         if match := _PIECE_PATH.fullmatch(line):
             pieces[match[1], match[2]].append(tuple(map(int, match.groups()[2:])))
         elif line.startswith("{"):
-            document = json.loads(line)
-            receipts[document["name"], document["chain"]].update(document)
+            key, document = RECEIPT.read(
+                line, "the backup store: chains/", lambda d: ((str(d["name"]), str(d["chain"])), d)
+            )
+            receipts[key].update(document)
     complete = [
         Chain(
             name,

@@ -10,9 +10,9 @@ from datetime import UTC, datetime
 from pathlib import Path
 from typing import Any
 
-from redkeep.backup.backups import Backup, ShardSnapshot, complete_backups
+from redkeep.backup.backups import Backup, ShardSnapshot, complete_backups, unreadable_backups
 from redkeep.backup.hosts import applied_settings, install_script, run_script_json, server_hosts
-from redkeep.errors import RedkeepError, RefusedError, UsageError
+from redkeep.errors import NewerRecord, RedkeepError, RefusedError, UsageError
 from redkeep.keys.primaries import primaries_of
 from redkeep.model.deploymentfile.spec import Spec
 from redkeep.model.events import Approve, Emit, Note, ignore
@@ -87,7 +87,7 @@ async def take_while_locked(deployment: Deployment, state: State, kind: str, emi
 async def verify(spec: Spec, file: Path, id_: str, *, approve: Approve, emit: Emit) -> Backup:
     """Loads every snapshot of a backup into a temporary server, preferably on the host that took it."""
     async with open_for_backup(spec, file, approve, emit) as (deployment, state):
-        chosen = find_backup(await read_backups(deployment, state), id_)
+        chosen = find_backup(await read_backups(deployment, state, wanted=id_), id_)
         for snapshot in chosen.snapshots:
             await _verify_snapshot(
                 deployment, host_for(state, snapshot), chosen.id, snapshot.name, emit, strict=True
@@ -107,11 +107,28 @@ async def key(spec: Spec, file: Path, *, approve: Approve) -> str:
         return deployment.secrets_file.passwords[BACKUP]
 
 
-async def read_backups(deployment: Deployment, state: State, emit: Emit = ignore) -> list[Backup]:
+async def read_backups(
+    deployment: Deployment, state: State, emit: Emit = ignore, *, wanted: str | None = None
+) -> list[Backup]:
+    """Returns the readable backups, and warns about the others.
+
+    Raises ``DamagedRecord`` or ``NewerRecord`` if the backup with the ID ``wanted`` is unreadable. An empty ID means
+    the newest backup: an older one must not be chosen because this Redkeep cannot read the format of the newest.
+    """
     documents = await run_script_json(deployment, server_hosts(state)[0], "list")
-    if names := [str(d["unreadable"]) for d in documents if "unreadable" in d]:
+    available, errors = complete_backups(documents), unreadable_backups(documents)
+    newer = sorted(id_ for id_, error in errors.items() if isinstance(error, NewerRecord))
+    if wanted == "" and newer and not any(b.can_be_default and b.id > newer[-1] for b in available):
+        raise errors[newer[-1]]
+    if wanted in errors and (wanted in newer or not any(b.id == wanted for b in available)):
+        raise errors[wanted]
+    if names := [error.where.rpartition(" ")[2] for id_, error in sorted(errors.items()) if id_ not in newer]:
         emit(Note(f"warning  damaged, or encrypted with another key: {listed(names, 1)}"))
-    return complete_backups(documents)
+    if newer:
+        emit(
+            Note(f"warning  written by a newer Redkeep: {listed(newer[::-1], 1)}. To use it, upgrade Redkeep")
+        )
+    return available
 
 
 def find_backup(available: Sequence[Backup], id_: str) -> Backup:

@@ -183,7 +183,7 @@ async def _choose_backup(deployment: Deployment, state: State, options: RestoreO
     """
     if options.second is not None:
         return await _backup_at(deployment, state, options.second, emit)
-    available = await read_backups(deployment, state, emit)
+    available = await read_backups(deployment, state, emit, wanted=options.id or "")
     if options.id:
         chosen = find_backup(available, options.id)
     else:

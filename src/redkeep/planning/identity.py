@@ -13,8 +13,10 @@ from ipaddress import ip_address
 from operator import attrgetter
 from typing import Any
 
-from redkeep.errors import RefusedError
+from redkeep.errors import DamagedRecord, RefusedError
 from redkeep.model.deploymentfile.spec import Spec
+from redkeep.model.formats import Document, Format
+from redkeep.model.privateranges import is_private
 from redkeep.model.topology import BUS_OFFSET, HostFacts, Observed, Role, Unreachable
 from redkeep.model.values import Value
 from redkeep.planning.desired import Desired
@@ -22,6 +24,26 @@ from redkeep.planning.placing.addresses import AddressPlan, NetworkDecisions, re
 from redkeep.planning.placing.membership import HostEntry, Membership, StoredMembership
 from redkeep.planning.placing.placement import NodeRoles, host_of, port_of
 from redkeep.planning.upgrade import check_upgrade
+
+
+def _from_format_0(record: Document) -> Document:
+    """Format 0 leaves out empty values, and has neither ``serial`` nor the decisions about addresses."""
+    public = False
+    for host in record["hosts"].values():
+        entry, announce = host.get("entry", {}), host.get("announce")
+        if announce and announce != entry.get("private"):
+            public = public or announce == entry.get("public") or not is_private(announce)
+    # The value of ``clients`` is unknown. With "public", ``decide_tls`` keeps TLS as it is.
+    added = {"serial": 0, "retired": {}, "way": "public" if public else "private", "clients": "public"}
+    return {"leaving": {}, "joining": [], **record, **added}
+
+
+IDENTITY = Format(
+    "the list of members",
+    "rename the file to identity.damaged, then redkeep apply",
+    migrations={0: _from_format_0},
+    is_format_0=lambda record: "engine" in record,
+)
 
 
 class Identity(Value):
@@ -41,7 +63,7 @@ class Identity(Value):
     joining: frozenset[int] = frozenset()
     #: the values of ``port`` and ``sentinel_port`` in the deployment file
     ports: tuple[int, int] = (0, 0)
-    #: increases with each change of this record, to show which hosts are outdated
+    #: increases with each change of this record, to show which hosts are outdated; 0 only in format 0
     serial: int = 0
     #: host -> addresses, for hosts that were removed while unreachable and might still run servers
     retired: Mapping[str, Sequence[str]] = field(default_factory=dict)
@@ -86,7 +108,9 @@ class Identity(Value):
     def text(self) -> str:
         record = dict(vars(self))
         record["places"], record["way"] = record.pop("nodes"), record.pop("address_mode")  # stored key names
-        return json.dumps(record, default=sorted, sort_keys=True)  # sets become sorted lists
+        return json.dumps(
+            IDENTITY.numbered(record), default=sorted, sort_keys=True
+        )  # sets become sorted lists
 
     def as_successor_of(
         self, stored: Iterable[Identity], lost: Iterable[str], cleaned: Collection[str] = ()
@@ -104,30 +128,45 @@ class Identity(Value):
         for host, addrs in removed_host_addresses({h: hosts.get(h, {}) for h in lost}).items():
             retired[host] = [a for a in (addrs.private, addrs.public) if a]
         updated = replace(self, hosts=hosts, retired=retired, serial=newest.serial)
-        return updated if updated.text() == newest.text() else replace(updated, serial=newest.serial + 1)
+        unchanged = newest.serial and updated.text() == newest.text()
+        return updated if unchanged else replace(updated, serial=newest.serial + 1)
+
+    @classmethod
+    def from_json(cls, text: bytes | str, where: str) -> Identity:
+        """Raises ``DamagedRecord`` or ``NewerRecord``."""
+        return IDENTITY.read(text, where, cls._from_document)
 
     @classmethod
     def parse(cls, text: str) -> Identity | None:
+        """Returns ``None`` for a missing or unreadable record. ``check_readable`` tells the two apart."""
         try:
-            data: Any = json.loads(text)
-            port, sentinel_port = data["ports"]
-            return cls(
-                data["id"],
-                data["name"],
-                data["mode"],
-                _parse_nodes(data["places"]),
-                dict(data["hosts"]),
-                data["tls"] is True,
-                _parse_nodes(data["leaving"]),
-                frozenset(map(int, data["joining"])),
-                (int(port), int(sentinel_port)),
-                int(data["serial"]),
-                {host: [str(ip_address(a)) for a in addrs] for host, addrs in data["retired"].items()},
-                str(data["way"]),
-                str(data["clients"]),
-            )
-        except (ValueError, KeyError, TypeError, AttributeError, RecursionError):
+            return cls.from_json(text, "identity")
+        except RefusedError:
             return None
+
+    @classmethod
+    def _from_document(cls, data: Document) -> Identity:
+        port, sentinel_port = data["ports"]
+        if not all(isinstance(data[key], str) for key in ("id", "name", "mode")):
+            raise TypeError
+        hosts = {host: dict(entry) for host, entry in data["hosts"].items()}
+        if not all(isinstance(entry.get("entry", {}), dict) for entry in hosts.values()):
+            raise TypeError
+        return cls(
+            data["id"],
+            data["name"],
+            data["mode"],
+            _parse_nodes(data["places"]),
+            hosts,
+            data["tls"] is True,
+            _parse_nodes(data["leaving"]),
+            frozenset(map(int, data["joining"])),
+            (int(port), int(sentinel_port)),
+            int(data["serial"]),
+            {host: [str(ip_address(a)) for a in addrs] for host, addrs in data["retired"].items()},
+            str(data["way"]),
+            str(data["clients"]),
+        )
 
 
 def _keep_public_address(entry: HostEntry, before: HostEntry) -> HostEntry:
@@ -289,14 +328,40 @@ def check_owner(desired: Desired, observed: Observed, wanted: Identity) -> None:
             )
 
 
+def check_readable(desired: Desired, observed: Observed) -> None:
+    """Raises ``NewerRecord`` or ``DamagedRecord`` for an identity that ``identities`` leaves out.
+
+    A damaged record does not keep a host from being removed, and no record keeps it from being declared lost.
+    """
+    for host, facts in observed.facts.items():
+        if facts.identity and host in desired.hosts and host not in desired.lost_hosts:
+            try:
+                Identity.from_json(facts.identity, f"{host}: {desired.hosts[host].layout.identity}")
+            except DamagedRecord:
+                if desired.on(host):
+                    raise
+
+
+def require_applied(observed: Observed, purpose: str) -> None:
+    """Raises ``RefusedError`` if a host is still set up as format 0 did it: with other scripts and fewer ACL users."""
+    if hosts := [host for host, identity in identities(observed.hosts).items() if not identity.serial]:
+        raise RefusedError(
+            f"an older Redkeep set up this deployment, and {purpose} needs the hosts to be updated first",
+            where=", ".join(hosts),
+            next="redkeep apply, then run the command again",
+        )
+
+
 def check_identity(desired: Desired, observed: Observed, wanted: Identity) -> None:
     """Raises ``RefusedError`` for another deployment's folder or data, or for an unsupported change."""
+    check_readable(desired, observed)
     check_owner(desired, observed, wanted)
     records = identities(observed.hosts)
     for host, facts in observed.facts.items():
         # Servers that accept our password are ours, even without a record (redkeep release deletes it).
         released = not facts.identity and all(n.name in observed.views for n in desired.on(host))
-        if unknown := _unknown_path(desired, host, facts, known=host in records or released):
+        renamed = desired.hosts[host].layout.damaged_identity in facts.existing_paths
+        if unknown := _unknown_path(desired, host, facts, known=host in records or released or renamed):
             units = {n.paths.unit for n in desired.on(host)}
             if not facts.identity and any(
                 unit in facts.enabled_units or facts.services.get(unit) == "active" for unit in units

@@ -44,6 +44,7 @@ from redkeep.planning.upgrade import retained_engines
 from redkeep.run import oldnodes
 from redkeep.run.fleet import Fleet
 from redkeep.state import members
+from redkeep.state.hostrecords import read_host_records
 from redkeep.state.journal import Journal
 from redkeep.state.localstate import LocalState
 from redkeep.state.lock import locked
@@ -170,9 +171,11 @@ class Deployment:
 
     async def require_unchanged_secrets(self) -> None:
         """Raises ``RefusedError`` if passwords or the CA changed since they were read. Call it with the lock held."""
-        if self.save_state and (
-            self.local_state.load_secrets() != self.secrets_file
-            or await newer_record(self.local_state, self.fleet.reachable_hosts, self.layout) is not None
+        if not self.save_state:
+            return
+        stored = await read_host_records(self.fleet.reachable_hosts, self.layout)
+        if self.local_state.load_secrets() != self.secrets_file or newer_record(
+            self.local_state, stored.secrets
         ):
             raise RefusedError(
                 "another command changed the passwords or certificates of this deployment in the meantime",
@@ -382,7 +385,7 @@ class Deployment:
         layout = self.layout
         nodes = [layout.node(n.port, sentinel=n.kind == "sentinel") for n in self.membership.on(host)]
         files = [*layout.files, *(file for node in nodes for file in node.files)]
-        paths = [p for n in nodes for p in (n.data, n.own_config, n.nodes_conf)]
+        paths = [p for n in nodes for p in (n.data, n.own_config, n.nodes_conf)] + [layout.damaged_identity]
         units = [n.unit for n in nodes] + [layout.firewall_unit]
         folders = [n.folder for n in nodes]
         return FactsQuery(layout.base, files, paths, units, folders, self.systemd, user=layout.user)

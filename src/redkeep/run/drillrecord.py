@@ -6,14 +6,19 @@ Each file also has the time series that are needed to draw charts.
 from __future__ import annotations
 
 import json
+import re
 from dataclasses import replace
 from datetime import datetime
 from pathlib import Path
 from typing import Any
 
+from redkeep.errors import DamagedRecord
 from redkeep.model.drill import SLICE_MS, Drill
+from redkeep.model.formats import Document, Format
 
 _FOLDER = "drills"
+_FILE_NAME = re.compile(r"\d{8}-\d{6}-.+\.json")
+DRILL = Format("the record of a drill", "delete the file, or move it out of its folder")
 
 
 def save_drill(state_folder: Path, drill: Drill, began: datetime) -> Drill:
@@ -28,31 +33,34 @@ def save_drill(state_folder: Path, drill: Drill, began: datetime) -> Drill:
             shard["series"] = impact.series
     document["slice_ms"] = SLICE_MS
     temporary = path.with_suffix(".part")
-    temporary.write_text(json.dumps(document, indent=1), encoding="utf-8")
+    temporary.write_text(json.dumps(DRILL.numbered(document), indent=1), encoding="utf-8")
     temporary.rename(path)
     return drill
 
 
 def saved_drills(state_folder: Path) -> list[dict[str, Any]]:
-    """Returns the saved drills, oldest first. Skips invalid files."""
+    """Returns the saved drills, oldest first. Raises ``DamagedRecord`` or ``NewerRecord``.
+
+    An invalid file is skipped only if Redkeep would not have given it its name.
+    """
     drills = []
     for path in sorted((state_folder / _FOLDER).glob("*.json")):
         try:
-            document = json.loads(path.read_text(encoding="utf-8"))
-        except (OSError, ValueError):
-            continue
-        if _is_valid_drill(document):
-            drills.append(document)
+            drills.append(DRILL.read(path.read_bytes(), str(path), _valid_drill))
+        except (DamagedRecord, OSError):
+            if _FILE_NAME.fullmatch(path.name):
+                raise
     return drills
 
 
-def _is_valid_drill(document: Any) -> bool:
-    """Whether the document has all fields that are needed to list the drill."""
+def _valid_drill(document: Document) -> Document:
+    """Raises ``TypeError`` unless the document has all fields that are needed to list the drill."""
     strings, numbers = ("began", "fault", "mode"), ("median_window_ms", "longest_window_ms", "lost")
-    return (
-        isinstance(document, dict)
-        and isinstance(document.get("runs"), list)
+    if not (
+        isinstance(document.get("runs"), list)
         and all(isinstance(run, dict) for run in document["runs"])
         and all(isinstance(document.get(key), str) for key in strings)
         and all(isinstance(document.get(key), int | float) for key in numbers)
-    )
+    ):
+        raise TypeError
+    return document

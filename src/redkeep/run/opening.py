@@ -18,6 +18,8 @@ from redkeep.planning.hostfiles.quoting import check_secret
 from redkeep.planning.placing.membership import plan_membership
 from redkeep.run.deployment import Deployment
 from redkeep.run.fleet import Fleet, layout_for
+from redkeep.state import format0, members
+from redkeep.state.hostrecords import read_host_records
 from redkeep.state.localstate import LocalState
 from redkeep.state.secrets.hostsecrets import load_from_hosts
 from redkeep.state.secrets.passwords import read_external, with_backup_key, with_external_passwords
@@ -43,6 +45,8 @@ async def open_deployment(
 
     ``base`` is a temporary folder for the servers of ``redkeep demo``. To take over a deployment that was set up by
     hand, pass its application password as ``adopt``.
+
+    Raises ``NewerRecord`` or ``DamagedRecord``; see ``state/hostrecords.py``.
     """
     refuse_adopted(spec, file)
     local_state = LocalState(file, spec.name)
@@ -62,15 +66,23 @@ async def open_deployment(
             )
         layout = layout_for(spec, base=base, systemd=systemd)
         connected = sessions or await connect(spec, local_state.root, host_key_prompt(approve))
-        for host in connected.hosts.values():
-            if isinstance(host, LocalHost):
-                host.server_user = layout.user
         fleet = Fleet(layout, systemd, connected.hosts, connected.failed)
         stack.push_async_callback(fleet.close)
         if refused := [error for error in connected.failed.values() if isinstance(error, RefusedError)]:
             raise _unknown_host_keys_error(refused)
-        unfinished = Unfinished(fleet.reachable_hosts, layout)
-        await asyncio.gather(load_from_hosts(local_state, fleet.reachable_hosts, layout), unfinished.read())
+        hosts = fleet.reachable_hosts
+        records, fleet.layout = await asyncio.gather(
+            read_host_records(hosts, layout), format0.with_existing_user(layout, hosts)
+        )
+        for host in connected.hosts.values():
+            if isinstance(host, LocalHost):
+                host.server_user = fleet.layout.user
+        if save_state or not records.mostly_readable:
+            records.require_readable()
+        members.read(local_state)  # refuse an unreadable file before anything is saved
+        unfinished = Unfinished(hosts, layout, local_state)
+        unfinished.load(records)
+        await load_from_hosts(local_state, records.secrets, hosts, layout)
         stored = local_state.load_secrets()
         save_state = save_state and stored is not None
         secrets_file = local_state.ensure() if save_state else stored or SecretsFile.fresh(spec.name)

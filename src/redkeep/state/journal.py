@@ -10,8 +10,12 @@ from pathlib import Path
 from typing import Any
 
 from redkeep.errors import RedkeepError
+from redkeep.model.formats import MALFORMED, Format
 from redkeep.model.plan import Step
 from redkeep.model.values import Value
+
+#: Each line has its own format, because different versions of Redkeep append to one file.
+ENTRY = Format("a line of the journal", "rename the file")
 
 
 class Journal(Value):
@@ -41,7 +45,9 @@ class Journal(Value):
             "event": event,
             **details,
         }
-        line = (json.dumps(entry, ensure_ascii=False) + "\n").encode(errors="backslashreplace")
+        line = (json.dumps(ENTRY.numbered(entry), ensure_ascii=False) + "\n").encode(
+            errors="backslashreplace"
+        )
         descriptor = os.open(self.path, os.O_RDWR | os.O_APPEND | os.O_CREAT, 0o600)
         try:
             size = os.fstat(descriptor).st_size
@@ -56,13 +62,12 @@ class Journal(Value):
 
 
 def read_journal(path: Path) -> Iterator[dict[str, Any]]:
-    """Yields the entries in order. Skips lines truncated by a full disk."""
+    """Yields the entries in order. Skips lines truncated by a full disk. Raises ``NewerRecord``."""
     if not path.exists():
         return
     for line in path.read_text(encoding="utf-8", errors="replace").splitlines():
         try:
-            entry = json.loads(line)
-        except ValueError:
+            entry = ENTRY.migrated(json.loads(line), str(path))
+        except MALFORMED:
             continue
-        if isinstance(entry, dict):
-            yield entry
+        yield entry

@@ -13,12 +13,14 @@ from collections.abc import Collection, Mapping
 from dataclasses import field
 from typing import Any
 
+from redkeep.model.formats import Format
 from redkeep.model.values import Value
 from redkeep.planning.identity import Identity
 from redkeep.planning.placing.placement import host_of
 from redkeep.state.localstate import LocalState
 
 _FILE = "members.json"
+MEMBERS = Format("this computer's list of members", "delete the file; redkeep apply writes it again")
 
 
 class Members(Value):
@@ -29,8 +31,15 @@ class Members(Value):
 
 
 def read(local_state: LocalState) -> Members:
-    document = json.loads(local_state.read(_FILE) or b"{}")
-    return Members(frozenset(document.get("nodes", ())), document.get("hosts", {}))
+    """Raises ``DamagedRecord`` or ``NewerRecord``."""
+    text = local_state.read(_FILE)
+    if text is None:
+        return Members()
+    return MEMBERS.read(
+        text,
+        str(local_state.folder / _FILE),
+        lambda document: Members(frozenset(map(str, document["nodes"])), dict(document["hosts"])),
+    )
 
 
 def save(
@@ -52,7 +61,8 @@ def save(
     }
     hosts = {**{n: e for n, e in before.hosts.items() if not done or n in unreachable}, **entries}
     if Members(nodes, hosts) != before:
-        local_state.write(_FILE, json.dumps({"nodes": sorted(nodes), "hosts": hosts}, indent=2).encode())
+        document = MEMBERS.numbered({"nodes": sorted(nodes), "hosts": hosts})
+        local_state.write(_FILE, json.dumps(document, indent=2).encode())
 
 
 def removed_here(local_state: LocalState) -> frozenset[str]:

@@ -16,11 +16,10 @@ import hashlib
 import json
 from collections import defaultdict
 from collections.abc import Mapping, Sequence
-from contextlib import suppress
 from datetime import UTC, datetime
 from typing import Any
 
-from redkeep.errors import HostError, RefusedError
+from redkeep.errors import DamagedRecord, HostError, RefusedError
 from redkeep.hosts.base import Host
 from redkeep.model.checkup import MigrationStatus
 from redkeep.model.deploymentfile.spec import Spec
@@ -30,7 +29,10 @@ from redkeep.model.topology import Observed
 from redkeep.model.values import Value
 from redkeep.planning.hostfiles.layout import Layout
 from redkeep.planning.switchover import PrimaryChange
-from redkeep.state.secrets.hostsecrets import common_generation, read_from_members
+from redkeep.state import format0
+from redkeep.state.hostrecords import UNFINISHED, HostRecords, StoredRequests, read_host_records
+from redkeep.state.localstate import LocalState
+from redkeep.state.secrets.hostsecrets import common_generation
 
 #: The name of a migration among the requests (``migrate/migration.py``).
 MIGRATE = "migrate"
@@ -48,10 +50,13 @@ class ReshardGoal(Value):
 class Unfinished:
     """Reads and writes the file on all hosts. Call ``read`` first, and write only with the deployment's lock held."""
 
-    def __init__(self, hosts: Mapping[str, Host], layout: Layout) -> None:
+    def __init__(self, hosts: Mapping[str, Host], layout: Layout, local_state: LocalState) -> None:
         self._hosts = hosts
         self._layout = layout
+        self._local_state = local_state
         self._generation = 0
+        #: the damaged records that the last ``load`` found, of any kind
+        self.damaged: tuple[DamagedRecord, ...] = ()
         #: command name -> its goal, as a JSON value
         self.requests: dict[str, Any] = {}
         self._applied_digest = ""
@@ -60,31 +65,30 @@ class Unfinished:
         self.conflict: tuple[tuple[str, ...], ...] = ()
 
     async def read(self) -> None:
+        """Reads the hosts' records again before a change. Raises ``DamagedRecord`` or ``NewerRecord``."""
+        stored = await read_host_records(self._hosts, self._layout)
+        stored.require_readable()
+        self.load(stored)
+
+    def load(self, stored: HostRecords) -> None:
         """Finds the highest generation that at least half of the hosts have reached, and loads its most common record."""
-        records: dict[str, dict[str, Any]] = {}
-        texts = await read_from_members(self._hosts, self._layout, self._layout.unfinished)
-        for name, text in texts.items():
-            records[name] = {"generation": 0, "file": "", "requests": {}}  # if missing or damaged
-            with suppress(ValueError, KeyError, TypeError):
-                document = json.loads(text or b"")
-                records[name] = {
-                    "generation": int(document["generation"]),
-                    "file": str(document["file"]),
-                    "requests": dict(document["requests"]),
-                }
+        self.damaged = stored.damaged
+        records = {name: stored.unfinished.get(name, StoredRequests(0, "", {})) for name in stored.hosts}
         if not records:
             return
-        self._generation = max(record["generation"] for record in records.values())
-        generation = common_generation([record["generation"] for record in records.values()])
+        self._generation = max(record.generation for record in records.values())
+        generation = common_generation([record.generation for record in records.values()])
         groups = defaultdict(list)
         for name, record in records.items():
-            if record["generation"] == generation:
-                groups[record["file"]].append(name)
+            if record.generation == generation:
+                groups[record.file].append(name)
         largest, *others = sorted(groups.values(), key=len, reverse=True)
         tied = any(len(group) == len(largest) for group in others)
         self.conflict = tuple(map(tuple, (largest, *others))) if tied else ()
         chosen = records[largest[0]]
-        self._applied_digest, self.requests = chosen["file"], chosen["requests"]
+        self._applied_digest, self.requests = chosen.file, dict(chosen.requests)
+        if not generation and stored.identities:
+            self.requests = format0.local_requests(self._local_state)
 
     async def put(self, command: str, request: Any) -> None:
         """Stores a request on all hosts; ``None`` removes it. Raises ``HostError`` if that fails on most hosts."""
@@ -141,12 +145,9 @@ class Unfinished:
 
     async def _write(self) -> None:
         self._generation += 1
-        document = {
-            "version": 1,
-            "generation": self._generation,
-            "file": self._applied_digest,
-            "requests": self.requests,
-        }
+        document = UNFINISHED.numbered(
+            {"generation": self._generation, "file": self._applied_digest, "requests": self.requests}
+        )
         file = RemoteFile(self._layout.unfinished, (json.dumps(document, indent=2) + "\n").encode(), 0o600)
         results = await asyncio.gather(
             *(h.write([file]) for h in self._hosts.values()), return_exceptions=True
@@ -155,6 +156,7 @@ class Unfinished:
         for error in failed:
             if len(failed) * 2 > len(results) or not isinstance(error, HostError):
                 raise error
+        format0.delete_local_requests(self._local_state)
 
 
 def _digest(spec: Spec) -> str:
@@ -172,8 +174,8 @@ def restarts_left(unfinished: Unfinished, observed: Observed) -> dict[str, str]:
 
 
 def unfinished_lines(unfinished: Unfinished, observed: Observed) -> tuple[str, ...]:
-    """Returns messages about interrupted commands. ``planning/switchover.py`` reports switchovers."""
-    lines = []
+    """Returns messages about interrupted commands and damaged records. ``planning/switchover.py`` reports switchovers."""
+    lines = [f"{error.what} ({error.where}): {error.next}" for error in unfinished.damaged]
     if left := restarts_left(unfinished, observed):
         lines.append(f"a restart was interrupted before {', '.join(left)}; redkeep apply continues it")
     if reshard := unfinished.requests.get("reshard"):

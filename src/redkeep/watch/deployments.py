@@ -92,7 +92,7 @@ async def read_managed(file: Path, version: str = "") -> WatchedDeployment | Non
 
 async def describe(spec: Spec, file: Path, approve: Approve) -> dict[str, Any]:
     """Returns how to reach the servers as the Redis user ``watch``. Empty if Redkeep did not create them."""
-    from redkeep.planning.identity import check_owner
+    from redkeep.planning.identity import check_owner, require_applied
     from redkeep.run.opening import open_deployment
 
     if spec.adopted:
@@ -100,6 +100,7 @@ async def describe(spec: Spec, file: Path, approve: Approve) -> dict[str, Any]:
     async with open_deployment(spec, file, save_state=False, approve=approve) as deployment:
         state = await deployment.observe()
     check_owner(state.desired, state.observed, state.identity)
+    require_applied(state.observed, "redkeep watch")
     facts = {name: host for name, host in state.observed.hosts.items() if isinstance(host, HostFacts)}
     if len(facts) == len(state.observed.hosts) and not any(host.started_folders for host in facts.values()):
         raise RefusedError("no server has been started yet", where=str(file), next="redkeep apply")

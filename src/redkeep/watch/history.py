@@ -11,7 +11,8 @@ from contextlib import closing, contextmanager, suppress
 from dataclasses import asdict
 from pathlib import Path
 
-from redkeep.errors import RedkeepError, RefusedError
+from redkeep.errors import NewerRecord, RedkeepError, RefusedError
+from redkeep.model.formats import MALFORMED, Format
 from redkeep.state.localstate import LocalState
 from redkeep.watch.clock import now
 from redkeep.watch.incidents import Incident
@@ -21,6 +22,10 @@ MAX_SILENCE_S = 60.0
 RETENTION_S = 30 * 86400  # of metrics only
 #: The time that one row of the table ``period`` covers.
 SUMMARY_STEP_S = 4 * 3600
+#: The format is SQLite's ``user_version``. A file in which that is 0 has format 1.
+HISTORY = Format(
+    "the history", "check that the disk is not full. If the file is damaged, rename or delete it"
+)
 #: The table ``period`` is a summary of the table ``minute``, so that the status page need not read every minute of 30
 #: days. The table ``watched`` has the start and end of each run of the watch.
 _TABLES = f"""
@@ -38,6 +43,7 @@ create trigger if not exists summarize after insert on minute begin
     on conflict (time, shard) do update set commands = (commands * minutes + new.commands) / (minutes + 1),
         slowest = max(slowest, new.slowest), memory = max(memory, new.memory), minutes = minutes + 1;
 end;
+pragma user_version = {HISTORY.current};
 """  # noqa: S608
 #: Start and end, in Unix time.
 Period = tuple[float, float]
@@ -102,8 +108,9 @@ class History:
         with LocalState(self._file, self._name).locked():  # creates the folder
             database = sqlite3.connect(database_path(self._file, self._name), isolation_level=None)
         try:
+            _refuse_newer(database, database_path(self._file, self._name))
             database.executescript(_TABLES)
-        except sqlite3.Error:
+        except (sqlite3.Error, NewerRecord):
             database.close()
             raise
         return database
@@ -113,7 +120,7 @@ class History:
         try:
             self._database = self._database or self._open()
             self._database.execute(statement, values)
-        except (sqlite3.Error, OSError) as error:
+        except (sqlite3.Error, OSError, NewerRecord) as error:
             return str(error)
         return ""
 
@@ -122,8 +129,13 @@ class History:
 def watch_lock(file: Path, name: str) -> Iterator[None]:
     """Holds the lock that allows only one watch. Raises ``RefusedError`` if another watch has it.
 
-    Two watches would send every message twice, and mix their histories.
+    Two watches would send every message twice, and mix their histories. Raises ``NewerRecord`` for a newer history.
     """
+    path = database_path(file, name)
+    with suppress(sqlite3.Error, OSError):  # reported on the first write
+        if path.exists():
+            with closing(sqlite3.connect(path)) as database:
+                _refuse_newer(database, path)
     try:
         with LocalState(file, name).locked():  # creates the folder
             lock = os.open(database_path(file, name).with_name("watch.lock"), os.O_RDWR | os.O_CREAT, 0o600)
@@ -210,12 +222,16 @@ def read_metrics(
 
 @contextmanager
 def _reading(file: Path, name: str) -> Iterator[sqlite3.Connection]:
+    path = database_path(file, name)
     try:
-        with closing(sqlite3.connect(database_path(file, name))) as database:
+        with closing(sqlite3.connect(path)) as database:
+            _refuse_newer(database, path)
             yield database
-    except (sqlite3.Error, ValueError, TypeError) as error:
+    except (sqlite3.Error, *MALFORMED) as error:
         raise RedkeepError(
-            f"the history cannot be used: {error}",
-            where=str(database_path(file, name)),
-            next="check that the disk is not full. If the file is damaged, rename or delete it",
+            f"the history cannot be used: {error}", where=str(path), next=HISTORY.repair
         ) from error
+
+
+def _refuse_newer(database: sqlite3.Connection, path: Path) -> None:
+    HISTORY.refuse_newer(database.execute("pragma user_version").fetchone()[0], str(path))

@@ -10,7 +10,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 from tests.unit.planning.simulate import Setup, apply_all, bare, desired_of, observe
 
-from redkeep.errors import RefusedError
+from redkeep.errors import DamagedRecord, RefusedError
 from redkeep.model.deploymentfile.spec import Spec
 from redkeep.model.topology import HostFacts, Observed, Unreachable
 from redkeep.planning.hostfiles.layout import service_user
@@ -144,11 +144,20 @@ def test_data_that_redkeep_did_not_write_is_refused() -> None:
         ({"unknown_files": (f"{paths.data}/dump.rdb",)}, "did not create"),
         # The services of this host still run.
         ({"identity": "", "existing_paths": frozenset({paths.own_config})}, "were released"),
-        ({"identity": "not ours", "existing_paths": frozenset({paths.own_config})}, "did not create"),
     ):
         with pytest.raises(RefusedError, match=reason) as raised:
             check(SETUP.spec, replace(observation(**changes), nodes={}))
         assert paths.data in raised.value.where
+
+
+def test_damaged_identity_is_named_and_can_be_renamed() -> None:
+    desired = desired_of(SETUP, DEPLOYED)
+    config, layout = desired.on("h1")[0].paths.own_config, desired.hosts["h1"].layout
+    with pytest.raises(DamagedRecord) as raised:
+        check(SETUP.spec, replace(observation(identity="{", existing_paths=frozenset({config})), nodes={}))
+    assert raised.value.where == f"h1: {layout.identity}"
+    renamed = observation(identity="", existing_paths=frozenset({config, layout.damaged_identity}))
+    check(SETUP.spec, replace(renamed, nodes={}))
 
 
 def test_servers_without_a_stored_identity_are_accepted_if_the_password_works() -> None:

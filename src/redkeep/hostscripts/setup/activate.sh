@@ -5,6 +5,8 @@
 # Switches: WITH_KERNEL_SETTINGS, WITH_FIREWALL, WITH_SYSTEMD. Paths: SYSCTL, TMPFILES, FIREWALL. Unit: FIREWALL_UNIT.
 set -e
 [ -x "$GATE" ] || exit 126
+# Units and running supervisors of format 0 call the switchover script by this name.
+[ ! -f "${GATE%/*}/leave" ] || ln -sf switchover "${GATE%/*}/leave"
 if [ "$WITH_KERNEL_SETTINGS" ]; then
     sysctl -q -p "$SYSCTL" 2>/dev/null || true
     systemd-tmpfiles --create "$TMPFILES" 2>/dev/null || true

@@ -22,6 +22,8 @@ from redkeep.model.values import Value
 _USER_NAME_LIMIT = 32
 
 ROOT_BASE = "/var/lib/redkeep"
+#: The one system user of all deployments that were created with format 0 (``state/format0.py``).
+SHARED_USER = "redkeep"
 
 
 def service_user(name: str) -> str:
@@ -92,6 +94,8 @@ class Layout(Value):
     user: str = "redkeep"
 
     identity = _Path("{base}/identity")
+    #: A damaged identity that the operator has renamed, as ``state/hostrecords.py`` advises.
+    damaged_identity = _Path("{base}/identity.damaged")
     gate = _Path("{base}/bin/gate")
     switchover = _Path("{base}/bin/switchover")
     crashed = _Path("{base}/bin/crashed")

@@ -20,13 +20,22 @@ from pathlib import Path
 from typing import Any, TextIO
 
 from redkeep.errors import RefusedError, UnreadableData
+from redkeep.model.formats import MALFORMED, Format
 from redkeep.rescue.disk.journal import journal_warning
 from redkeep.rescue.disk.mountedfiles import MountedFiles, call_local
 from redkeep.rescue.disk.tree import Tree, text_of
 from redkeep.rescue.output import write_atomic, write_json
 
 FORMAT = "redkeep rescue bundle"
-VERSION = 1
+#: The format in the marker file is that of the whole bundle.
+BUNDLE = Format("the bundle's description", "extract the files again, into a new directory")
+#: Manifest lines have no number. Those of format 0 also list the applications that a path belongs to.
+_ENTRY = Format(
+    "the bundle's manifest",
+    "run redkeep rescue extract again",
+    migrations={0: lambda entry: {key: value for key, value in entry.items() if key != "belongs"}},
+    is_format_0=lambda entry: "belongs" in entry,
+)
 MARKER, MANIFEST, NOT_TAKEN, PROGRESS = "bundle.json", "manifest.jsonl", "not-taken.json", "progress.jsonl"
 
 
@@ -60,8 +69,8 @@ class ManifestEntry:
 
 
 def _parse_entry(line: str) -> ManifestEntry:
-    """Raises ``KeyError``, ``TypeError`` or ``ValueError`` if the line is invalid."""
-    document = json.loads(line)
+    """Raises one of ``MALFORMED`` if the line is invalid."""
+    document = _ENTRY.migrated(json.loads(line), MANIFEST)
     path, encoded_path = document.pop("path"), document.pop("path_base64", None)
     mode = int(document.pop("mode"), 8)
     return ManifestEntry(
@@ -79,7 +88,7 @@ class Bundle:
 
         ``identity`` identifies the source. Raises ``RefusedError`` for a bundle from another source.
         """
-        identity = {"format": FORMAT, "version": VERSION, **identity}
+        identity = {"format": FORMAT, **BUNDLE.numbered(identity)}
         self.directory.mkdir(mode=0o700, parents=True, exist_ok=True)
         marker, where = self.directory / MARKER, str(self.directory)
         if not marker.exists():
@@ -87,7 +96,10 @@ class Bundle:
                 what = "the bundle's directory is not empty, and is not a bundle"
                 raise RefusedError(what, where=where, next="choose a new or empty directory")
             write_json(marker, identity)
-        if read_json(marker) != identity:
+        stored = BUNDLE.read(marker.read_bytes(), str(marker), dict)
+        if stored.get("disk") == "directory":  # format 0 does not identify a directory by its machine ID
+            stored["disk"] = identity["disk"]
+        if stored != identity:
             what = "this bundle was made from another disk, or this disk has changed since"
             raise RefusedError(what, where=where, next="choose a new directory")
         self.files.mkdir(mode=0o700, exist_ok=True)
@@ -114,7 +126,7 @@ def _read_entries(path: Path) -> dict[bytes, ManifestEntry]:
     entries = {}
     with suppress(FileNotFoundError), path.open(encoding="ascii", errors="replace") as lines:
         for line in lines:
-            with suppress(ValueError, KeyError, TypeError):
+            with suppress(*MALFORMED):
                 entry = _parse_entry(line)
                 entries[entry.path] = entry
     return entries
@@ -139,22 +151,29 @@ _MAX_MARKER_BYTES = 1 << 20
 
 
 def is_bundle(directory: Path) -> bool:
-    """Whether the directory was made by ``extract``, and holds nothing else. Links are not followed."""
+    """Whether the directory was made by ``extract``, and holds nothing else. Links are not followed.
+
+    Raises ``DamagedRecord`` or ``NewerRecord`` for a bundle whose marker file cannot be read.
+    """
     try:
         names = {path.name for path in directory.iterdir()}
-        if not {MARKER, "files"} <= names <= _ALLOWED_NAMES:
+        if MARKER not in names or "etc" in names:  # a host's root directory is never a bundle
             return False
-        files, marker = (directory / "files").lstat(), (directory / MARKER).lstat()
+        marker = (directory / MARKER).lstat()
+        has_files = "files" in names and stat.S_ISDIR((directory / "files").lstat().st_mode)
     except OSError:
         return False
-    if (
-        not stat.S_ISDIR(files.st_mode)
-        or not stat.S_ISREG(marker.st_mode)
-        or marker.st_size > _MAX_MARKER_BYTES
-    ):
+    if not stat.S_ISREG(marker.st_mode) or marker.st_size > _MAX_MARKER_BYTES:
         return False
     document = read_json(directory / MARKER)
-    return isinstance(document, dict) and document.get("format") == FORMAT
+    is_ours = isinstance(document, dict) and document.get("format") == FORMAT
+    looks_like_bundle = has_files and names <= _ALLOWED_NAMES
+    if is_ours:  # a newer format might have other files
+        BUNDLE.read(json.dumps(document), str(directory / MARKER), dict)
+    elif looks_like_bundle and names & {MANIFEST, PROGRESS}:
+        (directory / MARKER).read_bytes()  # raises the error for missing permissions
+        raise BUNDLE.damaged(str(directory / MARKER))
+    return is_ours and looks_like_bundle
 
 
 def read_journal_warning(bundle: Path) -> dict[str, Any] | None:
@@ -170,7 +189,7 @@ def bundle_tree(bundle: Path) -> Tree:
 
     Raises ``UnreadableData`` if the bundle is unfinished.
     """
-    hint = "run redkeep rescue extract again"
+    hint = _ENTRY.repair
     try:
         with (bundle / MANIFEST).open(encoding="ascii") as lines:
             # A file without a hash was not copied.
@@ -179,7 +198,7 @@ def bundle_tree(bundle: Path) -> Tree:
             }
     except FileNotFoundError:
         raise UnreadableData("the bundle was never finished", where=str(bundle), next=hint) from None
-    except (OSError, ValueError, KeyError, TypeError) as error:
+    except (OSError, *MALFORMED) as error:
         what = f"the bundle's manifest cannot be read: {type(error).__name__}"
         raise UnreadableData(what, where=str(bundle / MANIFEST), next=hint) from None
     links_by_directory: dict[bytes, list[ManifestEntry]] = {}

@@ -12,7 +12,7 @@ from redkeep.hostscripts import invocation
 from redkeep.model.plan import Step
 from redkeep.model.topology import NodeView
 from redkeep.planning.desired import DesiredNode
-from redkeep.planning.hostfiles.layout import Layout
+from redkeep.planning.hostfiles.layout import SHARED_USER, Layout
 from redkeep.run.context import Context
 from redkeep.run.steps.processes import stop_supervised
 from redkeep.tasks import becomes_true
@@ -100,9 +100,9 @@ def remove_user_script(layout: Layout) -> str:
     """Returns a script that removes the deployment's system user.
 
     The user stays if data of removed nodes is still on the host, because a new user could get the same UID and read
-    that data.
+    that data. ``SHARED_USER`` always stays, because other deployments might use it.
     """
-    if not layout.user:
+    if layout.user in ("", SHARED_USER):
         return "true"
     return f"ls -d {shlex.quote(layout.base)}.* >/dev/null 2>&1 || userdel {layout.user} 2>/dev/null || true"
 

@@ -18,12 +18,14 @@ from dataclasses import replace
 
 from redkeep.errors import HostError, RefusedError
 from redkeep.hosts.base import Host
+from redkeep.model.formats import Document
 from redkeep.model.values import Value
 from redkeep.planning.hostfiles.layout import Layout
-from redkeep.planning.identity import Identity, former_members
 from redkeep.state.localstate import CA_FILES, LocalState
 from redkeep.state.secrets.rotation import for_hosts
-from redkeep.state.secrets.secretsfile import SecretsFile
+from redkeep.state.secrets.secretsfile import SECRETS, SecretsFile
+
+_PEM_END = b"-----END CERTIFICATE-----\n"
 
 
 class HostRecord(Value):
@@ -44,27 +46,24 @@ class HostRecord(Value):
         )
 
     @classmethod
-    def from_json(cls, text: bytes) -> HostRecord:
-        """Raises ``RefusedError`` if the text is not a valid record."""
-        contents = SecretsFile.from_json(text, "secrets.json")
-        ca_files = json.loads(text).get("authority", {})
-        if not isinstance(ca_files, dict):
-            raise RefusedError("not a Redkeep record", where="secrets.json", next="redkeep apply")
-        return cls(contents, {name: str(ca_files[name]) for name in CA_FILES if name in ca_files})
+    def from_json(cls, text: bytes, where: str = "secrets.json") -> HostRecord:
+        """Raises ``DamagedRecord`` or ``NewerRecord``."""
+
+        def parse(document: Document) -> HostRecord:
+            ca_files = {
+                name: str(pem) for name, pem in document.get("authority", {}).items() if name in CA_FILES
+            }
+            return cls(SecretsFile.from_document(document), ca_files)
+
+        return SECRETS.read(text, where, parse)
 
     def to_json(self) -> bytes:
         document = json.loads(self.contents.to_json()) | {"authority": dict(self.ca_files)}
         return (json.dumps(document, indent=2) + "\n").encode()
 
 
-async def newer_record(
-    local_state: LocalState, hosts: Mapping[str, Host], layout: Layout
-) -> HostRecord | None:
+def newer_record(local_state: LocalState, records: Mapping[str, HostRecord]) -> HostRecord | None:
     """Returns the hosts' record if it supersedes the local state. See ``superseding_record``."""
-    records = {}
-    for name, text in (await read_from_members(hosts, layout, layout.secrets)).items():
-        with suppress(RefusedError):  # ignore a damaged record; the next apply replaces it
-            records[name] = HostRecord.from_json(text or b"")
     local = local_state.load_secrets()
     return superseding_record(records, HostRecord.of(local_state, local) if local else None)
 
@@ -89,9 +88,15 @@ def superseding_record(records: Mapping[str, HostRecord], local: HostRecord | No
     if local is not None and local.contents.generation > generation:
         return None
     reached = {host: record for host, record in matching.items() if record.contents.generation == generation}
+    if local is not None and not generation:
+        # Format 0 has no generations, and changes the local state first. So the local state is outdated only if the
+        # hosts use a password that it lacks.
+        known = {*local.contents.passwords.values(), *local.contents.previous.values()}
+        if 2 * sum(known.issuperset(r.contents.passwords.values()) for r in reached.values()) >= len(reached):
+            return None
     counts = Counter(record.to_json() for record in reached.values())
     (text, highest_count), *others = counts.most_common()
-    if any(count == highest_count for _, count in others):
+    if generation and any(count == highest_count for _, count in others):
         raise RefusedError(
             "two computers changed the passwords or certificates of this deployment at the same time",
             where=f"{', '.join(reached)}: secrets.json differs, although its change counter is {generation} on all of them",
@@ -105,27 +110,39 @@ def common_generation(generations: Sequence[int]) -> int:
     return sorted(generations, reverse=True)[(len(generations) - 1) // 2]
 
 
-async def load_from_hosts(local_state: LocalState, hosts: Mapping[str, Host], layout: Layout) -> None:
+async def load_from_hosts(
+    local_state: LocalState, records: Mapping[str, HostRecord], hosts: Mapping[str, Host], layout: Layout
+) -> None:
     """If the hosts' record is newer, loads it and their certificates into the local state. Writes nothing to disk."""
-    record = await newer_record(local_state, hosts, layout)
+    local, record = local_state.load_secrets(), newer_record(local_state, records)
+    own_ca = {name: (local_state.read(name) or b"").decode(errors="replace") for name in CA_FILES}
+    if record is None and local and not own_ca["pki/ca.crt"]:
+        same = [r for r in records.values() if r.contents.deployment_id == local.deployment_id]
+        if same and not any(r.contents.generation for r in same):
+            record = HostRecord(local, {})
     if record is None:
         return
-    files = {name: record.ca_files.get(name, "").encode() for name in CA_FILES}
+    contents, ca_files = record.contents, record.ca_files
+    if not ca_files and contents.generation <= (local.generation if local else 0):
+        # In format 0 the hosts have only the CA's certificate, as the first one in the file that the servers trust.
+        trusted = Counter(
+            text.partition(_PEM_END)[0] + _PEM_END for text in await _read(hosts, layout.ca) if text
+        )
+        ca_files = {"pki/ca.crt": trusted.most_common(1)[0][0].decode(errors="replace")} if trusted else {}
+    if (
+        "pki/ca.key" not in ca_files
+        and own_ca["pki/ca.key"]
+        and ca_files.get("pki/ca.crt") == own_ca["pki/ca.crt"]
+    ):
+        # This computer has the only copy of the CA's key. With a higher generation, the next apply stores it on the hosts.
+        ca_files = own_ca
+        contents = replace(contents, generation=contents.generation and contents.generation + 1)
+    files = {name: ca_files.get(name, "").encode() for name in CA_FILES}
     certificates, keys = await asyncio.gather(_read(hosts, layout.certificate), _read(hosts, layout.key))
     for name, certificate, key in zip(hosts, certificates, keys, strict=True):
         if certificate and key:
             files |= {f"pki/hosts/{name}.crt": certificate, f"pki/hosts/{name}.key": key}
-    local_state.use_host_files(files | {"secrets.json": record.contents.to_json()})
-
-
-async def read_from_members(hosts: Mapping[str, Host], layout: Layout, path: str) -> dict[str, bytes | None]:
-    """Reads a file from every host, except hosts that were removed while they were unreachable."""
-    texts, identities = await asyncio.gather(_read(hosts, path), _read(hosts, layout.identity))
-    parsed = (Identity.parse((text or b"").decode(errors="replace")) for text in identities)
-    former = former_members(
-        {name: identity for name, identity in zip(hosts, parsed, strict=True) if identity}
-    )
-    return {name: text for name, text in zip(hosts, texts, strict=True) if name not in former}
+    local_state.use_host_files(files | {"secrets.json": contents.to_json()})
 
 
 async def _read(hosts: Mapping[str, Host], path: str) -> list[bytes | None]:

@@ -107,7 +107,8 @@ class Pki:
                 self._write("pki/ca.crt", created := self._new_ca_certificate(key, now))
                 return created
             issuer = next((c for c in trusted if keys and _key_matches(c, keys[0])), trusted[0])
-            if x509.load_pem_x509_certificate(issuer).not_valid_after_utc - now > RENEW_BEFORE:
+            remaining = x509.load_pem_x509_certificate(issuer).not_valid_after_utc - now
+            if remaining > RENEW_BEFORE or self._lacks_key(issuer):
                 return issuer
             renewed = self._new_ca_certificate(self._ca_key(issuer), now)
             self._write("pki/ca.crt", b"".join(renewed if c == issuer else c for c in trusted))
@@ -122,9 +123,10 @@ class Pki:
         with self._local_state.locked():
             trusted, keys = self._ca_certificates(), self._ca_keys()
             files = {}
-            if phase == ACCEPT and len(trusted) == 1 and keys:
+            if phase == ACCEPT and len(trusted) == 1:
                 key = _new_key()
-                files["pki/ca.key"] = keys[0] + _key_pem(key)
+                # If the old CA's key is lost, an unrelated key takes its place, so that the new CA signs nothing yet.
+                files["pki/ca.key"] = (keys[0] if keys else _key_pem(_new_key())) + _key_pem(key)
                 files["pki/ca.crt"] = trusted[0] + self._new_ca_certificate(key, now)
             elif phase == USE and len(keys) > 1:
                 files["pki/ca.key"] = keys[1]
@@ -142,11 +144,23 @@ class Pki:
             certificate is None
             or key is None
             or not _key_matches(certificate, key)
-            or certificate_needs_renewal(certificate, wanted, ca_pem, two_cas=two_cas)
+            or (
+                not {*map(_canonical_name, wanted)} <= _names_of(x509.load_pem_x509_certificate(certificate))
+                if self._lacks_key(ca_pem)
+                else certificate_needs_renewal(certificate, wanted, ca_pem, two_cas=two_cas)
+            )
         ):
             certificate, key = self._issue(host, wanted, now, two_cas=two_cas)
         digest = x509.load_pem_x509_certificate(certificate).fingerprint(hashes.SHA256()).hex()
         return HostCertificate(self._read("pki/ca.crt") or b"", certificate, key, digest)
+
+    def _lacks_key(self, ca_pem: bytes) -> bool:
+        """Whether the CA's key is lost. Format 0 stores it only in the local state of the computer that created it.
+
+        Hosts then keep their certificates until a CA rotation, because applications trust only this CA.
+        """
+        keys = self._ca_keys()
+        return not keys or (len(keys) > 1 and not _key_matches(ca_pem, keys[0]))
 
     def _ca_certificates(self) -> list[bytes]:
         return _pem_blocks(self._read("pki/ca.crt"))
@@ -200,11 +214,12 @@ class Pki:
     def _ca_key(self, certificate: bytes) -> ec.EllipticCurvePrivateKey:
         keys = self._ca_keys()
         where = str(self._local_state.folder / "pki")
-        if not keys:
+        if self._lacks_key(certificate):
             raise RefusedError(
                 "the key of the deployment's certificate authority is missing",
                 where=f"{where}/ca.key",
-                next=f"rename the folder {where}; the next command restores it from the hosts",
+                next="copy the folder .redkeep from the computer that created the deployment. Or, with the deployment "
+                "file that was applied last: redkeep rotate ca, then redkeep rotate --finish",
             )
         loaded = load_pem_private_key(keys[0], None)
         if not (isinstance(loaded, ec.EllipticCurvePrivateKey) and _key_matches(certificate, keys[0])):

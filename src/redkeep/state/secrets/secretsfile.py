@@ -9,7 +9,7 @@ import uuid
 from collections.abc import Mapping
 from dataclasses import field
 
-from redkeep.errors import RefusedError
+from redkeep.model.formats import Document, Format
 from redkeep.model.values import Value
 from redkeep.planning.hostfiles.acl import ROLES
 
@@ -18,7 +18,24 @@ ACCEPT, WAIT, USE, END, DONE = "accept", "wait", "use", "end", "done"
 #: The key in ``phases`` for the rotation of the certificate authority. The CA's private keys are in separate files.
 CA = "ca"
 
-_FORMAT = 1
+
+def _from_format_0(document: Document) -> Document:
+    """Format 0 has no generation. It also gives the application's password the phase ``use``.
+
+    In that phase the old password must stay valid until ``redkeep rotate --finish``, which no phase means here.
+    """
+    phases = {
+        role: phase for role, phase in document.get("rotation", {}).items() if (role, phase) != ("app", USE)
+    }
+    return {"given": [], **document, "rotation": phases, "generation": 0}
+
+
+SECRETS = Format(
+    "the secrets file",
+    "rename this file; the next command restores it from the hosts",
+    migrations={0: _from_format_0},
+    is_format_0=lambda document: "generation" not in document,
+)
 
 
 class SecretsFile(Value):
@@ -44,7 +61,6 @@ class SecretsFile(Value):
 
     def to_json(self) -> bytes:
         document = {
-            "version": _FORMAT,
             "name": self.name,
             "deployment_id": self.deployment_id,
             "generation": self.generation,
@@ -53,41 +69,24 @@ class SecretsFile(Value):
             **({"rotation": dict(self.phases)} if self.phases else {}),
             "given": sorted(self.external_roles),
         }
-        return (json.dumps(document, indent=2) + "\n").encode()
+        return (json.dumps(SECRETS.numbered(document), indent=2) + "\n").encode()
 
     @classmethod
     def from_json(cls, text: bytes, where: str) -> SecretsFile:
-        """Raises ``RefusedError`` for an invalid file. The error never shows the content."""
-        try:
-            document = json.loads(text)
-            if (version := document["version"]) != _FORMAT:
-                raise RefusedError(
-                    f"the secrets file has format {version!r}, but this Redkeep version needs format {_FORMAT}",
-                    where=where,
-                    next="use the Redkeep version that wrote the file, or a newer one",
-                )
-            name, deployment_id = document["name"], document["deployment_id"]
-            passwords, previous = document["passwords"], document["previous"]
-            phases, external = document.get("rotation", {}), document["given"]
-            generation = int(document.get("generation", 0))
-            values = [
-                name,
-                deployment_id,
-                *passwords.values(),
-                *previous.values(),
-                *external,
-                *phases.values(),
-            ]
-            if not all(isinstance(value, str) and value for value in values):
-                raise ValueError
-            if any(phase in (ACCEPT, USE) and role not in (*previous, CA) for role, phase in phases.items()):
-                raise ValueError
-        except (ValueError, KeyError, TypeError, AttributeError):
-            raise RefusedError(
-                "the secrets file is damaged, or is not from Redkeep",
-                where=where,
-                next="rename this file; the next command restores it from the hosts",
-            ) from None
+        """Raises ``DamagedRecord`` or ``NewerRecord``."""
+        return SECRETS.read(text, where, cls.from_document)
+
+    @classmethod
+    def from_document(cls, document: Document) -> SecretsFile:
+        name, deployment_id = document["name"], document["deployment_id"]
+        passwords, previous = document["passwords"], document["previous"]
+        phases, external = document.get("rotation", {}), document["given"]
+        values = [name, deployment_id, *passwords.values(), *previous.values(), *external, *phases.values()]
+        if not all(isinstance(value, str) and value for value in values):
+            raise ValueError
+        if any(phase in (ACCEPT, USE) and role not in (*previous, CA) for role, phase in phases.items()):
+            raise ValueError
+        generation = int(document["generation"])
         return cls(name, deployment_id, passwords, previous, phases, frozenset(external), generation)
 
 
