@@ -1,0 +1,136 @@
+"""A released commit deploys over SSH. Today's code then operates that deployment while an application writes."""
+
+from __future__ import annotations
+
+import shutil
+import sqlite3
+import time
+from contextlib import closing
+from pathlib import Path
+from typing import Any
+
+import pytest
+from redis import Redis
+
+from redkeep.model.slots import hash_tag
+from tests.cli import Redkeep
+from tests.live.writer import Writer
+from tests.releases.released import FORMAT_0, FORMAT_1, RELEASES, Released, start
+
+from .conftest import LabFactory
+from .site import NAME, Site, eventually
+from .test_backup_lab import BACKUP, CREDENTIALS, s3_server
+
+pytestmark = [pytest.mark.long, pytest.mark.timeout(1200)]
+
+HOSTS = ("a11", "a12", "a13")
+MODES = {"standalone": "replicas: 2", "sentinel": "replicas: 2", "cluster": "shards: 3\nreplicas: 1"}
+COMMON = "engine: {flavor: redis, source: package}\nclients: public\ntls: true\naccept_risk: true\n"
+KEYS = {f"key:{i}": f"value {i}" for i in range(200)}
+
+
+def application(site: Site) -> Any:
+    """Connects with the password and the CA file that the release handed out."""
+    access = site.access()
+    if access["mode"] != "standalone":
+        return site.client()
+    for host in HOSTS:
+        client = Redis(host=site.lab[host].public, **access["common"])
+        if client.info("replication")["role"] == "master":
+            return client
+        client.close()
+    raise ConnectionError("no primary")
+
+
+def watch_for_a_moment(run: Redkeep) -> float:
+    """Runs ``redkeep watch`` until its history has this run. Returns the start of the history's first run."""
+    began, history = time.time(), run.folder / ".redkeep" / NAME / "history.sqlite"
+
+    def first_run() -> float:
+        assert history.exists()
+        with closing(sqlite3.connect(history)) as database:
+            first, last = database.execute("select min(began), max(ended) from watched").fetchone()
+        assert last > began
+        return float(first)
+
+    with start(run, "watch") as watch:
+        try:
+            return float(eventually(first_run, 90))
+        finally:
+            watch.terminate()
+            print(*watch.communicate())
+
+
+def scheduled_backup(site: Site) -> dict[str, Any]:
+    for host in HOSTS:
+        assert f"redkeep-{NAME}-backup.timer" in site.lab.exec(host, "systemctl list-timers").stdout
+        site.lab.exec(host, f"systemctl start redkeep-{NAME}-backup.service", timeout=120)
+    newest = site.run("backup", "list", "--json").ok().json["backups"][0]
+    assert newest["verified"]
+    return dict(newest)
+
+
+@pytest.mark.parametrize("mode", MODES)
+@pytest.mark.parametrize("commit", RELEASES)
+def test_todays_code_operates_a_released_deployment(
+    commit: str, mode: str, fresh_lab: LabFactory, tmp_path: Path
+) -> None:
+    lab = fresh_lab(dict.fromkeys(HOSTS, "bookworm"), layers=["redis"])
+    for host in HOSTS:
+        lab.exec(host, "systemctl disable --now redis-server redis-sentinel", check=False)
+    site = Site.at(lab, tmp_path)
+    site.run.environment = {**site.run.environment, **CREDENTIALS}
+    old, run = Site(lab, Released.like(site.run, commit)), site.run
+    text = f"mode: {mode}\n{MODES[mode]}\n{COMMON}"
+    with s3_server(lab, tmp_path):
+        site.write(text + (BACKUP if commit == FORMAT_1 else ""))  # format 0 has neither backups nor a watch
+        assert old.apply()["verified"]["ok"]
+        common = old.access()["common"]
+        common["ssl_ca_certs"] = str(shutil.copy(common["ssl_ca_certs"], tmp_path / "application-ca.crt"))
+        with lab.inside("cli"), closing(eventually(lambda: application(old))) as client:
+            for key, value in KEYS.items():
+                client.set(key, value)
+        if commit == FORMAT_1:
+            old_backup, first_watch = scheduled_backup(old), watch_for_a_moment(old.run)
+        if (commit, mode) in ((FORMAT_0, "sentinel"), (FORMAT_1, "cluster")):  # as from another computer
+            shutil.rmtree(tmp_path / ".redkeep")
+            first_watch = 0.0
+
+        tags = [hash_tag(slot) for slot in ((0, 8000, 16000) if mode == "cluster" else (0,))]
+        with lab.inside("cli"), Writer(lambda: application(old), tags, interval=0.02) as writer:
+            status = site.status()
+            assert [n["name"] for n in status["nodes"] if n["role"] == "primary"], status
+            assert status["health"]["writes"] == "yes", status
+            assert run("url", "--reveal", "--json").ok().json["password"] == common["password"]
+            run("plan").ok()
+            site.write(text + BACKUP)
+            assert site.apply()["verified"]["ok"]
+            assert site.apply()["steps"] == []
+            replica = next(n["name"] for n in site.status()["nodes"] if n["role"] == "replica")
+            run("switchover", "--to", replica, "--yes").ok()
+            run("restart", "--yes", "--applications-ready").ok()
+            run("rotate", "all" if mode == "sentinel" else "replication", "--yes").ok()
+            watched_since = watch_for_a_moment(run)
+            writer.wait_for_writes(20)
+        with lab.inside("cli"):
+            assert writer.lost() == []
+        print(f"{writer.count()} acknowledged writes, none lost; longest gap {writer.longest_gap():.1f} s")
+        run("check").ok()
+        run("history").ok()
+        run("log").ok()
+
+        if commit == FORMAT_1:
+            assert not first_watch or watched_since == first_watch
+        backup = old_backup if commit == FORMAT_1 else scheduled_backup(site)
+        with lab.inside("cli"), closing(application(old)) as client:
+            client.delete("key:1")
+        run("restore", backup["id"], "--yes").ok()
+        if mode == "sentinel":  # the new passwords and the new CA
+            run("rotate", "--finish", "--applications-ready", "--yes").ok()
+        with lab.inside("cli"), closing(eventually(lambda: application(site))) as client:
+            assert {key: client.get(key) for key in KEYS} == KEYS
+
+        run("destroy", "--yes", "--delete-data").ok()
+        for host in HOSTS:
+            left = lab.exec(host, "ls -d /var/lib/redkeep/* /etc/systemd/system/redkeep-*", check=False)
+            assert left.stdout == ""
