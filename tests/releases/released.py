@@ -33,7 +33,7 @@ def source_of(commit: str) -> Path:
         with tempfile.TemporaryDirectory(dir=cache_folder()) as temporary:
             with tarfile.open(fileobj=io.BytesIO(archive)) as files:
                 files.extraction_filter = getattr(tarfile, "data_filter", None)
-                files.extractall(temporary)  # noqa: S202 - the project's own files
+                files.extractall(temporary)
             _publish(Path(temporary, "src"), folder)
     return folder
 

@@ -178,7 +178,11 @@ def _change_conditions(
     if migration:
         problem = "" if migration.healthy else f"{migration.text}. To continue: {migration.next}"
         yield Condition.unless(problem, "deployment", "the migration is in order", command=migration.next)
-    elif not holder and deployment.unfinished.was_applied(deployment.spec):
+    elif (
+        not holder
+        and deployment.unfinished.was_applied(deployment.spec)
+        and not deployment.unfinished.upgraded
+    ):
         pending = pending_steps(state)
         problem = pending and f"the deployment differs from its file: redkeep apply ({pending})"
         yield Condition.unless(problem, "deployment", "the deployment matches its file", command=APPLY)

@@ -29,6 +29,8 @@ class StoredRequests(Value):
     #: the digest of the deployment file that was applied last
     file: str
     requests: Mapping[str, Any]
+    #: the version of Redkeep that applied that file; empty if that version did not record itself
+    applied_by: str = ""
 
     @classmethod
     def from_json(cls, text: bytes, where: str) -> StoredRequests:
@@ -37,7 +39,12 @@ class StoredRequests(Value):
             migration = requests.get("migrate")
             if migration and not all(isinstance(migration[key], str) for key in ("source", "phase", "node")):
                 raise TypeError
-            return cls(int(document["generation"]), str(document["file"]), requests)
+            return cls(
+                int(document["generation"]),
+                str(document["file"]),
+                requests,
+                str(document.get("applied_by", "")),
+            )
 
         return UNFINISHED.read(text, where, parse)
 

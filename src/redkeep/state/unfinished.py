@@ -19,6 +19,7 @@ from collections.abc import Mapping, Sequence
 from datetime import UTC, datetime
 from typing import Any
 
+from redkeep import __version__
 from redkeep.errors import DamagedRecord, HostError, RefusedError
 from redkeep.hosts.base import Host
 from redkeep.model.checkup import MigrationStatus
@@ -59,7 +60,9 @@ class Unfinished:
         self.damaged: tuple[DamagedRecord, ...] = ()
         #: command name -> its goal, as a JSON value
         self.requests: dict[str, Any] = {}
-        self._applied_digest = ""
+        self._applied_digest = self._applied_by = ""
+        #: Whether another version of Redkeep ran the last ``apply``. A plan then has steps although nothing is broken.
+        self.upgraded = False
         #: The host names, grouped by the deployment file that was last applied to them, if there is a tie for the
         #: largest group. Otherwise empty.
         self.conflict: tuple[tuple[str, ...], ...] = ()
@@ -87,6 +90,9 @@ class Unfinished:
         self.conflict = tuple(map(tuple, (largest, *others))) if tied else ()
         chosen = records[largest[0]]
         self._applied_digest, self.requests = chosen.file, dict(chosen.requests)
+        self._applied_by = chosen.applied_by
+        has_format_0 = any(not identity.serial for identity in stored.identities.values())
+        self.upgraded = chosen.applied_by != __version__ and bool(generation or has_format_0)
         if not generation and stored.identities:
             self.requests = format0.local_requests(self._local_state)
 
@@ -98,8 +104,8 @@ class Unfinished:
         await self._write()
 
     async def record_applied(self, spec: Spec) -> None:
-        if not self.was_applied(spec):
-            self._applied_digest = _digest(spec)
+        if not self.was_applied(spec) or self._applied_by != __version__:
+            self._applied_digest, self._applied_by, self.upgraded = _digest(spec), __version__, False
             await self._write()
 
     def was_applied(self, spec: Spec) -> bool:
@@ -146,7 +152,12 @@ class Unfinished:
     async def _write(self) -> None:
         self._generation += 1
         document = UNFINISHED.numbered(
-            {"generation": self._generation, "file": self._applied_digest, "requests": self.requests}
+            {
+                "generation": self._generation,
+                "file": self._applied_digest,
+                "applied_by": self._applied_by,
+                "requests": self.requests,
+            }
         )
         file = RemoteFile(self._layout.unfinished, (json.dumps(document, indent=2) + "\n").encode(), 0o600)
         results = await asyncio.gather(

@@ -108,9 +108,11 @@ async def status(spec: Spec, file: Path, *, approve: Approve) -> Status:
         advice = [f"another command is changing the deployment now: {holder}"] if holder else []
         advice += rotation_lines(deployment.secrets_file)
         migration = migration_status(deployment.unfinished, observed)
-        edited = not (holder or migration or deployment.unfinished.was_applied(spec))
-        if edited and (pending := pending_steps(state)):
-            advice.append(f"the deployment file was changed since the last apply: redkeep plan ({pending})")
+        upgraded = deployment.unfinished.upgraded
+        changed = upgraded or not deployment.unfinished.was_applied(spec)
+        if changed and not (holder or migration) and (pending := pending_steps(state)):
+            what = "Redkeep was upgraded" if upgraded else "the deployment file was changed"
+            advice.append(f"{what} since the last apply: redkeep plan ({pending})")
         # A migration can change the servers' roles on purpose.
         if not (migration and migration.reshaped):
             advice += primary_hints(desired, observed, deployment.unfinished.switchover)
