@@ -17,8 +17,8 @@ import pytest
 from redis import Redis
 from redis.exceptions import NoPermissionError
 
-from redkeep.cli.inputs import ADOPTED_LINE
 from redkeep.drill.clientprograms import PROGRAMS, class_path
+from redkeep.model.deploymentfile.adoptedkey import without_adopted
 from tests.live.writer import Writer
 
 from .blogpost import NAME, SENTINEL_HOSTS, WEAK_PASSWORD, BlogPost
@@ -230,7 +230,7 @@ def test_old_server_is_stopped_when_its_lost_host_comes_back(fresh_lab: LabFacto
     assert "/var/lib/redis" in transcript, transcript
     assert not lab.exec("a11", "ss -Hltn 'sport = :6379'").stdout
     assert lab.exec("a11", "systemctl is-enabled redis-server", check=False).stdout == "disabled\n"
-    run.write(ADOPTED_LINE.sub("", original_text))
+    run.write(without_adopted(original_text, "redkeep.yaml"))
     run(*apply, env=PASSWORD).ok()
     assert len(old.site.status()["nodes"]) == 6
 

@@ -46,6 +46,8 @@ class Command(TyperCommand):
         for param in self.params:
             name = max(param.opts, key=len).lstrip("-").upper()
             param.metavar = param.metavar or _METAVARS.get(param.type.name, name)
+            if param.type.name == "choice":
+                cast(Any, param.type).case_sensitive = False
 
     def collect_usage_pieces(self, ctx: Any) -> list[str]:
         return [piece.strip("{}") for piece in super().collect_usage_pieces(ctx)]

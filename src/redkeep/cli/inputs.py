@@ -6,9 +6,11 @@ Slow modules are imported inside the functions, so that ``--help`` stays fast.
 
 from __future__ import annotations
 
+import glob
 import json
 import os
 import re
+import shlex
 import sys
 from dataclasses import replace
 from pathlib import Path
@@ -21,8 +23,6 @@ if TYPE_CHECKING:
     from redkeep.model.targets import Access
 
 DEFAULT_FILE = Path("redkeep.yaml")
-#: The line that ``apply`` removes from the deployment file after it has taken over the servers.
-ADOPTED_LINE = re.compile(r"^adopted: *true\b.*\n?", re.MULTILINE)
 #: If the user gives a URL instead of a deployment file, these environment variables provide the ``alerts:`` section.
 ALERTS_VARIABLE, _HEARTBEAT_VARIABLE = "REDKEEP_ALERTS", "REDKEEP_HEARTBEAT"
 #: Environment variables with the password, in the order in which they are tried. redis-cli also reads the second one.
@@ -37,32 +37,57 @@ def load_for_apply(file: Path) -> tuple[Spec, str | None]:
     spec = load_spec(file)
     if not spec.adopted:
         return spec, None
+    from redkeep.model.deploymentfile.adoptedkey import without_adopted
     from redkeep.model.deploymentfile.load import load
 
-    text = ADOPTED_LINE.sub("", file.read_text(encoding="utf-8-sig"))
-    return load(text, str(file)), _adopted_password(spec, file)
+    return load(without_adopted(_read(file), str(file)), str(file)), _adopted_password(spec, file)
+
+
+def default_file() -> Path:
+    """Returns redkeep.yaml, or redkeep.yml if only that exists."""
+    other = DEFAULT_FILE.with_suffix(".yml")
+    return other if os.path.exists(other) and not os.path.lexists(DEFAULT_FILE) else DEFAULT_FILE  # noqa: PTH110  never raises
 
 
 def load_spec(file: Path) -> Spec:
+    text = _read(file)
+    from redkeep.model.deploymentfile.load import load
+
+    return load(text, str(file))
+
+
+def with_adopted_key(file: Path, adopted: bool) -> bytes:
+    """Returns the file's content with or without ``adopted: true``, in the file's encoding and with its line ends."""
+    from redkeep.model.deploymentfile.adoptedkey import with_adopted, without_adopted
+    from redkeep.model.typedtext import encode_like
+
+    text = (with_adopted if adopted else without_adopted)(_read(file), str(file))
+    return encode_like(file.read_bytes(), text)
+
+
+def _read(file: Path) -> str:
+    from redkeep.model.typedtext import NotText, decode
+
     try:
-        text = file.read_text(encoding="utf-8-sig")
+        return decode(file.read_bytes())
     except FileNotFoundError:
         hint = "create the file with redkeep init, or choose a different one with -f FILE"
         try:
             where = str(file.parent.resolve())
         except FileNotFoundError:
             where = "the current folder, which was deleted"
+        # Notepad appends .txt, and hides it.
+        if similar := next(file.parent.glob(f"{glob.escape(file.stem)}.[yY]*[lL]*"), None):
+            hint = f"rename {similar.name} to {file.name}, or add: -f {shlex.quote(str(similar))}"
         raise UsageError(f"no {file.name} here", where=where, next=hint) from None
-    except UnicodeDecodeError as error:
-        line = error.object.count(b"\n", 0, error.start) + 1
-        where = f"{file}:{line}"
-        raise UsageError("not a UTF-8 text file", where=where, next="save it as UTF-8") from None
+    except NotText as error:
+        where = f"{file}:{error.line}"
+        raise UsageError(
+            "not a text file in a known encoding", where=where, next="save it as UTF-8"
+        ) from None
     except OSError as error:
         hint = "check the path and its permissions, or choose a different file with -f FILE"
         raise UsageError(f"cannot read {file}: {error.strerror}", where=str(file), next=hint) from None
-    from redkeep.model.deploymentfile.load import load
-
-    return load(text, str(file))
 
 
 def load_target_or_file(target: str, file: Path) -> Spec:
@@ -93,19 +118,26 @@ def read_password(file: Path | None) -> str:
     No option takes the password itself, because other users can see a command line.
     """
     if file is None:
-        return next((value for name in _PASSWORD_VARIABLES if (value := os.environ.get(name))), "")
-    if str(file) == "-":
-        if sys.stdin.isatty():
-            import getpass
+        # A variable from a file with Windows line ends has a carriage return at its end.
+        values = (os.environ.get(name, "").removesuffix("\r") for name in _PASSWORD_VARIABLES)
+        return next(filter(None, values), "")
+    if str(file) == "-" and sys.stdin.isatty():
+        import getpass
 
-            return getpass.getpass("Password: ", sys.stderr)
-        return sys.stdin.readline().rstrip("\r\n")
+        return getpass.getpass("Password: ", sys.stderr)
+    from redkeep.model.typedtext import NotText, decode
+
     try:
-        lines = file.read_text(encoding="utf-8").splitlines()
-    except (OSError, UnicodeDecodeError) as error:
-        what = f"cannot read the password: {error}"
-        raise UsageError(what, where=str(file), next="check the path") from None
-    return lines[0] if lines else ""
+        return decode(_first_line_of_stdin() if str(file) == "-" else file.read_bytes()).partition("\n")[0]
+    except (OSError, NotText) as error:
+        hint = "save the file as UTF-8" if isinstance(error, NotText) else "check the path"
+        raise UsageError(f"cannot read the password: {error}", where=str(file), next=hint) from None
+
+
+def _first_line_of_stdin() -> bytes:
+    line = sys.stdin.buffer.readline()
+    # In UTF-16, the byte of a line feed is only half of a character.
+    return line + sys.stdin.buffer.read() if line.startswith((b"\xff\xfe", b"\xfe\xff")) else line
 
 
 def with_adopted_password(access: Access, spec: Spec, file: Path) -> Access:

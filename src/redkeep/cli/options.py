@@ -11,12 +11,20 @@ from typing import Annotated, Any, Literal, TypeVar
 import typer
 
 from redkeep.cli.inputs import DEFAULT_FILE as DEFAULT_FILE
-from redkeep.cli.inputs import read_password
+from redkeep.cli.inputs import default_file, read_password
 
 T = TypeVar("T")
 
+
+def or_yml(file: Path) -> Path:
+    """The callback of an option whose default is redkeep.yaml."""
+    return default_file() if file == DEFAULT_FILE else file
+
+
 Mode = Literal["standalone", "sentinel", "cluster"]
-FileOption = Annotated[Path, typer.Option("-f", "--file", metavar="FILE", help="Deployment file.")]
+FileOption = Annotated[
+    Path, typer.Option("-f", "--file", metavar="FILE", help="Deployment file.", callback=or_yml)
+]
 #: For commands that must know whether the user gave ``--file``.
 OptionalFileOption = Annotated[
     Path | None,

@@ -18,6 +18,7 @@ from redkeep.hosts.base import Host
 from redkeep.keys.primaries import LoginError, Primaries, Primary, primaries_at_url, primaries_of_client
 from redkeep.model.deploymentfile.spec import Spec
 from redkeep.model.events import Approve, Emit, confirm, question
+from redkeep.model.pem import pem_text
 from redkeep.model.plan import Step
 from redkeep.model.privateranges import is_loopback
 from redkeep.model.targets import Access, parse_target
@@ -338,7 +339,7 @@ def _requested_migration(url: str, access: Access, node: str) -> Migration:
     for name in CERTIFICATES:
         if path := getattr(access, name):
             try:
-                certificates[name] = path.read_text(encoding="ascii")
+                certificates[name] = pem_text(path.read_bytes())
             except (OSError, ValueError) as error:
                 what = f"cannot read this file: {error}"
                 raise UsageError(what, where=str(path), next="give a file in PEM format") from None

@@ -1,28 +1,62 @@
 """Parses and formats sizes and durations.
 
 Units are those of ``redis.conf``: ``1k`` is 1000 bytes and ``1kb`` is 1024, and so on for m, g and t. ``KiB``,
-``MiB``, ``GiB`` and ``TiB`` are also powers of 1024. Units are case-insensitive.
+``MiB``, ``GiB`` and ``TiB`` (or ``Ki``, ``Mi`` and so on) are also powers of 1024. Units are case-insensitive.
 """
 
 from __future__ import annotations
 
 import re
 
-_UNITS = {"": 1, "b": 1}
-for _power, _letter in enumerate("kmgt", start=1):
-    _UNITS |= {_letter: 1000**_power, _letter + "b": 1024**_power, _letter + "ib": 1024**_power}
+from redkeep.model.typedtext import AmbiguousNumber, parse_number, plain
 
-_SIZE = re.compile(r"(\d{1,18}(?:\.\d{1,9})?)\s*([a-z]*)", re.ASCII)
+_UNITS = dict.fromkeys(("", "b", "byte", "bytes", "字节"), 1)
+for _power, _letter in enumerate("kmgt", start=1):
+    _UNITS |= {_letter: 1000**_power} | {_letter + end: 1024**_power for end in ("b", "i", "ib")}
+
+_SECONDS = {
+    unit: seconds
+    for seconds, units in (
+        (0.001, "ms msec millisecond milliseconds 毫秒"),
+        (1, "s sec secs second seconds 秒"),
+        (60, "m min mins minute minutes 分 分钟"),
+        (3600, "h hr hrs hour hours 小时"),
+        (86400, "d day days 天"),
+        (604800, "w week weeks 周"),
+    )
+    for unit in units.split()
+}
+
+_NUMBER_AND_UNIT = re.compile(r"([0-9.,][0-9.,_' ]{0,40})([^\W\d_]*) *")
 
 
 def parse_size(value: str | int) -> int:
     """Returns the size in bytes. Raises ``ValueError`` if it is invalid."""
-    match = _SIZE.fullmatch(str(value).strip().lower())
-    if not match or match[2] not in _UNITS:
-        raise ValueError(f"not a size: {value}")
-    from decimal import Decimal  # slow to import
+    match = _NUMBER_AND_UNIT.fullmatch(plain(str(value)).lower())
+    try:
+        if match and match[2] in _UNITS:
+            # Bytes have no fraction, so the comma in 1,500 marks thousands. 1,500GB has two readings.
+            decimal = "." if "," not in match[1] or _UNITS[match[2]] == 1 else ""
+            return int(parse_number(match[1], decimal) * _UNITS[match[2]])
+    except AmbiguousNumber as error:
+        raise ValueError(f"not a clear size: {value}; {error}") from None
+    except ValueError:
+        pass
+    raise ValueError(f"not a size: {value}")
 
-    return int(Decimal(match[1]) * _UNITS[match[2]])
+
+def parse_duration(text: str, default_unit: str = "") -> float:
+    """Returns the seconds of ``15ms``, ``1.5 hours`` or ``1h30m``. Raises ``ValueError``.
+
+    A number without a unit is valid only if there is a ``default_unit``.
+    """
+    written = plain(text).lower()
+    parts = _NUMBER_AND_UNIT.findall(written)
+    if len(parts) == 1 and not parts[0][1]:
+        parts = [(parts[0][0], default_unit)]
+    if not parts or _NUMBER_AND_UNIT.sub("", written) or any(unit not in _SECONDS for _, unit in parts):
+        raise ValueError(f"not a duration: {text}")
+    return sum(float(parse_number(n, "" if "," in n else ".")) * _SECONDS[unit] for n, unit in parts)
 
 
 def format_size(size: int) -> str:

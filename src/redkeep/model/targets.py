@@ -9,6 +9,7 @@ from urllib.parse import unquote, urlsplit
 
 from redkeep.errors import UsageError
 from redkeep.model.topology import Address
+from redkeep.model.typedtext import plain
 from redkeep.model.values import Value
 
 _SCHEMES = ("redis", "valkey", "sentinel")
@@ -68,8 +69,11 @@ class Access(Value):
 
 def parse_target(text: str) -> Target:
     """Parses a URL or ``host:port``. Raises ``UsageError``, which never shows the password."""
+    # The user, the password and the name after the address stay as typed.
+    login, at, rest = text.strip().rpartition("@")
+    text = login + at + re.sub(r"^(\w+[:：]//)?[^/]*", lambda address: plain(address[0]), rest)
     scheme, separator, _ = text.partition("://")
-    if separator and scheme not in _SCHEMES + _TLS_SCHEMES:
+    if separator and scheme.lower() not in _SCHEMES + _TLS_SCHEMES:
         raise UsageError(f"invalid server address: {scheme[:20]}://", where=_WHERE, next=_FORMAT_HINT)
     try:
         parts = urlsplit(text if separator else f"redis://{text}")

@@ -28,7 +28,7 @@ from redkeep.wire.client import Client, Login, Opener, direct
 from redkeep.wire.contact import ContactResult, Trust, contact, log_in
 from redkeep.wire.nodedetails import COMMANDS, examine, resample_replication
 from redkeep.wire.nodeview import observe_with, unreachable
-from redkeep.wire.tls import tls_context
+from redkeep.wire.tls import load_certificate, tls_context
 
 #: Timeout in seconds for connecting to a node, and for each of its answers.
 TIMEOUT = 3.0
@@ -231,7 +231,7 @@ def _client_tls_context(access: Access) -> ssl.SSLContext:
     context = tls_context(access.ca)
     if access.cert:
         try:
-            context.load_cert_chain(access.cert, access.key, password="")
+            load_certificate(context, access.cert, access.key)
         except (OSError, ValueError) as error:
             where = f"{access.cert}, {access.key}" if access.key else str(access.cert)
             hint = "use a PEM certificate and its private key without a passphrase, in one or two files"

@@ -5,7 +5,6 @@ An empty value in these files means "unknown". Redkeep never guesses it.
 
 from __future__ import annotations
 
-import codecs
 import csv
 import json
 import re
@@ -13,10 +12,14 @@ from collections.abc import Iterable, Iterator, Mapping
 from pathlib import Path
 
 from redkeep.errors import UsageError
+from redkeep.model.typedtext import decode, parse_number
 from redkeep.model.values import Value
-from redkeep.sizing.importing import response_rows
+from redkeep.sizing.importing import Row, response_rows
+from redkeep.sizing.pricelist import table_rows
 
 BUILT_IN_TYPES = Path(__file__).with_name("types.csv")
+#: The first bytes of .xlsx and .ods files, and of .xls files.
+_WORKBOOKS = (b"PK\x03\x04", b"\xd0\xcf\x11\xe0")
 
 
 class HostType(Value):
@@ -41,13 +44,14 @@ def catalogue(files: Iterable[Path]) -> list[HostType]:
 
     A file is CSV, or the JSON output of a cloud's command-line tool.
     """
-    merged: dict[tuple[str, str], dict[str, str]] = {}
+    merged: dict[tuple[str, str], Row] = {}
     locations: dict[tuple[str, str], str] = {}
     for file in (BUILT_IN_TYPES, *files):
         try:
             for number, cells in _read_rows(file):
-                key = (cells.get("provider", ""), cells.get("type", ""))
-                merged.setdefault(key, {}).update(cells)
+                key = (cells.get("provider", "").casefold(), cells.get("type", "").casefold())
+                row = merged.setdefault(key, {})
+                row |= cells | {name: row[name] for name in ("provider", "type") if name in row}
                 locations[key] = f"{file}:{number}"
         except (OSError, ValueError, csv.Error, RecursionError) as error:
             raise UsageError(
@@ -58,39 +62,25 @@ def catalogue(files: Iterable[Path]) -> list[HostType]:
     return [_parse_row(row, locations[key]) for key, row in merged.items() if row.get("for_sale") != "no"]
 
 
-def _read_rows(file: Path) -> Iterator[tuple[int, dict[str, str]]]:
+def _read_rows(file: Path) -> Iterator[tuple[int, Row]]:
     """Yields (line or entry number, values) for each CSV line or JSON entry that is not empty."""
-    text = _decode(file.read_bytes())
-    if text.lstrip().startswith(("{", "[")):
-        numbered = enumerate(response_rows(json.loads(text), file.stem), 1)
+    data = file.read_bytes()
+    if data.startswith(_WORKBOOKS):
+        raise UsageError("this is a workbook, not a text file", where=str(file), next="save the sheet as CSV")
+    text = decode(data)
+    if re.match(r'\s*(\{|\[\s*[]["{])', text):
+        numbered = list(enumerate(response_rows(json.loads(text), file.stem), 1))
     else:
-        delimiter = max(",;\t", key=text.partition("\n")[0].count)
-        numbered = enumerate(csv.DictReader(text.splitlines(), delimiter=delimiter, restkey=""), 2)
+        numbered = table_rows(text, str(file))
     for number, row in numbered:
-        if any(row.pop("", "") or ""):  # the CSV reader puts surplus values under the key ""
-            raise ValueError(f"line {number} has more columns than the header line")
-        cells = {k.strip().lower(): str(v).strip() for k, v in row.items() if v and str(v).strip()}
+        cells = {column: str(value).strip() for column, value in row.items() if value}
         if not "".join(cells.values()).isprintable():
             raise ValueError(f"entry {number} contains control characters")
-        if cells:
-            yield number, cells
+        yield number, cells
 
 
-def _decode(data: bytes) -> str:
-    """Decodes UTF-8, UTF-16, which PowerShell writes, and GBK, which Excel writes on Chinese Windows."""
-    if data.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)):
-        return data.decode("utf-16")
-    try:
-        return data.decode("utf-8-sig")
-    except UnicodeDecodeError:
-        return data.decode("gbk")
-
-
-def _parse_number(text: str) -> float:
-    """Parses ``1.5`` or ``300,000``. Raises ``ValueError``."""
-    if not re.fullmatch(r"\d{1,12}(,\d{3}){0,3}(\.\d+)?", text):
-        raise ValueError(text)
-    return float(text.replace(",", ""))
+def _number(text: str) -> float:
+    return float(parse_number(text, "."))
 
 
 def _parse_row(row: Mapping[str, str], where: str) -> HostType:
@@ -98,18 +88,18 @@ def _parse_row(row: Mapping[str, str], where: str) -> HostType:
         return HostType(
             row["provider"],
             row["type"],
-            int(_parse_number(row["vcpu"])),
-            int(_parse_number(row["memory_gib"]) * 2**30),
-            _parse_number(row.get("packets_per_second", "0")),
-            _parse_number(row.get("bandwidth_gbps", "0")),
+            int(_number(row["vcpu"])),
+            int(_number(row["memory_gib"]) * 2**30),
+            _number(row.get("packets_per_second", "0")),
+            _number(row.get("bandwidth_gbps", "0")),
             row.get("currency", ""),
-            _parse_number(row["price_month"]) if "price_month" in row else None,
-            _parse_number(row.get("operations_per_second", "0")),
+            _number(row["price_month"]) if "price_month" in row else None,
+            _number(row.get("operations_per_second", "0")),
         )
     except KeyError as error:
         hint = "a new type needs these columns: provider,type,vcpu,memory_gib"
         raise UsageError(f"this type has no {error.args[0]} value", where=where, next=hint) from None
     except ValueError as error:
         raise UsageError(
-            f"not a number: {error}", where=where, next="write it like 1500 or 1.5, or leave it empty"
+            str(error), where=where, next="write it like 1500 or 1.5, or leave it empty"
         ) from None

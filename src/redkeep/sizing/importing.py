@@ -44,7 +44,7 @@ def _tencent_rows(items: list[dict[str, Any]]) -> list[Row]:
         row = by_name.setdefault(name, {"provider": "tencent", "type": name, "for_sale": "no"})
         row |= {"vcpu": str(item["Cpu"]), "memory_gib": str(item["Memory"])}
         if item.get("InstancePps"):  # in units of 10,000
-            row["packets_per_second"] = str(item["InstancePps"] * 10_000)
+            row["packets_per_second"] = str(float(item["InstancePps"]) * 10_000)
         if item.get("InstanceBandwidth"):
             row["bandwidth_gbps"] = str(item["InstanceBandwidth"])
         if item.get("Status") == "SELL":
@@ -65,7 +65,7 @@ def _tencent_monthly_price(price: Mapping[str, Any]) -> float:
     first = price.get("UnitPriceDiscount") or price.get("UnitPrice") or 0.0
     second = price.get("UnitPriceDiscountSecondStep") or first
     third = price.get("UnitPriceDiscountThirdStep") or second
-    return float(96 * first + (360 - 96) * second + (730 - 360) * third)
+    return 96 * float(first) + (360 - 96) * float(second) + (730 - 360) * float(third)
 
 
 def _alibaba_row(item: Mapping[str, Any]) -> Row:
@@ -75,7 +75,7 @@ def _alibaba_row(item: Mapping[str, Any]) -> Row:
     if item.get("InstancePpsRx"):
         row["packets_per_second"] = str(item["InstancePpsRx"])
     if item.get("InstanceBandwidthRx"):  # in kbit/s; Alibaba counts 1,024,000 as 1 Gbit/s
-        row["bandwidth_gbps"] = str(item["InstanceBandwidthRx"] / 1_024_000)
+        row["bandwidth_gbps"] = str(float(item["InstanceBandwidthRx"]) / 1_024_000)
     return row
 
 

@@ -8,6 +8,7 @@ from typing import Any
 
 from redkeep.errors import UsageError
 from redkeep.model.sizes import parse_size
+from redkeep.model.typedtext import parse_number, plain
 from redkeep.model.values import Value
 
 KINDS = ("string", "hash", "set", "zset", "list", "stream")
@@ -18,7 +19,21 @@ _ELEMENTS_PER_COMMAND = 1000
 _EXPIRY_MS = 4_102_444_800_000
 #: A Unix time, which is the usual score in sorted sets. A smaller score would need less memory.
 _SCORE = 1_800_000_000
-_VALUE_SYNTAX = re.compile(r"(?:(?P<kind>[a-z]+):)?(?:(?P<elements>[^x]+)x)?(?P<size>[^x]+)")
+_VALUE_SYNTAX = re.compile(r"(?:(?P<kind>[a-z]+) ?:)?(?:(?P<elements>[^x*]+)[x*])?(?P<size>[^x*]+)")
+#: The units of a count. In China, w stands for 万.
+_FACTORS = {
+    unit: 10**power
+    for power, units in (
+        (0, ("",)),
+        (3, ("k", "thousand", "千")),
+        (4, ("w", "万")),
+        (6, ("m", "million", "百万")),
+        (7, ("千万",)),
+        (8, ("亿",)),
+        (9, ("b", "g", "billion")),
+    )
+    for unit in units
+}
 
 
 class Shape(Value):
@@ -72,16 +87,19 @@ class Shape(Value):
 
 
 def parse_count(text: str) -> int:
-    """Parses ``1,500``, ``20k``, ``10M`` or ``1B`` (a billion). Raises ``ValueError``."""
-    if not re.fullmatch(r"([\d.]+|\d{1,3}(,\d{3})+)[kmbg]?", text.lower()):
+    """Parses ``1,500``, ``1.5e6``, ``20k``, ``10M``, ``1B`` (a billion) or ``500万``. Raises ``ValueError``."""
+    match = re.fullmatch(r"(.*\d) ?(\D*)", plain(text).lower().removesuffix("/s"))
+    if not match or match[2] not in _FACTORS:
         raise ValueError(f"not a number: {text}")
-    return parse_size(text.lower().replace("b", "g").replace(",", ""))
+    # A count has no fraction, so without a unit the separator in 1,500 and 1.500 marks thousands.
+    with_unit, without_unit = ("", ".") if "," in match[1] else (".", ",")
+    return int(parse_number(match[1], with_unit if match[2] else without_unit) * _FACTORS[match[2]])
 
 
 def parse(keys: str, value: str, *, name_bytes: int = 20, expires: bool = False) -> Shape:
     """Parses --keys (``10M``) and --value (``200B``, ``hash:10x50B``). Raises ``UsageError``."""
     where = f"--keys {keys} --value {value}"
-    match = _VALUE_SYNTAX.fullmatch(value.strip().lower())
+    match = _VALUE_SYNTAX.fullmatch(plain(value).lower())
     kind = (match and match["kind"]) or "string"
     try:
         if match is None:

@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 import ssl
+import tempfile
 from pathlib import Path
 from typing import Any
 
 from redkeep.errors import UsageError
+from redkeep.model.pem import pem_text
 
 _READ_BYTES = 1 << 16
 
@@ -114,6 +116,18 @@ def tls_context(ca: Path | None) -> ssl.SSLContext:
     if ca is None:
         return ssl.create_default_context()
     try:
-        return client_context(ca.read_bytes())
+        return client_context(pem_text(ca.read_bytes()).encode())
     except (OSError, ValueError) as error:
         raise UsageError(f"no usable CA file: {error}", where=str(ca), next="use a PEM file") from None
+
+
+def load_certificate(context: ssl.SSLContext, certificate: Path, key: Path | None) -> None:
+    """Gives the context a certificate and its key, which may be in one file. Raises ``OSError`` or ``ValueError``."""
+    try:
+        context.load_cert_chain(certificate, key, password="")
+    except ssl.SSLError:
+        # The files may be in a form that OpenSSL does not read. It reads files only; this one has mode 0600.
+        with tempfile.NamedTemporaryFile("w", encoding="ascii") as converted:
+            converted.writelines(pem_text(path.read_bytes()) for path in (certificate, key) if path)
+            converted.flush()
+            context.load_cert_chain(converted.name, password="")

@@ -173,7 +173,6 @@ INVALID_FILES = [
         "keep one",
     ),
     ("mode: standalone\nhosts: [{name: a, name: b}]", 2, "hosts[0].name", "duplicate key", ""),
-    ("mode: &m cluster\nname: *m\n" + LOCAL, 2, "name", "aliases", "repeat the value here"),
     (
         "mode: cluster\nname: !!python/name:os.system x\n" + LOCAL,
         2,
@@ -210,10 +209,10 @@ INVALID_FILES = [
     ),
     ("mode: sentinel\nsentinels: 0\n" + LOCAL, 2, "sentinels", "needs Sentinels", "write 3"),
     (
-        "mode: cluster\naccept_risk: yes\n" + LOCAL,
+        "mode: cluster\naccept_risk: some\n" + LOCAL,
         2,
         "accept_risk",
-        "not true or false: yes",
+        "not true or false: some",
         "true or false",
     ),
     (
@@ -248,7 +247,6 @@ INVALID_FILES = [
         "remove one of them",
     ),
     ("mode: cluster\nfailover: 5\n" + LOCAL, 2, "failover", "not a valid value for failover: 5", "from 200"),
-    ("mode: cluster\nallow_from: 10.0.0.1\n" + LOCAL, 2, "allow_from", "not a list: 10.0.0.1", "a list"),
     (
         "mode: cluster\nallow_from:\n - 10.0.0.1\n - 10.0.0.5/8\n" + LOCAL,
         4,
@@ -256,19 +254,9 @@ INVALID_FILES = [
         "10.0.0.5/8",
         "10.0.0.0/8",
     ),
-    (
-        'mode: cluster\nport: "7000"\n' + LOCAL,
-        2,
-        "port",
-        "not a whole number: 7000",
-        "7000 as a plain number",
-    ),
     ("mode: cluster\nport: 07_000.0\n" + LOCAL, 2, "port", "not a whole number", "write 7000"),
-    ('mode: cluster\ntls: "true"\n' + LOCAL, 2, "tls", "not a valid value for tls", "without quotes"),
-    ('mode: cluster\nadopted: "true"\n' + LOCAL, 2, "adopted", "not true or false", "true without quotes"),
     ("mode: cluster\nengine: bundled\n" + LOCAL, 2, "engine", "not a mapping", "engine: {source: bundled}"),
     ("mode: cluster\nengine: valkey\n" + LOCAL, 2, "engine", "not a mapping", "engine: {flavor: valkey}"),
-    ("mode: cluster\nallow_from: 10.0.0.1\n" + LOCAL, 2, "allow_from", "not a list", "[10.0.0.1]"),
     ("mode: cluster\nallow_from: [0.0.0.0]\n" + LOCAL, 2, "allow_from[0]", "no host has", "0.0.0.0/0"),
     ("mode: cluster\nallow_from: ['fe80::1%eth0']\n" + LOCAL, 2, "allow_from[0]", "not an IP address", ""),
     (
@@ -340,13 +328,6 @@ INVALID_FILES = [
         "settings.cluster-node-timeout",
         "written by",
         "",
-    ),
-    (
-        "mode: cluster\nsettings: {hz: true}\n" + LOCAL,
-        2,
-        "settings.hz",
-        "not a valid setting value",
-        "yes or no",
     ),
     ('mode: cluster\nsettings: {hz: "1\\nport 1"}\n' + LOCAL, 2, "settings.hz", "on one line", ""),
     (

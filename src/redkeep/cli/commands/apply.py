@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING
 import typer
 
 from redkeep.cli.commands.plan import plan_text
-from redkeep.cli.inputs import ADOPTED_LINE, load_for_apply
+from redkeep.cli.inputs import load_for_apply, with_adopted_key
 from redkeep.cli.options import DEFAULT_FILE, ApplicationsReadyOption, FileOption, JsonOption, YesOption
 from redkeep.cli.output import bullets, clean, err, show, table
 from redkeep.cli.running import run
@@ -71,7 +71,7 @@ def apply(
 
     result = run(apply_and_resume, yes=yes, applications_ready=applications_ready)
     if takeover_password is not None and result.ok:
-        file.write_text(ADOPTED_LINE.sub("", file.read_text(encoding="utf-8-sig")), encoding="utf-8")
+        file.write_bytes(with_adopted_key(file, False))
     show(result, json, lambda applied: _text(applied, spec.name))
     return 0 if result.ok else 1
 

@@ -13,9 +13,8 @@ from typing import TYPE_CHECKING
 
 import typer
 
-from redkeep.cli.inputs import load_spec, with_adopted_password
+from redkeep.cli.inputs import default_file, load_spec, with_adopted_password
 from redkeep.cli.options import (
-    DEFAULT_FILE,
     FROM_OPTIONS,
     TARGET_HELP,
     JsonOption,
@@ -89,7 +88,7 @@ def check(
         conflict = "--json and --watch cannot be combined"
     if conflict:
         raise UsageError(conflict, where="redkeep check", next="remove one of them")
-    file = file or DEFAULT_FILE
+    file = file or default_file()
     access = replace(access, vantages=tuple(from_ or ()), machines=tuple(ssh or ()))
     if not targets:
         access = with_adopted_password(access, load_spec(file), file)

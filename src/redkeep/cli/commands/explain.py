@@ -11,9 +11,8 @@ from typing import TYPE_CHECKING
 
 import typer
 
-from redkeep.cli.inputs import load_spec, with_adopted_password
+from redkeep.cli.inputs import default_file, load_spec, with_adopted_password
 from redkeep.cli.options import (
-    DEFAULT_FILE,
     FROM_OPTIONS,
     JsonOption,
     LanguageOption,
@@ -107,9 +106,9 @@ def _figures(topic: str, target: str | None, file: Path | None, access: Access, 
         targets = parse_targets([target])
         return run(lambda approve, emit: figures.of_targets(topic, targets, access, lang))
     given_file = file or (Path(target) if target else None)
-    if given_file is None and not DEFAULT_FILE.exists():
+    if given_file is None and not default_file().exists():
         return figures.of_example(topic, lang)
-    path = given_file or DEFAULT_FILE
+    path = given_file or default_file()
     spec = load_spec(path)
     access = with_adopted_password(access, spec, path)
     return run(lambda approve, emit: figures.of_file(topic, spec, path, access, approve, lang))

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 import sys
 from pathlib import Path
 from typing import TYPE_CHECKING
@@ -135,7 +136,7 @@ def _ask_missing(mode: str | None, host: list[str] | None, clients: str) -> tupl
     if not host:
         err("Which hosts? Enter their SSH logins, separated by spaces:")
         err("root@203.0.113.11 root@203.0.113.12 ...; or local for this computer.")
-        host = _ask("Hosts").split()
+        host = re.sub(r",(?!\w+=)", " ", _ask("Hosts")).split()  # a comma also precedes public=ADDRESS
     if not mode:
         err("\nWhich mode?")
         for name, meaning in _MODES.items():
@@ -159,7 +160,7 @@ def _with_public_addresses(hosts: list[str]) -> list[str]:
     missing = [h for h in hosts if not public_address(parse_host(h, 1))]
     while missing:
         err(f"\nEnter the public addresses of {' '.join(missing)}, in this order:")
-        addresses = _ask("Addresses").split()
+        addresses = _ask("Addresses").replace(",", " ").split()
         if len(addresses) == len(missing):
             public = dict(zip(missing, addresses, strict=True))
             return [f"{h},public={public[h]}" if h in public else h for h in hosts]
@@ -169,9 +170,11 @@ def _with_public_addresses(hosts: list[str]) -> list[str]:
 
 def _ask(question: str, *, default: str | None = None, choices: tuple[str, ...] = ()) -> str:
     """Prompts until the answer is valid. A unique prefix of a choice is accepted."""
+    from redkeep.model.typedtext import plain
+
     while True:
-        answer = str(typer.prompt(question, default, err=True)).strip()
-        matches = [c for c in choices if c.startswith(answer)] if choices else [answer]
+        answer = plain(str(typer.prompt(question, default, err=True)))
+        matches = [c for c in choices if c.startswith(answer.lower())] if choices else [answer]
         if answer and len(matches) == 1:
             return matches[0]
         expected = f"{', '.join(choices[:-1])} or {choices[-1]}" if choices else "an answer"

@@ -14,6 +14,7 @@ from redkeep.cli.options import (
     ApplicationsReadyOption,
     JsonOption,
     YesOption,
+    or_yml,
     with_login_options,
 )
 from redkeep.cli.output import clean, show
@@ -36,7 +37,13 @@ def migrate(
         "Give it only in step 1.",
     ),
     into: Path = typer.Option(
-        DEFAULT_FILE, "--into", "-f", "--file", metavar="FILE", help="Deployment file of the new deployment."
+        DEFAULT_FILE,
+        "--into",
+        "-f",
+        "--file",
+        metavar="FILE",
+        help="Deployment file of the new deployment.",
+        callback=or_yml,
     ),
     cut_over: bool = typer.Option(False, "--cut-over", help="Make the new deployment the primary."),
     back: bool = typer.Option(

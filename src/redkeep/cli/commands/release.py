@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from redkeep.cli.inputs import load_spec
+from redkeep.cli.inputs import load_spec, with_adopted_key
 from redkeep.cli.options import DEFAULT_FILE, FileOption, JsonOption, YesOption
 from redkeep.cli.output import bullets, out, out_json
 from redkeep.cli.running import run
@@ -19,9 +19,9 @@ def release(yes: YesOption = False, file: FileOption = DEFAULT_FILE, json: JsonO
     spec = load_spec(file)
     from redkeep.usecases.release import release as use_case
 
+    with_adopted_key(file, True)  # refuses a file that cannot be edited, before the hosts are changed
     services = run(lambda approve, emit: use_case(spec, file, approve=approve), yes=yes)
-    with file.open("a", encoding="utf-8") as text:
-        text.write("\nadopted: true    # Redkeep does not operate it any more\n")
+    file.write_bytes(with_adopted_key(file, True))
     if json:
         out_json({"services": services})
         return

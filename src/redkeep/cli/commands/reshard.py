@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+from contextlib import suppress
 from typing import TYPE_CHECKING, Literal
 
 import typer
@@ -17,7 +18,6 @@ from redkeep.model.sizes import human
 if TYPE_CHECKING:
     from redkeep.usecases.reshard import ReshardPreview, ReshardResult
 
-_SECONDS_PER_UNIT = {"": 0.001, "ms": 0.001, "s": 1.0}
 _METHOD_TEXTS = {"atomic": "whole slots at once", "migrate": "key by key"}
 
 
@@ -104,10 +104,12 @@ def reshard(
 
 def _seconds(text: str, option: str) -> float:
     """Converts ``15ms``, ``0.2s``, or a plain number of milliseconds to seconds."""
-    match = re.fullmatch(r"(\d{1,7}(?:\.\d{1,6})?)\s*(ms|s|)", text.strip())
-    if not match or not float(match[1]):
-        raise _usage_error(f"invalid duration: {text}", f"{option} 15ms, or 0.2s")
-    return float(match[1]) * _SECONDS_PER_UNIT[match[2]]
+    from redkeep.model.sizes import parse_duration
+
+    with suppress(ValueError):
+        if seconds := parse_duration(text, "ms"):
+            return seconds
+    raise _usage_error(f"invalid duration: {text}", f"{option} 15ms, or 0.2s")
 
 
 def _usage_error(what: str, hint: str) -> UsageError:

@@ -85,7 +85,7 @@ def size(
     if bool(keys) == bool(source) or source_is_a_size:
         raise UsageError("give either --keys and --value, or a SOURCE", where="redkeep size", next=usage)
     try:
-        read_rate, write_rate = (parse_count(text.removesuffix("/s")) for text in (reads, writes))
+        read_rate, write_rate = (parse_count(text) for text in (reads, writes))
     except ValueError as error:
         raise UsageError(str(error), where="--reads or --writes", next="write it like 20k or 1500") from None
     shapes = [parse(k, v, name_bytes=key_size, expires=expire) for k, v in zip(keys, value, strict=True)]

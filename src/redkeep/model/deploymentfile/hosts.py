@@ -31,6 +31,10 @@ class SpecModel(BaseModel):
 def _safe_name(value: str) -> str:
     """Validates a name that is used in paths, unit names and server names."""
     if not _NAME.fullmatch(value):
+        if _NAME.fullmatch(usable := re.sub("[_ .]", "-", value.lower())):
+            raise BadValue(
+                f"not a valid name: {value}", f"write {usable}: lower-case letters, digits and hyphens"
+            )
         raise BadValue(
             f"not a valid name: {value}",
             "write a lower-case letter, then at most 30 lower-case letters, digits and hyphens, such as sz-1",

@@ -2,16 +2,21 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterator
+from contextlib import suppress
 from typing import Any, get_args
 
 from pydantic import BaseModel, ValidationError
 
+from redkeep.errors import SpecError
 from redkeep.model.deploymentfile.checks import conflicts
 from redkeep.model.deploymentfile.hosts import LOCAL
 from redkeep.model.deploymentfile.problems import problems_of
+from redkeep.model.deploymentfile.punctuation import TAB_WIDTHS, key_name, tidy
 from redkeep.model.deploymentfile.spec import Spec
-from redkeep.model.deploymentfile.yamltext import Problem, read
+from redkeep.model.deploymentfile.spelling import respell
+from redkeep.model.deploymentfile.yamltext import Document, Problem, check_length, read
 
 
 def _known_keys(annotation: Any, path: str = "") -> Iterator[tuple[str, list[str]]]:
@@ -30,7 +35,47 @@ def _known_keys(annotation: Any, path: str = "") -> Iterator[tuple[str, list[str
 
 def load(text: str, filename: str = "redkeep.yaml") -> Spec:
     """Parses and validates a deployment file. Raises a ``SpecError`` that lists every problem with its line and key."""
-    document = read(text, filename)
+    check_length(text, filename)
+    keys = {key for _, section in _known_keys(Spec) for key in section}
+    # Tabs and full-width spaces have no fixed width. Try each; the file is clear if all that are valid agree.
+    odd_indent = re.search(r"^[ \u00a0-]*[\t\u3000]", text, re.MULTILINE)
+    readings = dict.fromkeys(tidy(text, keys, width) for width in TAB_WIDTHS[: None if odd_indent else 1])
+    specs, errors = [], []
+    for reading in readings:
+        try:
+            specs.append(_validate(read(reading, filename)))
+        except SpecError as error:
+            errors.append(error)
+    if specs and all(spec == specs[0] for spec in specs):
+        return specs[0]
+    with suppress(
+        SpecError
+    ):  # valid YAML that ``tidy`` misread, such as a negative number on a line of its own
+        return _validate(read(text, filename))
+    if specs and odd_indent:
+        line = text.count("\n", 0, odd_indent.end()) + 1
+        what = "the meaning of the file depends on the width of a tab or of a full-width space"
+        raise SpecError(what, where=f"{filename}:{line}", next="indent with spaces only")
+    raise min(errors, key=lambda error: error.what.startswith("not valid YAML"))
+
+
+def _is_template(key: str, document: Document) -> bool:
+    """Whether a top-level key only holds values for aliases: its name begins with x-, or an alias refers to it."""
+    if key.startswith("x-"):
+        return True
+    if key not in document.anchor_keys:
+        return False
+    import difflib  # slow to import
+
+    return not difflib.get_close_matches(
+        key_name(key), Spec.model_fields, cutoff=0.85
+    )  # else a key, or a typo of one
+
+
+def _validate(document: Document) -> Spec:
+    if isinstance(document.data, dict):
+        document.data = {k: v for k, v in document.data.items() if not _is_template(k, document)}
+    document.data = respell(document)
     problems = list(document.problems)
     if document.data is None:
         empty = Problem(
@@ -51,6 +96,7 @@ def load(text: str, filename: str = "redkeep.yaml") -> Spec:
 def json_schema() -> dict[str, Any]:
     schema = Spec.model_json_schema(mode="validation")
     schema["properties"]["hosts"]["items"] = {"anyOf": [{"$ref": "#/$defs/HostSpec"}, {"const": LOCAL}]}
+    schema["patternProperties"] = {"^x-": {"description": "Ignored. A place for YAML anchors."}}
     schema["title"] = "Redkeep deployment file"
     schema["description"] = "What to deploy, and on which hosts."
     return {"$schema": "https://json-schema.org/draft/2020-12/schema", **schema}

@@ -15,10 +15,8 @@ _SECRET_KEY = "passwords"
 #: Maximum number of known keys that a message lists.
 _MAX_LISTED = 8
 
-#: A whole number in a notation that the deployment file does not accept: ``007``, ``1_000``, ``3.0``.
-_REJECTED_NUMBER = re.compile(r"0*(\d[\d_]{0,18})(?:\.0*)?", re.ASCII)
-#: A single word, which the user might have meant as a list with one item.
-_WORD = re.compile(r"[\w.:@/-]{1,60}", re.ASCII)
+#: A whole number in a notation that the deployment file does not accept, such as ``007``.
+_REJECTED_NUMBER = re.compile(r"0+(\d[\d_]{0,18})(?:\.0*)?", re.ASCII)
 #: A value that users wrongly write as ``engine: valkey`` -> the key that it belongs under, such as ``flavor``.
 _ENGINE_KEYS = dict.fromkeys(get_args(Flavor), "flavor") | dict.fromkeys(get_args(Source), "source")
 
@@ -78,8 +76,7 @@ def _problem(path: KeyPath, error: Mapping[str, Any], valid_keys: Mapping[str, I
         allowed = (
             str(ctx.get("expected", "")).replace("'", "").replace("True", "true").replace("False", "false")
         )
-        quotes_hint = ", without quotes" if error["input"] in ("true", "false") and "true" in allowed else ""
-        return Problem(path, f"not a valid value for {name}{value_suffix}", f"write {allowed}{quotes_hint}")
+        return Problem(path, f"not a valid value for {name}{value_suffix}", f"write {allowed}")
     if kind in _EXPECTED_TYPES:
         return Problem(
             path,
@@ -97,11 +94,7 @@ def _suggestion(path: KeyPath, kind: str, value: Any) -> str:
     """Returns the correct spelling of a value if it can be guessed, or else the expected type."""
     if path and path[0] != _SECRET_KEY and isinstance(value, str):
         if kind == "int_type" and (number := _REJECTED_NUMBER.fullmatch(value)):
-            return f"{number[1].replace('_', '')} as a plain number, without quotes"
-        if kind == "bool_type" and value in ("true", "false"):
-            return f"{value} without quotes"
-        if kind == "tuple_type" and _WORD.fullmatch(value):
-            return f"a list, such as [{value}]"
+            return f"{number[1].replace('_', '')} without leading zeros"
         if path == ("engine",) and value in _ENGINE_KEYS:
             return f"a mapping (key: value): engine: {{{_ENGINE_KEYS[value]}: {value}}}"
     return _EXPECTED_TYPES[kind]

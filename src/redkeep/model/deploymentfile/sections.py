@@ -12,7 +12,7 @@ from pydantic import AfterValidator, BeforeValidator, Field, StrictBool, StrictI
 from redkeep.model.deploymentfile.hosts import SpecModel, Text
 from redkeep.model.deploymentfile.problems import BadValue, shorten
 from redkeep.model.engine import Flavor, Source
-from redkeep.model.sizes import parse_size
+from redkeep.model.sizes import parse_duration, parse_size
 from redkeep.model.timing import DETECTION_MS
 
 #: Bytes. No server starts with less memory, so a smaller value probably lacks its unit.
@@ -41,13 +41,14 @@ def validate_memory(value: Any) -> Any:
 
 def validate_failover(value: Any) -> Any:
     """Validates the key ``failover``: the name of a preset, or milliseconds."""
-    if isinstance(value, str) and value in DETECTION_MS:
-        return value
-    if isinstance(value, int) and not isinstance(value, bool) and 200 <= value <= 600_000:
-        return value
+    if isinstance(value, str) and value.lower() in DETECTION_MS:
+        return value.lower()
+    with suppress(ValueError):
+        if 200 <= (milliseconds := round(1000 * parse_duration(str(value), "ms"))) <= 600_000:
+            return milliseconds
     raise BadValue(
         f"not a valid value for failover: {shorten(value)}",
-        "write fast, balanced, patient, or milliseconds from 200 to 600000",
+        "write fast, balanced, patient, or milliseconds from 200 to 600000, or a time such as 5s",
     )
 
 
@@ -167,14 +168,15 @@ def _validate_backup_location(value: str) -> str:
     )
 
 
-_UNIT_SECONDS = {"m": 60, "h": 3600, "d": 86400}
+_INTERVALS = {"hourly": "1h", "daily": "1d", "weekly": "7d", "hour": "1h", "day": "1d", "week": "7d"}
 
 
 def _parse_interval(value: Any) -> Any:
     """Parses an interval such as ``1h`` into seconds."""
-    match = re.fullmatch(r"([1-9]\d{0,3})([mhd])", str(value), re.ASCII)
-    seconds = int(match[1]) * _UNIT_SECONDS[match[2]] if match else 0
-    if not 600 <= seconds <= 7 * 86400:
+    seconds = 0
+    with suppress(ValueError):
+        seconds = round(parse_duration(_INTERVALS.get(str(value).lower(), str(value))))
+    if not 600 <= seconds <= 7 * 86400 or seconds % 60:
         raise BadValue(f"not a valid backup interval: {shorten(value)}", "write 10m to 7d, such as 1h")
     return seconds
 

@@ -13,6 +13,7 @@ from typing import Any
 import yaml
 
 from redkeep.errors import SpecError
+from redkeep.model.typedtext import QUOTES, plain
 from redkeep.model.values import Value
 
 #: The location of a value in the file, as keys and list indexes: ``("hosts", 2, "private")``.
@@ -22,6 +23,9 @@ KeyPath = tuple[str | int, ...]
 _LOADER: Any = getattr(yaml, "CBaseLoader", yaml.BaseLoader)
 #: Limits in characters and nesting levels. They prevent running out of memory or stack if the wrong file is given.
 _MAX_CHARS, _MAX_DEPTH = 1_000_000, 20
+#: Maximum number of values, and of their characters, that aliases may repeat. A few lines of nested aliases can stand for
+#: billions of values.
+_MAX_REPEATED_VALUES, _MAX_REPEATED_CHARS = 50_000, 1_000_000
 #: Maximum number of characters of one message.
 _MAX_MESSAGE = 300
 
@@ -53,6 +57,8 @@ class Document:
     data: Any = None
     lines: dict[KeyPath, int] = field(default_factory=dict)
     problems: list[Problem] = field(default_factory=list)
+    #: the top-level keys that contain an anchor (``&name``) to which an alias (``*name``) refers
+    anchor_keys: set[str | int] = field(default_factory=set)
 
     def where(self, path: KeyPath, line: int | None = None) -> str:
         """Returns a location such as ``redkeep.yaml:12: hosts[2].private``."""
@@ -81,25 +87,37 @@ def _one_line(text: str) -> str:
     return clean if len(clean) <= _MAX_MESSAGE else clean[:_MAX_MESSAGE] + "..."
 
 
+def check_length(text: str, filename: str) -> None:
+    if len(text) > _MAX_CHARS:
+        raise SpecError(
+            "too long for a deployment file", where=filename, next="specify the deployment file with -f FILE"
+        )
+
+
 def read(text: str, filename: str) -> Document:
     """Parses the text. Raises ``SpecError`` for invalid YAML.
 
     Other errors, such as duplicate keys, are collected in ``Document.problems``.
     """
     document = Document(filename)
-    if len(text) > _MAX_CHARS:
-        raise SpecError(
-            "too long for a deployment file", where=filename, next="specify the deployment file with -f FILE"
-        )
     try:
         # Check the depth with the event parser first, because yaml.compose could overflow the C stack.
-        depth = 0
+        depth, anchors = 0, set()
         for event in yaml.parse(text, Loader=_LOADER):
             depth += isinstance(event, yaml.CollectionStartEvent) - isinstance(event, yaml.CollectionEndEvent)
             if depth > _MAX_DEPTH:
                 line = event.start_mark.line + 1 if event.start_mark else 1
                 hint = "compare it with the file that redkeep init writes"
                 raise SpecError("nested too deeply", where=f"{filename}:{line}", next=hint)
+            if isinstance(event, yaml.NodeEvent) and event.anchor:
+                if not isinstance(event, yaml.AliasEvent):
+                    anchors.add(event.anchor)
+                elif event.anchor not in anchors:
+                    raise SpecError(
+                        f"*{_one_line(event.anchor)} refers to an anchor that is not defined above it",
+                        where=f"{filename}:{event.start_mark.line + 1 if event.start_mark else 1}",
+                        next="check its spelling; put a value that begins with * in quotes",
+                    )
         root = yaml.compose(text, Loader=_LOADER)
     except yaml.YAMLError as error:
         raise _syntax_error(error, text, filename) from None
@@ -110,18 +128,33 @@ def read(text: str, filename: str) -> Document:
 
 
 def _syntax_error(error: yaml.YAMLError, text: str, filename: str) -> SpecError:
+    first = None
     if isinstance(error, yaml.MarkedYAMLError):
         mark = error.problem_mark or error.context_mark
         line = mark.line + 1 if mark else 1
         what = ", ".join(part for part in (error.context, error.problem) if part)
+        # A key without a colon, or an open quote or bracket, is noticed only on a later line.
+        if error.context_mark and re.search("simple key|quoted scalar|flow", error.context or ""):
+            first = error.context_mark.line + 1
+        elif "mapping values" in what:  # a line without a colon is joined with the next one
+            above = list(enumerate(text.split("\n")[: line - 1], 1))[::-1]
+            number, content = next(((n, s) for n, s in above if s.strip()[:1] not in ("", "#")), (line, ":"))
+            first = line if re.search(r":(\s|$)", content) else number
     else:  # a character that YAML forbids: the position counts bytes
         line = text.encode()[: getattr(error, "position", 0)].count(b"\n") + 1
         what = getattr(error, "reason", "") or "the file contains a character that YAML does not allow"
     lines = text.splitlines() or [""]
-    line = min(line, len(lines))  # an unclosed quote or bracket is reported past the last line
+    reported, line = line, min(first or line, len(lines))
     hint = "check indentation, quotes and brackets on and above this line"
-    if "\t" in lines[line - 1]:
-        hint = "indent with spaces, not with tabs"
+    code = re.sub(r"(^|\s)#.*", "", lines[line - 1])
+    if odd := next(
+        (c for c in code if (not c.isascii() and not c.isalnum() and plain(c) != c) or c in QUOTES), ""
+    ):
+        hint = f"this line contains {odd} (U+{ord(odd):04X}): write ASCII punctuation, or put the text in straight quotes"
+    elif "mapping values" in what and first == reported and code.count(": ") < 2:
+        hint = "start this line in the same column as the other keys of its section; indent with spaces, not with tabs"
+    elif key := re.match(r"\s*(?:- +)?([\w-]+)( *=| +[^ :]|$)", code):
+        hint = f"write a colon and a space after the key, as in {key[1]}: VALUE"
     return SpecError(f"not valid YAML: {what}", where=f"{filename}:{line}", next=hint)
 
 
@@ -130,13 +163,27 @@ class _Builder:
 
     def __init__(self, document: Document) -> None:
         self.document = document
-        self.visited: set[int] = set()
+        #: the path at which each node stands in the text
+        self.visited: dict[int, KeyPath] = {}
+        self.depth = self.repeated_values = self.repeated_chars = 0
 
     def value(self, node: Any, path: KeyPath) -> Any:
-        if id(node) in self.visited:
-            self.problem(path, "YAML aliases (*name) are not supported", "repeat the value here")
-            return None
-        self.visited.add(id(node))
+        if id(node) in self.visited:  # an alias
+            self.document.anchor_keys.update(self.visited[id(node)][:1])
+            self.repeated_values += 1
+            self.repeated_chars += len(node.value)
+        self.visited.setdefault(id(node), path)
+        too_many = self.repeated_values > _MAX_REPEATED_VALUES or self.repeated_chars > _MAX_REPEATED_CHARS
+        if too_many or self.depth > _MAX_DEPTH:
+            what = "aliases (*name) repeat too many values, or an alias contains itself"
+            raise self.document.error([Problem(path[:1], what, "write the values without aliases")])
+        self.depth += 1
+        try:
+            return self.convert(node, path)
+        finally:
+            self.depth -= 1
+
+    def convert(self, node: Any, path: KeyPath) -> Any:
         if node.tag not in _PLAIN_TAGS:
             self.problem(path, f"YAML tags are not supported: {node.tag}", "remove the tag")
         if isinstance(node, yaml.MappingNode):
@@ -151,7 +198,12 @@ class _Builder:
 
     def mapping(self, node: Any, path: KeyPath) -> dict[str, Any]:
         values: dict[str, Any] = {}
-        for key, child in node.value:
+        merged: dict[str, Any] = {}
+        # Merge keys come first, so that the lines of the mapping's own keys replace theirs.
+        for key, child in sorted(node.value, key=lambda pair: pair[0].value != "<<"):
+            if key.value == "<<" and not key.style:
+                merged = self.merge(child, path, key.start_mark.line + 1) | merged
+                continue
             if not isinstance(key, yaml.ScalarNode):
                 self.problem(path, "a key must be a word", "write key: value")
                 continue
@@ -170,7 +222,17 @@ class _Builder:
             )
             self.document.lines[child_path] = child.start_mark.line + 1 if has_own_line else line
             values[name] = self.value(child, child_path)
-        return values
+        return merged | values
+
+    def merge(self, node: Any, path: KeyPath, line: int) -> dict[str, Any]:
+        """Returns the keys that ``<<: *name`` or ``<<: [*first, *second]`` adds. The first mapping wins."""
+        merged: dict[str, Any] = {}
+        for source in reversed(node.value) if isinstance(node, yaml.SequenceNode) else [node]:
+            if isinstance(values := self.value(source, path), dict):
+                merged |= values
+            else:
+                self.problem(path, "<< needs a mapping (key: value)", "write <<: *name of a mapping", line)
+        return merged
 
     def problem(self, path: KeyPath, what: str, next: str, line: int | None = None) -> None:
         self.document.problems.append(Problem(path, what, next, line))

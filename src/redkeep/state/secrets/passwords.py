@@ -82,7 +82,8 @@ def password_from_environment(name: str, where: str) -> str:
             where=f"{where}.env",
             next=f"set it: read -rs {name} && export {name}",
         )
-    return check_secret(os.environ[name], where=f"{where}.env ({name})")
+    # A variable from a file with Windows line ends has a carriage return at its end.
+    return check_secret(os.environ[name].removesuffix("\r"), where=f"{where}.env ({name})")
 
 
 def _from_command(command: str, where: str) -> str:

@@ -1,0 +1,157 @@
+"""Reads a CSV file of host types and prices, as people type it and as spreadsheets save it; see docs/size.md."""
+
+from __future__ import annotations
+
+import csv
+import io
+import re
+from collections.abc import Iterable, Iterator
+
+from redkeep.errors import UsageError
+from redkeep.model.typedtext import AmbiguousNumber, parse_number, plain, yes_or_no
+from redkeep.sizing.importing import Row
+
+#: Column with numbers -> the unit that may follow a number in it.
+_UNITS = {
+    "vcpu": "v?cpus?|cores?|核",
+    "memory_gib": "gi?b?",
+    "packets_per_second": "pps",
+    "bandwidth_gbps": "gbps|gbit/s",
+    "operations_per_second": "ops(?:/s)?",
+    "price_month": "/ ?(?:month|mo|月)",
+}
+#: Columns whose numbers have no fraction, so that 300.000 and 300,000 mean the same.
+_COUNTS = ("packets_per_second", "operations_per_second")
+_COLUMNS = ("provider", "type", "currency", "for_sale", *_UNITS)
+#: A heading, without spaces and punctuation -> its column.
+_HEADINGS = {column.replace("_", ""): column for column in _COLUMNS} | {
+    "instancetype": "type",
+    "vcpus": "vcpu",
+    "memorygb": "memory_gib",
+    "pricepermonth": "price_month",
+    "monthlyprice": "price_month",
+}
+_DELIMITERS = ",;\t|，；"
+_UNKNOWN = frozenset(
+    ("", "-", "--", "/", "?", "n/a", "#n/a", "n.a.", "na", "nan", "null", "\\n", "none",
+     "unknown", "tbd", "无", "暂无", "未知")
+)  # fmt: skip
+#: A currency sign -> its code. Several currencies share the other signs, so those stay as they are.
+_CURRENCIES = {"€": "EUR", "£": "GBP", "元": "CNY", "RMB": "CNY", "US$": "USD", "￥": "¥"}
+_CURRENCY = re.compile(r"^(US\$|[$€£¥￥]|[A-Z]{3})|([$€£¥￥元]|[A-Z]{3})$")
+_TOTAL = re.compile(r"(grand |sub)?totals?:?|sum:?|合计:?|总计:?", re.IGNORECASE)
+
+
+def table_rows(text: str, file: str) -> list[tuple[int, Row]]:
+    """Returns (line, values) for each row below the header. Numbers are written like 1500.5. Raises ``UsageError``."""
+    delimiter, header_line, header = _find_header(text, file)
+    rows = [
+        (line, row)
+        for line, cells in _records(text, delimiter)
+        if line > header_line and (row := _row(header, cells, f"{file}:{line}"))
+    ]
+    decimal = _decimal_separator(row for _, row in rows) or ("" if delimiter in ";；" else ".")
+    for line, row in rows:
+        for column in _UNITS.keys() & row.keys():
+            row[column] = _number(row[column], column, decimal, f"{file}:{line}")
+    return rows
+
+
+def _records(text: str, delimiter: str) -> Iterator[tuple[int, list[str]]]:
+    """Yields each record with the number of its first line."""
+    reader = csv.reader(io.StringIO(text), delimiter=delimiter, skipinitialspace=True)
+    line = 1
+    for cells in reader:
+        yield line, cells
+        line = reader.line_num + 1
+
+
+def _columns(cells: list[str]) -> list[str]:
+    """Returns the column that each heading names, or an empty string."""
+    return [_HEADINGS.get(re.sub(r"[\W_]", "", plain(cell).lower()), "") for cell in cells]
+
+
+def _find_header(text: str, file: str) -> tuple[str, int, list[str]]:
+    """Returns the delimiter, the header's line and its columns. Titles and Excel's ``sep=;`` may stand above it."""
+    for delimiter in filter(text.__contains__, _DELIMITERS):
+        for line, cells in _records(text, delimiter):
+            header = _columns(cells)
+            if "provider" not in header or "type" not in header:
+                continue
+            where = f"{file}:{line}"
+            if twice := [column for column in _COLUMNS if header.count(column) > 1]:
+                raise UsageError(f"two columns are named {twice[0]}", where=where, next="remove one of them")
+            for cell, column in zip(cells, header, strict=True):
+                if not column and plain(cell).lower() == "price" and "price_month" not in header:
+                    hint = "if these are prices per month, name the column price_month"
+                    raise UsageError("the column price does not say for how long", where=where, next=hint)
+            return delimiter, line, header
+    raise UsageError(
+        "no line names the columns provider and type",
+        where=file,
+        next="add a header line, such as: provider,type,vcpu,memory_gib,currency,price_month",
+    )
+
+
+def _row(header: list[str], cells: list[str], where: str) -> Row:
+    """Returns the known values of a record. Empty for notes, totals and a repeated header."""
+    # Spreadsheets write ="text" to keep a cell from being converted.
+    cells = [re.sub(r'^="(.*)"$', r"\1", plain(cell)) for cell in cells]
+    filled = [cell for cell in cells if cell]
+    is_note = len(filled) < 2 and not any(cells[1:])
+    if is_note or filled[0].startswith("#") or _TOTAL.fullmatch(filled[0]) or _columns(cells) == header:
+        return {}
+    if any(cells[len(header) :]):
+        hint = 'put a value that contains the delimiter in quotes, such as "1,500"'
+        raise UsageError("this line has more columns than the header line", where=where, next=hint)
+    row = {
+        column: cell
+        for column, cell in zip(header, cells, strict=False)
+        if column and cell.lower() not in _UNKNOWN
+    }
+    if not row.keys() & {"provider", "type"} and not re.search(r"\d", "".join(row.values())):
+        return {}  # a line with units below the header
+    if "for_sale" in row:
+        if (for_sale := yes_or_no(row["for_sale"])) is None:
+            raise UsageError(
+                f"for_sale is not yes or no: {row['for_sale']!r}", where=where, next="write yes or no"
+            )
+        row["for_sale"] = "yes" if for_sale else "no"
+    for column in _UNITS.keys() & row.keys():
+        row[column] = re.sub(f"(?i)(?<=.) ?(?:{_UNITS[column]})$", "", row[column])
+    if sign := _CURRENCY.search(row.get("price_month", "")):
+        row["price_month"] = _CURRENCY.sub("", row["price_month"], count=1).strip()
+        row.setdefault("currency", sign[0])
+    if currency := row.get("currency", "").upper():
+        row["currency"] = _CURRENCIES.get(currency, currency)
+    return row
+
+
+def _decimal_separator(rows: Iterable[Row]) -> str:
+    """Returns the separator that the file's clear numbers show, such as 1,5 or 1.500,00. Empty if none or both do."""
+    found = set()
+    for row in rows:
+        for column in _UNITS.keys() & row.keys():
+            number = row[column]
+            if column in _COUNTS and (grouped := re.fullmatch(r"[1-9]\d{0,2}([.,]\d{3})+", number)):
+                found.add("." if "," in grouped[1] else ",")
+            elif fraction := re.search(r"([.,])(\d\d?|\d{4,}|\d+[eE].*)$", number):
+                found.add(fraction[1])
+    return found.pop() if len(found) == 1 else ""
+
+
+def _number(text: str, column: str, decimal: str, where: str) -> str:
+    if column in _COUNTS:
+        decimal = "." if "," in text else ","
+    elif column == "price_month" and not decimal and "," in text:
+        decimal = "."  # a price has two decimals at most, so 1,500 has none
+    try:
+        return f"{parse_number(text, decimal):f}"
+    except AmbiguousNumber as error:
+        raise UsageError(
+            f"{column}: {error}", where=where, next=f"write {' or '.join(error.readings)}"
+        ) from None
+    except ValueError:
+        shown = text[:80] if text.isprintable() else repr(text[:80])
+        hint = f"write {column} like 1500 or 1.5, or leave it empty"
+        raise UsageError(f"not a number: {shown}", where=where, next=hint) from None
