@@ -1,3 +1,4 @@
+# shellcheck shell=sh
 # Functions that cause the faults of a drill on a host. faults.py calls one of them, with set -e.
 
 # Prints the nft commands that create a table whose chains run before the host's own firewall rules.
@@ -15,9 +16,9 @@ ssh_ports() { # PORT
     echo "$1"
     pid=$$
     while [ "${pid:-1}" -gt 1 ]; do
-        port=$(tr '\0' '\n' </proc/$pid/environ 2>/dev/null | sed -n 's/^SSH_CONNECTION=.* //p')
+        port=$(tr '\0' '\n' <"/proc/$pid/environ" 2>/dev/null | sed -n 's/^SSH_CONNECTION=.* //p')
         case $port in
-            '' | *[!0-9]*) pid=$(sed -n 's/^PPid:[[:space:]]*//p' /proc/$pid/status 2>/dev/null) || true ;;
+            '' | *[!0-9]*) pid=$(sed -n 's/^PPid:[[:space:]]*//p' "/proc/$pid/status" 2>/dev/null) || true ;;
             *) echo "$port" && break ;;
         esac
     done
@@ -58,8 +59,10 @@ partition() { # TABLE PORTS FAMILY ADDRESSES [FAMILY ADDRESSES]; lists are comma
 
 # Fills the disk of FOLDER, except the blocks reserved for root. Needs fallocate, which some network disks lack.
 full_disk() { # FOLDER FILE [USER]
+    # shellcheck disable=SC2016 # the inner shell expands its own arguments
     ${3:+runuser -u "$3" --} sh -c 'set -e
-        free=$(df --output=avail -B1 "$1" | tail -n 1)
+        free=$(df --output=avail -B1 "$1" | tail -n 1 | tr -d " ")
+        case $free in "" | *[!0-9]*) echo "df does not show the free space of $1" >&2 && exit 1 ;; esac
         fallocate -l "$free" "$2" || fallocate -l $((free - 4194304)) "$2"
         # fill the remaining blocks
         dd if=/dev/zero of="$2.rest" bs=4096 2>/dev/null || true' sh "$1" "$2"

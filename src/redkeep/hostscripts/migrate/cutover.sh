@@ -19,6 +19,7 @@
 #   moved MILLISECONDS    TO is the primary; writes were stopped for this time
 #   back WHY              FROM is still the primary
 #   unsure WHY            it is not known which server is the primary
+# shellcheck disable=SC2034,SC2153 # lib/ has variables that this script does not use
 set -u
 export LC_ALL=C
 
@@ -34,7 +35,7 @@ flock 9
 # send FROM|TO COMMAND...: sets REPLY (empty without an answer). Connections are reused, to keep the pause short.
 declare -A SOCKETS # FROM or TO -> file descriptor
 send() {
-    local server=$1 fd=${SOCKETS[$1]-} REQUESTS=''
+    local server=$1 fd=${SOCKETS[$1]-} REQUESTS='' length
     local host=$1_HOST port=$1_PORT user=$1_USER password=$1_PASSWORD
     shift
     REPLY=
@@ -44,8 +45,12 @@ send() {
         [ -z "${!password}" ] || send "$server" AUTH ${!user:+"${!user}"} "${!password}"
     fi
     append_request "$@"
-    printf '%s' "$REQUESTS" >&"$fd" && IFS= read -r -t 5 -u "$fd" REPLY || disconnect "$server"
-    [[ $REPLY != \$* ]] || IFS= read -r -t 5 -u "$fd" -N $((${REPLY//[!0-9]/} + 2)) REPLY || disconnect "$server"
+    { printf '%s' "$REQUESTS" >&"$fd" && IFS= read -r -t 5 -u "$fd" REPLY; } || disconnect "$server"
+    if [[ $REPLY == \$* ]]; then
+        length=${REPLY:1}
+        length=${length%$'\r'}
+        { is_number "$length" && IFS= read -r -t 5 -u "$fd" -N $((length + 2)) REPLY; } || disconnect "$server"
+    fi
     if [[ $REPLY == \** ]]; then # CONFIG GET: the value follows its name
         for _ in {1..4}; do IFS= read -r -t 5 -u "$fd" REPLY || { disconnect "$server" && break; }; done
     fi
@@ -65,8 +70,8 @@ reply_ok() { [[ $REPLY == +OK* ]]; }
 read_role() {
     ROLE='' OFFSET=''
     send "$1" INFO replication
-    [[ $REPLY =~ $'\n'role:([a-z]+) ]] && ROLE=${BASH_REMATCH[1]}
-    [[ $REPLY =~ $'\n'master_repl_offset:([0-9]+) ]] && OFFSET=${BASH_REMATCH[1]}
+    read_field role "$REPLY" && ROLE=$VALUE
+    read_number master_repl_offset "$REPLY" && OFFSET=$VALUE
     if [ "$CLUSTER,$ROLE" = "$1,master" ]; then
         send "$1" CONFIG GET min-replicas-to-write
         [ "$REPLY" != "$NO_WRITES" ] || ROLE=slave
@@ -152,7 +157,7 @@ if [ "$ROLE" != master ]; then # otherwise an earlier run already promoted TO
         [ "$ROLE" = slave ] || { echo "unsure the old primary was restarted, or does not answer" && exit; }
         from_offset=$OFFSET
         read_role TO
-        [ "$ROLE" = slave ] && [ "$OFFSET" = "$from_offset" ] && break
+        [ "$ROLE" = slave ] && [ "$OFFSET" ] && [ "$OFFSET" = "$from_offset" ] && break
         within_ms 1000 || go_back "the new primary did not get the last writes within a second"
     done
     # If TO does not answer, it might still have been promoted. So ask for its role before going back.

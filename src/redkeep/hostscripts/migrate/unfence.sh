@@ -4,6 +4,7 @@
 #
 # Redkeep holds LOCK while it runs, and deletes `settings` when the copy is complete. If `settings` still exists when
 # the lock is free, Redkeep was killed or disconnected.
+# shellcheck disable=SC2034,SC2153 # lib/ has variables that this script does not use
 set -u
 export LC_ALL=C
 
@@ -14,6 +15,7 @@ for _ in {1..720}; do # an old server may be down or unreachable: try for an hou
     flock 8
     # Rename `settings` to `taken`. Redkeep then cannot delete `settings`, and does not report a successful cutover.
     [ -e taken ] || mv settings taken || exit
+    # shellcheck source=/dev/null
     . ./taken
     CLI_OPTIONS=(${GATE_USER:+--user "$GATE_USER"})
     if [ "$TLS" ]; then
@@ -22,6 +24,7 @@ for _ in {1..720}; do # an old server may be down or unreachable: try for an hou
         [ ! -e cert ] || CLI_OPTIONS+=(--cert cert)
         [ ! -e key ] || CLI_OPTIONS+=(--key key)
     fi
+    # shellcheck disable=SC2206 # a list of addresses
     TARGETS=($SERVERS) QUERY_SECONDS=2 failed=''
     query_all CONFIG SET min-replicas-to-write "$MIN_REPLICAS"
     for answer in "${REPLIES[@]}"; do [[ $answer == *OK* ]] || failed=yes; done
