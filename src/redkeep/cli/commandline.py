@@ -25,6 +25,8 @@ COMMANDS = {
     "Other": ("schema", "completion"),
 }
 NAMES = [name for names in COMMANDS.values() for name in names]
+#: Commands that the help does not list. A release had them, so scripts might use them.
+HIDDEN_NAMES = ("recover",)
 #: Parameter type -> placeholder in the help. Other types use the option's name. With None, Typer lists the choices.
 _METAVARS = {"path": "PATH", "int range": "N", "float range": "N", "int": "N", "float": "N", "choice": None}
 #: In the help, an option that needs more columns than this gets its description on the next line.
@@ -100,7 +102,7 @@ class LazyGroup(TyperGroup):
 
     def get_command(self, ctx: Any, cmd_name: str) -> Any:
         # For an unknown name, load all commands, so that the error can suggest a similar one.
-        for name in [cmd_name] if cmd_name in NAMES else NAMES:
+        for name in [cmd_name] if cmd_name in (*NAMES, *HIDDEN_NAMES) else NAMES:
             if name not in self.commands:
                 self.commands[name] = _load_command(name)
         return super().get_command(ctx, cmd_name)

@@ -36,6 +36,7 @@ class Library:
     language: str
     files: Mapping[str, str] = field(hash=False)
     tested_with: str = ""
+    stack: str = ""
     aliases: tuple[str, ...] = ()
     unsupported_modes: tuple[str, ...] = ()
 

@@ -25,6 +25,7 @@ class ClientSettings(Value):
     def as_json(self) -> dict[str, Any]:
         return {
             "library": self.library.name,
+            "stack": self.library.stack,
             "title": self.library.title,
             "proven": self.library.tested_with,
             "mode": self.mode,

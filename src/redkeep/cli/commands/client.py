@@ -24,6 +24,7 @@ def client(
         "--reveal",
         help="Write the password into the settings. Without it, the settings use the environment variable REDIS_PASSWORD.",
     ),
+    stack: str = typer.Option("", "--stack", hidden=True, help="NAME --stack 2.1 is the same as NAME-2.1."),
     file: FileOption = DEFAULT_FILE,
     json: JsonOption = False,
 ) -> None:
@@ -42,10 +43,13 @@ def client(
         lines = [f"{lib['name']:<17}{lib['title']}{lib['limits']}" for lib in libraries()]
         show({"libraries": libraries()}, json, lambda _: "\n".join(lines))
         return
-    library = find(name)
+    library = find(f"{name.strip()}-{stack.strip()}" if stack else name)
     spec = load_spec(file)
     settings = run(lambda approve, emit: use_case(spec, file, library, approve=approve, reveal=reveal))
-    show(settings, json, _text)
+    document = settings.as_json()
+    if stack:  # the version is reported in the form in which it was requested
+        document["library"] = library.name.removesuffix(f"-{library.stack}")
+    show(document, json, lambda _: _text(settings))
 
 
 def _text(settings: ClientSettings) -> str:

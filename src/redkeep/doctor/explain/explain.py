@@ -18,6 +18,8 @@ from redkeep.model.values import Value
 LANGUAGES: Final = {"en": "", "zh": "本页暂无中文译文，以下为英文原文。"}
 _ENGLISH = "en"
 _LOCALE_VARIABLES = ("LC_ALL", "LC_MESSAGES", "LANG")
+#: A name that a release accepted -> the page.
+_ALIASES = {"recover": "second-computer"}
 #: Chinese characters and their punctuation begin at this code point.
 _FIRST_CHINESE = "\u2e80"
 
@@ -48,6 +50,7 @@ def page(topic: str, lang: str = _ENGLISH) -> Page:
     """Returns a page. Raises ``UsageError`` for an unknown topic, and suggests similar ones."""
     known = topics()
     wanted = topic.strip().lower().replace("_", "-")
+    wanted = _ALIASES.get(wanted, wanted)
     if wanted not in known:
         similar_topics = difflib.get_close_matches(wanted, known, n=3, cutoff=0.6)
         hint = (

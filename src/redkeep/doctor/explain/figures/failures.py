@@ -92,7 +92,8 @@ def _shard_election(shape: DeploymentShape, primary: ServerSummary) -> Iterator[
         yield figure("election.all-barred", shard=primary.shard + 1, primary=primary.name)
     else:
         key = f"election.{_winning_criterion(shape, candidates)}"
-        yield figure(key, shard=primary.shard + 1, primary=primary.name, successor=candidates[0].name)
+        name = candidates[0].name  # released JSON has it under both keys
+        yield figure(key, shard=primary.shard + 1, primary=primary.name, successor=name, heir=name)
     for place, replica in enumerate(candidates, start=1):
         ahead = sum((other.offset or 0) > (replica.offset or 0) for other in candidates)
         min_wait = _WAIT_MS + _RANK_MS * ahead

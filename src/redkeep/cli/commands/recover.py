@@ -1,0 +1,22 @@
+"""``redkeep recover``"""
+
+from __future__ import annotations
+
+from redkeep.cli.inputs import load_spec
+from redkeep.cli.options import DEFAULT_FILE, FileOption, JsonOption
+from redkeep.cli.output import show, wrapped
+from redkeep.cli.running import run
+
+
+def recover(file: FileOption = DEFAULT_FILE, json: JsonOption = False) -> None:
+    """Copy the passwords and the CA from the hosts into .redkeep/.
+
+    Example: redkeep recover
+
+    Other commands read them from the hosts by themselves. Only programs that read .redkeep/ need this command.
+    """
+    spec = load_spec(file)
+    from redkeep.usecases.recover import recover as use_case
+
+    result = run(lambda approve, emit: use_case(spec, file, approve=approve, emit=emit))
+    show(result, json, lambda r: wrapped(f"the passwords of {spec.name} from {r.host} are in {r.folder}"))
