@@ -179,6 +179,7 @@ def test_backdoors_are_reported(tmp_path: Path) -> None:
     }
     expected |= {f"/etc/systemd/system/s{i}.service" for i in range(len(services))}
     expected |= {*other_files, "/root/.config/systemd/user/u.service", "/etc/rc.local", "/home/app/.bashrc"}
+    expected.add("/etc/newinit.sh")  # a path of known malware
     assert subjects == expected
 
 

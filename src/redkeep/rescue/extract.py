@@ -28,9 +28,11 @@ from redkeep.rescue.disk.tree import (
     hash_content,
     read_text,
     text_of,
+    to_bytes,
     walk,
 )
 from redkeep.rescue.inspect import inspect_disk
+from redkeep.rescue.inspection.diskscan import DiskScan
 from redkeep.rescue.notextracted import EXCLUDED_PATHS, RUNTIME_DIRS, not_extracted
 from redkeep.rescue.output import open_private, refuse_inside, require_space, write_json
 from redkeep.run.progress import ProgressMeter
@@ -39,6 +41,16 @@ from redkeep.run.progress import ProgressMeter
 _FATAL_ERRNOS = (errno.ENOSPC, errno.EDQUOT, errno.EROFS)
 #: Estimated disk space that each path needs in the manifest, the progress log and its directory.
 _BYTES_PER_ENTRY = 600
+#: A kind of files that ``--only`` accepts -> the sections of the inspection that mark these files.
+_KINDS = {
+    "system": ("system", "services"),
+    "sites": ("sites", "certificates"),
+    "uploads": (),
+    "applications": ("applications",),
+    "databases": ("databases", "dumps"),
+    "redis": ("redis",),
+    "intrusion": ("intrusion",),
+}
 
 
 def extract_bundle(
@@ -46,30 +58,40 @@ def extract_bundle(
 ) -> dict[str, Any]:
     """Runs in the isolated process (``isolation.py``), and returns the ``--json`` document.
 
-    If ``only`` has paths, they replace the default selection of files. The paths in ``also`` are always added.
+    If ``only`` has paths or keys of ``_KINDS``, they replace the default selection of files.
+    The paths in ``also`` are always added.
 
     A rerun resumes an interrupted extraction, or verifies a complete one without changing it. Raises ``RefusedError``
     if the bundle is inside the old disk or the bundle's disk is too small. Raises ``RedkeepError`` if the bundle's disk
     fills up.
     """
-    for wanted in (*only, *also):
-        if not wanted.startswith("/"):
-            where = "--only" if wanted in only else "--also"
-            raise UsageError(f"not an absolute path: {wanted}", where=where, next="start the path with /")
+    kinds = [kind for wanted in only if not wanted.startswith("/") for kind in wanted.split(",")]
+    if unknown := [kind for kind in kinds if kind not in _KINDS]:
+        hint = f"start the path with /, or choose one of: {', '.join(_KINDS)}"
+        raise UsageError(f"not an absolute path: {unknown[0]}", where="--only", next=hint)
+    if relative := [wanted for wanted in also if not wanted.startswith("/")]:
+        raise UsageError(f"not an absolute path: {relative[0]}", where="--also", next="start the path with /")
     command = ["redkeep", "rescue", "extract", *(absolute_source(Path(place)) for place in (source, bundle))]
     command += [word for wanted in only for word in ("--only", wanted)]
     with open_disk(Path(source), partition=partition) as disk:
         refuse_inside(disk.where, Path(bundle), "bundle")
         extractor = _Extractor(disk.tree, Bundle(Path(bundle)), emit)
         for wanted in (*only, *also):
-            extractor.add_path(os.fsencode(wanted), requested=True)
+            if wanted.startswith("/"):
+                extractor.add_path(os.fsencode(wanted), requested=True)
         not_finished = []
-        if not only:
-            _, scan = inspect_disk(disk, emit)
-            for path in dict.fromkeys(scan.to_extract):
+        if kinds or not only:
+            report, scan = inspect_disk(disk, emit)
+            for path in dict.fromkeys(_paths_of(kinds, report, scan) if kinds else scan.to_extract):
                 extractor.add_path(path)
             not_finished = scan.not_finished
         return _copy_and_verify(disk, extractor, command + disk.options, not_finished)
+
+
+def _paths_of(kinds: list[str], report: dict[str, Any], scan: DiskScan) -> list[bytes]:
+    uploads = [to_bytes(upload["path"]) for site in report["sites"] for upload in site["uploads"]]
+    marked = [path for kind in kinds for section in _KINDS[kind] for path in scan.marked_by_section[section]]
+    return [path for path in marked if path not in uploads] + (uploads if "uploads" in kinds else [])
 
 
 def _copy_and_verify(
@@ -98,7 +120,7 @@ def _copy_and_verify(
         if is_new:  # a resumed run reuses the space of the files that the interrupted run wrote
             hint = "choose a directory on a larger disk, or extract less with --only"
             require_space(bundle.directory, extractor.bytes_needed(to_copy), hint)
-        copied_count = extractor.copy(to_copy)
+        copied_sizes = extractor.copy(to_copy)
         bundle.finish(extractor.entries)
         verify_began = time.monotonic()
         extractor.verify()
@@ -115,7 +137,10 @@ def _copy_and_verify(
         "bundle": str(bundle.directory),
         "files": len(files),
         "bytes": sum(file.size for file in files),
-        "copied_files": copied_count,
+        "copied_files": len(copied_sizes),
+        "copied_bytes": sum(copied_sizes),
+        "verified_files": len(files),  # a file whose copy differs is not among them
+        "skipped_devices_and_sockets": len(extractor.special_files),
         "complete": not (extractor.problems or disk.journal or not_finished),
         "unreplayed_journal": disk.journal,
         "not_taken": not_taken,
@@ -138,6 +163,8 @@ class _Extractor:
         self._tree, self.bundle, self._emit = tree, bundle, emit
         self.entries: dict[bytes, ManifestEntry] = {}
         self.problems: list[Skipped] = []
+        #: devices, sockets and pipes, which have no content to copy
+        self.special_files: set[bytes] = set()
 
     def add_path(self, path: bytes, *, requested: bool = False) -> None:
         """Adds a path and everything below it. Resolves links first, so that no file is added twice.
@@ -171,6 +198,8 @@ class _Extractor:
         if path not in self.entries and entry.kind in ("file", "directory", "symlink"):
             metadata = entry.kind, entry.size, entry.mode, entry.uid, entry.gid, entry.mtime
             self.entries[path] = ManifestEntry(path, *metadata)
+        elif entry.kind not in ("file", "directory", "symlink", "unknown"):
+            self.special_files.add(path)
 
     def files_to_copy(self, earlier_entries: Mapping[bytes, ManifestEntry]) -> list[ManifestEntry]:
         """Returns the files that are missing or outdated in the bundle. Also merges ``earlier_entries`` into ``entries``."""
@@ -200,15 +229,15 @@ class _Extractor:
                 needed += sum(length for _, length in content.segments())
         return needed
 
-    def copy(self, files: Sequence[ManifestEntry]) -> int:
-        """Copies the files, creates all directories, and records link targets. Returns the number of files copied."""
+    def copy(self, files: Sequence[ManifestEntry]) -> list[int]:
+        """Copies the files, creates all directories, and records link targets. Returns the size of each copied file."""
         progress = ProgressMeter("extracting", sum(map(_progress_bytes, files)), self._emit)
-        count = 0
+        sizes = []
         with self.bundle.open_progress_log() as log:
             for file in files:
                 try:
                     copied = _copy_file(self._tree, file, self._local_path(file.path))
-                    count += 1
+                    sizes.append(copied.size)
                 except OSError as error:
                     if error.errno in _FATAL_ERRNOS:
                         raise
@@ -231,7 +260,7 @@ class _Extractor:
                 with suppress(OSError):
                     self.entries[path] = replace(entry, target=text_of(self._tree.target(path)))
         progress.end()
-        return count
+        return sizes
 
     def _local_path(self, path: bytes) -> Path:
         return self.bundle.files / os.fsdecode(path.lstrip(b"/"))

@@ -16,16 +16,20 @@ from redkeep.rescue.disk.helperhost import absolute_source
 from redkeep.rescue.disk.source import OldDisk, open_disk
 from redkeep.rescue.disk.tree import text_of
 from redkeep.rescue.inspection.applications import describe_applications
+from redkeep.rescue.inspection.certificates import describe_certificates
 from redkeep.rescue.inspection.databases import describe_databases
 from redkeep.rescue.inspection.diskscan import DiskScan
 from redkeep.rescue.inspection.docker import describe_containers
 from redkeep.rescue.inspection.index import build_index
 from redkeep.rescue.inspection.redis import describe_redis
 from redkeep.rescue.inspection.services import describe_services
+from redkeep.rescue.inspection.settings import REVEAL
 from redkeep.rescue.inspection.sites import web_sites
 from redkeep.rescue.inspection.system import describe_system
 from redkeep.rescue.inspection.timelimit import TimeLimitExceeded
+from redkeep.rescue.inspection.uploads import add_uploads
 from redkeep.rescue.intrusion.checks import find_signs
+from redkeep.rescue.intrusion.yararules import compile_rules
 from redkeep.rescue.notextracted import WEB_ROOT, not_extracted
 
 #: Maximum number of files that can time out before their section of the report is skipped.
@@ -41,7 +45,7 @@ _NO_SYSTEM = {
 }
 
 
-def inspect_disk(disk: OldDisk, emit: Emit) -> tuple[dict[str, Any], DiskScan]:
+def inspect_disk(disk: OldDisk, emit: Emit, yara_rules: Any = None) -> tuple[dict[str, Any], DiskScan]:
     """Returns the ``inspect --json`` document and the scan that produced it."""
     began = time.monotonic()
     disk_index = build_index(disk.tree, lambda count: emit(Note(f"looked at {count:,} files")))
@@ -57,15 +61,18 @@ def inspect_disk(disk: OldDisk, emit: Emit) -> tuple[dict[str, Any], DiskScan]:
     for section, build_section, fallback in (
         ("system", describe_system, _NO_SYSTEM),
         ("services", describe_services, []),
-        ("sites", web_sites, []),
+        ("sites", lambda scan: add_uploads(scan, web_sites(scan)), []),
+        ("certificates", lambda scan: describe_certificates(scan, document["sites"]), []),
         ("applications", describe_applications, []),
         ("databases", describe_databases, []),
         ("dumps", _database_dumps, []),
         ("containers", describe_containers, []),
         ("redis", describe_redis, _NO_REDIS),
-        ("intrusion", lambda scan: find_signs(scan, document), []),
+        ("intrusion", lambda scan: find_signs(scan, document, yara_rules), []),
     ):
+        marked_before = len(scan.to_extract)
         document[section] = try_section(scan, section, build_section, fallback)
+        scan.marked_by_section[section] = scan.to_extract[marked_before:]
     not_looked_at = [f"{text_of(skip.path)}: {skip.why}" for skip in disk_index.skipped] + scan.not_looked_at
     document["not_looked_at"] = list(dict.fromkeys(not_looked_at))
     document["not_finished"] = scan.not_finished
@@ -108,7 +115,11 @@ def try_section(scan: DiskScan, section: str, build_section: Callable[[DiskScan]
     return fallback
 
 
-def open_and_inspect(source: str, partition: str, emit: Emit) -> dict[str, Any]:
+def open_and_inspect(
+    source: str, partition: str, emit: Emit, reveal: bool = False, yara: str = ""
+) -> dict[str, Any]:
     """Runs in the isolated process (``isolation.py``), and returns the ``--json`` document."""
+    REVEAL.set(reveal)
+    yara_rules = compile_rules(yara) if yara else None
     with open_disk(Path(source), partition=partition) as disk:
-        return inspect_disk(disk, emit)[0]
+        return inspect_disk(disk, emit, yara_rules)[0]

@@ -103,6 +103,28 @@ def refuse_inside(source: Path, output: Path, output_name: str) -> None:
         )
 
 
+def check_report_path(source: Path, report: Path) -> None:
+    """Raises ``RefusedError`` if the report would change the old disk, and ``RedkeepError`` if it cannot be written."""
+    if is_inside(report, source):
+        what = "the report would be on the disk that is being rescued"
+        raise RefusedError(what, where=str(report), next="choose a file on another disk")
+    if report.is_dir() or not report.parent.is_dir():
+        why = "it is a directory" if report.is_dir() else "its directory does not exist"
+        raise RedkeepError(f"cannot write the report: {why}", where=str(report), next="choose another file")
+
+
+def write_report(file: Path, text: str) -> None:
+    """Writes a file that the user named, which might be a link or a device. Only its owner can read a regular file."""
+    try:
+        with open(file, "wb", opener=lambda path, flags: os.open(path, flags, 0o600)) as out:
+            if file.is_file():
+                os.fchmod(out.fileno(), 0o600)
+            out.write(text.encode("utf-8", "backslashreplace"))
+    except OSError as error:
+        what = f"cannot write the report: {error.strerror}"
+        raise RedkeepError(what, where=str(file), next="choose another file") from None
+
+
 def require_space(directory: Path, needed_bytes: int, hint: str) -> None:
     """Raises ``RefusedError`` if fewer than ``needed_bytes`` are free on the disk of the directory."""
     free_bytes = shutil.disk_usage(directory).free

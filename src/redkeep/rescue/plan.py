@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 from collections.abc import Sequence
 from ipaddress import IPv4Network
 from pathlib import Path
@@ -13,8 +14,11 @@ from redkeep.rescue.disk.helperhost import absolute_source
 from redkeep.rescue.disk.tree import to_bytes
 from redkeep.rescue.isolation import run_isolated
 from redkeep.rescue.output import refuse_inside, write_atomic
+from redkeep.rescue.rebuild.applications import application_changes
 from redkeep.rescue.rebuild.deployments import plan_deployments
-from redkeep.rescue.rebuild.instructions import RebuildPaths, application_redis_settings, render_instructions
+from redkeep.rescue.rebuild.instructions import RebuildPaths, render_instructions
+from redkeep.rescue.rebuild.nginx import site_summary
+from redkeep.rescue.rebuild.webroot import parse_web_root
 from redkeep.rescue.runbook import SECURITY_GROUP_SCRIPTS, security_group_script
 from redkeep.usecases.init import parse_host
 
@@ -25,6 +29,7 @@ async def plan(
     *,
     hosts: Sequence[str],
     ssh_from: str,
+    web_root: str,
     partition: str,
     mount: bool,
     force: bool,
@@ -33,42 +38,52 @@ async def plan(
     """Writes the plan into the directory ``out``, and returns the ``--json`` document.
 
     ``hosts`` are the new hosts, in the syntax of ``redkeep init``. The new security group allows SSH from the address
-    ``ssh_from``. A rerun overwrites edited files only if ``force`` is true.
+    ``ssh_from``. If ``web_root`` is given, the sites' files go below it.
+    A rerun overwrites edited files only if ``force`` is true.
 
     Raises ``UsageError``, ``UnreadableData`` and ``RefusedError`` (``out`` is inside the old disk, or a file was
     edited).
     """
     new_hosts = [parse_host(text, index) for index, text in enumerate(hosts, start=1)]
     ssh_network = _parse_ssh_from(ssh_from) if ssh_from else ""
+    web_root = parse_web_root(web_root) if web_root else ""
     refuse_inside(source, out, "plan")
-    arguments = {"source": str(source), "partition": partition, "mount": mount}
+    arguments = {"source": str(source), "partition": partition, "mount": mount, "web_root": web_root}
     facts: dict[str, Any] = await run_isolated("redkeep.rescue.rebuild.facts:read_facts", arguments, emit)
 
     inspection = facts["inspect"]
     planned = plan_deployments(facts, new_hosts)
-    paths = RebuildPaths(absolute_source(source), absolute_source(out), facts["form"] == "bundle")
+    paths = RebuildPaths(absolute_source(source), absolute_source(out), facts["form"] == "bundle", web_root)
     texts = {
         "REBUILD.md": render_instructions(facts, planned, paths),
         **{deployment.file: deployment.text for deployment in planned},
         **{f"nginx{path}": text for path, text in facts["nginx"]["files"].items()},
         **{name: security_group_script(name, ssh_network) for name in SECURITY_GROUP_SCRIPTS},
     }
-    return {
+    document = {
         "source": str(source),
         "out": str(out),
         "unreplayed_journal": inspection["unreplayed_journal"],
         "files": sorted(texts),
         "redis": [deployment.as_json() for deployment in planned],
-        "sites": inspection["sites"],
+        "web_root": web_root,
+        "sites": [site_summary(number, site) for number, site in enumerate(inspection["sites"], start=1)],
+        "left_out": [
+            {"site": "", "what": note["file"], "why": note["why"]}
+            for note in facts["nginx"]["look_at"]
+            if not note["directive"]  # a whole file that was not copied
+        ],
         "look_at": facts["nginx"]["look_at"],
         "databases": [{"path": db["path"], "state": db["state"]} for db in inspection["databases"]],
-        "applications": application_redis_settings(facts),
+        "applications": application_changes(facts, planned[0].mode if planned else "standalone"),
         "rotate": facts["exposed"],
         "not_looked_at": facts["not_looked_at"],
         "not_finished": facts["not_finished"],
         "not_taken": inspection["not_taken"],
-        "written": _write_files(out, texts, force=force),
     }
+    written = _write_files(out, texts, force=force)
+    _write_files(out, {"plan.json": json.dumps(document, indent=1) + "\n"}, force=True)  # not for editing
+    return document | {"written": written}
 
 
 def _parse_ssh_from(text: str) -> str:

@@ -7,18 +7,22 @@ with this syntax:
     $ name            inserts the commands that have this name in the TOML file
     = text            on the line after ``$ name``: describes the expected output
     [cloud] ...       the paragraph applies only to that cloud
+    [disk] ...        the paragraph applies only if the size of the disk is known
 """
 
 from __future__ import annotations
 
 import re
+import shlex
 import tomllib
 from dataclasses import field
 from importlib.resources import files
-from typing import Final
+from typing import Any, Final
 
 from redkeep.errors import UsageError
+from redkeep.model.sizes import human
 from redkeep.model.values import Value
+from redkeep.rescue.disk.layout import DiskLayout
 
 CLOUDS: Final = {
     "tencent": {"en": "Tencent Cloud", "zh": "腾讯云"},
@@ -26,6 +30,7 @@ CLOUDS: Final = {
 }
 SECURITY_GROUP_SCRIPTS = [f"security-group-{cloud}.sh" for cloud in CLOUDS]
 _RESOURCE_ID = re.compile(r"[a-z][a-z0-9-]{1,60}", re.ASCII)
+_UNKNOWN_DISK = DiskLayout()
 
 
 class RunbookPart(Value):
@@ -42,6 +47,14 @@ class RunbookStep(Value):
     title: str
     parts: list[RunbookPart] = field(default_factory=list)
 
+    @property
+    def text(self) -> str:
+        return "\n\n".join(part.text for part in self.parts if part.text)
+
+    def as_json(self) -> dict[str, Any]:
+        commands = [part.as_dict("name", "run", "shows") for part in self.parts if part.run]
+        return self.as_dict("id", "title", "parts", "text") | {"commands": commands}
+
 
 class Runbook(Value):
     """``steps[0]`` is the introduction, and has no title. ``shows`` is the label that precedes each expected output."""
@@ -51,12 +64,19 @@ class Runbook(Value):
     title: str
     shows: str
     steps: list[RunbookStep]
+    disk: DiskLayout
+
+    def as_json(self) -> dict[str, Any]:
+        return super().as_json() | {"introduction": self.steps[0].text}
 
 
-def runbook(cloud: str, lang: str, **ids: str) -> Runbook:
+def runbook(
+    cloud: str, lang: str, layout: DiskLayout = _UNKNOWN_DISK, partition: str = "", **ids: str
+) -> Runbook:
     """Returns the instructions for one cloud in one language.
 
     ``ids`` identify the region, zone, instance and disk. An empty ID is replaced by a default from the TOML file.
+    ``partition`` is passed on to the commands that read the disk.
     """
     if cloud not in CLOUDS:
         hint = f"one of {', '.join(CLOUDS)}"
@@ -67,14 +87,18 @@ def runbook(cloud: str, lang: str, **ids: str) -> Runbook:
             raise UsageError(f"invalid {name}: {value[:60]}", where=f"--{name}", next=hint)
     commands: dict[str, str] = tomllib.loads(_read_runbook_file(f"{cloud}.toml"))
     placeholders = {name: value or commands[f"{name}-default"] for name, value in ids.items()}
+    placeholders["partition"] = f" --partition {shlex.quote(partition)}" if partition else ""
     header, *paragraphs = re.split(r"\n{2,}", _read_runbook_file(f"{lang}.md").strip())
     title, _, shows = header.removeprefix("# ").partition("\nshows: ")
     steps = [RunbookStep("", "")]
     for paragraph in paragraphs:
-        cloud_tag = re.match(r"\[(\w+)\]\s", paragraph)
-        if cloud_tag and cloud_tag[1] != cloud:
+        tag = re.match(r"\[(\w+)\]\s", paragraph)
+        if tag and tag[1] != cloud and not (tag[1] == "disk" and layout.size):
             continue
-        text = paragraph[cloud_tag.end() :] if cloud_tag else paragraph
+        text = paragraph[tag.end() :] if tag else paragraph
+        if tag and tag[1] == "disk":
+            listing = "".join(f"\n- {line}" for line in layout.partitions)
+            text = text.format(size=human(layout.size), work_gib=layout.work_gib) + listing
         if text.startswith("## "):
             name, _, heading = text.removeprefix("## ").partition(": ")
             steps.append(RunbookStep(name, heading))
@@ -86,7 +110,7 @@ def runbook(cloud: str, lang: str, **ids: str) -> Runbook:
             steps[-1].parts.append(RunbookPart(name=name, run=run, shows=expected))
         else:
             steps[-1].parts.append(RunbookPart(text))
-    return Runbook(cloud, lang, title.replace("{cloud}", CLOUDS[cloud][lang]), shows, steps)
+    return Runbook(cloud, lang, title.replace("{cloud}", CLOUDS[cloud][lang]), shows, steps, layout)
 
 
 def security_group_script(name: str, address: str) -> str:

@@ -21,14 +21,14 @@ import shlex
 import shutil
 import time
 from pathlib import Path
-from typing import Any
+from typing import Any, get_args
 
 from redkeep.errors import EngineError, RedkeepError, UsageError
 from redkeep.model.events import Emit, Note
 from redkeep.model.values import Value
 from redkeep.rescue.databases import mysql, mysqldump, postgres
 from redkeep.rescue.databases.datadir import DataDirectory
-from redkeep.rescue.databases.result import DumpResult, display_name
+from redkeep.rescue.databases.result import DumpResult, TableState, display_name
 from redkeep.rescue.databases.server import DatabaseServer, ServerError
 from redkeep.rescue.disk.helperhost import absolute_source
 from redkeep.rescue.disk.source import OldDisk, open_disk
@@ -59,12 +59,14 @@ class Options(Value):
     datadir: str
     #: the output directory
     out: str
-    #: the folder with the programs of a database server; "" means the installed server
+    #: the folder with the programs of a database server, or MySQL's server program; "" means the installed server
     server: str
     #: the seconds without activity after which the server is killed
     patience: float
     #: dump even if the output directory already has a result
     again: bool
+    #: the index of the first recovery mode to try
+    first_mode: int = 0
 
 
 def run(emit: Emit, **arguments: Any) -> dict[str, Any]:
@@ -88,7 +90,8 @@ def run(emit: Emit, **arguments: Any) -> dict[str, Any]:
             programs = str(Path(options.server).resolve()) if options.server else ""
             if (out_dir / RESULT).exists() and not options.again:
                 earlier: dict[str, Any] = json.loads((out_dir / RESULT).read_bytes())
-                if programs in ("", earlier.get("programs")):
+                level = earlier.get("innodb_force_recovery", 0)
+                if programs in ("", earlier.get("programs")) and options.first_mode <= level:
                     return earlier | {"again": True}
             try:
                 for name in _OUTPUTS:
@@ -100,6 +103,8 @@ def run(emit: Emit, **arguments: Any) -> dict[str, Any]:
                 report = _rescue(options, data, disk, out_dir, emit)
                 report |= {"source": str(disk.where), "datadir": identity["datadir"], "out": str(out_dir)}
                 report |= {"programs": programs, "again": False, "unreplayed_journal": disk.journal}
+                report |= {"format": f"redkeep rescue {options.kind}", "files_sha256": identity["files"]}
+                report["files"] = _checksums(out_dir)
                 report["seconds"] = round(time.monotonic() - began, 2)
                 write_json(out_dir / RESULT, report)
                 return report
@@ -109,6 +114,19 @@ def run(emit: Emit, **arguments: Any) -> dict[str, Any]:
                 raise RedkeepError(what, where=str(out_dir), next=hint) from None
             finally:
                 shutil.rmtree(out_dir / "work", ignore_errors=True)
+
+
+def _checksums(out_dir: Path) -> dict[str, str]:
+    """Returns the relative path and the SHA-256 of each file that the rescue wrote."""
+    checksums = {}
+    for name in _OUTPUTS:
+        for path in [] if name == "work" else [out_dir / name, *sorted((out_dir / name).glob("*"))]:
+            if path.is_file():
+                with path.open("rb") as file:
+                    checksums[str(path.relative_to(out_dir))] = hashlib.file_digest(
+                        file, "sha256"
+                    ).hexdigest()
+    return checksums
 
 
 def _rescue(
@@ -134,6 +152,9 @@ def _rescue(
             what = f"{written_by}, and no installed server can read them"
         raise EngineError(what, where=options.server or text_of(data.path) or "/", next=hint)
     server = server_class(out_dir / "work", data, folders, options.patience, emit)
+    server.first_mode = options.first_mode
+    if Path(options.server).is_file():
+        server.program = Path(options.server).resolve()
     result = DumpResult(out_dir, left_out=[(text_of(file.path), file.why) for file in data.left_out])
     try:
         failed_modes = server.recover(disk.tree)
@@ -157,14 +178,19 @@ def _rescue(
     states = [table.state for _, table in tables]
     old_version = f"{description['flavor']} {description['version']}"
     same_version = version.split(".")[:2] == old_version.split(".")[:2]
-    return {
+    mysql_keys = {
+        "innodb_force_recovery": server_class.RECOVERY_MODES.index(server.recovery_mode),
+        "recovered_by": None,  # names a second server, but one server does both the recovery and the dump
+        "accounts": result.accounts,
+    }
+    return (mysql_keys if options.kind == "mysql" else {}) | {
         "was": {key: description[key] for key in ("flavor", "version", "state", "why", "bytes")},
         "server": version,
         "refused": failed_modes,
         "way": server.recovery_mode,
         "hint": hint if failed_modes and not options.server and not same_version else "",
         "complete": not result.left_out and set(states) <= {"exact"} and not disk.journal,
-        "tables": {state: states.count(state) for state in dict.fromkeys(["exact", *states])},
+        "tables": {state: states.count(state) for state in get_args(TableState)},
         "schemas": [schema.as_json() for schema in result.schemas],
         "look_at": [{"what": display_name(what), "why": display_name(why)} for what, why in result.to_review],
         "left_out": [{"what": display_name(what), "why": display_name(why)} for what, why in result.left_out],

@@ -140,6 +140,9 @@ class MySQL(DatabaseServer):
     def program_folders(description: Mapping[str, Any], server: str) -> list[Path]:
         paths = folders_to_search(server, _BIN_DIRS)
         mysqld = find_program(paths, "mariadbd", "mysqld")
+        if Path(server).is_file():
+            mysqld = Path(server).resolve() if os.access(server, os.X_OK) else None
+            paths += [] if find_program(paths, "mariadb-dump", "mysqldump") else _BIN_DIRS
         if mysqld is None or find_program(paths, "mariadb-dump", "mysqldump") is None:
             return []
         major = int(description["version"].partition(".")[0] or 0)
@@ -198,7 +201,7 @@ class MySQL(DatabaseServer):
         """Whether the system tablespace is missing. Without it, InnoDB cannot find its tables."""
         return not any(file.name.startswith(b"ibdata") for file in self.datadir.files)
 
-    def recover(self, tree: Tree) -> list[dict[str, str]]:
+    def recover(self, tree: Tree) -> list[dict[str, Any]]:
         try:
             return super().recover(tree)
         except ServerError:
@@ -212,7 +215,8 @@ class MySQL(DatabaseServer):
         if self.lacks_ibdata:  # delete InnoDB's logs, so that the server can start and read other tables
             self.run_client(["/bin/sh", "-c", "rm -f /work/data/ib*"])
         basedir = self.folders[0].parent
-        argv = [self.program_path("mariadbd", "mysqld"), *_SAFE_OPTIONS, *filter(None, [self.recovery_mode])]
+        program = str(self.program or self.program_path("mariadbd", "mysqld"))
+        argv = [program, *_SAFE_OPTIONS, *filter(None, [self.recovery_mode])]
         argv += _innodb_options(self.datadir)
         argv += [option + value for option, value in self._extra_options.items()]
         argv += [] if basedir.is_relative_to("/usr") else [f"--basedir={basedir}"]

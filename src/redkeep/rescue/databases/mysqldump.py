@@ -122,6 +122,7 @@ def _check_table(server: MySQL, schema: str, table: Table, result: DumpResult) -
     name = quoted(schema, table.name)
     query = f"SELECT engine, table_type FROM information_schema.tables {_WHERE_TABLE}"  # noqa: S608
     engine, kind = next(iter(server.rows(query, schema, table.name)), ("", ""))
+    table.engine = engine
     if server.inconsistent:
         table.add_problem(INCONSISTENT_COPY)
     if server.recovery_level >= 3 and engine not in _CHECKED_ENGINES:
@@ -151,6 +152,8 @@ def _check_table(server: MySQL, schema: str, table: Table, result: DumpResult) -
         checksum_query = _checksum_query(schema, table.name, _columns(server, schema, table.name)) + period
         ((_, count, table.contents),) = server.rows(checksum_query)
         table.rows = int(count)
+        ((_, checksum),) = server.rows(f"CHECKSUM TABLE {name}")
+        table.checksum_table = int(checksum) if checksum else None
     except ServerError as error:
         table.add_problem(str(error))
     if table.state == "exact":
@@ -224,7 +227,7 @@ def _dump_table(
                 has_rows = last_row_end > rows_begin
                 out.truncate(begin if exact else last_row_end)
                 table.add_problem(str(error), "incomplete" if exact or has_rows else "lost")
-                table.rows, table.contents = None, ""
+                table.rows, table.contents, table.checksum_table = None, "", None
                 if not exact:
                     out.write(b";\n" if has_rows else b"")
                     return
@@ -261,7 +264,8 @@ def _dump_code(server: MySQL, result: DumpResult) -> None:
             for kind, prefix in _CODE_TABLES.items():
                 query = f"SELECT {prefix}_name FROM information_schema.{kind} WHERE {prefix}_schema = %s"  # noqa: S608
                 names[kind] = [name for (name,) in server.rows(query, schema.name)]
-            if not any(names.values()):
+            schema.code = {kind: len(names[kind]) for kind in names if names[kind]}
+            if not schema.code:
                 continue
             file = f"code/{file_name(schema.name)}.sql"
             with open_private(result.folder / file, "a+b") as out:
@@ -332,6 +336,7 @@ def _dump_accounts(server: MySQL, result: DumpResult) -> None:
             statements.append(f"SET DEFAULT ROLE {quoted(default)} FOR {account(row)};\n")
     for row in system_rows("default_roles"):  # MySQL 8
         statements.append(f"SET DEFAULT ROLE {account(row, 'default_role_')} TO {account(row)};\n")
+    result.accounts = len(accounts)
     if accounts:
         with open_private(result.folder / "accounts.sql", "a+b") as out:
             out.write(to_bytes(_ACCOUNTS_HEADER + "".join(statements)))

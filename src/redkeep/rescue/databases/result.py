@@ -41,6 +41,9 @@ class Table:
     rows: int | None = None
     #: a checksum of all values, independent of the order of the rows
     contents: str = ""
+    #: only for MySQL: the storage engine, and the result of CHECKSUM TABLE
+    engine: str = ""
+    checksum_table: int | None = None
 
     def add_problem(self, why: str, state: TableState = "uncertain") -> None:
         self.state = state
@@ -55,6 +58,8 @@ class Schema:
     name: str
     folder: Path
     tables: list[Table] = field(default_factory=list)
+    #: only for MySQL: "views", "triggers", "routines" or "events" -> their number, if there are any
+    code: dict[str, int] = field(default_factory=dict)
 
     def file(self, *, exact: bool) -> Path:
         """Returns the path of the dump file: one file has the "exact" tables, another has all other tables."""
@@ -68,6 +73,7 @@ class Schema:
                 key: str(file.relative_to(self.folder)) if file.exists() else None
                 for key, file in files.items()
             },
+            "code": self.code,
             "tables": [asdict(table) | {"name": display_name(table.name)} for table in self.tables],
         }
 
@@ -86,3 +92,5 @@ class DumpResult:
     verify: str = ""
     #: the expected output of those queries
     expected: str = ""
+    #: only for MySQL: the number of accounts in accounts.sql
+    accounts: int = 0

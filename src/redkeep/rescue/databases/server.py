@@ -48,8 +48,10 @@ def folders_to_search(server_dir: str, defaults: Sequence[Path]) -> list[Path]:
     if not server_dir:
         return list(defaults)
     install_dir = Path(server_dir).resolve()
-    install_dir = install_dir.parent if install_dir.name in ("bin", "sbin") else install_dir
-    return [install_dir / "bin", install_dir / "sbin", install_dir / "libexec"]
+    beside = [install_dir.parent] if install_dir.is_file() else []  # the option names the server program
+    install_dir = beside[0] if beside else install_dir
+    install_dir = install_dir.parent if install_dir.name in ("bin", "sbin", "libexec") else install_dir
+    return [install_dir / "bin", install_dir / "sbin", install_dir / "libexec", *beside]
 
 
 def page_starts(chunk: bytes, offset: int, page_bytes: int) -> range:
@@ -77,6 +79,10 @@ class DatabaseServer(ABC):
         if not shutil.which("bwrap"):
             raise EngineError("bubblewrap is not installed", where="bwrap", next="apt-get install bubblewrap")
         self.datadir, self.folders, self.recovery_mode = datadir, folders, self.RECOVERY_MODES[0]
+        #: The server program, if the user named one. Otherwise it is searched in ``folders``.
+        self.program: Path | None = None
+        #: The index in ``RECOVERY_MODES`` of the first mode to try.
+        self.first_mode = 0
         self._work_dir, self._max_idle_s, self._emit = work_dir, max_idle_s, emit
         self._sandbox_number = 0
         self._process: subprocess.Popen[bytes] | None = None
@@ -141,7 +147,7 @@ class DatabaseServer(ABC):
             raise ServerError(f"there is no program {names[-1]}")
         return str(path)
 
-    def recover(self, tree: Tree) -> list[dict[str, str]]:
+    def recover(self, tree: Tree) -> list[dict[str, Any]]:
         """Copies the data, and starts the server on the copy in the first recovery mode that works.
 
         Returns the modes that failed, each with the reason. Raises ``ServerError`` if all modes fail.
@@ -153,15 +159,17 @@ class DatabaseServer(ABC):
         # With the default of --patience, this is one hour, plus five minutes for each GiB.
         allowed_seconds = self._max_idle_s * (12 + self.datadir.size / 2**30)
         self._deadline = time.monotonic() + allowed_seconds
-        failed_modes: list[dict[str, str]] = []
-        for mode in self.RECOVERY_MODES:
+        failed_modes: list[dict[str, Any]] = []
+        for level, mode in list(enumerate(self.RECOVERY_MODES))[self.first_mode :]:
             self.recovery_mode = mode
             self._emit(Note(f"starting a server on the copy {self.recovery_mode}".rstrip()))
             try:
                 self.restart()
                 return failed_modes
             except ServerError as error:
-                failed_modes.append({"how": self.recovery_mode or "as it is", "why": str(error)})
+                failed_modes.append(
+                    {"how": self.recovery_mode or "as it is", "level": level, "why": str(error)}
+                )
                 self._emit(Note(f"the server does not start: {error}"))
         raise ServerError(f"the server does not start on the copy: {failed_modes[0]['why']}")
 

@@ -81,6 +81,14 @@ def _describe_jar(scan: DiskScan, path: bytes) -> dict[str, Any] | None:
     return app | {"settings": settings_files, "problem": problem}
 
 
+def jar_entry_names(scan: DiskScan, path: bytes) -> list[str]:
+    with (
+        scan.tree.open(path) as content,
+        zipfile.ZipFile(cast("IO[bytes]", _SeekableContent(content))) as archive,
+    ):
+        return archive.namelist()
+
+
 def _settings_entry(name: str, text: str) -> dict[str, Any]:
     match = _FILE_TO_READ.search(name)
     profile = (match["profile"] or "") if match else ""

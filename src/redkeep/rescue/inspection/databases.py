@@ -148,7 +148,7 @@ def _describe_schema(tree: Tree, path: bytes, max_tables: int, frm_versions: set
         if base not in tables and (not is_table_file or len(tables) >= max_tables):
             continue
         table = tables.setdefault(
-            base, {"name": text_of(to_bytes(decode_name(base))), "engine": "", "bytes": 0}
+            base, {"name": text_of(to_bytes(decode_name(base))), "engine": "", "bytes": 0, "crashed": None}
         )
         table["bytes"] += _size(tree, path + b"/" + name)
         table["engine"] = _ENGINES_BY_SUFFIX.get(suffix, table["engine"])
@@ -160,10 +160,17 @@ def _describe_schema(tree: Tree, path: bytes, max_tables: int, frm_versions: set
                 table["engine"] = table["engine"] or _FRM_ENGINES.get(header[3], "")
             elif header[:9] == b"TYPE=VIEW":
                 table["engine"] = "view"
+        elif suffix == b".MYI":
+            header = first_bytes(tree, path + b"/" + name, 64)
+            if header[:3] == b"\xfe\xfe\x07" and len(header) > 26:
+                table["crashed"] = bool(
+                    header[26] & 6
+                )  # STATE_CRASHED and STATE_CRASHED_ON_REPAIR (myisamdef.h)
     return {
         "name": text_of(to_bytes(decode_name(path.rpartition(b"/")[2]))),
         "tables": list(tables.values()),
         "bytes": sum(table["bytes"] for table in tables.values()),
+        "triggers": sum(name.endswith(b".TRN") for name in list_names(tree, path)),
     }
 
 

@@ -36,6 +36,8 @@ class DiskScan:
     index: Index
     #: the paths that ``rescue extract`` copies
     to_extract: list[bytes] = field(default_factory=list)
+    #: section of the report -> the part of ``to_extract`` that this section added
+    marked_by_section: dict[str, list[bytes]] = field(default_factory=dict)
     #: lines for the user about what was not examined, and why
     not_looked_at: list[str] = field(default_factory=list)
     #: the files that took too long to read

@@ -32,6 +32,11 @@ _WEB_ROOT = b"/usr/share/nginx/html/"
 _DATABASE_MARKERS = frozenset(
     b"ibdata1 user.frm mysql.ibd PG_VERSION WiredTiger node.lock influxd.bolt neostore".split()
 )
+#: File names of miners, and of the rootkits that hide them.
+_MINER_NAMES = frozenset(
+    b"kdevtmpfsi kinsing xmrig xmrigDaemon xmr-stak minerd cryptonight kerberods khugepageds watchdogs ksoftirqds "
+    b"kthrotlds sysrv sysrv001 sysrv002 libprocesshider.so processhider.so diamorphine.ko".split()
+)
 #: Usual file names of database dumps.
 _DUMP_NAME = re.compile(rb".+\.(?:sql|dump|bson)(?:\.(?:gz|bz2|xz|zst|zip))?$", re.DOTALL | re.IGNORECASE)
 
@@ -69,6 +74,8 @@ class Index:
     scripts: list[tuple[bytes, Stat]] = field(default_factory=list)
     #: executable files in directories for temporary files
     temp_programs: list[tuple[bytes, Stat]] = field(default_factory=list)
+    #: files with a name in ``_MINER_NAMES``
+    miners: list[tuple[bytes, Stat]] = field(default_factory=list)
     skipped: list[Skipped] = field(default_factory=list)
 
 
@@ -120,6 +127,8 @@ def _add_by_name(index: Index, path: bytes, name: bytes, entry: Stat) -> None:
         _append_limited(index.databases, path, entry)
     if path.startswith(_PACKAGE_DIRS) and not path.startswith(_WEB_ROOT):
         return
+    if name in _MINER_NAMES:
+        _append_limited(index.miners, path, entry)
     if name.endswith((b".jar", b".war")):
         _append_limited(index.jars, path, entry)
     elif name == b"nginx.conf":

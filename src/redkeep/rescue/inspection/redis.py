@@ -11,7 +11,7 @@ from typing import Any
 from redkeep.rescue.disk.tree import Content, is_file, list_names, text_of, to_bytes
 from redkeep.rescue.inspection import docker
 from redkeep.rescue.inspection.diskscan import DiskScan
-from redkeep.rescue.inspection.settings import masked_setting, without_quotes
+from redkeep.rescue.inspection.settings import REVEAL, masked_setting, without_quotes
 from redkeep.rescue.redis.aof import TRUNCATED, AofReader, KeyCounter
 from redkeep.rescue.redis.datasets import DataSet, group_files, is_aof_file
 from redkeep.rescue.redis.rdb import is_rdb, read_rdb
@@ -233,7 +233,7 @@ def _describe_config(path: str, settings: dict[str, list[str]], includes: list[b
     reported = []
     for key in _REPORTED_SETTINGS:
         for value in settings.get(key, []):
-            if key == "user":  # hide the passwords and hashes in ACL rules
+            if key == "user" and not REVEAL.get():  # hide the passwords and hashes in ACL rules
                 value = re.sub(
                     r"(?<!\S)([><#!])(\S+)", lambda match: f"{match[1]}({len(match[2])} characters)", value
                 )
@@ -331,6 +331,7 @@ def _describe_aof(content: Content, keys: KeyCounter) -> dict[str, Any]:
     return {
         "preamble": preamble.as_json() if preamble else None,
         "commands": summary.commands,
+        "good_until": reader.intact_bytes,
         "keys": keys.count,
         "keys_exact": False,
         "flushes": [

@@ -9,6 +9,7 @@ from __future__ import annotations
 import json
 import re
 from collections.abc import Iterator, Mapping
+from contextvars import ContextVar
 from itertools import count
 from typing import Any
 
@@ -51,6 +52,10 @@ _PLACEHOLDER_WITH_DEFAULT = re.compile(r"\$\{[^}:]*:-?(?P<default>[^}]+)\}")
 _PLACEHOLDER = re.compile(r"null|\$\{[^}]*\}|@[\w.-]+@|%\w+%|<[^>]+>")
 
 
+#: If true, the functions below hide nothing (``rescue inspect --reveal``).
+REVEAL: ContextVar[bool] = ContextVar("reveal", default=False)
+
+
 def masked_setting(key: str, value: str) -> dict[str, Any]:
     """Returns a setting for a report, with secrets replaced by their length. Placeholders are not secrets."""
     cloud = cloud_of(value)
@@ -58,8 +63,9 @@ def masked_setting(key: str, value: str) -> dict[str, Any]:
     effective = default["default"] if default else value
     if value and (cloud or is_secret(key)) and not _PLACEHOLDER.fullmatch(effective):
         setting: dict[str, Any] = {"key": key, "secret": True, "characters": len(effective)}
+        setting |= {"value": value} if REVEAL.get() else {}
         return setting | ({"cloud": cloud} if cloud else {})
-    return {"key": key, "value": masked_command(_masked_urls(value))}
+    return {"key": key, "value": value if REVEAL.get() else masked_command(_masked_urls(value))}
 
 
 def is_secret(key: str) -> bool:
@@ -100,6 +106,8 @@ _QUOTES = "\"'"
 
 def masked_command(text: str) -> str:
     """Replaces the secrets in a command line with their length."""
+    if REVEAL.get():
+        return text
     for pattern in _SECRETS_IN_COMMANDS:
         text = pattern.sub(lambda m: f"{m['before']}({len(m['secret'].strip(_QUOTES))} characters)", text)
     return _masked_urls(text)

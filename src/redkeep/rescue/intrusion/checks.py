@@ -6,7 +6,7 @@ from typing import Any
 
 from redkeep.rescue.disk.tree import text_of
 from redkeep.rescue.inspection.diskscan import DiskScan
-from redkeep.rescue.intrusion import autostart, openports, traces
+from redkeep.rescue.intrusion import autostart, knownmalware, openports, traces, yararules
 
 _NOT_CHECKED = (
     "memory and running processes: they were lost when the host stopped",
@@ -14,11 +14,11 @@ _NOT_CHECKED = (
     "deleted files, and changes that are only in a file system journal",
     "web shells among the files of websites; files of containers, except programs in their /tmp",
     "the contents of logs: only wiped logs are reported",
-    "known malware; after extract: clamscan -ri BUNDLE/files, or yara -r RULES BUNDLE/files",
+    "known malware, except some miners; after extract: clamscan -ri BUNDLE/files, or yara -r RULES BUNDLE/files",
 )
 
 
-def find_signs(scan: DiskScan, report: dict[str, Any]) -> list[dict[str, Any]]:
+def find_signs(scan: DiskScan, report: dict[str, Any], yara_rules: Any = None) -> list[dict[str, Any]]:
     """Returns the report's section ``intrusion``, most severe sign first, and marks the signs' files for extraction."""
     users, services = report["system"]["users"], report["services"]
     redis_configs = report["redis"]["configurations"]
@@ -33,6 +33,8 @@ def find_signs(scan: DiskScan, report: dict[str, Any]) -> list[dict[str, Any]]:
         *openports.redis_config_signs(redis_configs),
         *traces.ransom_notes(scan, report["databases"]),
         *traces.wiped_logs(scan, users),
+        *knownmalware.known_malware(scan, users),
+        *(yararules.matches(scan, yara_rules) if yara_rules else ()),
     ]
     signs += traces.immutable_files(scan, users, [sign.path for sign in signs])
     broken_into = any(sign.effective_severity == "error" for sign in signs)

@@ -52,6 +52,13 @@ RULES: dict[str, tuple[Severity, str, str]] = {
         "sshd also accepts SSH keys from an unusual place, where they are easy to miss.",
         "sshd_config(5)",
     ),
+    "key-known": ("error", "Known malware adds this SSH key, so that its author can log in.", _REDIS_MALWARE),
+    "known-file": ("error", "Known malware creates a file at this path.", _REDIS_MALWARE),
+    "known-name": (
+        "error",
+        "A miner uses the host's processors for an intruder. A rootkit hides it.",
+        _REDIS_MALWARE,
+    ),
     "login-program": (
         "info",
         "This program runs at each login, and might receive the passwords.",
@@ -139,6 +146,7 @@ RULES: dict[str, tuple[Severity, str, str]] = {
         "An intruder removed the records of logins and commands.",
         f"{_REDIS_MALWARE} empties these files",
     ),
+    "yara": ("error", "One of your YARA rules matches this file.", "the rules given with --yara"),
 }
 #: Severity -> how sure it is that an intruder caused the sign.
 _CONFIDENCE = {"error": "high", "warning": "medium", "info": "low"}

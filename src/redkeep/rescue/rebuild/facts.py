@@ -14,6 +14,7 @@ from redkeep.rescue.disk.tree import to_bytes, walk
 from redkeep.rescue.inspect import inspect_disk, try_section
 from redkeep.rescue.inspection.diskscan import DiskScan
 from redkeep.rescue.inspection.system import accounts
+from redkeep.rescue.rebuild.applications import find_libraries
 from redkeep.rescue.rebuild.exposedsecrets import exposed_secrets
 from redkeep.rescue.rebuild.nginx import NO_NGINX, NO_SITE_DIRECTORIES, describe_nginx, site_directories
 
@@ -48,7 +49,7 @@ def _owners(scan: DiskScan, paths: Iterable[str], extra_users: Iterable[str]) ->
     return {"groups": {groups[gid]: gid for gid in sorted(gids & groups.keys())}, "users": users}
 
 
-def read_facts(source: str, partition: str, emit: Emit) -> dict[str, Any]:
+def read_facts(source: str, partition: str, emit: Emit, web_root: str = "") -> dict[str, Any]:
     """Returns the facts as a JSON value. The main keys are:
 
     - ``inspect``: the report of ``rescue inspect``.
@@ -64,11 +65,16 @@ def read_facts(source: str, partition: str, emit: Emit) -> dict[str, Any]:
         site_dirs = try_section(
             scan, "sites", lambda scan: site_directories(scan, sites), NO_SITE_DIRECTORIES
         )
-        nginx_facts = try_section(scan, "nginx", describe_nginx, NO_NGINX)
+        nginx_facts = try_section(
+            scan, "nginx", lambda scan: describe_nginx(scan, site_dirs["linked"], web_root), NO_NGINX
+        )
         return {
             "form": disk.form,
             "inspect": inspection,
             "exposed": try_section(scan, "secrets", lambda scan: exposed_secrets(scan, inspection), []),
+            "libraries": try_section(
+                scan, "libraries", lambda scan: find_libraries(scan, inspection["applications"]), {}
+            ),
             "published": site_dirs,
             "nginx": nginx_facts,
             "owners": _owners(scan, site_dirs["linked"], nginx_facts["users"]),

@@ -24,6 +24,7 @@ from redkeep.rescue.notextracted import (
     largest_entries,
     missing_data,
 )
+from redkeep.rescue.rebuild.applications import application_changes
 from redkeep.rescue.rebuild.deployments import RescuedDeployment
 from redkeep.rescue.rebuild.nginx import module_file
 from redkeep.usecases.init import one_line
@@ -64,6 +65,8 @@ class RebuildPaths:
     source: str
     out: str
     is_bundle: bool
+    #: the directory on the new host below which the sites' files are copied; "" means their original paths
+    web_root: str = ""
 
     @property
     def bundle(self) -> str:
@@ -87,7 +90,7 @@ def render_instructions(
     system = inspection["system"]
     signs = [sign for sign in inspection["intrusion"] if sign["severity"] == "error"]
     journal = inspection["unreplayed_journal"] or {"what": "", "next": ""}
-    quoted_site_dirs = " ".join(map(quote, site_dirs["linked"]))
+    quoted_site_dirs = " ".join(quote(paths.web_root + path) for path in site_dirs["linked"])
     script_filter = "-type f -iregex '.*\\.\\(php[0-9]*\\|phtml\\|phar\\|jsp\\|sh\\|py\\|pl\\)'"
     values = {
         "hostname": _inline_code(str(system.get("hostname") or "the old host")),
@@ -113,12 +116,14 @@ def render_instructions(
         "deployments": [_deployment_values(deployment, len(planned), paths) for deployment in planned],
         "users": list(map(_on_new_host, _create_user_commands(facts["owners"]))),
         "not_copied": list(map(_inline_code, site_dirs["not_copied"])),
-        "copy_sites": _copy_command(site_dirs["linked"], paths) if quoted_site_dirs else "",
+        "copy_sites": _copy_command(site_dirs["linked"], paths, paths.web_root) if quoted_site_dirs else "",
+        "web_root": paths.web_root,
         "find_programs": _on_new_host(f"find {quoted_site_dirs} {script_filter}"),
         "programs": list(map(_inline_code, system["packages"]["own"][:_MAX_LINES])),
         "applications": [
             f"{_inline_code(app['path'])}: {', '.join(map(_inline_code, app['settings'][:12]))}"
-            for app in application_redis_settings(facts)
+            for app in application_changes(facts, "standalone")
+            if app["settings"]
         ],
         "jobs": list(_job_lines(inspection["services"])),
         "exposed": [
@@ -234,10 +239,14 @@ def _create_user_commands(owners: dict[str, Any]) -> Iterator[str]:
         yield f"getent passwd {name}{with_old_uid} || {useradd} {name}"
 
 
-def _copy_command(sources: Iterable[str], paths: RebuildPaths) -> str:
-    """Returns a command that copies files from the bundle to the new host."""
+def _copy_command(sources: Iterable[str], paths: RebuildPaths, below: str = "") -> str:
+    """Returns a command that copies files from the bundle to the new host, optionally ``below`` a directory."""
+    # The flags RH limit the transformation to the targets of symbolic links.
+    unpack = (
+        f"mkdir -p {below} && tar -x -C {below} --transform 's,^/,{below}/,RH'" if below else "tar -x -C /"
+    )
     words = " ".join(quote(source) for source in sources if source.isprintable())
-    return f"redkeep rescue tar {paths.quoted_bundle} {words} | {_on_new_host('tar -x -C /')}"
+    return f"redkeep rescue tar {paths.quoted_bundle} {words} | {_on_new_host(unpack)}"
 
 
 def _on_new_host(command: str) -> str:
@@ -245,16 +254,6 @@ def _on_new_host(command: str) -> str:
     # Double quotes are easier to read than escaped single quotes. They are safe if the shell expands nothing inside.
     use_double_quotes = "'" in command and not re.search(r'[$`"!]|\\\\', command)
     return f'ssh "$NEW" "{command}"' if use_double_quotes else f'ssh "$NEW" {quote(command)}'
-
-
-def application_redis_settings(facts: dict[str, Any]) -> list[dict[str, Any]]:
-    """Returns the names of each application's Redis settings."""
-    result = []
-    for app in facts["inspect"]["applications"]:
-        names = sorted({setting["key"] for file in app["settings"] for setting in file["values"]})
-        if redis_names := [name for name in names if re.search("(?i)redis|valkey|jedis|lettuce", name)]:
-            result.append({"path": app["path"], "settings": redis_names[:100]})
-    return result
 
 
 def _job_lines(services: Iterable[dict[str, Any]]) -> Iterator[str]:

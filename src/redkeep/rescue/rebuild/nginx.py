@@ -17,6 +17,7 @@ from typing import Any
 from redkeep.rescue.disk.tree import Tree, is_directory, text_of, to_bytes, walk
 from redkeep.rescue.inspection.diskscan import DiskScan
 from redkeep.rescue.inspection.sites import Directive, NginxConfig, all_directives, nginx_configurations
+from redkeep.rescue.rebuild.webroot import move_sites
 
 _MAX_NOTES = 1_000
 #: Limits for the symbolic links in the directories of sites: the number of links, the number of paths in the command
@@ -87,7 +88,7 @@ _REVIEW_RULES = (
 )
 
 
-def describe_nginx(scan: DiskScan) -> dict[str, Any]:
+def describe_nginx(scan: DiskScan, site_paths: Sequence[str] = (), web_root: str = "") -> dict[str, Any]:
     """Describes the nginx configuration that has the most sites. All values are empty if there is no site.
 
     The result has these keys:
@@ -97,6 +98,8 @@ def describe_nginx(scan: DiskScan) -> dict[str, Any]:
     - ``certificates``: the paths of certificates, private keys, and links to them.
     - ``users`` and ``directories``: these must exist on the new host, or nginx does not start.
     - ``modules``: the ``_MODULES`` that the configuration uses but does not load.
+
+    If ``web_root`` is given, the files expect the ``site_paths`` below that directory.
     """
     config = max(nginx_configurations(scan), key=lambda config: len(config.server_blocks), default=None)
     if config is None or not config.server_blocks:
@@ -113,6 +116,8 @@ def describe_nginx(scan: DiskScan) -> dict[str, Any]:
     ]
     own_names = {name.lower() for d in name_directives for name in d["args"]}
     notes += _review_notes(config.parsed, own_names)
+    if web_root:
+        notes += move_sites(files, directives, text_of(config.prefix), list(site_paths), web_root)
     loaded_modules = " ".join(
         word for d in directives if d["directive"] == "load_module" for word in d["args"]
     )
@@ -187,6 +192,28 @@ def site_directories(scan: DiskScan, sites: Sequence[dict[str, Any]]) -> dict[st
         elif not any(path.startswith(f"{parent}/") for parent in to_copy):
             to_copy.append(path)
     return {"linked": _with_links(scan.tree, to_copy), "not_copied": not_copied}
+
+
+def site_summary(number: int, site: dict[str, Any]) -> dict[str, Any]:
+    """Returns a site of ``rescue inspect``, with its ports, directories and applications as plain lists."""
+    ports: dict[bool, set[int]] = {False: set(), True: set()}  # by whether they use TLS
+    for listen in site["listens"] or ["80"]:
+        address, *options = listen.split() or [""]
+        if match := re.search(r"(?:^|:)([0-9]{1,5})$", address):
+            uses_tls = "ssl" in options or (match[1] == "443" and bool(site["certificates"]))
+            ports[uses_tls].add(int(match[1]))
+    paths = [*site["roots"], *(alias["path"] for alias in site["aliases"])]
+    web_proxies = [proxy for proxy in site["proxies"] if "://" in proxy["to"]]
+    return site | {
+        "number": number,
+        "ports": sorted(ports[False]),
+        "tls_ports": sorted(ports[True]),
+        "directories": list(dict.fromkeys(path.rstrip("/") for path in paths)),
+        "applications": list(dict.fromkeys(server for proxy in web_proxies for server in proxy["servers"])),
+        "php": any(
+            "php" in proxy["location"] + proxy["to"] for proxy in site["proxies"] if proxy not in web_proxies
+        ),
+    }
 
 
 def _with_links(

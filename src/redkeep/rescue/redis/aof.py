@@ -203,6 +203,8 @@ class AofReader:
     #: for each file
     timeout_s: float = float("inf")
     summary: AofSummary = field(default_factory=AofSummary)
+    #: the offset of the first damage in the last file, or else of the end of its last command that was read
+    intact_bytes: int = 0
     _database: int = 0
     _copied_bytes: int = 0
 
@@ -212,11 +214,14 @@ class AofReader:
         self._pending_ranges: list[tuple[int, int]] = []  # byte ranges to keep, not written yet
         self._transaction_ranges: list[tuple[int, int]] | None = None  # None outside of MULTI ... EXEC
         at, deadline = begin, time.monotonic() + self.timeout_s
+        self.intact_bytes, intact = begin, True
         while True:
             state = ParseState()
             for offset, end, words in commands(content, at, state):
                 self._handle_command(offset, end, words, state.timestamp)
                 at = end
+                if intact:
+                    self.intact_bytes = end
                 if self.summary.commands % 4096 == 0:
                     self.on_progress(end)
                     if time.monotonic() > deadline:
@@ -224,7 +229,7 @@ class AofReader:
                         return
             if not state.problem:
                 break
-            resume_at = _next_command(content, at)
+            resume_at, intact = _next_command(content, at), False
             self._drop_transaction()
             if resume_at is None:
                 if state.problem.startswith(TRUNCATED):

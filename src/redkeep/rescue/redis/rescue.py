@@ -37,6 +37,7 @@ from redkeep.rescue.disk.helperhost import absolute_source, parse_remote
 from redkeep.rescue.disk.tree import error_text, text_of
 from redkeep.rescue.isolation import run_isolated
 from redkeep.rescue.output import lock_output, open_private, refuse_inside, require_same, write_atomic
+from redkeep.rescue.redis.contents import Contents
 from redkeep.rescue.redis.datasets import DataSet, is_redis_file
 from redkeep.rescue.redis.suspects import classify_value
 
@@ -150,6 +151,8 @@ class RescueOptions:
     databases: tuple[int, ...] = ()
     #: overwrite keys that exist in the target
     replace: bool = False
+    #: read every value for the statistics in the report, which takes time
+    statistics: bool = False
 
     @property
     def identity(self) -> dict[str, Any]:
@@ -238,6 +241,10 @@ async def _rescue(
         report = _build_report(options, binary.engine, prepared, loading, expired, source, suspects)
         if target:
             report["into"] = await _import_keys(options, source, target, emit)
+        if options.statistics:
+            contents = Contents(source)
+            await contents.read()
+            contents.add_to(report)
         return report
 
 
@@ -319,6 +326,7 @@ async def _import_keys(
         "engine": ", ".join(sorted({str(n.engine) for n in target.nodes})),
         "nodes": [n.name for n in target.nodes],
         "method": "RESTORE" if copied.restore_allowed else "type by type",
+        "runs": _earlier_imports(options.work, target.title) + 1,
         "copied_now": copied.written + copied.replaced,
         "already_there": copied.same,
         "replaced": copied.replaced,
@@ -336,6 +344,15 @@ async def _import_keys(
         functions = await copy_functions(source, target, replace=options.replace)
         report["functions"] = [{"library": name, "refused": refused} for name, refused in functions.items()]
     return report
+
+
+def _earlier_imports(work: Path, target: str) -> int:
+    """Returns how often this working directory was imported into the target, according to its last report."""
+    try:
+        earlier = json.loads((work / REPORT).read_bytes())["into"]
+        return int(earlier.get("runs", 1)) if earlier["target"] == target else 0
+    except (OSError, ValueError, LookupError, TypeError, AttributeError):
+        return 0
 
 
 def _build_report(
@@ -400,7 +417,10 @@ def _build_report(
 
 
 def _list_keys(keys: list[dict[str, Any]]) -> list[dict[str, Any]]:
-    return [{name: key[name] for name in ("database", "key", "line")} for key in keys[:_MAX_LISTED_SUSPECTS]]
+    listed = [
+        {name: key[name] for name in ("database", "key", "line")} for key in keys[:_MAX_LISTED_SUSPECTS]
+    ]
+    return [key | {"kind": "string"} for key in listed]  # only strings are searched
 
 
 def _missing_key_notes(options: RescueOptions, prepared: dict[str, Any], keys: int) -> Iterator[str]:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
 from pathlib import Path
 from typing import Annotated, Any
 
@@ -12,61 +11,101 @@ from redkeep.cli.commands.rescue.disk import run_job
 from redkeep.cli.options import JsonOption, MountOption, PartitionOption, SourceArgument
 from redkeep.cli.output import clean, show
 from redkeep.cli.running import INCOMPLETE
+from redkeep.errors import UsageError
 from redkeep.model.sizes import human
 
 #: Maximum number of lines per list. ``--json`` has all entries.
 _MAX_LINES = 40
 
+OutOption = Annotated[Path, typer.Option("--out", metavar="FOLDER", help="New folder for the dumps.")]
+DatadirOption = Annotated[
+    str,
+    typer.Option(
+        "--datadir",
+        metavar="PATH",
+        help="Path of the database's data folder on the old host. Default: Redkeep searches for it.",
+    ),
+]
+ServerOption = Annotated[
+    str,
+    typer.Option(
+        "--server",
+        metavar="FOLDER",
+        help="Folder with the database's programs, such as an unpacked download. Default: the programs "
+        "that are installed on this computer.",
+    ),
+]
+PatienceOption = Annotated[
+    float,
+    typer.Option(
+        "--patience",
+        min=0.1,
+        metavar="SECONDS",
+        help="Stop the database server if it makes no progress for this many seconds.",
+    ),
+]
+AgainOption = Annotated[bool, typer.Option("--again", help="Dump again, even if the dumps exist.")]
 
-def command(kind: str, product_name: str) -> Callable[..., int]:
-    """Builds the command ``rescue KIND``, where ``kind`` is ``mysql`` or ``postgres``."""
 
-    def dump(
-        source: SourceArgument,
-        out: Annotated[Path, typer.Option("--out", metavar="FOLDER", help="New folder for the dumps.")],
-        datadir: str = typer.Option(
-            "",
-            "--datadir",
-            metavar="PATH",
-            help="Path of the database's data folder on the old host. Default: Redkeep searches for it.",
-        ),
-        server: str = typer.Option(
-            "",
-            "--server",
-            metavar="FOLDER",
-            help="Folder with the database's programs, such as an unpacked download. Default: the programs "
-            "that are installed on this computer.",
-        ),
-        patience: float = typer.Option(
-            300,
-            "--patience",
-            min=1,
-            metavar="SECONDS",
-            help="Stop the database server if it makes no progress for this many seconds.",
-        ),
-        again: bool = typer.Option(False, "--again", help="Dump again, even if the dumps exist."),
-        partition: PartitionOption = "",
-        mount: MountOption = False,
-        json: JsonOption = False,
-    ) -> int:
-        options = {
-            "out": str(out),
-            "datadir": datadir,
-            "server": server,
-            "patience": patience,
-            "again": again,
-        }
-        result = run_job("redkeep.rescue.databases.job:run", source, partition, mount, kind=kind, **options)
-        show(result, json, _text)
-        return 0 if result["complete"] else INCOMPLETE
+def mysql(
+    source: SourceArgument,
+    out: OutOption,
+    datadir: DatadirOption = "",
+    server: ServerOption = "",
+    mysqld: str = typer.Option("", "--mysqld", hidden=True, help="Like --server, but the server program."),
+    force_recovery: int = typer.Option(
+        0,
+        "--force-recovery",
+        min=0,
+        max=6,
+        help="First value of innodb_force_recovery to try. Redkeep tries higher values until the server starts.",
+    ),
+    patience: PatienceOption = 300,
+    again: AgainOption = False,
+    partition: PartitionOption = "",
+    mount: MountOption = False,
+    json: JsonOption = False,
+) -> int:
+    """Dump MySQL or MariaDB databases from a copy of their files.
 
-    dump.__doc__ = f"""Dump {product_name} databases from a copy of their files.
-
-    Example: redkeep rescue {kind} /mnt/old --out dumps
+    Example: redkeep rescue mysql /mnt/old --out dumps
 
     The report says for each table whether it is complete. The exit status is 1 if data is missing.
     """
-    return dump
+    if server and mysqld:
+        raise UsageError(
+            "--mysqld cannot be combined with --server", where="--mysqld", next="use only --server"
+        )
+    options = {"out": str(out), "datadir": datadir, "patience": patience, "again": again}
+    options |= {"kind": "mysql", "server": server or mysqld, "first_mode": force_recovery}
+    return _dump(source, partition, mount, json, options)
+
+
+def postgres(
+    source: SourceArgument,
+    out: OutOption,
+    datadir: DatadirOption = "",
+    server: ServerOption = "",
+    patience: PatienceOption = 300,
+    again: AgainOption = False,
+    partition: PartitionOption = "",
+    mount: MountOption = False,
+    json: JsonOption = False,
+) -> int:
+    """Dump PostgreSQL databases from a copy of their files.
+
+    Example: redkeep rescue postgres /mnt/old --out dumps
+
+    The report says for each table whether it is complete. The exit status is 1 if data is missing.
+    """
+    options = {"out": str(out), "datadir": datadir, "patience": patience, "again": again}
+    return _dump(source, partition, mount, json, options | {"kind": "postgres", "server": server})
+
+
+def _dump(source: Path, partition: str, mount: bool, json: bool, options: dict[str, object]) -> int:
+    result = run_job("redkeep.rescue.databases.job:run", source, partition, mount, **options)
+    show(result, json, _text)
+    return 0 if result["complete"] else INCOMPLETE
 
 
 def _text(document: dict[str, Any]) -> str:

@@ -24,6 +24,13 @@ def run_job(function: str, source: Path, partition: str, mount: bool, **argument
 
 def inspect(
     source: SourceArgument,
+    html: Path | None = typer.Option(
+        None, "--html", help="Also write the report to this file, as a web page."
+    ),
+    reveal: bool = typer.Option(False, "--reveal", help="Show passwords, instead of only their length."),
+    yara: Path | None = typer.Option(
+        None, "--yara", help="Match the YARA rules in this file against each file of up to 32 MiB."
+    ),
     partition: PartitionOption = "",
     mount: MountOption = False,
     json: JsonOption = False,
@@ -34,10 +41,16 @@ def inspect(
 
     The exit status is 3 if there are signs of a break-in, or if data may be missing.
     """
-    from redkeep.cli.commands.rescue.report import inspected_text
+    from redkeep.cli.commands.rescue.report import inspected_html, inspected_text
     from redkeep.rescue.notextracted import missing_data
+    from redkeep.rescue.output import check_report_path, write_report
 
-    result = run_job("redkeep.rescue.inspect:open_and_inspect", source, partition, mount)
+    if html:
+        check_report_path(source, html)
+    options = {"reveal": reveal, "yara": str(yara or "")}
+    result = run_job("redkeep.rescue.inspect:open_and_inspect", source, partition, mount, **options)
+    if html:
+        write_report(html, inspected_html(result))
     show(result, json, inspected_text)
     broken_into = any(finding["severity"] == "error" for finding in result["intrusion"])
     if broken_into or result["unreplayed_journal"] or missing_data(result["not_taken"]):
@@ -52,7 +65,11 @@ def extract(
         typer.Argument(metavar="BUNDLE", help="New folder for the copy. It must not be on the source disk."),
     ],
     only: list[str] | None = typer.Option(
-        None, "--only", metavar="PATH", help="Copy only this path of the old host. Repeatable."
+        None,
+        "--only",
+        metavar="PATH",
+        help="Copy only this path of the old host, or only one kind of files: system, sites, uploads, applications, "
+        "databases, redis or intrusion. Repeatable.",
     ),
     also: list[str] | None = typer.Option(
         None,

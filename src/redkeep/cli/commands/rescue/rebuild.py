@@ -44,6 +44,12 @@ def plan(
         help="IP address that may connect to the new hosts by SSH. If you leave it out, the generated scripts for "
         "the cloud firewall ask for the address.",
     ),
+    web_root: str = typer.Option(
+        "",
+        "--web-root",
+        metavar="FOLDER",
+        help="Folder on the new host for the files of all sites, such as /srv/rescued. Default: their original paths.",
+    ),
     force: bool = typer.Option(False, "--force", help="Overwrite files of an earlier plan."),
     partition: PartitionOption = "",
     mount: MountOption = False,
@@ -64,6 +70,7 @@ def plan(
             out,
             hosts=host or [],
             ssh_from=ssh_from,
+            web_root=web_root,
             partition=partition,
             mount=mount,
             force=force,
@@ -78,6 +85,15 @@ def plan(
 
 
 def runbook(
+    evidence: Annotated[
+        Path | None,
+        typer.Argument(
+            metavar="[DISK]",
+            readable=False,
+            help="A device or image of the old disk, or a .json file with the output of 'redkeep rescue inspect --json'. "
+            "The instructions then give its size and partitions. The disk is not mounted.",
+        ),
+    ] = None,
     cloud: str = typer.Option(
         "", "--cloud", metavar="<tencent|alibaba>", help="Cloud of the old host. Required."
     ),
@@ -97,6 +113,7 @@ def runbook(
     ),
     disk: str = typer.Option("", "--disk", metavar="ID", help="ID of the disk. Default: the system disk."),
     lang: LanguageOption = None,
+    partition: PartitionOption = "",
     json: JsonOption = False,
 ) -> None:
     """Print the cloud commands to run before and after a rescue.
@@ -108,9 +125,11 @@ def runbook(
     """
     from redkeep.doctor.explain.explain import language
     from redkeep.rescue import runbook as rescue_runbook
+    from redkeep.rescue.disk.layout import DiskLayout, read_layout
 
+    layout = run(lambda approve, emit: read_layout(evidence, partition, emit)) if evidence else DiskLayout()
     ids = {"region": region, "zone": zone, "instance": instance, "disk": disk}
-    result = rescue_runbook.runbook(cloud, language(lang, os.environ), **ids)
+    result = rescue_runbook.runbook(cloud, language(lang, os.environ), layout, partition, **ids)
     show(result, json, _runbook_text)
 
 

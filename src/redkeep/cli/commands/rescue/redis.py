@@ -136,6 +136,7 @@ def redis(
         with_functions=with_functions,
         databases=tuple(db or ()),
         replace=replace,
+        statistics=json,
     )
     result = run(lambda approve, emit: rescue_redis(options, _open_target(into, access, approve), emit))
     show(result, json, _text)

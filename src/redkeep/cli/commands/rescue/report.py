@@ -106,6 +106,26 @@ def inspected_text(document: dict[str, Any]) -> str:
     return paragraphs(parts)
 
 
+def inspected_html(document: dict[str, Any]) -> str:
+    """Returns the report as one page, with all rows of each section."""
+    from redkeep.cli.htmlreport import page
+
+    title, *notes = _heading(document).splitlines()
+    warnings = [*missing_data_text(document).splitlines(), *_timed_out_lines(document["not_finished"])]
+    sections = [
+        {
+            "heading": heading,
+            "rows": [
+                {"subject": clean(first), "details": clean("; ".join(filter(None, rest)))}
+                for first, *rest in rows
+            ],
+        }
+        for heading, rows in _sections(document).items()
+        if rows
+    ]
+    return page("inspect.html", title, {"warnings": warnings, "notes": notes, "sections": sections})
+
+
 def binary_logs_text(commands: Iterable[str]) -> str:
     lines = [f"  {clean(command)}" for command in commands if command]
     about = "MySQL's binary logs have all changes, even to databases that were dropped. To list the changes:"
@@ -166,11 +186,15 @@ def _sections(report: dict[str, Any]) -> dict[str, list[list[str]]]:
         "PROGRAMS NOT FROM A PACKAGE: yours, or an intruder's": [[path] for path in packages["own"]],
         "SERVICES, TIMERS AND CRON": services,
         "SITES": [row for site in report["sites"] for row in _site_rows(site)],
+        "CERTIFICATES": [_certificate_row(certificate) for certificate in report["certificates"]],
         "APPLICATIONS": [row for app in report["applications"] for row in _application_rows(app)],
         "DATABASES": [row for database in report["databases"] for row in _database_rows(database)],
         "CONTAINERS": [row for container in report["containers"] for row in _container_rows(container)],
         "DATABASE DUMPS": [[dump["path"], human(dump["bytes"]), dump["date"]] for dump in report["dumps"]],
-        "REDIS": [*map(_redis_config_row, redis["configurations"]), *map(_redis_file_row, redis["files"])],
+        "REDIS": [
+            *(row for config in redis["configurations"] for row in _redis_config_rows(config)),
+            *map(_redis_file_row, redis["files"]),
+        ],
         "REDIS DATA, MOST KEYS FIRST": [_redis_data_row(data) for data in redis["data"]],
         "NOT TAKEN BY EXTRACT, unless you add --also PATH": _skipped_rows(report["not_taken"]),
         "NOT INSPECTED": [[line] for line in report["not_looked_at"]],
@@ -207,12 +231,17 @@ def _site_rows(site: dict[str, Any]) -> Iterator[list[str]]:
     )
 
 
+def _certificate_row(certificate: dict[str, Any]) -> list[str]:
+    state = certificate["problem"] or f"valid until {certificate['expires'][:10]}"
+    return [certificate["path"], ", ".join(certificate["names"]), state, f"key: {certificate['key_state']}"]
+
+
 def _application_rows(app: dict[str, Any]) -> Iterator[list[str]]:
     yield [app["path"], app["kind"], app["main"] or app["title"], app["problem"]]
     for settings in app["settings"]:
         for item in settings["values"]:
             value = (
-                f": present, {item['characters']} characters" if item.get("secret") else f" = {item['value']}"
+                f" = {item['value']}" if "value" in item else f": present, {item['characters']} characters"
             )
             yield ["", f"{settings['file'].rpartition('/')[2]}: {item['key']}{value}"]
 
@@ -232,9 +261,11 @@ def _container_rows(container: dict[str, Any]) -> Iterator[list[str]]:
         yield ["", f"its root directory is {container['files']}"]
 
 
-def _redis_config_row(config: dict[str, Any]) -> list[str]:
+def _redis_config_rows(config: dict[str, Any]) -> Iterator[list[str]]:
     settings = f"port {config['port']}, dir {config['dir']}, appendonly {config['appendonly']}"
-    return [config["path"], settings, config["open"] and f"OPEN: {config['open']}"]
+    yield [config["path"], settings, config["open"] and f"OPEN: {config['open']}"]
+    revealed = [item for item in config["settings"] if item.get("secret") and "value" in item]
+    yield from (["", f"{item['key']} = {item['value']}"] for item in revealed)
 
 
 def _redis_file_row(file: dict[str, Any]) -> list[str]:
