@@ -47,7 +47,7 @@ def test_single_rdb_file_is_recovered(
     document = rescue_json(run, old[0] / "dump.rdb", "--work", "work")
     assert document["complete"]
     assert document["contents"]["keys"] == len(old[1]) + 1
-    assert document["contents"]["databases"]["2"] == {"keys": 1, "expiring": 0}
+    assert document["contents"]["databases"]["2"] == {"keys": 1, "expiring": 0, "kinds": {"string": 1}}
     assert document["written_by"]["written_by"] == "7.0.15"
     assert document["scripts"] == 1
     assert "register_function" in json.loads((tmp_path / "work/scripts.jsonl").read_text())["code"]
