@@ -9,7 +9,7 @@ from redkeep.model.deploymentfile.spec import Spec
 from redkeep.model.events import Approve, Emit, Note
 from redkeep.model.values import Value
 from redkeep.run.opening import open_deployment
-from redkeep.state.secrets.hostsecrets import HostRecord, read_from_members
+from redkeep.state.hostrecords import read_host_records
 
 
 class Recovered(Value):
@@ -25,10 +25,8 @@ async def recover(spec: Spec, file: Path, *, approve: Approve, emit: Emit) -> Re
     # Opening a deployment reads the hosts' record, and ``save_state`` stores it.
     async with open_deployment(spec, file, save_state=True, approve=approve) as deployment:
         fleet, layout, local_state = deployment.fleet, deployment.layout, deployment.local_state
-        texts = await read_from_members(fleet.reachable_hosts, layout, layout.secrets)
-        ids = {
-            host: HostRecord.from_json(text).contents.deployment_id for host, text in texts.items() if text
-        }
+        records = await read_host_records(fleet.reachable_hosts, layout)
+        ids = {host: record.contents.deployment_id for host, record in records.secrets.items()}
         if not ids:
             reasons = [f"{host}: {error.what}" for host, error in fleet.failed.items()]
             raise HostError(
