@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from pathlib import Path
 
+import pytest
+
 from tests.live.servers import until
 
 from .conftest import LabFactory
@@ -45,3 +47,58 @@ def test_apply_recovers_from_a_masked_unit_and_a_server_started_by_hand(
     site.run(*advice.rpartition("redkeep ")[2].split())
     site.lab.exec("a11", "while pgrep -x redis-server; do sleep 0.1; done")
     assert site.apply()["verified"]["ok"]
+
+
+def test_the_firewall_survives_nftables_service_and_apply_restores_it(
+    fresh_lab: LabFactory, tmp_path: Path
+) -> None:
+    site = Site.at(fresh_lab({"a11": "bookworm"}, layers=["redis"]), tmp_path)
+    site.lab.exec("a11", "systemctl disable -q --now redis-server")
+    site.write("mode: standalone\nclients: private\nallow_from: [198.51.100.0/24]")
+    site.apply()
+
+    def rules(before: str = "true") -> str:
+        return site.lab.exec("a11", f"{before} && {{ nft list table inet redkeep_shop || true; }}").stdout
+
+    loaded = rules()
+    assert "198.51.100.0/24" in loaded
+    assert "flush ruleset" in site.lab.exec("a11", "cat /etc/nftables.conf").stdout
+    for verb in ("start", "reload", "restart", "stop", "enable --now"):
+        assert rules(f"systemctl {verb} nftables") == loaded, verb
+    assert site.status()["state"] == "ok"
+
+    for change, problem in (
+        ("nft flush ruleset", "the firewall is not loaded"),
+        ("nft flush chain inet redkeep_shop input", "the firewall's rules were changed"),
+        ("systemctl disable redkeep-shop-firewall", "the firewall would not be loaded after a reboot"),
+    ):
+        site.lab.exec("a11", change)
+        status = site.status()
+        assert status["state"] == "degraded"
+        assert f"a11: {problem}. To repair that: redkeep apply" in status["problems"]
+        assert [step["why"] for step in site.apply()["steps"]] == [problem]
+        assert rules() == loaded
+    site.run("destroy", "--yes").ok()
+    assert rules("systemctl restart nftables") == ""
+
+
+@pytest.mark.long
+def test_apply_restores_stopped_timers_and_a_deleted_data_folder(
+    fresh_lab: LabFactory, tmp_path: Path
+) -> None:
+    site = Site.at(fresh_lab({"a11": "bookworm"}, layers=["redis"]), tmp_path)
+    site.lab.exec("a11", "systemctl disable -q --now redis-server")
+    site.write("mode: standalone\nclients: private\nbackup: {to: /srv/backups}")
+    health = site.apply()["health"]
+    assert (health["state"], health["backups"]) == ("ok", "yes"), "the first backup is not due yet"
+
+    site.lab.exec("a11", "systemctl disable -q --now redkeep-shop-backup.timer")
+    assert site.status()["health"]["backups"] == "no"
+    assert [step["why"] for step in site.apply()["steps"]] == ["a timer for backups is stopped or disabled"]
+    assert site.status()["state"] == "ok"
+
+    site.run("cli", "SET", "order", "paid").ok()
+    site.lab.exec("a11", "rm -r /var/lib/redkeep/shop/6379/data")
+    assert "were deleted" in str(site.status()["problems"])
+    assert site.apply("--applications-ready")["health"]["state"] == "ok"
+    assert site.run("cli", "GET", "order").ok().stdout.strip() == "paid"

@@ -3,12 +3,15 @@
 from __future__ import annotations
 
 import shlex
+import subprocess
 from collections.abc import Iterator
+from contextlib import contextmanager
+from pathlib import Path
 from typing import Any
 
 import pytest
 
-from tests.live.servers import available, until
+from tests.live.servers import Binary, available, until
 from tests.live.site import Site, StoredRequests
 
 pytestmark = [pytest.mark.live, pytest.mark.timeout(600)]
@@ -113,3 +116,125 @@ def test_a_half_done_restore_is_not_ok(site: Site) -> None:
         assert ill(site, "deployment", "restore")["command"] == "redkeep restore 20260101-000000"
     finally:
         stored.put()
+
+
+def test_apply_restores_the_sentinels_emptied_password(site: Site) -> None:
+    send(site, site.sentinels, "SENTINEL SET NAME auth-pass ''")
+    assert ill(site, "failover", "cannot log in to")["command"] == "redkeep apply"
+    assert {step["action"] for step in site.apply()} == {"restore-sentinel"}
+    assert_healthy(site)
+
+
+@pytest.mark.parametrize(
+    "command",
+    [
+        "SENTINEL SET NAME rename-command SLAVEOF NOTHING",
+        *(
+            pytest.param(command, marks=pytest.mark.long)
+            for command in (
+                "SENTINEL SET NAME auth-user default",
+                "SENTINEL SET NAME auth-pass wrong",
+                "SENTINEL SET NAME quorum 3",
+                "SENTINEL SET NAME down-after-milliseconds 600000",
+                "SENTINEL SET NAME failover-timeout 600000",
+                "SENTINEL SET NAME parallel-syncs 5",
+                "SENTINEL CONFIG SET sentinel-user default",
+                "SENTINEL CONFIG SET sentinel-pass wrong",
+                "SENTINEL CONFIG SET announce-ip ''",
+                "SENTINEL CONFIG SET announce-port 1",
+                "SENTINEL REMOVE NAME",
+                "ACL SETUSER sentinel off",
+                "ACL DELUSER gate",
+            )
+        ),
+    ],
+)
+def test_plan_sees_a_sentinel_that_was_changed_by_hand(site: Site, command: str) -> None:
+    send(site, site.sentinels[:1], command)
+    assert_restored(site, site.sentinels[0])
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(
+    "command",
+    [
+        "CONFIG SET masterauth wrong",
+        "CONFIG SET masteruser default",
+        "CONFIG SET requirepass other",
+        "ACL SETUSER sentinel -slaveof -replicaof",
+        "ACL SETUSER replication off",
+        "ACL DELUSER sentinel",
+    ],
+)
+def test_plan_sees_a_replica_that_was_changed_by_hand(site: Site, command: str) -> None:
+    (replica,) = ports_of(site, "slave")
+    send(site, [replica], command)
+    assert_restored(site, replica)
+
+
+@pytest.mark.long
+def test_apply_makes_sentinels_log_in_again_after_a_user_was_repaired_by_hand(site: Site) -> None:
+    replica = ports_of(site, "slave")
+    send(site, replica, "ACL SETUSER sentinel off")
+    send(site, replica, "CLIENT KILL USER sentinel")
+    ill(site, "failover", "cannot log in to")
+    send(site, replica, "ACL SETUSER sentinel on")
+    assert {step["action"] for step in site.apply()} == {"restore-sentinel"}
+    assert_healthy(site)
+
+
+def assert_restored(site: Site, port: int) -> None:
+    assert site.run("status", "--json").json["state"] == "degraded"
+    assert f"local:{port}" in {step["node"] for step in site.run("plan", "--json").json["steps"]}
+    site.apply()
+    assert_healthy(site)
+    assert site.run("plan", "--json").ok().json["steps"] == []
+
+
+def data_folder(site: Site, port: int) -> Path:
+    with site.admin(port) as server:
+        return Path(server.config_get("dir")["dir"])
+
+
+def test_apply_restores_the_modes_of_files_and_folders(site: Site) -> None:
+    data = data_folder(site, site.port)
+    modes = {data: 0o700, data.parents[1] / "bin/gate": 0o755, data.parents[1] / "secrets.json": 0o600}
+    for path in modes:
+        path.chmod(0o744)
+    assert site.apply()
+    assert {path: path.stat().st_mode & 0o777 for path in modes} == modes
+
+
+@pytest.mark.parametrize(
+    ("mode", "count", "text", "keep_folder"),
+    [
+        ("standalone", 1, "replicas: 0\npersistence: rdb+aof\n", False),
+        *(
+            pytest.param(*case, marks=pytest.mark.long)
+            for case in (
+                ("standalone", 1, "replicas: 0\npersistence: rdb+aof\n", True),
+                ("standalone", 2, "replicas: 1\npersistence: rdb\n", False),
+                ("sentinel", 2, "replicas: 1\n", False),
+                ("cluster", 3, "replicas: 0\n", False),
+                ("cluster", 6, "replicas: 1\n", False),
+            )
+        ),
+    ],
+)
+@pytest.mark.parametrize("engine", available(), ids=str)
+def test_apply_keeps_the_keys_of_a_primary_whose_data_folder_was_deleted(
+    tmp_path: Path, engine: Binary, mode: str, count: int, text: str, keep_folder: bool
+) -> None:
+    keys = [f"key:{number}" for number in range(200)]
+    with contextmanager(deployed)(tmp_path, engine, mode, count, f"{text}accept_risk: true\n") as site:
+        client = site.client()
+        for key in keys:
+            client.set(key, key)
+        folder = data_folder(site, site.port)
+        subprocess.run(["find", folder, *(["-mindepth", "1"] if keep_folder else []), "-delete"], check=True)
+        assert f"the files in {folder} were deleted" in str(site.run("status", "--json").json["problems"])
+        site.apply()
+        assert site.run("status", "--json").ok().json["state"] == "ok"
+        site.run("restart", f"local:{site.port}", "--yes", "--applications-ready").ok()
+        client = site.client()
+        assert [client.get(key) for key in keys] == [key.encode() for key in keys]

@@ -15,6 +15,7 @@ from redkeep.hosts.base import Host
 from redkeep.hosts.keptcopies import kept_query, parse_kept
 from redkeep.hosts.shell import sections, systemd_units
 from redkeep.hostscripts import invocation, script
+from redkeep.model.sentinelfile import saved_settings
 from redkeep.model.topology import HostFacts, Listener
 from redkeep.model.values import Value
 
@@ -62,6 +63,9 @@ class FactsQuery(Value):
     systemd: bool = True
     #: the owner of the data folders
     user: str = ""
+    #: the name of the deployment's nftables table, and the file in which its unit records the loaded rules
+    table: str = ""
+    table_as_loaded: str = ""
 
     def script(self) -> str:
         return invocation(
@@ -75,6 +79,8 @@ class FactsQuery(Value):
             PRESENT=self.paths,
             UNITS=self.units,
             FOLDERS=self.folders,
+            TABLE=self.table,
+            TABLE_AS_LOADED=self.table_as_loaded,
             KEPT_QUERY=kept_query(self.base, self.user),
         )
 
@@ -159,6 +165,10 @@ def _facts(parts: Mapping[str, list[str]], name: str, *, ran_between: tuple[floa
         saved_primaries=_configured_primaries(parts),
         awaiting_majority=frozenset(line.split("/")[-3] for line in parts["waiting"]),
         unknown_files=tuple(parts["unknownfiles"]),
+        firewall_fault="".join(parts["firewall"][:1]),
+        permissions={path: (int(mode, 8) & 0o777, owner) for mode, owner, path in _words(parts["modes"], 3)},
+        displaced_folders=frozenset(" ".join(parts["displaced"]).split()),
+        sentinel_settings=_sentinel_settings(parts),
         boot_id=parts["machine"][2],
         acl_lines=tuple(parts["users"]),
         certificates="\n".join(parts["certificates"]),
@@ -188,6 +198,19 @@ def _configured_primaries(parts: Mapping[str, list[str]]) -> dict[str, str]:
         primary = " ".join(directive.split()[1:])
         primaries[path.rpartition("/")[2]] = "" if primary.lower() == "no one" else primary
     return primaries
+
+
+def _sentinel_settings(parts: Mapping[str, list[str]]) -> dict[str, dict[str, str]]:
+    """Returns the path of each Sentinel's folder -> the settings in its sentinel.conf."""
+    files: dict[str, list[str]] = {}
+    for line in parts["sentinels"]:
+        folder, _, directive = line.partition("/data/sentinel.conf:")
+        files.setdefault(folder, []).append(directive)
+    return {folder: saved_settings(lines) for folder, lines in files.items()}
+
+
+def _words(lines: list[str], count: int) -> Iterator[list[str]]:
+    return (words for line in lines if len(words := line.split(" ", count - 1)) == count)
 
 
 def _versions(lines: list[str]) -> dict[str, tuple[int, int]]:

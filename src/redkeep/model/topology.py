@@ -235,6 +235,14 @@ class HostFacts(Value):
     awaiting_majority: frozenset[str] = frozenset()
     #: ``bash``, and ``systemd`` if we use it -> its version as (major, minor)
     versions: Mapping[str, tuple[int, int]] = field(default_factory=dict)
+    #: "missing" if the deployment's firewall rules are not loaded, "changed" if other rules are, and otherwise empty
+    firewall_fault: str = ""
+    #: path -> (mode, owner), of the files in ``digests`` and of the nodes' data folders
+    permissions: Mapping[str, tuple[int, str]] = field(default_factory=dict)
+    #: the node folders (``6379``) whose process still works in a data folder that was deleted or moved
+    displaced_folders: frozenset[str] = frozenset()
+    #: the path of a Sentinel's folder -> the settings in its file (``sentinelfile.py``)
+    sentinel_settings: Mapping[str, Mapping[str, str]] = field(default_factory=dict, repr=False)
     boot_id: str = ""
     acl_lines: tuple[str, ...] = field(default=(), repr=False)  # lines of the nodes' aclfiles: PATH:user ...
     certificates: str = ""  # the CA certificate and the servers' certificate on the host, as PEM text

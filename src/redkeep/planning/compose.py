@@ -145,6 +145,7 @@ def _desired_host(inputs: ComposeInputs, name: str) -> DesiredHost:
     if rules and inputs.systemd:
         files.append(RemoteFile(layout.firewall, rules.encode(), 0o644))
         files.append(RemoteFile(layout.firewall_unit_file, units.firewall_unit(layout).encode(), 0o644))
+        files.append(RemoteFile(layout.firewall_drop_in, units.firewall_drop_in(layout).encode(), 0o644))
     return DesiredHost(
         name=name,
         layout=layout,

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
+from redkeep.model.deploymentfile.spec import Spec
 from redkeep.model.files import RemoteFile
 from redkeep.model.plan import Step
 from redkeep.model.topology import HostFacts, Observed, Unreachable
@@ -30,6 +31,8 @@ _FILE_DESCRIPTIONS = {
 }
 #: Unit states in which a start would do nothing: the server runs, or its start script (gate/main.sh) waits for other nodes.
 _STARTED_STATES = frozenset({"active", "activating", "reloading"})
+#: The mode that hostscripts/setup/folders.sh gives a data folder.
+_DATA_MODE = 0o700
 
 
 def provision_steps(desired: Desired, observed: Observed) -> Iterator[Step]:
@@ -45,7 +48,10 @@ def provision_steps(desired: Desired, observed: Observed) -> Iterator[Step]:
         if host.engine is None:
             yield Step("engine", "install-engine", host.name, why=f"{host.engine_request} is not installed")
         final_files = desired.final.hosts[host.name].files if desired.final else ()
-        if reasons := _host_reasons(host, desired.on(host.name), facts, final_files):
+        reasons = _host_reasons(host, desired.on(host.name), facts, final_files)
+        if facts and stopped_timers(desired.spec, host, facts):
+            reasons.append("a timer for backups is stopped or disabled")
+        if reasons:
             yield Step("host", "prepare-host", host.name, why="; ".join(reasons))
         for node in desired.on(host.name):
             if node.name not in observed.adopted:  # otherwise see planning/takeover.py
@@ -63,7 +69,10 @@ def _node_steps(desired: Desired, observed: Observed, node: DesiredNode) -> Iter
     new = facts is None or node.paths.own_config not in facts.existing_paths
     changed = changed_files(node.files, facts, desired.final.node(node.name).files if desired.final else ())
     if (new or changed) and not awaits_engine(desired, observed, node):
-        yield node.step("files", "write-files", "the node is new" if new else _describe_update(changed))
+        why = "the node is new" if new else _describe_update(changed)
+        if new and node.name in observed.views:
+            why = f"the files in {node.paths.data} were deleted"
+        yield node.step("files", "write-files", why)
     if facts is None or not _is_started_and_enabled(node, host, facts):
         disabled = facts is not None and is_started(node, host, facts)
         why = "it would not start after a reboot" if disabled else "it is not running"
@@ -86,15 +95,23 @@ def is_started(node: DesiredNode, host: DesiredHost, facts: HostFacts) -> bool:
     return facts.services.get(node.paths.unit) in _STARTED_STATES
 
 
+def is_displaced(node: DesiredNode, observed: Observed) -> bool:
+    """Whether the node's process still works in a data folder that was deleted or moved."""
+    facts = observed.facts.get(node.host)
+    return facts is not None and node.paths.name in facts.displaced_folders
+
+
 def changed_files(
     files: tuple[RemoteFile, ...], facts: HostFacts | None, final_files: tuple[RemoteFile, ...] = ()
 ) -> tuple[RemoteFile, ...]:
-    """Returns the files that differ or are missing on the host. Skips those that already match ``final_files``."""
+    """Returns the files that are missing on the host, or have another content or mode. ``final_files`` also match."""
     final = {f.path: f.digest for f in final_files}
     return tuple(
         f
         for f in files
-        if facts is None or facts.digests.get(f.path, "") not in (f.digest, final.get(f.path, f.digest))
+        if facts is None
+        or facts.digests.get(f.path, "") not in (f.digest, final.get(f.path, f.digest))
+        or (f.path in facts.permissions and facts.permissions[f.path][0] != f.mode)
     )
 
 
@@ -128,15 +145,39 @@ def _host_reasons(
         reasons.append(_describe_update(changed))
     if any(n.paths.data not in facts.existing_paths for n in nodes):
         reasons.append("create node folders")
+    for node in nodes:
+        mode, owner = facts.permissions.get(node.paths.data, (_DATA_MODE, host.layout.user))
+        if mode != _DATA_MODE or owner != (host.layout.user or owner):
+            reasons.append(f"restore the owner and the mode of {node.paths.data}")
     if host.systemd:
         reasons += kernel_reasons(facts)
-    firewall_wanted = host.layout.firewall in {f.path for f in host.files}
-    firewall_loaded = facts.services.get(host.layout.firewall_unit) == "active"
-    if firewall_wanted and not firewall_loaded:
-        reasons.append("the firewall is not loaded")
-    if not firewall_wanted and (firewall_loaded or host.layout.firewall in facts.digests):
+    unit = host.layout.firewall_unit
+    if host.layout.firewall in {f.path for f in host.files}:
+        if problem := firewall_problem(host, facts):
+            reasons.append(problem)
+    elif facts.services.get(unit) == "active" or host.layout.firewall in facts.digests:
         reasons.append("the firewall is no longer wanted")
     return reasons
+
+
+def firewall_problem(host: DesiredHost, facts: HostFacts) -> str:
+    """For a host that should have a firewall: says why its rules do not protect it, now or after a reboot."""
+    unit = host.layout.firewall_unit
+    if facts.firewall_fault == "missing" or facts.services.get(unit) != "active":
+        return "the firewall is not loaded"
+    if facts.firewall_fault:
+        return "the firewall's rules were changed"
+    return "" if unit in facts.enabled_units else "the firewall would not be loaded after a reboot"
+
+
+def stopped_timers(spec: Spec, host: DesiredHost, facts: HostFacts) -> list[str]:
+    """Returns the installed backup timers that do not run, or would not run after a reboot."""
+    return [
+        timer
+        for timer in (host.layout.backup_timers if spec.backup and spec.backup.every else ())
+        if f"/etc/systemd/system/{timer}" in facts.existing_paths
+        and (facts.services.get(timer) != "active" or timer not in facts.enabled_units)
+    ]
 
 
 def kernel_reasons(facts: HostFacts) -> list[str]:

@@ -5,13 +5,18 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping
 from typing import NamedTuple
 
-from redkeep.model.topology import NodeView, SentinelEntry, Unreachable
+from redkeep.model.checkup import number
+from redkeep.model.topology import Address, NodeView, SentinelEntry, Unreachable
 from redkeep.planning.desired import Desired
 from redkeep.planning.placing.placement import majority
 
 #: A higher epoch is forged: each failover attempt adds one, so reaching this takes 30 years at one per second. After
 #: 2^64 - 1 the counter wraps to 0, and no Sentinel votes in an epoch lower than its own.
 MAX_PLAUSIBLE_EPOCH = 1_000_000_000
+#: A Sentinel sends PING every second, so an older reply shows a silent node.
+_PING_REPLY_MS = 2500
+#: The times since the last reply and since the last valid reply differ by less than this if they are the same reply.
+_SAME_REPLY_MS = 200
 
 
 class Votes(NamedTuple):
@@ -31,6 +36,21 @@ def votes(entry: SentinelEntry) -> Votes:
 def epoch_of(entry: SentinelEntry) -> int:
     """Returns the epoch as an unsigned number. SENTINEL MASTER prints it as signed."""
     return entry.config_epoch % 2**64
+
+
+def refusing_peers(entry: SentinelEntry) -> list[Address]:
+    """Returns the nodes whose last reply to this Sentinel's PING was an error, such as NOAUTH.
+
+    A Sentinel logs in only when it connects, and keeps a connection on which that failed.
+    """
+    peers = [(p.address, p.fields) for p in (*entry.replica_details, *entry.sentinel_details)]
+    return [
+        address
+        for address, fields in [(entry.address, entry.settings), *peers]
+        if "disconnected" not in fields.get("flags", "")
+        and (last := number(fields.get("last-ping-reply"))) < _PING_REPLY_MS
+        and number(fields.get("last-ok-ping-reply")) - last > _SAME_REPLY_MS
+    ]
 
 
 def failover_conditions(

@@ -14,6 +14,7 @@ from redkeep.planning.cluster import in_creation
 from redkeep.planning.desired import Desired, DesiredNode
 from redkeep.planning.hostfiles.acl import acl_changes
 from redkeep.planning.hostfiles.redisconf import SECRET_SETTINGS, creation_settings, same_value
+from redkeep.planning.provision import is_displaced
 from redkeep.planning.rollingrestart import rolling_restart
 from redkeep.planning.upgrade import upgrade_reason
 
@@ -33,6 +34,9 @@ def reconfigure_steps(desired: Desired, observed: Observed) -> Iterator[Step]:
         if view is None:
             if to_reset:
                 yield node.step("settings", "set", _AFTER_CREATION, settings=tuple(to_reset))
+            continue
+        if is_displaced(node, observed):
+            restarts[node.name] = "its data folder was deleted or moved, so it cannot save. Its keys are kept"
             continue
         if reason := upgrade_reason(desired.hosts[node.host], node, view):
             restarts[node.name] = reason

@@ -12,9 +12,12 @@ from collections.abc import Iterator
 
 from redkeep.errors import RefusedError
 from redkeep.model.plan import Step
-from redkeep.model.topology import NodeView, Observed
+from redkeep.model.sentinelfile import PASSWORDS, saved_settings
+from redkeep.model.topology import NodeView, Observed, SentinelEntry
 from redkeep.planning.desired import Desired, DesiredNode
+from redkeep.planning.hostfiles.acl import acl_changes
 from redkeep.planning.hostfiles.redisconf import same_value, sentinel_settings
+from redkeep.planning.quorum import refusing_peers
 from redkeep.planning.switchover import replica_to_promote
 
 
@@ -174,6 +177,42 @@ def monitoring_steps(desired: Desired, observed: Observed) -> Iterator[Step]:
         if node.peer_password != view.peer_password:
             why = "its login password differs from the deployment's"
             yield node.step("monitor", "set-sentinel-password", why)
+        elif changed := _changed_in_sentinel_file(node, view, observed):
+            why = f"changed by hand: {', '.join(dict.fromkeys(key.partition(' ')[0] for key in changed))}"
+            yield node.step("monitor", "restore-sentinel", why, settings=changed)
+        elif refusing := _refusing_without_cause(desired, observed, entry):
+            why = f"its login at {', '.join(refusing)} failed, and it does not try again by itself"
+            logins = (f"auth-pass {entry.name}", "sentinel-pass")  # setting a password makes it connect again
+            yield node.step("reset", "restore-sentinel", why, settings=logins)
         if names := sorted(k for k, v in wanted.items() if not same_value(k, v, entry.settings.get(k, v))):
             changes = ", ".join(f"{k} {entry.settings.get(k)} -> {wanted[k]}" for k in names)
             yield node.step("monitor", "set-sentinel", changes, settings=tuple(names))
+
+
+def _refusing_without_cause(desired: Desired, observed: Observed, entry: SentinelEntry) -> list[str]:
+    """Returns the nodes that refuse this Sentinel although their users are right."""
+    return [
+        node.name
+        for address in refusing_peers(entry)
+        if (node := desired.at(address))
+        and (view := observed.views.get(node.name))
+        and not acl_changes(node.acl, view.acl, view.engine)
+    ]
+
+
+def _changed_in_sentinel_file(node: DesiredNode, view: NodeView, observed: Observed) -> tuple[str, ...]:
+    """Returns the keys (``model/sentinelfile.py``) whose values differ from those that Redkeep gives a new Sentinel."""
+    facts = observed.facts.get(node.host)
+    saved = facts.sentinel_settings.get(node.paths.folder) if facts else None
+    if saved is None:
+        return ()
+    wanted = saved_settings(node.initial_config.content.decode().splitlines())
+    if view.announce:  # ``sentinel_address_steps`` compares it
+        del wanted["announce-ip"]
+    changed = [
+        key
+        for key, value in wanted.items()
+        if saved.get(key) != value
+        and not (key.startswith(PASSWORDS) and saved.get(key) == node.peer_password)
+    ]
+    return (*changed, *(key for key in saved if key.startswith("rename-command ")))

@@ -14,6 +14,7 @@ from dataclasses import replace
 from redkeep.model.plan import Step
 from redkeep.model.topology import Observed
 from redkeep.planning.desired import Desired, DesiredNode
+from redkeep.planning.provision import is_displaced
 from redkeep.planning.removal import switchover_candidates
 from redkeep.planning.switchover import (
     count_nearby_primaries,
@@ -46,6 +47,8 @@ def rolling_restart(desired: Desired, observed: Observed, reasons: Mapping[str, 
                 why += "; it has no replica, so its data is unavailable until it runs again"
             elif desired.spec.mode == "standalone":
                 why += "; no switchover, because applications use its address: writes are unavailable until it runs again"
+            elif desired.spec.mode == "cluster" and is_displaced(primary, observed):
+                why += "; no switchover first, because the server would exit when it cannot save its new role"
             else:
                 others = [n for name, n in final_primaries.items() if name != primary.name]
                 step = _switchover_before_restart(desired, observed, primary, replicas, others)

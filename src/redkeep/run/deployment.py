@@ -24,6 +24,7 @@ from redkeep.planning.compose import ComposeInputs, HostCertificate, compose
 from redkeep.planning.desired import Desired
 from redkeep.planning.hostfiles.acl import ADMIN, APP, Secrets, users_to_keep
 from redkeep.planning.hostfiles.layout import Layout
+from redkeep.planning.hostfiles.units import nftables_table_name
 from redkeep.planning.identity import (
     Identity,
     identities,
@@ -36,7 +37,7 @@ from redkeep.planning.placing.addresses import AddressPlan, TlsDecision, decide_
 from redkeep.planning.placing.membership import Membership, ObservedRole, observed_roles, plan_membership
 from redkeep.planning.placing.networks import with_network_zones
 from redkeep.planning.placing.placement import Placement, host_of
-from redkeep.planning.provision import is_removed
+from redkeep.planning.provision import is_removed, is_started
 from redkeep.planning.replication import current_primary
 from redkeep.planning.switchover import is_writable
 from redkeep.planning.takeover import existing_members
@@ -261,6 +262,7 @@ class Deployment:
             for node in desired.all_nodes
             if not isinstance(facts := self._facts[node.host], HostFacts)
             or node.paths.name in facts.started_folders
+            or is_started(node, desired.hosts[node.host], facts)  # even if its files were deleted
             or node.name in old_nodes
         )
         views = await oldnodes.with_command_stats(
@@ -386,9 +388,21 @@ class Deployment:
         nodes = [layout.node(n.port, sentinel=n.kind == "sentinel") for n in self.membership.on(host)]
         files = [*layout.files, *(file for node in nodes for file in node.files)]
         paths = [p for n in nodes for p in (n.data, n.own_config, n.nodes_conf)] + [layout.damaged_identity]
-        units = [n.unit for n in nodes] + [layout.firewall_unit]
+        paths += [f"{layout.base}/bin/backup", f"{layout.base}/backup/settings"]
+        paths += [f"/etc/systemd/system/{timer}" for timer in layout.backup_timers]
+        units = [*(n.unit for n in nodes), layout.firewall_unit, *layout.backup_timers]
         folders = [n.folder for n in nodes]
-        return FactsQuery(layout.base, files, paths, units, folders, self.systemd, user=layout.user)
+        return FactsQuery(
+            layout.base,
+            files,
+            paths,
+            units,
+            folders,
+            self.systemd,
+            user=layout.user,
+            table=nftables_table_name(layout.name),
+            table_as_loaded=layout.firewall_as_loaded,
+        )
 
     def _certificates(self, plan: AddressPlan) -> dict[str, HostCertificate]:
         if not self.save_state and not (

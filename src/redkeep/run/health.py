@@ -20,6 +20,7 @@ from redkeep.model.values import Value
 from redkeep.observe.healthprobes import logged_in_sentinels, try_write
 from redkeep.planning.desired import Desired, DesiredNode
 from redkeep.planning.health.backups import backup_conditions
+from redkeep.planning.health.hosts import backup_setup_problem, host_conditions
 from redkeep.planning.health.nodes import answering_conditions, node_conditions, promotion_conditions
 from redkeep.planning.health.sentinels import Logins, sentinel_conditions
 from redkeep.planning.health.writes import limit_conditions, write_conditions
@@ -53,13 +54,19 @@ async def assess(
     """Judges the deployment. With ``stale``, the nodes in ``state`` are out of date, and are asked again."""
     fleet, spec = deployment.fleet, deployment.spec
     if stale:
-        state = await deployment.observe(hosts=False)
+        state = await deployment.observe(hosts=bool(spec.backup), engine=False)  # backups are set up last
     migration = migration_status(deployment.unfinished, state.observed)
     conditions, backup = await asyncio.gather(
         _serving(fleet, state, migration), backup_times(deployment, fleet.reachable_hosts)
     )
-    conditions += [*limit_conditions(state.observed), *_certificate_conditions(state.observed)]
+    conditions += [
+        *host_conditions(state.desired, state.observed),
+        *limit_conditions(state.observed),
+        *_certificate_conditions(state.observed),
+    ]
     if backup and spec.backup and spec.backup.every and _backups_expected(deployment, backup):
+        problem = backup_setup_problem(state.desired, state.observed)
+        conditions.append(Condition.unless(problem, "backups", "the hosts take backups", command=APPLY))
         conditions += backup_conditions(backup, spec.backup.every, time.time(), spec.name)
     for host in await removed.with_old_servers(state) if removed else ():
         text = f"{host} is no longer in the deployment file, but its old servers still run: redkeep apply stops them"

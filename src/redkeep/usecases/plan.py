@@ -16,6 +16,7 @@ from redkeep.model.topology import Role, Unreachable
 from redkeep.model.values import Value
 from redkeep.planning.applicationchanges import application_changes
 from redkeep.planning.capacity import check_keys_fit, eviction_risk, memory_overflows
+from redkeep.planning.health.hosts import backup_setup_problem
 from redkeep.planning.hostfiles.acl import publishing_note
 from redkeep.planning.identity import check_identity, identities, stored_membership
 from redkeep.planning.placing.firewall import InboundRule, open_ports_warning, security_group_rules
@@ -137,6 +138,7 @@ def plan_report(deployment: Deployment, state: State, removed_hosts: Sequence[st
     hosts_with_old_servers = (*deployment.returned_hosts, *removed_hosts)
     # A takeover of existing servers stores its last step as an unfinished switchover, but nothing was interrupted.
     switchovers = () if observed.adopted else deployment.unfinished.switchover
+    scheduled = spec.backup and spec.backup.every
     roles = _roles_after_plan(state, steps) or None
     return PlanReport(
         spec=spec,
@@ -154,6 +156,7 @@ def plan_report(deployment: Deployment, state: State, removed_hosts: Sequence[st
             *filter(None, [state.addresses.suggestion]),
             *primary_hints(desired, observed, switchovers),
             *unfinished_lines(deployment.unfinished, observed),
+            *filter(None, [backup_setup_problem(desired, observed) if scheduled and not steps else ""]),
             *suggested_restarts(desired, observed),
         ),
         applications=application_impact(deployment, state, steps),

@@ -304,6 +304,7 @@ def _facts(setup: Setup, world: World, desired: Desired, name: str) -> HostFacts
             enabled.add(key)
     if machine.firewall:
         services[setup.layout.firewall_unit] = "active"
+        enabled.add(setup.layout.firewall_unit)
     return HostFacts(
         system="debian",
         system_version="12",

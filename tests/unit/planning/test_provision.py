@@ -88,7 +88,7 @@ LAYOUT = DESIRED.hosts["h1"].layout
         ({"digests": {**DIGESTS, LAYOUT.gate: OTHER_DIGEST}}, ["prepare-host:h1"], "update scripts"),
         ({"digests": {**DIGESTS, "/somebody/else": OTHER_DIGEST}}, [], ""),
         ({"existing_paths": PATHS - {NODE.paths.data}}, ["prepare-host:h1"], "create node folders"),
-        ({"existing_paths": PATHS - {NODE.paths.own_config}}, ["write-files:h1:6379"], "the node is new"),
+        ({"existing_paths": PATHS - {NODE.paths.own_config}}, ["write-files:h1:6379"], "were deleted"),
         ({"services": {**SERVICES, NODE.paths.unit: "inactive"}}, ["start:h1:6379"], "is not running"),
         ({"services": {**SERVICES, NODE.paths.unit: "failed"}}, ["start:h1:6379"], "is not running"),
         ({"services": {**SERVICES, NODE.paths.unit: "activating"}}, [], ""),

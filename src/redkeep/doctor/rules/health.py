@@ -40,6 +40,7 @@ _RULES: dict[Topic, set[str]] = {
 _RULES_BY_CONDITION = {
     "memory and disks have room": {"memory-full", "disk-low"},
     "the certificates are valid": {"certificate-expiring", DEGRADED},
+    "the firewall is loaded": {DEGRADED},
     "removed hosts run no servers": {DEGRADED},
     "the migration is in order": {DEGRADED},
     "the deployment matches its file": {DEGRADED},

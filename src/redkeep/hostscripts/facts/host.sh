@@ -3,11 +3,13 @@
 # which hosts/facts.py parses. A missing tool leaves its section empty. Files are read with shell builtins where
 # possible, because starting processes is the main cost on a small host.
 #
-# Variables: BASE, OPERATOR_LOCK, SERVER_USER, MAY_USE_SYSTEMD. Lists: KERNEL_FILES, FILES, PRESENT, UNITS, FOLDERS.
+# Variables: BASE, OPERATOR_LOCK, SERVER_USER, MAY_USE_SYSTEMD, TABLE, TABLE_AS_LOADED.
+# Lists: KERNEL_FILES, FILES, PRESENT, UNITS, FOLDERS.
 # KEPT_QUERY is the command that lists the kept copies (hosts/keptcopies.py).
 export LC_ALL=C PATH="$PATH:/usr/sbin:/sbin"
 
 #include lib/asuser.sh
+#include lib/supervisor.sh
 
 show() { [ -r "$1" ] && while IFS= read -r l || [ -n "$l" ]; do printf '%s\n' "$l"; done <"$1"; }
 
@@ -34,10 +36,19 @@ echo @tools; for t in systemctl gcc cc make pkg-config apt-get dnf yum useradd s
     command -v $t >/dev/null 2>&1 && echo $t
 done
 nft list tables >/dev/null 2>&1 && echo nft # some containers have the program, but no permission to use it
+# The firewall's table, compared with what its unit recorded when it loaded the rules (planning/hostfiles/units.py).
+echo @firewall; if [ "$TABLE" ] && [ -e "$BASE/firewall.nft" ]; then
+    if ! now=$(sha256sum "$BASE/firewall.nft" && nft -s list table inet "$TABLE" 2>/dev/null); then
+        echo missing
+    elif [ "$now" != "$(show "$TABLE_AS_LOADED")" ] && [ -e "$TABLE_AS_LOADED" ]; then
+        echo changed
+    fi
+fi
 echo @disk; d=$BASE; while [ ! -e "$d" ]; do d=${d%/*}; [ -n "$d" ] || d=/; done; df -Pk "$d"
 
 eval "set -- $FILES"
 echo @files; for f; do shift; [ -f "$f" ] && set -- "$@" "$f"; done; [ $# -gt 0 ] && sha256sum "$@"
+echo @modes; [ $# = 0 ] || stat -L -c '%a %U %n' "$@" "$BASE"/*/data 2>/dev/null
 eval "set -- $PRESENT"
 echo @present; for f; do [ -e "$f" ] && echo "$f"; done
 
@@ -45,6 +56,8 @@ echo @started; for d in "$BASE"/*/data; do
     if [ -e "$d/node.conf" ] || [ -e "$d/sentinel.conf" ]; then n=${d%/data}; echo "${n##*/}"; fi
 done
 echo @replicaof; as_user "$SERVER_USER" grep -siE '^ *(replicaof|slaveof) ' /dev/null "$BASE"/*/data/node.conf
+echo @sentinels; as_user "$SERVER_USER" grep -saE '^sentinel (auth-|sentinel-|announce-|rename-command)' /dev/null \
+    "$BASE"/*/data/sentinel.conf
 echo @waiting; as_user "$SERVER_USER" grep -s majority /dev/null "$BASE"/*/data/gate.waits
 echo @unknownfiles; for d in "$BASE"/*/data; do
     # shellcheck disable=SC2010 # the names are only shown to the user
@@ -63,15 +76,34 @@ for f in /proc/[0-9]*/fd/9; do [ "$f" -ef "$l" ] && [ -s "$l" ] && cat "$l" && e
 echo @users; grep -sH '^user ' "$BASE"/*/conf/users.acl
 echo @certificates; show "$BASE/tls/ca.crt"; show "$BASE/tls/node.crt"
 
+# Notes the node folder if its process works in another folder than the node's data folder, for example a deleted one.
+displaced=
+note_displaced() { # NODE_FOLDER PROCESS_ID
+    # shellcheck disable=SC3013
+    [ ! -e "/proc/$2/cwd" ] || [ "/proc/$2/cwd" -ef "$1/data" ] || displaced="$displaced ${1##*/}"
+}
 echo @services
 if [ $manager = systemd ]; then
     eval "set -- $UNITS"
-    [ $# = 0 ] || systemctl show -p Id,ActiveState,SubState,UnitFileState "$@"
+    [ $# = 0 ] || shown=$(systemctl show -p Id,ActiveState,SubState,UnitFileState,MainPID "$@")
+    echo "${shown-}"
+    while IFS='=' read -r key value; do
+        case $key in MainPID) pid=$value ;; Id) id=${value%.service} ;; '')
+            # A process that systemd has forked, but not executed yet, is not in its folder yet.
+            [ "${pid:-0}" = 0 ] || case $(show "/proc/$pid/comm") in
+                '' | systemd* | '('*) ;;
+                *) note_displaced "$BASE/${id#"redkeep-${BASE##*/}-"}" "$pid" ;;
+            esac
+            pid=
+        esac
+    done <<END
+${shown-}
+
+END
 else
-    # Prints the node folders whose supervisor process runs and is not a zombie (state Z).
     eval "set -- $FOLDERS"
     for n; do
-        p=$(cat "$n/data/supervisor.pid" 2>/dev/null) && s=$(cat "/proc/$p/stat" 2>/dev/null) &&
-            [ "${s##*) Z }" = "$s" ] && echo "supervised $n"
+        if p=$(supervisor_of "$n"); then echo "supervised $n" && note_displaced "$n" "$p"; fi
     done
 fi
+echo @displaced; echo "$displaced"

@@ -1,7 +1,9 @@
 #!/bin/sh
 # Stops a server that runs without systemd, and waits up to 30 s for it to exit.
 # The argument is the PID file of supervise.sh.
-p=$(cat "$1" 2>/dev/null) || exit 0
+#include lib/supervisor.sh
+
+p=$(supervisor_of "${1%/data/*}") || exit 0
 kill -TERM "$p" 2>/dev/null || exit 0
 i=0
 while kill -0 "$p" 2>/dev/null && [ $i -lt 300 ]; do

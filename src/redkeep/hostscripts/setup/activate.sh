@@ -2,7 +2,8 @@
 # Applies the kernel settings and the firewall. Ignores kernel settings that cannot be changed, for example in a container.
 # Exits with 126 if the program GATE cannot be run.
 #
-# Switches: WITH_KERNEL_SETTINGS, WITH_FIREWALL, WITH_SYSTEMD. Paths: SYSCTL, TMPFILES, FIREWALL. Unit: FIREWALL_UNIT.
+# Switches: WITH_KERNEL_SETTINGS, WITH_FIREWALL, WITH_SYSTEMD. Paths: SYSCTL, TMPFILES, FIREWALL, FIREWALL_DROP_IN.
+# Unit: FIREWALL_UNIT. List: STOPPED_TIMERS.
 set -e
 [ -x "$GATE" ] || exit 126
 # Units and running supervisors of format 0 call the switchover script by this name.
@@ -13,11 +14,13 @@ if [ "$WITH_KERNEL_SETTINGS" ]; then
 fi
 if [ "$WITH_FIREWALL" ]; then
     systemctl enable -q --no-reload "$FIREWALL_UNIT"
-    [ "$(systemctl show -p NeedDaemonReload --value "$FIREWALL_UNIT")" = no ] || systemctl daemon-reload
+    if systemctl show -p NeedDaemonReload "$FIREWALL_UNIT" nftables.service | grep -q =yes; then systemctl daemon-reload; fi
     # reload if possible: a restart would remove the rules for a moment
     systemctl reload-or-restart "$FIREWALL_UNIT" || { systemctl daemon-reload; systemctl restart "$FIREWALL_UNIT"; }
 elif [ "$WITH_SYSTEMD" ] && [ -e "/etc/systemd/system/$FIREWALL_UNIT" ]; then
     systemctl disable -q --now "$FIREWALL_UNIT"
-    rm -f "/etc/systemd/system/$FIREWALL_UNIT" "$FIREWALL"
+    rm -f "/etc/systemd/system/$FIREWALL_UNIT" "$FIREWALL" "$FIREWALL_DROP_IN"
     systemctl daemon-reload
 fi
+eval "set -- $STOPPED_TIMERS"
+[ $# = 0 ] || systemctl enable -q --now "$@"

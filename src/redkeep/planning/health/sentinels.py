@@ -10,7 +10,7 @@ from redkeep.model.topology import Observed, SentinelEntry
 from redkeep.planning.desired import Desired
 from redkeep.planning.health.nodes import FOR_THE_FIX
 from redkeep.planning.placing.placement import majority
-from redkeep.planning.quorum import failover_conditions
+from redkeep.planning.quorum import failover_conditions, refusing_peers
 
 #: (Sentinel, server) -> whether the Sentinel is logged in there as its own user. A pair is missing if that is unknown.
 Logins = Mapping[tuple[str, str], bool]
@@ -58,6 +58,12 @@ def sentinel_conditions(desired: Desired, observed: Observed, logins: Logins) ->
         s: {n.name for a in (e.address, *e.replicas) if (n := desired.at(a))} for s, e in entries.items()
     }
     refused = [(s, server) for s, server in pairs if logins.get((s, server)) is False and server in known[s]]
+    refused += [
+        (name, node.name)
+        for name, entry in entries.items()
+        for address in refusing_peers(entry)
+        if (node := desired.at(address)) and node.name in observed.views
+    ]
     title = "every Sentinel is logged in to every server"
     yield condition(title, _pairs(refused, "cannot log in to") if refused else "", APPLY)
     if unknown := [pair for pair in pairs if pair not in logins]:

@@ -114,6 +114,9 @@ class Layout(Value):
     firewall = _Path("{base}/firewall.nft")
     firewall_unit = _Path("redkeep-{name}-firewall.service")
     firewall_unit_file = _Path("/etc/systemd/system/redkeep-{name}-firewall.service")
+    #: Makes nftables.service load the rules again whenever it has flushed them.
+    firewall_drop_in = _Path("/etc/systemd/system/nftables.service.d/redkeep-{name}.conf")
+    firewall_as_loaded = _Path("/run/redkeep-{name}-firewall")
     logrotate = _Path("/etc/logrotate.d/redkeep-{name}")
     sysctl = _Path("/etc/sysctl.d/90-redkeep.conf")
     tmpfiles = _Path("/etc/tmpfiles.d/redkeep.conf")
@@ -125,8 +128,13 @@ class Layout(Value):
             *(self.identity, self.secrets, self.ca, self.certificate, self.key),
             *(self.gate, self.switchover, self.crashed, self.supervise),
             *(self.sysctl, self.tmpfiles, self.logrotate),
-            *(self.firewall, self.firewall_unit_file),
+            *(self.firewall, self.firewall_unit_file, self.firewall_drop_in),
         )
+
+    @property
+    def backup_timers(self) -> tuple[str, str]:
+        """The timers for snapshots and for new writes, which ``backup/timer.py`` installs."""
+        return f"redkeep-{self.name}-backup.timer", f"redkeep-{self.name}-backup-writes.timer"
 
     def node(self, port: int, *, sentinel: bool) -> NodePaths:
         folder = f"sentinel-{port}" if sentinel else str(port)

@@ -139,7 +139,12 @@ def released_unit(unit: str, paths: NodePaths, *, restart_seconds: int) -> str:
 
 
 def firewall_unit(layout: Layout, nft: str = "/usr/sbin/nft") -> str:
-    """Returns the unit that loads the deployment's nftables table at boot, before any server listens."""
+    """Returns the unit that loads the deployment's nftables table at boot, before any server listens.
+
+    The unit records the rules as nftables prints them. ``hostscripts/facts/host.sh`` compares the table with that record.
+    """
+    table = f"table inet {nftables_table_name(layout.name)}"
+    record = f"/bin/sh -c '{{ sha256sum {layout.firewall} && {nft} -s list {table}; }} >{layout.firewall_as_loaded}'"
     return f"""\
 # Written by Redkeep.
 [Unit]
@@ -147,17 +152,34 @@ Description=Firewall of {layout.name} (Redkeep)
 Before=network-pre.target
 Wants=network-pre.target
 DefaultDependencies=no
-After=local-fs.target
+After=local-fs.target nftables.service
 
 [Service]
 Type=oneshot
 RemainAfterExit=yes
 ExecStart={nft} -f {layout.firewall}
+ExecStartPost={record}
 ExecReload={nft} -f {layout.firewall}
-ExecStop={nft} delete table inet {nftables_table_name(layout.name)}
+ExecReload={record}
+ExecStop=-{nft} delete {table}
 
 [Install]
 WantedBy=multi-user.target
+"""
+
+
+def firewall_drop_in(layout: Layout, nft: str = "/usr/sbin/nft") -> str:
+    """Returns an addition to nftables.service, which flushes all tables when it starts, reloads or stops.
+
+    A dependency of our unit cannot do this: systemd does not start a unit again that is active already.
+    """
+    load = f"-{nft} -f {layout.firewall}"
+    return f"""\
+# Written by Redkeep. Loads the firewall of {layout.name} again after this service has flushed all rules.
+[Service]
+ExecStartPost={load}
+ExecReload={load}
+ExecStopPost={load}
 """
 
 

@@ -49,6 +49,7 @@ ACTIONS: dict[str, Callable[[Context, Step], Awaitable[None]]] = {
     "watch-again": sentinels.watch_again,
     "announce": sentinels.announce,
     "set-sentinel-password": sentinels.set_sentinel_password,
+    "restore-sentinel": sentinels.restore_sentinel,
     "switchover": switchover.switch_over,
     "move-slots": slotmoves.move_slots,
     "settle-slots": slotmoves.settle_slots,

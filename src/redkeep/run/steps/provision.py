@@ -10,8 +10,9 @@ from redkeep.install import installers
 from redkeep.model.events import Approval
 from redkeep.model.plan import Step
 from redkeep.planning.desired import DesiredHost, DesiredNode
-from redkeep.planning.provision import changed_files
+from redkeep.planning.provision import changed_files, stopped_timers
 from redkeep.run.context import Context
+from redkeep.run.steps.datafolder import save_again
 from redkeep.run.steps.validate import validated_changes
 
 #: The shell's exit status for a program that exists but cannot be executed.
@@ -30,6 +31,13 @@ async def install_engine(context: Context, step: Step) -> None:
 
 async def prepare_host(context: Context, step: Step) -> None:
     await _prepare(context, context.desired.hosts[step.host], context.desired.on(step.host))
+    facts = context.observed.facts.get(step.host)
+    for node in context.desired.on(step.host):
+        view = context.observed.views.get(node.name)
+        # A server that could not write to its folder refuses writes until a save succeeds.
+        failed = view and view.info.get("rdb_last_bgsave_status") == "err"
+        if failed and facts and node.paths.name not in facts.displaced_folders:
+            await save_again(context, node)
 
 
 async def tidy(context: Context, step: Step) -> None:
@@ -46,11 +54,11 @@ async def tidy(context: Context, step: Step) -> None:
 
 async def _prepare(context: Context, host: DesiredHost, nodes: tuple[DesiredNode, ...]) -> None:
     """Sets up the user, folders, kernel settings, and the files that all nodes of the host share."""
-    session = context.host(host.name)
+    session, facts = context.host(host.name), context.observed.facts.get(host.name)
     await session.run(_prepare_script(host, nodes))
     await session.write(host.files)
     try:
-        await session.run(_activate_script(host))
+        await session.run(_activate_script(host, stopped_timers(context.spec, host, facts) if facts else []))
     except CommandFailed as error:
         if error.status != _NOT_RUNNABLE:
             raise
@@ -73,7 +81,7 @@ def _prepare_script(host: DesiredHost, nodes: tuple[DesiredNode, ...]) -> str:
     )
 
 
-def _activate_script(host: DesiredHost) -> str:
+def _activate_script(host: DesiredHost, timers: list[str]) -> str:
     layout, paths = host.layout, {f.path for f in host.files}
     return invocation(
         "setup/activate",
@@ -84,7 +92,9 @@ def _activate_script(host: DesiredHost) -> str:
         SYSCTL=layout.sysctl,
         TMPFILES=layout.tmpfiles,
         FIREWALL=layout.firewall,
+        FIREWALL_DROP_IN=layout.firewall_drop_in,
         FIREWALL_UNIT=layout.firewall_unit,
+        STOPPED_TIMERS=timers,
     )
 
 
@@ -98,5 +108,12 @@ async def write_files(context: Context, step: Step) -> None:
     files = await validated_changes(context, node)
     initial = [] if facts and node.initial_config.path in facts.existing_paths else [node.initial_config]
     await asyncio.gather(host.write(files), host.write(initial, user=context.fleet.layout.user))
+    if (
+        initial
+        and facts
+        and node.name in context.observed.views
+        and node.paths.name not in facts.displaced_folders
+    ):
+        await save_again(context, node)  # its files were deleted while it runs
     if context.fleet.systemd and facts and node.paths.unit_file in facts.digests:
         await host.run("systemctl daemon-reload")  # not needed for a new unit

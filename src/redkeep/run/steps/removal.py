@@ -174,7 +174,13 @@ def remove_units_script(layout: Layout, units: Sequence[str] = (), files: Sequen
     remove_units = invocation(
         "removal/units",
         UNITS=[*units, layout.firewall_unit],
-        FILES=[*files, layout.firewall_unit_file, layout.logrotate],
+        FILES=[
+            *files,
+            layout.firewall_unit_file,
+            layout.firewall_drop_in,
+            layout.firewall_as_loaded,
+            layout.logrotate,
+        ],
         KERNEL_FILES=[layout.sysctl, layout.tmpfiles],
     )
     return f"{remove_timers_script(layout)}\n{remove_units}"

@@ -14,7 +14,9 @@ from redkeep.errors import EngineError, RedkeepError, RefusedError
 from redkeep.model.plan import Step
 from redkeep.model.topology import NodeView, Unreachable
 from redkeep.planning.desired import Desired, DesiredNode
+from redkeep.planning.provision import is_displaced
 from redkeep.run.context import Context
+from redkeep.run.steps.datafolder import leave_deleted_folder
 from redkeep.run.steps.processes import is_linked, launch, stop, wait_until_ready
 from redkeep.run.steps.validate import validated_changes
 from redkeep.tasks import becomes_true
@@ -35,7 +37,11 @@ async def restart(context: Context, step: Step) -> None:
     node = context.desired.node(step.node)
     files = await validated_changes(context, node)
     await wait_for_others(context, node)
-    wrote_snapshot = await _save_at_shutdown(context, node)
+    if is_displaced(node, context.observed):
+        await leave_deleted_folder(context, node)
+        wrote_snapshot = context.spec.persistence == "none" and not node.sentinel
+    else:
+        wrote_snapshot = await _save_at_shutdown(context, node)
     await stop(context, node)
     await context.host(node.host).write(files)
     if context.fleet.systemd:

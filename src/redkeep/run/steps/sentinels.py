@@ -6,17 +6,21 @@ import asyncio
 import shlex
 
 from redkeep.errors import EngineError
+from redkeep.model.engine import Version
 from redkeep.model.plan import Step
+from redkeep.model.topology import NodeView
 from redkeep.planning.desired import DesiredNode
 from redkeep.planning.hostfiles.acl import HELLO
 from redkeep.planning.hostfiles.redisconf import sentinel_settings
-from redkeep.planning.quorum import MAX_PLAUSIBLE_EPOCH
+from redkeep.planning.quorum import MAX_PLAUSIBLE_EPOCH, refusing_peers
 from redkeep.run.context import Context
-from redkeep.tasks import raise_first_error
+from redkeep.tasks import becomes_true, raise_first_error
 from redkeep.wire import replies
 
 #: Added to the highest current epoch (the Sentinels' election counter), in case elections start during the change.
 _EPOCH_MARGIN = 100
+#: Seconds to wait for new logins. A Sentinel connects again within one second.
+_LOGIN_SECONDS = 5.0
 
 
 async def monitor(context: Context, step: Step) -> None:
@@ -117,3 +121,36 @@ async def set_sentinel_password(context: Context, step: Step) -> None:
     await client.call("SENTINEL", "SET", context.spec.name, "auth-pass", password)
     await client.call("SENTINEL", "CONFIG", "SET", "sentinel-pass", password)
     await client.call("SENTINEL", "FLUSHCONFIG")
+
+
+async def restore_sentinel(context: Context, step: Step) -> None:
+    """Sets the logins and the announced address in ``args["settings"]`` again, and removes renamed commands."""
+    node, password = context.desired.node(step.node), context.passwords["sentinel"]
+    values = {
+        "auth-user": "sentinel",
+        "auth-pass": password,
+        "sentinel-user": "sentinel",
+        "sentinel-pass": password,
+    }
+    values |= {"announce-ip": node.network.announce, "announce-port": str(node.port)}
+    client = await context.fleet.client(node)
+    for key in step.args["settings"]:
+        match key.split():
+            case [directive]:
+                await client.call("SENTINEL", "CONFIG", "SET", directive, values[directive])
+            case [directive, name]:
+                await client.call("SENTINEL", "SET", name, directive, values[directive])
+            case [directive, name, command]:  # renaming a command to itself removes the entry
+                await client.call("SENTINEL", "SET", name, directive, command, command)
+    await client.call("SENTINEL", "FLUSHCONFIG")
+    view = await context.fleet.view(node)
+    if isinstance(view, NodeView) and view.engine.version < Version(7, 0):
+        # Before 7.0, a Sentinel keeps the connections on which its login failed.
+        await client.call("SENTINEL", "RESET", context.spec.name)
+
+    async def logged_in() -> bool:
+        entry = context.desired.sentinel_entries(await context.fleet.views([node])).get(node.name)
+        flags = [*entry.flags, *(f for peer in entry.replica_details for f in peer.flags)] if entry else []
+        return entry is not None and not refusing_peers(entry) and "disconnected" not in flags
+
+    await becomes_true(logged_in, within=_LOGIN_SECONDS)

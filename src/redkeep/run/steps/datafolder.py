@@ -1,0 +1,69 @@
+"""Brings a running node's data back to the disk, after its data folder or the files in it were deleted.
+
+Until then, the node's memory can be the last copy of its keys.
+"""
+
+from __future__ import annotations
+
+import shlex
+from contextlib import suppress
+
+from redkeep.errors import EngineError, RedkeepError, ReplyError, WireError
+from redkeep.hostscripts import invocation
+from redkeep.model.files import RemoteFile
+from redkeep.model.topology import NodeView
+from redkeep.planning.desired import DesiredNode
+from redkeep.run.context import Context
+from redkeep.wire import replies
+
+#: Writes wait while the keys are saved, but no longer than this.
+_PAUSE_S = 900
+
+
+async def save_again(context: Context, node: DesiredNode) -> None:
+    """Makes a running node write all of its files again."""
+    commands: list[tuple[str, ...]] = [("SENTINEL", "FLUSHCONFIG")] if node.sentinel else []
+    if not node.sentinel:
+        commands += [("CLUSTER", "SAVECONFIG")] if context.spec.mode == "cluster" else []
+        commands += [("BGREWRITEAOF",)] if context.spec.aof else []
+        commands += [("BGSAVE", "SCHEDULE")] if context.spec.rdb else []
+    for command in commands:
+        try:
+            await context.fleet.call(node, *command)
+        except ReplyError as error:
+            if "already in progress" not in error.what:
+                raise
+
+
+async def leave_deleted_folder(context: Context, node: DesiredNode) -> None:
+    """Prepares the restart of a server that cannot save, because it still works in a deleted folder.
+
+    Raises ``EngineError`` if a primary's keys could not be saved. The server must then keep running.
+    """
+    view = await context.fleet.view(node)
+    if node.sentinel or not isinstance(view, NodeView):
+        return
+    host, user = context.host(node.host), context.fleet.layout.user
+    if view.cluster:  # with this file, the server keeps its ID and its hash slots
+        nodes = replies.text(await context.fleet.call(node, "CLUSTER", "NODES"))
+        epoch = view.cluster.current_epoch
+        text = f"{nodes.rstrip()}\nvars currentEpoch {epoch} lastVoteEpoch {epoch}\n"
+        await host.write([RemoteFile(node.paths.nodes_conf, text.encode(), 0o600, user or "root")], user=user)
+    if view.role == "primary" or not view.link_up:
+        # Every version loads a snapshot with the name of the single append-only file.
+        name = "appendonly.aof" if context.spec.aof else "dump.rdb"
+        script = invocation("nodes/savememory", node.paths.folder, name, SERVER_USER=user)
+        await context.fleet.call(node, "CLIENT", "PAUSE", _PAUSE_S * 1000, "WRITE")
+        try:
+            await host.run(f"bash -c {shlex.quote(script)}", timeout=_PAUSE_S - 60, title="saving the keys")
+        except BaseException as error:
+            with suppress(WireError):
+                await context.fleet.call(node, "CLIENT", "UNPAUSE")
+            if not isinstance(error, RedkeepError):
+                raise
+            raise EngineError(
+                f"the data folder of {node.name} was deleted, and its keys could not be saved: {error.what}",
+                where=f"{node.host}: {node.paths.data}",
+                next="do not stop this server. Correct that, then run redkeep apply again",
+            ) from error
+    await context.fleet.call(node, "CONFIG", "SET", "save", "")  # or the server would refuse to stop
