@@ -22,6 +22,7 @@ from redkeep.model.topology import NodeView
 from redkeep.model.values import Value
 from redkeep.planning.desired import DesiredNode
 from redkeep.run.deployment import Deployment, State
+from redkeep.run.door import begin_change
 from redkeep.run.opening import open_deployment
 from redkeep.state.secrets.passwords import BACKUP
 
@@ -37,11 +38,16 @@ class BackupResult(Value):
 
 @contextlib.asynccontextmanager
 async def open_for_backup(
-    spec: Spec, file: Path, approve: Approve, emit: Emit
+    spec: Spec, file: Path, approve: Approve, emit: Emit, command: str = ""
 ) -> AsyncIterator[tuple[Deployment, State]]:
-    """Opens the deployment, reads its state, and installs the backup script. Every host must answer."""
+    """Opens the deployment, reads its state, and installs the backup script. Every host must answer.
+
+    ``command`` is the key in ``GUARDS`` of a command that changes this deployment or its backups.
+    """
     async with open_deployment(spec, file, save_state=True, approve=approve) as deployment:
         state = await deployment.observe()
+        if command:
+            await begin_change(deployment, command, state)
         deployment.require_all_hosts(state)
         await install_script(deployment, state, emit)
         yield deployment, state
@@ -50,7 +56,7 @@ async def open_for_backup(
 async def take(spec: Spec, file: Path, *, approve: Approve, emit: Emit) -> BackupResult:
     """Takes and verifies a snapshot of every shard, from a healthy replica if there is one."""
     started = time.monotonic()
-    async with open_for_backup(spec, file, approve, emit) as (deployment, state):
+    async with open_for_backup(spec, file, approve, emit, "backup now") as (deployment, state):
         async with deployment.locked("backup"):  # so that no slots move during the backup
             backup = await take_while_locked(deployment, state, "now", emit)
         return BackupResult(backup, time.monotonic() - started)

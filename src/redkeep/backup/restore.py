@@ -39,6 +39,7 @@ from redkeep.model.events import Approve, Emit, Note, confirm, question
 from redkeep.model.slots import pattern_slot
 from redkeep.model.values import Value
 from redkeep.run.deployment import Deployment, State
+from redkeep.run.door import begin_change
 from redkeep.run.opening import open_deployment
 from redkeep.run.progress import ProgressMeter
 
@@ -107,13 +108,17 @@ async def restore(
     started = time.monotonic()
     async with contextlib.AsyncExitStack() as stack:
         enter = stack.enter_async_context
-        origin, state = await enter(open_for_backup(spec, file, approve, emit))
+        command = "restore --out" if options.out else "restore"
+        origin, state = await enter(
+            open_for_backup(spec, file, approve, emit, "" if options.into else command)
+        )
         chosen = await _choose_backup(origin, state, options, emit)
         # The backup comes from ``origin``, and the keys go into ``deployment``.
         deployment = origin
         resume_key = chosen.id  # a restore with the same arguments continues an interrupted one
         if options.into:
             deployment = await enter(open_deployment(*options.into, save_state=True, approve=approve))
+            await begin_change(deployment, command)
             resume_key += " " + shlex.join(["-f", str(file), "--into", str(deployment.file)])
         if not options.out:
             target = await enter(primaries_of_file(deployment.spec, deployment.file, approve))

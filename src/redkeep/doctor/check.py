@@ -124,6 +124,8 @@ class CheckSource(Value):
     observe: Callable[[], Awaitable[tuple[Checkup, Visitor]]]
     points: VantagePoints
     spec: Spec | None = None
+    #: is entered before repairs run; locks a deployment that Redkeep created
+    changing: Callable[[], AbstractAsyncContextManager[None]] = contextlib.nullcontext
 
     async def check(self) -> tuple[CheckResult, Checkup, Visitor]:
         checkup, visitor = await self.observe()
@@ -167,6 +169,7 @@ async def source_of_file(
             yield CheckSource(lambda: examine_adopted(spec, file, access, points), points, spec)
         return
     from redkeep.doctor.managed import examine_deployment
+    from redkeep.run.door import begin_change
     from redkeep.run.opening import open_deployment
     from redkeep.run.removedhosts import contact_removed
 
@@ -185,7 +188,13 @@ async def source_of_file(
                 checkup = await examine_deployment(deployment, removed, allow_clear_text=clear, points=points)
                 return checkup, Visitor(PasswordPolicy())
 
-            yield CheckSource(observe, points, spec)
+            @contextlib.asynccontextmanager
+            async def changing() -> AsyncIterator[None]:
+                await begin_change(deployment, "check --fix")
+                async with deployment.locked("check --fix"):
+                    yield
+
+            yield CheckSource(observe, points, spec, changing)
 
 
 def targets_of_file(spec: Spec) -> tuple[Target, ...]:

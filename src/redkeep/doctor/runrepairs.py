@@ -246,7 +246,8 @@ async def fix(
     async with source as check_source:
         initial = await replan()
         try:
-            await converge(initial, replan, emit=emit, journal=Journal(None), done=done, actions=ACTIONS)
+            async with check_source.changing() if initial.plan else contextlib.nullcontext():
+                await converge(initial, replan, emit=emit, journal=Journal(None), done=done, actions=ACTIONS)
         except StuckError as error:  # its usual hint refers to the journal, but repairs write no journal
             error.next = "another program undoes or ignores the repair: fix the problem by hand, as redkeep check advises"
             raise

@@ -39,6 +39,7 @@ from redkeep.model.events import Approval, Approve, Emit, Note
 from redkeep.model.values import Value
 from redkeep.run import drillrecord, measure
 from redkeep.run.deployment import Deployment, State
+from redkeep.run.door import begin_change
 from redkeep.run.opening import open_deployment
 from redkeep.state.localstate import LocalState
 from redkeep.usecases import client as client_settings
@@ -80,8 +81,7 @@ async def drill(
         _build_client(spec, file, options.client, approve, emit) as client,
         open_deployment(spec, file, save_state=False, approve=approve, base=base) as deployment,
     ):
-        state = await deployment.observe()
-        deployment.require_all_hosts(state)
+        state = await begin_change(deployment, "drill")
         targets = [_target(deployment, state, kind, options) for kind in options.faults]
         for target in targets:  # all faults must be possible before the first one is caused
             prepare(deployment, state, target)

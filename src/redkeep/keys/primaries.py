@@ -19,6 +19,7 @@ from redkeep.model.topology import Address, ClusterNode, NodeView
 from redkeep.observe.visits import Route, Visitor, visitor_for
 from redkeep.planning.desired import DesiredNode
 from redkeep.run.deployment import State
+from redkeep.run.door import begin_change
 from redkeep.run.opening import open_deployment
 from redkeep.wire import replies
 from redkeep.wire.client import Client, direct
@@ -259,6 +260,17 @@ async def primaries_of_file(spec: Spec, file: Path, approve: Approve) -> AsyncIt
             return await connect(by_id[node.id])
 
         yield await _connect_all(str(file), await connect(primaries[0]), connect_peer)
+
+
+@contextlib.asynccontextmanager
+async def primaries_to_change(
+    command: str, spec: Spec, file: Path, approve: Approve
+) -> AsyncIterator[Primaries]:
+    """Like ``primaries_of_file``, for a command (a key of ``GUARDS``) that writes keys. Holds the deployment's lock."""
+    async with open_deployment(spec, file, save_state=False, approve=approve) as deployment:
+        await begin_change(deployment, command)
+        async with primaries_of_file(spec, file, approve) as primaries, deployment.locked(command):
+            yield primaries
 
 
 def primaries_of(state: State) -> list[DesiredNode]:

@@ -28,8 +28,8 @@ from redkeep.observe.visits import Visitor, visitor_for
 from redkeep.planning.desired import DesiredNode
 from redkeep.planning.hostfiles.redisconf import server_file
 from redkeep.run.deployment import Deployment, State
+from redkeep.run.door import begin_change
 from redkeep.run.opening import open_deployment
-from redkeep.run.preconditions import require_majority
 from redkeep.run.steps import ACTIONS, Context
 from redkeep.state.unfinished import MIGRATE
 from redkeep.wire import replies
@@ -238,7 +238,8 @@ async def open_sides(
     async with open_deployment(spec, file, save_state=True, approve=approve) as deployment:
         state = await deployment.observe()
         _require_all_hosts(deployment, state)
-        require_majority(deployment, state, migrating=True)
+        begun = MIGRATE in deployment.unfinished.requests or not url
+        await begin_change(deployment, "migrate (begun)" if begun else "migrate", state)
         async with deployment.locked("migrate"), contextlib.AsyncExitStack() as stack:
             migration = stored = _stored_migration(deployment)
             if stored is None and not url:

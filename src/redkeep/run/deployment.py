@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import os
 import ssl
-from collections.abc import AsyncIterator, Collection, Mapping
+from collections.abc import AsyncIterator, Callable, Collection, Mapping
 from contextlib import asynccontextmanager, suppress
 from dataclasses import dataclass, field, replace
 from datetime import UTC, datetime
@@ -99,6 +99,8 @@ class Deployment:
     cleaned_hosts: set[str] = field(default_factory=set)
     #: true if the deployment was set up by hand, and Redkeep is taking it over (``planning/takeover.py``)
     takes_over: bool = False
+    #: raises an error if the command may not continue; set by ``begin_change`` (``door.py``)
+    guards: Callable[[], None] | None = None
     _facts: dict[str, HostFacts | Unreachable] = field(default_factory=dict)
     _installed: dict[str, Installed] = field(default_factory=dict)
     _primary_address: tuple[str, int] | None = None
@@ -188,12 +190,16 @@ class Deployment:
     async def locked(self, command: str, hosts: Collection[str] | None = None) -> AsyncIterator[None]:
         """Locks these hosts (default: all reachable hosts in the deployment file).
 
-        Then reads the record of unfinished commands again, because another command might have changed it.
+        Then reads the record of unfinished commands and checks the guards again, because another command might have
+        run in the meantime.
         """
+        if self.guards is None:
+            raise RuntimeError(f"{command} changes the deployment without begin_change")
         wanted = self.fleet.reachable_hosts if hosts is None else hosts
         names = [h.name for h in self.spec.hosts if h.name in wanted]
         async with locked([(self.fleet.hosts[n], self.layout.base) for n in names], purpose=command):
             await self.unfinished.read()
+            self.guards()
             yield
 
     def journal(self, command: str) -> Journal:

@@ -31,7 +31,7 @@ from redkeep.run.deployment import Deployment, State
 from redkeep.run.fleet import Fleet
 from redkeep.run.removedhosts import RemovedHosts
 from redkeep.state.lock import lock_holder
-from redkeep.state.unfinished import migration_status
+from redkeep.state.unfinished import migration_status, restore_command
 from redkeep.wire import replies
 
 #: A switchover pauses writes for less than this time.
@@ -169,8 +169,7 @@ def _change_conditions(
 ) -> Iterator[Condition]:
     """Whether no change is half done, and the hosts and nodes are as the last ``apply`` left them."""
     _, holder = lock_holder(state.observed)
-    restore = deployment.unfinished.requests.get("restore")
-    command = f"redkeep restore {restore.get('id', '') if isinstance(restore, dict) else ''}".strip()
+    restore = command = restore_command(deployment.unfinished.requests)
     problem = (
         f"a restore was interrupted: keys are missing, and no backups are taken until it has ended: {command}"
     )

@@ -1,4 +1,4 @@
-"""Checks that run before a deployment is changed."""
+"""The checks of hosts and their records that ``door.py`` runs before a deployment is changed."""
 
 from __future__ import annotations
 
@@ -6,21 +6,8 @@ from operator import attrgetter
 
 from redkeep.errors import RefusedError, SpecError
 from redkeep.model.topology import Unreachable
-from redkeep.planning.identity import check_identity, identities, removal_reports
+from redkeep.planning.identity import identities, removal_reports
 from redkeep.run.deployment import Deployment, State
-from redkeep.state.lock import require_unlocked
-from redkeep.state.unfinished import MIGRATE
-
-
-async def observe_for_change(deployment: Deployment) -> State:
-    """Observes the deployment. Raises an error if it cannot be changed now."""
-    state = await deployment.observe()
-    require_unlocked(state.observed)
-    require_majority(deployment, state)
-    deployment.require_all_hosts(state)
-    check_hosts(state)
-    check_identity(state.desired, state.observed, state.identity)
-    return state
 
 
 def refuse_outdated_adopted_file(deployment: Deployment, state: State) -> None:
@@ -43,16 +30,12 @@ def refuse_outdated_adopted_file(deployment: Deployment, state: State) -> None:
         )
 
 
-def require_majority(deployment: Deployment, state: State, *, migrating: bool = False) -> None:
+def require_majority(deployment: Deployment, state: State) -> None:
     """Raises ``RefusedError`` if too few hosts are reachable, or if the hosts' records conflict.
 
     Each host stores a record of the deployment (``Identity``). An unreachable host might have a newer record and newer
     passwords. Hosts declared lost and hosts without a record (a new host or a new disk) do not count.
-
-    Also refuses during a migration, unless the migration itself calls, with ``migrating=True``.
     """
-    if not migrating:
-        _refuse_during_migration(deployment)
     hosts = state.observed.hosts
     records = identities(hosts)
     newest = max(records.values(), key=attrgetter("serial"), default=None)
@@ -79,30 +62,15 @@ def require_majority(deployment: Deployment, state: State, *, migrating: bool = 
             where="; ".join(f"{name}: {facts.reason}" for name, facts in down.items()),
             next=f"bring them back; if they are lost for good, {if_lost}",
         )
+    refuse_conflict(deployment)
+
+
+def refuse_conflict(deployment: Deployment) -> None:
     if deployment.unfinished.conflict:
         raise RefusedError(
             "two computers applied different deployment files, each to some of the hosts",
             where="; ".join(" ".join(names) for names in deployment.unfinished.conflict),
             next="keep the hosts with the data you need in the deployment file, and remove the others",
-        )
-
-
-def _refuse_during_migration(deployment: Deployment) -> None:
-    migration = deployment.unfinished.requests.get(MIGRATE)
-    if not migration:
-        return
-    if migration["phase"] != "moved":  # "moved" means that this deployment has become the primary
-        raise RefusedError(
-            f"a migration from {migration['source']} is under way, and other changes have to wait",
-            where=str(deployment.file),
-            next="redkeep migrate --cut-over completes the migration; redkeep migrate --cancel cancels it",
-        )
-    # A migration by replication changes the layout of a Cluster or a single server until the migration is finished.
-    if not migration.get("copied") and (deployment.spec.mode == "cluster" or not deployment.spec.replicas):
-        raise RefusedError(
-            f"the migration from {migration['source']} is not finished, and other changes have to wait",
-            where=str(deployment.file),
-            next="redkeep migrate --finish ends the migration; redkeep migrate --back returns to the old server",
         )
 
 

@@ -184,6 +184,13 @@ def restarts_left(unfinished: Unfinished, observed: Observed) -> dict[str, str]:
     }
 
 
+def restore_command(requests: Mapping[str, Any]) -> str:
+    """Returns the command that continues an unfinished restore. Empty if there is none."""
+    if not (restore := requests.get("restore")):
+        return ""
+    return f"redkeep restore {restore.get('id', '') if isinstance(restore, dict) else ''}".strip()
+
+
 def unfinished_lines(unfinished: Unfinished, observed: Observed) -> tuple[str, ...]:
     """Returns messages about interrupted commands and damaged records. ``planning/switchover.py`` reports switchovers."""
     lines = [f"{error.what} ({error.where}): {error.next}" for error in unfinished.damaged]

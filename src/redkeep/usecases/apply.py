@@ -9,6 +9,7 @@ from __future__ import annotations
 import time
 from collections.abc import Awaitable, Callable, Collection, Mapping
 from datetime import UTC, datetime
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -35,6 +36,7 @@ from redkeep.planning.takeover import final_switchover
 from redkeep.planning.upgrade import check_upgrade
 from redkeep.run.converge import Round, StepResult, converge
 from redkeep.run.deployment import Deployment, State
+from redkeep.run.door import begin_change
 from redkeep.run.health import assess
 from redkeep.run.opening import open_deployment
 from redkeep.run.preconditions import require_majority
@@ -43,7 +45,6 @@ from redkeep.run.slotmoves.movestate import MoveState
 from redkeep.run.steps import ACTIONS, Context
 from redkeep.run.verify import Check, Verified, verify
 from redkeep.state import members
-from redkeep.state.lock import require_unlocked
 from redkeep.state.secrets.rotation import begin_rotation
 from redkeep.state.secrets.secretsfile import make_password
 from redkeep.usecases.destroy import take_down
@@ -131,10 +132,8 @@ async def apply(
         deployment.lost_hosts = frozenset(lost)
         deployment.confirmed_removals = deployment.lost_hosts | frozenset(remove)
         state = await observe_with_restarts(deployment)
-        require_unlocked(state.observed)
-        await _ensure_primary(deployment, state, approve, emit)
-        require_majority(deployment, state)
-        deployment.require_all_hosts(state)
+        promote = partial(_ensure_primary, deployment, approve=approve, emit=emit)
+        await begin_change(deployment, "apply", state, first=promote)
         check_applicable(deployment, state)
         plan = whole_plan(state.desired, state.observed)
         # A host that was unreachable when it was removed still has its servers. Stop them if it answers now.
@@ -156,6 +155,10 @@ async def apply(
                 for command in deployment.unfinished.requests.keys() & {"apply", "restart"}:
                     async with deployment.locked("apply"):
                         await deployment.unfinished.put(command, None)
+                # Otherwise a later change by hand would count as an edit of the file, and not as a problem.
+                if deployment.unfinished.upgraded or not deployment.unfinished.was_applied(spec):
+                    async with deployment.locked("apply"):
+                        await deployment.unfinished.record_applied(spec)
                 members.save(deployment.local_state, state.identity, done=True, unreachable=not_cleaned_up)
                 if after:
                     await after(deployment, state, emit)

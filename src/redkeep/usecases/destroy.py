@@ -22,6 +22,7 @@ from redkeep.planning.hostfiles.layout import NodePaths
 from redkeep.planning.identity import Identity, identities
 from redkeep.planning.placing.placement import host_of, port_of
 from redkeep.run.deployment import Deployment, State
+from redkeep.run.door import begin_change
 from redkeep.run.oldnodes import REPLACE_LIMIT, stop_old_script
 from redkeep.run.opening import open_deployment
 from redkeep.run.preconditions import duplicate_hosts
@@ -49,7 +50,7 @@ async def destroy(
     Raises ``RefusedError`` if a host has another deployment of this name, ``HostUnreachable`` if no host answers.
     """
     async with open_deployment(spec, file, save_state=False, approve=approve) as deployment:
-        state = await deployment.observe()
+        state = await begin_change(deployment, "destroy")
         unreached = {n: f.reason for n, f in state.observed.hosts.items() if isinstance(f, Unreachable)}
         if len(unreached) == len(spec.hosts):
             deployment.require_all_hosts(state)

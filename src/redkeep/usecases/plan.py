@@ -36,7 +36,7 @@ from redkeep.run.preconditions import check_hosts, refuse_outdated_adopted_file
 from redkeep.run.removedhosts import contact_removed
 from redkeep.state.secrets.rotation import rotation_lines
 from redkeep.state.secrets.secretsfile import CA
-from redkeep.state.unfinished import restarts_left, unfinished_lines
+from redkeep.state.unfinished import restarts_left, restore_command, unfinished_lines
 from redkeep.usecases.preflight import run_preflight
 
 if TYPE_CHECKING:
@@ -155,6 +155,11 @@ def plan_report(deployment: Deployment, state: State, removed_hosts: Sequence[st
         suggestions=(
             *filter(None, [state.addresses.suggestion]),
             *primary_hints(desired, observed, switchovers),
+            *(
+                f"a restore was interrupted: {c}"
+                for c in [restore_command(deployment.unfinished.requests)]
+                if c
+            ),
             *unfinished_lines(deployment.unfinished, observed),
             *filter(None, [backup_setup_problem(desired, observed) if scheduled and not steps else ""]),
             *suggested_restarts(desired, observed),

@@ -14,8 +14,8 @@ from redkeep.planning.desired import DesiredHost, DesiredNode
 from redkeep.planning.hostfiles.units import released_unit
 from redkeep.planning.planner import plan as plan_apply
 from redkeep.run.deployment import Deployment, State
+from redkeep.run.door import begin_change
 from redkeep.run.opening import open_deployment
-from redkeep.run.preconditions import observe_for_change
 from redkeep.run.steps.removal import remove_timers_script
 
 #: Restart delay after a crash, so that the failover happens first. Otherwise a primary that has only snapshots would
@@ -33,8 +33,9 @@ async def release(spec: Spec, file: Path, *, approve: Approve) -> tuple[str, ...
             hint = "redkeep destroy stops the servers, and keeps their data"
             raise RefusedError("these servers are not systemd services", where=str(file), next=hint)
         state = await deployment.observe()
-        if not _was_interrupted(state):
-            state = await observe_for_change(deployment)
+        interrupted = _was_interrupted(state)
+        await begin_change(deployment, "release (begun)" if interrupted else "release", state)
+        if not interrupted:
             plan = plan_apply(state.desired, state.observed)
             if plan or deployment.rotating or deployment.unfinished.requests:
                 raise RefusedError(

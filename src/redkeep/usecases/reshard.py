@@ -38,9 +38,9 @@ from redkeep.planning.reshard import (
 )
 from redkeep.run.converge import Round, converge
 from redkeep.run.deployment import Deployment, State
+from redkeep.run.door import begin_change
 from redkeep.run.measure import ProbeResult, probing
 from redkeep.run.opening import open_deployment
-from redkeep.run.preconditions import observe_for_change
 from redkeep.run.slotmoves.emptyshards import keep_empty_shards
 from redkeep.run.slotmoves.keycounts import stray_slots, with_key_counts
 from redkeep.run.slotmoves.movestate import MAX_LATENCY, MoveState
@@ -339,7 +339,7 @@ async def _check_memory(preview: ReshardPreview, state: State, spec: Spec, appro
 
 async def _wait_until_healthy(deployment: Deployment, emit: Emit) -> State:
     """Returns the first observation in which slots can move. Waits for servers that are starting or failing over."""
-    state = await observe_for_change(deployment)
+    state = await begin_change(deployment, "reshard")
     deadline, notified = time.monotonic() + _HEALTHY_SECONDS, False
     while problem := _why_slots_cannot_move(state.desired, state.observed):
         what, where = problem

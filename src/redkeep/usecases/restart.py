@@ -19,8 +19,8 @@ from redkeep.model.values import Value
 from redkeep.planning.planner import plan as plan_all_steps
 from redkeep.run.converge import StepResult
 from redkeep.run.deployment import State
+from redkeep.run.door import begin_change
 from redkeep.run.opening import open_deployment
-from redkeep.run.preconditions import observe_for_change
 from redkeep.run.verify import Check, Verified
 from redkeep.state.unfinished import restarts_left
 from redkeep.usecases.apply import ShowPlan, run_plan
@@ -46,7 +46,7 @@ async def restart(
     """
     started = time.monotonic()
     async with open_deployment(spec, file, save_state=True, approve=approve) as deployment:
-        state = await observe_for_change(deployment)
+        state = await begin_change(deployment, "restart")
         remaining = restarts_left(deployment.unfinished, state.observed)
         pending = [step for step in plan_all_steps(state.desired, state.observed) if step.stage != "restart"]
         if pending and not remaining:

@@ -19,8 +19,8 @@ from redkeep.planning.hostfiles.acl import ROLES
 from redkeep.planning.planner import plan as whole_plan
 from redkeep.run.converge import StepResult
 from redkeep.run.deployment import Deployment
+from redkeep.run.door import begin_change
 from redkeep.run.opening import open_deployment
-from redkeep.run.preconditions import observe_for_change
 from redkeep.run.verify import Check, Verified
 from redkeep.state.secrets.rotation import (
     begin_ca_rotation,
@@ -69,7 +69,7 @@ async def rotate(
     started = time.monotonic()
     async with open_deployment(spec, file, save_state=True, approve=approve) as deployment:
         deployment.require_created()
-        state = await observe_for_change(deployment)
+        state = await begin_change(deployment, "rotate")
         unfinished = rotating_roles(deployment.secrets_file)
         if unfinished:
             roles, phases = unfinished, deployment.secrets_file.phases

@@ -39,9 +39,9 @@ from redkeep.planning.switchover import (
 )
 from redkeep.run.converge import Round, StepResult, converge
 from redkeep.run.deployment import Deployment, State
+from redkeep.run.door import begin_change
 from redkeep.run.measure import ProbeResult, current_primaries, probing, shard_name
 from redkeep.run.opening import open_deployment
-from redkeep.run.preconditions import require_majority
 from redkeep.run.steps import ACTIONS, Context
 
 _TO_OPTION = "redkeep switchover --to"
@@ -109,7 +109,7 @@ async def switchover(
     """
     async with open_deployment(spec, file, save_state=True, approve=approve) as deployment:
         state = await deployment.observe(engine=True)
-        require_majority(deployment, state)
+        await begin_change(deployment, "switchover", state)
         _require_primary(deployment, state)
         changes, unfinished = _changes_to_run(deployment, state, request, emit)
         if not changes:

@@ -9,6 +9,7 @@ from redkeep.errors import RedkeepError, RefusedError
 from redkeep.model.deploymentfile.spec import Spec
 from redkeep.model.events import Approval, Approve, Emit, Note
 from redkeep.run import measure
+from redkeep.run.door import begin_change
 from redkeep.run.opening import open_deployment
 from redkeep.watch import history
 from redkeep.watch.clock import now
@@ -46,8 +47,7 @@ async def drill(spec: Spec, file: Path, *, approve: Approve, emit: Emit) -> Inci
             next="add the key `alerts` to the file",
         )
     async with open_deployment(spec, file, save_state=False, approve=approve) as deployment:
-        state = await deployment.observe()
-        deployment.require_all_hosts(state)
+        state = await begin_change(deployment, "drill")
         primaries = await measure.current_primaries(deployment, state)
         shard = next(iter(primaries))
         node, _ = primaries[shard]

@@ -148,12 +148,12 @@ def _open_target(
     into: str, access: Access, approve: Approve
 ) -> contextlib.AbstractAsyncContextManager[Primaries] | None:
     """Connects to the deployment that ``--into`` gives as a URL or a deployment file. Returns ``None`` without one."""
-    from redkeep.keys.primaries import primaries_at_url, primaries_of_file
+    from redkeep.keys.primaries import primaries_at_url, primaries_to_change
 
     if not into:
         return None
     if into.endswith((".yaml", ".yml")) and "://" not in into:
-        return primaries_of_file(load_spec(Path(into)), Path(into), approve)
+        return primaries_to_change("rescue redis --into", load_spec(Path(into)), Path(into), approve)
     return primaries_at_url(into, access, write=True)
 
 

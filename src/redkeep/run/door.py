@@ -1,0 +1,152 @@
+"""The one door for changes. Every command that changes a deployment calls ``begin_change``.
+
+``GUARDS`` says what each command needs. ``Deployment.locked`` refuses a command that did not come through here, and
+checks the hosts' records again once it holds the lock.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable, Iterator, Mapping
+from typing import Any, Literal
+
+from redkeep.errors import RefusedError
+from redkeep.model.deploymentfile.spec import Spec
+from redkeep.model.values import Value
+from redkeep.planning.identity import check_identity, check_owner
+from redkeep.run.deployment import Deployment, State
+from redkeep.run.preconditions import check_hosts, refuse_conflict, require_majority
+from redkeep.state.lock import require_unlocked
+from redkeep.state.unfinished import MIGRATE, restore_command
+
+#: Work that is half done, and that other commands may have to wait for. A migration is first "migration". Once this
+#: deployment is the primary, it is "migration end", and also "migration layout" if the servers still differ from the file.
+Work = Literal["migration", "migration layout", "migration end", "restore", "reshard"]
+
+
+class Guards(Value):
+    #: the hosts that must answer
+    hosts: Literal["all", "majority", "any"]
+    #: the half-done work during which the command is refused
+    waits_for: tuple[Work, ...] = ()
+    #: "owner": the hosts belong to this deployment. "file": also, the file asks for no change that is impossible.
+    identity: Literal["file", "owner", "unchecked"] = "owner"
+
+
+_ROLES: tuple[Work, ...] = ("migration", "migration layout")
+_KEYS: tuple[Work, ...] = (*_ROLES, "restore")
+
+GUARDS = {
+    # These do not wait for a restore, which might need them before it can continue. apply checks the file itself.
+    "apply": Guards("all", _ROLES, "unchecked"),
+    "restart": Guards("all", _ROLES, "file"),
+    "rotate": Guards("all", _ROLES, "file"),
+    "reshard": Guards("all", _ROLES, "file"),
+    "switchover": Guards("majority", _ROLES),
+    # These end an outage, so they work without the failed hosts.
+    "promote": Guards("any", ("migration",)),
+    "salvage": Guards("any"),
+    "check --fix": Guards("any"),
+    # A backup of half of the keys would be the newest verified one. Keys written now would be replaced later.
+    "backup now": Guards("all", ("migration", "restore")),
+    "restore": Guards("all", _ROLES),
+    "restore --out": Guards("all"),
+    "rescue redis --into": Guards("all", _KEYS),
+    "kept restore": Guards("any", ("migration", "restore")),
+    "kept dismiss": Guards("any"),
+    "drill": Guards("all", _KEYS),
+    "migrate": Guards("all", ("restore", "reshard")),
+    "migrate (begun)": Guards("all"),
+    "release": Guards("all", (*_KEYS, "migration end", "reshard"), "file"),
+    # An interrupted release has deleted records already.
+    "release (begun)": Guards("any", identity="unchecked"),
+    # destroy has its own test of the owner, because it also works on hosts with half-made or damaged records.
+    "destroy": Guards("any", identity="unchecked"),
+}
+
+
+class HalfDone(Value):
+    work: Work
+    #: what is half done, and the commands that end it
+    what: str
+    next: str
+
+
+async def begin_change(
+    deployment: Deployment,
+    command: str,
+    state: State | None = None,
+    *,
+    first: Callable[[State], Awaitable[None]] | None = None,
+) -> State:
+    """Observes the deployment, unless ``state`` is given. Raises an error if ``command`` may not change it now.
+
+    ``first`` is a repair that must not wait for unreachable hosts. It runs before the guards that need those hosts.
+    """
+    guards, unfinished, spec = GUARDS[command], deployment.unfinished, deployment.spec
+    state = state or await deployment.observe()
+    require_unlocked(state.observed)
+    file_was_applied = unfinished.was_applied(spec)
+
+    def check_records() -> None:
+        if blocking := blocked_by(command, unfinished.requests, spec):
+            raise RefusedError(blocking.what, where=str(deployment.file), next=blocking.next)
+        if file_was_applied and not unfinished.was_applied(spec) and guards.identity != "unchecked":
+            raise RefusedError(
+                "another command applied a different deployment file in the meantime",
+                where=str(deployment.file),
+                next="get the current file, then run the same command again",
+            )
+
+    def check_under_lock() -> None:
+        check_records()
+        if guards.hosts != "any":
+            refuse_conflict(deployment)
+
+    check_records()
+    deployment.guards = check_under_lock
+    if first:
+        await first(state)
+    if guards.hosts != "any":
+        require_majority(deployment, state)
+    if guards.hosts == "all":
+        deployment.require_all_hosts(state)
+    if guards.identity == "file":
+        check_hosts(state)
+        check_identity(state.desired, state.observed, state.identity)
+    elif guards.identity == "owner":
+        check_owner(state.desired, state.observed, state.identity)
+    return state
+
+
+def blocked_by(command: str, requests: Mapping[str, Any], spec: Spec) -> HalfDone | None:
+    """Returns the work that must end before ``command`` can run. ``requests`` is ``Unfinished.requests``."""
+    all_work = list(_half_done(requests, spec))
+    if not any(half.work in GUARDS[command].waits_for for half in all_work):
+        return None
+    return all_work[0]  # the commands that end the later ones might wait for this one
+
+
+def _half_done(requests: Mapping[str, Any], spec: Spec) -> Iterator[HalfDone]:
+    """Yields the work in the order in which it can be ended."""
+    if migration := requests.get(MIGRATE):
+        source = migration["source"]
+        if migration["phase"] != "moved":  # "moved" means that this deployment has become the primary
+            yield HalfDone(
+                "migration",
+                f"a migration from {source} is under way, and other changes have to wait",
+                "redkeep migrate --cut-over completes the migration; redkeep migrate --cancel cancels it",
+            )
+        else:
+            # A migration by replication changes the layout of a Cluster or a single server until it is finished.
+            reshaped = not migration.get("copied") and (spec.mode == "cluster" or not spec.replicas)
+            yield HalfDone(
+                "migration layout" if reshaped else "migration end",
+                f"the migration from {source} is not finished, and other changes have to wait",
+                "redkeep migrate --finish ends the migration; redkeep migrate --back returns to the old server",
+            )
+    if command := restore_command(requests):
+        yield HalfDone(
+            "restore", "a restore was interrupted, so keys are missing", f"to finish it: {command}"
+        )
+    if requests.get("reshard"):
+        yield HalfDone("reshard", "a reshard is unfinished", "to finish it: redkeep reshard")

@@ -1,0 +1,93 @@
+"""Every command that changes a deployment uses the one door, and no refusal advises a command that is refused too."""
+
+from __future__ import annotations
+
+import ast
+import asyncio
+import itertools
+import re
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+import redkeep
+from redkeep.cli.commandline import NAMES
+from redkeep.model.deploymentfile.spec import Spec
+from redkeep.run.deployment import Deployment
+from redkeep.run.door import GUARDS, blocked_by
+
+SOURCE = Path(redkeep.__file__).parent
+
+#: Commands that change no deployment. ``cli`` and ``bench`` are clients, and ``demo`` calls apply and drill.
+OTHER_COMMANDS = {
+    *("demo", "size", "bench", "init", "plan", "url", "client", "status", "cli", "explain", "log", "history"),
+    *("watch", "schema", "completion", "recover"),
+}
+#: Files that open a deployment only to look at it.
+LOOKING_FILES = {
+    *("usecases/cli.py", "usecases/log.py", "usecases/plan.py", "usecases/status.py", "usecases/url.py"),
+    *("usecases/recover.py", "watch/deployments.py", "doctor/explain/figures/__init__.py", "drill/demo.py"),
+}
+
+MIGRATIONS = [
+    None,
+    *(
+        {"source": "10.0.0.9:6379", "phase": phase, "copied": copied}
+        for phase in ("following", "cut-over", "back", "moved")
+        for copied in (False, True)
+    ),
+]
+STATES = [
+    {name: request for name, request in zip(("migrate", "restore", "reshard"), parts, strict=True) if request}
+    for parts in itertools.product(
+        MIGRATIONS, (None, {"id": "20260101-000000"}), (None, {"request": "--even"})
+    )
+]
+
+
+def test_every_command_has_guards_or_changes_nothing() -> None:
+    assert set(NAMES) - {command.split()[0] for command in GUARDS} - OTHER_COMMANDS == set()
+
+
+def test_every_file_that_opens_or_locks_a_deployment_uses_the_door_or_only_looks() -> None:
+    bypassing = []
+    for path in SOURCE.rglob("*.py"):
+        calls = {
+            ast.unparse(n.func) for n in ast.walk(ast.parse(path.read_text())) if isinstance(n, ast.Call)
+        }
+        name = str(path.relative_to(SOURCE))
+        changes = calls & {"deployment.locked", "converge", "run_plan", "deployment.unfinished.put"}
+        if (
+            "begin_change" not in calls
+            and "open_deployment" in calls
+            and (changes or name not in LOOKING_FILES)
+        ):
+            bypassing.append(name)
+    assert bypassing == []
+
+
+def test_the_lock_refuses_a_command_that_did_not_use_the_door() -> None:
+    async def lock() -> None:
+        async with Deployment.__new__(Deployment).locked("restart"):
+            pass
+
+    with pytest.raises(RuntimeError, match="without begin_change"):
+        asyncio.run(lock())
+
+
+@pytest.mark.parametrize(("mode", "replicas"), [("standalone", 0), ("sentinel", 2), ("cluster", 1)])
+def test_no_refusal_advises_a_command_that_is_refused(mode: str, replicas: int) -> None:
+    hosts = [{"name": f"h{number}"} for number in range(1, 2 if mode == "standalone" else 4)]
+    spec = Spec.model_validate({"mode": mode, "replicas": replicas, "hosts": hosts})
+    refusals: list[Any] = []
+    for command, requests in itertools.product(GUARDS, STATES):
+        if refusal := blocked_by(command, requests, spec):
+            refusals.append(refusal)
+            advised = re.findall(r"redkeep (\w+)", refusal.next)
+            assert advised, refusal
+            for name in advised:
+                row = "migrate (begun)" if name == "migrate" else name
+                assert blocked_by(row, requests, spec) is None, (command, requests, name)
+    assert {refusal.work for refusal in refusals} >= {"migration", "migration end", "restore", "reshard"}
+    assert not any(blocked_by(command, {}, spec) for command in GUARDS)
