@@ -88,13 +88,19 @@ def test_apply_restores_stopped_timers_and_a_deleted_data_folder(
 ) -> None:
     site = Site.at(fresh_lab({"a11": "bookworm"}, layers=["redis"]), tmp_path)
     site.lab.exec("a11", "systemctl disable -q --now redis-server")
-    site.write("mode: standalone\nclients: private\nbackup: {to: /srv/backups}")
+    site.write("mode: standalone\nclients: private\nbackup: {to: /srv/backups, every: 1h}")
     health = site.apply()["health"]
     assert (health["state"], health["backups"]) == ("ok", "yes"), "the first backup is not due yet"
 
     site.lab.exec("a11", "systemctl disable -q --now redkeep-shop-backup.timer")
     assert site.status()["health"]["backups"] == "no"
     assert [step["why"] for step in site.apply()["steps"]] == ["a timer for backups is stopped or disabled"]
+    assert site.status()["state"] == "ok"
+
+    site.lab.exec("a11", "echo 1000000000 > /var/lib/redkeep/shop/backup/proved")
+    (problem,) = site.status()["health"]["problems"]
+    assert problem["command"] == "redkeep backup now"
+    site.run("backup", "now").ok()
     assert site.status()["state"] == "ok"
 
     site.run("cli", "SET", "order", "paid").ok()

@@ -191,6 +191,19 @@ def assert_restored(site: Site, port: int) -> None:
     assert site.run("plan", "--json").ok().json["steps"] == []
 
 
+@pytest.mark.long
+def test_a_damaged_newest_backup_is_not_ok_until_another_one_is_taken(tmp_path: Path) -> None:
+    text = f"replicas: 0\naccept_risk: true\nbackup: {{to: {tmp_path}/store, every: 1h}}\n"
+    with contextmanager(deployed)(tmp_path, available()[0], "standalone", 1, text) as site:
+        site.run("backup", "now").ok()
+        (snapshot,) = (tmp_path / "store").rglob("*.rdb.gz.bin")
+        snapshot.write_bytes(snapshot.read_bytes()[:-1])
+        assert site.run("backup", "verify").status == 1
+        assert ill(site, "backups", "the last backup failed")["command"] == "redkeep backup now"
+        site.run("backup", "now").ok()
+        assert site.run("status", "--json").ok().json["state"] == "ok"
+
+
 def data_folder(site: Site, port: int) -> Path:
     with site.admin(port) as server:
         return Path(server.config_get("dir")["dir"])

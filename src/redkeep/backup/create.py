@@ -21,6 +21,7 @@ from redkeep.model.sizes import human
 from redkeep.model.topology import NodeView
 from redkeep.model.values import Value
 from redkeep.planning.desired import DesiredNode
+from redkeep.run.backuptimes import record_problem, record_verified
 from redkeep.run.deployment import Deployment, State
 from redkeep.run.door import begin_change
 from redkeep.run.opening import open_deployment
@@ -59,6 +60,10 @@ async def take(spec: Spec, file: Path, *, approve: Approve, emit: Emit) -> Backu
     async with open_for_backup(spec, file, approve, emit, "backup now") as (deployment, state):
         async with deployment.locked("backup"):  # so that no slots move during the backup
             backup = await take_while_locked(deployment, state, "now", emit)
+            if backup.keys is not None:
+                await record_verified(
+                    deployment, server_hosts(state), int(datetime.fromisoformat(backup.time).timestamp())
+                )
         return BackupResult(backup, time.monotonic() - started)
 
 
@@ -93,11 +98,17 @@ async def take_while_locked(deployment: Deployment, state: State, kind: str, emi
 async def verify(spec: Spec, file: Path, id_: str, *, approve: Approve, emit: Emit) -> Backup:
     """Loads every snapshot of a backup into a temporary server, preferably on the host that took it."""
     async with open_for_backup(spec, file, approve, emit) as (deployment, state):
-        chosen = find_backup(await read_backups(deployment, state, wanted=id_), id_)
+        available = await read_backups(deployment, state, wanted=id_)
+        chosen = find_backup(available, id_)
         for snapshot in chosen.snapshots:
-            await _verify_snapshot(
-                deployment, host_for(state, snapshot), chosen.id, snapshot.name, emit, strict=True
-            )
+            host = host_for(state, snapshot)
+            try:
+                await _verify_snapshot(deployment, host, chosen.id, snapshot.name, emit, strict=True)
+            except RedkeepError as error:
+                if chosen is available[0]:  # status must not go on calling the newest backup verified
+                    with contextlib.suppress(RedkeepError):
+                        await record_problem(deployment, host, error.what)
+                raise
         return find_backup(await read_backups(deployment, state), chosen.id)
 
 

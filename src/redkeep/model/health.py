@@ -27,7 +27,8 @@ class Condition(Value):
     topic: Topic
     name: str
     answer: Answer
-    #: unless the answer is "yes": what is wrong or unknown, and the command that ends that
+    #: unless the answer is "yes": what is wrong or unknown, and the command that ends that; empty if the answer is
+    #: unknown only because of another problem
     text: str = ""
     #: that command alone
     command: str = CHECK
@@ -48,7 +49,7 @@ class Health(Value):
     @property
     def problems(self) -> tuple[Condition, ...]:
         """The conditions that are not known to hold, the most urgent first. A silent node is the cause of others."""
-        failing = (c for c in self.conditions if c.answer != "yes")
+        failing = (c for c in self.conditions if c.answer != "yes" and c.text)
         return tuple(sorted(failing, key=lambda c: (c.name != NODES_ANSWER, TOPICS.index(c.topic))))
 
     @property
@@ -66,7 +67,7 @@ class Health(Value):
         """The state is "down" unless writes are known to work, and "ok" only if every condition is known to hold."""
         if self.answer("writes") != "yes":
             return "down"
-        if self.problems:
+        if any(c.answer != "yes" for c in self.conditions):
             return "degraded"
         return "migrating" if self.migrating else "ok"
 

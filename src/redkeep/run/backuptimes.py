@@ -1,13 +1,15 @@
-"""Reads when the hosts last stored and verified backups. ``backup/main.sh`` records these times."""
+"""When the hosts last stored and verified backups. ``backup/main.sh`` and ``redkeep backup`` record these times."""
 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Mapping
+import shlex
+from collections.abc import Iterable, Mapping
 
 from redkeep.errors import RedkeepError
 from redkeep.hosts.base import Host
 from redkeep.model.checkup import BackupTimes
+from redkeep.model.files import RemoteFile
 from redkeep.run.deployment import Deployment
 
 
@@ -37,7 +39,9 @@ async def backup_times(deployment: Deployment, hosts: Mapping[str, Host]) -> Bac
     )
     # the file "proved" holds the time of the newest verified snapshot
     snapshots = [times[0] for text in proved if (times := _times(text))]
-    if not deployment.systemd and not snapshots:  # without systemd, no timer runs the backup script
+    if not (
+        deployment.systemd or snapshots or any(snapshot_problems)
+    ):  # without systemd, no timer runs the backup script
         return None
     problems = [
         f"{host}: {write_problem or snapshot_problem}"
@@ -57,6 +61,21 @@ async def backup_times(deployment: Deployment, hosts: Mapping[str, Host]) -> Bac
         scheduled_since=None if snapshots else await _scheduled_since(deployment, hosts),
         unreadable=tuple(sorted(unreadable)),
     )
+
+
+async def record_verified(deployment: Deployment, hosts: Iterable[str], time: int) -> None:
+    """Records a verified backup that a command took. It ends the problems of earlier snapshots, like a scheduled one."""
+    folder = shlex.quote(f"{deployment.layout.base}/backup")
+    # Without systemd, no timer would take the next backup, so this one must not make the next one due.
+    skip = "false" if deployment.systemd else "[ ! -e proved ]"
+    script = f"cd {folder} && rm -f problem-due && {{ {skip} || echo {time} >proved; }}"
+    await asyncio.gather(*(deployment.fleet.hosts[name].run(script) for name in hosts))
+
+
+async def record_problem(deployment: Deployment, host: str, problem: str) -> None:
+    """Records that the newest backup failed its verification."""
+    file = RemoteFile(f"{deployment.layout.base}/backup/problem-due", f"{problem}\n".encode(), 0o600)
+    await deployment.fleet.hosts[host].write([file])
 
 
 async def _scheduled_since(deployment: Deployment, hosts: Mapping[str, Host]) -> int | None:

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import asyncio
 import time
-from collections.abc import Iterator
+from collections.abc import Collection, Iterator
 from contextlib import suppress
 from dataclasses import replace
 from datetime import UTC, datetime, timedelta
@@ -40,6 +40,8 @@ _WRITE_TIMEOUT_S = 3.0
 _SETTLE_S = 2.5
 #: Warn if a certificate expires within this time. ``apply`` renews certificates earlier than that.
 _EXPIRY_WARNING = timedelta(days=14)
+#: Steps that are needed only after a change by hand or a fault, and never because Redkeep itself was upgraded.
+_NEVER_AFTER_UPGRADE = ("start", "replicate", "monitor", "restore-sentinel", "set-sentinel-password")
 
 
 class Assessment(Value):
@@ -184,20 +186,25 @@ def _change_conditions(
     if migration:
         problem = "" if migration.healthy else f"{migration.text}. To continue: {migration.next}"
         yield Condition.unless(problem, "deployment", "the migration is in order", command=migration.next)
-    elif (
-        not holder
-        and deployment.unfinished.was_applied(deployment.spec)
-        and not deployment.unfinished.upgraded
-    ):
-        pending = pending_steps(state)
+        return
+    title, observed = "the deployment matches its file", state.observed
+    if holder or not deployment.unfinished.was_applied(deployment.spec):
+        return  # differences are expected
+    # Another version of Redkeep wrote other files and settings. That is no fault, so only other differences count.
+    pending = pending_steps(state, _NEVER_AFTER_UPGRADE if deployment.unfinished.upgraded else None)
+    if not pending and any(node.name not in observed.views for node in state.desired.nodes):
+        yield Condition("deployment", title, "unknown")
+    else:
         problem = pending and f"the deployment differs from its file: redkeep apply ({pending})"
-        yield Condition.unless(problem, "deployment", "the deployment matches its file", command=APPLY)
+        yield Condition.unless(problem, "deployment", title, command=APPLY)
 
 
-def pending_steps(state: State) -> str:
-    """Returns a text such as "3 steps" for what ``apply`` would run. Empty if it would run nothing."""
+def pending_steps(state: State, actions: Collection[str] | None = None) -> str:
+    """Returns a text such as "3 steps" for what ``apply`` would run. Counts only ``actions``, if they are given."""
     try:
-        steps = steps_left(state.desired, state.observed)
+        steps = [
+            s for s in steps_left(state.desired, state.observed) if actions is None or s.action in actions
+        ]
     except RedkeepError:  # the deployment file is refused; redkeep plan shows why
         return "the deployment file must be corrected first"
     if not steps:

@@ -48,8 +48,8 @@ async def locked(hosts: Sequence[tuple[Host, str]], *, purpose: str) -> AsyncIte
         if heartbeat is None or not heartbeat.done() or heartbeat.cancelled():
             raise
         raise LockedError(
-            "the lock was lost: no connection to a host for 30 seconds",
-            where=hosts[0][0].name if hosts else "",
+            "the lock was lost: a host restarted, or there was no connection to it for 30 seconds",
+            where=", ".join(host.name for (host, _), s in zip(hosts, sessions, strict=True) if not s.alive),
             next="run the same command again; another operator might have started a command meanwhile",
         ) from None
     finally:

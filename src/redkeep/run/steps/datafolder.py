@@ -11,7 +11,7 @@ from contextlib import suppress
 from redkeep.errors import EngineError, RedkeepError, ReplyError, WireError
 from redkeep.hostscripts import invocation
 from redkeep.model.files import RemoteFile
-from redkeep.model.topology import NodeView
+from redkeep.model.topology import NodeView, Unreachable
 from redkeep.planning.desired import DesiredNode
 from redkeep.run.context import Context
 from redkeep.wire import replies
@@ -35,13 +35,26 @@ async def save_again(context: Context, node: DesiredNode) -> None:
                 raise
 
 
+def require_known_state(node: DesiredNode, view: NodeView | Unreachable) -> None:
+    """Before the stop of a server that would not save: raises ``EngineError`` if it might run, but does not answer."""
+    if isinstance(view, Unreachable) and not view.refused:
+        raise EngineError(
+            f"{node.name} does not answer ({view.reason}), and its memory might have the only copy of its keys",
+            where=node.host,
+            next="it was not stopped. When it answers again, run the same command again",
+        )
+
+
 async def leave_deleted_folder(context: Context, node: DesiredNode) -> None:
     """Prepares the restart of a server that cannot save, because it still works in a deleted folder.
 
     Raises ``EngineError`` if a primary's keys could not be saved. The server must then keep running.
     """
+    if node.sentinel:
+        return
     view = await context.fleet.view(node)
-    if node.sentinel or not isinstance(view, NodeView):
+    require_known_state(node, view)
+    if not isinstance(view, NodeView):
         return
     host, user = context.host(node.host), context.fleet.layout.user
     if view.cluster:  # with this file, the server keeps its ID and its hash slots

@@ -82,6 +82,8 @@ async def _wait_until_removable(context: Context, node: DesiredNode) -> None:
 async def _is_empty(context: Context, node: DesiredNode) -> bool:
     """Returns false while a Cluster primary still has keys. A primary deletes moved keys shortly after the move."""
     view = await context.fleet.view(node)
+    if not isinstance(view, NodeView) and not view.refused:  # no answer does not mean that the keys are gone
+        view = context.observed.views.get(node.name, view)
     return not (isinstance(view, NodeView) and view.cluster and view.role == "primary" and view.keys)
 
 

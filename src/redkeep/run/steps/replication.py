@@ -60,7 +60,7 @@ async def promote(context: Context, step: Step) -> None:
         views = await context.fleet.views(context.desired.nodes)
         primaries = [name for name, v in views.items() if isinstance(v, NodeView) and v.role == "primary"]
         reported = [context.desired.at(e.address) for e in context.desired.sentinel_entries(views).values()]
-        return all(server and server.name in primaries for server in reported)
+        return bool(reported) and all(server and server.name in primaries for server in reported)
 
     if context.desired.sentinels:
         context.note("waiting for the Sentinels to promote a replica")

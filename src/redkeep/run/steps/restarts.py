@@ -16,7 +16,7 @@ from redkeep.model.topology import NodeView, Unreachable
 from redkeep.planning.desired import Desired, DesiredNode
 from redkeep.planning.provision import is_displaced
 from redkeep.run.context import Context
-from redkeep.run.steps.datafolder import leave_deleted_folder
+from redkeep.run.steps.datafolder import leave_deleted_folder, require_known_state
 from redkeep.run.steps.processes import is_linked, launch, stop, wait_until_ready
 from redkeep.run.steps.validate import validated_changes
 from redkeep.tasks import becomes_true
@@ -116,6 +116,7 @@ async def _save_at_shutdown(context: Context, node: DesiredNode) -> bool:
     if node.sentinel or context.spec.persistence != "none":
         return False
     view, facts = await context.fleet.view(node), context.observed.facts.get(node.host)
+    require_known_state(node, view)
     if not isinstance(view, NodeView) or view.role != "primary" or not view.keys:
         return False
     if facts and facts.disk_free < view.memory:
