@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Writes the keys of a running server into a new data folder, because the server still uses a deleted one.
 # Arguments: the node folder, and the name of the file that the server loads at its next start. Variable: SERVER_USER.
-# shellcheck disable=SC2034,SC2153,SC2016 # about the included files, of which this uses only a part
+# shellcheck disable=SC2034,SC2153,SC2015,SC2016 # about the included files, of which this uses only a part
 set -o pipefail
 export LC_ALL=C
 umask 077
