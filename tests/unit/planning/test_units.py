@@ -68,7 +68,7 @@ def test_unit_names_do_not_collide() -> None:
 def test_firewall_unit_loads_and_deletes_its_table() -> None:
     text = firewall_unit(LAYOUT, "/sbin/nft")
     assert options(text)["ExecStart"] == f"/sbin/nft -f {LAYOUT.firewall}"
-    assert options(text)["ExecStop"] == "/sbin/nft delete table inet redkeep_shop_1"
+    assert options(text)["ExecStop"] == "-/sbin/nft delete table inet redkeep_shop_1"
     assert "network-pre.target" in options(text)["Before"]
     assert nftables_table_name("shop-1") == "redkeep_shop_1"
 
