@@ -120,3 +120,12 @@ def test_backups_with_a_newer_format_are_kept_and_replace_no_other(tmp_path: Pat
     remaining = prune(tmp_path, dict.fromkeys(days, True), newer=[days[0], days[1], days[5]])
     assert remaining == set(days) - {days[4]}
     assert [version for version, folder in chains.items() if folder.exists()] == [2]
+
+
+def test_backup_with_a_damaged_receipt_is_kept_and_named(tmp_path: Path) -> None:
+    receipt = tmp_path / "store/20200101-000000/a-6379.json"
+    receipt.parent.mkdir(parents=True)
+    receipt.write_text('{"id": "2020')
+    prune(tmp_path, {NOW: True})
+    listed = subprocess.check_output(["bash", tmp_path / "bin/backup", "list"], text=True, timeout=60)
+    assert {"unreadable": "20200101-000000/a-6379.json"} in map(json.loads, listed.splitlines())

@@ -16,10 +16,16 @@ list_objects() { store lsf -R --files-only --include "$2" "backup:$1" || [ $? = 
 # rule is RECEIPT in backups.py.
 newer_format() { grep -rlsE '"version": *([2-9]|[1-9][0-9])' "$1"; }
 
-# list: prints all receipts and proofs, except the proof of a snapshot that is no longer in the store.
+# list: prints all receipts and proofs, except the proof of a snapshot that is no longer in the store. A file that is
+# no JSON object is printed as unreadable.
 list() {
+    local file
     TRIES=2
     download_json '' '/*/*.json'
+    (cd "$TEMP/list" && grep -rLaE '^\{.*\}$' .) | while IFS= read -r file; do
+        rm -- "$TEMP/list/$file"
+        [[ ! $file =~ ^\./([0-9-]+/[A-Za-z0-9_.-]+)$ ]] || printf '{"unreadable": "%s"}\n' "${BASH_REMATCH[1]}"
+    done
     list_objects '' '/*/*.rdb.gz' >"$TEMP/snapshots"
     find "$TEMP/list" -name '*.proof.json' -printf '%P\n' | grep -vxFf <(sed 's/rdb\.gz$/proof.json/' "$TEMP/snapshots") |
         (cd "$TEMP/list" && xargs -r -d '\n' rm --)
