@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import io
+import os
 import subprocess
 import sys
 import tarfile
@@ -27,7 +28,8 @@ def source_of(commit: str) -> Path:
     if not folder.exists():
         try:
             command = ["git", "archive", commit, "src"]
-            archive = subprocess.run(command, cwd=ROOT, capture_output=True, check=True).stdout
+            offline = os.environ | {"GIT_NO_LAZY_FETCH": "1"}  # a partial clone must not start downloads
+            archive = subprocess.run(command, cwd=ROOT, env=offline, capture_output=True, check=True).stdout
         except (OSError, subprocess.CalledProcessError):
             pytest.skip(f"needs the commit {commit}: git fetch --unshallow")
         with tempfile.TemporaryDirectory(dir=cache_folder()) as temporary:

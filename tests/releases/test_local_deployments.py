@@ -91,6 +91,7 @@ def test_released_deployment_is_operated(
     status = site.run("status", "--json").ok().json
     assert (status["state"], status["problems"]) == ("ok", [])
     site.run("check").ok()
+    assert "apply: " in site.run("log").ok().stdout
     if commit == FORMAT_0:
         site.run("watch", "--once").error(4, "older Redkeep", "redkeep apply")
     assert site.apply()

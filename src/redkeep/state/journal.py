@@ -15,7 +15,15 @@ from redkeep.model.plan import Step
 from redkeep.model.values import Value
 
 #: Each line has its own format, because different versions of Redkeep append to one file.
-ENTRY = Format("a line of the journal", "rename the file")
+ENTRY = Format(
+    "a line of the journal",
+    "rename the file",
+    # Format 0 has no process ID, which tells the runs of one command apart. The negative hour takes its place.
+    migrations={
+        0: lambda entry: {**entry, "process": -int(datetime.fromisoformat(entry["at"]).timestamp() // 3600)}
+    },
+    is_format_0=lambda entry: "process" not in entry and "at" in entry,
+)
 
 
 class Journal(Value):
