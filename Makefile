@@ -73,17 +73,20 @@ packages: install
 	fi
 	@$(BIN)/python -m tests.live.servers
 
-# Each prints its figures beside the other side's; a goal that this machine misses today does not stop the next.
+BENCHMARKS = startup.py 'creation.py --rounds 3' 'check.py --rounds 3' 'reshard.py --rounds 1 --keys 200000' \
+	'keys.py --keys 200000'
+ROOT_BENCHMARKS = 'deployment.py --rounds 1' rescue.py
+
+# Each prints its figures beside the other side's. Status 3 means that this machine misses a goal, which is no failure.
 bench: install packages
-	-$(BIN)/python bench/startup.py
-	-$(BIN)/python bench/creation.py --rounds 3
-	-$(BIN)/python bench/check.py --rounds 3
-	-$(BIN)/python bench/reshard.py --rounds 1 --keys 200000
-	-$(BIN)/python bench/keys.py --keys 200000
-	-@if [ "$$(id -u)" = 0 ]; then $(BIN)/python bench/deployment.py --rounds 1; else \
-		echo "not root: bench/deployment.py, which needs whole hosts, is left out"; fi
-	-@if [ "$$(id -u)" = 0 ]; then $(BIN)/python bench/rescue.py; else \
-		echo "not root: bench/rescue.py, which mounts an image to compare with, is left out"; fi
+	@set -- $(BENCHMARKS); failed=; \
+	if [ "$$(id -u)" = 0 ]; then set -- "$$@" $(ROOT_BENCHMARKS); else \
+		echo "not root: bench/deployment.py (needs whole hosts) and bench/rescue.py (mounts an image) are left out"; fi; \
+	for benchmark; do \
+		echo "== bench/$$benchmark"; $(BIN)/python bench/$$benchmark; \
+		case $$? in 0) ;; 3) echo "a goal was missed" ;; *) failed="$$failed $${benchmark%%.py*}" ;; esac; \
+	done; \
+	[ -z "$$failed" ] || { echo "benchmarks that failed:$$failed" >&2; exit 1; }
 
 # The wheel and the source archive, in dist/.
 dist: install

@@ -35,12 +35,12 @@ GOALS = {60: (2.0, 400.0), 200: (1.0, 600.0)}
 _WARM_CHECK_SCRIPT = """
 import asyncio, gc, sys, time
 from redkeep.cli.checkreport import checked_text
-from redkeep.doctor.check import check, of_targets, parse_targets
+from redkeep.doctor.check import check, parse_targets, source_of_targets
 from redkeep.model.targets import Access
 gc.disable()  # as the command does
 for _ in range(2):
     begun = time.perf_counter()
-    text = checked_text(asyncio.run(check(of_targets(parse_targets([sys.argv[1]]), Access()))))
+    text = checked_text(asyncio.run(check(source_of_targets(parse_targets([sys.argv[1]]), Access()))))
 print(time.perf_counter() - begun)
 """
 
@@ -65,7 +65,7 @@ def time_command(command: Sequence[str]) -> float:
 
 def time_warm_check(target: str) -> float:
     command = [sys.executable, "-c", _WARM_CHECK_SCRIPT, target]
-    result = subprocess.run(command, check=True, capture_output=True, text=True, env=environment())
+    result = subprocess.run(command, check=True, stdout=subprocess.PIPE, text=True, env=environment())
     return float(result.stdout.split()[-1])
 
 
@@ -168,7 +168,7 @@ def main() -> int:
     load = os.getloadavg()[0]
     goals_met = [report(n, *measure(n, cli, arguments.rounds)) for n in arguments.nodes or (6, 60, 200)]
     print(f"load of the machine: {load:.1f} before, {os.getloadavg()[0]:.1f} after, {os.cpu_count()} cores")
-    return 0 if all(goals_met) else 1
+    return 0 if all(goals_met) else 3  # make bench tells this from a failure
 
 
 if __name__ == "__main__":

@@ -230,7 +230,7 @@ def main() -> int:
         print(
             f"load of the machine: {before:.1f} before, {os.getloadavg()[0]:.1f} after, {os.cpu_count()} cores"
         )
-    return 0 if goals_met or arguments.rtt or arguments.tls else 1
+    return 0 if goals_met or arguments.rtt or arguments.tls else 3  # make bench tells this from a failure
 
 
 if __name__ == "__main__":

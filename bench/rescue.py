@@ -48,7 +48,7 @@ def main() -> int:
     print(
         f"goal {GOAL:.0%} of cp: {'reached' if result['share_of_cp'] >= GOAL else 'MISSED'}", file=sys.stderr
     )
-    return 0 if result["share_of_cp"] >= GOAL else 1
+    return 0 if result["share_of_cp"] >= GOAL else 3  # make bench tells this from a failure
 
 
 def compare(folder: Path, size_mb: int, rounds: int) -> dict[str, float]:

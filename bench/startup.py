@@ -37,7 +37,7 @@ def main() -> int:
     print(f"python -c pass  {bare * 1000:6.1f} ms")
     print(f"redkeep --help  {command * 1000:6.1f} ms")
     print(f"ratio           {ratio:6.1f}    (goal: at most {MAX_RATIO:g})")
-    return 0 if ratio <= MAX_RATIO else 1
+    return 0 if ratio <= MAX_RATIO else 3  # make bench tells this from a failure
 
 
 if __name__ == "__main__":
