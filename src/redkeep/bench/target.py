@@ -22,6 +22,7 @@ from redkeep.hostscripts import invocation
 from redkeep.install import condaforge
 from redkeep.keys.primaries import primaries_at_url
 from redkeep.model.events import Approve, Emit, Note
+from redkeep.model.pem import pem_text
 from redkeep.model.slots import hash_tag
 from redkeep.model.targets import Access, parse_target
 from redkeep.model.values import Value
@@ -161,7 +162,7 @@ async def _connect_server(
         "password": password,
         "database": int(match[1]) if (match := re.search(r"://[^/]+/(\d+)$", url)) else 0,
         "tls": bool(node.client.certificate),
-        "ca": access.ca.read_text() if access.ca else "",
+        "ca": pem_text(access.ca.read_bytes()) if access.ca else "",
         "prefix": f"redkeep-bench:{{{tag}}}:",
     }
     return str(node.engine), config

@@ -5,10 +5,14 @@ from __future__ import annotations
 import ssl
 import subprocess
 import textwrap
+from datetime import date, datetime
 from pathlib import Path
 
 import pytest
+from tests.cli import Redkeep
+from tests.rescue.olddisk import put
 
+from redkeep.backup.chains import parse_time
 from redkeep.cli.inputs import read_password
 from redkeep.model.sizes import parse_duration
 from redkeep.model.targets import parse_target
@@ -70,6 +74,27 @@ def test_durations(text: str) -> None:
 def test_unclear_durations_are_refused(text: str) -> None:
     with pytest.raises(ValueError, match=r"not a|may mean"):
         parse_duration(text)
+
+
+@pytest.mark.parametrize(
+    "text", ["Yesterday 9:03", "昨天9：03", "2026/3/4  9:03", "2026年3月4日9:03", "2026-03-04T9:03"]
+)
+def test_times(text: str) -> None:
+    assert parse_time(text, date(2026, 3, 5)) == datetime(2026, 3, 4, 9, 3).timestamp()
+
+
+@pytest.mark.parametrize("encoding", ["utf-8-sig", "utf-16", "gbk"])
+def test_rescue_reads_env_files_from_windows(encoding: str, tmp_path: Path) -> None:
+    put(tmp_path / "disk", "/etc/os-release", "ID=debian\n")
+    put(
+        tmp_path / "disk",
+        "/var/www/shop/.env",
+        "STRIPE=abcdefgh12\r\n# 数据库\r\nDB_PASSWORD=abc\r\n".encode(encoding),
+    )
+    Redkeep(tmp_path)("rescue", "plan", "disk")
+    plan = (tmp_path / "rebuild/REBUILD.md").read_text()
+    assert "STRIPE" in plan
+    assert "DB_PASSWORD" in plan
 
 
 FORMS = {

@@ -9,8 +9,8 @@ from collections.abc import Iterator
 from contextlib import suppress
 from typing import IO, Any, cast
 
-from redkeep.rescue.disk.tree import Content, error_text, read_text, text_of
-from redkeep.rescue.inspection.diskscan import DiskScan
+from redkeep.rescue.disk.tree import Content, error_text, text_of
+from redkeep.rescue.inspection.diskscan import DiskScan, read_settings_text
 from redkeep.rescue.inspection.settings import read_settings, relevant_settings
 
 #: Limits for one jar, against zip bombs: the number of its entries, and the total size of what is unpacked.
@@ -164,7 +164,7 @@ def _describe_directory(scan: DiskScan, directory: bytes, paths: list[bytes]) ->
     kind, title = "settings", ""
     for path in sorted(paths):
         try:
-            text = read_text(scan.tree, path, _MAX_TEXT_BYTES)
+            text = read_settings_text(scan.tree, path, _MAX_TEXT_BYTES)
         except OSError as error:
             scan.note_unread(path, error)
             continue

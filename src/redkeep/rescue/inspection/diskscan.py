@@ -17,6 +17,7 @@ from redkeep.rescue.disk.tree import (
     is_directory,
     is_file,
     list_names,
+    read_all,
     read_text,
     text_of,
     to_bytes,
@@ -52,10 +53,10 @@ class DiskScan:
     def note_unread(self, path: bytes, why: str | OSError) -> None:
         self.not_looked_at.append(f"{text_of(path)}: {error_text(why) if isinstance(why, OSError) else why}")
 
-    def text(self, path: bytes, limit: int = MAX_TEXT_BYTES) -> str:
+    def text(self, path: bytes, limit: int = MAX_TEXT_BYTES, *, settings: bool = False) -> str:
         """Returns a file's text, or "" if it is missing or unreadable. Unreadable files are added to ``not_looked_at``."""
         try:
-            return read_text(self.tree, path, limit)
+            return (read_settings_text if settings else read_text)(self.tree, path, limit)
         except FileNotFoundError:
             return ""
         except OSError as error:
@@ -119,3 +120,14 @@ class DiskScan:
 
     def is_directory(self, path: bytes) -> bool:
         return is_directory(self.tree, path)
+
+
+def read_settings_text(tree: Tree, path: bytes, limit: int) -> str:
+    """Like ``read_text``, but also reads UTF-16, in which Windows may have saved an application's settings.
+
+    Not for scripts: a shell ignores a byte order mark, so an intruder could hide a script's text with one.
+    """
+    raw = read_all(tree, path, limit)
+    if raw.startswith((b"\xff\xfe", b"\xfe\xff")) and b"\0" in raw:
+        return raw.decode("utf-16", "replace")
+    return text_of(raw).removeprefix("\ufeff")

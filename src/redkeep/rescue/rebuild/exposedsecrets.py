@@ -104,7 +104,7 @@ def _env_secrets(scan: DiskScan) -> Iterator[Secret]:
     """
     for path, _ in scan.index.settings:
         if b"/.env" in path and not path.endswith((b".example", b".sample", b".php")):
-            for key, value in parse_key_values(scan.text(path, 1 << 20)).items():
+            for key, value in parse_key_values(scan.text(path, 1 << 20, settings=True)).items():
                 harmless = re.fullmatch(r"|\d{1,5}|true|false|null|on|off|yes|no", value, re.IGNORECASE)
                 if not harmless and not re.search(r"(?:HOST|PORT|ENV|DRIVER|CONNECTION|NAME|TZ)$", key):
                     yield text_of(path), key, "cloud key" if cloud_of(value) else _secret_kind(key)
