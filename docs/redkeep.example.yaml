@@ -2,6 +2,7 @@
 # redkeep init writes a shorter file to start from. To have an editor check and complete the keys, run
 # redkeep schema > redkeep.schema.json, and begin your file with this line:
 #   # yaml-language-server: $schema=redkeep.schema.json
+# docs/spelling.md lists other spellings that are accepted, and shows YAML anchors.
 
 # Name of the deployment, also used for folders and services on the hosts. A lower-case letter, then at most 30 lower-case
 # letters, digits and hyphens. It cannot be changed later. Default: main.
