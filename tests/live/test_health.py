@@ -245,6 +245,8 @@ def test_apply_keeps_the_keys_of_a_primary_whose_data_folder_was_deleted(
             client.set(key, key)
         folder = data_folder(site, site.port)
         subprocess.run(["find", folder, *(["-mindepth", "1"] if keep_folder else []), "-delete"], check=True)
+        if keep_folder:
+            (folder / "server.log").touch()  # the server's next message would create it
         assert f"the files in {folder} were deleted" in str(site.run("status", "--json").json["problems"])
         site.apply()
         assert site.run("status", "--json").ok().json["state"] == "ok"

@@ -361,7 +361,9 @@ def check_identity(desired: Desired, observed: Observed, wanted: Identity) -> No
         # Servers that accept our password are ours, even without a record (redkeep release deletes it).
         released = not facts.identity and all(n.name in observed.views for n in desired.on(host))
         renamed = desired.hosts[host].layout.damaged_identity in facts.existing_paths
-        if unknown := _unknown_path(desired, host, facts, known=host in records or released or renamed):
+        if unknown := _unknown_path(
+            desired, observed, host, facts, known=host in records or released or renamed
+        ):
             units = {n.paths.unit for n in desired.on(host)}
             if not facts.identity and any(
                 unit in facts.enabled_units or facts.services.get(unit) == "active" for unit in units
@@ -386,13 +388,14 @@ def check_identity(desired: Desired, observed: Observed, wanted: Identity) -> No
     check_upgrade(desired, observed)
 
 
-def _unknown_path(desired: Desired, host: str, facts: HostFacts, *, known: bool) -> str:
+def _unknown_path(desired: Desired, observed: Observed, host: str, facts: HostFacts, *, known: bool) -> str:
     """Returns a path in a node's folder that this deployment did not create, or an empty string.
 
     If a node's folder has data but no configuration file, that data is not ours. A configuration file is ours only if
     the host is ``known`` to belong to this deployment.
     """
-    nodes = desired.on(host)
+    # A running node whose configuration file was deleted still writes its own log and snapshots.
+    nodes = [n for n in desired.on(host) if not (known and n.name in observed.views)]
     paths = [p for p in facts.unknown_files if p.startswith(tuple(f"{n.paths.data}/" for n in nodes))]
     if not known:
         paths += [n.paths.own_config for n in nodes if n.paths.own_config in facts.existing_paths]

@@ -120,8 +120,9 @@ async def begin_change(
 
 def blocked_by(command: str, requests: Mapping[str, Any], spec: Spec) -> HalfDone | None:
     """Returns the work that must end before ``command`` can run. ``requests`` is ``Unfinished.requests``."""
-    all_work = list(_half_done(requests, spec))
-    if not any(half.work in GUARDS[command].waits_for for half in all_work):
+    waits_for = GUARDS[command].waits_for
+    all_work = list(_half_done(requests, spec)) if waits_for else []
+    if not any(half.work in waits_for for half in all_work):
         return None
     return all_work[0]  # the commands that end the later ones might wait for this one
 

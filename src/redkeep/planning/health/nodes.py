@@ -128,12 +128,14 @@ def promotion_conditions(desired: Desired, observed: Observed) -> Iterator[Condi
         # A failed primary still counts for the majority, but does not vote.
         clusters = (observed.views[n.name].cluster for n in primaries)
         total = max(sum(bool(m.slots) for m in cluster.nodes) for cluster in clusters if cluster)
-        problem = (
-            f"{len(primaries)} of {total} primaries answer, too few to elect a replica if another one fails. "
-            f"{FOR_THE_FIX}"
-        )
+        problem, command = f"{len(primaries)} of {total} primaries answer", CHECK
+        if len(primaries) == total:
+            problem, command = f"only {total} primaries have hash slots", "redkeep reshard --rebalance"
+        problem += f", too few to elect a replica if one of them fails. Next: {command}"
         enough = len(primaries) - 1 >= majority(total)
-        yield Condition.unless("" if enough else problem, "failover", "enough primaries can vote", doubt)
+        yield Condition.unless(
+            "" if enough else problem, "failover", "enough primaries can vote", doubt, command
+        )
 
 
 def _is_barred(replica: NodeView) -> bool:
