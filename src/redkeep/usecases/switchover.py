@@ -18,7 +18,7 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
-from redkeep.errors import RefusedError, UsageError
+from redkeep.errors import EngineError, RefusedError, UsageError, WireError
 from redkeep.model.deploymentfile.spec import Spec
 from redkeep.model.events import Approve, Emit, Note, confirm, question
 from redkeep.model.plan import Plan, Step
@@ -43,6 +43,7 @@ from redkeep.run.door import begin_change
 from redkeep.run.measure import ProbeResult, current_primaries, probing, shard_name
 from redkeep.run.opening import open_deployment
 from redkeep.run.steps import ACTIONS, Context
+from redkeep.run.steps.switchoverend import SwitchoverUndone
 
 _TO_OPTION = "redkeep switchover --to"
 
@@ -341,7 +342,9 @@ async def _run_switchovers(
     journal, actions = deployment.journal("switchover"), {**ACTIONS, "switchover": timed_switchover}
     try:
         await converge(await replan(""), replan, emit=emit, journal=journal, done=done, actions=actions)
-    except RefusedError:
-        await deployment.unfinished.put_switchover(())  # nothing was changed: the next request is a new one
+    except (RefusedError, EngineError, WireError) as error:
+        # If nothing is left to finish, the next request is a new one. A Cluster finishes a promotion by itself.
+        if isinstance(error, RefusedError | SwitchoverUndone) or deployment.spec.mode == "cluster":
+            await deployment.unfinished.put_switchover(())
         raise
     return SwitchoverResult(tuple(results), "" if results else "the primary has changed in the meantime")

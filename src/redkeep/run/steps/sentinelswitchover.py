@@ -25,7 +25,6 @@ import asyncio
 import contextlib
 import time
 from collections.abc import Awaitable, Callable, Sequence
-from functools import partial
 
 from redkeep.errors import EngineError, RedkeepError, RefusedError, WireError
 from redkeep.model.topology import Address
@@ -79,6 +78,8 @@ async def sentinel_switchover(context: Context, old: DesiredNode, new: DesiredNo
             await _pause_until_synced(context, old, new)
             await _demote_and_fail_over(context, sentinel, old, new)
         promoted = await _wait_for_promotion(context, old)
+        if promoted == old:
+            return  # the candidate died, and the old primary has its role again; switchoverend.py reports that
         try:
             await _replicate_from(context, old, *promoted.announced)
             await _wait_for_announcement(context, leader, promoted)
@@ -333,8 +334,12 @@ async def _call_with_retry(context: Context, node: DesiredNode, *command: str) -
 
 
 async def _wait_for_promotion(context: Context, old: DesiredNode) -> DesiredNode:
-    others = [n for n in context.desired.all_servers if n != old]
-    if promoted := await _first_matching(others, partial(reports_primary, context), PROMOTION_LIMIT):
+    async def is_promoted(node: DesiredNode) -> bool:
+        if node == old:  # only after the candidate's death, so there is no hurry
+            await asyncio.sleep(0.5)
+        return await reports_primary(context, node)
+
+    if promoted := await _first_matching(context.desired.all_servers, is_promoted, PROMOTION_LIMIT):
         return promoted
     raise EngineError(
         f"no server accepts writes: the Sentinels promoted no replica within {PROMOTION_LIMIT:.0f} s",

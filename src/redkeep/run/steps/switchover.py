@@ -10,8 +10,9 @@ Depending on the mode, it uses CLUSTER FAILOVER, FAILOVER TO, or SENTINEL FAILOV
 from __future__ import annotations
 
 import asyncio
+from contextlib import suppress
 
-from redkeep.errors import EngineError, RedkeepError, RefusedError, ReplyError, WireError
+from redkeep.errors import EngineError, NodeUnreachable, RefusedError, ReplyError, WireError
 from redkeep.model.engine import Capability
 from redkeep.model.plan import Step
 from redkeep.model.topology import NodeView, Observed, Unreachable
@@ -25,9 +26,8 @@ from redkeep.run.steps.replicapriority import set_priorities
 from redkeep.run.steps.sentinelswitchover import (
     disconnect_clients,
     sentinel_switchover,
-    sentinels_agree,
-    sentinels_idle,
 )
+from redkeep.run.steps.switchoverend import FOLLOW_LIMIT, SwitchoverEnd, current_roles
 from redkeep.tasks import becomes_true, in_background
 from redkeep.wire import replies
 
@@ -35,8 +35,6 @@ from redkeep.wire import replies
 CATCH_UP_MS = 1000
 #: Seconds to wait for the election. The server allows a manual failover 5 s (CLUSTER_MF_TIMEOUT), then resumes writes.
 VOTE_LIMIT = 8.0
-#: Seconds to wait until all replicas replicate from the new primary.
-FOLLOW_LIMIT = 60.0
 #: Seconds between two checks while writes are paused.
 POLL = 0.001
 #: Seconds without queries after the switchover: observing all nodes delays clients that look for the new primary.
@@ -71,14 +69,18 @@ async def switch_over(context: Context, step: Step) -> None:
         await asyncio.sleep(QUIET_SECONDS)
     elif context.desired.sentinels:
         await set_priorities(context, None)  # an interrupted run left the candidate's priority at 1
+    end = SwitchoverEnd(context, old, new)
     if context.spec.mode != "cluster":
-        if not await becomes_true(lambda: sentinels_agree(context, new), within=FOLLOW_LIMIT):
-            raise _replicas_error(old, new)
-        await _repoint_replicas(context, new)
+        await end.wait_for_sentinels()
+        try:
+            await _repoint_replicas(context, new)
+        except NodeUnreachable:
+            await end.wait_for_new_primary()
+            await _repoint_replicas(context, new)
     if context.desired.sentinels:
         # a Sentinel that was not yet updated might have sent clients back to the old primary
         await disconnect_clients(context, old)
-    await _wait_for_replicas(context, old, new)
+    await end.wait_for_replicas()
 
 
 async def _wait_until_known_as_replica(
@@ -119,7 +121,7 @@ async def _cluster_failover(context: Context, old: DesiredNode, new: DesiredNode
     await context.fleet.call(new, "CLUSTER", "FAILOVER")
     if not await becomes_true(lambda: reports_primary(context, new), within=VOTE_LIMIT, poll=POLL):
         raise RefusedError(
-            f"{new.name} was not elected within {VOTE_LIMIT:.0f} s; {old.name} is still the primary",
+            f"{new.name} is not elected after {VOTE_LIMIT:.0f} s; {await current_roles(context, old.shard)}",
             where=f"shard {old.shard + 1}",
             next="check with redkeep status that most primaries are up and connected, then run the command again",
         )
@@ -169,7 +171,10 @@ async def _failover_to(context: Context, old: DesiredNode, new: DesiredNode) -> 
             await asyncio.sleep(ACK_INTERVAL)
 
     async def ended() -> bool:
-        return await reports_primary(context, new) or not await in_failover(context, old)
+        with suppress(NodeUnreachable):
+            if await reports_primary(context, new):
+                return True
+        return not await in_failover(context, old)
 
     # If both the replica and Redkeep die just before the promotion, gate/main.sh on the old primary's host aborts FAILOVER.
     await spawn_gate(context, old, "--failover")
@@ -181,15 +186,21 @@ async def _failover_to(context: Context, old: DesiredNode, new: DesiredNode) -> 
                 where=f"shard {old.shard + 1}",
                 next="run FAILOVER ABORT on the primary, then run the command again",
             )
-    if not await reports_primary(context, new):
+    try:
+        promoted = await reports_primary(context, new)
+    except NodeUnreachable:
+        await SwitchoverEnd(context, old, new).wait_for_new_primary()
+        promoted = True
+    if not promoted:
         raise RefusedError(
-            f"{new.name} did not catch up within {CATCH_UP_MS} ms; {old.name} is still the primary",
+            f"{new.name} did not catch up within {CATCH_UP_MS} ms; {await current_roles(context, old.shard)}",
             where=f"shard {old.shard + 1}",
             next="wait until there are fewer writes, then run the command again",
         )
     # The new primary first: its configuration file still says replicaof, and it might restart at any moment.
     for node in (new, old):
-        await context.fleet.call(node, "CONFIG", "REWRITE")
+        with suppress(WireError):  # ``_repoint_replicas`` saves the roles again, and reports a failure
+            await context.fleet.call(node, "CONFIG", "REWRITE")
 
 
 async def _repoint_replicas(context: Context, new: DesiredNode) -> None:
@@ -215,48 +226,3 @@ async def _repoint(context: Context, node: DesiredNode, new: DesiredNode) -> Non
     if (replies.text(role[1]), role[2]) != new.announced:
         await context.fleet.call(node, "REPLICAOF", *new.announced)
     await context.fleet.call(node, "CONFIG", "REWRITE")
-
-
-async def _wait_for_replicas(context: Context, old: DesiredNode, new: DesiredNode) -> None:
-    """Waits until the old primary and its reachable replicas replicate from ``new``, and the Sentinels are idle."""
-
-    def follows(view: NodeView | Unreachable, primary: NodeView) -> bool:
-        if not isinstance(view, NodeView) or view.role != "replica" or not view.link_up:
-            return False
-        if view.cluster is None:
-            return context.desired.at(view.primary) == new
-        return primary.cluster is None or view.cluster.me.primary_id == primary.cluster.my_id
-
-    async def settled() -> bool:
-        servers = context.desired.all_servers
-        views = await context.fleet.views(servers)
-        primary = views[new.name]
-        if not isinstance(primary, NodeView) or primary.role != "primary":
-            return False
-        replicas = [n for n in servers if n != new and _same_shard(context, old, n, views[n.name])]
-        return all(follows(views[n.name], primary) for n in replicas) and await sentinels_idle(context)
-
-    if not await becomes_true(settled, within=FOLLOW_LIMIT, poll=0.05):
-        raise _replicas_error(old, new)
-
-
-def _same_shard(context: Context, old: DesiredNode, node: DesiredNode, view: object) -> bool:
-    """Whether the node is the old primary or one of its reachable former replicas."""
-    if node == old:
-        return True
-    before = context.observed.views.get(node.name)
-    if not isinstance(view, NodeView) or before is None:
-        return False
-    if context.spec.mode != "cluster":
-        return view.role == "replica"
-    old_view = context.observed.views.get(old.name)
-    old_id = old_view.cluster.my_id if old_view and old_view.cluster else ""
-    return before.cluster is not None and before.cluster.me.primary_id == old_id
-
-
-def _replicas_error(old: DesiredNode, new: DesiredNode) -> RedkeepError:
-    return EngineError(
-        f"{new.name} is the primary now, but not all replicas follow it after {FOLLOW_LIMIT:.0f} s",
-        where=f"shard {old.shard + 1}",
-        next="see redkeep status, then run the command again to finish",
-    )
