@@ -4,6 +4,7 @@
 - ``switchover.sh`` does a switchover before a primary stops.
 - ``crashed.sh`` requests a failover after a crash.
 - ``supervise.sh`` replaces systemd where there is none.
+- ``salvage.sh`` makes damaged data files loadable.
 - ``lock.sh`` holds the operator's lock.
 - ``facts/`` and ``logs/`` read the state of a host and its servers. They change nothing.
 - ``files/`` writes files, ``install/`` installs an engine, and ``setup/`` prepares a host for its nodes.

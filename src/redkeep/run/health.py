@@ -29,6 +29,7 @@ from redkeep.planning.switchover import is_primary
 from redkeep.run.backuptimes import backup_times
 from redkeep.run.deployment import Deployment, State
 from redkeep.run.fleet import Fleet
+from redkeep.run.loadfailures import recovery_conditions
 from redkeep.run.removedhosts import RemovedHosts
 from redkeep.state.lock import lock_holder
 from redkeep.state.unfinished import migration_status, restore_command
@@ -66,6 +67,8 @@ async def assess(
         *limit_conditions(state.observed),
         *_certificate_conditions(state.observed),
     ]
+    if not (migration and migration.reshaped):
+        conditions += await recovery_conditions(fleet, state.desired, state.observed)
     if backup and spec.backup and spec.backup.every and _backups_expected(deployment, backup):
         problem = backup_setup_problem(state.desired, state.observed)
         conditions.append(Condition.unless(problem, "backups", "the hosts take backups", command=APPLY))

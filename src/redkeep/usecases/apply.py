@@ -38,6 +38,7 @@ from redkeep.run.converge import Round, StepResult, converge
 from redkeep.run.deployment import Deployment, State
 from redkeep.run.door import begin_change
 from redkeep.run.health import assess
+from redkeep.run.loadfailures import load_failures, require_loadable
 from redkeep.run.opening import open_deployment
 from redkeep.run.preconditions import require_majority
 from redkeep.run.removedhosts import ReachedHosts, contact_removed
@@ -274,6 +275,8 @@ async def _wait_until_ready(deployment: Deployment, state: State) -> tuple[State
             continue  # cannot plan while a host is unreachable
         if plan := whole_plan(state.desired, state.observed):
             return state, plan, checks
+        for name, failure in (await load_failures(deployment.fleet, state.desired, state.observed)).items():
+            require_loadable(state.desired, state.observed, state.desired.node(name), failure)
 
 
 async def _converge(

@@ -15,10 +15,13 @@ from functools import partial
 from redkeep.errors import EngineError, WireError
 from redkeep.hosts.shell import as_user
 from redkeep.hostscripts import invocation
+from redkeep.model.loadfailure import SALVAGED, load_failure
 from redkeep.model.plan import Step
-from redkeep.model.topology import NodeView
+from redkeep.model.topology import NodeView, Observed
 from redkeep.planning.desired import DesiredNode
+from redkeep.planning.recovery import load_remedy
 from redkeep.run.context import Context
+from redkeep.run.loadfailures import require_loadable
 from redkeep.run.steps.validate import rejected_setting
 from redkeep.tasks import becomes_true
 
@@ -122,6 +125,10 @@ async def wait_until_ready(context: Context, node: DesiredNode) -> None:
 async def _start_blocker(context: Context, node: DesiredNode) -> str:
     """Returns what the start gate waits for, if anything. Raises ``EngineError`` if the log shows a fatal error."""
     lines = (await _log_tail(context, node)).splitlines()
+    if (failure := load_failure(lines)) and failure.damaged:
+        observed = Observed(context.observed.hosts, await context.fleet.views(context.desired.servers))
+        require_loadable(context.desired, observed, node, failure)
+        return str(load_remedy(context.desired, observed, node, failure))
     fatal = [line for line in lines if any(word in line for word in _FATAL)]
     if fatal:
         rejected = rejected_setting("\n".join(lines))
@@ -151,7 +158,7 @@ async def _log_tail(context: Context, node: DesiredNode) -> str:
     else:
         command = f"tail -q -n 20 {shlex.quote(node.paths.data)}/*.log"
     result = await context.host(node.host).run(command, check=False)
-    return result.stdout.rpartition("is starting")[2]
+    return result.stdout.rpartition("is starting")[2].rpartition(SALVAGED)[2]
 
 
 async def is_linked(context: Context, node: DesiredNode) -> bool:

@@ -73,10 +73,10 @@ async def switch_over(context: Context, step: Step) -> None:
     if context.spec.mode != "cluster":
         await end.wait_for_sentinels()
         try:
-            await _repoint_replicas(context, new)
+            await repoint_replicas(context, new)
         except NodeUnreachable:
             await end.wait_for_new_primary()
-            await _repoint_replicas(context, new)
+            await repoint_replicas(context, new)
     if context.desired.sentinels:
         # a Sentinel that was not yet updated might have sent clients back to the old primary
         await disconnect_clients(context, old)
@@ -199,11 +199,11 @@ async def _failover_to(context: Context, old: DesiredNode, new: DesiredNode) -> 
         )
     # The new primary first: its configuration file still says replicaof, and it might restart at any moment.
     for node in (new, old):
-        with suppress(WireError):  # ``_repoint_replicas`` saves the roles again, and reports a failure
+        with suppress(WireError):  # ``repoint_replicas`` saves the roles again, and reports a failure
             await context.fleet.call(node, "CONFIG", "REWRITE")
 
 
-async def _repoint_replicas(context: Context, new: DesiredNode) -> None:
+async def repoint_replicas(context: Context, new: DesiredNode) -> None:
     """Points all replicas to the new primary, and saves each server's role in its configuration file."""
     await context.fleet.call(new, "CONFIG", "REWRITE")
     for node in context.desired.all_servers:

@@ -1,0 +1,49 @@
+"""``redkeep promote``"""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+import typer
+
+from redkeep.cli.inputs import load_spec
+from redkeep.cli.options import DEFAULT_FILE, FileOption, JsonOption, YesOption
+from redkeep.cli.output import show
+from redkeep.cli.running import run
+
+if TYPE_CHECKING:
+    from redkeep.usecases.promote import PromoteResult
+
+
+def promote(
+    node: str = typer.Argument(..., metavar="NODE|HOST", help="Replica that becomes the primary."),
+    yes: YesOption = False,
+    file: FileOption = DEFAULT_FILE,
+    json: JsonOption = False,
+) -> int:
+    """Replace a primary that is down by its replica.
+
+    Example: redkeep promote sz-2:6379
+
+    Use it when 'redkeep status' advises it: in standalone mode, or in a Cluster whose replica has restarted while its
+    primary stayed down. In a Cluster, a majority of the primaries must vote. Writes that only the old primary has are
+    missing afterwards. The old primary comes back as a replica. If it still runs, use 'redkeep switchover'.
+    """
+    spec = load_spec(file)
+    from redkeep.usecases.promote import promote as use_case
+
+    # The old address is dead already, so applications lose nothing by the new one.
+    result = run(
+        lambda approve, emit: use_case(spec, file, node, approve=approve, emit=emit),
+        yes=yes,
+        applications_ready=yes,
+    )
+    show(result, json, _text)
+    return 0
+
+
+def _text(result: PromoteResult) -> str:
+    if result.replaced is None:
+        return f"nothing to do: {result.primary} is the primary already"
+    lines = [f"{result.primary} is the primary now (before: {result.replaced})", *result.applications]
+    return "\n".join([*lines, f"{result.replaced} becomes its replica when it is back"])

@@ -1,0 +1,42 @@
+"""``redkeep salvage``"""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+import typer
+
+from redkeep.cli.inputs import load_spec
+from redkeep.cli.options import DEFAULT_FILE, FileOption, JsonOption, YesOption
+from redkeep.cli.output import show
+from redkeep.cli.running import run
+
+if TYPE_CHECKING:
+    from redkeep.usecases.salvage import SalvageResult
+
+
+def salvage(
+    node: str = typer.Argument(..., metavar="NODE|HOST", help="Server that cannot load its files."),
+    yes: YesOption = False,
+    file: FileOption = DEFAULT_FILE,
+    json: JsonOption = False,
+) -> int:
+    """Start a server whose data files are damaged.
+
+    Example: redkeep salvage sz-1:6379
+
+    The server starts with its append-only file up to the damage, or else with its snapshot, or else without keys.
+    Redkeep says which before it asks, and keeps the damaged files on the host. It refuses if a replica with a copy of
+    the data can be promoted instead.
+    """
+    spec = load_spec(file)
+    from redkeep.usecases.salvage import salvage as use_case
+
+    result = run(lambda approve, emit: use_case(spec, file, node, approve=approve, emit=emit), yes=yes)
+    show(result, json, _text)
+    return 0
+
+
+def _text(result: SalvageResult) -> str:
+    keys = "" if result.keys is None else f", with {result.keys} keys"
+    return f"{result.node} runs again{keys}.\n{result.loss}.\nThe damaged files are kept in {result.kept}"

@@ -1,0 +1,162 @@
+"""Outages that do not end by themselves: the one command that ends each of them, and what that command costs.
+
+``usecases/promote.py`` and ``usecases/salvage.py`` are these commands.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from redkeep.errors import RefusedError
+from redkeep.model.checkup import number
+from redkeep.model.loadfailure import LoadFailure
+from redkeep.model.remedy import Remedy
+from redkeep.model.topology import NodeView, Observed
+from redkeep.planning.desired import Desired, DesiredNode
+from redkeep.planning.placing.placement import majority
+from redkeep.planning.switchover import is_primary
+
+
+def was_never_linked(view: NodeView) -> bool:
+    """Whether the replica has had no link since its start. It might still have data from its own disk."""
+    return view.info.get("master_link_down_since_seconds") == "-1"
+
+
+def has_copy(view: NodeView) -> bool:
+    return (
+        view.info.get("loading") != "1" and not view.syncing and (view.keys > 0 or not was_never_linked(view))
+    )
+
+
+def promotion_cost(replica: str, view: NodeView, primary: str) -> str:
+    """Says what is lost if the replica replaces a primary that is down."""
+    source = " from its own disk" if was_never_linked(view) else ""
+    seconds = number(view.info.get("master_link_down_since_seconds"))
+    until = f", up to {seconds} s ago" if seconds > 0 else ""
+    return (
+        f"{replica} has {view.keys} keys{source}{until}. Writes that only {primary} has are then missing, and "
+        f"{primary} comes back as a replica"
+    )
+
+
+def failed_primary(desired: Desired, observed: Observed, replica: DesiredNode) -> DesiredNode:
+    """Returns the primary that ``redkeep promote`` would replace. Raises ``RefusedError`` if it must not."""
+
+    def refused(why: str, hint: str) -> RefusedError:
+        return RefusedError(
+            f"{replica.name} cannot be promoted: {why}", where=f"shard {replica.shard + 1}", next=hint
+        )
+
+    view = observed.views.get(replica.name)
+    if view is None or view.info.get("loading") == "1":
+        raise refused("it does not answer, or is still loading its data", "redkeep status shows the replicas")
+    if running := next((n for n in _shard(desired, replica) if _serves(observed, n)), None):
+        raise refused(
+            f"the primary {running.name} answers",
+            f"to change it without loss: redkeep switchover --to {replica.name}",
+        )
+    if desired.sentinels:
+        raise refused(
+            "only the Sentinels promote a replica here", "redkeep check shows why they have not done so"
+        )
+    owner = view.cluster.by_id(view.cluster.me.primary_id) if view.cluster else None
+    primary = desired.at(owner.address if owner else view.primary)
+    if primary is None or (owner and not owner.slots):
+        raise refused("it does not follow a primary of this deployment", "redkeep apply")
+    if primary.name in observed.views and observed.views[primary.name].info.get("loading") != "1":
+        raise refused(f"it follows {primary.name}, which answers", "redkeep check shows what to do")
+    if view.cluster:
+        voters = sum(n.is_primary and bool(n.slots) for n in view.cluster.nodes)
+        answering = sum(_serves(observed, n) for n in desired.all_servers)
+        if answering < majority(voters):
+            raise refused(
+                f"{answering} of {voters} primaries answer, and more than half must vote",
+                "start the other hosts; redkeep check shows what else is possible",
+            )
+    return primary
+
+
+def best_replica(desired: Desired, observed: Observed, node: DesiredNode) -> DesiredNode | None:
+    """Returns the replica in the node's shard with the newest data. After a restart, offsets can be 0: keys decide."""
+    copies = [
+        (n, view)
+        for n in _shard(desired, node)
+        if (view := observed.views.get(n.name)) and view.role == "replica" and has_copy(view)
+    ]
+    return max(copies, key=lambda c: (c[1].keys > 0, c[1].offset, c[1].keys))[0] if copies else None
+
+
+def promotions(desired: Desired, observed: Observed) -> Iterator[tuple[DesiredNode, Remedy]]:
+    """Yields each primary that is down and that ``redkeep promote`` can replace."""
+    for node in {n.shard: n for n in desired.servers}.values():
+        if (replica := best_replica(desired, observed, node)) is None:
+            continue
+        try:
+            primary = failed_primary(desired, observed, replica)
+        except RefusedError:
+            continue
+        view = observed.views[replica.name]
+        if view.link_up and (primary.host in observed.facts or (view.cluster and not view.cluster.down)):
+            continue  # the primary runs, and only Redkeep gets no answer
+        if not view.cluster:
+            automatic = "and without Sentinels no replica is promoted automatically"
+        elif was_never_linked(view):
+            automatic = "and the Cluster does not promote a replica that has restarted since"
+        else:
+            automatic = "and the Cluster has not promoted a replica yet"
+        yield (
+            primary,
+            Remedy(
+                f"the primary {primary.name} does not answer, {automatic}",
+                f"{promotion_cost(replica.name, view, primary.name)}. To accept that, and end the outage",
+                f"redkeep promote {replica.name}",
+            ),
+        )
+
+
+def intact_copy(desired: Desired, observed: Observed, node: DesiredNode) -> DesiredNode | None:
+    """Returns another server of the shard that answers and has keys; the primary, if there is one."""
+    others = [n for n in _shard(desired, node) if n != node and (v := observed.views.get(n.name)) and v.keys]
+    replica = best_replica(desired, observed, node)
+    return next((n for n in others if _serves(observed, n)), replica if replica in others else None)
+
+
+def load_remedy(desired: Desired, observed: Observed, node: DesiredNode, failure: LoadFailure) -> Remedy:
+    """Returns what to do about a server that cannot load its files."""
+    problem = f'{node.name} cannot load its files. Its log says: "{failure.error}"'
+    if not failure.damaged:
+        return Remedy(problem, "for the fix", "redkeep check")
+    salvage, copy = f"redkeep salvage {node.name}", intact_copy(desired, observed, node)
+    if copy and _serves(observed, copy):
+        return Remedy(
+            problem, f"this keeps the damaged files, and lets it copy the data of {copy.name}", salvage
+        )
+    if copy:
+        remedy = next(
+            (r for primary, r in promotions(desired, observed) if primary.shard == node.shard), None
+        )
+        if remedy is None:
+            return Remedy(
+                problem, f"{copy.name} has a copy. To see why it is not promoted yet", "redkeep check"
+            )
+        return Remedy(problem, remedy.advice, remedy.command)
+    down = [n.name for n in _shard(desired, node) if n != node and n.name not in observed.views]
+    first = (
+        f"{', '.join(down)} might have an intact copy: start that first if you can. Otherwise, "
+        if down
+        else ""
+    )
+    cost = "all writes after the damage are lost"
+    if not desired.spec.aof or "reading the append only file" not in failure.error:
+        cost = "all its keys can be lost, until you restore a backup"
+    return Remedy(
+        problem, f"{first}this keeps the damaged files, and starts it with what can be read; {cost}", salvage
+    )
+
+
+def _shard(desired: Desired, node: DesiredNode) -> list[DesiredNode]:
+    return [n for n in desired.all_servers if n.shard == node.shard]
+
+
+def _serves(observed: Observed, node: DesiredNode) -> bool:
+    return is_primary(observed, node) and observed.views[node.name].info.get("loading") != "1"

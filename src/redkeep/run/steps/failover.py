@@ -1,0 +1,83 @@
+"""The step of ``redkeep promote``: a replica replaces a primary that is down."""
+
+from __future__ import annotations
+
+import asyncio
+import time
+
+from redkeep.errors import EngineError, RefusedError
+from redkeep.model.checkup import number
+from redkeep.model.plan import Step
+from redkeep.planning.desired import DesiredNode
+from redkeep.planning.switchover import MAX_SILENCE_SECONDS
+from redkeep.run.context import Context, reports_primary
+from redkeep.run.steps.replication import promote
+from redkeep.run.steps.switchover import VOTE_LIMIT, repoint_replicas
+from redkeep.run.steps.switchoverend import current_roles
+from redkeep.tasks import becomes_true
+from redkeep.wire import replies
+
+
+async def fail_over(context: Context, step: Step) -> None:
+    """Promotes the step's node in place of ``args["from"]``."""
+    old, new = context.desired.node(step.args["from"]), context.desired.node(step.node)
+    await _require_silence(context, old, new)
+    if context.spec.mode == "cluster":
+        await _elect(context, new)
+        return
+    await promote(context, step)  # it also keeps the old primary from accepting writes when that comes back
+    if not await reports_primary(context, new):
+        raise RefusedError(
+            f"nothing was changed: {await current_roles(context, new.shard)} again",
+            where=new.name,
+            next="redkeep status",
+        )
+    await repoint_replicas(context, new)
+
+
+async def _require_silence(context: Context, old: DesiredNode, new: DesiredNode) -> None:
+    """Refuses if the old primary is only hidden from Redkeep: it then still sends pings or writes to the replica.
+
+    After a power cut, the link counts as up for a minute. So the time since the last message decides.
+    """
+    begun = time.monotonic()
+    while True:
+        info = replies.info(await context.fleet.call(new, "INFO", "replication"))
+        silent = number(info.get("master_last_io_seconds_ago"))
+        if info.get("master_link_status") != "up" or silent > MAX_SILENCE_SECONDS:
+            return
+        if time.monotonic() - begun > silent + 2:
+            raise RefusedError(
+                f"nothing was changed: {old.name} still runs, because {new.name} gets data from it",
+                where=old.host,
+                next="Redkeep cannot reach that server, but applications might. To see why: redkeep check",
+            )
+        await asyncio.sleep(0.2)
+
+
+async def _elect(context: Context, node: DesiredNode) -> None:
+    """CLUSTER FAILOVER FORCE skips the primary and the age of the data, but a majority of the primaries must vote.
+
+    A replica repeats a failed election only after four node timeouts (``auth_retry_time`` in cluster.c).
+    """
+    limit = 4 * context.spec.timing.detection_ms / 1000 + 2 * VOTE_LIMIT
+    deadline = time.monotonic() + limit
+    while not await reports_primary(context, node):
+        if time.monotonic() > deadline:
+            raise EngineError(
+                f"{node.name} was not elected within {limit:.0f} s; {await current_roles(context, node.shard)}",
+                where=f"shard {node.shard + 1}",
+                next="redkeep check shows whether the primaries can reach it; then run the command again",
+            )
+        await context.fleet.call(node, "CLUSTER", "FAILOVER", "FORCE")
+        await becomes_true(lambda: reports_primary(context, node), within=VOTE_LIMIT)
+
+    async def serves() -> bool:
+        return replies.info(await context.fleet.call(node, "CLUSTER", "INFO")).get("cluster_state") == "ok"
+
+    if not await becomes_true(serves, within=limit):
+        raise EngineError(
+            f"{node.name} is the primary, but it reports the Cluster as down",
+            where=f"shard {node.shard + 1}",
+            next="redkeep check",
+        )

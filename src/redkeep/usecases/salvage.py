@@ -1,0 +1,130 @@
+"""Starts a server whose data files are damaged, with the part that can be read. The damaged files are kept.
+
+``hostscripts/salvage.sh`` examines and replaces the files.
+"""
+
+from __future__ import annotations
+
+import shlex
+from datetime import UTC, datetime
+from pathlib import Path
+
+from redkeep.errors import RefusedError
+from redkeep.hosts.shell import as_user
+from redkeep.hostscripts import script
+from redkeep.model.deploymentfile.spec import Spec
+from redkeep.model.events import Approve, Emit, confirm, question
+from redkeep.model.loadfailure import LoadFailure
+from redkeep.model.plan import Plan, Step
+from redkeep.model.sizes import human
+from redkeep.model.topology import NodeView
+from redkeep.model.values import Value
+from redkeep.planning.desired import DesiredNode
+from redkeep.planning.recovery import intact_copy, load_remedy
+from redkeep.run.converge import Round, converge
+from redkeep.run.deployment import Deployment, State
+from redkeep.run.door import begin_change
+from redkeep.run.loadfailures import load_failures
+from redkeep.run.opening import open_deployment
+from redkeep.run.steps import Context, processes
+
+#: The engine's checker reads all files.
+_CHECK_LIMIT_S = 3600.0
+
+
+class SalvageResult(Value):
+    node: str
+    #: what was lost, in words
+    loss: str
+    #: the folder on the host that has the damaged files
+    kept: str
+    #: the number of keys after the start; ``None`` if the server did not report it
+    keys: int | None
+
+
+async def salvage(spec: Spec, file: Path, name: str, *, approve: Approve, emit: Emit) -> SalvageResult:
+    """Raises ``RefusedError`` if the files are not damaged, or a replica with an intact copy can be promoted."""
+    async with open_deployment(spec, file, save_state=True, approve=approve) as deployment:
+        deployment.require_created()
+        state = await begin_change(deployment, "salvage")
+        node = state.desired.server(name, "redkeep salvage")
+        failure = await _require_damage(deployment, state, node)
+        verdict = (await _run_script(deployment, node, "look", failure))[0]
+        if verdict == "intact":
+            raise RefusedError(
+                f"the engine's checker finds no damage in the files of {node.name}, although: {failure.error}",
+                where=f"{node.host}: {node.paths.data}",
+                next="the host might have too little memory to load them. For details: redkeep check",
+            )
+        loss = _describe_loss(verdict)
+        if copy := intact_copy(state.desired, state.observed, node):
+            loss = f"It copies the data of {copy.name}. Writes that only its own files have are missing"
+        detail = f"{failure.error}. {loss}. The damaged files are kept on the host"
+        await confirm(approve, question(f"salvage {node.name}?", detail), next="run the command again")
+        kept = ""
+
+        async def replace_files(context: Context, step: Step) -> None:
+            nonlocal kept
+            await processes.stop(context, node)
+            try:
+                lines = await _run_script(deployment, node, "cut", failure)
+                kept = f"{node.paths.data}/kept/{lines[-1].removeprefix('kept ')}" if lines[1:] else ""
+            finally:
+                await processes.launch(context, node)
+            await processes.wait_until_ready(context, node)
+
+        async def replan(after: str) -> Round[Context]:
+            now = await deployment.observe()
+            context = Context(deployment.fleet, now.desired, now.observed, approve, emit)
+            if after:
+                return Round(Plan(), context)
+            await _require_damage(deployment, now, node)  # a replica might have come back in the meantime
+            return Round(Plan.of([node.step("start", "salvage", failure.error)]), context)
+
+        async with deployment.locked("salvage"):
+            journal, actions = deployment.journal("salvage"), {"salvage": replace_files}
+            await converge(await replan(""), replan, emit=emit, journal=journal, done=[], actions=actions)
+        view = await deployment.fleet.view(node)
+        return SalvageResult(node.name, loss, kept, view.keys if isinstance(view, NodeView) else None)
+
+
+async def _require_damage(deployment: Deployment, state: State, node: DesiredNode) -> LoadFailure:
+    failure = (await load_failures(deployment.fleet, state.desired, state.observed)).get(node.name)
+    if failure is None:
+        what = f"the log of {node.name} shows no damaged file"
+        if node.host not in state.observed.facts:
+            what = f"the host of {node.name} cannot be reached"
+        raise RefusedError(f"nothing was changed: {what}", where=node.host, next="redkeep check")
+    remedy = load_remedy(state.desired, state.observed, node, failure)
+    if not remedy.command.startswith("redkeep salvage"):
+        raise RefusedError(
+            f"nothing was changed: {remedy.problem}",
+            where=node.host,
+            next=f"{remedy.advice}: {remedy.command}",
+        )
+    return failure
+
+
+async def _run_script(
+    deployment: Deployment, node: DesiredNode, action: str, failure: LoadFailure
+) -> list[str]:
+    arguments = [action, node.paths.data, node.command[0], node.settings["appendonly"], failure.error]
+    command = as_user(deployment.layout.user) + shlex.join(
+        ["bash", "-c", script("salvage"), "salvage", *arguments]
+    )
+    return (await deployment.fleet.hosts[node.host].run(command, timeout=_CHECK_LIMIT_S)).stdout.splitlines()
+
+
+def _describe_loss(verdict: str) -> str:
+    """``verdict`` is the first line that salvage.sh prints."""
+    match verdict.split():
+        case ["cut", lost, total]:
+            sizes = f"{human(int(lost))} of {human(int(total))}"
+            return f"Its append-only file loses the last {sizes}, and the writes in that part"
+        case ["snapshot", time]:
+            when = datetime.fromtimestamp(int(time), UTC)
+            return f"It starts from its snapshot of {when:%Y-%m-%d %H:%M:%S} UTC. Later writes are missing"
+        case _:
+            return (
+                "No file can be loaded, so it starts without keys. To get them from a backup: redkeep restore"
+            )
