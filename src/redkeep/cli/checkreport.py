@@ -24,6 +24,8 @@ if TYPE_CHECKING:
     from redkeep.doctor.runrepairs import FixResult
 
 _TITLES = {"error": "ERRORS", "warning": "WARNINGS", "info": "GOOD TO KNOW"}
+#: Title for findings that come after less severe ones.
+_LAST_TITLE = "WARNINGS TO FIX LAST, because the fixes above need these commands"
 #: Titles for findings that are listed without details during an outage.
 _SHORT_TITLES = {
     "error": "To fix next (details: --json)",
@@ -47,11 +49,13 @@ def checked_text(checked: CheckResult) -> str:
     if any(name != "here" for name in checked.vantages):
         heading += f"; reachability as seen from {', '.join(checked.vantages)}"
     parts = [wrapped(heading, "", "    ")]
+    titles = dict(_TITLES)
     for severity, group in groupby(findings, key=lambda f: f.severity):
+        title = titles.pop(severity, _LAST_TITLE)
         causes = [f for f in group if not f.cause and f not in unchecked and f not in accepted]
         # during an outage, less urgent findings are listed without details
         if in_detail := [f for f in causes if _is_outage(f) or not has_outage]:
-            parts += [f"\n{_TITLES[severity]}", *_with_consequences(in_detail, findings)]
+            parts += [f"\n{title}", *_with_consequences(in_detail, findings)]
         if without_details := [f.rule for f in causes if f not in in_detail]:
             parts.append(_short_list(_SHORT_TITLES[severity], without_details))
     if unchecked and not has_outage:

@@ -3,13 +3,13 @@
 from __future__ import annotations
 
 import asyncio
-from contextlib import suppress
 from dataclasses import replace
 from datetime import UTC, datetime
 from functools import partial
 
 from redkeep.errors import RedkeepError, WireError
 from redkeep.model.checkup import Checkup, HostView, Node, SkippedHost, Visit
+from redkeep.model.loadfailure import load_failure
 from redkeep.model.plan import Step
 from redkeep.model.topology import BUS_OFFSET, Address, Unreachable
 from redkeep.observe.discovery import visit_from_all
@@ -21,8 +21,10 @@ from redkeep.observe.visits import TIMEOUT, NodeReport, Route, Visitor, examine_
 from redkeep.planning.desired import DesiredNode
 from redkeep.planning.placing.probes import HERE, THE_HOSTS, wanted_probes
 from redkeep.planning.planner import steps_left
+from redkeep.planning.recovery import load_remedy, promotions
 from redkeep.run.deployment import Deployment, State
 from redkeep.run.health import assess
+from redkeep.run.loadfailures import start_logs
 from redkeep.run.removedhosts import RemovedHosts
 from redkeep.state.unfinished import MIGRATE, migration_status
 from redkeep.wire.client import Login, Opener, direct
@@ -65,24 +67,44 @@ async def examine_deployment(
     skipped = [
         SkippedHost(n, "host", e.what, e.next) for n, e in deployment.fleet.failed.items() if n in hosts
     ]
+    logs = await start_logs(deployment.fleet, state.desired, state.observed)
     steps: tuple[Step, ...] = ()
+    plan_error = ""
     # The planned steps are offered as repairs. After an edit of the deployment file, or during a migration, the steps
     # would not be repairs, so they are left out.
     if deployment.unfinished.was_applied(spec) and MIGRATE not in deployment.unfinished.requests:
-        with suppress(RedkeepError):
+        try:
             steps = steps_left(state.desired, state.observed)
+        except RedkeepError as error:
+            plan_error = error.what
     return replace(
         checkup,
         visits=by_vantage[vantage].visits,
         by_vantage={name: by_vantage[name] for name in points.names or (vantage,)},
         bus_paths=bus_paths,
-        nodes=inspected.nodes,
+        nodes=tuple(
+            _with_own_log(n, state.desired.node(n.name), logs.get(n.name, [])) for n in inspected.nodes
+        ),
         ssh_options=points.ssh_options,
         skipped_hosts=(*points.skipped_hosts, *skipped),
         backup=assessment.backup,
         health=assessment.health,
         migration=migration_status(deployment.unfinished, state.observed),
         steps=steps,
+        plan_error=plan_error,
+        promotions={primary.name: remedy for primary, remedy in promotions(state.desired, state.observed)},
+        load_remedies={
+            name: load_remedy(state.desired, state.observed, state.desired.node(name), failure)
+            for name, lines in logs.items()
+            if (failure := load_failure(lines))
+        },
+        missing_folders={
+            node.name: node.paths.data
+            for node in state.desired.nodes
+            if (facts := state.observed.facts.get(node.host))
+            and node.paths.own_config not in facts.existing_paths
+            and facts.digests.keys() & {node.paths.managed, node.paths.acl}
+        },
         returned_hosts={
             name: tuple(
                 Address(address, sock.port) for sock in facts.listeners for address in facts.addresses
@@ -90,6 +112,23 @@ async def examine_deployment(
             for name, (_, facts) in (await removed.with_old_servers(state)).items()
         },
     )
+
+
+def _with_own_log(node: Node, desired: DesiredNode, lines: list[str]) -> Node:
+    """Adds the log and the data folder to a stopped unit. Both are set in managed.conf, which the unit only includes."""
+    if node.log is None or not node.log.unit:
+        return node
+    starts = [i for i, line in enumerate(lines) if "is starting" in line]
+    since_start = lines[max(starts, default=0) :]
+    if any("Ready to accept connections" in line for line in since_start):
+        since_start = []  # this start worked, so its warnings explain nothing
+    log = replace(
+        node.log,
+        file="" if desired.sentinel else f"{desired.paths.data}/server.log",
+        lines=tuple(since_start),
+        settings={**node.log.settings, "dir": desired.paths.data},
+    )
+    return replace(node, log=log)
 
 
 async def _examine(deployment: Deployment, state: State, node: DesiredNode) -> NodeReport:

@@ -20,6 +20,7 @@ from redkeep.model.health import Health
 from redkeep.model.nodedetails import Details, ServerLog
 from redkeep.model.plan import Step
 from redkeep.model.process import Disk, ProcessFacts
+from redkeep.model.remedy import Remedy
 from redkeep.model.topology import Address, ClusterView, HostFacts, NodeView, Role, SentinelEntry, Unreachable
 from redkeep.model.values import Value
 
@@ -253,6 +254,14 @@ class Checkup(Value):
     health: Health | None = None
     #: what ``redkeep apply`` would do
     steps: tuple[Step, ...] = ()
+    #: why ``redkeep apply`` could make no plan, so that ``steps`` is unknown
+    plan_error: str = ""
+    #: name of a primary that is down -> how to replace it by a replica
+    promotions: Mapping[str, Remedy] = field(default_factory=dict)
+    #: name of a server that cannot load its files -> what to do
+    load_remedies: Mapping[str, Remedy] = field(default_factory=dict)
+    #: node name -> its data folder, if that folder was deleted or emptied
+    missing_folders: Mapping[str, str] = field(default_factory=dict)
     #: host name -> its servers' addresses, for hosts that were removed from the deployment file but still run servers
     returned_hosts: Mapping[str, tuple[Address, ...]] = field(default_factory=dict)
 

@@ -11,10 +11,11 @@ import re
 from dataclasses import dataclass
 from typing import Any
 
-from redkeep.doctor.check import check, parse_targets, source_of_targets
+from redkeep.doctor.check import parse_targets, source_of_targets
 from redkeep.doctor.rules import CheckResult
 from redkeep.model.finding import Finding
 from redkeep.model.targets import Access
+from tests.live.doctor.advice import assert_sound_advice
 from tests.live.servers import Server
 
 
@@ -48,4 +49,11 @@ class Diagnosis:
 def doctor(*targets: Server | str, **access: Any) -> Diagnosis:
     """Checks the targets. ``access`` holds login options: ``password="..."``, ``trust_discovered=True``."""
     texts = [t if isinstance(t, str) else f"127.0.0.1:{t.port}" for t in targets]
-    return Diagnosis(asyncio.run(check(source_of_targets(parse_targets(texts), Access(**access)))))
+
+    async def examine() -> Diagnosis:
+        async with source_of_targets(parse_targets(texts), Access(**access)) as source:
+            checked, checkup, _ = await source.check()
+        assert_sound_advice(checkup, checked.report.findings)
+        return Diagnosis(checked)
+
+    return asyncio.run(examine())

@@ -252,6 +252,11 @@ def test_foreign_node_that_is_not_in_the_deployment_file(any_binary: Binary, tmp
         assert finding.severity == "error"
         assert finding.subject == f"127.0.0.1:{foreign.port} ({my_id(foreign)[:8]})"
         assert "but not in the deployment file" in finding.evidence
-        assert f"CLUSTER FORGET {my_id(foreign)}" in finding.fix
-        run_fix(finding)
+        assert len(finding.commands) == len(members)
+        for member in members:  # ``redkeep cli`` needs a real deployment, so the test sends its commands
+            assert (
+                f"redkeep cli -f test 127.0.0.1:{member.port} CLUSTER FORGET {my_id(foreign)}"
+                in finding.commands
+            )
+            member.client().execute_command("CLUSTER", "FORGET", my_id(foreign))
         assert "foreign-node" not in {f.rule for f in findings_with_file(members)}

@@ -43,7 +43,7 @@ def node(port: int, *, config: dict[str, str] | None = None, host: str = "203.0.
 
 def checkup(*nodes: Node, spec: Spec | None = None, visit: Visit = OPEN_PORT) -> Checkup:
     visits = {n.address: replace(visit, run_id=n.live_view.run_id if n.live_view else "") for n in nodes}
-    return Checkup("test", datetime(2026, 1, 1, tzinfo=UTC), nodes, visits, spec=spec)
+    return Checkup("redkeep.yaml", datetime(2026, 1, 1, tzinfo=UTC), nodes, visits, spec=spec)
 
 
 def spec(more: str = "") -> Spec:
@@ -342,7 +342,7 @@ def test_writes_to_a_replica_are_reported_only_if_it_is_a_target(target: str, re
     assert ("server-refuses" in severity_by_rule(replace(checkup(replica), target=target))) == reported
 
 
-def test_fix_for_a_missing_data_folder_does_not_need_redkeep_on_the_host() -> None:
+def test_fix_for_a_missing_data_folder_is_apply() -> None:
     log = ServerLog("redis.log", ("Failed opening the temp RDB file for saving: No such file or directory",))
     failing = node(6379, config={"dir": "/srv/redis"}, info={"rdb_last_bgsave_status": "err"})
     snapshot = replace(
@@ -350,7 +350,4 @@ def test_fix_for_a_missing_data_folder_does_not_need_redkeep_on_the_host() -> No
         hosts={"h1": HostView(Unreachable("timeout"))},
     )
     (finding,) = (f for f in run_rules(snapshot).report.findings if f.rule == "persistence-failing")
-    on_this_computer, on_the_host = finding.commands[-1].split(" && ssh ")
-    assert on_this_computer == "redkeep cli -f test -- 203.0.113.11:6379 --rdb copy-h1-6379.rdb"
-    assert "redkeep" not in on_the_host
-    assert on_the_host.endswith(" < copy-h1-6379.rdb")
+    assert finding.commands[-1] == "redkeep apply"

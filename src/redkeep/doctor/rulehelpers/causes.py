@@ -39,14 +39,26 @@ _EFFECTS = {
         "replication-not-persisted",
         "server-refuses",
     },
+    "data-folder-missing": {*_EFFECTS_OF_DOWN_NODE, *_EFFECTS_OF_BROKEN_LINK}
+    | {
+        "config-drift",
+        "deployment-degraded",
+        "host-down",
+        "persistence-failing",
+        "replication-auth",
+        "start-failed",
+    },
     "start-failed": {*_EFFECTS_OF_DOWN_NODE, "host-down"},
     "deployment-degraded": {*_EFFECTS_OF_DOWN_NODE, *_EFFECTS_OF_BROKEN_LINK}
-    | {"address-changed", "config-drift", "replication-not-persisted", "wrong-primary", "replication-auth"},
+    | {"config-drift", "replication-not-persisted", "wrong-primary", "replication-auth"},
     "address-changed": {
         *_EFFECTS_OF_DOWN_NODE,
+        "config-drift",
+        "deployment-degraded",
         "host-down",
         "no-replica",
         "quorum-unreachable",
+        "tls-mismatch",
         "wrong-primary",
     },
     "wrong-primary": {"host-down", "no-replica", "not-checked", "replication-broken", "sentinel-ghost"},

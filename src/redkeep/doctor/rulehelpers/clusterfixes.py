@@ -4,14 +4,17 @@ from __future__ import annotations
 
 import shlex
 from collections.abc import Iterable
+from dataclasses import replace
 
 from redkeep.doctor.registry import Fix
 from redkeep.doctor.rulehelpers.clusterviews import Cluster, clusters
 from redkeep.doctor.rulehelpers.commands import cli, explain_command, tls_options, user_option
 from redkeep.doctor.rulehelpers.dataloss import newest_copy
+from redkeep.doctor.rulehelpers.ownservers import APPLY, RESTORE_BY_APPLY, remedy_fix
 from redkeep.doctor.rulehelpers.startadvice import how_to_start, overwrite_warning
 from redkeep.model.checkup import Checkup, Node
 from redkeep.model.finding import Command, listed
+from redkeep.model.slots import SLOTS, to_ranges
 from redkeep.model.topology import Address
 
 
@@ -25,9 +28,17 @@ def cluster_cli(checkup: Checkup, node: Node, verb: str, *words: str) -> Command
     return Command(f"{cluster_cli_prefix(checkup, node)} {shlex.join((verb, str(node.address), *words))}")
 
 
+def on_every_node(checkup: Checkup, node: Node, *command: str) -> list[Command]:
+    """Returns commands that send ``command`` to all nodes of this node's Cluster."""
+    if checkup.spec is None:
+        return [cluster_cli(checkup, node, "call", *command)]
+    cluster = next(cluster for cluster in clusters(checkup) if node.name in cluster.member_names)
+    return [cli(checkup, member, *command) for member, _ in cluster.members]
+
+
 def forget_commands(checkup: Checkup, node: Node, ids: Iterable[str]) -> list[Command]:
     """Returns commands that make all nodes of the Cluster forget the nodes with these IDs."""
-    return [cluster_cli(checkup, node, "call", "CLUSTER", "FORGET", node_id) for node_id in ids]
+    return [line for node_id in ids for line in on_every_node(checkup, node, "CLUSTER", "FORGET", node_id)]
 
 
 def meet_command(checkup: Checkup, cluster: Cluster, node: Node, peer_id: str) -> Command:
@@ -62,6 +73,8 @@ def uncovered_slots_fix(checkup: Checkup, cluster: Cluster) -> Fix:
         return "first check which nodes belong together (see foreign-node): they might have the keys of these slots"
     first = cluster.first_node
     if len(cluster.reports_by_id) == 1:
+        if checkup.spec:
+            return RESTORE_BY_APPLY
         return (
             "this server lists no other node, so it may have lost its nodes.conf. Do not assign the slots: other "
             "shards may own them. Check it together with a node of its Cluster:",
@@ -101,7 +114,24 @@ def uncovered_slots_fix(checkup: Checkup, cluster: Cluster) -> Fix:
             f"first copy the data folders of {listed(orphans)} and its former primary, if they still exist: the keys "
             "of these slots are only there. Then give the slots, without keys, to the other primaries:"
         )
+    if checkup.spec:
+        return _assign_slots_fix(checkup, cluster, advice)
     return advice, cluster_cli(checkup, first, "fix")
+
+
+def _assign_slots_fix(checkup: Checkup, cluster: Cluster, advice: str) -> Fix:
+    """Returns the fix if Redkeep manages the Cluster. ``apply`` gives slots only to primaries that have none."""
+    primaries = [(node, view) for node, view in cluster.members if view.me.is_primary]
+    if not all(view.me.slots for _, view in primaries):
+        return advice, APPLY
+    ranges = to_ranges(s for s in range(SLOTS) if not any(m.owners[s] for m in cluster.slot_maps))
+    add_slots = cli(checkup, replace(cluster.first_node, name="NODE"), "CLUSTER", "ADDSLOTS")
+    return (
+        "see which primary has keys in these slots:",
+        *(cli(checkup, node, "CLUSTER", "COUNTKEYSINSLOT", str(ranges[0].first)) for node, _ in primaries),
+        "put its name in place of NODE (any primary, if none has keys):",
+        *(Command(f"{add_slots} $(seq {part.first} {part.last})") for part in ranges),
+    )
 
 
 def newest_replica(cluster: Cluster, owner: str) -> Node | None:
@@ -129,15 +159,16 @@ def owners_down_fix(
     replicas = [n for owner in owners if (n := newest_replica(cluster, owner))]
     if not replicas:
         return f"{start}. If its disk is lost:", explain_command("slots-uncovered")
+    if checkup.spec:
+        down = [checkup.at(address) for address in addresses]
+        remedies = [checkup.promotions[n.name] for n in down if n and n.name in checkup.promotions]
+        if not remedies:
+            return f"{start}. If too many hosts are lost for good:", explain_command("host-down")
+        return f"{start}. Or, if that takes too long:", *(line for r in remedies for line in remedy_fix(r))
     commands = [promote_command(checkup, cluster, n) for n in replicas]
     step = f"promote {listed(replicas)}:"
     if not cluster.has_majority:
         step = f"make sure that no old primary still serves clients (their writes would be lost), and {step}"
-    if checkup.spec:
-        return (
-            f"{start}. If that takes too long, accept the loss of unreplicated writes, and {step}",
-            *commands,
-        )
     return (
         f"start nothing yet: {overwrite_warning(replicas)}. First {step}",
         *commands,

@@ -5,8 +5,18 @@ from __future__ import annotations
 import shlex
 from collections.abc import Iterable, Sequence
 
+from redkeep.doctor.rulehelpers.ownservers import APPLY, setting_fix
 from redkeep.model.checkup import Checkup, Node
 from redkeep.model.finding import Command
+
+#: Shell variables for passwords. With ``:?``, the shell refuses the command if the variable is empty. An empty value
+#: would remove a password. ``PASSWORD`` is the password that this check used.
+PASSWORD = '"${REDISCLI_AUTH:?}"'
+NEW = "${NEW:?}"
+#: Creates a password and shows it.
+NEW_PASSWORD = Command(f"NEW=$(openssl rand -hex 16); echo {NEW}")
+#: Ends a fix that changes the password, so that the commands of later findings can log in.
+EXPORT_NEW = Command(f"export REDISCLI_AUTH={NEW}")
 
 
 def cli(checkup: Checkup, node: Node, *command: str) -> Command:
@@ -69,8 +79,10 @@ def explain_command(topic: str) -> Command:
 def set_and_save(checkup: Checkup, node: Node, name: str, value: str) -> str:
     """Returns one line for a finding's fix. The line changes a setting at run time and in the configuration file.
 
-    The line is advice, not a ``Command``, if CONFIG cannot be used, or if Redkeep manages the deployment.
+    The line is advice, not a ``Command``, if CONFIG cannot be used, or if the deployment file must change.
     """
+    if checkup.spec and (by_file := setting_fix(node, name, value)):
+        return by_file
     renamed = "config" in command_renames([node])
     if node.live_view and not node.live_view.config and not renamed:
         if node.info.get("config_file") and "config" not in (node.details.commands or ("config",)):
@@ -80,11 +92,9 @@ def set_and_save(checkup: Checkup, node: Node, name: str, value: str) -> str:
             )
         return f"set {name} {value} in this server's configuration (this user may not use CONFIG)"
     change = set_now(checkup, node, name, value)
-    if checkup.spec:
-        return f"redkeep apply sets it again; by hand: {change}"
     line = f"{change} && {cli(checkup, node, 'CONFIG', 'REWRITE')}"
-    if renamed:
-        return Command(line)  # ``check --fix`` cannot send a renamed CONFIG
+    if renamed or checkup.spec:
+        return Command(line)  # ``check --fix`` cannot send a renamed CONFIG, and leaves managed servers alone
     setting = SettingCommand(line)
     setting.node, setting.name, setting.value = node, name, value
     return setting
@@ -99,16 +109,14 @@ def set_on_each(checkup: Checkup, nodes: Sequence[Node], name: str, value: str) 
     return tuple(dict.fromkeys(set_and_save(checkup, node, name, value) for node in nodes))
 
 
-#: Shell command that creates a password and shows it.
-NEW_PASSWORD = Command("NEW=$(openssl rand -hex 16); echo $NEW")
-
-
 def save_users_command(checkup: Checkup, node: Node) -> Command:
     """Returns the command that saves the changes of ACL SETUSER for the next start."""
     return cli(checkup, node, *(("ACL", "SAVE") if node.setting("aclfile") else ("CONFIG", "REWRITE")))
 
 
-def change_user_commands(checkup: Checkup, node: Node, user: str, *rules: str) -> tuple[Command, Command]:
+def change_user_commands(checkup: Checkup, node: Node, user: str, *rules: str) -> tuple[Command, ...]:
+    if checkup.spec:
+        return (APPLY,)  # it restores the users
     return cli(checkup, node, "ACL", "SETUSER", user, *rules), save_users_command(checkup, node)
 
 
@@ -132,8 +140,11 @@ def config_file_of(node: Node) -> str:
     return node.info.get("config_file") or "(its configuration file)"
 
 
-#: Advice for changes that need a restart.
-RESTART_ORDER = "restart the servers: replicas first, and a primary only after a failover"
+def restart_advice(checkup: Checkup) -> str:
+    """Returns advice for changes that need a restart."""
+    if checkup.spec:
+        return "run redkeep restart"
+    return "restart the servers: replicas first, and a primary only after a failover"
 
 
 def save_role_commands(checkup: Checkup, node: Node) -> tuple[Command, ...]:

@@ -41,12 +41,14 @@ def newest_copy(replicas: Iterable[Node]) -> Node | None:
         for node in replicas
         if (view := node.live_view) and (view.keys or view.info.get("master_link_down_since_seconds") != "-1")
     ]
-    return max(copies, key=lambda pair: (pair[1].keys > 0, pair[1].offset))[0] if copies else None
+    return (
+        max(copies, key=lambda pair: (pair[1].keys > 0, pair[1].offset, pair[1].keys))[0] if copies else None
+    )
 
 
 def replicaof_risk(node: Node, primary: Node) -> str:
     """Returns why ``node`` might lose data if it becomes a replica of ``primary``."""
-    if node.live_view is None or primary.live_view is None:
+    if node.live_view is None or primary.live_view is None or node.info.get("loading") == "1":
         return "the key count of at least one server is unknown"
     if not node.keys or _has_all_writes(primary, node):
         return ""
@@ -55,7 +57,9 @@ def replicaof_risk(node: Node, primary: Node) -> str:
 
 def _has_all_writes(primary: Node, node: Node) -> bool:
     """Whether the primary has all writes of ``node``. Compares replication IDs and offsets, as PSYNC does."""
-    offset = number(node.info.get("master_repl_offset"))
+    offset = number(node.info.get("master_repl_offset"), -1)
+    if offset < 0:
+        return False
 
     def replication_ids(server: Node) -> set[str]:
         """Returns the server's replication IDs.
@@ -79,6 +83,8 @@ def meet_risk(node: Node) -> str:
         return "its Cluster state could not be read"
     if others := len(node.cluster.nodes) - 1:
         return f"it is in a Cluster with {others} other nodes, and the two Clusters would merge"
+    if node.info.get("loading") == "1":
+        return "it is still loading its data"
     if node.keys:
         return f"it has {node.keys} keys, and would delete the keys in slots that other nodes own"
     return ""

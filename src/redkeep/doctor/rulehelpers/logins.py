@@ -10,7 +10,6 @@ from redkeep.doctor.rulehelpers.aclrights import AclUser, is_harmless, may_run, 
 from redkeep.doctor.rulehelpers.commands import change_user_commands, login_user_name
 from redkeep.model.checkup import Checkup, Node, number
 from redkeep.model.finding import Command
-from redkeep.model.topology import Unreachable
 from redkeep.model.values import Value
 from redkeep.wire.nodedetails import NEEDED_BY_SENTINELS
 
@@ -120,15 +119,22 @@ def refused_sentinels(checkup: Checkup) -> Iterator[RefusedSentinel]:
         replicas = [(peer.address, peer.fields) for peer in entry.replica_details]
         for address, fields in [(entry.address, entry.settings), *replicas]:
             last_ok, server = number(fields.get("last-ok-ping-reply")), checkup.at(address)
-            # Sentinels also count MISCONF (the server cannot save) and BUSY as invalid replies
-            if server is None or server.info.get("rdb_last_bgsave_status") == "err":
-                continue
-            if isinstance(server.view, Unreachable) and server.view.reason.startswith("BUSY"):
+            if server is None or not _would_answer_pong(checkup, server):
                 continue
             visit = checkup.visit(server)
             has_password = visit and visit.connects and not visit.allows_anonymous
             if has_password and last_ok - number(fields.get("last-ping-reply")) > _MAX_REPLY_GAP_MS:
                 yield RefusedSentinel(sentinel, entry.name, server, last_ok)
+
+
+def _would_answer_pong(checkup: Checkup, server: Node) -> bool:
+    """Whether only a refused login explains errors in reply to PING. Sentinels also count MISCONF and BUSY as invalid.
+
+    Without the server's INFO the cause is unknown, unless the server refuses the password of this check too.
+    """
+    if server.live_view is None:
+        return refuses_password(checkup, server) or bool(checkup.error_reply(server, "WRONGPASS"))
+    return "err" not in (server.info.get("rdb_last_bgsave_status"), server.info.get("aof_last_write_status"))
 
 
 def sentinel_setting(node: Node, directive: str, name: str) -> str | None:

@@ -77,6 +77,11 @@ def _link_down_too_long(node: Node, allowed_ms: int) -> Ineligible | None:
     if view is None or view.link_up or view.syncing or not since:
         return None
     seconds = number(since)
+    if seconds < 0 and view.keys:
+        return Ineligible(
+            f"it has {view.keys} keys, but has had no link to the primary since its own start "
+            "(master_link_down_since_seconds -1)"
+        )
     if seconds < 0:
         return Ineligible("it never completed a sync (master_link_down_since_seconds -1)")
     if seconds * 1000 <= allowed_ms:

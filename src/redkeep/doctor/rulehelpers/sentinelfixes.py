@@ -6,7 +6,13 @@ import shlex
 from collections.abc import Iterable
 from functools import partial
 
-from redkeep.doctor.rulehelpers.commands import cli, login_user_name, save_role_commands
+from redkeep.doctor.rulehelpers.commands import (
+    PASSWORD,
+    cli,
+    login_user_name,
+    save_role_commands,
+)
+from redkeep.doctor.rulehelpers.ownservers import APPLY
 from redkeep.doctor.rulehelpers.sentinelgroups import SentinelAndEntry, SentinelGroup
 from redkeep.model.checkup import Checkup, Node
 from redkeep.model.finding import Command, listed
@@ -36,8 +42,12 @@ def quorum_fix(checkup: Checkup, group: SentinelGroup, nodes: list[Node]) -> tup
 
 def sentinel_set(checkup: Checkup, nodes: list[Node], name: str, *options: str) -> tuple[str, ...]:
     """Returns SENTINEL SET commands. Each Sentinel saves the change in its own file."""
-    commands = tuple(cli(checkup, node, "SENTINEL", "SET", name, *options) for node in nodes)
-    return ("redkeep apply sets it again; by hand:", *commands) if checkup.spec else commands
+    if checkup.spec:
+        return (
+            "this restores the Sentinels' settings. The key `failover` of the deployment file has their timing:",
+            APPLY,
+        )
+    return tuple(cli(checkup, node, "SENTINEL", "SET", name, *options) for node in nodes)
 
 
 #: The settings of a monitored primary that SENTINEL MASTER shows and SENTINEL SET takes.
@@ -54,13 +64,24 @@ def reset_fix(checkup: Checkup, name: str, sentinels: Iterable[Node]) -> list[Co
     return with_pauses[:-1]  # no pause after the last reset
 
 
+def remove_command(checkup: Checkup, sentinel: Node, name: str, primary: Node) -> Command:
+    """Returns SENTINEL REMOVE. It runs only if ``monitor_fix`` will have the password for the new entry."""
+    remove = cli(checkup, sentinel, "SENTINEL", "REMOVE", name)
+    return Command(f": {PASSWORD} && {remove}") if _needs_password(checkup, primary) else remove
+
+
+def _needs_password(checkup: Checkup, server: Node) -> bool:
+    visit = checkup.visit(server)
+    return checkup.spec is None and visit is not None and not visit.allows_anonymous
+
+
 def monitor_fix(checkup: Checkup, sentinel: Node, entry: SentinelEntry, primary: Node) -> tuple[str, ...]:
     """Returns commands that create a Sentinel's entry again after SENTINEL REMOVE, with its settings."""
-    command, visit = partial(cli, checkup, sentinel, "SENTINEL"), checkup.visit(primary)
+    command = partial(cli, checkup, sentinel, "SENTINEL")
     settings = [
         word for key in ENTRY_SETTINGS if key in entry.settings for word in (key, entry.settings[key])
     ]
-    password = f" {_sentinel_login(checkup, primary)}" if visit and not visit.allows_anonymous else ""
+    password = f" {_sentinel_login(checkup, primary)}" if _needs_password(checkup, primary) else ""
     return (
         command("MONITOR", entry.name, checkup.ip_of(primary), str(primary.address.port), str(entry.quorum)),
         Command(command("SET", entry.name, *settings) + password),
@@ -82,7 +103,9 @@ def repoint_fix(
         lines.append(cli(checkup, node, "REPLICAOF", checkup.ip_of(primary), str(primary.address.port)))
         lines += save_role_commands(checkup, node)
     for node, entry in sentinels:
-        lines.append(cli(checkup, node, "SENTINEL", "REMOVE", entry.name))
+        if checkup.spec:
+            return [*lines, APPLY]
+        lines.append(remove_command(checkup, node, entry.name, primary))
         lines += monitor_fix(checkup, node, entry, primary)
     return lines
 
@@ -90,13 +113,15 @@ def repoint_fix(
 def _sentinel_login(checkup: Checkup, server: Node) -> str:
     """Returns the arguments of SENTINEL SET for the login that this check used on the server."""
     user = login_user_name(checkup, server)
-    password = 'auth-pass "$REDISCLI_AUTH"'
+    password = f"auth-pass {PASSWORD}"
     return f"auth-user {shlex.quote(user)} {password}" if user else password
 
 
 def sentinel_password_fix(
     checkup: Checkup, sentinels: Iterable[Node], name: str, server: Node
 ) -> tuple[str, ...]:
+    if checkup.spec:
+        return "this gives the Sentinels their login again:", APPLY
     commands = dict.fromkeys(cli(checkup, sentinel, "SENTINEL", "SET", name) for sentinel in sentinels)
     return (
         "give the Sentinels the login that this check used (the password is read from REDISCLI_AUTH; if they have a user "

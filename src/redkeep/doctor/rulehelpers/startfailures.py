@@ -68,6 +68,20 @@ def start_failure(log: ServerLog) -> StartFailure:
     return StartFailure(_one_line(last_line), advice, (_log_command(log), restart_command(log)))
 
 
+def for_managed_server(failure: StartFailure, log: ServerLog) -> StartFailure:
+    """Leaves out what ``redkeep apply`` does: it writes the configuration and the unit, and starts the server."""
+    if any(_EDITS_SETTINGS.search(command) for command in failure.commands) or ">>> '" in failure.log_line:
+        advice = "if the deployment file has this setting or address, correct it there. Then write the server's files again:"
+        return StartFailure(failure.log_line, advice)
+    commands = () if log.properties.get("LoadState") == "masked" else failure.commands
+    return StartFailure(
+        failure.log_line, failure.advice, tuple(c for c in commands if c != restart_command(log))
+    )
+
+
+_EDITS_SETTINGS = re.compile(r"sed -i|>> |/etc/systemd/")
+
+
 def _from_log_line(
     log: ServerLog, match: re.Match[str], advice: str, make_commands: MakeCommands | None
 ) -> StartFailure:
@@ -99,7 +113,8 @@ def restart_command(log: ServerLog) -> str:
 def _log_command(log: ServerLog) -> str:
     if log.container:
         return f"{log.container} logs --tail 30 {shlex.quote(log.unit)}"
-    return f"journalctl -u {shlex.quote(log.unit)} -n 30 --no-pager"
+    journal = f"journalctl -u {shlex.quote(log.unit)} -n 30 --no-pager"
+    return f"{journal}; tail -n 30 {shlex.quote(log.file)}" if log.file else journal
 
 
 def _one_line(text: str) -> str:
@@ -232,6 +247,22 @@ def _make_bind_optional(log: ServerLog, groups: Groups) -> tuple[str, ...]:
     return (f"sed -i -E '/^ *bind /s/(^| )({address})( |$)/\\1-\\2\\3/' {shlex.quote(log.config_file)}",)
 
 
+def _move_snapshot_away(log: ServerLog, groups: Groups) -> tuple[str, ...]:
+    """The damaged snapshot is dump.rdb, or the beginning of the append-only file."""
+    text, name = "\n".join((*log.journal, *log.lines)), log.settings.get("dbfilename", "dump.rdb")
+    if "Reading RDB base file" in text:
+        name = log.settings.get("appenddirname", "appendonlydir")
+    elif "Reading RDB preamble" in text:
+        name = log.settings.get("appendfilename", "appendonly.aof")
+    path = shlex.quote(f"{_data_folder(log).rstrip('/')}/{name}")
+    return (f"mv {path} {path}.damaged-$(date +%s)",)
+
+
+_START_EMPTY = (
+    "If it has a replica, promote that first, or the replica loses its keys too. These commands keep the file, and "
+    "start the server without keys. redkeep rescue redis reads what is left in the file:"
+)
+
 #: Each known cause: its pattern in the log, the advice, and the function for the commands to run before the restart.
 _CAUSES: tuple[tuple[str, str, MakeCommands | None], ...] = (
     (
@@ -269,7 +300,7 @@ _CAUSES: tuple[tuple[str, str, MakeCommands | None], ...] = (
         ),
     ),
     (
-        r"(?:Bad file format|Unexpected end of file) reading the append only file ?(\S*).*",
+        r"(?:Bad file format|Unexpected end of file|Unknown command '.*') reading the append only file ?(\S*).*",
         "its append-only file is damaged. Keep a copy, and truncate the file at the damage. All writes after that "
         "point are lost",
         _repair_aof,
@@ -323,15 +354,15 @@ _CAUSES: tuple[tuple[str, str, MakeCommands | None], ...] = (
         lambda log, groups: (f"ss -ltnp 'sport = :{groups[0]}'",),
     ),
     (
-        r"Can't handle RDB format version \d+",
+        # The general "Fatal error loading the DB" follows, and must not count as the last match.
+        r"Can't handle RDB format version \d+(?:\n.*(?:Fatal error|Error reading the RDB).*)*",
         "its data was written by a newer server. Install that version again, then:",
         None,
     ),
     (
-        r"(?:Wrong signature|Short read or OOM|Internal error in RDB|Fatal error) .*(?:DB|RDB).*",
-        "its snapshot is damaged. Promote a replica if there is one. Otherwise see what can be recovered: "
-        "redkeep explain start-failed",
-        None,
+        r"(?:Wrong signature|Short read or OOM|Internal error in RDB|Wrong RDB checksum) .*(?:\n.*Fatal error .*)?",
+        f"its snapshot is damaged. {_START_EMPTY}",
+        _move_snapshot_away,
     ),
     (
         r"Can't load module from (\S+?):.*",

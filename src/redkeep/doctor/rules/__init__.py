@@ -20,7 +20,12 @@ The finding takes its explanation from the first paragraph of "What it means" on
 problem are one finding: group them with ``by_key``, and list them with ``listed``. If a choice in the deployment file
 makes the risk acceptable, add the reason to rulehelpers/acceptedrisks.py.
 
-``checkup.spec`` is set only if Redkeep manages the deployment. The fix is then usually ``redkeep apply``.
+Three things hold for every fix, and tests/live/doctor/advice.py asserts them for each finding of each test:
+
+- If Redkeep manages the deployment (``checkup.spec`` is set), the fix is a Redkeep command or an edit of the
+  deployment file. The functions of rulehelpers/commands.py take care of that.
+- A command that reads a shell variable fails if the variable is empty: write ``${NAME:?}``.
+- The fixes work in the printed order. A fix that changes the login belongs in ``_CHANGE_THE_LOGIN``.
 
 Rules do no I/O. ``Checkup`` (model/checkup.py) has everything that was observed. To observe more, extend
 observe/discovery.py or wire/nodedetails.py.
@@ -37,6 +42,7 @@ checks the finding, applies its fix, and checks that the finding is gone::
 
 from __future__ import annotations
 
+import re
 from fnmatch import fnmatchcase
 from functools import cache
 from importlib import import_module
@@ -47,6 +53,7 @@ from typing import TYPE_CHECKING, Any
 from redkeep.doctor.registry import RULES, FindingDraft, Rule
 from redkeep.doctor.rulehelpers.acceptedrisks import accepted_reason
 from redkeep.doctor.rulehelpers.causes import with_causes
+from redkeep.doctor.rulehelpers.ownservers import fit_to_deployment
 from redkeep.doctor.rulehelpers.sentinelgroups import sentinel_nodes
 from redkeep.doctor.rules.health import DEGRADED, unexplained
 from redkeep.doctor.rules.notchecked import not_checked, skipped_rules
@@ -66,9 +73,10 @@ for _module in iter_modules(__path__):  # importing a module registers its rules
 #: Rules whose errors already affect applications or lose data, the worst first. They are listed before all others.
 URGENT = (
     "signs-of-intrusion",
+    "data-folder-missing",
     "start-failed",
-    "deployment-degraded",
     "address-changed",
+    "deployment-degraded",
     "host-down",
     "maxclients-reached",
     "server-refuses",
@@ -93,7 +101,12 @@ URGENT = (
 )
 
 
-#: Rules about where servers run. Within each severity, they are listed last.
+#: Rules whose fix changes the password. They follow the other rules, whose fixes assume the current password.
+_CHANGE_THE_LOGIN = ("no-password", "weak-password")
+#: The rule whose fix takes CONFIG and other commands away. It follows every fix that needs them.
+_TAKES_RIGHTS = "dangerous-commands"
+_NEEDS_RIGHTS = re.compile(r"CONFIG [GS]ET|REPLICAOF|SHUTDOWN|MODULE|DEBUG")
+#: Rules about where servers run. They are the least urgent.
 _PLACEMENT_RULES = ("no-replica", "sentinels-too-few", "colocated-replica", "host-majority", "zone-majority")
 
 #: Rules that apply while a migration has changed the servers' roles on purpose. The fixes of other rules could make the
@@ -143,7 +156,9 @@ def run_rules(checkup: Checkup, adopted_spec: Spec | None = None) -> CheckResult
     reshaped = checkup.migration is not None and checkup.migration.reshaped
     rules = [RULES[name] for name in (_RULES_DURING_MIGRATION if reshaped else RULES)]
     findings = [finding for rule in rules for finding in _run_rule(rule, checkup)]
-    findings += [_complete_finding(RULES[DEGRADED], draft, spec) for draft in unexplained(checkup, findings)]
+    findings += [
+        _complete_finding(RULES[DEGRADED], draft, checkup) for draft in unexplained(checkup, findings)
+    ]
     reported, suppressed = [], []
     for finding in with_causes(checkup, [*findings, *not_checked(checkup, rules)]):
         of_this_rule = (s for s in (spec.suppress if spec else ()) if s.rule == finding.rule)
@@ -151,7 +166,7 @@ def run_rules(checkup: Checkup, adopted_spec: Spec | None = None) -> CheckResult
             suppressed.append((finding, suppression.because))
         else:
             reported.append(finding)
-    report = Report(checkup.target, tuple(sorted(reported, key=_sort_key)))
+    report = Report(checkup.target, _in_order_of_fixing(reported))
     sentinels = len(sentinel_nodes(checkup))
     servers = len(checkup.nodes) - sentinels
     needs_password = not checkup.spec and any(visit.login == "ok" for visit in checkup.visits.values())
@@ -166,9 +181,19 @@ def run_rules(checkup: Checkup, adopted_spec: Spec | None = None) -> CheckResult
     )
 
 
+def _in_order_of_fixing(findings: list[Finding]) -> tuple[Finding, ...]:
+    """Sorts by severity and urgency, except where a fix would take away what a later fix needs."""
+    ordered = sorted(findings, key=_sort_key)
+    revoking = [f for f in ordered if f.rule == _TAKES_RIGHTS and "ACL SETUSER" in "".join(f.commands)]
+    others = [f for f in ordered if f not in revoking]
+    later = [f for f in others if revoking and _sort_key(f) > _sort_key(revoking[0])]
+    needs_rights = any(_NEEDS_RIGHTS.search(command) for f in later for command in f.commands)
+    return (*others, *revoking) if needs_rights else tuple(ordered)
+
+
 def _sort_key(finding: Finding) -> tuple[int, bool, int, str, str]:
     """Within each severity, causes come before their effects."""
-    order = (*URGENT, "any other rule", *_PLACEMENT_RULES)
+    order = (*URGENT, "any other rule", *_CHANGE_THE_LOGIN, *_PLACEMENT_RULES, _TAKES_RIGHTS)
     place = order.index(finding.rule) if finding.rule in order else len(URGENT)
     severity = ("error", "warning", "info").index(finding.severity)
     return severity, bool(finding.cause), place, finding.rule, finding.subject
@@ -182,20 +207,20 @@ def _run_rule(rule: Rule, checkup: Checkup) -> list[Finding]:
         evidence = f"unexpected reply from a server ({type(error).__name__}: {str(error)[:80]})"
         fix = "if the server is healthy, please report this as a bug in Redkeep"
         return [skipped_rules([rule], ["deployment"], evidence, fix)]
-    return [_complete_finding(rule, draft, checkup.spec) for draft in drafts]
+    return [_complete_finding(rule, draft, checkup) for draft in drafts]
 
 
-def _complete_finding(rule: Rule, draft: FindingDraft, spec: Spec | None) -> Finding:
+def _complete_finding(rule: Rule, draft: FindingDraft, checkup: Checkup) -> Finding:
     parts = (draft.fix,) if isinstance(draft.fix, str) else draft.fix
     why = draft.why or _explanation_on_page(rule.id)
-    accepted = draft.accepted or accepted_reason(rule.id, spec)
+    accepted = draft.accepted or accepted_reason(rule.id, checkup.spec)
     return Finding(
         rule.id,
         "info" if accepted else draft.severity or rule.severity,
         draft.subject,
         draft.evidence,
         f"Accepted: {accepted}. {why}" if accepted else why,
-        fix_lines(parts),
+        fix_lines(fit_to_deployment(checkup, parts)),
         about=frozenset(map(str, draft.about or (draft.subject,))),
         changes=tuple(p for p in parts if isinstance(p, Command)) if draft.safe else (),
         repairs=tuple(draft.repairs),

@@ -8,6 +8,8 @@ from redkeep.doctor.registry import FindingDraft, Fix, rule
 from redkeep.doctor.rulehelpers.clusterviews import Cluster, clusters
 from redkeep.doctor.rulehelpers.commands import loop_cli, shell_loop
 from redkeep.doctor.rulehelpers.dataloss import replicaof_risk
+from redkeep.doctor.rulehelpers.movedhosts import moved_hosts
+from redkeep.doctor.rulehelpers.ownservers import APPLY, RESTORE_BY_APPLY
 from redkeep.doctor.rulehelpers.sentinelfixes import repoint_fix
 from redkeep.model.checkup import Checkup, Node
 from redkeep.model.finding import Command, by_key, listed
@@ -18,6 +20,9 @@ from redkeep.model.topology import Address
 @rule("address-changed", "error", needs=("cluster",))
 def address_changed(checkup: Checkup) -> Iterator[FindingDraft]:
     """A node announces its new address to its peers. But if all nodes move at once, they cannot find each other."""
+    if moved_by_file := list(_hosts_moved(checkup)):
+        yield from moved_by_file
+        return
     yield from _primary_moved(checkup)
     for cluster in clusters(checkup):
         moved = [
@@ -34,6 +39,19 @@ def address_changed(checkup: Checkup) -> Iterator[FindingDraft]:
             f"{node.address} answers, but the Cluster still looks for this node at {old} (CLUSTER NODES)",
             _meet_fix(checkup, cluster, node),
             about=(*(n for n, _ in moved), *(line.address for line in cluster.distinct_lines)),
+        )
+
+
+def _hosts_moved(checkup: Checkup) -> Iterator[FindingDraft]:
+    """Reports hosts of a managed deployment that have another address than at the last apply."""
+    for host, (old, new) in moved_hosts(checkup).items():
+        nodes = [node for node in checkup.nodes if node.host == host]
+        yield FindingDraft(
+            host,
+            f"its address is {new}, but the deployment still uses {old} for {listed(nodes)}",
+            ("this gives all nodes the new address:", APPLY),
+            about=(host, *nodes, *(Address(old, node.address.port) for node in nodes)),
+            why="Other nodes and applications are sent to the old address. A failover to this host would not work.",
         )
 
 
@@ -95,6 +113,8 @@ def _has_moved(checkup: Checkup, node: Node, old: Address, stranded_replicas: li
 
 
 def _meet_fix(checkup: Checkup, cluster: Cluster, first: Node) -> Fix:
+    if checkup.spec:
+        return RESTORE_BY_APPLY
     missing = [cluster.name_of(i) for i in cluster.lines_by_id if i not in cluster.members_by_id]
     if missing:
         return (

@@ -109,7 +109,11 @@ def _address_fix(checkup: Checkup, address: Address, owner: Node | None, connect
             "check the server process (stopped, swapping, a full disk, one long command)",
             cli(checkup, node, "PING")
             if node
-            else Command(f"redis-cli -h {address.host} -p {address.port} PING"),
+            else Command(
+                "redkeep status"
+                if checkup.spec
+                else f"redis-cli -h {shlex.quote(address.host)} -p {address.port} PING"
+            ),
             "if it still hangs, promote a replica and then restart this server",
         )
     if owner:
@@ -249,10 +253,12 @@ def _cluster_address_conflicts(checkup: Checkup) -> Iterator[FindingDraft]:
 
 @rule("announce-shared", "error", needs=("cluster", "sentinel"))
 def announce_shared(checkup: Checkup) -> Iterator[FindingDraft]:
-    fix = (
+    fix: Fix = (
         "give each node its own address and port: cluster-announce-ip and -port, replica-announce-ip and -port, or "
         "sentinel announce-ip and announce-port, as the NAT or the containers publish them"
     )
+    if checkup.spec:
+        fix = _announce_fix(checkup, "announce-shared", None)
     owners = by_key((a.address, n.name) for a in live_addresses(checkup) if (n := checkup.by_id(a.identity)))
     shared = [address for address, names in owners.items() if len(set(names)) > 1]
     for address in shared:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from redkeep.doctor.registry import FindingDraft, Fix, rule
-from redkeep.doctor.rulehelpers.commands import change_user_commands, cli, set_and_save, set_now
+from redkeep.doctor.rulehelpers.commands import change_user_commands, set_and_save
 from redkeep.model.checkup import Checkup, Node, number
 from redkeep.model.finding import Command, by_key, listed
 from redkeep.model.nodedetails import FLUSH
@@ -77,10 +77,9 @@ def _slow_readers(checkup: Checkup, node: Node, view: NodeView) -> Iterator[Find
         f"of INFO); the limit for subscribers is {limit // 1024**2} MiB",
         (
             "raise the output buffer limit for subscribers, and find out why the application reads slowly:",
-            set_now(
+            set_and_save(
                 checkup, node, "client-output-buffer-limit", f"pubsub {larger_mib}mb {larger_mib // 4}mb 60"
             ),
-            cli(checkup, node, "CONFIG", "REWRITE"),
         ),
         why="Subscribers lose all messages until they are connected again, and no error reports that.",
     )

@@ -12,6 +12,7 @@ from redkeep.doctor.rulehelpers.clusterfixes import forget_commands, meet_comman
 from redkeep.doctor.rulehelpers.clusterviews import Cluster, clusters, is_blank_node
 from redkeep.doctor.rulehelpers.commands import cli, explain_command
 from redkeep.doctor.rulehelpers.dataloss import contested_slots, forget_risk, meet_risk
+from redkeep.doctor.rulehelpers.movedhosts import moved_hosts
 from redkeep.doctor.rulehelpers.startadvice import start_advice
 from redkeep.model.checkup import Checkup, Node
 from redkeep.model.finding import Command, by_key, listed
@@ -180,7 +181,9 @@ def _duplicate_id_fix(checkup: Checkup, cluster: Cluster, node_id: str, nodes: l
 def _nodes_not_in_file(checkup: Checkup, cluster: Cluster) -> Iterator[FindingDraft]:
     if checkup.spec is None:
         return
+    moved = moved_hosts(checkup)
     in_file = {n.address for n in checkup.nodes}
+    in_file |= {Address(moved[n.host][0], n.address.port) for n in checkup.nodes if n.host in moved}
     for host in checkup.spec.hosts:
         ports = [n.address.port for n in checkup.nodes if n.host == host.name]
         in_file |= {Address(ip, port) for ip in (host.private, host.public) if ip for port in ports}

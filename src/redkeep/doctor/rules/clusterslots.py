@@ -14,6 +14,7 @@ from redkeep.doctor.rulehelpers.clusterfixes import (
     forget_commands,
     meet_command,
     newest_replica,
+    on_every_node,
     orphaned_replicas,
     owners_down_fix,
     promote_command,
@@ -21,6 +22,7 @@ from redkeep.doctor.rulehelpers.clusterfixes import (
 )
 from redkeep.doctor.rulehelpers.clusterviews import Cluster, clusters, is_blank_node, slots_text
 from redkeep.doctor.rulehelpers.commands import cli, explain_command, login_user_name, set_on_each
+from redkeep.doctor.rulehelpers.ownservers import APPLY
 from redkeep.model.checkup import Checkup, Node
 from redkeep.model.finding import Command, by_key, listed
 from redkeep.model.slots import SLOTS, to_ranges
@@ -65,7 +67,10 @@ def _not_created(checkup: Checkup) -> FindingDraft | None:
         return None
     nodes = [node for node, _ in members]
     addresses = [str(node.address) for node in nodes]
-    if len(nodes) < _MIN_PRIMARIES:
+    command: str
+    if checkup.spec:
+        advice, command = "this joins them:", APPLY
+    elif len(nodes) < _MIN_PRIMARIES:
         advice = "run the check with all nodes to get the command that joins them:"
         command = f"redkeep check {' '.join(addresses)} OTHER ..."
     elif with_keys := [f"{node} ({node.keys} keys)" for node in nodes if node.keys]:
@@ -238,7 +243,7 @@ def _move_keys_fix(checkup: Checkup, cluster: Cluster, source: str, target: str)
         Command(f"{client} --no-raw CLUSTER GETKEYSINSLOT $slot {owner.keys} |"),
         Command("sed -n 's/^ *[0-9]*) //p' | while read -r key; do"),
         Command(f"""printf '%s ' {migrate} "$key" 0 60000 REPLACE"""),
-        Command(f"""printf '%s\\n' "${{REDISCLI_AUTH:+{auth} '$REDISCLI_AUTH'}}" """),
+        Command(f"""printf '%s\\n' "${{REDISCLI_AUTH:+{auth} '${{REDISCLI_AUTH:?}}'}}" """),
         Command(f"done | {client} | uniq; done"),
     )
 
@@ -255,7 +260,7 @@ def slots_disputed(checkup: Checkup) -> Iterator[FindingDraft]:
             )
             fix = (
                 "check which node has the keys, because the node that loses a slot deletes its keys in that slot:",
-                cluster_cli(checkup, cluster.first_node, "call", "CLUSTER", "COUNTKEYSINSLOT", str(slots[0])),
+                *on_every_node(checkup, cluster.first_node, "CLUSTER", "COUNTKEYSINSLOT", str(slots[0])),
                 "then open the bus ports between the nodes. If the conflict remains:",
                 explain_command("slots-disputed"),
             )

@@ -86,6 +86,13 @@ def deployment_degraded(checkup: Checkup) -> Iterator[FindingDraft]:
             severity="info" if migration.healthy else None,
             why="Roles and failover are checked again after the migration.",
         )
+    if checkup.plan_error:
+        yield FindingDraft(
+            "deployment",
+            f"it cannot be compared with its file: {checkup.plan_error}",
+            ("this shows what to do:", Command("redkeep plan")),
+            why="Until this is solved, redkeep apply cannot repair the deployment.",
+        )
     if checkup.steps:
         unreachable = any(node.live_view is None for node in checkup.nodes)
         broken = unreachable or not checkup.primaries or not all(view.link_up for _, view in checkup.replicas)

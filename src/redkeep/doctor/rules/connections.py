@@ -35,7 +35,7 @@ def _close_connections_fix(checkup: Checkup, node: Node) -> Fix:
     return (
         f"as root on {node.host}, close the connections of the busiest client address. All clients at that address, "
         "including replicas and Sentinels, must connect again:",
-        on_host(checkup, node, f'ss -HKtn dst "$({busiest_address})" {port} | tail -3'),
+        on_host(checkup, node, f'a=$({busiest_address}); ss -HKtn dst "${{a:?}}" {port} | tail -3'),
         "then fix the connection leak of the application at that address. If nothing is closed:",
         explain_command("maxclients-reached"),
     )

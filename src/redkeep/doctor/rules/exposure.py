@@ -16,6 +16,8 @@ from redkeep.model.checkup import Checkup
 from redkeep.model.finding import by_key, listed
 from redkeep.model.privateranges import is_public
 
+_ALLOW_FROM = "write the addresses of your applications under `allow_from` in the deployment file, then run redkeep apply"
+
 
 @rule("protected-mode-off", "warning", needs=("config",))
 def protected_mode_off(checkup: Checkup) -> Iterator[FindingDraft]:
@@ -56,7 +58,9 @@ def bus_exposed(checkup: Checkup) -> Iterator[FindingDraft]:
         yield FindingDraft(
             str(address),
             f"the Cluster bus is reachable from {listed(vantage_names)}, without TLS",
-            f"let only the nodes of the Cluster reach port {address.port} (security group), or encrypt the bus: "
+            _ALLOW_FROM
+            if checkup.spec
+            else f"let only the nodes of the Cluster reach port {address.port} (security group), or encrypt the bus: "
             "redkeep explain bus-exposed",
         )
 
@@ -72,6 +76,8 @@ def public_exposure(checkup: Checkup) -> Iterator[FindingDraft]:
             yield FindingDraft(
                 node.name,
                 f"is reachable from {listed(vantage_names)} without TLS{address_suffix(node)}",
-                "let only known clients reach this port (security group, allow_from), and switch TLS on (tls-port, "
+                _ALLOW_FROM
+                if checkup.spec
+                else "let only known clients reach this port (security group, allow_from), and switch TLS on (tls-port, "
                 "tls-cert-file, tls-key-file, tls-ca-cert-file)",
             )

@@ -9,9 +9,9 @@ from redkeep.doctor.registry import FindingDraft, Fix, rule
 from redkeep.doctor.rulehelpers.clusterfixes import cluster_cli_prefix
 from redkeep.doctor.rulehelpers.clusterviews import clusters
 from redkeep.doctor.rulehelpers.commands import (
-    RESTART_ORDER,
     cli,
     command_renames,
+    restart_advice,
     set_and_save,
     set_on_each,
 )
@@ -87,8 +87,8 @@ def _rename_fix(checkup: Checkup, nodes: list[Node], missing: Sequence[str]) -> 
         ]
     files = listed(node.info.get("config_file") or "its configuration file" for node in nodes)
     return (
-        f"remove the lines rename-command {listed(missing).upper()} from {files}, and {RESTART_ORDER}. To deny these "
-        "commands to the application, remove them from its user: redkeep explain dangerous-commands"
+        f"remove the lines rename-command {listed(missing).upper()} from {files}, and {restart_advice(checkup)}. "
+        "To deny these commands to the application, remove them from its user: redkeep explain dangerous-commands"
     )
 
 

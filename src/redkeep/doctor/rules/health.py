@@ -17,7 +17,7 @@ _NODE_RULES = {
     *("host-down", "start-failed", "address-changed", "maxclients-reached", "server-refuses", "oom-killed"),
     *("replication-auth", "replication-broken", "cannot-load", "resync-loop", "wrong-primary", "no-replica"),
     *("node-failing", "node-stale", "foreign-node", "bus-unreachable", "slots-uncovered", "slots-disputed"),
-    *("certificate-expiring", DEGRADED),
+    *("certificate-expiring", "data-folder-missing", DEGRADED),
 }
 _FAILOVER_RULES = {
     *(

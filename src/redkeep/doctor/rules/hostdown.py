@@ -17,6 +17,7 @@ from redkeep.doctor.rulehelpers.commands import explain_command, on_host, set_no
 from redkeep.doctor.rulehelpers.dataloss import newest_copy, reset_risk
 from redkeep.doctor.rulehelpers.downnodes import DownShard, down_nodes, down_shard
 from redkeep.doctor.rulehelpers.minreplicas import fewer_replicas_fix, lacks_replicas, required_replicas
+from redkeep.doctor.rulehelpers.ownservers import RESTORE_BY_APPLY, remedy_fix
 from redkeep.doctor.rulehelpers.promotion import (
     demote_advice,
     promote_and_repoint,
@@ -39,8 +40,9 @@ from redkeep.model.checkup import Checkup, Node, number
 from redkeep.model.finding import Command, by_key, listed
 from redkeep.model.privateranges import is_loopback
 from redkeep.model.sizes import duration
-from redkeep.model.topology import Address, SentinelEntry
+from redkeep.model.topology import Address, Observed, SentinelEntry
 from redkeep.planning.quorum import votes
+from redkeep.planning.writewarnings import write_warnings
 
 
 @rule("host-down", "error")
@@ -88,7 +90,7 @@ def _listens_only_on_loopback(checkup: Checkup, node: Node) -> FindingDraft | No
     return FindingDraft(
         node.name,
         f"{node.name} does not answer: it runs, but listens only on {bound[0]} (ss -ltn)",
-        (advice, on_host(checkup, node, command)),
+        RESTORE_BY_APPLY if checkup.spec else (advice, on_host(checkup, node, command)),
         why="Only programs on its own host can connect. Remote replicas, Sentinels and applications cannot.",
     )
 
@@ -252,6 +254,14 @@ def _standalone_outage(checkup: Checkup, shard: DownShard, addresses: list[Addre
         return _NO_COPY, start_advice(checkup, addresses)
     why = "There are no Sentinels, so no replica is promoted automatically. Writes stay stopped until the server is back"
     if checkup.spec and (node := checkup.at(addresses[0])):
+        if remedy := checkup.promotions.get(node.name):
+            start = how_to_start(checkup, addresses)
+            lost = f"if host {node.host} is lost for good: redkeep explain host-down"
+            return f"{why} or you promote a replica.", (
+                f"{start}. Or, if that takes too long:",
+                *remedy_fix(remedy),
+                lost,
+            )
         return f"{why}.", _replace_host_fix(checkup, node.host, addresses)
     advice = f"promote {newest}, which has the newest data:"
     if len(shard.replicas) == 1:
@@ -271,7 +281,11 @@ def _state_of_writes(checkup: Checkup, addresses: list[Address]) -> str:
             slots = [s for s, owner in enumerate(cluster.slot_maps[0].owners) if not owner or owner in owners]
             if slots:
                 return f"stopped for {slots_text(slots)}"
-    refusing = [n for n, _ in checkup.primaries if lacks_replicas(n)]
+    refusing = [
+        node
+        for node, view in checkup.primaries
+        if lacks_replicas(node) or any(w.refused for w in write_warnings(Observed({}, {node.name: view})))
+    ]
     return f"refused by {listed(refusing)}" if refusing else "working"
 
 

@@ -7,6 +7,7 @@ from collections.abc import Iterator
 
 from redkeep.doctor.registry import FindingDraft, rule
 from redkeep.doctor.rulehelpers.commands import cli
+from redkeep.doctor.rulehelpers.movedhosts import moved_hosts
 from redkeep.model.checkup import NOT_THIS_PROTOCOL, STOPS_ANSWERING, Checkup, Node
 from redkeep.model.finding import listed
 from redkeep.model.privateranges import is_public
@@ -137,6 +138,7 @@ def _is_foreign(checkup: Checkup, address: Address) -> bool:
     if checkup.spec is None:
         return False
     known = {n.address.host for n in checkup.nodes}
+    known |= {old for old, _ in moved_hosts(checkup).values()}  # the rule address-changed reports these
     known |= {a for host in checkup.spec.hosts for a in (host.private, host.public) if a}
     for facts in (host.live_facts for host in checkup.hosts.values() if host.live_facts):
         known |= {*facts.addresses, facts.outgoing_address}

@@ -46,6 +46,11 @@ _NEEDS: dict[Need, tuple[str, str]] = {
     ),
 }
 
+#: Redkeep has all logins of a deployment that it manages.
+_MANAGED_FIX = (
+    "redkeep status shows what does not answer; redkeep apply starts stopped nodes and restores logins"
+)
+
 
 def not_checked(checkup: Checkup, rules: Sequence[Rule]) -> Iterator[Finding]:
     unreachable = by_key(
@@ -55,9 +60,8 @@ def not_checked(checkup: Checkup, rules: Sequence[Rule]) -> Iterator[Finding]:
     )
     for reason, names in unreachable.items():
         why = "These nodes are known only from the replies of other nodes. They were not checked."
-        yield Finding(
-            NOT_CHECKED, "info", listed(names), reason, why, _unreachable_fix(reason), about=frozenset(names)
-        )
+        fix = _MANAGED_FIX if checkup.spec else _unreachable_fix(reason)
+        yield Finding(NOT_CHECKED, "info", listed(names), reason, why, fix, about=frozenset(names))
     if checkup.unqueried:
         yield Finding(
             NOT_CHECKED,
@@ -76,7 +80,12 @@ def not_checked(checkup: Checkup, rules: Sequence[Rule]) -> Iterator[Finding]:
         skipped = [rule for rule in rules if need in rule.needs]
         for reason, names in by_key((_why_missing(checkup, n, need), n.name) for n in checkup.nodes).items():
             if skipped and reason:
-                yield skipped_rules(skipped, names, f"{what}: {reason}", fix)
+                yield skipped_rules(
+                    skipped,
+                    names,
+                    f"{what}: {reason}",
+                    _MANAGED_FIX if checkup.spec and need != "vantage" else fix,
+                )
 
 
 def skipped_rules(rules: Iterable[Rule], subjects: list[str], evidence: str, fix: str) -> Finding:

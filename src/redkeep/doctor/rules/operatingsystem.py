@@ -6,8 +6,9 @@ from collections import defaultdict
 from collections.abc import Iterator, Sequence
 
 from redkeep.doctor.registry import FindingDraft, Fix, rule
-from redkeep.doctor.rulehelpers.commands import RESTART_ORDER
+from redkeep.doctor.rulehelpers.commands import restart_advice
 from redkeep.doctor.rulehelpers.inspectedhosts import HostCommand, InspectedHost, inspected_hosts
+from redkeep.doctor.rulehelpers.ownservers import APPLY
 from redkeep.model.checkup import Checkup, Node, number
 from redkeep.model.finding import Command, by_key, listed
 from redkeep.model.sizes import human
@@ -42,7 +43,7 @@ def transparent_huge_pages(checkup: Checkup) -> Iterator[FindingDraft]:
     enabled = [host for host in inspected_hosts(checkup) if host.facts.kernel.get(name) == "always"]
     affected = [host for host in enabled if not all(disables_huge_pages(node) for node, _ in host.servers)]
     script = f"echo madvise >{file}; echo w {file} - - - - madvise >/etc/tmpfiles.d/redkeep-check.conf"
-    yield from _kernel_findings(checkup, name, file, affected, script, f"then {RESTART_ORDER}")
+    yield from _kernel_findings(checkup, name, file, affected, script, f"then {restart_advice(checkup)}")
 
 
 def _kernel_findings(
@@ -86,9 +87,12 @@ def listen_backlog(checkup: Checkup) -> Iterator[FindingDraft]:
         if capped:
             largest = max(wanted.values())
             script = f"sysctl -q -w {name}={largest}; echo {name} = {largest} >/etc/sysctl.d/90-redkeep-check-backlog.conf"
-            next_step = (
-                f"then {RESTART_ORDER}. Or set tcp-backlog {limit} in the servers' configuration files"
+            files = (
+                "the `settings` of the deployment file"
+                if checkup.spec
+                else "the servers' configuration files"
             )
+            next_step = f"then {restart_advice(checkup)}. Or set tcp-backlog {limit} in {files}"
             yield FindingDraft(
                 host.name,
                 f"{name} {limit} (/proc/sys/net/core/somaxconn), and tcp-backlog {largest} of {listed(capped)} (CONFIG GET)",
@@ -115,8 +119,10 @@ def file_limit(checkup: Checkup) -> Iterator[FindingDraft]:
         yield FindingDraft(
             listed(nodes),
             f"{files} open files allowed (/proc/PID/limits), so maxclients is {lowered} (CONFIG GET) instead of {asked}",
-            f"set LimitNOFILE={asked + _RESERVED_FDS} or more in {unit} (systemctl edit), or raise ulimit -n, "
-            f"then {RESTART_ORDER}",
+            (APPLY, Command("redkeep restart"))
+            if checkup.spec and not checkup.spec.is_local
+            else f"set LimitNOFILE={asked + _RESERVED_FDS} or more in {unit} (systemctl edit), or raise ulimit -n, "
+            f"then {restart_advice(checkup)}",
         )
 
 
@@ -128,11 +134,12 @@ def clocks(checkup: Checkup) -> Iterator[FindingDraft]:
 
 
 def _as_root_fix(checkup: Checkup, hosts: Sequence[InspectedHost], script: str, next_step: str = "") -> Fix:
+    if checkup.spec and not checkup.spec.is_local:
+        return APPLY, *([next_step] if next_step else [])
     command = HostCommand(script)
     command.hosts = hosts
-    by_apply = "redkeep apply does this; by hand, " if checkup.spec and not checkup.spec.is_local else ""
     return (
-        f"{by_apply}as root on {listed(host.name for host in hosts)}:",
+        f"as root on {listed(host.name for host in hosts)}:",
         command,
         *([next_step] if next_step else []),
     )

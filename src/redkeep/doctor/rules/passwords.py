@@ -7,8 +7,16 @@ from collections.abc import Iterator
 
 from redkeep.doctor.registry import FindingDraft, Fix, rule
 from redkeep.doctor.rulehelpers.addresses import address_suffix, listen_setting, listens_beyond_loopback
-from redkeep.doctor.rulehelpers.commands import NEW_PASSWORD, config_file_of, loop_cli, shell_loop
+from redkeep.doctor.rulehelpers.commands import (
+    EXPORT_NEW,
+    NEW,
+    NEW_PASSWORD,
+    config_file_of,
+    loop_cli,
+    shell_loop,
+)
 from redkeep.doctor.rulehelpers.logins import acl_users, protected_mode_would_lock_out
+from redkeep.doctor.rulehelpers.ownservers import RESTORE_BY_APPLY
 from redkeep.model.checkup import Checkup, Node
 from redkeep.model.engine import Capability
 from redkeep.model.finding import by_key, listed
@@ -54,6 +62,8 @@ _OPEN_SENTINEL = (
 
 def _password_fix(checkup: Checkup, node: Node) -> Fix:
     if checkup.spec is not None:
+        if checkup.spec.auth == "password":
+            return RESTORE_BY_APPLY
         return "write `auth: password` into the deployment file, then run redkeep apply"
     if node.live_view and node.live_view.role == "sentinel":
         lines = "requirepass PASSWORD"
@@ -121,12 +131,12 @@ def _new_password_fix(checkup: Checkup, is_open: bool = False) -> tuple[str, ...
     without_aclfile = [n for n in servers if n not in with_aclfile]
     lines: list[str] = [NEW_PASSWORD]
     if not is_open:
-        lines += shell_loop(servers, f'{client} ACL SETUSER default ">$NEW"')
+        lines += shell_loop(servers, f'{client} ACL SETUSER default ">{NEW}"')
     using_default_user = [
         n for n in servers if (n.setting("masteruser") or n.setting("primaryuser")) in (None, "", "default")
     ]
     config_set = f"{client} CONFIG SET"
-    lines += shell_loop(using_default_user, f"{config_set} masteruser default; {config_set} masterauth $NEW")
+    lines += shell_loop(using_default_user, f"{config_set} masteruser default; {config_set} masterauth {NEW}")
     lines += [
         *shell_loop(with_aclfile, f"{client} ACL SAVE"),
         *shell_loop(without_aclfile, f"{client} CONFIG REWRITE"),
@@ -135,14 +145,14 @@ def _new_password_fix(checkup: Checkup, is_open: bool = False) -> tuple[str, ...
         sentinel_client = loop_cli(checkup, sentinels)
         for name in dict.fromkeys(e.name for _, e in checkup.monitored):
             prefix = f"{sentinel_client} SENTINEL SET {shlex.quote(name)}"
-            lines += shell_loop(sentinels, f"{prefix} auth-user default; {prefix} auth-pass $NEW")
+            lines += shell_loop(sentinels, f"{prefix} auth-user default; {prefix} auth-pass {NEW}")
     lines.append(
         "give the applications this password, with the user name default. When all applications use it:"
     )
     # send both commands over one connection: a second connection would need the new password
     reset = "ACL SETUSER default resetpass >%s\\n"
-    lines += shell_loop(with_aclfile, f"printf '{reset}ACL SAVE\\n' $NEW | {client}")
+    lines += shell_loop(with_aclfile, f"printf '{reset}ACL SAVE\\n' {NEW} | {client}")
     lines += shell_loop(
-        without_aclfile, f"printf 'CONFIG SET requirepass %s\\nCONFIG REWRITE\\n' $NEW | {client}"
+        without_aclfile, f"printf 'CONFIG SET requirepass %s\\nCONFIG REWRITE\\n' {NEW} | {client}"
     )
-    return tuple(lines)
+    return (*lines, EXPORT_NEW)

@@ -8,6 +8,7 @@ from redkeep.doctor.registry import FindingDraft, Fix, rule
 from redkeep.doctor.rulehelpers.aclrights import AclUser, is_harmless, may_run
 from redkeep.doctor.rulehelpers.commands import cli, save_users_command
 from redkeep.doctor.rulehelpers.logins import acl_users, missing_rights_fix
+from redkeep.doctor.rulehelpers.ownservers import APPLY
 from redkeep.model.checkup import Checkup, Node
 from redkeep.model.deploymentfile.application import alternative_to
 from redkeep.model.finding import by_key, listed
@@ -44,6 +45,9 @@ def _too_many_rights(checkup: Checkup, node: Node, names: list[str], allowed: li
     evidence = (
         f"the user{'s' * (len(names) > 1)} {listed(names)} may run {listed(allowed).upper()} (ACL LIST)"
     )
+    if checkup.spec:
+        advice = "if `application: {allow: ...}` in the deployment file lists these commands, remove them there. Then:"
+        return FindingDraft(node.name, evidence, (advice, APPLY))
     # if CLIENT LIST is refused, it is unknown which user the Sentinels log in as
     user_unknown = "clients" in node.details.refused and checkup.sentinels
     used_by_sentinels = [name for name in names if user_unknown or name in node.details.sentinel_users]

@@ -8,6 +8,7 @@ from collections.abc import Iterator
 
 from redkeep.doctor.registry import FindingDraft, Fix, rule
 from redkeep.doctor.rulehelpers.commands import cli, on_host, set_now
+from redkeep.doctor.rulehelpers.ownservers import APPLY
 from redkeep.doctor.rulehelpers.promotion import replace_primary_fix
 from redkeep.doctor.rulehelpers.startfailures import (
     DEFAULT_DATA_DIR,
@@ -53,7 +54,8 @@ def _failover_fix(checkup: Checkup, node: Node, view: NodeView) -> tuple[str, ..
     Sentinels replace a primary that cannot save, but a Cluster does not.
     """
     healthy = [v.link_up and not any(_failures(checkup, n, v)) for n, v in checkup.replicas_of(node)]
-    if not (view.cluster and healthy and all(healthy) and (promote := replace_primary_fix(checkup, node))):
+    promote = (Command(f"redkeep switchover {node}"),) if checkup.spec else replace_primary_fix(checkup, node)
+    if not (view.cluster and healthy and all(healthy) and promote):
         return ()
     return (
         "the Cluster does not replace a primary that cannot save. Promote the replica:",
@@ -137,7 +139,11 @@ def _persistence_fix(checkup: Checkup, node: Node) -> Fix:
     chown = f"chown -R {owner} {path}"
     supervisor = node.process.supervisor if node.process else ""
     unit = supervisor if supervisor.endswith(".service") and not append_only else ""
-    if reason == "Permission denied" and dedicated:
+    if checkup.spec and reason == "No such file or directory":
+        return "the data folder was removed while the server ran. This sets the node up again:", APPLY
+    if checkup.spec and reason == "Read-only file system":
+        return f"the disk of {folder} is read-only, often after disk errors (dmesg). Repair it, then:", save
+    if reason == "Permission denied" and (dedicated or checkup.spec):
         return "let the server's user write to the data folder:", on_host(checkup, node, chown), save
     if reason == "No such file or directory" and dedicated and unit:
         return (
@@ -181,7 +187,11 @@ def _unknown_reason_fix(checkup: Checkup, node: Node, folder: str, save: Command
     if node.info.get("aof_last_write_status") != "err":
         return *accept_writes, "when it is fixed:", save
     no_aof = set_now(checkup, node, "appendonly", "no")
-    return *accept_writes, no_aof, "when it is fixed: CONFIG SET appendonly yes"
+    return (
+        *accept_writes,
+        no_aof,
+        f"when it is fixed: {'redkeep apply' if checkup.spec else 'CONFIG SET appendonly yes'}",
+    )
 
 
 def _new_folder_fix(checkup: Checkup, node: Node, removed: str, owner: str) -> tuple[str, ...]:
@@ -195,12 +205,7 @@ def _new_folder_fix(checkup: Checkup, node: Node, removed: str, owner: str) -> t
     append_only = node.setting("appendonly") == "yes"
     change = ([] if removed else [f"dir {folder}"]) + (["appendonly no"] if append_only else [])
     create, chown = f'mkdir -p {path} && [ -z "$(ls -A {path})" ]', f"chown {owner} {path} {file}"
-    if checkup.spec:  # `redkeep cli` exists only on the operator's computer, so the copy is made there
-        copy = f"copy-{node.host}-{node.address.port}.rdb"
-        upload = on_host(checkup, node, f"({create} && cat > {file} && {chown})")
-        save_copy = Command(f"{cli(checkup, node, '--rdb', copy)} && {upload} < {shlex.quote(copy)}")
-    else:
-        save_copy = on_host(checkup, node, f"{create} && {cli(checkup, node)} --rdb {file} && {chown}")
+    save_copy = on_host(checkup, node, f"{create} && {cli(checkup, node)} --rdb {file} && {chown}")
     return (
         "the data folder was removed while the server ran, and a new folder needs a restart"
         if removed

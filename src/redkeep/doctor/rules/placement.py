@@ -9,7 +9,7 @@ from redkeep.doctor.registry import FindingDraft, Fix, rule
 from redkeep.doctor.rulehelpers.commands import cli, explain_command
 from redkeep.doctor.rulehelpers.inspectedhosts import host_name
 from redkeep.model.checkup import Checkup, Node
-from redkeep.model.finding import by_key, listed
+from redkeep.model.finding import Command, by_key, listed
 from redkeep.planning.placing.placement import majority
 
 
@@ -77,9 +77,12 @@ def _majority_in(checkup: Checkup, scope: str) -> Iterator[FindingDraft]:
             f"spread primaries over three {scope}s: add a {scope} with replicas, and promote them there "
             "(CLUSTER FAILOVER)"
         )
+        if checkup.spec:
+            fix = f"use at least three {scope}s in the deployment file, then run redkeep apply"
         if elsewhere := [node for node in replicas if _host_or_zone(checkup, node, scope) not in ("", place)]:
             advice = f"promote replicas elsewhere, one at a time, until no {scope} has half of the primaries:"
-            fix = advice, cli(checkup, elsewhere[0], "CLUSTER", "FAILOVER")
+            switchover = Command(f"redkeep switchover --to {elsewhere[0]}")
+            fix = advice, switchover if checkup.spec else cli(checkup, elsewhere[0], "CLUSTER", "FAILOVER")
         evidence = (
             f"{len(primaries)} of {len(voters)} primaries are in this {scope}: {listed(primaries)}; if it fails, "
             f"{left} remain, but a failover needs the votes of {needed} (CLUSTER NODES)"

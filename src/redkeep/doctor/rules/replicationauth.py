@@ -12,7 +12,14 @@ from redkeep.doctor.repairs.replicationrepairs import (
     repair_replica_login,
     repair_sentinel_login,
 )
-from redkeep.doctor.rulehelpers.commands import cli, login_user_name, save_role_commands, set_now, set_on_each
+from redkeep.doctor.rulehelpers.commands import (
+    PASSWORD,
+    cli,
+    login_user_name,
+    save_role_commands,
+    set_now,
+    set_on_each,
+)
 from redkeep.doctor.rulehelpers.logins import (
     PASSWORD_REFUSED,
     RefusedSentinel,
@@ -23,6 +30,7 @@ from redkeep.doctor.rulehelpers.logins import (
     replication_login_error,
     why_login_refused,
 )
+from redkeep.doctor.rulehelpers.ownservers import RESTORE_BY_APPLY
 from redkeep.doctor.rulehelpers.sentinelfixes import sentinel_password_fix
 from redkeep.doctor.rulehelpers.sentinelgroups import sentinel_nodes
 from redkeep.model.checkup import Checkup, Node
@@ -56,7 +64,9 @@ def primary_cannot_rejoin(checkup: Checkup) -> Iterator[FindingDraft]:
 
 
 def _login_fix(checkup: Checkup, nodes: list[Node], reason: str) -> Fix:
-    if PASSWORD_REFUSED in reason and not checkup.spec:
+    if checkup.spec:
+        return RESTORE_BY_APPLY
+    if PASSWORD_REFUSED in reason:
         return (
             "the password was changed on the primary. Put its new password in place of PASSWORD:",
             *set_on_each(checkup, nodes, "masterauth", "PASSWORD"),
@@ -70,7 +80,7 @@ def _login_fix(checkup: Checkup, nodes: list[Node], reason: str) -> Fix:
             "on every server, followed by ACL SAVE (without an aclfile: CONFIG REWRITE):",
             "ACL SETUSER USER on >PASSWORD +psync +replconf +ping",
         )
-    if checkup.spec or any(not n.setting("port") for n in nodes):  # no port: CONFIG GET was refused
+    if any(not n.setting("port") for n in nodes):  # no port: CONFIG GET was refused
         return set_on_each(checkup, nodes, "masterauth", "PASSWORD")
     fix = ["give the server the login that this check used (the password is read from REDISCLI_AUTH):"]
     for node in nodes:
@@ -151,8 +161,8 @@ def _copy_password_fix(checkup: Checkup, primary: Node, replicas: list[Node]) ->
     ]
     for node in replicas:
         for name in ("masterauth", "requirepass"):
-            # The argument "$REDISCLI_AUTH" is still the new password: the shell expands it before the assignment.
-            fix.append(Command(f"REDISCLI_AUTH=$OLD {_set_password_from_env(checkup, node, name)}"))
+            # The last argument is still the new password: the shell expands it before the assignment.
+            fix.append(Command(f"REDISCLI_AUTH=${{OLD:?}} {_set_password_from_env(checkup, node, name)}"))
         fix.append(cli(checkup, node, "CONFIG", "REWRITE"))
     fix += [_set_password_from_env(checkup, primary, "masterauth"), *save_role_commands(checkup, primary)]
     sentinels_by_name = by_key((entry.name, node) for node, entry in checkup.sentinels_of(primary))
@@ -162,7 +172,7 @@ def _copy_password_fix(checkup: Checkup, primary: Node, replicas: list[Node]) ->
 
 
 def _set_password_from_env(checkup: Checkup, node: Node, name: str) -> Command:
-    return Command(f'{cli(checkup, node, "CONFIG", "SET", name)} "$REDISCLI_AUTH"')
+    return Command(f"{cli(checkup, node, 'CONFIG', 'SET', name)} {PASSWORD}")
 
 
 def _refused_sentinels_finding(checkup: Checkup, refusals: list[RefusedSentinel]) -> FindingDraft:
@@ -172,7 +182,7 @@ def _refused_sentinels_finding(checkup: Checkup, refusals: list[RefusedSentinel]
         f"these Sentinels cannot log in to {listed(r.server for r in refusals)}: no valid reply for "
         f"{max(r.last_ok_ms for r in refusals) // 1000} s (last-ok-ping-reply of SENTINEL MASTER {name})",
         f"{server} refuses the password of this check too. Repeat the check with its new password"
-        if refuses_password(checkup, server)
+        if refuses_password(checkup, server) and not checkup.spec
         else sentinel_password_fix(checkup, sentinels, name, server),
         why="Sentinels that cannot log in regard healthy servers as down. They start needless failovers, or their votes "
         "are missing when a failover is needed.",

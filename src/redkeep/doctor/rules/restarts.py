@@ -6,9 +6,10 @@ from collections import defaultdict
 from collections.abc import Iterator
 
 from redkeep.doctor.registry import FindingDraft, Fix, rule
-from redkeep.doctor.rulehelpers.commands import cli, on_host, set_now
+from redkeep.doctor.rulehelpers.commands import cli, explain_command, on_host, set_now
+from redkeep.doctor.rulehelpers.ownservers import APPLY, remedy_fix
 from redkeep.doctor.rulehelpers.startadvice import start_risks_data
-from redkeep.doctor.rulehelpers.startfailures import restart_command, start_failure
+from redkeep.doctor.rulehelpers.startfailures import for_managed_server, start_failure
 from redkeep.doctor.rulehelpers.timeouts import detection_seconds
 from redkeep.doctor.rules.hostdown import down_finding
 from redkeep.model.checkup import Checkup, Node
@@ -70,7 +71,7 @@ def _restart_fix(checkup: Checkup, nodes: list[Node]) -> Fix:
         "set RestartSec=60 in its unit, so that Sentinel or Cluster (if used) can promote a replica first"
     )
     if checkup.spec is not None:
-        return f"set `persistence: aof` in the deployment file, then run redkeep apply. Or {delay_advice}"
+        return "set `persistence: aof` in the deployment file, then run redkeep apply"
     if full := [n for n in nodes if n.live_view and n.disk and n.disk.free < 2 * n.live_view.memory]:
         return f"{delay_advice}. Or set appendonly yes when there is space on the disk of {listed(full)}"
     # run CONFIG REWRITE only after the AOF is complete; otherwise a restart could find no data
@@ -121,13 +122,20 @@ def not_supervised(checkup: Checkup) -> Iterator[FindingDraft]:
 @rule("start-failed", "error", needs=("host",))
 def start_failed(checkup: Checkup) -> Iterator[FindingDraft]:
     for node in checkup.nodes:
+        remedy = checkup.load_remedies.get(node.name)
+        if remedy and remedy.command != "redkeep check":
+            yield FindingDraft(node.name, remedy.problem, remedy_fix(remedy))
+            continue
         if node.live_view or node.log is None or not node.log.unit:
+            if remedy:  # no systemd unit, or the server is loading at this moment
+                yield FindingDraft(node.name, remedy.problem, explain_command("start-failed"))
             continue
         failure, state = start_failure(node.log), node.log.properties
-        commands = [c for c in failure.commands if checkup.spec is None or c != restart_command(node.log)]
-        lines = [on_host(checkup, node, line) for line in commands]
-        if checkup.spec:  # apply also rewrites the unit file
-            lines = [*([] if state.get("LoadState") == "masked" else lines), Command("redkeep apply")]
+        if checkup.spec:
+            failure = for_managed_server(failure, node.log)
+        lines = [on_host(checkup, node, line) for line in failure.commands]
+        if checkup.spec:
+            lines.append(APPLY)
         fix: Fix = (failure.advice, *lines)
         if start_risks_data(checkup, [node.address]):
             first_step = down_finding(checkup, node.name, node.name, [node]).fix

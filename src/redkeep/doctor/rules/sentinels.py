@@ -11,7 +11,13 @@ from redkeep.doctor.repairs.sentinelrepairs import reset_sentinel
 from redkeep.doctor.rulehelpers.commands import cli, explain_command
 from redkeep.doctor.rulehelpers.dataloss import might_come_back, replicaof_risk, reset_risk
 from redkeep.doctor.rulehelpers.logins import sentinel_setting
-from redkeep.doctor.rulehelpers.sentinelfixes import monitor_fix, quorum_fix, reset_fix, sentinel_set
+from redkeep.doctor.rulehelpers.sentinelfixes import (
+    monitor_fix,
+    quorum_fix,
+    remove_command,
+    reset_fix,
+    sentinel_password_fix,
+)
 from redkeep.doctor.rulehelpers.sentinelgroups import (
     MIN_SENTINELS,
     SentinelAndEntry,
@@ -80,7 +86,7 @@ def sentinel_monitors_replica(checkup: Checkup) -> Iterator[FindingDraft]:
             continue
         advice, commands = "make these Sentinels monitor the primary:", list[str]()
         for node, entry, primary in wrong:
-            commands.append(cli(checkup, node, "SENTINEL", "REMOVE", entry.name))
+            commands.append(remove_command(checkup, node, entry.name, primary))
             names = node.live_view.monitored_addresses if node.live_view else {}
             if other := next((name for name, a in names.items() if checkup.at(a) is primary), ""):
                 advice = f"{other} already refers to the primary. Give applications that name, then remove {entry.name}:"
@@ -120,7 +126,7 @@ def _mixed_deployments(checkup: Checkup, group: SentinelGroup) -> FindingDraft |
         if risk
         else (
             "separate them. Paste all lines at once, because clients cannot look up the primary in between:",
-            *(cli(checkup, node, "SENTINEL", "REMOVE", group.name) for node, _, _ in moved),
+            *(remove_command(checkup, node, group.name, primary) for node, _, primary in moved),
             *(cli(checkup, node, "SENTINEL", "RESET", group.name) for node, _ in parts[0][1]),
             *(line for item in moved for line in monitor_fix(checkup, *item)),
             "then give each deployment its own name and password, or a reused address mixes them again",
@@ -186,7 +192,8 @@ def _disagreement_fix(checkup: Checkup, group: SentinelGroup, differing: Collect
         wrong = [n for n, e in group.entries if e.quorum != group.majority]
         lines += quorum_fix(checkup, group, wrong)
     if "auth-pass" in differing:
-        lines += sentinel_set(checkup, group.sentinels, group.name, "auth-pass", "PASSWORD")
+        server = checkup.at(group.entries[0][1].address) or group.sentinels[0]
+        lines += sentinel_password_fix(checkup, group.sentinels, group.name, server)
     return lines
 
 

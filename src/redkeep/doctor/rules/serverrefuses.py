@@ -6,9 +6,18 @@ import re
 from collections.abc import Iterator, Sequence
 
 from redkeep.doctor.registry import FindingDraft, Fix, rule
-from redkeep.doctor.rulehelpers.commands import NEW_PASSWORD, cli, explain_command, on_host, set_now
+from redkeep.doctor.rulehelpers.commands import (
+    EXPORT_NEW,
+    NEW,
+    NEW_PASSWORD,
+    cli,
+    explain_command,
+    on_host,
+    set_now,
+)
 from redkeep.doctor.rulehelpers.downnodes import down_replicas
 from redkeep.doctor.rulehelpers.minreplicas import fewer_replicas_fix, lacks_replicas, required_replicas
+from redkeep.doctor.rulehelpers.ownservers import RESTORE_BY_APPLY
 from redkeep.doctor.rulehelpers.promotion import replace_primary_fix
 from redkeep.doctor.rulehelpers.sentinelgroups import sentinel_nodes
 from redkeep.doctor.rulehelpers.startadvice import overwrite_warning
@@ -105,24 +114,29 @@ def _local_cli(checkup: Checkup, node: Node) -> Command:
 
 def _first_password_fix(checkup: Checkup, node: Node) -> Fix:
     """Returns commands that set a first password. They use one connection, because a second one would need the password."""
-    pipe = "printf 'CONFIG SET requirepass %s\\nCONFIG REWRITE\\n' $NEW | "
+    if checkup.spec:
+        return RESTORE_BY_APPLY
+    pipe = f"printf 'CONFIG SET requirepass %s\\nCONFIG REWRITE\\n' {NEW} | "
     replicas = [cli(checkup, n, "CONFIG", "SET", "masterauth") for n, _ in checkup.replicas_of(node)]
     return (
         "set a password on the server, and give it to its replicas and applications:",
         NEW_PASSWORD,
         Command(pipe + _local_cli(checkup, node)),
-        *(Command(f"{line} $NEW") for line in replicas),
+        *(Command(f"{line} {NEW}") for line in replicas),
+        EXPORT_NEW,
     )
 
 
 def _protected_sentinels(checkup: Checkup, nodes: list[Node]) -> FindingDraft:
     """The fix gives all Sentinels the same password, because a Sentinel sends its own password to the others."""
     commands = "SENTINEL CONFIG SET sentinel-pass %s\\nACL SETUSER default >%s\\nSENTINEL FLUSHCONFIG\\n"
-    pipe = f"printf '{commands}' $NEW $NEW | "
+    pipe = f"printf '{commands}' {NEW} {NEW} | "
     return FindingDraft(
         listed(nodes),
         "DENIED: these Sentinels run in protected mode",
-        (
+        RESTORE_BY_APPLY
+        if checkup.spec
+        else (
             "give all Sentinels the same password, each on its own host (before 6.2: write requirepass into their "
             "files, and restart them). Then give it to the applications as their Sentinel password:",
             NEW_PASSWORD,

@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
+from dataclasses import replace
 from datetime import timedelta
 from fnmatch import fnmatchcase
 
 from redkeep.doctor.registry import FindingDraft, rule
 from redkeep.doctor.rulehelpers.addresses import parse_ip
 from redkeep.doctor.rulehelpers.commands import set_now
+from redkeep.doctor.rulehelpers.ownservers import APPLY, RESTORE_BY_APPLY
 from redkeep.model.checkup import Certificate, Checkup
 from redkeep.model.finding import by_key, listed
 from redkeep.model.privateranges import is_loopback
@@ -17,6 +19,11 @@ from redkeep.observe.advertised import advertised_addresses
 
 @rule("tls-mismatch", "error")
 def tls_mismatch(checkup: Checkup) -> Iterator[FindingDraft]:
+    for finding in _tls_differences(checkup):  # apply writes the TLS settings, and issues the certificates
+        yield replace(finding, fix=RESTORE_BY_APPLY) if checkup.spec else finding
+
+
+def _tls_differences(checkup: Checkup) -> Iterator[FindingDraft]:
     yield from _mixed_tls(checkup)
     for setting in ("tls-replication", "tls-cluster"):
         values = by_key(
@@ -104,6 +111,6 @@ def certificate_expiring(checkup: Checkup) -> Iterator[FindingDraft]:
             f"its certificate expired on {when}, issued by {certificate.issuer}"
             if expired
             else f"its certificate expires on {when}, issued by {certificate.issuer}",
-            "redkeep apply renews it" if checkup.spec else by_hand,
+            ("this renews it:", APPLY) if checkup.spec else by_hand,
             severity="error" if expired else None,
         )

@@ -20,6 +20,11 @@ from redkeep.model.topology import NodeView
 
 _UPGRADE_ORDER = "replicas first, then a switchover, the old primary last"
 
+_BY_FILE = (
+    "choose a newer version under `engine` in the deployment file, then run redkeep apply. It upgrades one server at "
+    "a time: redkeep explain upgrade"
+)
+
 
 @rule("version-end-of-life", "warning")
 def version_end_of_life(checkup: Checkup) -> Iterator[FindingDraft]:
@@ -32,7 +37,9 @@ def version_end_of_life(checkup: Checkup) -> Iterator[FindingDraft]:
             if package:
                 texts, accepted = _problems_after_backports(checkup, node, package, problems)
             evidence = f"{view.engine} (INFO server): {'; '.join(texts)}"
-            groups[evidence, accepted, _upgrade_fix(view.engine, package)].append(node)
+            groups[
+                evidence, accepted, _BY_FILE if checkup.spec else _upgrade_fix(view.engine, package)
+            ].append(node)
     for (evidence, accepted, fix), nodes in groups.items():
         yield FindingDraft(listed(nodes), evidence, fix, accepted=accepted)
 

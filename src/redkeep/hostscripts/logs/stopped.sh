@@ -15,7 +15,7 @@ for u in $names; do
     echo "$MARK@unit"; echo "$info"
     config=$(echo "$info" | grep -oE 'argv\[\]=[^;]*' | grep -oE '/[^ ]+\.conf' | head -n 1)
     echo "$MARK@config $config"
-    [ -z "$config" ] || grep -siE '^ *((tls-)?port|logfile|dir|bind|user|append(dir|file)name|cluster-config-file) ' "$config"
+    [ -z "$config" ] || grep -siE '^ *((tls-)?port|logfile|dir|bind|user|dbfilename|append(dir|file)name|cluster-config-file) ' "$config"
     echo "$MARK@journal"
     id=$(echo "$info" | sed -n 's/^InvocationID=//p')
     if [ -n "$id" ]; then journalctl -q -o cat --no-pager -n 60 "_SYSTEMD_INVOCATION_ID=$id"; fi 2>/dev/null

@@ -67,12 +67,17 @@ def validate(value: Any) -> dict[str, str]:
     return {_OLD_NAMES.get(str(name), str(name)): str(text) for name, text in value.items()}
 
 
+def key_for_setting(name: str) -> str | None:
+    """Returns the key that controls a setting: empty if no single key does, ``None`` if ``settings`` accepts it."""
+    by_prefix = next((key for prefix, key in _MANAGED_PREFIXES.items() if name.startswith(prefix)), None)
+    return _MANAGED.get(name, by_prefix)
+
+
 def _problem(name: str, value: Any) -> Problem | None:
     if not _SETTING_NAME.fullmatch(name):
         what = f"not the name of a server setting: {name[:80]}"
         return Problem((name,), what, "write it as in redis.conf, in lower case")
-    by_prefix = next((key for prefix, key in _MANAGED_PREFIXES.items() if name.startswith(prefix)), None)
-    if (key := _MANAGED.get(name, by_prefix)) is not None:
+    if (key := key_for_setting(name)) is not None:
         no_key_hint = "remove the setting: Redkeep derives it from the rest of the file"
         return Problem(
             (name,), f"{name} is written by Redkeep", f"use the key {key} instead" if key else no_key_hint

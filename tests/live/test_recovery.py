@@ -1,0 +1,176 @@
+"""Outages that do not end by themselves: ``status`` and ``check`` name one command, and that command ends the outage."""
+
+from __future__ import annotations
+
+import os
+import re
+import signal
+import subprocess
+from collections.abc import Callable, Iterator
+from pathlib import Path
+from typing import Any
+
+import pytest
+from redis import RedisError
+
+from tests.live.servers import Binary, available, until
+from tests.live.site import Site
+
+pytestmark = [pytest.mark.live, pytest.mark.timeout(600)]
+
+AOF = "persistence: rdb+aof\nappendfsync: always\n"
+Deploy = Callable[..., Site]
+
+
+@pytest.fixture
+def deploy(tmp_path: Path) -> Iterator[Deploy]:
+    sites: list[Site] = []
+
+    def start(mode: str, count: int, text: str, engine: Binary | None = None) -> Site:
+        sites.append(Site(tmp_path, mode, count, engine=engine))
+        sites[0].write(text)
+        sites[0].apply()
+        return sites[0]
+
+    yield start
+    for site in sites:
+        site.destroy()
+
+
+class Power:
+    """Switches a server and its supervisor off and on, as a power cut of its host would."""
+
+    def __init__(self, site: Site, port: int) -> None:
+        self.folder = Path(site.admin(port).config_get("dir")["dir"])
+        self.pids = [int((self.folder / name).read_text()) for name in ("supervisor.pid", "server.pid")]
+        self.command = Path(f"/proc/{self.pids[0]}/cmdline").read_text().split("\0")[:-1]
+
+    def off(self) -> None:
+        for pid in self.pids:
+            os.kill(pid, signal.SIGKILL)
+
+    def on(self) -> None:
+        until(lambda: subprocess.run(self.command, check=False).returncode == 0, what="the supervisor")
+
+
+def info(site: Site, port: int) -> dict[str, Any]:
+    try:
+        return dict(site.admin(port).info())
+    except RedisError:
+        return {}
+
+
+def advised(site: Site, command: str) -> str:
+    """Waits until ``status`` advises the command, and returns that advice. ``check`` must advise the same command."""
+
+    def advice() -> str:
+        return next((p for p in site.run("status", "--json").json["problems"] if p.endswith(command)), "")
+
+    until(advice, what=command)
+    findings = [f for f in site.run("check", "--json").json["findings"] if not f["cause"]]
+    assert any(f"  {command}" in f["fix"].split("\n") for f in findings), findings
+    assert not re.search("redis-cli|TAKEOVER|never completed", str(findings))
+    return advice()
+
+
+def fill(site: Site, count: int = 200) -> None:
+    client = site.client()
+    for i in range(count):
+        client.set(f"key:{i}", i)
+    client.close()
+
+
+@pytest.mark.parametrize("engine", available(), ids=str)
+def test_restarted_replica_of_a_cluster_is_promoted_by_one_command(deploy: Deploy, engine: Binary) -> None:
+    site = deploy("cluster", 6, f"shards: 3\nreplicas: 1\n{AOF}", engine)
+    fill(site)
+    old, new = site.port, int(info(site, site.port)["slave0"]["port"])
+    keys = site.admin(old).dbsize()
+    until(lambda: site.admin(new).dbsize() == keys, what="the replica")
+    until(lambda: not info(site, new)["aof_rewrite_in_progress"], what="its append-only file")
+    site.run("promote", f"local:{new}", "--yes").error(4, "redkeep switchover --to")
+    switches = [Power(site, old), Power(site, new)]
+    for switch in switches:
+        switch.off()
+    switches[1].on()
+
+    advice = advised(site, f"redkeep promote local:{new}")
+    assert f"has {keys} keys" in advice
+    assert f"Writes that only local:{old} has are then missing" in advice
+    site.run("promote", f"local:{new}").error(4)  # not confirmed
+    assert site.run("promote", f"local:{new}", "--yes", "--json").ok().json["replaced"] == f"local:{old}"
+    assert site.admin(new).dbsize() == keys
+    assert "nothing to do" in site.run("promote", f"local:{new}", "--yes").ok().stdout
+    switches[0].on()
+    until(lambda: info(site, old).get("master_link_status") == "up", what="the old primary as a replica")
+    assert site.admin(old).dbsize() == keys
+
+
+def test_standalone_primary_is_replaced_by_one_command(deploy: Deploy) -> None:
+    site = deploy("standalone", 3, f"replicas: 2\n{AOF}")
+    fill(site)
+    site.admin(site.port).wait(2, 30_000)
+    switch = Power(site, site.port)
+    switch.off()
+    new = int(
+        until(lambda: re.search(r"redkeep promote local:(\d+)", site.run("status", "--json").stdout))[1]
+    )
+    advised(site, f"redkeep promote local:{new}")
+    assert "applications must write to" in site.run("promote", f"local:{new}", "--yes").ok().stdout
+    assert site.app(site.password(), new).set("after", 1)
+    switch.on()
+    until(lambda: info(site, new)["connected_slaves"] == 2, what="both other servers as replicas")
+    until(
+        lambda: site.run("status", "--json").json["nodes"][0]["link"] == "up", what="the old primary's link"
+    )
+    assert site.admin(site.port).dbsize() == 201
+
+
+def append_zeros(folder: Path) -> None:
+    with max(folder.glob("appendonlydir/*.incr.aof")).open("ab") as file:
+        file.write(bytes(4096))
+
+
+def spoil(pattern: str) -> Callable[[Path], None]:
+    def overwrite(folder: Path) -> None:
+        (file,) = folder.glob(pattern)
+        file.write_bytes(file.read_bytes()[:40])
+
+    return overwrite
+
+
+#: Damage -> the deployment's persistence, what causes it, the server's words, and the number of keys that remain.
+DAMAGES = {
+    "zeros": (AOF, append_zeros, "Bad file format reading the append only file", 201),
+    "base": (AOF, spoil("appendonlydir/*.base.rdb"), "Short read or OOM loading DB", 200),
+    "snapshot": ("persistence: rdb\n", spoil("dump.rdb"), "Short read or OOM loading DB", 0),
+}
+
+
+@pytest.mark.parametrize("engine", available(), ids=str)
+@pytest.mark.parametrize(
+    "damage", ["zeros", *(pytest.param(d, marks=pytest.mark.long) for d in ("base", "snapshot"))]
+)
+def test_damaged_files_are_quoted_kept_and_salvaged(deploy: Deploy, damage: str, engine: Binary) -> None:
+    persistence, cause, error, keys = DAMAGES[damage]
+    site = deploy("standalone", 1, f"replicas: 0\n{persistence}", engine)
+    node = f"local:{site.port}"
+    fill(site)
+    site.admin(site.port).save()
+    site.admin(site.port).set("after the snapshot", 1)
+    site.run("salvage", node, "--yes").error(4, "no damaged file")
+    switch = Power(site, site.port)
+    switch.off()
+    cause(switch.folder)
+    damaged = {p.name: p.read_bytes() for p in switch.folder.glob("**/*") if p.suffix in (".rdb", ".aof")}
+    switch.on()
+
+    assert error in advised(site, f"redkeep salvage {node}")
+    assert error in site.run("check", "--json").json["findings"][0]["evidence"]
+    site.run("apply", "--yes").error(1, error, f"redkeep salvage {node}")
+    site.run("salvage", node).error(4)  # not confirmed
+    result = site.run("salvage", node, "--yes", "--json").ok().json
+    assert result["keys"] == keys
+    assert {p.name: p.read_bytes() for p in Path(result["kept"]).glob("**/*") if p.name in damaged} == damaged
+    assert site.client().set("after", 1)
+    assert "start-failed" not in {f["rule"] for f in site.run("check", "--json").json["findings"]}
