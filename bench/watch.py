@@ -46,7 +46,7 @@ from tests.live.servers import until as wait_until
 from tests.writing import tags
 
 from redkeep.watch import history
-from redkeep.watch.incidents import NO_WRITES_ALERT_S, Incident, Outage
+from redkeep.watch.incidents import NEW_OUTAGE_S, NO_WRITES_ALERT_S, Incident, Outage
 from redkeep.watch.probe import WRITE_TIMEOUT_S
 from redkeep.watch.texts import ENGLISH
 
@@ -270,7 +270,9 @@ class Report:
             for o in incident.outages
             if any(a < o.began < b for a, b, kind in self.injected if kind not in PLANNED)
         ]
-        if count > (0 if planned and not faults else 2):
+        # Each alert, the recovery, and a repeated alert for each later outage that lasted.
+        repeats = sum(o.seconds(until) >= NEW_OUTAGE_S for o in incident.outages[1:])
+        if count > (0 if planned and not faults else len(incident.announced) + 1 + repeats):
             self.note("TOO MANY MESSAGES", incident.began, f"{count} for: {text}")
         alert_due = any(o.failover or o.seconds(until) > NO_WRITES_ALERT_S for o in faults)
         if (

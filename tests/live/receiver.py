@@ -11,13 +11,16 @@ class Receiver:
     def __init__(self) -> None:
         self.messages: list[dict[str, str]] = []
         self.beats: list[str] = []
-        messages, beats = self.messages, self.beats
+        #: the answer to a heartbeat
+        self.beat_reply = b"OK"
+        messages, beats, receiver = self.messages, self.beats, self
 
         class Handler(BaseHTTPRequestHandler):
             def do_GET(self) -> None:
                 beats.append(self.path)
                 self.send_response(200)
                 self.end_headers()
+                self.wfile.write(receiver.beat_reply)
 
             def do_POST(self) -> None:
                 messages.append(json.loads(self.rfile.read(int(self.headers["Content-Length"]))))

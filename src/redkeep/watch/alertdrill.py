@@ -15,6 +15,8 @@ from redkeep.watch import history
 from redkeep.watch.clock import now
 from redkeep.watch.history import MAX_SILENCE_S
 from redkeep.watch.incidents import NO_WRITES_ALERT_S, Incident
+from redkeep.watch.notify import not_delivered
+from redkeep.watch.replies import Failure
 
 #: Seconds for which writes are paused: long enough for an alert.
 _PAUSE_S = NO_WRITES_ALERT_S + 2
@@ -63,17 +65,37 @@ async def drill(spec: Spec, file: Path, *, approve: Approve, emit: Emit) -> Inci
         emit(
             Note(f"{node.name} pauses writes for {_PAUSE_S:.0f} s; expect an alert, then a recovery message")
         )
-    missing = recipients = [to.env for to in spec.alerts.to]
+    return await _wait_for_messages(spec.name, file, [to.env for to in spec.alerts.to], began, emit)
+
+
+async def _wait_for_messages(
+    name: str, file: Path, recipients: list[str], began: float, emit: Emit
+) -> Incident:
+    """Follows the watch through its history. Stops at once if a service refuses a message for a lasting reason."""
+    missing = recipients
+    failures: dict[str, Failure] = {}
     while now() - began < _TIMEOUT_S:
         await asyncio.sleep(1)
-        incidents, _ = history.read(file, spec.name, began - 1)
-        if incident := next((i for i in incidents if not i.planned), None):
-            # Each recipient must get two messages: the alert and the recovery.
-            missing = [name for name in recipients if incident.delivered.get(name, 0) < 2]
-            if not missing:
+        before, failures = failures, {}
+        for recipient, stored in history.read_alerts(file, name).get("failures", {}).items():
+            if stored.pop("time") >= began:
+                failure = failures[recipient] = Failure(**stored)
+                if not failure.lasting and failure != before.get(recipient):
+                    emit(Note(f"not delivered to {recipient}: {failure.reason}; the watch tries again"))
+        if lasting := {recipient: failure for recipient, failure in failures.items() if failure.lasting}:
+            raise not_delivered(lasting)
+        incidents, _ = history.read(file, name, began - 1)
+        if incident := next((i for i in incidents if i.announced and i.outages and not i.cut_short), None):
+            # An alert that is still waiting when writes work again is replaced by the recovery message.
+            missing = [
+                *dict.fromkeys([*incident.unsent, *(r for r in recipients if r not in incident.delivered)])
+            ]
+            if incident.ended and not missing:
                 return incident
+    if failures:
+        raise not_delivered(failures)
     raise RedkeepError(
         f"messages did not arrive within {_TIMEOUT_S / 60:.0f} minutes",
-        where=f"alerts.to: {', '.join(missing)}",
-        next=f"see why: journalctl -u redkeep-watch-{spec.name} -n 20; then redkeep watch --test",
+        where=f"alerts.to: {', '.join(missing or recipients)}",
+        next=f"see why: journalctl -u redkeep-watch-{name} -n 20; then redkeep watch --test",
     )

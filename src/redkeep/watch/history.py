@@ -10,6 +10,7 @@ from collections.abc import Iterator
 from contextlib import closing, contextmanager, suppress
 from dataclasses import asdict
 from pathlib import Path
+from typing import Any
 
 from redkeep.errors import NewerRecord, RedkeepError, RefusedError
 from redkeep.model.formats import MALFORMED, Format
@@ -27,7 +28,8 @@ HISTORY = Format(
     "the history", "check that the disk is not full. If the file is damaged, rename or delete it"
 )
 #: The table ``period`` is a summary of the table ``minute``, so that the status page need not read every minute of 30
-#: days. The table ``watched`` has the start and end of each run of the watch.
+#: days. The table ``watched`` has the start and end of each run of the watch. The one row of ``alerts`` belongs to
+#: ``announcer.py``. A metric that is not known is null.
 _TABLES = f"""
 pragma journal_mode = wal;
 create table if not exists incident (began real primary key, facts text not null);
@@ -37,14 +39,21 @@ create table if not exists minute (shard integer, time integer, commands integer
 create table if not exists period (shard integer, time integer, commands real, slowest integer, memory integer,
                                    minutes integer, primary key (time, shard)) without rowid;
 create table if not exists disk (host text, time integer, free integer, primary key (time, host)) without rowid;
-create trigger if not exists summarize after insert on minute begin
-    insert into period
-    values (new.shard, new.time / {SUMMARY_STEP_S} * {SUMMARY_STEP_S}, new.commands, new.slowest, new.memory, 1)
-    on conflict (time, shard) do update set commands = (commands * minutes + new.commands) / (minutes + 1),
-        slowest = max(slowest, new.slowest), memory = max(memory, new.memory), minutes = minutes + 1;
+create table if not exists alerts (id integer primary key check (id = 1), facts text not null);
+drop trigger if exists summarize;
+create trigger summarize after insert on minute begin
+    insert into period values (new.shard, new.time / {SUMMARY_STEP_S} * {SUMMARY_STEP_S}, new.commands, new.slowest,
+                               new.memory, new.commands is not null)
+    on conflict (time, shard) do update set
+        commands = coalesce((commands * minutes + new.commands) / (minutes + 1), commands, new.commands),
+        slowest = coalesce(max(slowest, new.slowest), slowest, new.slowest),
+        memory = coalesce(max(memory, new.memory), memory, new.memory),
+        minutes = minutes + (new.commands is not null);
 end;
 pragma user_version = {HISTORY.current};
 """  # noqa: S608
+#: Unix time, commands per second, the slowest write in milliseconds, and the memory in bytes.
+Metrics = tuple[int, int | None, int | None, int | None]
 #: Start and end, in Unix time.
 Period = tuple[float, float]
 
@@ -68,7 +77,7 @@ class History:
         if not error:
             del self._unsaved[incident.began]
 
-    def save_minute(self, shard: int, commands: int, slowest: int, memory: int) -> None:
+    def save_minute(self, shard: int, commands: int | None, slowest: int | None, memory: int | None) -> None:
         """Stores a shard's metrics of this minute, and deletes old metrics.
 
         ``commands`` is per second, ``slowest`` is the slowest write in milliseconds, and ``memory`` is in bytes.
@@ -90,6 +99,17 @@ class History:
                 query = "select time, free from disk where host = ? order by time"
                 return self._database.execute(query, (host,)).fetchall()
         return []
+
+    def save_alerts(self, facts: dict[str, Any]) -> str:
+        """Stores which warnings were given, and which are waiting. Returns the text of a disk error, or an empty string."""
+        return self._write("insert or replace into alerts values (1, ?)", json.dumps(facts))
+
+    def load_alerts(self) -> dict[str, Any]:
+        """Returns nothing if the history cannot be read. Then warnings are repeated, which is better than none."""
+        try:
+            return read_alerts(self._file, self._name)
+        except RedkeepError:
+            return {}
 
     def save_alive(self, now: float) -> str:
         """Records that the watch runs. Returns the text of a disk error, or an empty string."""
@@ -115,7 +135,7 @@ class History:
             raise
         return database
 
-    def _write(self, statement: str, *values: float | str) -> str:
+    def _write(self, statement: str, *values: float | str | None) -> str:
         """Runs an SQL statement. Returns the text of its error, or an empty string."""
         try:
             self._database = self._database or self._open()
@@ -179,6 +199,8 @@ def read(file: Path, name: str, since: float) -> tuple[list[Incident], list[Peri
                 incident.ended = max(last_alive, incident.began)
                 for outage in incident.down:
                     outage.ended = incident.ended
+                incident.cut_short = True
+        incidents = [incident for incident in incidents if (incident.ended or 0) >= since]
     return incidents, watched
 
 
@@ -190,24 +212,38 @@ def read_raw(file: Path, name: str, since: float) -> tuple[list[Incident], list[
             "redkeep watch has not run here yet", where=str(path), next="start it: redkeep watch --install"
         )
     with _reading(file, name) as database:
-        rows = database.execute("select facts from incident where began >= ? order by began", (since,))
+        rows = database.execute(  # an incident that began earlier may reach into the period
+            "select facts from incident "
+            "where began >= ?1 or coalesce(json_extract(facts, '$.ended'), ?1) >= ?1 order by began",
+            (since,),
+        )
         incidents = [Incident.from_json(json.loads(facts)) for (facts,) in rows]
         watched = database.execute(  # include the last run before ``since``: a gap might begin at its end
             "select began, ended from watched "
             "where began >= (select coalesce(max(began), 0) from watched where began <= ?) order by began",
             (since,),
         ).fetchall()
+    stops = {
+        ended for _, ended in watched
+    }  # the next watch closes an outage at the time when the last one stopped
+    for incident in incidents:
+        incident.cut_short = not stops.isdisjoint([incident.ended, *(o.ended for o in incident.outages)])
     return incidents, watched
 
 
-def read_metrics(
-    file: Path, name: str, since: float, step: int
-) -> dict[int, list[tuple[int, int, int, int]]]:
-    """Returns shard -> one row for each ``step`` seconds. Raises ``RedkeepError`` if the history cannot be read.
+def read_alerts(file: Path, name: str) -> dict[str, Any]:
+    """Returns what ``History.save_alerts`` stored. Raises ``RedkeepError`` if the history cannot be read."""
+    if not database_path(file, name).exists():
+        return {}
+    with _reading(file, name) as database:
+        has_table = database.execute("select 1 from sqlite_master where name = 'alerts'").fetchone()
+        row = has_table and database.execute("select facts from alerts").fetchone()
+        return dict(json.loads(row[0])) if row else {}
 
-    A row has the Unix time, the commands per second, the slowest write in milliseconds, and the memory in bytes.
-    """
-    rows_by_shard: dict[int, list[tuple[int, int, int, int]]] = {}
+
+def read_metrics(file: Path, name: str, since: float, step: int) -> dict[int, list[Metrics]]:
+    """Returns shard -> one row for each ``step`` seconds. Raises ``RedkeepError`` if the history cannot be read."""
+    rows_by_shard: dict[int, list[Metrics]] = {}
     with _reading(file, name) as database:
         database.execute("pragma cache_size = -128")  # 128 KiB is enough: each page is read only once
         rows = database.execute(
@@ -216,7 +252,7 @@ def read_metrics(
             (step, since),
         )
         for shard, time, commands, slowest, memory in rows:
-            rows_by_shard.setdefault(shard, []).append((time, round(commands), slowest, memory))
+            rows_by_shard.setdefault(shard, []).append((time, commands and round(commands), slowest, memory))
     return rows_by_shard
 
 

@@ -40,7 +40,8 @@ class OutageRecord(Value):
         slowest_by_minute: dict[int, int] = {}
         for rows in read_metrics(file, name, since, 60).values():
             for time, _, slowest, _ in rows:
-                slowest_by_minute[time] = max(slowest_by_minute.get(time, 0), slowest)
+                if slowest is not None:
+                    slowest_by_minute[time] = max(slowest_by_minute.get(time, 0), slowest)
         watched = sum(max(0, end - max(start, since)) for start, end in periods)
         return cls(name, watched, outages, slowest_by_minute)
 

@@ -43,17 +43,23 @@ def history_text(
     faults = [i for i in incidents if not i.planned]
     count = {0: "no incidents", 1: "1 incident"}.get(len(faults), f"{len(faults)} incidents")
     lines = [f"{name}: {count} in the last {days:g} days."]
+    since = now() - days * 86400
+    seconds_watched = sum(max(0, end - max(start, since)) for start, end in watched)
+    if not faults and seconds_watched < days * 86400 - MAX_SILENCE_S:
+        lines.append(f"The watch ran for only {ENGLISH.duration(seconds_watched)} of that time.")
     totals: defaultdict[int, float] = defaultdict(float)
     for incident in (i for i in faults if not i.unreachable):
         for shard, seconds in incident.without_writes(now()).items():
             totals[shard] += seconds
     if totals:
-        lines.append(f"{ENGLISH.outage_durations(totals)} in total.")
+        at_least = any(incident.cut_short for incident in faults)
+        lines.append(f"{ENGLISH.outage_durations(totals, at_least=at_least)} in total.")
     for day, group in groupby(incidents, lambda i: datetime.fromtimestamp(i.began).date()):
         lines.append(f"\n{day:%A, %Y-%m-%d}")
         for incident in group:
             command = f"{incident.planned}: " if incident.planned else ""
             still_open = "" if incident.ended else " (not over)"
+            still_open = " (the watch stopped before it ended)" if incident.cut_short else still_open
             lines.append(f"  {clock_time(incident.began)}  {command}{ENGLISH.summary(incident)}{still_open}")
             if not incident.planned and any(o.errors for o in incident.outages):
                 cause, _ = ENGLISH.cause_and_advice(incident.outages, incident.unreachable)
@@ -61,7 +67,7 @@ def history_text(
             lines += [
                 f"            {clock_time(at)}  {subject}: {text}" for at, subject, text in incident.log
             ]
-    missed = gaps(watched, now() - days * 86400)
+    missed = gaps(watched, since)
     if watched:
         lines.append(
             f"\nWatched since {_date(watched[0][0])}" + (", except in these periods:" if missed else ".")

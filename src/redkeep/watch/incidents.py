@@ -1,4 +1,4 @@
-"""Groups faults into incidents, and decides when to send a message: at most two per incident.
+"""Groups faults into incidents, and decides when to send a message.
 
 A fault is an outage (a shard accepts no writes), or a shard without a replica in sync. An incident begins with the
 first fault, and ends when every shard accepts writes and has a replica in sync.
@@ -18,6 +18,8 @@ NO_REPLICA_INCIDENT_S = 10.0
 NO_REPLICA_ALERT_S = 300.0
 #: If writes work again but no replica is in sync, a message says so after this time.
 PARTIAL_RECOVERY_S = 60.0
+#: If writes fail again before an incident has ended, the alert is repeated with the new cause after this time.
+NEW_OUTAGE_S = 20.0
 #: While a Redkeep command changes the deployment, the delays before a message are multiplied by this factor.
 PLANNED_FACTOR = 10
 #: Seconds without faults before an incident ends. The time is doubled for each incident that ended in the last
@@ -79,6 +81,10 @@ class Incident:
     #: server log events: (time, subject, text)
     log: list[tuple[float, str, str]] = field(default_factory=list)
 
+    #: Whether the watch stopped before the incident ended, so that it may have lasted longer. ``history.py`` finds that
+    #: out when it reads; without an annotation, this is not a stored field.
+    cut_short = False
+
     @classmethod
     def from_json(cls, data: dict[str, Any]) -> Incident:
         former_names = {"alone": "without_replica", "failover": "failover_possible"}  # in existing histories
@@ -104,12 +110,13 @@ class IncidentTracker:
     def __init__(self) -> None:
         self.current: Incident | None = None
         self._last_fault = 0.0
+        self._last_alert = 0.0
         #: the end times of recent unplanned incidents
         self._ends: list[float] = []
 
     def resume(self, incident: Incident, stopped: float) -> None:
         """Resumes an open incident of an earlier ``redkeep watch``, which ran until the time ``stopped``."""
-        self.current, self._last_fault = incident, stopped
+        self.current, self._last_fault, self._last_alert = incident, stopped, stopped
 
     def update(
         self,
@@ -133,7 +140,9 @@ class IncidentTracker:
         incident = self.current
         if incident and incident.planned and new_outages and not planned and not incident.down:
             # a fault soon after a planned change gets its own incident
-            events.append(self._end(incident, self._last_fault, "ended"))
+            events.append(
+                self._end(incident, self._last_fault, "recovered" if incident.announced else "ended")
+            )
             incident = None
         if incident is None:
             if not new_outages and not long_without_replica:
@@ -158,7 +167,12 @@ class IncidentTracker:
                     incident.outages = [o for o in incident.outages if o not in down]
                     events += [self._end(incident, min(o.began for o in down), "ended")]
                     incident = self.current = Incident(incident.ended or now, outages=down)
-                event = "no writes"
+                event, self._last_alert = "no writes", now
+            elif (
+                sent == ["no writes"] and self._last_alert < min(o.began for o in down) <= now - NEW_OUTAGE_S
+            ):
+                self._last_alert = now
+                events.append((incident, "no writes"))
         elif no_replica_since:
             writes_resumed_at = max((o.ended or now for o in incident.outages), default=now)
             if not sent and now - min(no_replica_since.values()) >= NO_REPLICA_ALERT_S * factor:
@@ -170,8 +184,8 @@ class IncidentTracker:
             self._ends = [end for end in self._ends if now - end < RECENT_S]
             if now - ended >= QUIET_S * 2 ** len(self._ends):
                 noticed = any(o.seconds(now) >= NO_WRITES_ALERT_S or o.failover for o in incident.outages)
-                # After one alert, report the recovery. If there was no alert, report only what clients noticed.
-                notify = len(sent) < 2 if sent else noticed and not incident.planned
+                # After an alert, report the recovery. If there was no alert, report only what clients noticed.
+                notify = bool(sent) or (noticed and not incident.planned)
                 events.append(self._end(incident, ended, "recovered" if notify else "ended"))
         if event:
             incident.announced.append(event)

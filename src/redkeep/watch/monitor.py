@@ -1,7 +1,8 @@
 """The main loop of ``redkeep watch``.
 
 One ``Probe`` per shard reports outages (``probe.py``). The loop groups them into incidents (``incidents.py``), stores
-the incidents, sends messages, and updates the status page.
+the incidents, announces them (``announcer.py``), and updates the status page. The rest of the deployment's health
+comes from ``redkeep status`` and ``redkeep check`` (``examiner.py``).
 """
 
 from __future__ import annotations
@@ -9,15 +10,17 @@ from __future__ import annotations
 import asyncio
 import signal
 from collections.abc import Callable, Coroutine, Sequence
-from contextlib import closing
+from contextlib import closing, suppress
 from datetime import datetime
 from functools import partial
 from typing import TYPE_CHECKING, Any
 
 from redkeep.errors import RedkeepError
 from redkeep.watch import clock, notify, service
+from redkeep.watch.announcer import Announcer
 from redkeep.watch.connections import Changes, DeploymentInfo, run_probes
 from redkeep.watch.deployments import WatchedDeployment, read_managed, run_redkeep
+from redkeep.watch.examiner import Examiner
 from redkeep.watch.forecast import seconds_until_full
 from redkeep.watch.history import (
     MAX_SILENCE_S,
@@ -28,7 +31,8 @@ from redkeep.watch.history import (
     read_raw,
     watch_lock,
 )
-from redkeep.watch.incidents import Incident, IncidentEvent, IncidentTracker, Outage
+from redkeep.watch.incidents import Incident, IncidentTracker, Outage
+from redkeep.watch.outbox import Message
 from redkeep.watch.probe import Probe
 from redkeep.watch.texts import ENGLISH, Texts
 
@@ -42,8 +46,8 @@ _ALIVE_INTERVAL_S = 10.0
 _RECONNECT_PAUSE_S = 10.0
 #: Seconds allowed for writes to recover after this machine's network returns: hosts do not all answer at once.
 _NETWORK_RECOVERY_S = 5.0
-#: Seconds that the watch waits at shutdown for messages that are still being sent.
-_STOP_TIMEOUT_S = 10.0
+#: Seconds that the first observation waits for redkeep status, and that a recovery message waits for it and the logs.
+_FIRST_STATUS_S, _RECOVERY_DETAILS_S = 15.0, 30.0
 #: Seconds that a message may be delayed to find out whether the fault is a planned change.
 _MAX_MESSAGE_DELAY_S = 10.0
 #: How often the watch searches for the servers of an unmanaged deployment (one that Redkeep did not create).
@@ -53,12 +57,6 @@ _LOG_TIMEOUT_S = 60.0
 #: How often the watch predicts when memory and disks will be full.
 _FORECAST_INTERVAL_S = 600
 _DAY_S = 86400
-#: Seconds between runs of redkeep check: normally, while the page shows an error, and during an incident.
-_CHECK_INTERVAL_S, _CHECK_AFTER_ERROR_S, _CHECK_IN_INCIDENT_S = 3600.0, 300.0, 50.0
-#: Rules of redkeep check whose findings cause a message: within days, these problems can stop writes or lose data.
-_ALERT_RULES = ("disk-low", "certificate-expiring", "backup-overdue", "backup-unproven")
-#: Event -> Apprise's notification type, if it is not "warning".
-_NOTIFICATION_TYPES = {"no writes": "failure", "recovered": "success"}
 
 
 class Watch:
@@ -70,23 +68,21 @@ class Watch:
         self.deployment, self.page, self._print = deployment, page, output
         self.file, self.name = deployment.file, deployment.name
         self._managed = bool(deployment.description)
-        self._urls = notify.urls(deployment.alerts)
         self._history = History(self.file, self.name)
         self._incidents = IncidentTracker()
         #: the open incident about an interrupted Redkeep command; other faults get separate incidents
         self._interrupted: Incident | None = None
         self._probes: dict[int, Probe] = {}
         self._tasks: set[asyncio.Task[Any]] = set()
+        #: An unexpected error of a task ends the process, and systemd restarts it. Else messages could stop without a sign.
+        self._crash: BaseException | None = None
         #: topic -> the error that was printed last
         self._errors: dict[str, str] = {}
-        self._texts = Texts()
+        self._announcer = Announcer(self.name, deployment.alerts, self._history, self._probes, output)
         self._last_minute = 0
         self._last_forecast = 0.0
         self._last_unreachable = 0.0
-        #: topic -> time of the last warning
-        self._warned_at: dict[str, float] = {}
-        self._last_check = clock.now() - _CHECK_INTERVAL_S + 60  # the first check is due in a minute
-        self._check_task: asyncio.Task[None] | None = None
+        self._examiner = Examiner(self._announcer, page, managed=self._managed)
 
     async def run(self) -> None:
         """Runs until cancelled. Raises ``RedkeepError`` if another watch runs, or if the first connection fails."""
@@ -96,9 +92,7 @@ class Watch:
             try:
                 await self._run()
             finally:
-                # Wait for messages that are being sent. Otherwise the next watch would send them a second time.
-                if notify.sending:
-                    await asyncio.wait(notify.sending, timeout=_STOP_TIMEOUT_S)
+                await self._announcer.finish_sending()
                 # Cancel the tasks here: asyncio.run can hang if it cancels a task that is starting a subprocess.
                 for task in self._tasks:
                     task.cancel()
@@ -112,14 +106,16 @@ class Watch:
                     texts = {
                         code: Texts(code, info.mode, self.deployment.check_command) for code in ("en", "zh")
                     }
-                    self._texts = texts[self.deployment.alerts.language]
+                    self._announcer.texts = texts[self.deployment.alerts.language]
                     if self.page:
                         self.page.texts = texts
                     await wait_for_probes(self._probes)
                     if not resumed:
                         self._resume()
                         resumed = True
-                    self._print(f"{datetime.now():%H:%M:%S} {ENGLISH.status(self._probes.values())}")
+                    await self._wait_for_status()
+                    status = ENGLISH.status(self._probes.values(), health=self._announcer.health)
+                    self._print(f"{datetime.now():%H:%M:%S} {status}")
                     service.notify("READY=1")
                     try:
                         await self._until_changed(info)
@@ -132,19 +128,32 @@ class Watch:
                 service.notify("WATCHDOG=1")
                 await asyncio.sleep(_RECONNECT_PAUSE_S)
 
+    async def _wait_for_status(self) -> None:
+        """Waits a short time for the health of the deployment as it is now. An outage ends the wait."""
+        self._examiner.forget(settled=True)
+        with suppress(TimeoutError):
+            async with asyncio.timeout(_FIRST_STATUS_S):
+                while self._managed and not (
+                    self._examiner.status.runs or any(p.outages for p in self._probes.values())
+                ):
+                    self._start_checkups()
+                    await asyncio.sleep(0.05)
+
     async def _until_changed(self, info: DeploymentInfo) -> None:
         """Monitors until another command changes the deployment, which might change its nodes or passwords."""
         poll: asyncio.Task[Changes] | None = None
         reread: asyncio.Task[None] | None = None
         changes, changes_as_of = Changes(), 0.0
         poll_started = poll_ended = last_alive = 0.0
-        open_outages = missing_replicas = 0
+        open_outages, seen = 0, self._probed_state()
         # Seconds between two polls for changes by other commands: normally, and during an incident.
         if self._managed:
             pause, incident_pause = _ALIVE_INTERVAL_S, 1.0
         else:
             pause, incident_pause = _DISCOVERY_INTERVAL_S, _ALIVE_INTERVAL_S
         while True:
+            if self._crash:
+                raise RuntimeError("a task of redkeep watch has failed") from self._crash
             now = clock.now()
             outages: list[Outage] = []
             for probe in self._probes.values():
@@ -152,16 +161,20 @@ class Watch:
                 probe.outages.clear()
             if current := self._incidents.current:
                 self._mark_unreachable(current, now)
-                current.failover_possible = failover_possible(self._probes, info)
+                current.failover_possible = self._examiner.failover_ready and failover_possible(
+                    self._probes, info
+                )
+            before, seen = seen, self._probed_state()
+            if outages or seen != before:
+                self._examiner.forget()
             self._update_incidents(now, outages, changes, changes_as_of)
+            self._examiner.busy = changes.until > now or bool(self._incidents.current)
+            self._start_checkups()
+            self._announcer.tick()
             current = self._incidents.current
             if current and (outages or len(current.down) != open_outages):
                 open_outages = len(current.down)
                 self._history.save(current)  # the page reads outages from the history
-            missing_before = missing_replicas
-            missing_replicas = sum(probe.missing_replicas for probe in self._probes.values())
-            if missing_replicas < missing_before:  # a replica has come back
-                self._forget_findings()
             if poll is None and abs(now - poll_ended) > (incident_pause if current else pause):
                 poll, poll_started = self._start_task(info.changes()), now
             if poll is not None and poll.done():
@@ -174,6 +187,7 @@ class Watch:
                 reread.result()
                 return
             if self.page:
+                self._show_delivery(self.page)
                 running_command = changes.command if changes.until > now else ""
                 self.page.show(
                     self._probes.values(), current, info.engine, self._interrupted, running_command
@@ -215,13 +229,33 @@ class Watch:
         ):
             log_task = None
             if incident.ended:
-                incident.missing = sum(probe.missing_replicas for probe in self._probes.values())
+                incident.missing = sum(probe.missing_replicas or 0 for probe in self._probes.values())
                 log_task = self._start_task(self._add_log(incident))
-                self._forget_findings()
+                self._examiner.forget()
             if event in ("began", "ended"):
                 self._history.save(incident)
+            elif event == "recovered":
+                self._announce_recovery(incident, log_task)
             else:
-                self._announce(incident, event, after=log_task)
+                self._announcer.announce(incident, event)
+
+    def _announce_recovery(self, incident: Incident, log_task: asyncio.Task[None] | None = None) -> None:
+        """Announces the end of an incident once its logs and the deployment's health are known, or after a timeout."""
+
+        def has_details() -> bool:
+            health = self._announcer.health
+            # Sentinels and Cluster nodes need a moment to agree, so ask again before a problem is reported.
+            confirmed = health and (health.good or incident.missing or self._examiner.status.runs != 1)
+            return bool(confirmed) and (log_task is None or log_task.done())
+
+        async def release(message: Message) -> None:
+            with suppress(TimeoutError):
+                async with asyncio.timeout(_RECOVERY_DETAILS_S):
+                    while not has_details():  # noqa: ASYNC110
+                        await asyncio.sleep(_POLL_INTERVAL_S)
+            self._announcer.release(message)
+
+        self._start_task(release(self._announcer.announce(incident, "recovered", complete=False)))
 
     async def _reread(self, version: str) -> None:
         """Reads the changed deployment. The probes continue with the old nodes until that succeeds."""
@@ -241,22 +275,31 @@ class Watch:
         """
         if command and not self._interrupted:
             self._interrupted = Incident(clock.now(), interrupted=command)
-            self._announce(self._interrupted, "began")
+            self._announcer.announce(self._interrupted, "began")
         elif command == "" and self._interrupted:
             self._interrupted.ended = clock.now()
-            self._announce(self._interrupted, "recovered")
+            self._examiner.forget()
+            self._announce_recovery(self._interrupted)
             self._interrupted = None
 
-    def _forget_findings(self) -> None:
-        """Drops findings that might be outdated after a recovery. The next redkeep check starts within a minute."""
-        self._last_check = 0.0
-        if self.page:
-            self.page.findings = None
+    def _probed_state(self) -> list[tuple[bool, str, int | None]]:
+        return [(probe.down, probe.primary, probe.missing_replicas) for probe in self._probes.values()]
+
+    def _show_delivery(self, page: StatusPage) -> None:
+        failures = self._announcer.failures
+        page.delivering = {recipient: recipient not in failures for recipient in self._announcer.outboxes}
+        for recipient in self._announcer.outboxes:
+            failure = failures.get(recipient)
+            warning = (
+                partial(Texts.not_delivered, recipient=recipient, reason=failure.reason) if failure else None
+            )
+            page.notice(f"recipient {recipient}", warning)
 
     def _record_alive(self) -> None:
         if self._incidents.current:
             self._history.save(self._incidents.current)
         error = self._history.save_alive(clock.now())
+        self._announcer.save_again()
         file = database_path(self.file, self.name)
         self._update_warning("history", partial(Texts.no_history, file=file, error=error) if error else None)
 
@@ -266,7 +309,10 @@ class Watch:
         try:
             incidents, watched = read_raw(self.file, self.name, now - RETENTION_S)
         except RedkeepError:  # there is no history yet, or _record_alive will report the error
-            return
+            incidents, watched = [], []
+        self._announcer.resume(incidents)
+        for outbox in self._announcer.outboxes.values():
+            self._start_task(outbox.run())
         stopped_at = max((ended for _, ended in watched), default=0.0)
         self._interrupted = next((i for i in incidents if i.interrupted and not i.ended), None)
         faults = [i for i in incidents if not i.interrupted]
@@ -284,17 +330,18 @@ class Watch:
                     incident.outages[index] = ongoing
                 else:
                     outage.ended, outage.primary_after = last_alive, probe.primary if probe else ""
+                    incident.cut_short = True
             stopped_briefly = now - last_alive < MAX_SILENCE_S
             has_new_outages = any(probe.outages for probe in self._probes.values())
             if incident is faults[-1] and (stopped_briefly or not has_new_outages):
                 self._incidents.resume(incident, last_alive)
             else:
-                incident.ended = last_alive
+                incident.ended, incident.cut_short = last_alive, True
+                if (
+                    incident.announced and incident is faults[-1]
+                ):  # else the alert might stay the last message
+                    self._announce_recovery(incident)
             self._history.save(incident)
-        for incident in incidents:
-            for recipient, event in incident.unsent.items():
-                if recipient in self._urls and _message_still_true(incident, event):
-                    self._start_task(self._deliver(incident, event, recipient))
 
     def _mark_unreachable(self, incident: Incident, now: float) -> None:
         """Marks the incident as a failure of this machine's network if there are several hosts and none answers."""
@@ -307,20 +354,15 @@ class Watch:
             incident.unreachable = False
 
     def _each_minute(self, now: float, info: DeploymentInfo) -> None:
-        """Stores the metrics, sends the heartbeat, and starts the forecasts and ``redkeep check`` when they are due."""
+        """Stores the metrics, sends the heartbeat, and starts the forecasts when they are due."""
         for probe in self._probes.values():
-            slowest, probe.slowest_write_s = round(probe.slowest_write_s * 1000), 0.0
+            slowest = None if probe.slowest_write_s is None else round(probe.slowest_write_s * 1000)
+            probe.slowest_write_s = None
             self._history.save_minute(probe.shard, probe.commands_per_second, slowest, probe.memory)
         if abs(now - self._last_forecast) > _FORECAST_INTERVAL_S:
             self._last_forecast = now
             self._forecast_memory(now)
             self._start_task(self._forecast_disks(info))
-        has_errors = self.page and any(finding["severity"] == "error" for finding in self.page.findings or ())
-        pause = _CHECK_AFTER_ERROR_S if has_errors else _CHECK_INTERVAL_S
-        if self._incidents.current:
-            pause = _CHECK_IN_INCIDENT_S
-        if now - self._last_check > pause and (self._check_task is None or self._check_task.done()):
-            self._last_check, self._check_task = now, self._start_task(self._check())
         if self.deployment.alerts.heartbeat:
             self._start_task(self._send_heartbeat(self.deployment.alerts.heartbeat))
 
@@ -330,17 +372,25 @@ class Watch:
         except RedkeepError:  # _record_alive reports an unusable history
             past = {}
         for probe in self._probes.values():
-            free = [(time, probe.maxmemory - memory) for time, _, _, memory in past.get(probe.shard, ())]
-            full_in = seconds_until_full(free) if probe.maxmemory and not probe.evicts else None
+            limit, rows = probe.maxmemory, past.get(probe.shard, ())
+            free = [(time, limit - memory) for time, _, _, memory in rows if limit and memory]
+            full_in = None if probe.evicts else seconds_until_full(free)
             if self.page:
                 self.page.memory_full_in[probe.shard] = full_in
-            if full_in is not None:
-                self._warn(*self._texts.memory_full(probe.shard, full_in), topic=f"memory {probe.shard}")
+            topic = f"memory {probe.shard}"
+            if full_in is None:
+                self._announcer.withdraw(topic)
+            else:
+                self._announcer.warn(topic, *self._announcer.texts.memory_full(probe.shard, full_in))
 
     async def _forecast_disks(self, info: DeploymentInfo) -> None:
         if info.free_disk is None:
             return
-        for host, free in (await info.free_disk()).items():
+        free_by_host = await info.free_disk()
+        for host in self.deployment.description["hosts"].keys() - free_by_host.keys():
+            if self.page:  # the host does not answer, so its last forecast is out of date
+                self.page.notice(f"disk {host}", None)
+        for host, free in free_by_host.items():
             full_in = seconds_until_full(self._history.save_free_disk(host, free))
             warning = None if full_in is None else partial(Texts.disk_full, host=host, seconds_left=full_in)
             self._update_warning(f"disk {host}", warning)
@@ -350,71 +400,33 @@ class Watch:
         if self.page:
             self.page.notice(topic, warning)
         if warning:
-            self._warn(*warning(self._texts), topic=topic)
+            self._announcer.warn(topic, *warning(self._announcer.texts))
+        else:
+            self._announcer.withdraw(topic)
 
-    def _warn(self, title: str, text: str, topic: str) -> None:
-        """Sends a warning, at most once a day for each topic."""
-        if clock.now() - self._warned_at.get(topic, 0.0) > _DAY_S:
-            self._warned_at[topic] = clock.now()
-            title = self._texts.say("title", self.name, title)
-            self._print(f"{title}\n{text}")
-            for name, url in self._urls.items():
-                self._start_task(notify.deliver(name, url, title, text, "warning", report=self._print))
-
-    async def _check(self) -> None:
-        """Runs ``redkeep check``, shows its findings on the page, and sends warnings for ``_ALERT_RULES``."""
-        incident = self._incidents.current
-        try:
-            arguments, environment = self.deployment.arguments, self.deployment.environment
-            findings = (await run_redkeep("check", *arguments, environment=environment))["findings"]
-        except RedkeepError:  # unreachable hosts; the probes report that
-            return
-        # If an incident began or ended meanwhile, or _forget_findings ran, the findings might be stale. Check again soon.
-        if incident is not self._incidents.current or not self._last_check:
-            self._last_check = 0.0
-            return
-        if self.page:
-            self.page.show_findings(findings)
-        for rule in _ALERT_RULES:
-            if rule_findings := [finding for finding in findings if finding["rule"] == rule]:
-                self._warn(*self._texts.warning(rule_findings), topic=rule)
+    def _start_checkups(self) -> None:
+        for work in self._examiner.due(self.deployment):
+            self._start_task(work)
 
     async def _send_heartbeat(self, variable: str) -> None:
-        self._report_error(await notify.heartbeat(variable), topic="heartbeat")
+        error = await notify.heartbeat(variable)
+        self._report_error(error, topic="heartbeat")
+        if self.page:
+            self.page.notice("heartbeat", (lambda texts: (error, "")) if error else None)
 
     def _start_task(self, work: Coroutine[Any, Any, Any]) -> asyncio.Task[Any]:
         task = asyncio.create_task(work)
         self._tasks.add(task)
-        task.add_done_callback(self._tasks.discard)
+        task.add_done_callback(self._task_ended)
         return task
 
-    def _announce(
-        self, incident: Incident, event: IncidentEvent, after: asyncio.Task[None] | None = None
-    ) -> None:
-        """Records that a message is due, so that the next watch sends it if this one stops. Then sends it.
-
-        If the task ``after`` is given, the message waits for it.
-        """
-        incident.unsent = dict.fromkeys(self._urls, event)
-        self._history.save(incident)
-
-        async def send() -> None:
-            if after:
-                await after
-            self._print("\n".join(self._texts.message(self.name, incident, event)))
-            await asyncio.gather(*(self._deliver(incident, event, recipient) for recipient in self._urls))
-
-        self._start_task(send())
-
-    async def _deliver(self, incident: Incident, event: IncidentEvent, recipient: str) -> None:
-        title, text = self._texts.message(self.name, incident, event)
-        url, kind = self._urls[recipient], _NOTIFICATION_TYPES.get(event, "warning")
-        still_true = partial(_message_still_true, incident, event)
-        if await notify.deliver(recipient, url, title, text, kind, report=self._print, still_true=still_true):
-            incident.delivered[recipient] = incident.delivered.get(recipient, 0) + 1
-        if incident.unsent.get(recipient) == event:
-            del incident.unsent[recipient]
-        self._history.save(incident)
+    def _task_ended(self, task: asyncio.Task[Any]) -> None:
+        self._tasks.discard(task)
+        error = None if task.cancelled() else task.exception()
+        if isinstance(error, RedkeepError | OSError):
+            self._report_error(str(error), topic="task")
+        elif error:
+            self._crash = error
 
     def _report_error(self, error: str, topic: str) -> None:
         """Prints an error, unless it is the same as the previous error of this topic."""
@@ -431,20 +443,15 @@ class Watch:
         try:
             async with asyncio.timeout(_LOG_TIMEOUT_S):
                 log = await run_redkeep("log", *self.deployment.arguments, f"--hours={hours}", "--last=0")
-        except (RedkeepError, TimeoutError):
+        except (RedkeepError, TimeoutError) as error:
+            reason = error.what if isinstance(error, RedkeepError) else "no answer in time"
+            self._print(f"the logs of the incident were not read: {reason}")
             return
         events = [
             (datetime.fromisoformat(e["time"]).timestamp(), e["subject"], e["text"]) for e in log["events"]
         ]
         incident.log = [event for event in events if began <= event[0] <= ended]
         self._history.save(incident)
-
-
-def _message_still_true(incident: Incident, event: IncidentEvent) -> bool:
-    """Whether the message about this event is still true. An outdated message is not sent."""
-    if event == "no writes":
-        return bool(incident.down)
-    return event == "recovered" or not incident.ended
 
 
 async def wait_for_probes(probes: dict[int, Probe]) -> None:

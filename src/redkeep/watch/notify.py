@@ -1,24 +1,28 @@
 """Sends messages through Apprise, a library for chat and mail services.
 
-Each message is sent by a subprocess, so that the memory that Apprise needs is freed afterwards.
+Each message is sent by a subprocess (``sender.py``), so that the memory that Apprise needs is freed afterwards.
 """
 
 from __future__ import annotations
 
 import asyncio
+import json
 import os
+import re
 import sys
 from collections.abc import Callable
-from importlib.util import find_spec
+from contextlib import suppress
+from dataclasses import replace
 
 from redkeep.errors import RedkeepError, UsageError
+from redkeep.libraries import require
 from redkeep.watch.deployments import Alerts
+from redkeep.watch.replies import Failure, heartbeat_refusal, refusal, service_of
 
-_PROGRAM = "from apprise.cli import main; main()"
 _ATTEMPT_TIMEOUT_S = 60
-_RETRY_DELAYS_S = (10, 30, 60, 300, 300, 900, 900, 900)
-#: The tasks that are sending a message now. ``monitor.py`` waits for them before it stops.
-sending: set[asyncio.Task[str]] = set()
+#: Pauses between the attempts of ``redkeep watch --test``, if another attempt can succeed. The user is waiting.
+_TEST_RETRY_DELAYS_S = (2, 5)
+_UNREADABLE = Failure("Apprise cannot read this URL", lasting=True)
 
 
 def urls(alerts: Alerts) -> dict[str, str]:
@@ -30,62 +34,129 @@ def urls(alerts: Alerts) -> dict[str, str]:
                 where="alerts.to",
                 next=f"set it to an Apprise URL: read -rs {name} && export {name}",
             )
-    if alerts.to and find_spec("apprise") is None:
-        raise RedkeepError(
-            "messages need Apprise, which is not installed",
-            where=sys.prefix,
-            next="pip install 'redkeep[watch]'",
-        )
+    if alerts.to:
+        require("apprise", "sending messages")
     return {name: os.environ[name] for name in alerts.to}
 
 
-async def send_test(deployment: str, alerts: Alerts) -> list[str]:
-    """Sends a test message to every URL, and returns the names of their variables. Raises ``RedkeepError``."""
-    if not (recipients := urls(alerts)):
+def recipients(alerts: Alerts) -> dict[str, str]:
+    """Like ``urls``, but with one URL for each recipient. Further URLs in the variable NAME are NAME#2, NAME#3 ...
+
+    Otherwise a retry for one URL would repeat the message for the others.
+    """
+    return {
+        name if number == 1 else f"{name}#{number}": url
+        for name, value in urls(alerts).items()
+        for number, url in enumerate(re.split(r"(?i)[\s,]+(?=[a-z0-9]+://)", value.strip().lstrip(",")), 1)
+    }
+
+
+async def send_test(deployment: str, alerts: Alerts, sent: Callable[[str], None]) -> None:
+    """Sends a test message to every recipient, and calls ``sent`` for each that accepts it. Raises ``RedkeepError``."""
+    if not (addresses := recipients(alerts)):
         raise UsageError(
             "the deployment file has no address for messages",
             where="alerts",
             next="add a variable that holds an Apprise URL: alerts: {to: [{env: SHOP_ALERTS}]}",
         )
     text = "This is a test. redkeep watch sends a message like this when writes fail."
-    for name, url in recipients.items():
-        if error := await send(url, f"{deployment}: test message", text, "info"):
-            raise RedkeepError(
-                f"the message was not delivered: {error}",
-                where=f"alerts.to: {name}",
-                next="compare the URL with https://github.com/caronc/apprise/wiki",
-            )
-    return list(recipients)
+    failures: dict[str, Failure] = {}
+    for name, url in addresses.items():
+        for pause in (*_TEST_RETRY_DELAYS_S, None):
+            failure = await send(url, f"{deployment}: test message", text, "info")
+            if not failure or failure.lasting or pause is None or failure.wait_s > _ATTEMPT_TIMEOUT_S:
+                break
+            await asyncio.sleep(max(pause, failure.wait_s))
+        if failure:
+            failures[name] = failure
+        else:
+            sent(name)
+    if failures:
+        raise not_delivered(failures)
 
 
-async def send(url: str, title: str, text: str, kind: str) -> str:
-    """Sends one message. Returns the text of the error, or an empty string.
+def not_delivered(failures: dict[str, Failure]) -> RedkeepError:
+    """Returns one error for these recipients."""
+    reasons = [f.reason if len(failures) == 1 else f"{name}: {f.reason}" for name, f in failures.items()]
+    return RedkeepError(
+        f"the message was not delivered: {'; '.join(reasons)}",
+        where=f"alerts.to: {', '.join(failures)}",
+        next="; ".join(dict.fromkeys(failure.advice for failure in failures.values())),
+    )
+
+
+async def send(url: str, title: str, text: str, kind: str) -> Failure | None:
+    """Sends one message to one URL, shortened to the service's limit. Returns ``None`` if the service accepted it.
 
     ``kind`` is Apprise's notification type: info, success, warning or failure.
     """
-    process = await asyncio.create_subprocess_exec(
-        *(sys.executable, "-P", "-c", _PROGRAM, "-v", "--title", title, "--notification-type", kind),
-        # The URL is secret. On the command line, every user of this machine could read it.
-        env={**os.environ, "APPRISE_URLS": url},
-        stdin=asyncio.subprocess.PIPE,
-        stdout=asyncio.subprocess.PIPE,
-        stderr=asyncio.subprocess.STDOUT,
-    )
+    if "://" not in url:  # without a URL, Apprise would use the recipients in its own configuration files
+        return _UNREADABLE
+    service = service_of(url)
+    title = _shortened(title, service.max_bytes // 4)
+    text = _shortened(text, service.max_bytes - len(f"{title}\r\n".encode()))
+    process = None
     try:
+        process = await asyncio.create_subprocess_exec(
+            *(sys.executable, "-P", "-X", "utf8", "-m", "redkeep.watch.sender"),
+            *("-v", "--title", title, "--notification-type", kind),
+            # The URL is secret. On the command line, every user of this machine could read it.
+            env={**os.environ, "APPRISE_URLS": url},
+            stdin=asyncio.subprocess.PIPE,
+            stdout=asyncio.subprocess.PIPE,
+            stderr=asyncio.subprocess.PIPE,
+        )
         async with asyncio.timeout(_ATTEMPT_TIMEOUT_S):
-            output, _ = await process.communicate(text.encode())
+            output, errors = await process.communicate(text.encode())
     except TimeoutError:
-        process.kill()
-        await process.wait()
-        return "no answer in time"
-    lines = [
-        line.rpartition(" - WARNING - ")[2] for line in output.decode(errors="replace").strip().splitlines()
-    ]
-    if not process.returncode:
-        return ""
-    if "You must specify at least one server URL" in "\n".join(lines):
-        return "Apprise cannot read this URL"  # Apprise's own message contains the secret URL
-    return lines[-1] if lines else f"status {process.returncode}"
+        return Failure("no answer in time")
+    except OSError as error:  # no memory or file descriptors for the subprocess
+        return Failure(str(error))
+    finally:
+        # Also when cancelled: a message that is sent later could overtake a newer one.
+        if process is not None and process.returncode is None:
+            with suppress(ProcessLookupError):
+                process.kill()
+            await process.wait()
+    failure = _result(url, output, errors)
+    return failure and replace(failure, reason=_without_secrets(failure.reason, url))
+
+
+def _result(url: str, output: bytes, errors: bytes) -> Failure | None:
+    """Judges what ``sender.py`` printed."""
+    try:
+        result = json.loads(output)
+    except ValueError:
+        last_line = errors.decode(errors="replace").strip().rpartition("\n")[2]
+        return Failure(f"Apprise gave no result: {last_line or 'it was stopped'}")
+    if "You must specify at least one server URL" in result["log"]:
+        return _UNREADABLE  # Apprise's own message contains the secret URL
+    service, replies = service_of(url), result["replies"]
+    if service.code_keys:  # Apprise may split a message, and repeats a request after an HTTP error
+        replies = [reply for reply in replies[:-1] if reply[0] == 200] + replies[-1:]
+    else:  # earlier requests may be logins and look-ups, and some end with a logout that may fail
+        replies = [reply for reply in replies[-1:] if result["status"] or reply[0] < 300]
+    if failure := next(filter(None, (refusal(service, *reply) for reply in replies)), None):
+        return failure
+    if result["status"]:
+        last_line = result["log"].strip().rpartition("\n")[2].rpartition(" - WARNING - ")[2]
+        return Failure(last_line or f"Apprise ended with status {result['status']}")
+    return None
+
+
+def _shortened(text: str, max_bytes: int) -> str:
+    """Cuts off the end of a text that is too long. Keeps whole lines if it can, so that no command is cut."""
+    if len(text.encode()) <= max_bytes:
+        return text
+    start = text.encode()[: max_bytes - len(b"\n...")].decode(errors="ignore")
+    return f"{whole_lines}\n..." if (whole_lines := start.rpartition("\n")[0]) else f"{start}..."
+
+
+def _without_secrets(text: str, url: str) -> str:
+    """Hides the parts of the URL that might be tokens: an error page may quote the request."""
+    for part in re.findall(r"[\w-]{6,}", url.partition("://")[2]):
+        text = text.replace(part, "***")
+    return text
 
 
 async def heartbeat(variable: str) -> str:
@@ -93,40 +164,19 @@ async def heartbeat(variable: str) -> str:
 
     The service behind the URL raises an alert when these requests stop.
     """
+    from http.client import HTTPException
     from urllib.request import urlopen
 
-    try:
-        await asyncio.to_thread(lambda: urlopen(os.environ[variable], timeout=10).close())  # noqa: S310
-    except KeyError:
+    def request() -> str:
+        with urlopen(url, timeout=10) as reply:  # noqa: S310
+            return heartbeat_refusal(reply.read(4096).decode(errors="replace"))
+
+    if not (url := os.environ.get(variable, "").strip()):
         return f"no heartbeat: the environment variable {variable} is not set"
-    except (OSError, ValueError) as error:
-        return f"the heartbeat was not delivered: {error}"
-    return ""
-
-
-async def deliver(
-    recipient: str,
-    url: str,
-    title: str,
-    text: str,
-    kind: str,
-    *,
-    report: Callable[[str], None],
-    still_true: Callable[[], bool] = lambda: True,
-) -> bool:
-    """Sends a message, and retries for up to an hour while ``still_true()``. Returns whether it was delivered."""
-    for pause in (*_RETRY_DELAYS_S, 0):
-        attempt = asyncio.create_task(send(url, title, text, kind))
-        sending.add(attempt)
-        attempt.add_done_callback(sending.discard)
-        try:
-            error = await attempt
-        except OSError as failure:  # no memory or file descriptors for the subprocess
-            error = str(failure)
-        if not error:
-            return True
-        report(f"message not delivered to {recipient}: {error}")
-        await asyncio.sleep(pause)
-        if not still_true():
-            break
-    return False
+    if not re.fullmatch(r"(?i)https?://\S+", url):
+        return f"no heartbeat: {variable} must hold one URL that begins with https:// or http://"
+    try:
+        reason = await asyncio.to_thread(request)
+    except (OSError, ValueError, HTTPException) as error:
+        reason = str(error) or type(error).__name__
+    return reason and f"the heartbeat was not delivered: {_without_secrets(reason, url)}"

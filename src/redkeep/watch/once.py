@@ -1,20 +1,24 @@
-"""``redkeep watch --once``: probes every shard once."""
+"""``redkeep watch --once``: probes every shard once, and adds what ``redkeep status`` says."""
 
 from __future__ import annotations
 
 from typing import Any
 
+from redkeep.errors import RedkeepError
 from redkeep.model.values import Value
 from redkeep.watch import clock, history
+from redkeep.watch.aftermath import kept_lines
+from redkeep.watch.checkups import HealthReport
 from redkeep.watch.connections import run_probes
-from redkeep.watch.deployments import WatchedDeployment
+from redkeep.watch.deployments import WatchedDeployment, run_redkeep
 from redkeep.watch.monitor import failover_possible, wait_for_probes
 from redkeep.watch.probe import Probe
 from redkeep.watch.texts import Texts, incident_json
 
 
 class WatchStatus(Value):
-    #: "error" if a shard accepts no writes, "warning" if a shard has no replica in sync, and otherwise "ok"
+    #: "error" if a shard accepts no writes, "warning" if a shard has no replica in sync or redkeep status finds
+    #: a problem, and otherwise "ok"
     state: str
     #: the state of all shards, in words
     sentence: str
@@ -23,13 +27,23 @@ class WatchStatus(Value):
     events: list[dict[str, Any]]
 
 
+async def _health(deployment: WatchedDeployment) -> HealthReport:
+    if not deployment.description:  # redkeep status does not judge deployments that Redkeep did not create
+        return HealthReport("ok")
+    try:
+        return HealthReport.of_status(await run_redkeep("status", *deployment.arguments))
+    except RedkeepError as error:
+        return HealthReport.unknown(f"redkeep status failed: {error.what}")
+
+
 async def check_once(deployment: WatchedDeployment) -> WatchStatus:
     file, name = deployment.file, deployment.name
+    health = await _health(deployment)
     probes: dict[int, Probe] = {}
     async with run_probes(deployment, probes) as info:
         await wait_for_probes(probes)
         texts = Texts("en", info.mode, deployment.check_command)
-        can_fail_over = failover_possible(probes, info)
+        can_fail_over = health.answers.get("failover", "yes") == "yes" and failover_possible(probes, info)
         findings = []
         for probe in probes.values():
             if probe.outages:
@@ -41,8 +55,19 @@ async def check_once(deployment: WatchedDeployment) -> WatchStatus:
                 continue
             subject = texts.shards([probe.shard])
             findings.append({"severity": severity, "subject": subject, "text": cause, "next": advice})
-        sentence = texts.status(probes.values())
-    state = "error" if any(p.outages for p in probes.values()) else "warning" if findings else "ok"
+        sentence = texts.status(probes.values(), health=health)
+    down = health.state == "down" or any(p.outages for p in probes.values())
+    state = "error" if down else "warning" if findings or not health.good else "ok"
+    advice = texts.say("what to do", "redkeep check")
+    for problem in health.problems:
+        severity = "error" if health.state == "down" and problem.topic == "writes" else "warning"
+        findings.append(
+            {"severity": severity, "subject": problem.topic, "text": problem.text, "next": advice}
+        )
+    for copy in health.kept:
+        text, _, advice = kept_lines(texts, [copy]).partition("\n")
+        text = text.removeprefix(f"{copy['node']}: ")
+        findings.append({"severity": "warning", "subject": copy["node"], "text": text, "next": advice})
     has_history = history.database_path(file, name).exists()
     incidents, _ = history.read(file, name, clock.now() - 86400) if has_history else ([], [])
     return WatchStatus(state, sentence, findings, [incident_json(incident) for incident in incidents])

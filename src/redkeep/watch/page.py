@@ -16,6 +16,8 @@ from typing import Any
 from redkeep.errors import RedkeepError, UsageError
 from redkeep.state.localstate import LocalState
 from redkeep.watch import history
+from redkeep.watch.aftermath import kept_lines
+from redkeep.watch.checkups import HealthReport
 from redkeep.watch.clock import now
 from redkeep.watch.incidents import Incident
 from redkeep.watch.probe import Probe
@@ -47,8 +49,15 @@ class StatusPage:
     memory_full_in: dict[int, float | None] = field(default_factory=dict)
     #: topic -> a warning that is not about one shard, in each language
     notices: dict[str, dict[str, object]] = field(default_factory=dict)
-    #: ``None`` before the first redkeep check, and from the end of an incident until the next check
+    #: ``None`` while they are not known: before a check has seen the current state, or if the check failed
     findings: list[dict[str, Any]] | None = None
+    #: why the last check failed
+    findings_error: str = ""
+    #: whether ``redkeep status`` judges this deployment, and what it says; ``None`` while that is not known
+    managed: bool = False
+    health: HealthReport | None = None
+    #: recipient -> whether its last message was delivered
+    delivering: dict[str, bool] = field(default_factory=dict)
     #: language -> message formatter
     texts: dict[str, Texts] = field(default_factory=lambda: {"en": Texts("en"), "zh": Texts("zh")})
     #: cache: seconds per column -> (minute of the last read, columns as JSON)
@@ -93,8 +102,10 @@ class StatusPage:
         """Updates the displayed state. ``running`` is the Redkeep command that is changing the deployment now, if any.
         ``interrupted`` is the incident for a command that did not finish.
         """
+        health = self.health if self.managed else HealthReport("ok")
         down = any(probe.down for probe in probes)
         degraded = interrupted or any(probe.no_replica_since is not None for probe in probes)
+        degraded = degraded or not (health and health.good)
         unreachable = bool(incident and incident.down and incident.unreachable)
 
         def reason(texts: Texts) -> str:
@@ -102,16 +113,28 @@ class StatusPage:
                 return texts.say("planned", running)
             if interrupted and not down:
                 return f"{texts.say('sentence', texts.summary(interrupted))} {texts.situation(interrupted)}"
-            return texts.situation(incident) if incident else ""
+            if down or (health and health.good):
+                return texts.situation(incident) if incident else ""
+            return texts.remaining(health)
+
+        notices = list(self.notices.values())
+        if health and health.kept:
+            notices.append(self._translated(lambda texts: kept_lines(texts, health.kept)))
 
         self.state = {
             "name": self.name,
             "engine": engine,
             "looked": now(),
-            "state": "error" if down else "warning" if degraded else "ok",
-            "sentence": self._translated(lambda texts: texts.status(probes, unreachable=unreachable)),
+            "state": "error"
+            if down or (health and health.state == "down")
+            else "warning"
+            if degraded
+            else "ok",
+            "sentence": self._translated(
+                lambda texts: texts.status(probes, unreachable=unreachable, health=health)
+            ),
             "reason": self._translated(reason),
-            "notices": list(self.notices.values()),
+            "notices": notices,
             "shards": [self._shard_json(probe) for probe in probes],
         }
 
@@ -121,9 +144,10 @@ class StatusPage:
         if warning:
             self.notices[topic] = self._translated(lambda texts: texts.notice(*warning(texts)))
 
-    def show_findings(self, findings: list[dict[str, Any]]) -> None:
+    def show_findings(self, findings: list[dict[str, Any]] | None, error: str = "") -> None:
         """Stores the errors and warnings of ``redkeep check``. Each title is the summary from the rule's help page."""
-        self.findings = [
+        self.findings_error = error
+        self.findings = findings and [
             finding
             | {"title": {code: texts.rule_summary(finding["rule"]) for code, texts in self.texts.items()}}
             for finding in findings
@@ -134,16 +158,29 @@ class StatusPage:
         def role(name: str) -> str:
             if name in probe.silent_servers or (probe.no_replica_since is not None and name != probe.primary):
                 return "failed"
-            return "primary" if name == probe.primary else "replica"
+            if name == probe.primary:
+                return "primary"
+            if probe.missing_replicas == 0:
+                return "replica"
+            # The probe only counts the replicas that are in sync.
+            failed = {*self.health.silent_nodes} & {*probe.nodes} if self.health else set()
+            return (
+                "failed"
+                if name in failed
+                else "replica"
+                if len(failed) == probe.missing_replicas
+                else "unknown"
+            )
 
-        full_in = self.memory_full_in.get(probe.shard)
+        full_in = None if probe.down else self.memory_full_in.get(probe.shard)
+        slowest = None if probe.down else probe.slowest_write_s
         return {
             "number": probe.shard,
             "nodes": [{"name": name, "role": role(name)} for name in probe.nodes],
             "writable": not probe.down,
             "missing": probe.missing_replicas,
             "commands": probe.commands_per_second,
-            "slowest": round(probe.slowest_write_s * 1000),
+            "slowest": None if slowest is None else round(slowest * 1000),
             "memory": probe.memory,
             "limit": probe.maxmemory,
             "full_in": self._duration(full_in) if full_in is not None else None,
@@ -168,28 +205,42 @@ class StatusPage:
         return {
             "began": incident.began,
             "without_writes": self._duration(max(durations.values())) if durations else None,
+            "last_outage": self._last_outage(incident),
             "text": self._translated(lambda texts: planned + title(texts)),
             "outcome": self._translated(lambda texts: texts.outcome(incident)),
             "steps": self._translated(lambda texts: texts.timeline(incident)[:_MAX_EVENTS]),
         }
 
+    def _last_outage(self, incident: Incident) -> dict[str, Any] | None:
+        if not incident.outages:
+            return None
+        last = max(incident.outages, key=lambda outage: (outage.ended or now(), outage.seconds(now())))
+
+        def length(texts: Texts) -> str:
+            text = texts.duration(last.seconds(now()))
+            return texts.say("at least", text) if incident.cut_short else text
+
+        return {"began": last.began, "length": self._translated(length)}
+
     def current_state(self) -> dict[str, Any]:
-        newest_first = self._read_incidents(now() - history.RETENTION_S)[::-1]
+        incidents, error = self._read_incidents(now() - history.RETENTION_S)
         return (
             self.state
             | {
                 "age": now() - self.state.get("looked", 0),  # the browser's clock might be wrong
-                "incidents": [self._incident_json(incident) for incident in newest_first[:_MAX_INCIDENTS]],
+                "incidents": [self._incident_json(incident) for incident in incidents[::-1][:_MAX_INCIDENTS]],
+                "incidents_error": error,
                 "findings": self.findings,
+                "findings_error": self.findings_error,
             }
         )
 
-    def _read_incidents(self, since: float) -> list[Incident]:
-        """Returns an empty list if the history is unreadable, so that the page still shows the current state."""
+    def _read_incidents(self, since: float) -> tuple[list[Incident], str]:
+        """Also returns why the history is unreadable, if it is. The page then still shows the current state."""
         try:
-            return history.read(self.file, self.name, since)[0]
-        except RedkeepError:
-            return []
+            return history.read(self.file, self.name, since)[0], ""
+        except RedkeepError as error:
+            return [], error.what
 
     def _columns_json(self, since: float, step: int) -> str:
         """Returns chart columns of ``step`` seconds. Cached until the next minute, as JSON, which needs little memory."""
@@ -206,7 +257,7 @@ class StatusPage:
         step = _COLUMN_SECONDS[hours]
         end = now()
         since = (end - hours * 3600) // step * step
-        incidents = self._read_incidents(since)
+        incidents, _ = self._read_incidents(since)
         outages = [o for i in incidents for o in i.outages]
         chart = {
             "from": since,
@@ -222,17 +273,22 @@ class StatusPage:
         """Returns Redkeep's own metrics for Prometheus. redis_exporter provides the others."""
         updated, name = self.state.get("looked", 0), f'deployment="{self.name}"'
         lines = [f"redkeep_watch_last_look_seconds{{{name}}} {updated:.0f}"]
-        # Omit stale values: they could make a failed deployment look healthy.
+        # Omit stale and unknown values: they could make a failed deployment look healthy.
         shards = self.state["shards"] if now() - updated < _STALE_SECONDS else ()
         for shard in shards:
             labels = f'{{{name},shard="{shard["number"]}"}}'
-            lines += [
-                f"redkeep_shard_writable{labels} {int(shard['writable'])}",
-                f"redkeep_shard_replicas_missing{labels} {shard['missing']}",
-                f"redkeep_shard_slowest_write_seconds{labels} {shard['slowest'] / 1000}",
-            ]
-            if (full_in := self.memory_full_in.get(shard["number"])) is not None:
-                lines.append(f"redkeep_shard_memory_full_seconds{labels} {full_in:.0f}")
+            values = {
+                "writable": int(shard["writable"]),
+                "replicas_missing": shard["missing"],
+                "slowest_write_seconds": None if shard["slowest"] is None else shard["slowest"] / 1000,
+                "memory_full_seconds": shard["full_in"]
+                and round(self.memory_full_in.get(shard["number"]) or 0),
+            }
+            lines += [f"redkeep_shard_{key}{labels} {v}" for key, v in values.items() if v is not None]
+        if shards and (health := self.health) and self.managed:
+            lines.append(f"redkeep_healthy{{{name}}} {int(health.good)}")
+        for recipient, delivering in self.delivering.items():
+            lines.append(f'redkeep_alerts_delivered{{{name},recipient="{recipient}"}} {int(delivering)}')
         return "\n".join([*lines, ""])
 
 

@@ -58,15 +58,19 @@ class Probe:
         self.primary = ""
         #: the time since which no replica is in sync; ``None`` if a replica is in sync, or if the shard has no replicas
         self.no_replica_since: float | None = None
+        # The following values are ``None`` while they are not known: during an outage, or if the server hides them.
         #: the number of expected replicas minus the number of replicas in sync
-        self.missing_replicas = 0
-        self.commands_per_second = 0
+        self.missing_replicas: int | None = None
+        self.commands_per_second: int | None = None
         #: the primary's used memory and its limit, in bytes; a limit of 0 means that there is none
-        self.memory = self.maxmemory = 0
+        self.memory: int | None = None
+        self.maxmemory: int | None = None
+        #: when the primary's process started
+        self.primary_started: float | None = None
+        #: the slowest write that succeeded; ``monitor.py`` resets this each minute
+        self.slowest_write_s: float | None = None
         #: whether the primary can evict any key (a cache), in which case full memory is normal
         self.evicts = False
-        #: ``monitor.py`` resets this to 0 each minute
-        self.slowest_write_s = 0.0
         self._outage: Outage | None = None
         #: server -> its last error
         self._errors: dict[str, str] = {}
@@ -113,7 +117,7 @@ class Probe:
     @property
     def state_known(self) -> bool:
         """Whether the probe has found out whether writes work and whether the replicas are in sync."""
-        return self.down or (self._has_written and (len(self.nodes) == 1 or self._info_time > 0))
+        return self.down or (self._has_written and self._info_time > 0)
 
     async def run(self) -> None:
         primary: _Primary | None = None
@@ -172,6 +176,7 @@ class Probe:
             self._outage = Outage(self.shard, began, self.primary, errors=self._errors)
             self.outages.append(self._outage)
         self._errors = self._outage.errors
+        self.missing_replicas = self.commands_per_second = self.memory = self.primary_started = None
         primary = await self._search()
         self._outage.ended, self._outage.primary_after = now(), primary.name
         self._outage, self._errors, self._info_time = None, {}, 0.0
@@ -181,15 +186,17 @@ class Probe:
         """Sends one write. From time to time, it also reads the primary's metrics and the state of its replicas."""
         began = now()
         await _empty_write(primary.client, primary.key)
-        self.slowest_write_s = max(self.slowest_write_s, now() - began)
+        self.slowest_write_s = max(self.slowest_write_s or 0.0, now() - began)
         if now() - self._info_time <= _INFO_INTERVAL_S * self.interval / WRITE_INTERVAL_S:
             return
         info = replies.info(await primary.client.call("INFO"))
         self._info_time = now()
         # Some cloud services hide these fields.
-        self.commands_per_second = int(info.get("instantaneous_ops_per_sec") or 0)
-        self.memory = int(info.get("used_memory") or 0)
-        self.maxmemory = int(info.get("maxmemory") or 0)
+        self.commands_per_second, self.memory, self.maxmemory, uptime = (
+            int(value) if (value := info.get(name, "")).isdecimal() else None
+            for name in ("instantaneous_ops_per_sec", "used_memory", "maxmemory", "uptime_in_seconds")
+        )
+        self.primary_started = None if uptime is None else self._info_time - uptime
         self.evicts = info.get("maxmemory_policy", "").startswith("allkeys-")
         if len(self.nodes) > 1:
             synced = [r for r in replies.replica_lines(info) if r.state == "online" and r.lag <= _MAX_LAG_S]
@@ -198,6 +205,8 @@ class Probe:
                 self.no_replica_since = None
             elif self.no_replica_since is None:
                 self.no_replica_since = self._info_time
+        else:
+            self.missing_replicas, self.no_replica_since = 0, None
 
     async def _search(self) -> _Primary:
         """Tries all servers of the shard in parallel until one accepts a write, and returns it."""

@@ -35,6 +35,18 @@ _RULES = {
         "redkeep_shard_replicas_missing > 0",
         "shard {{ $labels.shard }} lacks {{ $value }} replicas",
     ),
+    "NotHealthy": (
+        "warning",
+        "5m",
+        "redkeep_healthy == 0 unless on (deployment) redkeep_shard_writable == 0",
+        "redkeep status reports a problem",
+    ),
+    "AlertsNotDelivered": (
+        "warning",
+        "5m",
+        "redkeep_alerts_delivered == 0",
+        "the messages of redkeep watch do not reach {{ $labels.recipient }}",
+    ),
     "MemoryFullSoon": (
         "warning",
         "10m",

@@ -2,26 +2,31 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable, Sequence
+import re
+from collections.abc import Callable, Collection, Iterable, Sequence
 from datetime import UTC, datetime
 from importlib.resources import files
 from pathlib import Path
 from typing import Any
 
 from redkeep.model.finding import listed
+from redkeep.watch.checkups import HealthReport, Problem
 from redkeep.watch.chineselog import translate
 from redkeep.watch.clock import now
 from redkeep.watch.incidents import NO_WRITES_ALERT_S, Incident, IncidentEvent, Outage
+from redkeep.watch.phrases import PHRASES
 from redkeep.watch.probe import Probe
 
 #: Maximum number of server log events in a message, and in an incident on the status page.
 _LOG_LINES = 8
+#: Maximum number of problems of ``redkeep status`` in a message, and of nodes that each need a command.
+_MAX_PROBLEMS, _MAX_COMMANDS = 3, 8
 
-#: Error prefix -> keys in ``_TEXTS`` of the cause and the advice (empty: advice about failover). The first match is used.
+#: Error prefix -> keys in ``PHRASES`` of the cause and the advice (empty: advice about failover). The first match is used.
 _CAUSES = {
     "OOM": ("out of memory", "free memory"),
     "NOREPLICAS": ("needs replica", "start replicas"),
-    "MISCONF": ("cannot save", "free disk"),
+    "MISCONF": ("cannot save", "free disk and save"),
     "LOADING": ("loading", "wait for loading"),
     "BUSY": ("busy", "kill script"),
     "WRONGPASS": ("wrong password", "rewrite users"),
@@ -29,124 +34,6 @@ _CAUSES = {
     "no answer in time": ("no answer", ""),
     "connection failed": ("no answer", ""),
     "host: ": ("host unreachable", ""),
-}
-#: Key -> (English, Chinese).
-_TEXTS = {
-    "sentence": ("{}.", "{}。"),
-    "title": ("{}: {}", "{}：{}"),
-    "separator": ("; ", "；"),
-    "primary": ("the primary", "主节点"),
-    "shard": ("shard {}", "分片 {}"),
-    "shards": ("shards {}", "分片 {}"),
-    "writes work": ("writes work", "可以写入"),
-    "all shards work": ("all {} shards take writes", "全部 {} 个分片可以写入"),
-    "but": ("{}, but there is {}", "{}，但{}"),
-    "takes no writes": ("{} takes no writes", "{}无法写入"),
-    "take no writes": ("{} take no writes", "{}无法写入"),
-    "no replica": ("no replica in sync for {}", "{}没有已同步的副本"),
-    "unreachable": ("none of its hosts can be reached", "无法连接任何一台主机"),
-    "unreachable for": ("none of its hosts could be reached for {}", "{}内无法连接任何一台主机"),
-    "no writes for": ("{} took no writes for {}", "{}写入中断 {}"),
-    "failover": ("{} took over from {}", "{} 接替了 {}"),
-    "down since": ("Since {}: {}.\n{}", "自 {} 起：{}。\n{}"),
-    "down for": ("For {} now: {}. {}", "已持续 {}：{}。{}"),
-    "no replica since": (
-        "Since {}. Writes work, but one more failure would stop them and could lose data.\n{}",
-        "自 {} 起。目前可以写入，但再发生一次故障就会中断写入，还可能丢失数据。\n{}",
-    ),
-    "writes again": ("writes work again. {}", "已恢复写入。{}"),
-    "still no replica": (
-        "Still {}: one more failure would stop writes again.\n{}",
-        "但{}，再发生一次故障又会中断写入。\n{}",
-    ),
-    "recovered": ("recovered. {}", "已恢复正常。{}"),
-    "from to": ("From {} to {}. {}", "{} 至 {}。{}"),
-    "nothing to do": ("Nothing to do.", "无需处理。"),
-    "replicas missing": (
-        "Replicas still missing: {}. See redkeep status",
-        "仍缺少 {} 个副本，查看状态：redkeep status",
-    ),
-    "memory full": ("the memory of {} will be full in {}", "{}的内存将在 {}后写满"),
-    "disk full": ("the disk of {} will be full in {}", "主机 {} 的磁盘将在 {}后写满"),
-    "no history": ("the history cannot be written: {}", "无法写入历史记录：{}"),
-    "no history advice": (
-        "Messages are still sent. Make room on the disk with {}, or move this file away if it is damaged.",
-        "告警不受影响。请清理 {} 所在的磁盘；如果该文件已损坏，把它移走。",
-    ),
-    "interrupted": ("redkeep {} was interrupted", "redkeep {} 被中断"),
-    "finished": ("the interrupted redkeep {} is no longer pending", "被中断的 redkeep {} 已处理完毕"),
-    "how to finish": (
-        "It is half done. To finish it: redkeep {}",
-        "操作只完成了一部分。继续执行：redkeep {}",
-    ),
-    "forecast": (
-        "This assumes that usage grows as in the last day. When it is full, writes fail.\n{}",
-        "按最近一天的增长速度估算。写满后无法写入。\n{}",
-    ),
-    # causes
-    "out of memory": (
-        "the memory of {} is full, and its eviction policy removes nothing",
-        "{} 的内存已满，按当前的淘汰策略没有键可以淘汰",
-    ),
-    "needs replica": (
-        "{} refuses writes while it has no replica in sync",
-        "{} 没有已同步的副本，因此拒绝写入",
-    ),
-    "cannot save": (
-        "{} cannot save its data to disk, and refuses writes until it can",
-        "{} 无法把数据写入磁盘，因此拒绝写入",
-    ),
-    "loading": ("{} has been restarted and is loading its data", "{} 刚重启，正在加载数据"),
-    "busy": ("{} is busy with a script", "{} 一直在执行脚本"),
-    "wrong password": ("{} refuses the password", "{} 拒绝了 Redkeep 的密码"),
-    "not running": ("the server {} is not running", "节点 {} 没有运行"),
-    "no answer": ("{} does not answer", "{} 没有响应"),
-    "host unreachable": ("the host of {} cannot be reached", "无法连接 {} 所在的主机"),
-    "no host reachable": ("this machine reaches none of the hosts", "监控所在的机器无法连接任何一台主机"),
-    "unknown cause": ("none of its servers accepts writes", "没有节点接受写入"),
-    # advice
-    "start replicas": (
-        "Start stopped replicas: redkeep apply\nWhy they stopped: redkeep log --hours 1",
-        "启动已停止的副本：redkeep apply\n查看停止原因：redkeep log --hours 1",
-    ),
-    "free memory": (
-        "Delete keys, or raise maxmemory in redkeep.yaml and run redkeep apply",
-        "删除不需要的键，或者调大 redkeep.yaml 中的 maxmemory，再执行 redkeep apply",
-    ),
-    "free disk": ("Make room on that host's disk", "清理该主机的磁盘"),
-    "wait for loading": ("Writes work again when loading has finished", "加载完成后即可写入"),
-    "kill script": ("End the script: redkeep cli {} SCRIPT KILL", "结束该脚本：redkeep cli {} SCRIPT KILL"),
-    "rewrite users": (
-        "Set the users and passwords again: redkeep apply",
-        "重新设置用户和密码：redkeep apply",
-    ),
-    "check network": (
-        "If this machine's network works: redkeep status",
-        "先检查这台机器的网络。如果正常，查看状态：redkeep status",
-    ),
-    "no failover in this mode": (
-        "No replica takes over by itself in this mode. Start stopped servers: redkeep apply",
-        "单机模式不会自动提升副本。启动已停止的节点：redkeep apply",
-    ),
-    "failover expected": (
-        "A replica should take over by itself. If this lasts: redkeep check",
-        "副本会自动接替。如果一直没有恢复，执行诊断：redkeep check",
-    ),
-    "failover uncertain": (
-        "Automatic failover might not be possible. What to do: redkeep check",
-        "可能没有副本能自动接替。处理方法：redkeep check",
-    ),
-    "what to do": ("What to do: {}", "处理方法：{}"),
-    # timeline of an incident
-    "outage began": ("writes to {} stop: {}", "{}无法写入：{}"),
-    "outage ended": ("{} takes writes again, on {}", "{}恢复写入，主节点为 {}"),
-    "planned": ("{} is running. Short interruptions are expected.", "正在执行 {}，短暂中断属于正常现象。"),
-    "not over": ("Not over yet.", "尚未恢复。"),
-    "recovered after": ("Recovered after {}.", "{}后恢复正常。"),
-    "replicas in sync": ("every shard has a replica in sync", "所有分片都有已同步的副本"),
-    "seconds": ("{:.1f} s", "{:.1f} 秒"),
-    "minutes": ("{:.0f} min", "{:.0f} 分钟"),
-    "hours": ("{:.1f} h", "{:.1f} 小时"),
 }
 
 
@@ -160,16 +47,20 @@ class Texts:
         self._language, self._mode, self._check_command = language, mode, check_command
         self._chinese = language == "zh"
         self._space = "" if self._chinese else " "
+        self.managed = not check_command
+        self.status_command = check_command or "redkeep status"
 
     def say(self, key: str, *values: object) -> str:
-        """Returns a text of ``_TEXTS`` in this language, with the values filled in."""
-        english, chinese = _TEXTS[key]
+        """Returns a text of ``PHRASES`` in this language, with the values filled in."""
+        english, chinese = PHRASES[key]
         return (chinese if self._chinese else english).format(*values)
 
     def sentence(self, text: str) -> str:
         return self.say("sentence", capitalized(text))
 
-    def status(self, probes: Collection[Probe], *, unreachable: bool = False) -> str:
+    def status(
+        self, probes: Collection[Probe], *, unreachable: bool = False, health: HealthReport | None = None
+    ) -> str:
         """Describes the current state in one sentence. ``unreachable`` is true if none of the hosts answers."""
         down = [probe.shard for probe in probes if probe.down]
         if down or unreachable:
@@ -177,6 +68,10 @@ class Texts:
         text = self.say("all shards work", len(probes)) if len(probes) > 1 else self.say("writes work")
         if without_replica := [probe.shard for probe in probes if probe.no_replica_since is not None]:
             text = self.say("but", text, self.say("no replica", self.shards(without_replica)))
+        elif health and health.answers.get("writes") == "no":
+            text = self.say("writes no")
+        elif health and health.answers.get("failover") == "no":
+            text = self.say("though", text, self.say("failover no"))
         return self.sentence(text)
 
     def no_writes(self, shards: Collection[int], *, unreachable: bool = False) -> str:
@@ -184,16 +79,18 @@ class Texts:
             return self.say("unreachable")
         return self.say("take no writes" if len(shards) > 1 else "takes no writes", self.shards(shards))
 
-    def message(self, name: str, incident: Incident, event: IncidentEvent) -> tuple[str, str]:
+    def message(
+        self, name: str, incident: Incident, event: IncidentEvent, aftermath: str = ""
+    ) -> tuple[str, str]:
         """Returns the title and the text of a message.
 
         The title starts with the deployment's ``name``, so that users can set the name as the keyword that a
-        DingTalk bot requires.
+        DingTalk bot requires. ``aftermath`` is what ``aftermath.py`` says once writes work again.
         """
         began = clock_time(incident.began)
         no_replica = self.say("no replica", self.shards(incident.without_replica))
         if incident.interrupted and incident.ended:
-            title, text = self.say("finished", incident.interrupted), self.say("nothing to do")
+            title, text = self.say("finished", incident.interrupted), aftermath or self.remaining(None)
         elif incident.interrupted:
             title, text = self.summary(incident), self.situation(incident)
         elif event == "no writes":
@@ -206,12 +103,33 @@ class Texts:
         elif event == "writes again":
             title = self.say("writes again", self.summary(incident))
             text = self.say("still no replica", no_replica, self._advice("start replicas"))
+            text = f"{text}\n{aftermath}".rstrip()
         else:
-            advice = self.say("replicas missing" if incident.missing else "nothing to do", incident.missing)
+            advice = aftermath or self.remaining(None)
             title = self.say("recovered", self.summary(incident))
             text = self.say("from to", began, clock_time(incident.ended or now()), advice)
             text += "".join(f"\n{clock_time(at)} {line}" for at, line in self._log(incident))
         return self.say("title", name, title), text
+
+    def remaining(self, health: HealthReport | None) -> str:
+        """Says which problems there are, or that this is not known."""
+        if health and health.good:
+            return self.say("health ok")
+        known = health and health.state != "unknown"
+        lines = [problem.text for problem in health.problems[:_MAX_PROBLEMS]] if health else []
+        return "\n".join(
+            [self.say("health problems" if known else "health unknown", self.status_command), *lines]
+        )
+
+    def health_warning(self, topic: str, answer: str, problems: Sequence[Problem]) -> tuple[str, str]:
+        lines = [problem.text for problem in problems if problem.topic == topic][:_MAX_PROBLEMS]
+        return self.say(f"{topic} {answer}"), "\n".join([*lines, self.say("what to do", "redkeep check")])
+
+    def not_delivered(self, recipient: str, reason: str) -> tuple[str, str]:
+        return self.say("not delivered", recipient, reason), self.say("not delivered advice")
+
+    def names(self, names: Collection[str]) -> str:
+        return "、".join([*names][:3]) + " 等" * (len(names) > 3) if self._chinese else listed(names, 3)
 
     def memory_full(self, shard: int, seconds_left: float) -> tuple[str, str]:
         title = self.say("memory full", self.shards([shard]), self.duration(seconds_left))
@@ -237,8 +155,10 @@ class Texts:
 
     def rule_summary(self, rule: str) -> str:
         """Returns the first paragraph of the help page about a rule of ``redkeep check``."""
-        page = files("redkeep").joinpath("pages", self._language, f"{rule}.md")
-        return page.read_text(encoding="utf-8").split("\n\n")[1]
+        for language in (self._language, "en"):
+            if (page := files("redkeep").joinpath("pages", language, f"{rule}.md")).is_file():
+                return page.read_text(encoding="utf-8").split("\n\n")[1]
+        return rule
 
     def cause_and_advice(
         self, down: Sequence[Outage], unreachable: bool = False, failover_possible: bool = False
@@ -256,6 +176,13 @@ class Texts:
         errors += [pair for o in down for pair in o.errors.items()]
         for node, error in errors:
             for prefix, (cause, advice) in _CAUSES.items():
+                if (
+                    error.startswith(prefix) and prefix == "MISCONF" and self.managed
+                ):  # each needs the command
+                    nodes = [*dict.fromkeys(name for name, text in errors if text.startswith(prefix))]
+                    return self.say(cause, node), "\n".join(
+                        self.say(advice, n) for n in nodes[:_MAX_COMMANDS]
+                    )
                 if error.startswith(prefix):
                     return self.say(cause, node), self._advice(advice or usual_advice, node)
         return self.say("unknown cause"), self._advice(usual_advice)
@@ -284,12 +211,16 @@ class Texts:
             return capitalized(self.say("no replica", self.shards(incident.without_replica)))
         if incident.unreachable:
             return capitalized(self.say("unreachable for", self.duration(max(durations.values()))))
-        return self.outage_durations(durations)
+        text = self.outage_durations(durations, at_least=incident.cut_short)
+        count = max(sum(o.shard == shard for o in incident.outages) for shard in durations)
+        return self.say("in total", text, count) if count > 1 else text
 
     def outcome(self, incident: Incident) -> str:
         """Lists the failovers, and says whether the incident is over."""
         sentences = [self.say("sentence", failover) for failover in self._failovers(incident)]
-        if incident.ended:
+        if incident.cut_short:
+            sentences.append(self.say("cut short"))
+        elif incident.ended:
             sentences.append(self.say("recovered after", self.duration(incident.ended - incident.began)))
         else:
             sentences.append(self.say("not over"))
@@ -307,9 +238,9 @@ class Texts:
             timeline.append(
                 (outage.began, self.say("outage began", shard, self.cause_and_advice([outage])[0]))
             )
-            if outage.ended:
+            if outage.ended and outage.primary_after and not incident.cut_short:
                 timeline.append((outage.ended, self.say("outage ended", shard, outage.primary_after)))
-        if incident.ended:
+        if incident.ended and not incident.cut_short:
             command = incident.interrupted
             timeline.append(
                 (incident.ended, self.say("finished", command) if command else self.say("replicas in sync"))
@@ -332,11 +263,12 @@ class Texts:
             names = "、".join(numbers[:8]) + (f" 等 {len(numbers)} 个" if len(numbers) > 8 else " ")
         return self.say("shards" if len(numbers) > 1 else "shard", names)
 
-    def outage_durations(self, seconds_by_shard: dict[int, float]) -> str:
+    def outage_durations(self, seconds_by_shard: dict[int, float], *, at_least: bool = False) -> str:
         """Describes the outage duration of each shard. Shards with equal durations are grouped."""
         groups: dict[str, list[int]] = {}
         for shard, seconds in seconds_by_shard.items():
-            groups.setdefault(self.duration(seconds), []).append(shard)
+            text = self.say("at least", self.duration(seconds)) if at_least else self.duration(seconds)
+            groups.setdefault(text, []).append(shard)
         parts = [self.say("no writes for", self.shards(group), text) for text, group in groups.items()]
         return capitalized(self.say("separator").join(parts))
 
@@ -362,11 +294,18 @@ def incident_json(incident: Incident) -> dict[str, Any]:
         else ENGLISH.shards([*durations] or incident.without_replica),
         "text": ENGLISH.summary(incident),
         "ended": _utc(incident.ended) if incident.ended else None,
+        "end_unknown": incident.cut_short,
         "planned": incident.planned or None,
         "without_writes": {str(s): round(n, 3) for s, n in durations.items()},
         "messages": incident.delivered,
         "log": [{"time": _utc(at), "subject": subject, "text": text} for at, subject, text in incident.log],
     }
+
+
+def wrap_with_units(text: str, wrap: Callable[[str], str]) -> str:
+    """Calls ``wrap`` so that it breaks no line between a number and its unit. ``page.js`` does the same."""
+    glue = "\u2423"  # printable, and no white space
+    return wrap(re.sub(r"(?<=\d) (?=(?:s|ms|min|h|秒|分钟|小时)(?![A-Za-z]))", glue, text)).replace(glue, " ")
 
 
 def capitalized(text: str) -> str:

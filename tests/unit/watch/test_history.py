@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import textwrap
 from pathlib import Path
 
 import pytest
@@ -12,7 +13,7 @@ from redkeep.watch.clock import now
 from redkeep.watch.history import SUMMARY_STEP_S, History, database_path, read, read_metrics, watch_lock
 from redkeep.watch.historyreport import gaps, history_text
 from redkeep.watch.incidents import Incident, Outage
-from redkeep.watch.texts import Texts, incident_json
+from redkeep.watch.texts import Texts, incident_json, wrap_with_units
 
 
 def test_summary_keeps_means_and_maximums(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -22,6 +23,30 @@ def test_summary_keeps_means_and_maximums(tmp_path: Path, monkeypatch: pytest.Mo
         history.save_minute(1, *values)
     history.close()
     assert read_metrics(file, "shop", 0, SUMMARY_STEP_S) == {1: [(0, 30, 900, 7), (SUMMARY_STEP_S, 1, 1, 1)]}
+
+
+def test_unknown_metrics_are_neither_zero_nor_spoil_the_summary(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    history = History(file := tmp_path / "redkeep.yaml", "shop")
+    monkeypatch.setattr("redkeep.watch.history.now", iter([0, 60, 120, 180]).__next__)
+    for values in ((None, None, None), (10, 1, 5), (None, 7, None), (30, 2, 6)):
+        history.save_minute(1, *values)
+    history.close()
+    assert read_metrics(file, "shop", 0, 60)[1][0] == (0, None, None, None)
+    assert read_metrics(file, "shop", 0, SUMMARY_STEP_S) == {1: [(0, 20, 7, 6)]}
+
+
+def test_no_incidents_is_said_only_of_the_time_that_was_watched() -> None:
+    text = history_text("shop", [], [(now() - 600, now())], 30)
+    assert "The watch ran for only 10 min of that time." in text
+
+
+def test_lines_do_not_break_between_a_number_and_its_unit() -> None:
+    assert (
+        wrap_with_units("took 6.5 s, 2 shards", lambda text: textwrap.fill(text, 8))
+        == "took\n6.5 s, 2\nshards"
+    )
 
 
 def test_unwatched_time_is_reported_only_within_the_requested_period(tmp_path: Path) -> None:
@@ -72,6 +97,9 @@ def test_unfinished_incident_counts_only_until_the_watch_stopped(tmp_path: Path)
     history.close()
     (incident,), _ = read(file, "shop", 0)
     assert incident.without_writes(now()) == {0: 20.0}
+    assert Texts().headline(incident) == "The primary took no writes for at least 20.0 s"
+    assert Texts().outcome(incident) == "The watch stopped before this ended."
+    assert incident_json(incident)["end_unknown"]
 
 
 def test_incident_is_saved_when_the_history_works_again(tmp_path: Path) -> None:

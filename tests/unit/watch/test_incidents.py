@@ -135,6 +135,44 @@ def test_message_about_a_missing_replica_after_minutes() -> None:
     assert timeline.announced == ["no replica", "recovered"]
 
 
+def test_the_return_of_a_replica_is_announced_after_a_message_that_it_is_missing() -> None:
+    timeline = Timeline()
+    outage = timeline.fail()
+    timeline.advance(4)
+    timeline.recover(outage)
+    timeline.no_replica_since = {1: timeline.now}
+    timeline.advance(100)
+    timeline.no_replica_since = {}
+    timeline.advance(60)
+    assert timeline.announced == ["no writes", "writes again", "recovered"]
+
+
+def test_alert_during_a_planned_change_is_not_the_last_message() -> None:
+    timeline = Timeline()
+    timeline.planned = "redkeep apply by anna@laptop"
+    outage = timeline.fail()
+    timeline.advance(40)
+    timeline.recover(outage)
+    timeline.planned = ""
+    timeline.advance(2)
+    pause = timeline.fail()
+    timeline.advance(1)
+    timeline.recover(pause, "a:1")
+    timeline.advance(60)
+    assert timeline.announced == ["no writes", "recovered"]
+
+
+def test_alert_is_repeated_if_another_outage_follows_and_lasts() -> None:
+    timeline = Timeline()
+    outage = timeline.fail(1)
+    timeline.advance(5)
+    timeline.recover(outage)
+    timeline.advance(5)
+    timeline.fail(2)
+    timeline.advance(600)
+    assert timeline.announced == ["no writes", "no writes"]
+
+
 def test_few_messages_about_a_server_that_fails_repeatedly() -> None:
     timeline = Timeline()
     for _ in range(30):

@@ -94,7 +94,11 @@ def test_restarted_watch_continues_an_open_outage(tmp_path: Path, works: bool) -
     outage = Outage(0, now - 3, "")
     if not works:
         probe.outages.append(outage)
-    watch._resume()
+
+    async def resume() -> None:
+        watch._resume()
+
+    asyncio.run(resume())
     outage.ended, outage.primary_after = now, "b:1"
     assert probe.outages == []
     events = [event for at in (now, now + 30) for event in watch._incidents.update(at, [], {})]
@@ -172,17 +176,54 @@ def test_page_drops_findings_of_a_check_that_outlasted_its_incident(
 
     async def run() -> None:
         watch = Watch(WatchedDeployment("shop", file), print, page=(page := StatusPage("shop", file)))
-        watch._incidents.current = Incident(1.0)
-        await watch._check()
+        await watch._examiner.run_check(watch.deployment)
         assert page.findings
-        page.findings = None
-        late_check = asyncio.create_task(watch._check())
+        late_check = asyncio.create_task(watch._examiner.run_check(watch.deployment))
         await asyncio.sleep(0.1)
-        watch._incidents.current = None
+        watch._examiner.forget()
         await late_check
         assert page.findings is None
 
     asyncio.run(run())
+
+
+def test_page_says_why_the_check_failed(tmp_path: Path) -> None:
+    file = tmp_path / "missing.yaml"
+    page = StatusPage("shop", file)
+    watch = Watch(WatchedDeployment("shop", file, arguments=("-f", str(file))), print, page=page)
+    page.findings = []
+    asyncio.run(watch._examiner.run_check(watch.deployment))
+    state = page.current_state()
+    assert state["findings"] is None
+    assert state["findings_error"].startswith("redkeep check failed: ")
+
+
+def test_page_does_not_show_an_unreadable_history_as_empty(tmp_path: Path) -> None:
+    damaged = database_path(file := tmp_path / "redkeep.yaml", "shop")
+    damaged.parent.mkdir(parents=True)
+    damaged.write_bytes(b"not a database" * 1000)
+    assert "the history cannot be used" in StatusPage("shop", file).current_state()["incidents_error"]
+
+
+def test_page_tells_the_last_interruption_from_the_sum(tmp_path: Path) -> None:
+    stored, began = history.History(file := tmp_path / "redkeep.yaml", "shop"), clock.now() - 100
+    outages = [
+        Outage(0, began + at, "a:1", began + at + length, "a:1") for at, length in ((0, 15), (20, 6.5))
+    ]
+    stored.save(Incident(began, began + 30, outages))
+    stored.save_alive(clock.now())
+    stored.close()
+    (incident,) = StatusPage("shop", file).current_state()["incidents"]
+    assert incident["last_outage"] == {"began": began + 20, "length": {"en": "6.5 s", "zh": "6.5 秒"}}
+    assert incident["text"]["en"] == "The primary took no writes for 21.5 s in total (2 interruptions)"
+
+
+def test_chart_shows_an_outage_that_began_before_its_range(tmp_path: Path) -> None:
+    stored, began = history.History(file := tmp_path / "redkeep.yaml", "shop"), clock.now() - 7200
+    stored.save(Incident(began, outages=[Outage(0, began, "a:1")]))
+    stored.save_alive(clock.now())
+    stored.close()
+    assert len(json.loads(StatusPage("shop", file).chart(1))["outages"]) == 1
 
 
 def test_watch_suspects_its_own_network_only_if_no_host_answers(tmp_path: Path) -> None:

@@ -35,7 +35,7 @@ def history(
     spec = load_target_or_file(target, file)
     from redkeep.watch.history import read
     from redkeep.watch.historyreport import events_during, gaps, history_text
-    from redkeep.watch.texts import incident_json
+    from redkeep.watch.texts import incident_json, wrap_with_units
 
     since = time.time() - days * 86400
     if compare:
@@ -64,4 +64,4 @@ def history(
     text += "".join(f"\nLogs not read: {reason}" for reason in missing_logs)
     events = [*map(incident_json, incidents), *(event.as_json() | {"kind": "log"} for event in log_events)]
     events.sort(key=lambda event: event["time"])
-    show({"events": events, "missing": missing_logs}, json, lambda _: wrapped_lines(text))
+    show({"events": events, "missing": missing_logs}, json, lambda _: wrap_with_units(text, wrapped_lines))

@@ -102,8 +102,7 @@ def watch(
     if test:
         from redkeep.watch.notify import send_test
 
-        for name in run(lambda approve, emit: send_test(spec.name, Alerts.of(spec))):
-            out(f"Sent to {name}.")
+        run(lambda approve, emit: send_test(spec.name, Alerts.of(spec), lambda name: out(f"Sent to {name}.")))
         return 0
     unmanaged = _unmanaged_deployment(target, spec, file, access) if spec.adopted else None
     if prometheus:
@@ -135,7 +134,7 @@ def watch(
     )
     result = run(lambda approve, emit: check_once(deployment))
     details = (f"{f['subject']}: {f['text']}\n{f['next']}" for f in result.findings)
-    show(result, json, lambda _: "\n".join([result.sentence, *details]))
+    show(result, json, lambda _: wrapped_lines("\n".join([result.sentence, *details])))
     return ERRORS_FOUND if result.state == "error" else 0
 
 
@@ -143,6 +142,7 @@ def _watch_until_stopped(deployment: WatchedDeployment, page: StatusPage | None)
     from asyncio import CancelledError
 
     from redkeep.watch.monitor import Watch
+    from redkeep.watch.texts import wrap_with_units
 
     if page:
         from redkeep.watch.webserver import serve
@@ -152,7 +152,7 @@ def _watch_until_stopped(deployment: WatchedDeployment, page: StatusPage | None)
 
     def output(text: str) -> None:
         with suppress(OutputError):  # a log file on a full disk must not stop the alerts
-            out(wrapped_lines(text))
+            out(wrap_with_units(text, wrapped_lines))
 
     gc.set_threshold(700, 10, 10)  # back to Python's default; cli/main.py changed it for short commands
     with suppress(KeyboardInterrupt, CancelledError):

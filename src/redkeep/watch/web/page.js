@@ -3,19 +3,20 @@
 
 const WORDS = {
   en: { other: "中文", happened: "What happened", doing: "Worth doing", shard: "Shard",
-        roles: { primary: "primary", replica: "replica", failed: "does not answer, or is not in sync" }, hours: ["1 hour", "24 hours", "30 days"],
+        roles: { primary: "primary", replica: "replica", failed: "does not answer, or is not in sync", unknown: "not known" }, hours: ["1 hour", "24 hours", "30 days"],
         measures: ["Commands/s", "Slowest write", "Memory"], full: (length) => `full in ${length}`, nothing: "Nothing yet.",
-        fine: "Nothing.", unknown: "Not known yet. The next check begins within two minutes.", last: (time, length) => `Last interruption: ${time}, for ${length}.`,
+        fine: "Nothing.", unknown: "Not known yet. A check is running.", failed: "Not known: ", last: (time, length) => `Last interruption: ${time}, for ${length}.`,
         unwatched: "Redkeep is not watching.", since: "Last check: ", stopped: "redkeep watch does not answer.", copy: "Copy", copied: "Copied" },
   zh: { other: "English", happened: "事件记录", doing: "建议处理", shard: "分片",
-        roles: { primary: "主节点", replica: "副本", failed: "没有响应或尚未同步" }, hours: ["1 小时", "24 小时", "30 天"],
+        roles: { primary: "主节点", replica: "副本", failed: "没有响应或尚未同步", unknown: "状态未知" }, hours: ["1 小时", "24 小时", "30 天"],
         measures: ["命令/秒", "最慢写入", "内存"], full: (length) => `${length}后写满`, nothing: "暂无事件。",
-        fine: "无。", unknown: "尚未检查，两分钟内开始下一次检查。", last: (time, length) => `上次中断：${time}，持续 ${length}。`,
+        fine: "无。", unknown: "正在检查，结果未知。", failed: "未知：", last: (time, length) => `上次中断：${time}，持续 ${length}。`,
         unwatched: "监控没有运行。", since: "上次检查：", stopped: "redkeep watch 没有响应。", copy: "复制", copied: "已复制" },
 };
 const HOURS = [1, 24, 720]; // the time ranges of the chart
 const MANY_SHARDS = 8; // more shards get a compact layout
 const STALE_SECONDS = 30; // as in page.py
+const UNKNOWN = "–"; // in place of a number
 const $ = (id) => document.getElementById(id);
 let language = localStorage.language || (navigator.language.startsWith("zh") ? "zh" : "en");
 let hours = HOURS[0], state = null, chart = null;
@@ -23,11 +24,14 @@ let measure = 0; // what the chart shows: an index into WORDS.en.measures
 const shown = {}; // element ID -> the data from which it was last drawn
 const opened = {}; // start time of an incident -> whether the reader has opened it
 
+// Lines must not break between a number and its unit.
+const unbroken = (text) => text.replace(/(\d) (?=(s|ms|min|h|[KMG]i?B|秒|分钟|小时)(?![A-Za-z]))/g, "$1\u00a0");
+
 // Never insert text as HTML: node names and server messages are untrusted.
 function element(parent, tag, className, text) {
   const created = document.createElement(tag);
   if (className) created.className = className;
-  if (text !== undefined) created.textContent = text;
+  if (text !== undefined) created.textContent = tag === "code" ? text : unbroken(text);
   parent.append(created);
   return created;
 }
@@ -68,9 +72,9 @@ function show() {
   const sentence = silent ? words.unwatched : state.sentence[language];
   $("sentence").textContent = sentence;
   document.title = `${level === "ok" ? "" : "● "}${state ? state.name : "Redkeep"}: ${sentence}`;
-  const last = state && state.incidents.find((entry) => entry.without_writes);
-  $("reason").textContent = silent ? (state ? words.since + moment(state.looked, SECOND) : words.stopped)
-    : state.reason[language] || (last ? words.last(moment(last.began), last.without_writes[language]) : "");
+  const last = state && state.incidents.find((entry) => entry.last_outage)?.last_outage;
+  $("reason").textContent = unbroken(silent ? (state ? words.since + moment(state.looked, SECOND) : words.stopped)
+    : state.reason[language] || (last ? words.last(moment(last.began), last.length[language]) : ""));
   buttons("ranges", words.hours, HOURS.indexOf(hours), (i) => { hours = HOURS[i]; refresh(); });
   buttons("measures", words.measures, measure, (i) => { measure = i; show(); });
   redraw("icon", level, (icon) => {
@@ -78,6 +82,13 @@ function show() {
     icon.href = `data:image/svg+xml,${encodeURIComponent(`<svg xmlns="http://www.w3.org/2000/svg" viewBox="0 0 2 2"><circle cx="1" cy="1" r="1" fill="${color}"/></svg>`)}`;
   });
   if (!state) return;
+  if (silent) { // the last values say nothing about the present
+    for (const shard of state.shards) {
+      Object.assign(shard, { commands: null, slowest: null, memory: null, full_in: null });
+      for (const node of shard.nodes) node.role = "unknown";
+    }
+    Object.assign(state, { findings: null, findings_error: words.unwatched });
+  }
   redraw("notices", state.notices, (parent) => state.notices.forEach((notice) => element(parent, "p", "", notice[language])));
   // with many shards, those with a fault come first
   const rank = (shard) => (state.shards.length <= MANY_SHARDS ? 0 : !shard.writable ? -2 : shard.missing ? -1 : 0);
@@ -94,13 +105,14 @@ function show() {
     const axis = element(parent, "div");
     for (let i = 0; chart && i <= 4; i++) element(axis, "span", "", clock(chart.from + (chart.to - chart.from) * i / 4, hours > 24 ? DAY : MINUTE));
   });
-  redraw("incidents", state.incidents, (parent) => {
+  redraw("incidents", [state.incidents, state.incidents_error], (parent) => {
     state.incidents.forEach((entry, i) => incident(parent, entry, i));
-    if (!state.incidents.length) element(parent, "article", "soft", words.nothing);
+    if (!state.incidents.length) element(parent, "article", "soft", state.incidents_error ? words.failed + state.incidents_error : words.nothing);
   });
-  redraw("findings", state.findings, (parent) => {
+  redraw("findings", [state.findings, state.findings_error], (parent) => {
     (state.findings || []).forEach((entry) => finding(parent, entry));
-    if (!state.findings || !state.findings.length) element(parent, "article", "soft", state.findings ? words.fine : words.unknown);
+    const none = state.findings ? words.fine : state.findings_error ? words.failed + state.findings_error : words.unknown;
+    if (!state.findings?.length) element(parent, "article", "soft", none);
   });
 }
 
@@ -109,11 +121,11 @@ function row(parent, shard) {
   if (shard.number) element(nodes, "b", "", `${words.shard} ${shard.number}`);
   for (const node of shard.nodes) element(nodes, "div", node.role, node.name).title = words.roles[node.role];
   const canvas = element(created, "canvas");
-  element(created, "div", measure === 0 ? "number chosen" : "number", shard.commands.toLocaleString());
-  element(created, "div", measure === 1 ? "number chosen" : "number", `${shard.slowest} ms`);
+  element(created, "div", measure === 0 ? "number chosen" : "number", shard.commands?.toLocaleString() ?? UNKNOWN);
+  element(created, "div", measure === 1 ? "number chosen" : "number", shard.slowest === null ? UNKNOWN : `${shard.slowest} ms`);
   const memory = element(created, "div", shard.full_in ? "memory soon" : "memory"), size = `${(shard.memory / 2 ** 20).toFixed(0)}`;
-  if (shard.limit) Object.assign(element(memory, "progress"), { max: shard.limit, value: shard.memory });
-  element(memory, "div", "", shard.full_in ? words.full(shard.full_in[language])
+  if (shard.limit && shard.memory !== null) Object.assign(element(memory, "progress"), { max: shard.limit, value: shard.memory });
+  element(memory, "div", "", shard.memory === null ? UNKNOWN : shard.full_in ? words.full(shard.full_in[language])
     : shard.limit ? `${size} / ${(shard.limit / 2 ** 20).toFixed(0)} MiB` : `${size} MiB`);
   return canvas;
 }

@@ -1,0 +1,83 @@
+"""What a message says after writes work again: which writes may be missing, and what is left to do."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Mapping, Sequence
+from datetime import datetime
+from typing import Any
+
+from redkeep.watch.checkups import HealthReport
+from redkeep.watch.incidents import Incident
+from redkeep.watch.probe import Probe
+from redkeep.watch.texts import Texts, clock_time
+
+#: ``KeptCopy.as_json``
+Copy = Mapping[str, Any]
+#: Maximum number of kept copies that a message describes. WeCom takes only 2,048 bytes.
+_MAX_COPIES = 3
+#: Records have whole seconds, and come from other machines' clocks.
+_CLOCK_ERROR_S = 5
+
+
+def aftermath(
+    texts: Texts, incident: Incident, probes: Collection[Probe], health: HealthReport | None
+) -> tuple[str, Sequence[Copy]]:
+    """Returns the lines, and the kept copies that they describe. Says "Nothing to do" only if that is known."""
+    copies = health.kept if health else ()
+    lines = _unrecorded_losses(texts, incident, probes, health)
+    if copies:
+        lines.append(kept_lines(texts, copies))
+    if incident.ended:  # else the message itself is about the missing replica
+        if missing := sum(probe.missing_replicas or 0 for probe in probes):
+            lines.append(texts.say("replicas missing", missing, texts.status_command))
+        if not (health and health.good):
+            lines.append(texts.remaining(health))
+    return "\n".join(lines) or texts.say("nothing to do") * bool(incident.ended), copies[-_MAX_COPIES:]
+
+
+def kept_message(texts: Texts, copies: Sequence[Copy]) -> tuple[str, str]:
+    """Returns the title and the text of the message about kept copies that have just appeared."""
+    return texts.say("writes missing"), kept_lines(texts, copies)
+
+
+def kept_lines(texts: Texts, copies: Sequence[Copy]) -> str:
+    """Says which writes may be missing, and gives the command that shows them."""
+    lines = []
+    for copy in copies[-_MAX_COPIES:]:
+        times = [at for key in ("from", "until") if (at := _time(copy, key))]
+        known = "between" if len(times) == 2 else "before" if copy["until"] else "sometime"
+        shown = [f"{datetime.fromtimestamp(at):%m-%d %H:%M:%S}" for at in sorted(times)]
+        lines.append(texts.say(f"missing {known}", copy["node"], *shown))
+        lines.append(texts.say("show kept" if copy["files"] else "no kept files", copy["id"]))
+    if len(copies) > _MAX_COPIES:
+        lines.append(texts.say("more kept", len(copies) - _MAX_COPIES))
+    return "\n".join(lines)
+
+
+def _unrecorded_losses(
+    texts: Texts, incident: Incident, probes: Collection[Probe], health: HealthReport | None
+) -> list[str]:
+    """Names the primaries that were replaced or restarted, and about which no host has written a record yet."""
+    started = {probe.shard: probe.primary_started for probe in probes}
+    recorded = {
+        copy["node"]
+        for copy in (health.kept if health else ())
+        if (_time(copy, "until") or 0) >= incident.began - _CLOCK_ERROR_S
+    }
+    nodes: dict[str, float] = {}
+    for outage in incident.outages:
+        start = started.get(outage.shard)
+        same_process = start is not None and start < outage.began - 1
+        if outage.primary != outage.primary_after or not same_process:
+            nodes.setdefault(outage.primary or outage.primary_after, outage.began)
+    if not (nodes := {node: began for node, began in nodes.items() if node not in recorded}):
+        return []
+    lines = [texts.say("maybe missing", clock_time(min(nodes.values())), texts.names(nodes))]
+    if texts.managed:
+        away = [node for node in nodes if health and node in health.silent_nodes]
+        lines.append(texts.say("known when back", texts.names(away)) if away else texts.say("known soon"))
+    return lines
+
+
+def _time(copy: Copy, key: str) -> float | None:
+    return datetime.fromisoformat(copy[key]).timestamp() if copy[key] else None

@@ -1,0 +1,280 @@
+"""Decides which messages are sent, prints them, and remembers them for the next watch. ``outbox.py`` delivers them.
+
+A message about an incident gets its words just before it is sent, so that it is true at that time.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable, Collection, Mapping, Sequence
+from contextlib import suppress
+from dataclasses import asdict, replace
+from typing import Any
+
+from redkeep.watch import clock, notify
+from redkeep.watch.aftermath import aftermath, kept_message
+from redkeep.watch.checkups import HealthReport
+from redkeep.watch.deployments import Alerts
+from redkeep.watch.history import History
+from redkeep.watch.incidents import Incident, IncidentEvent
+from redkeep.watch.outbox import Message, Outbox, Wording, due
+from redkeep.watch.probe import Probe
+from redkeep.watch.replies import Failure
+from redkeep.watch.texts import Texts, clock_time
+
+_DAY_S = 86400
+#: Seconds for which a kept copy is remembered. The hosts delete it after 7 days, unless they are switched off.
+_KEPT_MEMORY_S = 90 * _DAY_S
+#: Seconds that the watch waits at shutdown for messages that are being sent.
+_STOP_TIMEOUT_S = 10.0
+#: An answer of ``redkeep status`` -> seconds for which it must last before it causes a message.
+_CONFIRM_S = {"no": 10.0, "unknown": 60.0}
+#: Event -> Apprise's notification type, if it is not "warning".
+_NOTIFICATION_TYPES = {"no writes": "failure", "recovered": "success"}
+
+
+class Announcer:
+    def __init__(
+        self,
+        name: str,
+        alerts: Alerts,
+        history: History,
+        probes: Mapping[int, Probe],
+        output: Callable[[str], None],
+    ) -> None:
+        self._name, self._history, self._probes, self._print = name, history, probes, output
+        #: ``monitor.py`` keeps these two up to date; ``None`` while the health is not known
+        self.texts = Texts(alerts.language)
+        self.health: HealthReport | None = None
+        self.outboxes = {
+            recipient: Outbox(recipient, url, self.texts, self._record_attempt)
+            for recipient, url in notify.recipients(alerts).items()
+        }
+        #: recipient -> why its last attempt failed
+        self.failures: dict[str, Failure] = {}
+        self._failed_at: dict[str, float] = {}
+        self._unprinted: list[Message] = []
+        #: recovery messages that wait for the logs and the health; later warnings must not overtake them
+        self._incomplete: set[Message] = set()
+        #: topic -> the time of its last warning
+        self._warned_at: dict[str, float] = {}
+        #: warning that some recipients have not got yet -> its words
+        self._warnings: dict[Message, Wording] = {}
+        #: a bad answer of ``redkeep status``, as a key of ``_warned_at`` -> since when it has been given
+        self._bad_since: dict[str, float] = {}
+        self._unsaved = False
+
+    def resume(self, incidents: Sequence[Incident]) -> None:
+        """Takes over what the previous watch has said, and what it has not delivered."""
+        stored = self._history.load_alerts()
+        self._warned_at = stored.get("warned_at", {}) | self._warned_at
+        waiting = [
+            (self._warning(w["topic"], w["time"], Wording(**w["wording"])), w["recipients"])
+            for w in stored.get("warnings", ())
+        ]
+        for incident in incidents:
+            for recipient, event in incident.unsent.items():
+                waiting.append((self._about(incident, event), [recipient]))
+        for recipient, outbox in self.outboxes.items():
+            # A released watch could deliver a newer message and leave an older one waiting.
+            newest = {_topic(i): i.began for i in incidents if i.delivered.get(recipient)}
+            for message, recipients in sorted(waiting, key=lambda pair: pair[0].time):
+                if recipient in recipients:
+                    if message.time < newest.get(message.topic, 0):
+                        message.finished(recipient, False)
+                    else:
+                        outbox.add(message)
+        self._save()
+
+    async def finish_sending(self) -> None:
+        """Waits for the attempts that have begun, and allows no more. The next watch would repeat these messages."""
+        with suppress(TimeoutError):
+            async with asyncio.timeout(_STOP_TIMEOUT_S):
+                await asyncio.gather(*(outbox.sending.acquire() for outbox in self.outboxes.values()))
+
+    def announce(self, incident: Incident, event: IncidentEvent, *, complete: bool = True) -> Message:
+        """Sends a message about an incident. If it is not ``complete``, it waits for a call of ``release``."""
+        incident.unsent = dict.fromkeys(self.outboxes, event)
+        self._history.save(incident)
+        message = self._about(incident, event)
+        if not complete:
+            self._incomplete.add(message)
+        self._post(message)
+        return message
+
+    def release(self, message: Message) -> None:
+        if message in self._incomplete and self.health and not any(p.down for p in self._probes.values()):
+            for topic, answer in _bad_topics(
+                self.health
+            ).items():  # the recovery message names these problems
+                self._warned_at[f"health {topic} {answer}"] = clock.now()
+            self._save()
+        self._incomplete.discard(message)
+
+    def warn(self, topic: str, title: str, text: str) -> None:
+        """Sends a warning, at most once a day for each topic."""
+        if self._once_a_day(topic):
+            self._send_warning(topic, title, text)
+
+    def withdraw(self, topic: str) -> None:
+        """Does not deliver a warning that is no longer true."""
+        if any(message.topic == topic for message in self._warnings):
+            self._warned_at.pop(topic, None)
+            for outbox in self.outboxes.values():
+                outbox.withdraw(topic)
+
+    def report_health(self, *, explained: bool) -> None:
+        """Sends the messages that a new ``health`` calls for.
+
+        ``explained`` is true during an incident or a planned change, when problems with writes and failover are expected.
+        """
+        if (health := self.health) is None:
+            return
+        now = clock.now()
+        if new := [copy for copy in health.kept if f"kept {copy['id']}" not in self._warned_at]:
+            self._warned_at |= {f"kept {copy['id']}": now for copy in new}
+            self._send_warning(_kept_topic(new), *kept_message(self.texts, new))
+        bad = {t: answer for t, answer in _bad_topics(health).items() if t == "backups" or not explained}
+        keys = {topic: f"health {topic} {answer}" for topic, answer in bad.items()}
+        self._bad_since = {key: self._bad_since.get(key, now) for key in keys.values()}
+        for topic, key in keys.items():
+            if now - self._bad_since[key] >= _CONFIRM_S[bad[topic]] and self._once_a_day(key):
+                warning = self.texts.health_warning(topic, bad[topic], health.problems)
+                self._send_warning(f"health {topic}", *warning)
+        for topic in (topic for topic, answer in health.answers.items() if answer == "yes"):
+            warned = [self._warned_at.pop(f"health {topic} {answer}", 0.0) for answer in _CONFIRM_S]
+            if any(warned):
+                title, text = self.texts.say(f"{topic} yes"), self.texts.remaining(health)
+                self._send_warning(f"health {topic}", title, text, "success")
+
+    @property
+    def confirming(self) -> bool:
+        """Whether a problem has been seen that will cause a message if it lasts."""
+        return not self._bad_since.keys() <= self._warned_at.keys()
+
+    def tick(self) -> None:
+        """Prints the messages that have become due, in the order in which the recipients get them."""
+        for message, wording in due(self._unprinted).items():
+            same_topic = [m for m in self._unprinted if m.topic == message.topic]
+            self._unprinted = [m for m in self._unprinted if m.topic != message.topic]
+            for at, line in filter(None, (m.trace() for m in same_topic[:-1])):
+                self._print(f"{clock_time(at)} {line}")
+            self._print(f"{wording.title}\n{wording.text}")
+
+    def save_again(self) -> None:
+        """Stores what could not be stored while the disk was full."""
+        if self._unsaved:
+            self._save()
+
+    def _once_a_day(self, key: str) -> bool:
+        if is_due := abs(clock.now() - self._warned_at.get(key, 0.0)) > _DAY_S:
+            self._warned_at[key] = clock.now()
+        return is_due
+
+    def _post(self, message: Message) -> None:
+        self._incomplete -= {m for m in self._incomplete if m.topic == message.topic and m is not message}
+        self._unprinted.append(message)
+        for outbox in self.outboxes.values():
+            outbox.add(message)
+        self.tick()
+
+    def _about(self, incident: Incident, event: IncidentEvent) -> Message:
+        named_copies: set[str] = set()
+
+        def wording() -> Wording | None:
+            probes = self._probes.values()
+            if message in self._incomplete or not _is_true(incident, event, probes):
+                return None
+            advice = ""
+            if event in ("recovered", "writes again"):
+                advice, copies = aftermath(self.texts, incident, probes, self.health)
+                named_copies.clear()
+                named_copies.update(copy["id"] for copy in copies)
+            title, text = self.texts.message(self._name, incident, event, advice)
+            return Wording(title, text, _NOTIFICATION_TYPES.get(event, "warning"))
+
+        def finished(recipient: str, delivered: bool) -> None:
+            if delivered:
+                incident.delivered[recipient] = incident.delivered.get(recipient, 0) + 1
+                for warning in list(self._warnings):  # do not name the same copies twice
+                    kind, *copies = warning.topic.split()
+                    if kind == "kept" and named_copies.issuperset(copies):
+                        self.outboxes[recipient].withdraw(warning.topic)
+            if incident.unsent.get(recipient) == event:
+                del incident.unsent[recipient]
+            self._history.save(incident)
+
+        def trace() -> tuple[float, str]:
+            return incident.began, self.texts.summary(incident)
+
+        time = incident.ended if event == "recovered" and incident.ended else incident.began
+        message = Message(_topic(incident), time, wording, finished, trace)
+        return message
+
+    def _send_warning(self, topic: str, title: str, text: str, kind: str = "warning") -> None:
+        wording = Wording(self.texts.say("title", self._name, title), text, kind)
+        self._post(self._warning(topic, clock.now(), wording))
+        self._save()
+
+    def _warning(self, topic: str, time: float, words: Wording) -> Message:
+        def wording() -> Wording | None:
+            down = {probe.shard for probe in self._probes.values() if probe.down}
+            if self._incomplete or (down and words.kind == "success"):
+                return None
+            if clock.now() - time < 60:
+                return words
+            return replace(words, text=f"{words.text}\n{self.texts.say('delayed', clock_time(time))}")
+
+        message = Message(topic, time, wording, lambda *_: self._save())
+        self._warnings[message] = words
+        return message
+
+    def _record_attempt(self, recipient: str, failure: Failure | None) -> None:
+        if failure:
+            self._print(f"message not delivered to {recipient}: {failure.reason}")
+            if failure.lasting and failure != self.failures.get(recipient):
+                self._print(f"What to do: {failure.advice}")
+            self.failures[recipient], self._failed_at[recipient] = failure, clock.now()
+        else:
+            self.failures.pop(recipient, None)
+        self._save()
+
+    def _save(self) -> None:
+        warnings = []
+        for message, words in list(self._warnings.items()):
+            if recipients := [name for name, outbox in self.outboxes.items() if message in outbox.waiting]:
+                stored = {"topic": message.topic, "time": message.time, "wording": asdict(words)}
+                warnings.append(stored | {"recipients": recipients})
+            else:
+                del self._warnings[message]
+        self._warned_at = {t: at for t, at in self._warned_at.items() if clock.now() - at < _KEPT_MEMORY_S}
+        failures = {
+            name: failure.as_json() | {"time": self._failed_at[name]}
+            for name, failure in self.failures.items()
+        }
+        facts = {"warned_at": self._warned_at, "warnings": warnings, "failures": failures}
+        self._unsaved = bool(self._history.save_alerts(facts))
+
+
+def _topic(incident: Incident) -> str:
+    return "interrupted" if incident.interrupted else "incident"
+
+
+def _kept_topic(copies: Sequence[Mapping[str, Any]]) -> str:
+    return " ".join(["kept", *(copy["id"] for copy in copies)])
+
+
+def _bad_topics(health: HealthReport | None) -> dict[str, str]:
+    """Returns topic -> answer for the answers that call for a message."""
+    return {topic: answer for topic, answer in health.answers.items() if answer != "yes"} if health else {}
+
+
+def _is_true(incident: Incident, event: IncidentEvent, probes: Collection[Probe]) -> bool:
+    """Whether the message about this event is true now. If it stays untrue, a newer message will replace it."""
+    if event == "no writes":
+        return bool(incident.down)
+    if event == "began":
+        return not incident.ended
+    if any(probe.down for probe in probes):
+        return False
+    return event == "recovered" or (not incident.ended and any(p.no_replica_since for p in probes))

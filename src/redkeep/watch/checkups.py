@@ -1,0 +1,115 @@
+"""The results of ``redkeep status`` and ``redkeep check``. The watch takes its judgement of health from them."""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from collections.abc import Mapping, Sequence
+from dataclasses import field
+from typing import Any
+
+from redkeep.errors import RedkeepError
+from redkeep.model.values import Value
+from redkeep.watch.deployments import WatchedDeployment, run_redkeep
+
+#: A command that takes longer is ended. It has timeouts of its own, which are much shorter.
+_TIMEOUT_S = 120.0
+#: Seconds after a change of the deployment's state before a command starts: more changes often follow.
+_SETTLE_S = 2.0
+#: Minimum seconds between two runs of a command, even if a server fails again and again.
+_MIN_PAUSE_S = 5.0
+
+
+class Problem(Value):
+    #: what it affects: writes, failover, backups, nodes or deployment
+    topic: str
+    text: str
+    #: "no" if the topic is known to be bad, or "unknown"
+    answer: str = "no"
+
+
+class HealthReport(Value):
+    """What ``redkeep status`` says. For a deployment that Redkeep did not create: the errors of ``redkeep check``."""
+
+    #: ok, migrating, degraded, down, or "unknown" if the command failed
+    state: str
+    problems: Sequence[Problem] = ()
+    #: topic -> yes, no or unknown; a topic that the deployment does not have is left out
+    answers: Mapping[str, str] = field(default_factory=dict)
+    #: the kept copies that mean that writes may be missing, oldest first, as ``KeptCopy.as_json`` describes them
+    kept: Sequence[Mapping[str, Any]] = ()
+    #: the nodes that do not answer
+    silent_nodes: Sequence[str] = ()
+
+    @property
+    def good(self) -> bool:
+        return self.state in ("ok", "migrating") and not self.problems
+
+    @classmethod
+    def of_status(cls, status: Mapping[str, Any]) -> HealthReport:
+        health = status["health"]
+        return cls(
+            status["state"],
+            [Problem(p["topic"], p["text"], p["answer"]) for p in health["problems"]],
+            {topic: health[topic] for topic in ("writes", "failover", "backups") if health[topic]},
+            status.get("kept", ()),
+            [node["name"] for node in status["nodes"] if node["role"] == "unreachable"],
+        )
+
+    @classmethod
+    def of_check(cls, check: Mapping[str, Any]) -> HealthReport:
+        errors = [f for f in check["findings"] if f["severity"] == "error"]
+        problems = [Problem("deployment", f"{f['subject']}: {f['evidence']}") for f in errors]
+        return cls("degraded" if errors else "ok", problems)
+
+    @classmethod
+    def unknown(cls, error: str) -> HealthReport:
+        return cls("unknown", [Problem("failover", error, "unknown")], {"failover": "unknown"})
+
+
+class Checkup:
+    """The latest result of one Redkeep command. Both ``result`` and ``error`` are empty while it is not known."""
+
+    def __init__(self, command: str) -> None:
+        self._command = command
+        self.result: dict[str, Any] | None = None
+        self.error = ""
+        #: the number of runs that have ended since the state of the deployment last changed
+        self.runs = 0
+        self._changes = 0
+        self._running = False
+        self._ended = 0.0
+        self._not_before = time.monotonic() + _SETTLE_S
+
+    def forget(self, *, settled: bool = False) -> None:
+        """Drops the result, and that of a run that has begun, because the state of the deployment has changed."""
+        self.result, self.error, self.runs = None, "", 0
+        self._changes += 1
+        self._not_before = 0.0 if settled else max(self._ended + _MIN_PAUSE_S, time.monotonic() + _SETTLE_S)
+
+    def start_if_due(self, pause_s: float) -> bool:
+        """Returns whether the caller has to call ``run`` now."""
+        due_at = self._ended + pause_s if self.runs else self._not_before
+        if self._running or time.monotonic() < due_at:
+            return False
+        self._running = True
+        return True
+
+    async def run(self, deployment: WatchedDeployment) -> bool:
+        """Returns whether there is a new result or error."""
+        changes, result, error = self._changes, None, ""
+        try:
+            async with asyncio.timeout(_TIMEOUT_S):
+                result = await run_redkeep(
+                    self._command, *deployment.arguments, environment=deployment.environment
+                )
+        except TimeoutError:
+            error = f"redkeep {self._command} did not end within {_TIMEOUT_S:.0f} s"
+        except RedkeepError as failure:
+            error = f"redkeep {self._command} failed: {failure.what}"
+        finally:
+            self._running, self._ended = False, time.monotonic()
+        if changes != self._changes:
+            return False
+        self.result, self.error, self.runs = result, error, self.runs + 1
+        return True

@@ -1,0 +1,96 @@
+"""Decides when ``redkeep status`` and ``redkeep check`` run, and passes their results to the alerts and the page."""
+
+from __future__ import annotations
+
+from collections.abc import Coroutine, Iterator
+from typing import TYPE_CHECKING, Any
+
+from redkeep.watch.announcer import Announcer
+from redkeep.watch.checkups import Checkup, HealthReport
+from redkeep.watch.deployments import WatchedDeployment
+
+if TYPE_CHECKING:
+    from redkeep.watch.page import StatusPage
+
+#: Seconds between runs of redkeep check: normally, while it finds an error, and during an incident or after it failed.
+_CHECK_INTERVAL_S, _CHECK_AFTER_ERROR_S, _CHECK_IN_INCIDENT_S = 3600.0, 300.0, 50.0
+#: Seconds between runs of redkeep status: normally, and to confirm a problem.
+_STATUS_INTERVAL_S, _STATUS_TO_CONFIRM_S = 60.0, 10.0
+#: Rules of redkeep check whose findings cause a message: within days, these problems can stop writes or lose data.
+_ALERT_RULES = ("disk-low", "certificate-expiring", "backup-overdue", "backup-unproven")
+
+
+class Examiner:
+    def __init__(self, announcer: Announcer, page: StatusPage | None, *, managed: bool) -> None:
+        self._announcer, self._page, self._managed = announcer, page, managed
+        self.status, self._check = Checkup("status"), Checkup("check")
+        #: whether redkeep status said that a failover would work, when writes last worked
+        self.failover_ready = not managed
+        #: whether an incident or a planned change is under way; ``monitor.py`` sets this
+        self.busy = False
+        if page:
+            page.managed = managed
+
+    def forget(self, *, settled: bool = False) -> None:
+        """Drops what the commands said before the state changed. They run again in a moment, or at once if ``settled``."""
+        self.status.forget(settled=settled)
+        self._set_health(None)
+        self._forget_findings()
+
+    def due(self, deployment: WatchedDeployment) -> Iterator[Coroutine[Any, Any, None]]:
+        """Yields the work that the caller has to start now."""
+        health = self._announcer.health
+        unconfirmed = self._announcer.confirming or (self.status.runs == 1 and health and not health.good)
+        pause = _STATUS_TO_CONFIRM_S if unconfirmed else _STATUS_INTERVAL_S
+        if self._managed and self.status.start_if_due(pause):
+            yield self._run_status(deployment)
+        findings = self._check.result["findings"] if self._check.result else ()
+        pause = _CHECK_AFTER_ERROR_S if any(f["severity"] == "error" for f in findings) else _CHECK_INTERVAL_S
+        if self._check.start_if_due(_CHECK_IN_INCIDENT_S if self.busy or self._check.error else pause):
+            yield self.run_check(deployment)
+
+    async def run_check(self, deployment: WatchedDeployment) -> None:
+        """Runs ``redkeep check``, shows its findings on the page, and sends warnings for ``_ALERT_RULES``."""
+        if not await self._check.run(deployment):
+            return
+        result, error = self._check.result, self._check.error
+        if not self._managed:
+            self._set_health(HealthReport.of_check(result) if result else HealthReport.unknown(error))
+        if self._page:
+            self._page.show_findings(result["findings"] if result else None, error)
+        if not result:
+            return
+        health = self._announcer.health
+        for rule in _ALERT_RULES:
+            if rule.startswith("backup-") and health and health.answers.get("backups", "yes") != "yes":
+                continue  # redkeep status causes the message
+            if findings := [finding for finding in result["findings"] if finding["rule"] == rule]:
+                self._announcer.warn(rule, *self._announcer.texts.warning(findings))
+            else:
+                self._announcer.withdraw(rule)
+
+    async def _run_status(self, deployment: WatchedDeployment) -> None:
+        if not await self.status.run(deployment):
+            return
+        before, result = self._announcer.health, self.status.result
+        health = HealthReport.of_status(result) if result else HealthReport.unknown(self.status.error)
+        self._set_health(health)
+        if health.answers.get("writes") == "yes":
+            self.failover_ready = health.answers.get("failover") == "yes"
+        if before and (before.answers, before.state, before.kept) != (
+            health.answers,
+            health.state,
+            health.kept,
+        ):
+            self._forget_findings()
+        self._announcer.report_health(explained=self.busy)
+
+    def _set_health(self, health: HealthReport | None) -> None:
+        self._announcer.health = health
+        if self._page:
+            self._page.health = health
+
+    def _forget_findings(self) -> None:
+        self._check.forget()
+        if self._page:
+            self._page.show_findings(None)
