@@ -73,7 +73,8 @@ send() {
 }
 
 # search_log TEXT: starts to search the server's log for the message of a promotion. promoted_recently reads the result.
-search_log() { exec {LOG}< <(exec grep -aF -- "$1" data/server.log 2>/dev/null); }
+# The end of a hold (gate/hold.sh) is logged like a promotion, with the name of the gate's user.
+search_log() { exec {LOG}< <(grep -aF -- "$1" data/server.log 2>/dev/null | grep -avF " user=$GATE_USER "); }
 
 # promoted_recently: true if the last promotion was less than ten minutes ago, or if its time cannot be read.
 promoted_recently() {

@@ -4,7 +4,7 @@
 # Returns as soon as the supervisor has detached. The supervisor runs gate.sh, which waits until a start is safe, and
 # then COMMAND in N/data. When the server exits, the supervisor repeats both after 1 s, or up to 5 s if the server keeps
 # failing. On SIGTERM the supervisor runs switchover.sh, stops the server (with SIGKILL after 20 s) and exits.
-# It writes supervisor.log and supervisor.pid in N/data.
+# It runs keep around each start and stop, and once a minute. It writes supervisor.log and supervisor.pid in N/data.
 #
 # Needs bash, coreutils, and util-linux (flock, setsid).
 set -u
@@ -14,6 +14,7 @@ NODE=$(cd "${1:?usage: supervise NODE_FOLDER COMMAND...}" && pwd) || exit 1
 GATE=$(cd "${BASH_SOURCE[0]%/*}" && pwd)/gate
 SWITCHOVER=${GATE%/*}/switchover
 CRASHED=${GATE%/*}/crashed
+KEEP=${GATE%/*}/keep
 shift
 mkdir -p "$NODE/data" && cd "$NODE/data" || exit 1
 
@@ -36,17 +37,34 @@ unset SUPERVISOR_STARTS
 
 log() { printf '%(%F %T)T supervise: %s\n' -1 "$*" >&2; }
 
+# keep [OPTION]: runs keep, after ending the one that follows the last start.
+FOLLOWER=
+keep() {
+    [ -z "$FOLLOWER" ] || ! jobs -rp | grep -qx "$FOLLOWER" || kill "$FOLLOWER" 2>/dev/null
+    FOLLOWER=
+    "$KEEP" "$@" "$NODE" 8>&- 9>&-
+}
+
+# The timer reads from a pipe (file descriptor 8) that only the supervisor has open, so it ends with the supervisor.
+exec 8> >(
+    exec 9>&-
+    while
+        read -r -t 60
+        [ $? -gt 128 ]
+    do "$KEEP" "$NODE" </dev/null; done
+)
+
 CHILD=0
 # run COMMAND...: runs the command in the background and waits, so that signals are handled. It does not inherit the lock.
 run() {
-    "$@" 9>&- &
+    "$@" 8>&- 9>&- &
     CHILD=$!
     [ "$1" = "$GATE" ] || write_pid server.pid "$CHILD" 9>&-
     wait "$CHILD"
 }
 
 sleep_for() {
-    sleep "$1" 9>&- &
+    sleep "$1" 8>&- 9>&- &
     wait $!
 }
 
@@ -54,6 +72,7 @@ stop() {
     trap '' TERM INT HUP
     local tenths=0
     if [ "$CHILD" != 0 ] && [ -x "$SWITCHOVER" ] && [ -e server.pid ]; then "$SWITCHOVER" "$NODE" 9>&-; fi
+    keep --stopping
     if [ "$CHILD" != 0 ]; then kill -TERM "$CHILD" 2>/dev/null; fi
     while [ "$CHILD" != 0 ] && kill -0 "$CHILD" 2>/dev/null; do
         if [ $((++tenths)) = 200 ]; then
@@ -62,6 +81,7 @@ stop() {
         fi
         sleep 0.1
     done
+    keep
     log "stopped"
     rm -f supervisor.pid server.pid
     exit 0
@@ -79,11 +99,14 @@ while :; do
     CHILD=0
     if run "$GATE" "$NODE"; then
         started=$SECONDS
-        "$GATE" --after "$NODE" 9>&- &
+        "$GATE" --after "$NODE" 8>&- 9>&- &
+        "$KEEP" --started "$NODE" 8>&- 9>&- &
+        FOLLOWER=$!
         run "$@"
         status=$?
         log "the server ended with status $status"
-        if [ $status != 0 ] && [ -x "$CRASHED" ]; then "$CRASHED" "$NODE" 9>&-; fi
+        if [ $status != 0 ] && [ -x "$CRASHED" ]; then "$CRASHED" "$NODE" 8>&- 9>&-; fi
+        keep
         if [ $((SECONDS - started)) -ge 10 ]; then delay=1; fi
     else
         log "the gate ended with status $?"

@@ -117,6 +117,7 @@ def _desired_host(inputs: ComposeInputs, name: str) -> DesiredHost:
         RemoteFile(layout.gate, script("gate").encode(), 0o755),
         RemoteFile(layout.switchover, script("switchover").encode(), 0o755),
         RemoteFile(layout.crashed, script("crashed").encode(), 0o755),
+        RemoteFile(layout.keep, script("keep").encode(), 0o755),
         RemoteFile(layout.secrets, inputs.secrets_file, 0o600),
     ]
     if not inputs.systemd:
@@ -127,6 +128,7 @@ def _desired_host(inputs: ComposeInputs, name: str) -> DesiredHost:
         )
         files.append(RemoteFile(layout.tmpfiles, units.TMPFILES.encode(), 0o644))
         files.append(RemoteFile(layout.logrotate, units.logrotate_file(layout).encode(), 0o644))
+        files += [RemoteFile(path, text.encode(), 0o644) for path, text in units.keep_units(layout).items()]
     certificate = inputs.certificates.get(name) if inputs.tls else None
     if certificate:
         files.append(RemoteFile(layout.ca, certificate.ca, 0o644))

@@ -25,6 +25,7 @@ _FILE_DESCRIPTIONS = {
     "gate": "scripts",
     "switchover": "scripts",
     "crashed": "scripts",
+    "keep": "scripts",
     "supervise": "scripts",
     "90-redkeep.conf": "kernel settings",
     "firewall.nft": "the firewall",
@@ -151,6 +152,9 @@ def _host_reasons(
             reasons.append(f"restore the owner and the mode of {node.paths.data}")
     if host.systemd:
         reasons += kernel_reasons(facts)
+    timer = host.layout.keep_timer
+    if host.layout.keep_timer_file in facts.existing_paths and not _runs(timer, facts):
+        reasons.append("the timer for kept copies is stopped or disabled")
     unit = host.layout.firewall_unit
     if host.layout.firewall in {f.path for f in host.files}:
         if problem := firewall_problem(host, facts):
@@ -175,9 +179,12 @@ def stopped_timers(spec: Spec, host: DesiredHost, facts: HostFacts) -> list[str]
     return [
         timer
         for timer in (host.layout.backup_timers if spec.backup and spec.backup.every else ())
-        if f"/etc/systemd/system/{timer}" in facts.existing_paths
-        and (facts.services.get(timer) != "active" or timer not in facts.enabled_units)
+        if f"/etc/systemd/system/{timer}" in facts.existing_paths and not _runs(timer, facts)
     ]
+
+
+def _runs(timer: str, facts: HostFacts) -> bool:
+    return facts.services.get(timer) == "active" and timer in facts.enabled_units
 
 
 def kernel_reasons(facts: HostFacts) -> list[str]:

@@ -395,8 +395,8 @@ class Deployment:
         files = [*layout.files, *(file for node in nodes for file in node.files)]
         paths = [p for n in nodes for p in (n.data, n.own_config, n.nodes_conf)] + [layout.damaged_identity]
         paths += [f"{layout.base}/bin/backup", f"{layout.base}/backup/settings"]
-        paths += [f"/etc/systemd/system/{timer}" for timer in layout.backup_timers]
-        units = [*(n.unit for n in nodes), layout.firewall_unit, *layout.backup_timers]
+        paths += [f"/etc/systemd/system/{timer}" for timer in (*layout.backup_timers, layout.keep_timer)]
+        units = [*(n.unit for n in nodes), layout.firewall_unit, *layout.backup_timers, layout.keep_timer]
         folders = [n.folder for n in nodes]
         return FactsQuery(
             layout.base,

@@ -7,6 +7,7 @@ import shlex
 from pathlib import Path
 
 from redkeep.errors import RefusedError
+from redkeep.hosts.shell import as_user
 from redkeep.model.deploymentfile.spec import Spec
 from redkeep.model.events import Approval, Approve, confirm
 from redkeep.model.files import RemoteFile
@@ -88,6 +89,8 @@ async def _install_plain_units(
     for node in nodes:
         paths = node.paths
         lines.append(f"rm -f {shlex.join([paths.managed, paths.gate_env])}")
+        # nothing would renew these links, so they would hold on to old files
+        lines.append(f"{as_user(user)}rm -rf {shlex.quote(f'{paths.data}/kept/current')}")
         # after its next start, the server writes its users to the ACL file itself (ACL SAVE)
         lines.append(f"chmod 600 {shlex.quote(paths.acl)}; chown {user}: {shlex.quote(paths.conf)}")
     await session.run("\n".join(lines))
@@ -95,7 +98,7 @@ async def _install_plain_units(
 
 async def _remove_redkeep_files(deployment: Deployment, host: DesiredHost) -> None:
     layout, base = host.layout, shlex.quote(host.layout.base)
-    scripts = [layout.gate, layout.switchover, layout.crashed, f"{layout.base}/bin/backup"]
+    scripts = [layout.gate, layout.switchover, layout.crashed, layout.keep, f"{layout.base}/bin/backup"]
     records = [layout.unfinished, layout.secrets, layout.identity]
     await deployment.fleet.hosts[host.name].run(
         f"rm -f {shlex.join([*scripts, *records])}; rmdir {base}/bin {base}/tls 2>/dev/null; true"

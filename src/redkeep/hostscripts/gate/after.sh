@@ -1,21 +1,4 @@
-# watch_elections: watches the Sentinels for a while, and demotes this node as soon as they report another primary.
-# The gate cannot see an election that begins just as the server starts. Sentinels leave such a primary writable for
-# about ten seconds (measured), and those writes are lost.
-watch_elections() {
-    local own_id
-    while [ "$SECONDS" -lt $((WAIT_PEERS * 3)) ]; do
-        read_sentinels
-        if [ "$ANSWERING" -gt 0 ] && ! is_self "$ELECTED_HOST" "$ELECTED_PORT"; then
-            # `redkeep apply` might just have given this server a new address. It must not become its own replica.
-            own_id=$(field run_id "$(query "127.0.0.1,$PORT" INFO server)")
-            [[ -z $own_id || $(query "$ELECTED_HOST,$ELECTED_PORT" INFO server) != *"run_id:$own_id"* ]] || return
-            log "$ELECTED_HOST:$ELECTED_PORT was elected during our start: following it"
-            set_primary "127.0.0.1,$PORT" "$ELECTED_HOST" "$ELECTED_PORT"
-            return
-        fi
-        sleep_for 0.1
-    done
-}
+# ---------------------------------------------------------------- after a start, without Sentinels
 
 # take_back: a primary copies the newer writes of its replica (gate.returns) and then takes its role back, since
 # applications use its address. At most one server accepts writes, even if either one restarts at any point:

@@ -1,10 +1,15 @@
 # ---------------------------------------------------------------- Cluster
 
 # read_own_node: sets MY_ID, MY_EPOCH, MY_SLOT (one of our slots) and REPLICA_IDS (our replicas) from nodes.conf. Fails
-# unless this node is a primary with slots.
+# unless this node is a primary with slots. For a replica, sets SUCCESSOR to the address of its primary.
 read_own_node() {
     local line
-    read_myself "$(<nodes.conf)" && node_owns_slots || return 1
+    read_myself "$(<nodes.conf)" || return 1
+    if ! node_owns_slots; then
+        MY_ID=$NODE_PRIMARY
+        while read -r line; do read_node "$line" && [ "$NODE_ID" = "$MY_ID" ] && SUCCESSOR=$NODE_ADDRESS; done <nodes.conf
+        return 1
+    fi
     MY_ID=$NODE_ID MY_EPOCH=$NODE_EPOCH MY_SLOT=${NODE_SLOTS[0]%-*} REPLICA_IDS=''
     while read -r line; do
         read_node "$line" && node_may_be_replica_of "$MY_ID" && REPLICA_IDS+=" $NODE_ID"
@@ -14,13 +19,13 @@ read_own_node() {
 
 # read_view ADDRESS TEXT: parses one peer's reply to CLUSTER NODES, and updates the variables that read_cluster lists.
 read_view() {
-    local line owner_epoch=-1 my_slots=0 size=0 slot
+    local line owner='' owner_epoch=-1 my_slots=0 size=0 slot
     while read -r line; do
         read_node "$line" && node_owns_slots || continue
         ((size++))
         [ "$NODE_ID" != "$MY_ID" ] || my_slots=1
         for slot in "${NODE_SLOTS[@]}"; do
-            [ "${slot%-*}" -le "$MY_SLOT" ] && [ "$MY_SLOT" -le "${slot#*-}" ] && owner_epoch=$NODE_EPOCH
+            [ "${slot%-*}" -le "$MY_SLOT" ] && [ "$MY_SLOT" -le "${slot#*-}" ] && owner_epoch=$NODE_EPOCH owner=$NODE_ADDRESS
         done
     done <<<"$2"
     read_myself "$2" || return
@@ -32,7 +37,7 @@ read_view() {
         if node_may_be_promoted; then REPLICAS+=("$1"); else NO_FAILOVER+=("$1"); fi
     fi
     # Only a higher epoch can take our slots. A view that gives them to a lower epoch is outdated.
-    if [ $my_slots = 0 ] && [ "$owner_epoch" -gt "$MY_EPOCH" ]; then REPLACED=true; fi
+    if [ $my_slots = 0 ] && [ "$owner_epoch" -gt "$MY_EPOCH" ]; then REPLACED=true SUCCESSOR=$owner; fi
 }
 
 # read_cluster sets:
@@ -40,10 +45,11 @@ read_view() {
 #   ANSWERING_IDS          the IDs of the peers that answer
 #   PRIMARIES, VOTERS      the number of primaries with slots, and of those that answer
 #   REPLICAS, NO_FAILOVER  our replicas that may be promoted, and those that must not
+#   REPLICA_ABSENT         not empty if one of our replicas does not answer
 #   MISSING                true if one of our replicas might be running but does not answer, or no peer answers
 read_cluster() {
     local i id any_silent=false
-    REPLACED=false MISSING=false BAD_CERTIFICATES='' ANSWERING_IDS='' PRIMARIES=0 VOTERS=0 REPLICAS=() NO_FAILOVER=()
+    REPLACED=false MISSING=false REPLICA_ABSENT='' BAD_CERTIFICATES='' ANSWERING_IDS='' PRIMARIES=0 VOTERS=0 REPLICAS=() NO_FAILOVER=()
     set_targets "$PEERS"
     query_all CLUSTER NODES
     ! password_is_refused || wait_for_password
@@ -52,7 +58,7 @@ read_cluster() {
         note_bad_certificate "${TARGETS[i]}" "${REPLIES[i]}"
         read_view "${TARGETS[i]}" "${REPLIES[i]}"
     done
-    for id in $REPLICA_IDS; do [[ " $ANSWERING_IDS " == *" $id "* ]] || MISSING=$any_silent; done
+    for id in $REPLICA_IDS; do [[ " $ANSWERING_IDS " == *" $id "* ]] || MISSING=$any_silent REPLICA_ABSENT=yes; done
     [ -n "$ANSWERING_IDS" ] || MISSING=true
 }
 
@@ -147,7 +153,7 @@ clear_slot_marks() {
 
 # gate_cluster: waits until this node may start. If a replica is ahead, that replica must be promoted first.
 gate_cluster() {
-    read_own_node || allow_start "not a primary with slots"
+    $WAS_PRIMARY || start_as_replica "not a primary with slots"
     [ -n "$REPLICA_IDS" ] || allow_start "this primary has no replica"
     if $DISK_COMPLETE; then
         if has_slot_marks; then
@@ -161,6 +167,7 @@ gate_cluster() {
         if $REPLACED; then
             stop_voter
             clear_slot_marks
+            STARTS_AS=replica SET_ASIDE=true
             allow_start "another primary has these slots now"
         fi
         TARGETS=("${REPLICAS[@]}")
@@ -179,6 +186,8 @@ gate_cluster() {
                 "cluster-replica-no-failover prevents its promotion; set that to no, $ANYWAY"
         elif $MISSING && [ -n "$BAD_CERTIFICATES" ]; then
             wait_for_certificates
+        elif ABSENT=$REPLICA_ABSENT && awaits_replicas; then
+            wait_for_replicas
         elif awaits_maybe_ahead; then
             delay_start 0.2 "no answer from replicas that might be ahead:${MAYBE_AHEAD//,/:}"
         elif $MISSING && may_wait_longer; then

@@ -2,12 +2,17 @@
 
 log() { echo "gate: $*" >&2; }
 
+# STARTS_AS is the role that the server is going to have. SUCCESSOR is its primary, if that is known. SET_ASIDE is true
+# once it is safe to start without files that cannot be loaded, because that primary answers.
+STARTS_AS=primary SUCCESSOR='' SET_ASIDE=false
+
 # allow_start WHY: lets the server start, and exits.
 allow_start() {
     log "$*; starting"
     rm -f gate.waits
     stop_voter
     keep_snapshot
+    (keep_files $STARTS_AS) || log "the files in $PWD could not be kept; is the disk full?"
     record_start
     exit 0
 }
@@ -26,6 +31,7 @@ record_start() {
 # follow HOST PORT WHY: starts the server as a replica of HOST:PORT.
 follow() {
     write_role "$1" "$2"
+    STARTS_AS=replica SUCCESSOR=$1,$2 SET_ASIDE=true
     allow_start "$1:$2 $3: following it"
 }
 
@@ -46,6 +52,19 @@ write_role() {
     fi
     sync node.conf.gate 2>/dev/null
     mv -f node.conf.gate node.conf
+}
+
+# start_as_replica WHY: starts a node that was a replica of SUCCESSOR already.
+start_as_replica() {
+    local info
+    STARTS_AS=replica
+    if [ -n "$LOAD_ERROR" ] && [ -n "$SUCCESSOR" ]; then
+        # An empty replica could be promoted. So it stays down until there is a primary to copy from.
+        info=$(query "$SUCCESSOR" INFO)
+        { field_is role master "$info" || field_is master_link_status up "$info"; } && field_is loading 0 "$info" &&
+            [[ $info != *$'/voter.conf\n'* ]] && SET_ASIDE=true
+    fi
+    allow_start "$*"
 }
 
 sleep_for() {
@@ -76,9 +95,10 @@ may_wait_longer() { [ "$SECONDS" -lt "$WAIT_PEERS" ]; }
 #   NEW_PRIMARY          a peer that is a primary with keys or replicas
 #   FOLLOWED_BY_PEER     another primary that a peer replicates from, which this host might be unable to reach
 #   SILENT               the peers that did not answer, with the reason
+#   ABSENT               not empty if a peer is silent or stopped
 read_peers() {
     local i info
-    AHEAD='' BEST='' BEST_OFFSET=-1 NEW_PRIMARY='' FOLLOWED_BY_PEER='' SILENT=''
+    AHEAD='' BEST='' BEST_OFFSET=-1 NEW_PRIMARY='' FOLLOWED_BY_PEER='' SILENT='' ABSENT=''
     [ ${#TARGETS[@]} -gt 0 ] || return
     query_all INFO
     for i in "${!TARGETS[@]}"; do
@@ -96,6 +116,7 @@ read_peers() {
             [ ! -e gate.fences ] || set_primary "${TARGETS[i]}" 127.0.0.1 1
             continue
         fi
+        read_field role "$info" || ABSENT=yes
         if is_silent "$info"; then
             note_bad_certificate "${TARGETS[i]}" "$info"
             SILENT+="${SILENT:+, }${TARGETS[i]/,/:} (${info%%$'\n'*})"

@@ -19,37 +19,94 @@ rdb_field() {
     esac
 }
 
+# read_rdb FILE: sets RDB_HEAD.
+read_rdb() { RDB_HEAD=$(head -c 512 "$1" | od -An -v -tx1 | tr -d ' \n'); }
+
+# snapshot_id: prints the replication ID in the snapshot that the server will load, if it has one.
+snapshot_id() {
+    local file=dump.rdb
+    [[ $PERSISTENCE != *aof* ]] || file=appendonly.aof
+    [ -s $file ] && read_rdb $file && [[ $(rdb_field repl-id) =~ ^[0-9a-f]{40}$ ]] && echo "${BASH_REMATCH[0]}"
+}
+
 # read_disk sets:
-#   EMPTY                     true if the server will start without data
-#   DISK_COMPLETE             true if the disk has every write that the server accepted until it stopped
+#   EMPTY                     true if the server will start without data, or cannot load it
+#   LOAD_ERROR                the server's error, if it could not load these files
+#   DISK_CUT                  true if the append-only file is known to lack its end
+#   DISK_COMPLETE             true if the append-only file has every write that the server accepted until it stopped
+#   LOST_NOTHING              the same, or the server saved a snapshot when it stopped (STOPPED_CLEANLY)
 #   STOPPED_AT                after a reboot, the Unix time of that stop; is_ahead uses it to detect an old disk image
-#   NEWEST                    the Unix time of the newest data on our disk
+#   NEWEST                    the Unix time of the newest data on our disk; 0 if unknown
 #   DISK_REPLID, DISK_OFFSET  a snapshot's position in the replication stream
 read_disk() {
     local boot='' last_persistence='' log_size=0 file aof=()
-    EMPTY=true DISK_COMPLETE=false STOPPED_AT='' NEWEST=0 DISK_REPLID='' DISK_OFFSET=0
+    EMPTY=true DISK_CUT=false DISK_COMPLETE=false LOST_NOTHING=false STOPPED_CLEANLY=false LOAD_ERROR=''
+    STOPPED_AT='' NEWEST=0 DISK_REPLID='' DISK_OFFSET=0
     [ ! -e gate.boot ] || read -r boot last_persistence log_size <gate.boot
+    is_number "$log_size" || log_size=0
+    ! shut_down_cleanly "$log_size" || STOPPED_CLEANLY=true
+    $STOPPED_CLEANLY || ! read_load_error "$log_size" || return
     if [[ $PERSISTENCE == *aof* ]]; then # the server reads only the append-only file, even if dump.rdb is newer
         for file in appendonlydir/*.aof appendonlydir/*.manifest appendonly.aof; do [ ! -e "$file" ] || aof+=("$file"); done
         [ ${#aof[@]} -gt 0 ] && ! aof_is_unfinished || return
+        [ -e appendonlydir/appendonly.aof.manifest ] || [ -e appendonly.aof ] || return
         EMPTY=false
-        for file in "${aof[@]}"; do NEWEST=$(larger "$NEWEST" "$(stat -c %Y "$file")"); done
+        for file in $(stat -c %Y "${aof[@]}"); do [ "$file" -le "$NEWEST" ] || NEWEST=$file; done
+        ! aof_is_cut "$boot" || { DISK_CUT=true && return; }
         # A write is in the page cache before its reply is sent, so a killed process loses none. A host crash might lose
         # unsynced writes. `last_persistence` shows that the file was in use at the last start and is not a leftover.
-        if [[ $last_persistence == *aof* ]] &&
-            { [ "$boot" = "$BOOT" ] || [ "$APPENDFSYNC" = always ] || shut_down_cleanly "$log_size"; }; then
-            DISK_COMPLETE=true
+        if [[ $last_persistence == *aof* ]] && { [ "$boot" = "$BOOT" ] || [ "$APPENDFSYNC" = always ] || $STOPPED_CLEANLY; }; then
+            DISK_COMPLETE=true LOST_NOTHING=true
             [ "$boot" = "$BOOT" ] || STOPPED_AT=$(larger "$NEWEST" "$(stat -c %Y server.log 2>/dev/null || echo 0)")
         fi
     elif [ -s dump.rdb ]; then
         EMPTY=false
-        RDB_HEAD=$(head -c 512 dump.rdb | od -An -v -tx1 | tr -d ' \n')
+        read_rdb dump.rdb
         NEWEST=$(rdb_field ctime)
         DISK_REPLID=$(rdb_field repl-id)
         DISK_OFFSET=$(rdb_field repl-offset)
         is_number "$NEWEST" || NEWEST=0
         is_number "$DISK_OFFSET" || DISK_OFFSET=0
+        [ "$PERSISTENCE" = none ] || LOST_NOTHING=$STOPPED_CLEANLY
     fi
+}
+
+# read_load_error SIZE: sets LOAD_ERROR if the log beyond SIZE bytes ends with a failure to load the files, and they
+# have not been repaired since. The messages are those of aof.c, rdb.c and server.c.
+read_load_error() {
+    local file size errors='Bad file format reading|Unexpected end of file reading|Unrecoverable error reading|'
+    errors+='Unknown command .* reading the append only|Error reading the RDB|Wrong RDB checksum|Wrong signature|'
+    errors+='Short read or OOM|Internal error in RDB|Fatal error loading the DB|Invalid AOF manifest|AOF MANIFEST FILE ERROR|'
+    errors+="append log file .* doesn't exist|is not the last file"
+    size=$(stat -c %s server.log 2>/dev/null) && size=$((size - $1)) && ((0 < size && size < 65536)) || return 1
+    list_files
+    for file in "${FILES[@]}"; do [ ! "$file" -nt server.log ] || return 1; done
+    LOAD_ERROR=$(tail -c "$size" server.log | grep -aE -m 1 "$errors|Ready to accept")
+    [[ $LOAD_ERROR != *"Ready to accept"* ]] || LOAD_ERROR=
+    LOAD_ERROR=${LOAD_ERROR#* [#*] } LOAD_ERROR=${LOAD_ERROR:0:300}
+    [ -n "$LOAD_ERROR" ]
+}
+
+# aof_is_cut BOOT: true if the append-only file lacks its end. Then lowers NEWEST to the last write that it still has.
+# BOOT is the boot ID at the last start. Each of three signs is enough: a file is shorter than keep saw it; or, after a
+# reboot, the last file ends within a command, or its last timestamp is older than its last change.
+aof_is_cut() {
+    local word last='' stamp='' cut=false
+    for word in $K_SIZES; do
+        # Redis 6 uses one name for all its files, so another file of that name might be a rewrite.
+        [ "${word%=*}" != appendonly.aof ] || [ appendonly.aof -ef kept/current/files/appendonly.aof ] || continue
+        [ ! -f "${word%=*}" ] || [ "$(stat -c %s "${word%=*}")" -ge "${word#*=}" ] || cut=true
+    done
+    $cut || [ "$1" != "$BOOT" ] || return 1
+    for word in appendonlydir/appendonly.aof.*.incr.aof; do [[ ! -f $word || $last -nt $word ]] || last=$word; done
+    [ -n "$last" ] || ! [ appendonly.aof -nt gate.boot ] || last=appendonly.aof
+    if [ -s "$last" ]; then
+        stamp=$(tail -c 4M "$last" | grep -aoE '^#TS:[1-9][0-9]{9}' | tail -n 1) stamp=${stamp#*:}
+        # Redis 6 begins its file with a snapshot, which ends with the byte ff and a checksum.
+        [[ $(tail -c 9 "$last" | od -An -v -tx1 | tr -d ' \n') =~ 0d0a$|^ff ]] || cut=true
+        [ -z "$stamp" ] || [ $((stamp + 5)) -ge "$(stat -c %Y "$last")" ] || cut=true
+    fi
+    $cut && NEWEST=${stamp:-0}
 }
 
 # aof_is_unfinished: true if the server died while it rewrote its append-only file.

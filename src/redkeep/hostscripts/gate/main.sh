@@ -4,7 +4,7 @@
 # make it a replica of 127.0.0.1:1, so that it accepts no writes.
 #
 # gate N: runs before the server whose folder is N starts, and exits with 0 when the start is safe.
-# gate --after N: runs in the background after a start, except in Cluster mode; see watch_elections and take_back.
+# gate --after N: runs in the background after a start, except in Cluster mode; see release_hold and take_back.
 # gate --failover N: runs during a switchover without Sentinels; see abort_stuck_failover.
 # gate --fence N: runs after the operator promoted this server without Sentinels; see fence_others.
 #
@@ -16,11 +16,12 @@
 # (CLUSTER FAILOVER FORCE; never TAKEOVER). With Sentinels it waits for their election and accepts the result. In
 # standalone mode the node copies the newer writes from its replica, and then becomes the primary again.
 #
-# Needs bash >= 4.4, coreutils, grep and sed. Settings are in N/conf/gate.env. Files in N/data:
+# Needs bash >= 4.4, coreutils, find, grep, sed and flock. Settings are in N/conf/gate.env. Files in N/data:
 #   gate.boot     boot ID, persistence mode and log size at the last start
 #   gate.waits    exists while the gate waits for a majority of hosts
 #   gate.returns  the replica whose newer writes this node copies before it is the primary again (take_back)
 #   gate.fences   the servers that must not accept writes when they come back (fence_others)
+#   kept/         the files that a start or a full sync replaced; see keep/main.sh
 #   start-anyway  created by the operator: lets a waiting node start once, even if that loses data
 # SC2015: `A && B || C` runs C unless both succeed, as intended. SC2153: the settings files assign these variables.
 # shellcheck disable=SC2015,SC2153
@@ -29,13 +30,64 @@ export LC_ALL=C # lengths in bytes; messages in English
 
 #include lib/client.sh
 
+#include keep/state.sh
+
+#include keep/history.sh
+
 #include gate/disk.sh
+#include gate/keeping.sh
+
 #include gate/peers.sh
 #include gate/decide.sh
 #include gate/replication.sh
+#include gate/hold.sh
+
 #include gate/after.sh
 #include gate/cluster.sh
 # ---------------------------------------------------------------- main
+
+# gate: exits with 0 once the server may start.
+gate() {
+    local before
+    WAS_PRIMARY=false
+    if [ "$MODE" = cluster ]; then
+        [ ! -s nodes.conf ] || ! read_own_node || WAS_PRIMARY=true
+    elif ! is_replica; then
+        WAS_PRIMARY=true
+    elif [ "$FOLLOWED" = "$HOLD" ]; then # the last start did not get as far as release_hold
+        WAS_PRIMARY=true
+        write_role
+    fi
+    load_state
+    read_disk
+    if [ "$MODE" = cluster ]; then
+        [ -s nodes.conf ] || allow_start "the first start"
+        gate_cluster
+    fi
+    if [ ! -e gate.boot ] && [ ! -e dump.rdb ] && [ ! -e appendonlydir ] && [ ! -e appendonly.aof ]; then
+        allow_start "the first start"
+    fi
+    if ! $WAS_PRIMARY; then
+        STARTS_AS=replica before=$FOLLOWED
+        # Remove replica-serve-stale-data from node.conf if take_back left it there.
+        [ -e gate.returns ] || ! grep -q ^replica-serve-stale-data node.conf || write_role "${FOLLOWED%,*}" "${FOLLOWED##*,}"
+        if [ "$MODE" = sentinel ]; then
+            # The Sentinels cannot tell a server that fails at each start about a new primary.
+            [ -z "$LOAD_ERROR" ] || read_sentinels
+            [ -z "${ELECTED_HOST-}" ] || is_self "$ELECTED_HOST" "$ELECTED_PORT" || FOLLOWED=$ELECTED_HOST,$ELECTED_PORT
+            wait_for_switchover
+        fi
+        SUCCESSOR=$FOLLOWED
+        [ "$before" = "$FOLLOWED" ] || write_role "${FOLLOWED%,*}" "${FOLLOWED##*,}"
+        [ "$before" = "$FOLLOWED" ] || start_as_replica "${FOLLOWED/,/:} is the primary according to the Sentinels: following it"
+        [ "$MODE" = standalone ] && was_promoted && [ ! -e gate.returns ] || start_as_replica "a replica"
+        log "${FOLLOWED/,/:} replicates from this node, so this node is the primary"
+        write_role
+        STARTS_AS=primary WAS_PRIMARY=true
+    fi
+    [ -n "$PEERS" ] || allow_start "no peers"
+    gate_replication
+}
 
 [ "${BASH_SOURCE[0]}" = "$0" ] || return 0 # tests load only the functions
 OPTION=
@@ -54,7 +106,10 @@ BOOT=$(</proc/sys/kernel/random/boot_id)
 
 case $OPTION in
     --after)
-        [ "$MODE" != sentinel ] || is_replica || watch_elections
+        if [ "$MODE" = sentinel ]; then
+            ! is_replica || [ "$FOLLOWED" != "$HOLD" ] || release_hold
+            is_replica || watch_elections
+        fi
         [ ! -e gate.returns ] || take_back
         [ ! -e gate.fences ] || fence_others
         ;;
@@ -66,21 +121,4 @@ esac
 ANYWAY="or, to give up those writes: touch $PWD/start-anyway"
 stop_old_voter
 
-if [ "$MODE" = cluster ]; then
-    [ -s nodes.conf ] || allow_start "the first start"
-else
-    [ -e gate.boot ] || [ -e dump.rdb ] || [ -e appendonlydir ] || [ -e appendonly.aof ] || allow_start "the first start"
-    if is_replica; then
-        PRIMARY=$FOLLOWED
-        # Remove replica-serve-stale-data from node.conf if take_back left it there.
-        [ -e gate.returns ] || ! grep -q ^replica-serve-stale-data node.conf || write_role "${FOLLOWED%,*}" "${FOLLOWED##*,}"
-        [ "$MODE" != sentinel ] || wait_for_switchover
-        [ "$PRIMARY" = "$FOLLOWED" ] || follow "${FOLLOWED%,*}" "${FOLLOWED##*,}" "is the primary according to the Sentinels"
-        [ "$MODE" = standalone ] && was_promoted && [ ! -e gate.returns ] || allow_start "a replica"
-        log "${FOLLOWED/,/:} replicates from this node, so this node is the primary"
-        write_role
-    fi
-fi
-[ -n "$PEERS" ] || allow_start "no peers"
-read_disk
-if [ "$MODE" = cluster ]; then gate_cluster; else gate_replication; fi
+gate

@@ -10,6 +10,26 @@ mark_maybe_ahead() {
 is_maybe_ahead() { [[ $MAYBE_AHEAD == *" $1 "* ]]; }
 awaits_maybe_ahead() { [ -n "$MAYBE_AHEAD" ] && [ $((SECONDS - MAYBE_AHEAD_AT)) -lt $((6 * WAIT_PEERS)) ]; }
 
+# was_in_sync ADDRESS: true if our file was cut off, and this replica might have followed us beyond the cut. keep looks
+# every minute, so a replica that was not in sync at a look has no write from more than a minute after the last look
+# at which it was.
+was_in_sync() {
+    $DISK_CUT || return 1
+    ! lookup "$1" "$K_REPLICAS" || [ $((VALUE + 90)) -ge "$NEWEST" ]
+}
+
+# awaits_replicas: true for a minute while our files are damaged and the replicas in ABSENT, which might have a better
+# copy, have not started.
+DAMAGE_NOTICED_AT=
+awaits_replicas() {
+    [ -n "$ABSENT" ] && { $DISK_CUT || [ -n "$LOAD_ERROR" ]; } || return 1
+    [ $((SECONDS - ${DAMAGE_NOTICED_AT:=$SECONDS})) -lt $((12 * WAIT_PEERS)) ]
+}
+wait_for_replicas() {
+    delay_start 0.2 "this node's files are damaged (${LOAD_ERROR:-the append-only file is cut off}), and replicas that" \
+        "might have a better copy have not started (limit: $((12 * WAIT_PEERS)) s)"
+}
+
 # is_ahead ADDRESS INFO: true if this replica has, or might have, writes that our disk lacks.
 is_ahead() {
     local replica=$1 down now
@@ -29,7 +49,7 @@ is_ahead() {
         return
     fi
     if [ "$(field loading "$1")" = 1 ]; then
-        is_maybe_ahead "$replica"
+        is_maybe_ahead "$replica" || was_in_sync "$replica"
         return
     fi
     if [ -n "$DISK_REPLID" ] && [ "$(field master_replid "$1")" = "$DISK_REPLID" ]; then
@@ -37,9 +57,10 @@ is_ahead() {
         return
     fi
     # If `down` is -1, or the time since 1970 (Redis 6.0), the replica has had no link since its start. So it started
-    # together with this node, and its data also comes only from a snapshot.
+    # together with this node, and its data also comes only from a disk. The two disks cannot be compared. If ours is
+    # intact, it is the better one; the replica then keeps its files before it copies ours (keep/main.sh).
     if [ "$down" -lt 0 ] || [ "$down" -ge 1000000000 ]; then
-        is_maybe_ahead "$replica" || return 1
+        is_maybe_ahead "$replica" || { has_keys "$1" && was_in_sync "$replica"; } || return 1
         down=0
     fi
     # Otherwise compare times. A replica that lost its link before our newest write is behind, and promoting it would

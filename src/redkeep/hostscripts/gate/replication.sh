@@ -37,11 +37,11 @@ was_promoted() {
 # If no other replica is left, the former primary, which has every write, gets its role back.
 # tests/unit/planning/test_role_change_model.py checks this.
 wait_for_switchover() {
-    local info i others restored_at=''
+    local info i others restored_at='' saw_failover=false
     while :; do
         info=$(query "$FOLLOWED" INFO replication)
         case $(field role "$info") in
-            slave) ;;
+            slave) ! is_held "$info" || return ;;
             master)
                 # Sentinels that still list that server as a replica would promote us. They refresh every ten seconds.
                 [ -n "$restored_at" ] && [ $((SECONDS - restored_at)) -lt 30 ] && read_sentinels && [[ $FLAGS == *slave* ]] || return
@@ -75,8 +75,29 @@ wait_for_switchover() {
             log "a switchover was interrupted: ${FOLLOWED/,/:} is the primary again"
             set_primary "$FOLLOWED" NO ONE
             restored_at=$SECONDS
+        elif [[ $FLAGS == *failover_in_progress* ]]; then
+            saw_failover=true
+        elif $saw_failover; then
+            saw_failover=false
+            repeat_failover
         fi
         delay_start 0.2 "a switchover was interrupted, and the Sentinels are about to promote another replica"
+    done
+}
+
+# repeat_failover: the Sentinels gave up the failover of a switchover, because its candidate, this node, died. They would
+# try again only once the former primary has been a replica for 20 s more than down-after-milliseconds. It accepts no
+# writes, so asking for the failover again loses none. Near that time the request could meet their own election.
+repeat_failover() {
+    local sentinel
+    [[ $FLAGS != *_down* ]] && [ "$REPLICA_FOR_MS" -lt 16000 ] || return
+    for sentinel in $SENTINELS; do
+        succeeded "$(query "$sentinel" SENTINEL CKQUORUM "$PRIMARY_NAME")" || continue
+        read_sentinel_reply "$(query "$sentinel" SENTINEL MASTER "$PRIMARY_NAME")" || continue
+        [[ ${MONITORED_HOST,,},$MONITORED_PORT == "$FOLLOWED" && $MONITORED_FLAGS != *failover_in_progress* ]] || return
+        log "asking the Sentinel ${sentinel/,/:} to promote another replica"
+        query "$sentinel" SENTINEL FAILOVER "$PRIMARY_NAME" >/dev/null
+        return
     done
 }
 
@@ -85,10 +106,14 @@ wait_for_switchover() {
 #   ELECTED_HOST, ELECTED_PORT  the primary with the highest config epoch
 #   FLAGS                       that primary's flags and last reported role, from all Sentinels
 #   INFORMED_HOSTS              this host, and the hosts whose Sentinel answers; see lacks_majority
+#   SEE_IT_UP                   the number of Sentinels that are connected to that primary, and have a recent reply
+#   MARGIN_MS                   the time until the first Sentinel can consider a silent primary down; 0 if unknown
+#   REPLICA_FOR_MS              how much longer than down-after-milliseconds it has told a Sentinel that it is a replica
 #   LOCALLY_MONITORED           true if the Sentinel on this host has seen our server run
 read_sentinels() {
-    local sentinel epoch=-1
+    local sentinel margin epoch=-1
     ANSWERING=0 ELECTED_HOST='' ELECTED_PORT='' FLAGS='' INFORMED_HOSTS=" $ADDRESS " LOCALLY_MONITORED=false
+    SEE_IT_UP=0 MARGIN_MS=$((2 ** 31)) REPLICA_FOR_MS=0
     set_targets "$SENTINELS"
     [ ${#TARGETS[@]} -gt 0 ] || return
     query_all SENTINEL MASTER "$PRIMARY_NAME"
@@ -97,7 +122,16 @@ read_sentinels() {
         ((ANSWERING++))
         INFORMED_HOSTS+=" ${TARGETS[sentinel]%,*} "
         [ "${TARGETS[sentinel]%,*}" != "$ADDRESS" ] || [ -z "$MONITORED_RUN_ID" ] || LOCALLY_MONITORED=true
-        FLAGS+=$MONITORED_FLAGS
+        FLAGS+=$MONITORED_FLAGS margin=0
+        if [ -n "$MONITORED_LIMIT" ] && [ -n "$MONITORED_SILENCE" ] && [[ $MONITORED_FLAGS != *_down* ]]; then
+            margin=$((MONITORED_LIMIT - MONITORED_SILENCE))
+        fi
+        ((margin >= MARGIN_MS)) || MARGIN_MS=$margin
+        [ "$margin" -le 0 ] || [[ $MONITORED_FLAGS == *disconnected* ]] || ((++SEE_IT_UP))
+        if [[ $MONITORED_FLAGS == *,slave,* ]] && [ -n "$MONITORED_LIMIT" ] && [ -n "$MONITORED_ROLE_AGE" ]; then
+            margin=$((MONITORED_ROLE_AGE - MONITORED_LIMIT))
+            ((margin <= REPLICA_FOR_MS)) || REPLICA_FOR_MS=$margin
+        fi
         if [ "$MONITORED_EPOCH" -gt "$epoch" ]; then
             epoch=$MONITORED_EPOCH ELECTED_HOST=$MONITORED_HOST ELECTED_PORT=$MONITORED_PORT
         fi
@@ -173,20 +207,20 @@ gate_replication() {
             # our replica, and its data is lost.
             delay_start 0.2 "${NEW_PRIMARY/,/:} accepts writes, which are lost if this node starts as the primary;" \
                 "the Sentinels will switch to it ($answering_text); if not, check their quorum and its replica-priority, $ANYWAY"
-        elif [[ $FLAGS == *_down* ]] && may_wait_longer; then
-            # Sentinels finish an election even if the primary comes back. That primary then accepts writes for about 10 s.
-            delay_start 0.1 "the Sentinels might be about to elect a primary (limit: $WAIT_PEERS s)"
         elif [ -n "$BAD_CERTIFICATES" ]; then
             wait_for_certificates
         elif lacks_majority && ! { $DISK_COMPLETE && $LOCALLY_MONITORED; }; then
             # The exception: only our process died, no write is missing, and the local Sentinel was running all the
             # time. A restart is then no worse than if the process had kept running.
             wait_for_hosts "most hosts do not answer, and may have elected another primary, which has newer writes"
+        elif awaits_replicas; then
+            wait_for_replicas
         elif awaits_maybe_ahead; then
             delay_start 0.2 "no answer from replicas that were ahead:${MAYBE_AHEAD//,/:}"
         elif [ -n "$SILENT" ] && may_wait_longer; then
             delay_start 0.2 "no answer from $SILENT (limit: $WAIT_PEERS s)"
         else
+            hold_if_needed
             allow_start "no replica is ahead of this primary${SILENT:+ (no answer from $SILENT)}"
         fi
     done

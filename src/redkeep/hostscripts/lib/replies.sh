@@ -82,11 +82,13 @@ read_myself() {
 #   MONITORED_HOST, MONITORED_PORT, MONITORED_EPOCH, MONITORED_RUN_ID
 #   MONITORED_FLAGS    the flags and the last reported role, with a comma at each end
 #   MONITORED_SILENCE  milliseconds since the Sentinel last had a valid reply to PING; empty if unknown
+#   MONITORED_ROLE_AGE milliseconds since the reported role changed; empty if unknown
 #   MONITORED_LIMIT    down-after-milliseconds; empty if unknown
 # shellcheck disable=SC2034 # each program uses only some of these variables
 read_sentinel_reply() {
     local line name='' flags='' role='' framing='^([$*][0-9]+$|[-+][A-Z]|AUTH failed)'
     MONITORED_HOST='' MONITORED_PORT='' MONITORED_EPOCH='' MONITORED_RUN_ID='' MONITORED_SILENCE='' MONITORED_LIMIT=''
+    MONITORED_ROLE_AGE=''
     while IFS= read -r line; do # alternating names and values
         [[ ! $line =~ $framing ]] || continue
         if [ -z "$name" ]; then
@@ -101,6 +103,7 @@ read_sentinel_reply() {
             flags) flags=$line ;;
             role-reported) role=$line ;;
             last-ok-ping-reply) ! is_number "$line" || MONITORED_SILENCE=$line ;;
+            role-reported-time) ! is_number "$line" || MONITORED_ROLE_AGE=$line ;;
             down-after-milliseconds) ! is_number "$line" || MONITORED_LIMIT=$line ;;
         esac
         name=

@@ -3,7 +3,7 @@
 # Exits with 126 if the program GATE cannot be run.
 #
 # Switches: WITH_KERNEL_SETTINGS, WITH_FIREWALL, WITH_SYSTEMD. Paths: SYSCTL, TMPFILES, FIREWALL, FIREWALL_DROP_IN.
-# Unit: FIREWALL_UNIT. List: STOPPED_TIMERS.
+# Units: FIREWALL_UNIT, KEEP_TIMER. List: STOPPED_TIMERS.
 set -e
 [ -x "$GATE" ] || exit 126
 # Units and running supervisors of format 0 call the switchover script by this name.
@@ -21,6 +21,11 @@ elif [ "$WITH_SYSTEMD" ] && [ -e "/etc/systemd/system/$FIREWALL_UNIT" ]; then
     systemctl disable -q --now "$FIREWALL_UNIT"
     rm -f "/etc/systemd/system/$FIREWALL_UNIT" "$FIREWALL" "$FIREWALL_DROP_IN"
     systemctl daemon-reload
+fi
+if [ "$WITH_SYSTEMD" ]; then
+    systemctl enable -q --no-reload "$KEEP_TIMER"
+    { systemctl start "$KEEP_TIMER" 2>/dev/null && [ "$(systemctl show -p UnitFileState --value "$KEEP_TIMER")" = enabled ]; } ||
+        { systemctl daemon-reload; systemctl start "$KEEP_TIMER"; }
 fi
 eval "set -- $STOPPED_TIMERS"
 [ $# = 0 ] || systemctl enable -q --now "$@"

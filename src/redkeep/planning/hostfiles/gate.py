@@ -99,6 +99,10 @@ def gate_acl_rules(engine: Engine, mode: Mode, *, sentinel: bool = False) -> str
             Capability.PAUSE_WRITES
         ):  # these versions also have FAILOVER
             commands += " +failover"
+    if not sentinel:
+        commands += (
+            " +script|load +script|exists"  # see ``vouch`` in keep/history.sh; this user cannot run scripts
+        )
     channels = "resetchannels " if engine.supports(Capability.PUBSUB_ACL) else ""
     return f"resetkeys {channels}-@all +ping {commands}"
 

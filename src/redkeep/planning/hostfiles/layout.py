@@ -4,6 +4,7 @@ BASE                        /var/lib/redkeep/<deployment>; without root ~/.local
   identity                  says which deployment this folder belongs to
   bin/gate                  the start gate: delays a start that could lose data
   bin/switchover, crashed   the scripts that run before a server stops, and after it has crashed
+  bin/keep                  keeps a server's files when a full sync replaces them, in 6379/data/kept
   bin/supervise             the supervisor for hosts without systemd
   tls/                      the CA's certificate, the host's certificate and key
   6379/conf/                Redkeep's files: managed.conf, users.acl, gate.env
@@ -99,6 +100,10 @@ class Layout(Value):
     gate = _Path("{base}/bin/gate")
     switchover = _Path("{base}/bin/switchover")
     crashed = _Path("{base}/bin/crashed")
+    keep = _Path("{base}/bin/keep")
+    keep_timer = _Path("redkeep-{name}-keep.timer")
+    keep_timer_file = _Path("/etc/systemd/system/redkeep-{name}-keep.timer")
+    keep_service_file = _Path("/etc/systemd/system/redkeep-{name}-keep.service")
     supervise = _Path("{base}/bin/supervise")
     ca = _Path("{base}/tls/ca.crt")
     certificate = _Path("{base}/tls/node.crt")
@@ -127,6 +132,7 @@ class Layout(Value):
         return (
             *(self.identity, self.secrets, self.ca, self.certificate, self.key),
             *(self.gate, self.switchover, self.crashed, self.supervise),
+            *(self.keep, self.keep_timer_file, self.keep_service_file),
             *(self.sysctl, self.tmpfiles, self.logrotate),
             *(self.firewall, self.firewall_unit_file, self.firewall_drop_in),
         )

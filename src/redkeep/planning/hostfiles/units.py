@@ -64,8 +64,11 @@ def node_unit(layout: Layout, paths: NodePaths, server: str, title: str, *, clus
         hook_before_start = f"ExecStartPre=+{layout.gate} {paths.folder}\n"
         if not cluster:
             later_hooks = f"ExecStartPost=+/bin/sh -c '{layout.gate} --after {paths.folder} &'\n"
+        later_hooks += f"ExecStartPost=+/bin/sh -c '{layout.keep} --started {paths.folder} &'\n"
         later_hooks += f"ExecStop=-+{layout.switchover} {paths.folder}\n"
+        later_hooks += f"ExecStop=-+{layout.keep} --stopping {paths.folder}\n"
         later_hooks += f"ExecStopPost=-+{layout.crashed} {paths.folder}\n"
+        later_hooks += f"ExecStopPost=-+{layout.keep} {paths.folder}\n"
     return f"""\
 # Written by Redkeep.
 [Unit]
@@ -119,6 +122,37 @@ SystemCallErrorNumber=EPERM
 [Install]
 WantedBy=multi-user.target
 """
+
+
+def keep_units(layout: Layout) -> dict[str, str]:
+    """Returns path -> text of the timer and the service that run ``hostscripts/keep`` every minute."""
+    timer = f"""\
+# Written by Redkeep.
+[Unit]
+Description=Kept copies of {layout.name} (Redkeep)
+
+[Timer]
+OnCalendar=*:*:30
+AccuracySec=5
+
+[Install]
+WantedBy=timers.target
+"""
+    service = f"""\
+# Written by Redkeep.
+[Unit]
+Description=Kept copies of {layout.name} (Redkeep)
+ConditionPathExists={layout.keep}
+
+[Service]
+Type=oneshot
+ExecStart={layout.keep}
+TimeoutStartSec=300
+# Leaves the start and end of each run out of the journal.
+SyslogLevel=notice
+LogLevelMax=notice
+"""
+    return {layout.keep_timer_file: timer, layout.keep_service_file: service}
 
 
 def released_unit(unit: str, paths: NodePaths, *, restart_seconds: int) -> str:

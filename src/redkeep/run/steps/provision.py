@@ -94,6 +94,7 @@ def _activate_script(host: DesiredHost, timers: list[str]) -> str:
         FIREWALL=layout.firewall,
         FIREWALL_DROP_IN=layout.firewall_drop_in,
         FIREWALL_UNIT=layout.firewall_unit,
+        KEEP_TIMER=layout.keep_timer,
         STOPPED_TIMERS=timers,
     )
 

@@ -163,11 +163,13 @@ async def clean_host(context: Context, step: Step) -> None:
 
 
 def remove_timers_script(layout: Layout) -> str:
-    """Returns a script that removes the systemd units for scheduled backups (``backup/timer.py``)."""
+    """Returns a script that removes the systemd units for scheduled backups and for kept copies."""
     units = f"redkeep-{layout.name}-backup"
     return (
         f"systemctl disable -q --now {units}.timer {units}-writes.timer 2>/dev/null; "
-        f"rm -f /etc/systemd/system/{units}.* /etc/systemd/system/{units}-writes.*"
+        f"systemctl disable -q --now {layout.keep_timer} 2>/dev/null; "
+        f"rm -f {layout.keep_timer_file} {layout.keep_service_file} "
+        f"/etc/systemd/system/{units}.* /etc/systemd/system/{units}-writes.*"
     )
 
 

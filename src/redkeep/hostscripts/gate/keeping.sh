@@ -1,0 +1,71 @@
+# ---------------------------------------------------------------- keeping the files before a start (see keep/main.sh)
+
+# read_state: loads what keep remembers, and brings it up to date from the log. Needs WAS_PRIMARY.
+read_state() {
+    if ! load_state; then
+        # The first start, or the first with this script. A snapshot names its history; see run/steps/takeover.py.
+        K_ROLE=slave K_ID=$(snapshot_id)
+        list_files
+        [ ${#FILES[@]} -gt 0 ] || K_ROLE=new
+    fi
+    read_history || return
+    # The configuration can be older than the role at a clean stop. After a crash it can be newer than the last look.
+    ! $WAS_PRIMARY || [ -n "$K_OFFSET" ] || { [ "$K_ROLE" = new ] && [ ! -e gate.boot ]; } || K_ROLE=master
+    $WAS_PRIMARY || [ "$K_ROLE,$K_KEYS" != master,no ] || K_ROLE=new # a Cluster node that has given its slots away
+}
+
+# keep_files primary|replica: runs just before the server starts in this role. Records a loss that is known by now.
+keep_files() {
+    local until had_keys reason
+    lock_kept && read_state && link_files && use_new_links || return
+    until=$(last_write_time) had_keys=$K_KEYS
+    [ "$DISK_CUT" = false ] && [ -z "$LOAD_ERROR" ] || K_OFFSET=
+    if [ -n "$LOAD_ERROR" ]; then
+        [ "$1" = replica ] && $SET_ASIDE || return 0 # the server will fail again, and change nothing
+        K_ERROR=$LOAD_ERROR
+    fi
+    if [ "$1" = primary ]; then
+        if [ -e gate.boot ] && ! $LOST_NOTHING && [ "$K_ROLE" != new ]; then
+            K_ID='' K_OWN_IDS=''
+            [[ $PERSISTENCE == none && ($had_keys != yes || $STOPPED_CLEANLY == true) ]] || record_rollback "$until" || return
+        fi
+        K_STALE=''
+    elif [ "$K_ROLE" = master ] && ! { $LOST_NOTHING && [[ $PERSISTENCE != *aof* ]]; }; then
+        # A complete snapshot is the exception: the new primary accepts its position if it has all of it.
+        if [ -z "$LOAD_ERROR" ] && ! $DISK_CUT; then reason=former-primary; else reason=damaged; fi
+        record "$reason" "$(in_sync_since "$SUCCESSOR")" "$until" with-files || return
+        now_copy_of ''
+        K_ROLE=new
+    elif [ "$K_ROLE" = slave ]; then
+        : "${K_STALE:=$NEWEST}"
+    fi
+    K_KEYS='' K_SIZES='' K_STOPPED=''
+    save_state || return
+    # Without its files the server starts empty, and copies the data of its primary.
+    [ -z "$LOAD_ERROR" ] || { list_files && rm -f "${FILES[@]}"; }
+}
+
+# record_rollback UNTIL: this primary goes on with files that lack its last writes.
+record_rollback() {
+    local from=$NEWEST
+    if [[ $PERSISTENCE == *aof* ]] && ! $EMPTY && ! $DISK_CUT; then
+        # Only the last two seconds before a power cut are not on the disk. The server still ran at K_AT.
+        from=$(($(larger "$NEWEST" "${K_AT:-0}") - 2))
+    fi
+    # If the files were deleted, the links still have them.
+    if $EMPTY; then record rollback "$from" "$1" with-files; else record rollback "$from" "$1"; fi
+}
+
+# last_write_time: prints the latest time at which the server can have accepted a write. keep looks every minute.
+last_write_time() {
+    local until
+    printf -v until '%(%s)T' -1
+    if $DISK_COMPLETE; then
+        until=$((NEWEST + 1))
+    elif [ -n "$K_STOPPED" ] && [ -n "$K_AT" ] && [ "$K_STOPPED" -le $((K_AT + 90)) ]; then
+        until=$((K_STOPPED + 1))
+    elif [ -n "$K_AT" ] && [ $((K_AT + 90)) -lt "$until" ] && [ $((K_AT + 90)) -ge "$NEWEST" ]; then
+        until=$((K_AT + 90))
+    fi
+    echo "$until"
+}

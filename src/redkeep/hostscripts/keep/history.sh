@@ -1,0 +1,109 @@
+# ---------------------------------------------------------------- what happened to the data since the last look
+# A replica's data is replaced only by a full sync. The server's log tells of that, and of each new replication ID.
+
+# A primary that restarts gets a new replication ID, so its replicas cannot see whether it still has every write. It
+# tells them through its script cache, which holds no data and is empty after each start: one empty script for each
+# history of which it has every write, and one that says that the list is complete.
+voucher() { printf -- '-- redkeep: has every write of %s' "$1"; }
+vouch() {
+    local id
+    for id in $K_OWN_IDS itself; do query "127.0.0.1,$PORT" SCRIPT LOAD "$(voucher "$id")" >/dev/null; done
+}
+primary_vouches_for() {
+    local digest
+    digest=$(voucher "$1" | sha1sum)
+    [[ $'\n'$(query "$K_PRIMARY" SCRIPT EXISTS "${digest%% *}") =~ $'\n':?1$ ]]
+}
+
+# loses_nothing ID: true if it is known that the history ID, which replaces our data, has all of that data.
+loses_nothing() {
+    local info
+    [ "$K_ROLE" != new ] && [ "$K_KEYS" != no ] || return 0
+    [ "$K_ROLE" = slave ] && [ -n "$K_ID" ] || return 1
+    [ "$1" != "$K_ID" ] || return 0
+    [ -n "$K_PRIMARY" ] || return 1
+    while :; do
+        info=$(query "$K_PRIMARY" INFO)
+        [ -n "$1" ] || ! field_is master_replid "$K_ID" "$info" || return 0
+        if [ -n "$K_OFFSET" ] && field_is master_replid2 "$K_ID" "$info"; then # it was promoted after our last write
+            read_number second_repl_offset "$info" && [ "$K_OFFSET" -lt "$VALUE" ] && return
+        fi
+        read_number uptime_in_seconds "$info" && [ "$VALUE" -lt 20 ] && ! primary_vouches_for itself || break
+        sleep 0.2
+    done
+    primary_vouches_for "$K_ID"
+}
+
+# in_sync_since ADDRESS: prints the last time at which that server is known to have had our writes.
+in_sync_since() { lookup "$1" "$K_REPLICAS" && echo "$VALUE" || echo "$K_LINKED"; }
+
+# data_replaced ID: a full sync has replaced the data with the history ID, which is empty if unknown.
+data_replaced() {
+    local until
+    if ! loses_nothing "$1"; then
+        until=$(newest_write)
+        [[ $PERSISTENCE == *aof* || -n $K_STALE ]] || until='' # the server had more in memory than in its snapshot
+        if [ "$K_ROLE" = master ]; then
+            record former-primary "$(in_sync_since "$K_PRIMARY")" "$until" with-files || return
+        else
+            record replica '' "$until" with-files || return
+        fi
+    fi
+    K_ERROR='' K_KEYS=''
+    now_copy_of "$1"
+}
+
+now_copy_of() {
+    K_ROLE=slave K_ID=$1 K_OFFSET='' K_OWN_IDS='' K_STALE='' K_REPLICAS=''
+}
+
+# now_primary_of ID: the server is a primary, with this replication ID.
+now_primary_of() {
+    local -a ids
+    if [ "$K_ROLE" = master ] && [ -n "$K_ID" ] && [ "$K_ID" != "$1" ]; then
+        read -r -a ids <<<"$K_ID $K_OWN_IDS"
+        K_OWN_IDS=${ids[*]:0:4}
+    fi
+    # A replica that was promoted before it synced lacks what the primary accepted while it was away.
+    [ -z "$K_STALE" ] || record rollback "$K_STALE" '' ${K_ERROR:+with-files} || return
+    K_ROLE=master K_ID=$1 K_OFFSET='' K_STALE=''
+}
+
+# read_history: applies the new lines of the server's log. Sets EVENTS to their number. Fails if a record was needed
+# and could not be written; the caller must then keep the old state and links.
+read_history() {
+    local position start=0 line id='([0-9a-f]{40})' primary='(MASTER|PRIMARY|[Mm]aster|[Pp]rimary)'
+    EVENTS=0
+    position=$(stat -c %i,%s server.log 2>/dev/null) || { K_LOG=0,0 && return; }
+    [ "${K_LOG:=$position}" != "$position" ] || return 0
+    [ "${K_LOG%,*}" != "${position%,*}" ] || ! is_number "${K_LOG#*,}" || start=${K_LOG#*,}
+    [ "$start" -le "${position#*,}" ] || start=0
+    while IFS= read -r line; do
+        if [[ $line =~ Connecting\ to\ $primary\ ([^ ]+):([0-9]+)$ ]]; then
+            K_PRIMARY=${BASH_REMATCH[2]},${BASH_REMATCH[3]}
+            K_SYNC=
+            continue
+        elif [[ $line =~ Full\ resync\ from\ $primary:\ $id ]]; then
+            K_SYNC=${BASH_REMATCH[2]}
+        elif [[ $line == *"sync: Flushing old data"* || $line == *"sync: Loading DB in memory"* ]]; then
+            [ "$K_SYNC" = - ] || data_replaced "$K_SYNC" || return
+            K_SYNC=- # both lines belong to one sync
+        elif [[ $line == *"sync: Finished with success"* ]]; then
+            K_SYNC=
+        elif [[ $line =~ replication\ ID\ changed\ to\ $id ]]; then
+            now_copy_of "${BASH_REMATCH[1]}"
+        elif [[ $line == *"Successful partial resynchronization"* ]]; then
+            now_copy_of "$K_ID"
+            K_SYNC=
+        elif [[ $line =~ (New\ replication\ ID\ is\ |new\ replication\ IDs\ are\ \')$id ]]; then
+            now_primary_of "${BASH_REMATCH[2]}" || return
+        else
+            continue
+        fi
+        ((++EVENTS))
+    done < <(
+        dd if=server.log iflag=skip_bytes,count_bytes bs=1M skip="$start" count=$((${position#*,} - start)) status=none |
+            grep -aE 'Connecting to|resync|sync: |replication ID'
+    )
+    K_LOG=$position
+}

@@ -1,0 +1,93 @@
+# ---------------------------------------------------------------- one look at the server
+
+# look [--stopping]: records a loss that happened since the last look, and remembers the server's present state. Sets INFO.
+look() {
+    local _
+    lock_kept || return
+    load_state
+    for _ in 1 2 3; do
+        # In this order: what INFO and the new links show is never newer than the part of the log that has been read.
+        read_info && link_files
+        read_history || return
+        [ -n "$INFO" ] || break
+        [ "$EVENTS" != 0 ] || { remember_info "${1-}" && use_new_links && break; } || return
+    done
+    [ -n "$K_STOPPED" ] || [ -z "$REFUSED" ] || printf -v K_STOPPED '%(%s)T' -1
+    [ -n "$K_ROLE" ] || return 0 # the server has never answered
+    remember_sizes
+    save_state
+    [ "$K_ROLE" = slave ] || ! field_is role master "$INFO" || vouch
+}
+
+# read_info: sets INFO, and fails with an empty INFO unless the server answers and has loaded its data. Sets REFUSED if
+# the server is known to be stopped.
+read_info() {
+    INFO=$(query "127.0.0.1,$PORT" INFO) REFUSED=
+    [[ $INFO != *"Connection refused"* && $INFO != *$'/voter.conf\n'* ]] || REFUSED=yes INFO=
+    field_is loading 0 "$INFO" || { INFO= && return 1; }
+}
+
+remember_info() {
+    local id line others word online='ip=([^,]+),port=([0-9]+),state=online,.*lag=[01]($|,)'
+    id=$(field master_replid "$INFO")
+    printf -v K_AT '%(%s)T' -1
+    K_STOPPED=''
+    if field_is role master "$INFO"; then
+        [ "$K_ROLE" = new ] && ! has_keys "$INFO" || now_primary_of "$id" || return
+    elif field_is master_link_status up "$INFO"; then
+        K_PRIMARY=$(field master_host "$INFO"),$(field master_port "$INFO")
+        # With `loglevel warning`, or after the log was rotated, only INFO shows a full sync.
+        [ -z "$K_ID" ] || [ "$id" = "$K_ID" ] || field_is master_replid2 "$K_ID" "$INFO" || data_replaced "$id" || return
+        now_copy_of "$id"
+    fi
+    : "${K_ROLE:=slave}"
+    if field_is master_replid "$K_ID" "$INFO" && field_is role slave "$INFO"; then
+        ! field_is master_link_status up "$INFO" || K_LINKED=$K_AT
+        [ "$1" != --stopping ] || K_OFFSET=$(number_field master_repl_offset "$INFO")
+    fi
+    if has_keys "$INFO" || [ -n "$K_ERROR" ]; then K_KEYS=yes; else K_KEYS=no; fi
+    while IFS= read -r line; do
+        [[ $line == slave[0-9]* && $line =~ $online ]] || continue
+        line=${BASH_REMATCH[1]},${BASH_REMATCH[2]} others=
+        for word in $K_REPLICAS; do [ "${word%=*}" = "$line" ] || others+=" $word"; done
+        K_REPLICAS="$line=$((K_AT - 2))$others"
+    done <<<"$INFO"
+}
+
+# remember_sizes: the gate compares these sizes at the next start. A file that is shorter by then was cut off, so only
+# a running server can lower its size.
+remember_sizes() {
+    local name size sizes=''
+    list_files
+    [ ${#FILES[@]} -gt 0 ] || return 0
+    while read -r name size; do
+        [[ $name == *.aof ]] || continue
+        [ -n "$INFO" ] || ! lookup "$name" "$K_SIZES" || [ "$VALUE" -lt "$size" ] || size=$VALUE
+        sizes+=" $name=$size"
+    done < <(stat -c '%n %s' "${FILES[@]}" 2>/dev/null)
+    K_SIZES=$sizes
+}
+
+# follow_start: looks whenever the state of a server that has just started changes, until it has keys and replicates.
+# The timer would be up to a minute late.
+follow_start() {
+    local state last='' pause
+    while [ -e gate.boot ]; do
+        if read_info; then
+            state=$(field role "$INFO"),$(field master_link_status "$INFO"),$(field master_replid "$INFO")
+            ! has_keys "$INFO" || state+=,keys
+            [[ $INFO != *state=online* ]] || state+=,replicas
+            [ "$state" = "$last" ] || (look)
+            last=$state
+            case $state in
+                slave,up,*,keys* | master,*,keys,replicas) return ;;
+                slave,down,*) pause=0.5 && [ "$SECONDS" -lt 900 ] || return ;;
+                *) pause=$((1 + SECONDS / 5)) && [ "$SECONDS" -lt 120 ] || return ;;
+            esac
+        else
+            pause=0.2
+            [ "$SECONDS" -lt 10 ] || { pause=1 && [ -z "$REFUSED" ] && [ "$SECONDS" -lt 3600 ]; } || return
+        fi
+        sleep "$pause"
+    done
+}

@@ -1,0 +1,51 @@
+#!/usr/bin/env bash
+# Keeps a server's files when a full sync replaces them, unless it is known that no write is lost by that. The result
+# is a folder N/data/kept/ID with those files and a record of which writes might be missing (docs/lost-writes.md).
+#
+# keep N              looks once at the server whose folder is N, and deletes old copies
+# keep                the same for all servers of this host; a timer runs it every minute
+# keep --started N    runs in the background after a start; see follow_start
+# keep --stopping N   runs before a stop, after the switchover
+#
+# The gate does the same before each start (gate/keeping.sh). Needs bash >= 4.4, coreutils, find, grep, sed and flock.
+# SC2015: `A && B || C` runs C unless both succeed, as intended. SC2153: the settings files assign these variables.
+# shellcheck disable=SC2015,SC2153
+set -u
+export LC_ALL=C # lengths in bytes; messages in English
+
+#include lib/client.sh
+
+#include keep/state.sh
+
+#include keep/history.sh
+
+#include keep/look.sh
+
+#include keep/expire.sh
+
+# ---------------------------------------------------------------- main
+
+[ "${BASH_SOURCE[0]}" = "$0" ] || return 0 # tests load only the functions
+if [ $# = 0 ]; then
+    status=0
+    for NODE in "${SELF%/*}"/../[0-9]*; do
+        [ ! -e "$NODE/conf/gate.env" ] || [ ! -d "$NODE/data" ] || "$BASH" "$SELF" "$NODE" || status=1
+    done
+    exit $status
+fi
+OPTION=
+[[ $1 != --* ]] || { OPTION=$1 && shift; }
+NODE=${1:?usage: keep [--started | --stopping] NODE_FOLDER}
+[[ ${NODE##*/} != sentinel-* ]] || exit 0
+NODE=$(cd "$NODE" && pwd) || exit 1
+load_settings ${OPTION:+"$OPTION"}
+[[ $SELF == /* ]] || SELF=$PWD/$SELF
+cd "$NODE/data" || exit 1
+umask 077
+
+if [ "$OPTION" = --started ]; then
+    follow_start
+    exit 0
+fi
+lock_kept && expire # first: on a full disk, this makes the room that a look needs
+look "$OPTION"

@@ -1,0 +1,106 @@
+# ---------------------------------------------------------------- what is remembered about the server, and its files
+# kept/current/files has hard links to the data files. A server replaces a file by renaming another over it, so the
+# links keep the old contents. kept/current/state has one line for each of these variables:
+#   K_AT        when the server last answered;  K_STOPPED: when it was first found stopped after that
+#   K_ROLE      master: the data might have writes that no other server has. slave: it is a copy of history K_ID.
+#               new: there is nothing to lose
+#   K_ID        the replication ID of the data;  K_OFFSET: its offset, only if the server stopped there as a replica
+#   K_OWN_IDS   earlier replication IDs of this primary. It has every write of those histories
+#   K_PRIMARY   the server that this one follows, as HOST,PORT;  K_LINKED: when that link was last seen up
+#   K_REPLICAS  HOST,PORT=TIME for each replica: when it was last seen in sync
+#   K_KEYS      "no" if the running server had no keys at K_AT
+#   K_STALE     for a replica that has not synced since its start: the time of its newest write; 0 if unknown
+#   K_SIZES     NAME=BYTES for each append-only file
+#   K_LOG       INODE,BYTES of server.log, as far as it has been read
+#   K_SYNC      the replication ID of a full sync that has begun; "-" once it has replaced the data
+#   K_ERROR     the server's error, if the files could not be loaded and are only in kept/current/files
+#   K_LAST      ID,REASON,FROM of the last record without files
+K_NAMES='AT STOPPED ROLE ID OFFSET OWN_IDS PRIMARY LINKED REPLICAS KEYS STALE SIZES LOG SYNC ERROR LAST'
+KEEP_SECONDS=$((7 * 86400))
+
+# load_state: fails if nothing is remembered.
+load_state() {
+    local name value
+    K_AT='' K_STOPPED='' K_ROLE='' K_ID='' K_OFFSET='' K_OWN_IDS='' K_PRIMARY='' K_LINKED='' K_REPLICAS='' K_KEYS=''
+    K_STALE='' K_SIZES='' K_LOG='' K_SYNC='' K_ERROR='' K_LAST=''
+    [ -s kept/current/state ] || return
+    while read -r name value; do
+        case $name in AT | STOPPED | OFFSET | LINKED | STALE) is_number "$value" || continue ;; esac
+        [[ ! $name =~ ^[A-Z_]+$ || " $K_NAMES " != *" $name "* ]] || printf -v "K_$name" '%s' "$value"
+    done <kept/current/state
+}
+
+save_state() {
+    local name variable
+    for name in $K_NAMES; do
+        variable=K_$name
+        printf '%s %s\n' "$name" "${!variable}"
+    done >kept/current/state.new && mv -f kept/current/state.new kept/current/state
+}
+
+# lock_kept: only one script at a time changes kept/. The lock ends with the calling process.
+lock_kept() {
+    [ -d kept/current ] || mkdir -p kept/current || return
+    exec 7<kept/current && flock -w 30 7
+}
+
+# lookup KEY LIST: sets VALUE to the number that a list of KEY=NUMBER words has for this key.
+lookup() {
+    local list=" $2"
+    VALUE=${list##*" $1="} VALUE=${VALUE%% *}
+    [[ $list == *" $1="* ]] && is_number "$VALUE"
+}
+
+# list_files: sets FILES to the server's data files.
+list_files() {
+    local file
+    FILES=()
+    for file in dump.rdb appendonly.aof appendonlydir/appendonly.aof*; do [ ! -f "$file" ] || FILES+=("$file"); done
+}
+
+# link_files: links the data files into kept/current/next, unless kept/current/files has all of them already.
+link_files() {
+    local file changed=false
+    [ ! -e kept/current/next ] || rm -rf kept/current/next
+    list_files
+    for file in "${FILES[@]}"; do [ "$file" -ef "kept/current/files/$file" ] || changed=true; done
+    ! $changed || { mkdir kept/current/next && cp -l --parents "${FILES[@]}" kept/current/next; } ||
+        { rm -rf kept/current/next && return 1; }
+}
+
+# use_new_links: drops the old links. Only after read_history has shown that the data was not replaced meanwhile.
+use_new_links() {
+    [ -d kept/current/next ] && [ -z "$K_ERROR" ] || return 0
+    rm -rf kept/current/files && mv kept/current/next kept/current/files
+}
+
+# newest_write: prints the time of the last change of the linked files.
+newest_write() { find kept/current/files -type f -printf '%Ts\n' 2>/dev/null | sort -n | tail -n 1; }
+
+# record REASON FROM UNTIL [with-files]: says that writes between these Unix times might be missing. An empty FROM means
+# unknown. With the last argument, the linked files become the kept copy. hosts/keptcopies.py reads the result.
+record() {
+    local reason=$1 from=$2 until=$3 now id first count=1 files=none folder=kept/current/record
+    printf -v now '%(%s)T' -1
+    [ "${from:-0}" != 0 ] || from=
+    [ -n "$until" ] || until=$now
+    [ "${from:-0}" -le "$until" ] || from=$until
+    TZ=UTC printf -v first '%(%Y%m%d-%H%M%S)T' "$now"
+    id=$first
+    while [ -e "kept/$id" ]; do id=$first-$((++count)); done
+    if [ -n "${4-}" ] && [ -d kept/current/files ]; then
+        files=kept folder=kept/current/files
+    else
+        # A server that fails at each start would otherwise leave the same record every few seconds.
+        [[ $K_LAST != *",$reason,$from" || ! ${K_LAST%%,*} =~ ^[0-9-]+$ ]] || id=${K_LAST%%,*}
+        K_LAST=$id,$reason,$from
+        rm -rf "$folder" && mkdir "$folder" || return
+    fi
+    printf 'format=1\nreason=%s\nfrom=%s\nuntil=%s\nkept=%s\nexpires=%s\nfiles=%s\n%s' "$reason" "$from" "$until" "$now" \
+        $((now + KEEP_SECONDS)) "$files" "${K_ERROR:+error=$K_ERROR$'\n'}" >"$folder/record" || return
+    sync "$folder/record" 2>/dev/null
+    rm -rf "kept/$id" && mv "$folder" "kept/$id" || return
+    sync kept 2>/dev/null
+    K_ERROR=
+    echo "keep: acknowledged writes might be missing ($reason); see $PWD/kept/$id" >&2
+}

@@ -1,0 +1,281 @@
+"""Damaged files, kept copies, and the hold of a primary: the gate and ``keep`` on real local servers."""
+
+from __future__ import annotations
+
+import shutil
+import signal
+import subprocess
+import time
+
+import pytest
+
+from tests.live.gatelab import (
+    BUNDLED,
+    HOST,
+    WRITES,
+    Cluster,
+    ErrorReply,
+    Sentinels,
+    call,
+    call_all,
+    count_missing,
+    info,
+    kill_at_once,
+    on_engines,
+    start_replication,
+    until,
+    write_confirmed,
+)
+from tests.live.gatelab import outcomes as outcomes
+
+pytestmark = pytest.mark.live
+
+
+def keep(node, *options):
+    subprocess.run([node.base / "bin/keep", *options, node.folder], check=True, timeout=90)
+
+
+def records(node):
+    """Returns the node's records after a last look, each with the text of its kept files."""
+    keep(node)
+    return [
+        dict(line.split("=", 1) for line in file.read_text().splitlines())
+        | {"data": b"".join(f.read_bytes() for f in file.parent.rglob("*") if f.is_file())}
+        for file in sorted(node.data.glob("kept/[0-9]*/record"))
+    ]
+
+
+def has_all(record, keys):
+    return all(key.encode() in record["data"] for key in keys)
+
+
+def as_after_a_reboot(*nodes):
+    for node in nodes:
+        boot_file = node.data / "gate.boot"
+        boot_file.write_text(" ".join(["another-boot", *boot_file.read_text().split()[1:]]) + "\n")
+
+
+def stop(node):
+    """Stops a server as its service does."""
+    keep(node, "--stopping")
+    node.kill(signal.SIGTERM)
+    keep(node)
+
+
+def command_file(node):
+    return max(node.data.glob("appendonlydir/*.incr.aof"), default=node.data / "appendonly.aof")
+
+
+def wait_for_files(*nodes):
+    """A replica rewrites its append-only file after its first sync."""
+    for node in nodes:
+        until(
+            lambda n=node: (i := info(n.port))["aof_rewrite_in_progress"] == i["aof_rewrite_scheduled"] == "0"
+        )
+
+
+def wait_for_link(node):
+    until(lambda: info(node.port)["master_link_status"] == "up")
+
+
+def write_on_all_disks(primary, *replicas, slot_tag=""):
+    wait_for_files(*replicas)
+    keys = write_confirmed(primary.port, slot_tag=slot_tag)
+    for node in replicas:
+        until(lambda n=node: keys[-1].encode() in command_file(n).read_bytes())
+    return keys
+
+
+@on_engines(("halved",), ("zeros",), ("garbage",))
+def test_cluster_replica_replaces_a_primary_with_a_damaged_file_after_a_power_cut(lab, installed, damage):
+    cluster = Cluster.create(lab, installed, "aof")
+    old, new = cluster.nodes[0], cluster.nodes[3]
+    keys = write_on_all_disks(old, new, slot_tag=cluster.tags[0])
+    kill_at_once(*cluster.nodes)
+    as_after_a_reboot(*cluster.nodes)
+    data = command_file(old).read_bytes()
+    half = data.index(b"SET", len(data) // 2)
+    damaged = {
+        "halved": data[: half + 1],
+        "zeros": data + bytes(4096),
+        "garbage": data.replace(b"*3", b"??", 1),
+    }
+    command_file(old).write_bytes(damaged[damage])
+    for node in cluster.nodes:
+        node.start()
+    until(lambda: old.restart_if_ended() or info(old.port)["master_link_status"] == "up", 180)
+    cluster.wait_healthy()
+    assert count_missing(new.port, keys) == 0, old.journal
+    (record,) = (r for r in records(old) if r["reason"] == "damaged")
+    assert data[data.index(b"SET") : half - 20] in record["data"]
+    assert ("Bad file format" in record.get("error", "")) == (damage == "garbage")
+
+
+@on_engines()
+def test_replica_keeps_writes_that_the_primary_lost_without_a_trace(lab, installed):
+    primary, replica = start_replication(lab, installed, "aof")
+    keys = write_on_all_disks(primary, replica)
+    kill_at_once(primary, replica)
+    as_after_a_reboot(primary, replica)
+    shutil.rmtree(primary.data / "kept")
+    data = command_file(primary).read_bytes()
+    command_file(primary).write_bytes(data[: data.index(b"*3", len(data) // 2)])
+    for node in (replica, primary):
+        node.start_and_wait()
+    wait_for_link(replica)
+    assert count_missing(primary.port, keys) > 0
+    (record,) = records(replica)
+    assert record["reason"] == "replica"
+    assert has_all(record, keys)
+    assert [r["reason"] for r in records(primary)] == ["rollback"]
+
+
+@on_engines()
+def test_file_that_was_cut_after_a_clean_shutdown_is_not_trusted(lab, installed):
+    primary, replica = start_replication(lab, installed, "aof", wait_peers_seconds=60, query_seconds=20)
+    keys = write_on_all_disks(primary, replica)
+    for node in (replica, primary):
+        stop(node)
+    data = command_file(primary).read_bytes()
+    command_file(primary).write_bytes(data[: data.index(b"*3", len(data) // 2)])
+    primary.start()
+    until(lambda: "files are damaged" in primary.journal)
+    replica.start()
+    until(lambda: call(primary.port, "SET", "late", "1") == "OK")
+    assert count_missing(primary.port, keys) == 0, primary.journal
+
+
+@on_engines()
+def test_former_primary_keeps_the_writes_that_it_accepted_alone(lab, installed):
+    deployment = Sentinels.create(lab, installed, "aof")
+    old, *replicas = deployment.nodes
+    write_on_all_disks(old, *replicas)
+    keep(old)
+    for node in replicas:
+        stop(node)
+    begin = time.time()
+    keys = [f"alone{i}" for i in range(WRITES)]
+    call_all(old.port, *(("SET", key, key) for key in keys))
+    end = time.time()
+    stop(old)
+    for node in replicas:
+        node.start()
+    until(lambda: any(info(n.port)["role"] == "master" for n in replicas))
+    new = deployment.primary()
+    assert [r["reason"] for r in records(new)] == ["rollback"], (
+        "the loss is named before the old primary is back"
+    )
+    old.start_and_wait()
+    deployment.wait_healthy()
+    (record,) = records(old)
+    assert record["reason"] == "former-primary"
+    assert has_all(record, keys)
+    assert int(record["from"]) <= begin <= end <= int(record["until"]) + 1
+
+
+@on_engines()
+def test_running_primary_that_is_made_a_replica_keeps_its_writes(lab, installed):
+    """As after a partition: no server restarts."""
+    old, new = start_replication(lab, installed, "aof")
+    write_on_all_disks(old, new)
+    keep(old)
+    call(new.port, "REPLICAOF", "NO", "ONE")
+    call(old.port, "SET", "only-here", "1")
+    call(old.port, "REPLICAOF", HOST, new.port)
+    wait_for_link(old)
+    wait_for_files(old)
+    (record,) = records(old)
+    assert (record["reason"], has_all(record, ["only-here"])) == ("former-primary", True)
+    assert records(new) == []
+
+
+@on_engines(("aof",), ("rdb",))
+def test_restarts_and_switchovers_that_lose_nothing_leave_no_record(lab, installed, persistence):
+    primary, replica = start_replication(lab, installed, persistence, wait_peers_seconds=60, query_seconds=20)
+
+    def restart(node, follower):
+        stop(node)
+        node.start_and_wait()
+        wait_for_link(follower)
+        wait_for_files(follower)
+        assert records(primary) + records(replica) == [], node.journal
+
+    keys = write_confirmed(primary.port)
+    restart(replica, replica)
+    restart(primary, replica)
+    until(lambda: "state=online" in info(primary.port)["slave0"])
+    call(primary.port, "FAILOVER", "TO", HOST, replica.port, "TIMEOUT", 50_000)
+    wait_for_link(primary)
+    for node in (primary, replica):
+        call(node.port, "CONFIG", "REWRITE")
+    restart(primary, primary)
+    if persistence == "aof":  # then a crash loses nothing either
+        replica.kill()
+        replica.start_and_wait()
+        wait_for_link(primary)
+        assert records(primary) + records(replica) == []
+    assert count_missing(replica.port, keys) == 0
+
+
+@on_engines()
+def test_replica_that_cannot_load_its_file_copies_its_primary(lab, installed):
+    primary, replica = start_replication(lab, installed, "aof")
+    keys = write_on_all_disks(primary, replica)
+    stop(replica)
+    command_file(replica).write_bytes(command_file(replica).read_bytes().replace(b"*3", b"??", 1))
+    replica.start()
+    until(lambda: replica.restart_if_ended() or info(replica.port)["master_link_status"] == "up")
+    assert count_missing(replica.port, keys) == 0
+    assert records(replica) == []
+
+
+@on_engines(engines=BUNDLED)
+def test_return_to_a_snapshot_is_recorded_and_the_record_expires(lab, installed):
+    (node,) = lab.servers(installed, "standalone", 1, "rdb")
+    node.prepare()
+    node.start_and_wait()
+    call_all(node.port, ("SET", "k", "v"), ("SAVE",), ("SET", "lost", "v"))
+    written = time.time()
+    node.kill()
+    node.start_and_wait()
+    (record,) = records(node)
+    assert (record["reason"], record["files"]) == ("rollback", "none")
+    assert int(record["from"]) <= written <= int(record["until"]) + 1
+    (file,) = node.data.glob("kept/[0-9]*/record")
+    file.write_text(file.read_text().replace(f"expires={record['expires']}", "expires=1"))
+    assert records(node) == []
+
+
+@on_engines()
+def test_primary_accepts_no_write_until_the_sentinels_see_it(lab, installed):
+    """An election that begins as the primary starts must not meet a primary that accepts writes."""
+    deployment = Sentinels.create(lab, installed, "aof", down_after=600_000)
+    old, *replicas = deployment.nodes
+    keys = write_on_all_disks(old, *replicas)
+    stop(old)
+    as_after_a_reboot(old)
+    assert old.start_gate().wait(60) == 0
+    until(lambda: call(deployment.ports[0], "SENTINEL", "FAILOVER", "main"))
+    old.start_without_gate()
+    until(lambda: info(old.port)["loading"] == "0")
+    with pytest.raises(ErrorReply, match="READONLY"):
+        call(old.port, "SET", "zombie", 1)
+    subprocess.run([old.base / "bin/gate", "--after", old.folder], check=True, timeout=120)
+    deployment.wait_healthy()
+    assert deployment.primary() is not old
+    assert count_missing(deployment.primary().port, keys) == 0
+
+
+@on_engines()
+def test_held_primary_is_released_when_the_sentinels_see_it(lab, installed):
+    deployment = Sentinels.create(lab, installed, "aof", down_after=600_000)
+    old, *replicas = deployment.nodes
+    keys = write_on_all_disks(old, *replicas)
+    stop(old)
+    as_after_a_reboot(old)
+    old.start_and_wait()
+    deployment.wait_healthy()
+    assert deployment.primary() is old
+    assert count_missing(old.port, keys) == 0
+    until(lambda: "replicaof" not in (old.data / "node.conf").read_text())
+    assert [record for node in deployment.nodes for record in records(node)] == []
