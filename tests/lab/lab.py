@@ -170,6 +170,16 @@ class Lab:
         self.network.cut(name)
         self._machine(name).kill()
 
+    def shut_down(self, name: str) -> None:
+        """Shuts a host down as ``poweroff`` does, and waits until it is off."""
+        self.exec(name, "systemctl poweroff", check=False)
+        deadline = time.monotonic() + 180
+        while self._machine(name).is_on:
+            if time.monotonic() > deadline:
+                raise LabError(f"{name} does not shut down")
+            time.sleep(0.1)
+        self.power_cut(name)
+
     def power_on(self, name: str) -> None:
         """Powers a host on again, with its disk as it was, and waits until SSH answers."""
         machine = self._machine(name)
