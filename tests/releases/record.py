@@ -1,0 +1,56 @@
+"""Writes the list of what a release offers into ``offered/COMMIT.txt``. Run it once for each release:
+
+    git worktree add /tmp/release COMMIT
+    .venv/bin/python -m tests.releases.record COMMIT /tmp/release [TOUR...]
+
+With names of tours, only their lines are replaced.
+"""
+
+from __future__ import annotations
+
+import os
+import subprocess
+import sys
+import tempfile
+from pathlib import Path
+
+from tests.cli import CliResult, Redkeep
+from tests.releases import offers
+from tests.releases.tours import TOURS, Tour, environment, tour_of
+
+OFFERED = Path(__file__).parent / "offered"
+
+
+class Release(Redkeep):
+    """Starts a new process for each command, because ``tests/preloaded.py`` is written for today's code."""
+
+    def __call__(self, *arguments, env=None, timeout=None):
+        options = {
+            "cwd": self.folder,
+            "env": self.variables(env),
+            "stdin": subprocess.DEVNULL,
+            "timeout": 600,
+        }
+        done = subprocess.run(self.argv(*arguments), capture_output=True, text=True, check=False, **options)
+        return CliResult(arguments, done.returncode, done.stdout, done.stderr)
+
+
+def main(commit: str, checkout: str, *names: str) -> None:
+    file = OFFERED / f"{commit}.txt"
+    release = {"PYTHONPATH": str(Path(checkout, "src").resolve())}
+    listing = [sys.executable, "-P", offers.__file__]
+    lines = set(subprocess.check_output(listing, env=os.environ | release, text=True).splitlines())
+    lines |= {line for line in file.read_text().splitlines() if tour_of(line)} if file.exists() else set()
+    for name in names or TOURS:
+        with tempfile.TemporaryDirectory() as folder:
+            tour = Tour(name, Release(Path(folder), environment=environment(Path(folder)) | release))
+            TOURS[name](tour)
+        print(*(f"{label}: {result.status}" for label, result in tour.results.items()), sep="\n", flush=True)
+        # A key with its type makes the line without the type redundant.
+        with_type = {line.rpartition(" ")[0] for line in tour.lines}
+        lines = {line for line in lines if tour_of(line) != name} | (tour.lines - with_type)
+        file.write_text("".join(f"{line}\n" for line in sorted(lines)))
+
+
+if __name__ == "__main__":
+    main(*sys.argv[1:])
