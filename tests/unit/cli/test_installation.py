@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import re
 import shutil
 import subprocess
 import sys
@@ -72,3 +73,13 @@ def test_shells_complete_commands_and_options(shell: str, line: str, word: str, 
         [shell, "-c", script], capture_output=True, text=True, env=environment, cwd=tmp_path
     )
     assert word in result.stdout, result.stderr
+
+
+def test_no_text_asks_an_index_for_redkeep(root: Path) -> None:
+    by_name = re.compile(
+        r"(pip3?|pipx|uv tool|uv) (install|run|add) +(-\S+ +)*['\"]?redkeep\b(?!-| ?@)|uvx redkeep"
+    )
+    files = [*root.glob("*.md"), *(root / "docs").rglob("*.md"), *(root / "src").rglob("*.*")]
+    assert not [
+        f for f in files if f.suffix in (".py", ".md", ".toml") and by_name.search(f.read_text("utf-8"))
+    ]
