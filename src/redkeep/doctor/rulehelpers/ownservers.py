@@ -22,7 +22,8 @@ RESTORE_BY_APPLY = ("this restores what the deployment file asks for:", APPLY)
 
 #: The beginning of a command that reads the deployment file. ``commands.cli`` names the file itself.
 _READS_FILE = re.compile(
-    r"redkeep (?:apply|plan|promote|reshard|restart|salvage|status|switchover|backup list)\b"
+    r"redkeep (?:apply|plan|promote|reshard|restart|restore|salvage|status|switchover|backup \w+|kept \w+)\b"
+    r"(?!.* -f )"
 )
 
 

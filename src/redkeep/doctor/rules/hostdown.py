@@ -256,7 +256,10 @@ def _standalone_outage(checkup: Checkup, shard: DownShard, addresses: list[Addre
     if checkup.spec and (node := checkup.at(addresses[0])):
         if remedy := checkup.promotions.get(node.name):
             start = how_to_start(checkup, addresses)
-            lost = f"if host {node.host} is lost for good: redkeep explain host-down"
+            lost = (
+                f"if host {node.host} is lost for good, remove or replace it in the deployment file, and run "
+                f"redkeep apply --lost {node.host}"
+            )
             return f"{why} or you promote a replica.", (
                 f"{start}. Or, if that takes too long:",
                 *remedy_fix(remedy),
