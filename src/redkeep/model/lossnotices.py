@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import shlex
 from collections.abc import Sequence
 from datetime import UTC, datetime
 
@@ -34,8 +35,8 @@ class LossNotice(Value):
     command: Command
 
 
-def loss_notices(copies: Sequence[KeptCopy], options: str = "") -> list[LossNotice]:
-    """Returns one notice for each incident. ``copies`` are oldest first. ``options`` is added to each command."""
+def loss_notices(copies: Sequence[KeptCopy], file: str = "") -> list[LossNotice]:
+    """Returns one notice for each incident. ``copies`` are oldest first. ``file`` is the deployment file."""
     incidents: list[list[KeptCopy]] = []
     for copy in copies:
         if incidents and (copy.until or 0) - (incidents[-1][-1].until or 0) <= _INCIDENT_SECONDS:
@@ -44,10 +45,17 @@ def loss_notices(copies: Sequence[KeptCopy], options: str = "") -> list[LossNoti
             incidents.append([copy])
     while len(incidents) > _MAX_NOTICES:
         incidents[:2] = [incidents[0] + incidents[1]]
-    return [_notice(incident, options) for incident in incidents]
+    return [_notice(incident, file) for incident in incidents]
 
 
-def _notice(copies: Sequence[KeptCopy], options: str) -> LossNotice:
+def kept_command(words: str, file: str) -> Command:
+    """Returns ``redkeep kept WORDS`` in a form that works when pasted."""
+    return Command(
+        f"redkeep kept {words}" + ("" if file in ("", "redkeep.yaml") else f" -f {shlex.quote(file)}")
+    )
+
+
+def _notice(copies: Sequence[KeptCopy], file: str) -> LossNotice:
     first, with_files = copies[0], [copy for copy in copies if copy.files]
     nodes = listed((copy.node for copy in copies), 3)
     why = cause(first) if len(copies) == 1 else f"{len(copies)} records on {nodes}"
@@ -64,9 +72,7 @@ def _notice(copies: Sequence[KeptCopy], options: str) -> LossNotice:
         advice, words = "To end this notice:", f"dismiss {first.id}"
         if len(copies) > 1:
             advice, words = "To list the records:", "list"
-    return LossNotice(
-        tuple(copies), what, files, tuple(places), advice, Command(f"redkeep kept {words}{options}")
-    )
+    return LossNotice(tuple(copies), what, files, tuple(places), advice, kept_command(words, file))
 
 
 def no_files(copies: Sequence[KeptCopy]) -> str:

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterable
+
 from redkeep.model.kept import KeptCopy
 from redkeep.model.topology import Address, Observed
 from redkeep.planning.desired import Desired
@@ -9,7 +11,10 @@ from redkeep.planning.desired import Desired
 
 def kept_copies(observed: Observed) -> list[KeptCopy]:
     """Returns every copy on the reachable hosts, oldest first."""
-    copies = (copy for facts in observed.facts.values() for copy in facts.kept.copies)
+    return oldest_first(copy for facts in observed.facts.values() for copy in facts.kept.copies)
+
+
+def oldest_first(copies: Iterable[KeptCopy]) -> list[KeptCopy]:
     return sorted(copies, key=lambda copy: (copy.until or copy.kept or 0, copy.id))
 
 

@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Any
 import typer
 
 from redkeep.cli.inputs import load_spec
+from redkeep.cli.keptreport import losses_text
 from redkeep.cli.options import DEFAULT_FILE, FileOption, JsonOption
 from redkeep.cli.output import bullets, clean, show, table
 from redkeep.cli.running import run
@@ -49,7 +50,7 @@ def log(
     result = run(lambda approve, emit: use_case(spec, file, hours=hours, approve=approve))
     if json:
         result = replace(result, entries=result.entries[-last:], events=result.events[-last:])
-    show(result, json, lambda log: _text(log, hours, last))
+    show(result, json, lambda log: _text(log, hours, last) + losses_text(log.kept, file))
 
 
 #: Identical events of several nodes within this many seconds share a line.
@@ -79,7 +80,7 @@ def _text(result: Timeline, hours: float, last: int) -> str:
             for event, nodes in group
         ]
         parts.append(f"{day:%A, %Y-%m-%d}\n" + table(lines, indent="  "))
-    if not result.events:
+    if not result.events and not result.kept:
         parts.append(f"Nothing happened in the last {hours:g} hours.")
     if result.missing:
         parts.append("Logs that could not be read:\n" + bullets(result.missing))
