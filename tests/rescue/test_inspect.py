@@ -10,8 +10,8 @@ from typing import Any
 
 import pytest
 
+from redkeep.keys.datafiles.aof import KeyCounter
 from redkeep.rescue.inspection.settings import masked_setting, read_settings
-from redkeep.rescue.redis.aof import KeyCounter
 from tests.cli import Redkeep
 from tests.rescue import disks, olddisk
 

@@ -18,7 +18,7 @@ from redkeep.model.targets import Access, Target, parse_target
 from redkeep.model.topology import Address, ClusterNode, NodeView
 from redkeep.observe.visits import Route, Visitor, visitor_for
 from redkeep.planning.desired import DesiredNode
-from redkeep.run.deployment import State
+from redkeep.run.deployment import Deployment, State
 from redkeep.run.door import begin_change
 from redkeep.run.opening import open_deployment
 from redkeep.wire import replies
@@ -236,17 +236,23 @@ async def primaries_of_file(spec: Spec, file: Path, approve: Approve) -> AsyncIt
 
     Raises ``UsageError`` if no primary is running, and any error from opening the deployment.
     """
-    async with contextlib.AsyncExitStack() as stack:
-        deployment = await stack.enter_async_context(
-            open_deployment(spec, file, save_state=False, approve=approve)
-        )
+    async with open_deployment(spec, file, save_state=False, approve=approve) as deployment:
+        state = await deployment.observe()
+        deployment.require_all_hosts(state)
+        async with primaries_of_deployment(deployment, state) as primaries:
+            yield primaries
+
+
+@contextlib.asynccontextmanager
+async def primaries_of_deployment(deployment: Deployment, state: State) -> AsyncIterator[Primaries]:
+    """Like ``primaries_of_file``, for a deployment that is open. Hosts without a primary may be down."""
+    file = deployment.file
+    with contextlib.ExitStack() as stack:
 
         async def connect(node: DesiredNode) -> Primary:
             client = await deployment.fleet.new_client(node, timeout=_TIMEOUT_SECONDS)
             return await _read_primary(stack.enter_context(contextlib.closing(client)), node.name)
 
-        state = await deployment.observe()
-        deployment.require_all_hosts(state)
         primaries = primaries_of(state)
         if not primaries:
             hint = "run redkeep apply, then try again"

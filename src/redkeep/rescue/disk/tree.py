@@ -16,7 +16,8 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
-from redkeep.errors import UnreadableData
+from redkeep.keys.datafiles.content import chunks as chunks
+from redkeep.keys.datafiles.content import text_of as text_of
 from redkeep.rescue.disk.mountedfiles import CHUNK as CHUNK
 from redkeep.rescue.disk.mountedfiles import Content as Content
 from redkeep.rescue.disk.mountedfiles import Kind, MountedFiles, call_local
@@ -209,11 +210,6 @@ def read_text(tree: Tree, path: bytes, limit: int = MAX_TEXT_BYTES) -> str:
     return text_of(read_all(tree, path, limit)).removeprefix("\ufeff")
 
 
-def text_of(raw: bytes) -> str:
-    """Decodes bytes for display and JSON. Invalid UTF-8 becomes ``\\xNN``."""
-    return raw.decode("utf-8", "backslashreplace")
-
-
 def shorten(line: str, limit: int = 76) -> str:
     return line if len(line) <= limit else f"{line[: limit - 3]}..."
 
@@ -266,17 +262,6 @@ def _components(path: bytes) -> list[bytes]:
     if b"\0" in path:
         raise OSError(errno.EINVAL, "a NUL in a path")
     return [part for part in path.split(b"/") if part and part != b"."]
-
-
-def chunks(content: Content, begin: int, end: int) -> Iterator[bytes]:
-    """Yields a byte range in pieces of at most ``CHUNK`` bytes. Raises ``UnreadableData`` if the file ends early."""
-    while begin < end:
-        data = content.read(begin, min(CHUNK, end - begin))
-        if not data:
-            hint = "rescue from a copy of the disk"
-            raise UnreadableData("a file became shorter while it was read", next=hint)
-        yield data
-        begin += len(data)
 
 
 #: If the holes of a file exceed this size, only its non-zero blocks are hashed: hashing the zeros could take hours.

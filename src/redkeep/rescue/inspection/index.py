@@ -8,6 +8,8 @@ import stat
 from collections.abc import Callable
 from dataclasses import dataclass, field
 
+from redkeep.keys.datafiles.aof import is_aof
+from redkeep.keys.datafiles.rdb import is_rdb
 from redkeep.rescue.disk.tree import (
     Skipped,
     Stat,
@@ -15,8 +17,6 @@ from redkeep.rescue.disk.tree import (
     first_bytes,
     walk,
 )
-from redkeep.rescue.redis.aof import is_aof
-from redkeep.rescue.redis.rdb import is_rdb
 
 #: Maximum number of paths in each list of the index. The totals still count all files.
 _MAX_PATHS = 2_000

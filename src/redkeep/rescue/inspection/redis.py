@@ -8,15 +8,15 @@ from collections.abc import Iterable, Iterator
 from dataclasses import replace
 from typing import Any
 
+from redkeep.keys.datafiles.aof import TRUNCATED, AofReader, KeyCounter
+from redkeep.keys.datafiles.rdb import is_rdb, read_rdb
+from redkeep.keys.datafiles.reader import DamagedRdb
+from redkeep.keys.datafiles.suspects import Suspect
 from redkeep.rescue.disk.tree import Content, is_file, list_names, text_of, to_bytes
 from redkeep.rescue.inspection import docker
 from redkeep.rescue.inspection.diskscan import DiskScan
 from redkeep.rescue.inspection.settings import REVEAL, masked_setting, without_quotes
-from redkeep.rescue.redis.aof import TRUNCATED, AofReader, KeyCounter
 from redkeep.rescue.redis.datasets import DataSet, group_files, is_aof_file
-from redkeep.rescue.redis.rdb import is_rdb, read_rdb
-from redkeep.rescue.redis.reader import DamagedRdb
-from redkeep.rescue.redis.suspects import Suspect
 
 #: Only an intruder makes Redis save here: among cron jobs, SSH keys or startup scripts, or as a PHP or JSP page.
 #: A file in a web root is no evidence of an attack: Redis saves there if it was started in that directory.
@@ -114,7 +114,7 @@ def _with_key_counts(
     """Returns the data set with its key counts. ``descriptions`` are the results of ``_describe_file`` for its files.
 
     If the host was ``attacked`` through Redis, a key whose value is a cron line or an SSH key counts as the intruder's.
-    ``redis/suspects.py`` calls such a value a "file to plant".
+    ``datafiles/suspects.py`` calls such a value a "file to plant".
     """
     intruder_keys = {
         suspect["key"]

@@ -12,12 +12,12 @@ from collections.abc import Iterator
 from contextlib import suppress
 from typing import Any
 
+from redkeep.keys.datafiles.rdb import is_rdb
+from redkeep.keys.datafiles.suspects import payload_in
 from redkeep.rescue.disk.tree import first_bytes, is_file, list_names, text_of, to_bytes, walk
 from redkeep.rescue.inspection.diskscan import DiskScan
 from redkeep.rescue.inspection.system import authorized_keys
 from redkeep.rescue.intrusion.rules import Sign
-from redkeep.rescue.redis.rdb import is_rdb
-from redkeep.rescue.redis.suspects import payload_in
 
 #: Shells, interpreters, and tools that can run commands or write files. If one is setuid root, any user can become root.
 _POWERFUL_TOOLS = re.compile(

@@ -7,7 +7,6 @@ not counted.
 
 from __future__ import annotations
 
-import re
 import time
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import suppress
@@ -17,6 +16,9 @@ from shlex import quote
 from typing import Any
 
 from redkeep.errors import UnreadableData, UsageError
+from redkeep.keys.datafiles.aof import is_aof
+from redkeep.keys.datafiles.manifest import NO_MANIFEST, PART_NAME, listed_parts, numbered_parts
+from redkeep.keys.datafiles.rdb import is_rdb, read_rdb
 from redkeep.rescue.disk.tree import (
     Content,
     Tree,
@@ -27,8 +29,6 @@ from redkeep.rescue.disk.tree import (
     text_of,
     to_bytes,
 )
-from redkeep.rescue.redis.aof import is_aof
-from redkeep.rescue.redis.rdb import is_rdb, read_rdb
 
 
 @dataclass(frozen=True)
@@ -122,15 +122,6 @@ def default_dataset(datasets: Sequence[DataSet], where: str) -> DataSet:
     return chosen[0]
 
 
-#: A line of a manifest (Redis 7.0, aof.c), such as ``file appendonly.aof.1.base.rdb seq 1 type b``. The type is ``b``
-#: for the base file, ``i`` for an incremental file, and ``h`` for a file that is no longer used.
-_MANIFEST_LINE = re.compile(
-    r"file (?P<name>\"(?:[^\"\\]|\\.)*\"|\S+) seq (?P<seq>\d+) type (?P<type>[bhi])\b.*"
-)
-_AOF_PART_NAME = re.compile(rb"(?P<stem>.+)\.(?P<seq>\d+)\.(?P<type>base\.rdb|base\.aof|incr\.aof)")
-_MAX_PARTS = 10_000
-
-
 def unreadable(tree: Tree, path: bytes, error: OSError) -> UnreadableData:
     what, where = f"cannot be read: {error_text(error)}", f"{tree.where}: {text_of(path)}"
     return UnreadableData(what, where=where, next="repair a copy of the file system")
@@ -187,7 +178,7 @@ def dataset_at(tree: Tree, path: bytes) -> DataSet:
 
 
 def _is_aof_part(path: bytes) -> bool:
-    return bool(_AOF_PART_NAME.fullmatch(path.rpartition(b"/")[2]))
+    return bool(PART_NAME.fullmatch(text_of(path.rpartition(b"/")[2])))
 
 
 def group_files(tree: Tree, paths: Sequence[bytes]) -> Iterator[DataSet]:
@@ -238,26 +229,11 @@ def _from_directory(tree: Tree, directory: bytes) -> Iterator[DataSet]:
 
 def _from_manifest(tree: Tree, path: bytes) -> DataSet:
     directory = path.rpartition(b"/")[0]
-    base: list[bytes] = []
-    increments: list[tuple[int, bytes]] = []
-    notes = []
     try:
-        text = read_text(tree, path, 1 << 20)
+        names, notes = listed_parts(read_text(tree, path, 1 << 20))
     except OSError as error:
-        text, notes = "", [f"the manifest cannot be read: {error_text(error)}"]
-    for line in text.splitlines()[:_MAX_PARTS]:
-        match = _MANIFEST_LINE.fullmatch(line.strip())
-        if match is None:
-            notes.append(f"an invalid line in the manifest: {line[:80]}")
-            continue
-        name = to_bytes(match["name"].strip('"'))
-        if b"/" in name or name in (b"", b".", b".."):
-            notes.append(f"ignored a path in the manifest that is not a plain file name: {line[:80]}")
-        elif match["type"] == "b":
-            base.append(directory + b"/" + name)
-        elif match["type"] == "i":
-            increments.append((int(match["seq"]), directory + b"/" + name))
-    files = [*base[:1], *(name for _, name in sorted(increments))]
+        names, notes = [], [f"the manifest cannot be read: {error_text(error)}"]
+    files = [directory + b"/" + to_bytes(name) for name in names]
     missing = [f for f in files if not is_file(tree, f)]
     notes += [f"{text_of(f)} is in the manifest but not on the disk: its data is lost" for f in missing]
     files = [f for f in files if f not in missing]
@@ -271,11 +247,6 @@ def _from_manifest(tree: Tree, path: bytes) -> DataSet:
 
 def _from_parts(tree: Tree, directory: bytes) -> DataSet | None:
     """Builds a data set from parts without a manifest: the newest base file, then the incremental files."""
-    bases: list[tuple[int, bytes]] = []
-    increments: list[tuple[int, bytes]] = []
-    for name in list_names(tree, directory):
-        if match := _AOF_PART_NAME.fullmatch(name):
-            (increments if match["type"] == b"incr.aof" else bases).append((int(match["seq"]), name))
-    files = [directory + b"/" + name for _, name in sorted(bases)[-1:] + sorted(increments)]
-    note = "the manifest is missing or unusable; the files are read in the order of their numbers"
-    return _dataset("aof", directory, files, [note]) if files else None
+    names = {text_of(name): name for name in list_names(tree, directory)}
+    files = [directory + b"/" + names[name] for name in numbered_parts(names)]
+    return _dataset("aof", directory, files, [NO_MANIFEST]) if files else None

@@ -23,6 +23,9 @@ from pathlib import Path
 from typing import IO, Any
 
 from redkeep.errors import RedkeepError, UnreadableData, UsageError
+from redkeep.keys.datafiles.aof import SCRIPT_COMMANDS, AofReader, AofSummary, KeyCounter
+from redkeep.keys.datafiles.rdb import Rdb, RdbRecord, is_rdb, select_ranges, write_ranges
+from redkeep.keys.datafiles.reader import DamagedRdb
 from redkeep.model.events import Emit, Note
 from redkeep.rescue.disk.source import open_disk
 from redkeep.rescue.disk.tree import Content, Tree, chunks, error_text, text_of, to_bytes
@@ -30,10 +33,7 @@ from redkeep.rescue.inspection.diskscan import DiskScan
 from redkeep.rescue.inspection.index import build_index
 from redkeep.rescue.inspection.redis import attacked_through_redis, redis_data
 from redkeep.rescue.output import open_private, refuse_inside, require_space
-from redkeep.rescue.redis.aof import SCRIPT_COMMANDS, AofReader, AofSummary, KeyCounter
 from redkeep.rescue.redis.datasets import DataSet, dataset_at, default_dataset, is_redis_file, unreadable
-from redkeep.rescue.redis.rdb import Rdb, RdbRecord, is_rdb, select_ranges, write_ranges
-from redkeep.rescue.redis.reader import DamagedRdb
 from redkeep.run.progress import ProgressMeter
 
 RDB, AOF, SCRIPTS = "engine/dump.rdb", "engine/appendonly.aof", "engine/scripts.jsonl"

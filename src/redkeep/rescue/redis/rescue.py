@@ -13,23 +13,22 @@ import json
 import shutil
 import time
 from collections.abc import AsyncIterator, Iterator
-from contextlib import AsyncExitStack
-from dataclasses import dataclass, field, replace
+from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any
 
 from redkeep.errors import RedkeepError, UnreadableData, UsageError, WireError
 from redkeep.keys.comparing import Difference, compare
 from redkeep.keys.copying import copy, copy_functions
+from redkeep.keys.datafiles.loading import LoadState, load_readable
+from redkeep.keys.datafiles.suspects import classify_value
 from redkeep.keys.primaries import Primaries
 from redkeep.keys.tempserver import (
     SERVER_TITLE,
     Binary,
-    LoadFailed,
     LoadOptions,
     TemporaryServer,
     binary_at,
-    run_temporary_server,
 )
 from redkeep.model.engine import Capability, Engine, Version, oldest_that_reads
 from redkeep.model.events import Emit, Note
@@ -39,26 +38,12 @@ from redkeep.rescue.isolation import run_isolated
 from redkeep.rescue.output import lock_output, open_private, refuse_inside, require_same, write_atomic
 from redkeep.rescue.redis.contents import Contents
 from redkeep.rescue.redis.datasets import DataSet, is_redis_file
-from redkeep.rescue.redis.suspects import classify_value
 
-#: Maximum number of values that the temporary server may reject. Each is dropped, and the file is loaded again.
-_MAX_REFUSED = 32
 #: Maximum lengths of the lists of keys in the report.
 _MAX_LISTED_SUSPECTS, _MAX_LISTED_DIFFERENCES = 100, 1000
 #: Files in the working directory.
 RESULT, REPORT, DATA = "clean.rdb", "report.json", "data.json"
 SCRIPTS, INTRUDERS, CONFLICTS = "scripts.jsonl", "intruders.jsonl", "conflicts.jsonl"
-
-
-@dataclass
-class LoadState:
-    """The options with which the temporary server loads the copy, and the problems that loading has had so far."""
-
-    options: LoadOptions
-    #: the keys whose values the server rejected as damaged
-    refused: list[dict[str, Any]] = field(default_factory=list)
-    #: messages for the user
-    notes: list[str] = field(default_factory=list)
 
 
 def _plan_load(prepared: dict[str, Any], engine: Engine) -> LoadState:
@@ -86,43 +71,6 @@ def _plan_load(prepared: dict[str, Any], engine: Engine) -> LoadState:
         hint += " (or remove --server: the bundled server reads it)"
     what = f"{origin}: {engine.name} reads {flavor} files up to version {max_version}"
     raise UnreadableData(what, where=prepared["files"][0]["path"], next=hint)
-
-
-async def _load_copy(
-    stack: AsyncExitStack, work: Path, binary: Binary, loading: LoadState, emit: Emit
-) -> TemporaryServer:
-    """Starts a temporary server on the copy. Removes the values that the server rejects, and records them in ``loading``."""
-    folder = work / "engine"
-    while True:
-        try:
-            return await stack.enter_async_context(
-                run_temporary_server(folder, binary, loading.options, emit)
-            )
-        except LoadFailed as failed:
-            # Since Redis 7.0, a server moves a single append-only file into a folder before reading it. Move it back.
-            if (moved := folder / "appendonlydir" / "appendonly.aof").exists():
-                moved.replace(folder / "appendonly.aof")
-            shutil.rmtree(folder / "appendonlydir", ignore_errors=True)
-            if "checksum" in failed.reason.lower() and loading.options.checksum:
-                loading.options = replace(loading.options, checksum=False)
-                loading.notes.append(
-                    "the checksum of the file is wrong; the file was loaded anyway, so values might be damaged"
-                )
-                continue
-            if "handle rdb format" in failed.reason.lower():
-                what = f"the file's RDB version is too new for the temporary server: {failed.reason}"
-                hint = "use the server that wrote it, or a later one: --server PATH"
-                raise UnreadableData(what, where=failed.where, next=hint) from None
-            if failed.offset is None or len(loading.refused) >= _MAX_REFUSED:
-                raise
-            file = "engine/appendonly.aof" if loading.options.aof else "engine/dump.rdb"
-            arguments = {"work": str(work), "file": file, "offset": failed.offset}
-            dropped = await run_isolated("redkeep.rescue.redis.rdb:remove_key_at", arguments, emit)
-            if not dropped:
-                raise
-            loading.refused.append(dropped | {"why": failed.reason})
-            key = dropped["key"][:60]
-            emit(Note(f"the temporary server refuses the value of {key!r}; loading without it"))
 
 
 @dataclass(frozen=True)
@@ -229,8 +177,14 @@ async def _rescue(
     write_atomic(options.work / DATA, json.dumps(origin) + "\n")
     (options.work / "engine" / SCRIPTS).replace(options.work / SCRIPTS)
     loading = _plan_load(prepared, binary.engine)
+    folder = options.work / "engine"
+
+    async def remove_key(file: str, offset: int) -> dict[str, Any]:
+        arguments = {"work": str(folder), "file": file, "offset": offset}
+        return dict(await run_isolated("redkeep.keys.datafiles.rdb:remove_key_at", arguments, emit))
+
     async with contextlib.AsyncExitStack() as stack:
-        server = await _load_copy(stack, options.work, binary, loading, emit)
+        server = await load_readable(stack, folder, binary, loading, remove_key, emit)
         await stack.enter_async_context(_report_crash(server))
         source = await server.primaries()
         info = source.nodes[0].info

@@ -5,7 +5,7 @@ The files are untrusted, so every length in them is checked before that many byt
 
 from __future__ import annotations
 
-from redkeep.rescue.disk.tree import CHUNK, Content
+from redkeep.keys.datafiles.content import CHUNK, Content
 
 _MAX_LINE_BYTES = 4096
 

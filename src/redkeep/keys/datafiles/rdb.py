@@ -15,11 +15,10 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import IO, Any, Literal, NamedTuple
 
+from redkeep.keys.datafiles.content import Content, chunks, local_file, text_of
+from redkeep.keys.datafiles.reader import DamagedRdb, Reader
+from redkeep.keys.datafiles.suspects import Suspect, add_suspect
 from redkeep.model.events import Emit
-from redkeep.rescue.disk.tree import Content, chunks, directory_tree, text_of
-from redkeep.rescue.output import open_private
-from redkeep.rescue.redis.reader import DamagedRdb, Reader
-from redkeep.rescue.redis.suspects import Suspect, add_suspect
 
 #: Valkey has its own magic string since 9.0, when the formats diverged.
 _HEADER = re.compile(rb"REDIS(\d{4})|VALKEY(\d{3})")
@@ -333,10 +332,9 @@ def write_ranges(file: IO[bytes], content: Content, rdb: Rdb, ranges: Sequence[t
 def remove_key_at(work: str, file: str, offset: int, emit: Emit) -> dict[str, Any]:
     """Rewrites ``file`` in the folder ``work`` without the key at ``offset``. The temporary server failed to load it.
 
-    Returns the key and its database, or {} if there is no key at that offset. Called by ``rescue/isolation.py``.
+    Returns the key and its database, or {} if there is no key at that offset. ``rescue/isolation.py`` passes ``emit``.
     """
     path = Path(work) / file
-    content = directory_tree(path.parent).open(b"/" + path.name.encode())
     dropped: list[RdbRecord] = []
 
     def keep(record: RdbRecord) -> bool:
@@ -345,12 +343,14 @@ def remove_key_at(work: str, file: str, offset: int, emit: Emit) -> dict[str, An
             dropped.append(record)
         return not damaged
 
-    rdb, ranges = select_ranges(content, keep)
-    if not dropped:
-        return {}
     new = path.with_name(path.name + ".new")
-    with open_private(new) as copy:
-        write_ranges(copy, content, rdb, ranges)
-        copy.writelines(chunks(content, rdb.end, content.size))
+    new.unlink(missing_ok=True)  # the temporary server might have put a link there
+    with local_file(path) as content:
+        rdb, ranges = select_ranges(content, keep)
+        if not dropped:
+            return {}
+        with new.open("xb") as copy:
+            write_ranges(copy, content, rdb, ranges)
+            copy.writelines(chunks(content, rdb.end, content.size))
     new.replace(path)
     return {"database": dropped[0].database, "key": text_of(dropped[0].name)}

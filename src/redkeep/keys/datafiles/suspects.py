@@ -8,7 +8,7 @@ from __future__ import annotations
 import re
 from typing import Literal, NamedTuple
 
-from redkeep.rescue.disk.tree import text_of
+from redkeep.keys.datafiles.content import text_of
 
 Kind = Literal["file to plant", "ransom note", "text"]
 

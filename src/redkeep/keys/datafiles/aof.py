@@ -13,11 +13,11 @@ from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field
 from typing import Any
 
+from redkeep.keys.datafiles.content import CHUNK, Content, chunks, text_of
+from redkeep.keys.datafiles.rdb import COUNT_TIMED_OUT, RdbRecord
+from redkeep.keys.datafiles.reader import Reader, UnexpectedEnd
+from redkeep.keys.datafiles.suspects import Suspect, add_suspect
 from redkeep.model.commands import commands_in
-from redkeep.rescue.disk.tree import CHUNK, Content, chunks, text_of
-from redkeep.rescue.redis.rdb import COUNT_TIMED_OUT, RdbRecord
-from redkeep.rescue.redis.reader import Reader, UnexpectedEnd
-from redkeep.rescue.redis.suspects import Suspect, add_suspect
 
 #: Maximum number of key hashes stored per database, at about 100 bytes each. Further keys are not counted.
 _MAX_KEYS = 10_000_000
@@ -32,8 +32,8 @@ TRUNCATED = "it ends in the middle of a command"
 
 #: The start of an append-only file: a command as a RESP array of strings, or a timestamp.
 _HEADER = re.compile(rb"\*[1-9]\d{0,6}\r\n\$\d{1,9}\r\n|#TS:\d+\r\n")
-#: The start of a command, used to resume after damage.
-_COMMAND_START = re.compile(rb"\r\n(\*[1-9]\d{0,6}\r\n\$\d{1,9}\r\n)")
+#: The start of a command, used to resume after damage. A power cut can leave zeros in place of whole commands.
+_COMMAND_START = re.compile(rb"(?:\r\n|\0)(\*[1-9]\d{0,6}\r\n\$\d{1,9}\r\n)")
 
 #: The commands that are copied. PFCOUNT is among them, because it updates a cached count in the value.
 _WRITE_COMMANDS = {name.partition("|")[0] for name in commands_in("@write")} | {"pfcount"}
