@@ -21,7 +21,7 @@ COMMANDS = {
     "Inspect": ("status", "cli", "check", "explain", "log", "history"),
     "Change": ("switchover", "reshard", "restart", "rotate", "release", "destroy"),
     "Prepare for failures": ("watch", "drill", "backup"),
-    "Recover": ("promote", "salvage", "restore", "rescue"),
+    "Recover": ("promote", "salvage", "kept", "restore", "rescue"),
     "Other": ("schema", "completion"),
 }
 NAMES = [name for names in COMMANDS.values() for name in names]

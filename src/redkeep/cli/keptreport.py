@@ -1,14 +1,20 @@
-"""Formats the notice that writes may be missing, for the end of ``status`` and ``log``."""
+"""Formats the results of ``redkeep kept``, and the notice about missing writes that ``status`` and ``log`` end with."""
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+import shlex
+from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from redkeep.cli.output import clean, wrapped
+from redkeep.cli.output import bullets, clean, wrapped
+from redkeep.model.lossnotices import cause, clock_time, kept_command, loss_notices, missing_writes, no_files
+from redkeep.model.sizes import human
 
 if TYPE_CHECKING:
+    from redkeep.kept.records import Dismissed, Listing
+    from redkeep.kept.recovery import Comparison, Comparisons, Request
+    from redkeep.keys.comparing import Difference
     from redkeep.model.kept import KeptCopy
 
 
@@ -16,11 +22,131 @@ def losses_text(copies: Sequence[KeptCopy], file: Path) -> str:
     """Returns a paragraph to append to other text. Empty if there are no copies."""
     if not copies:
         return ""
-    from redkeep.model.lossnotices import loss_notices
-
     lines = ["\n\nPossible loss of writes:"]
     for notice in loss_notices(copies, str(file)):
         lines += [wrapped(f"W{notice.what[1:]}.", "  - ", "    "), wrapped(notice.files, "    ", "    ")]
         lines += [f"      {clean(place)}" for place in notice.places]
         lines.append(wrapped(f"{notice.advice} {notice.command}", "    ", "    "))
     return "\n".join(lines)
+
+
+def listing_text(listing: Listing, file: Path) -> str:
+    parts = [_record_text(copy) for copy in listing.copies]
+    if with_files := [copy for copy in listing.copies if copy.files]:
+        parts.append(_advice("To see the keys that differ", f"show {_target(with_files)}", file))
+    elif listing.copies:
+        parts.append(_advice("To end the notice", f"dismiss {_target(listing.copies)}", file))
+    else:
+        parts.append(f"No {'reachable ' if listing.unreachable else ''}host has a record of missing writes.")
+    if harmless := [copy for copy in listing.others if copy.files]:
+        lines = bullets(f"{copy.id} ({human(copy.size)})" for copy in harmless)
+        parts.append(f"Old files that hold no missing write, and that expire by themselves:\n{lines}")
+    return "\n\n".join([*parts, *_unreachable(listing.unreachable)])
+
+
+def _record_text(copy: KeptCopy) -> str:
+    lines = [copy.id, _indented(f"W{missing_writes([copy])[1:]}: {cause(copy)}.")]
+    if copy.files:
+        until = f" until {clock_time(copy.expires)}" if copy.expires else ""
+        lines += [
+            _indented(f"Old files ({human(copy.size)}) are kept{until} in:"),
+            f"    {copy.host}:{clean(copy.path)}",
+        ]
+    elif not copy.unusable:
+        lines.append(_indented(no_files([copy])))
+    return "\n".join(lines)
+
+
+def differences_text(result: Comparisons, request: Request, limit: int, file: Path) -> str:
+    parts = []
+    for found in result.copies:
+        lines = [_record_text(found.copy), *_not_read(found)]
+        if found.keys is not None:
+            which = "" if request.match == "*" else f" that match {request.match}"
+            counts = f"only in the copy: {len(found.missing):,}, other value: {len(found.changed):,}"
+            counts = counts if found.missing or found.changed else "all are the same in the deployment"
+            lines.append(_indented(f"Keys in the copy{which}: {found.keys:,}; {counts}."))
+            lines += _key_lines("Only in the copy (lost, or deleted since):", found.missing, limit)
+            lines += _key_lines(
+                "Other value (a write is lost, or the key was changed since):", found.changed, limit
+            )
+        parts.append("\n".join(lines))
+    return _with_next_steps(parts, result, request, file, restored=False)
+
+
+def _key_lines(title: str, keys: Sequence[Difference], limit: int) -> list[str]:
+    lines = [_indented(title)] if keys else []
+    for difference in keys[: limit or None]:
+        remarks = [f"database {difference.database}"] if difference.database else []
+        remarks += [difference.what] if difference.what not in ("missing", "another value") else []
+        name = clean(difference.key.decode(errors="backslashreplace"))
+        lines.append(f"    {name}" + (f"  ({', '.join(remarks)})" if remarks else ""))
+    if 0 < limit < len(keys):
+        lines.append(f"    and {len(keys) - limit:,} more (--limit 0 prints all)")
+    return lines
+
+
+def restored_text(result: Comparisons, request: Request, file: Path) -> str:
+    parts = []
+    for found in result.copies:
+        lines = [found.copy.id, *_not_read(found)]
+        if written := found.written:
+            counts = f"Keys written back: {written.restored:,}."
+            if request.replace:
+                counts += f" Overwritten: {written.replaced:,}."
+            elif found.changed:
+                counts += f" Keys with another value, left as they are: {len(found.changed):,}."
+            lines.append(_indented(counts))
+            if written.saved_to:
+                lines += [_indented("The overwritten values are saved in:"), f"    {clean(written.saved_to)}"]
+        elif not found.problems:
+            lines.append(_indented(no_files([found.copy])))
+        parts.append("\n".join(lines))
+    return _with_next_steps(parts, result, request, file, restored=True)
+
+
+def _with_next_steps(
+    parts: list[str], result: Comparisons, request: Request, file: Path, *, restored: bool
+) -> str:
+    target = shlex.join(request.ids) or "--all"
+    options = "" if request.match == "*" else f" --keys {shlex.quote(request.match)}"
+    options += f" --server {shlex.quote(str(request.server))}" if request.server else ""
+    steps = []
+    if not restored and any(found.missing for found in result.copies):
+        steps.append(_advice("To write back the missing keys", f"restore {target}{options}", file))
+    if not request.replace and len(result.copies) == 1 and result.copies[0].changed:
+        words = f"restore {result.copies[0].copy.id}{options} --replace"
+        steps.append(_advice("To overwrite the other values with the old ones", words, file))
+    if any(not found.copy.dismissed for found in result.copies):
+        steps.append(_advice("To end the notice and delete the old files", f"dismiss {target}", file))
+    parts = parts or ["There is no kept copy with writes that may be missing."]
+    return "\n\n".join(filter(None, [*parts, *_unreachable(result.unreachable), "\n".join(steps)]))
+
+
+def dismissed_text(result: Dismissed) -> str:
+    lines = [
+        f"{c.id}: dismissed" + (f", {human(c.size)} deleted" if c.files else "") for c in result.dismissed
+    ]
+    return "\n\n".join(["\n".join(lines) or "There is no notice to end.", *_unreachable(result.unreachable)])
+
+
+def _not_read(found: Comparison) -> list[str]:
+    lines = [wrapped(problem, "    - ", "      ") for problem in found.problems]
+    return [_indented("Not everything could be read:"), *lines] if lines else []
+
+
+def _unreachable(hosts: Mapping[str, str]) -> list[str]:
+    lines = bullets(f"{name}: {reason}" for name, reason in hosts.items())
+    return [f"These hosts cannot be reached, and might have more copies:\n{lines}"] if hosts else []
+
+
+def _target(copies: Sequence[KeptCopy]) -> str:
+    return copies[0].id if len(copies) == 1 else "--all"
+
+
+def _advice(text: str, words: str, file: Path) -> str:
+    return f"{text}:\n  {clean(kept_command(words, str(file)))}"
+
+
+def _indented(text: str) -> str:
+    return wrapped(text, "  ", "  ")

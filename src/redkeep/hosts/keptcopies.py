@@ -74,7 +74,10 @@ def parse_kept(output: str, host: str) -> KeptOnHost:
         _copy(host, port, path, records[path], files[path], dismissed=path in seen)
         for path, port in ports.items()
     ]
-    copies += [KeptCopy(host, port, p, problem="the folder cannot be read") for p, port in unreadable.items()]
+    copies += [
+        KeptCopy(host, port, p, problem="the folder cannot be read", unusable=True)
+        for p, port in unreadable.items()
+    ]
     return KeptOnHost(tuple(copies), complete_since)
 
 
@@ -82,12 +85,13 @@ def _copy(
     host: str, port: int, path: str, record: Mapping[str, str], files: Mapping[str, int], *, dismissed: bool
 ) -> KeptCopy:
     version, problem = _time(record.get("format")), ""
-    if version is not None and version > RECORD_FORMAT:
+    newer = version is not None and version > RECORD_FORMAT
+    if newer:
         problem = "a newer Redkeep wrote its record: upgrade Redkeep"
     elif not version or not re.fullmatch(r"[a-z-]{1,30}", record.get("reason", "")):
         problem = "its record is damaged" if record else "its record is missing or empty"
     if problem:
-        return KeptCopy(host, port, path, files=files, dismissed=dismissed, problem=problem)
+        return KeptCopy(host, port, path, files=files, dismissed=dismissed, problem=problem, unusable=newer)
     primary = re.fullmatch(r"([\w.:-]+),(\d{1,5})", record.get("primary", ""), re.ASCII)
     return KeptCopy(
         host,

@@ -92,9 +92,11 @@ async def copy(
     return copier.result
 
 
-async def copy_keys(source: Primaries, target: Primaries, node: Primary, keys: Sequence[bytes]) -> CopyResult:
-    """Copies these keys of the source's ``node``, between the currently selected databases. Overwrites no key."""
-    copier = _Copier(source, target, replace=False)
+async def copy_keys(
+    source: Primaries, target: Primaries, node: Primary, keys: Sequence[bytes], *, replace: bool = False
+) -> CopyResult:
+    """Copies these keys of the source's ``node``, between the currently selected databases, as ``copy`` does."""
+    copier = _Copier(source, target, replace=replace)
     await copier.copy(node, keys)
     return copier.result
 

@@ -42,6 +42,8 @@ class KeptCopy(Value):
     linked: int | None = None
     #: why the record cannot be read
     problem: str = ""
+    #: whether even the files cannot be used: the folder is unreadable, or has a newer format
+    unusable: bool = False
 
     @property
     def node(self) -> str:

@@ -1,0 +1,153 @@
+"""``redkeep kept`` and its subcommands."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import Annotated, Any
+
+import typer
+from typer.core import TyperGroup
+
+from redkeep.cli import keptreport
+from redkeep.cli.inputs import load_spec
+from redkeep.cli.options import DEFAULT_FILE, FileOption, JsonOption, YesOption
+from redkeep.cli.output import CommandLineError, show
+from redkeep.cli.running import INCOMPLETE, run
+
+
+class _ListByDefault(TyperGroup):
+    def parse_args(self, ctx: Any, args: list[str]) -> list[str]:
+        if not args or (args[0].startswith("-") and args[0] not in ctx.help_option_names):
+            args = ["list", *args]
+        return super().parse_args(ctx, args)
+
+
+kept = typer.Typer(
+    name="kept",
+    cls=_ListByDefault,
+    help="Find and restore writes that a failover or a crash dropped.\n\nExample: redkeep kept\n\n"
+    "Before a server replaces its data with another server's, its host keeps the old files for 7 days. "
+    "Without a subcommand, this lists them.",
+    rich_markup_mode=None,
+    pretty_exceptions_enable=False,
+    add_completion=False,
+)
+
+IdsArgument = Annotated[
+    list[str] | None, typer.Argument(metavar="[ID]...", help="Kept copies (see 'redkeep kept list').")
+]
+AllOption = Annotated[bool, typer.Option("--all", help="All copies that 'redkeep status' reports.")]
+KeysOption = Annotated[
+    str,
+    typer.Option("--keys", metavar="PATTERN", help="Only keys that match this pattern, such as 'order:*'."),
+]
+ServerOption = Annotated[
+    Path | None,
+    typer.Option(
+        "--server",
+        help="The redis-server or valkey-server program that loads the old files on this computer. Default: one that "
+        "Redkeep downloads.",
+    ),
+]
+
+
+@kept.command("list")
+def list_(file: FileOption = DEFAULT_FILE, json: JsonOption = False) -> None:
+    """List the kept copies, and the times of the writes that may be missing.
+
+    Example: redkeep kept list
+    """
+    spec = load_spec(file)
+    from redkeep.kept.records import list_copies
+
+    listing = run(lambda approve, emit: list_copies(spec, file, approve=approve))
+    show(listing, json, lambda _: keptreport.listing_text(listing, file))
+
+
+@kept.command("show")
+def show_(
+    ids: IdsArgument = None,
+    all_: AllOption = False,
+    keys: KeysOption = "*",
+    limit: int = typer.Option(20, "--limit", help="Number of keys to print. 0 and --json print all.", min=0),
+    server: ServerOption = None,
+    file: FileOption = DEFAULT_FILE,
+    json: JsonOption = False,
+) -> int:
+    """List the keys that differ between a kept copy and the deployment.
+
+    Example: redkeep kept show sz-1:6379/20260301-021545
+
+    The old files are downloaded to this computer, and loaded into a temporary server. That needs as much memory as
+    the keys of one shard. Nothing on the hosts is changed.
+    """
+    chosen, spec = _chosen("show", ids, all_, keys), load_spec(file)
+    from redkeep.kept import recovery
+
+    request = recovery.Request(chosen, keys, server)
+    result = run(lambda approve, emit: recovery.show(spec, file, request, approve=approve, emit=emit))
+    show(result, json, lambda _: keptreport.differences_text(result, request, limit, file))
+    return 0 if result.complete else INCOMPLETE
+
+
+@kept.command("restore")
+def restore(
+    ids: IdsArgument = None,
+    all_: AllOption = False,
+    keys: KeysOption = "*",
+    replace: bool = typer.Option(
+        False, "--replace", help="Also overwrite keys that have another value or expiry now. Needs one ID."
+    ),
+    server: ServerOption = None,
+    yes: YesOption = False,
+    file: FileOption = DEFAULT_FILE,
+    json: JsonOption = False,
+) -> int:
+    """Write back the keys of a kept copy that the deployment lacks.
+
+    Example: redkeep kept restore sz-1:6379/20260301-021545 --keys 'order:*'
+
+    Keys that were deleted on purpose come back too. Applications can keep running. The command refuses if a server
+    has too little memory left, so that no other key is evicted.
+    """
+    chosen, spec = _chosen("restore", ids, all_, keys), load_spec(file)
+    from redkeep.kept import recovery
+
+    request = recovery.Request(chosen, keys, server, replace)
+    result = run(
+        lambda approve, emit: recovery.restore(spec, file, request, approve=approve, emit=emit), yes=yes
+    )
+    show(result, json, lambda _: keptreport.restored_text(result, request, file))
+    return 0 if result.complete else INCOMPLETE
+
+
+@kept.command("dismiss")
+def dismiss(
+    ids: IdsArgument = None,
+    all_: AllOption = False,
+    yes: YesOption = False,
+    file: FileOption = DEFAULT_FILE,
+    json: JsonOption = False,
+) -> None:
+    """End the notice about a kept copy, and delete its old files.
+
+    Example: redkeep kept dismiss sz-1:6379/20260301-021545
+    """
+    chosen, spec = _chosen("dismiss", ids, all_), load_spec(file)
+    from redkeep.kept import records
+
+    result = run(lambda approve, emit: records.dismiss(spec, file, chosen, approve=approve), yes=yes)
+    show(result, json, keptreport.dismissed_text)
+
+
+def _chosen(command: str, ids: list[str] | None, all_: bool, keys: str = "*") -> list[str]:
+    where = f"redkeep kept {command}"
+    if bool(ids) == all_:
+        raise CommandLineError(
+            "give either the ID of a kept copy or --all", where=where, next="redkeep kept list"
+        )
+    if not keys:
+        raise CommandLineError(
+            "the pattern of --keys is empty", where=where, next="give one, such as 'order:*'"
+        )
+    return ids or []

@@ -1,0 +1,124 @@
+"""Lists kept copies, finds them by ID, and dismisses them."""
+
+from __future__ import annotations
+
+import contextlib
+import shlex
+from collections.abc import AsyncIterator, Mapping, Sequence
+from pathlib import Path
+
+from redkeep.errors import HostUnreachable, RefusedError, UsageError
+from redkeep.hosts.shell import as_user
+from redkeep.model.deploymentfile.spec import Spec
+from redkeep.model.events import Approve, confirm, question
+from redkeep.model.finding import listed
+from redkeep.model.kept import KeptCopy
+from redkeep.model.lossnotices import kept_command
+from redkeep.model.sizes import human
+from redkeep.model.topology import Unreachable
+from redkeep.model.values import Value
+from redkeep.planning.identity import check_owner
+from redkeep.planning.keptcopies import kept_copies, possible_losses
+from redkeep.run.deployment import Deployment, State
+from redkeep.run.opening import open_deployment
+
+#: The marker comes last, so that a full disk has room for it, and an interrupted run leaves the notice.
+_DISMISS = 'cd "$1" && rm -rf dump.rdb appendonly.aof appendonlydir && : >seen'
+
+
+class Listing(Value):
+    #: the records which say that writes may be missing, oldest first
+    copies: tuple[KeptCopy, ...]
+    #: the records that were dismissed, or after which no write is missing
+    others: tuple[KeptCopy, ...]
+    #: host -> why its records could not be read
+    unreachable: Mapping[str, str]
+
+
+class Dismissed(Value):
+    dismissed: tuple[KeptCopy, ...]
+    unreachable: Mapping[str, str]
+
+
+@contextlib.asynccontextmanager
+async def observed_deployment(
+    spec: Spec, file: Path, approve: Approve
+) -> AsyncIterator[tuple[Deployment, State]]:
+    """Opens the deployment in order to look at it. Some hosts may be down."""
+    async with open_deployment(spec, file, save_state=False, approve=approve) as deployment:
+        if not deployment.fleet.reachable_hosts:
+            raise deployment.fleet.none_reachable_error()
+        deployment.require_created()
+        state = await deployment.observe()
+        check_owner(state.desired, state.observed, state.identity)
+        yield deployment, state
+
+
+async def list_copies(spec: Spec, file: Path, *, approve: Approve) -> Listing:
+    async with observed_deployment(spec, file, approve) as (_, state):
+        losses = possible_losses(state.desired, state.observed)
+        others = tuple(copy for copy in kept_copies(state.observed) if copy not in losses)
+        return Listing(losses, others, unreachable_hosts(state))
+
+
+def unreachable_hosts(state: State) -> dict[str, str]:
+    return {name: h.reason for name, h in state.observed.hosts.items() if isinstance(h, Unreachable)}
+
+
+def choose(state: State, ids: Sequence[str], file: Path) -> list[KeptCopy]:
+    """Returns the copies with these IDs, newest first. Without IDs, returns all that mean a possible loss.
+
+    The part of an ID after the slash is enough if only one copy has it, and all hosts answer.
+    """
+    if not ids:
+        return list(reversed(possible_losses(state.desired, state.observed)))
+    copies, down, chosen = kept_copies(state.observed), unreachable_hosts(state), set()
+    for name in ids:
+        matches = [copy.id for copy in copies if name in (copy.id, copy.id.rpartition("/")[2])]
+        if (host := name.partition(":")[0]) in down:
+            what = f"the host of this copy cannot be reached: {down[host]}"
+            raise HostUnreachable(what, where=name, next=f"start {host}, then run the command again")
+        if not matches:
+            raise UsageError(
+                "there is no kept copy with this ID", where=name, next=kept_command("list", str(file))
+            )
+        if name not in matches and (len(matches) > 1 or down):
+            what = "several servers can have a copy of this time"
+            raise UsageError(what, where=name, next=f"give the whole ID: {listed(matches)}")
+        chosen.add(matches[0])
+    return [copy for copy in reversed(copies) if copy.id in chosen]
+
+
+def require_known_format(copy: KeptCopy) -> None:
+    """Raises ``RefusedError`` unless this Redkeep can tell which files belong to the copy."""
+    if copy.unusable:
+        hint = (
+            "upgrade Redkeep"
+            if "upgrade" in copy.problem
+            else "check the owner and the permissions of that folder"
+        )
+        raise RefusedError(
+            f"cannot use this copy: {copy.problem}", where=f"{copy.host}:{copy.path}", next=hint
+        )
+
+
+async def dismiss(spec: Spec, file: Path, ids: Sequence[str], *, approve: Approve) -> Dismissed:
+    """Ends the notices and deletes the old files. The records stay until they expire."""
+    async with observed_deployment(spec, file, approve) as (deployment, state):
+        copies = choose(state, ids, file)
+        for copy in copies:
+            require_known_format(copy)
+        if with_files := [copy for copy in copies if copy.files]:
+            size = human(sum(copy.size for copy in with_files))
+            text = f"delete the old files of {listed((c.id for c in with_files), 3)} ({size})?"
+            detail = "Writes that only these files have are then lost for good."
+            hint = kept_command(f"show {shlex.join(ids) or '--all'}", str(file))
+            await confirm(approve, question(text, detail), next=hint)
+        async with deployment.locked("kept dismiss"):
+            for copy in copies:
+                command = as_user(deployment.layout.user) + shlex.join(
+                    ["sh", "-c", _DISMISS, "sh", copy.path]
+                )
+                title = f"deleting the old files in {copy.path}"
+                await deployment.fleet.hosts[copy.host].run(command, timeout=600.0, title=title)
+        return Dismissed(tuple(copies), unreachable_hosts(state))

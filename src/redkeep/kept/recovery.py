@@ -1,0 +1,172 @@
+"""Compares kept copies with the deployment, and writes their keys back."""
+
+from __future__ import annotations
+
+import base64
+from collections.abc import Sequence
+from dataclasses import replace
+from pathlib import Path
+from typing import Any
+
+from redkeep.errors import UnreadableData, UsageError
+from redkeep.kept.loading import LoadedCopy, load_copy
+from redkeep.kept.records import choose, observed_deployment, require_known_format, unreachable_hosts
+from redkeep.kept.writeback import Written, require_room, save_current_values, write_back
+from redkeep.keys.comparing import Difference, compare
+from redkeep.keys.datafiles.content import text_of
+from redkeep.keys.primaries import Primaries, primaries_of_deployment
+from redkeep.model.deploymentfile.spec import Spec
+from redkeep.model.events import Approve, Emit, Note, confirm, question
+from redkeep.model.kept import KeptCopy
+from redkeep.model.lossnotices import kept_command
+from redkeep.model.values import Value
+from redkeep.run.deployment import Deployment, State
+
+
+class Request(Value):
+    #: empty: all copies that mean a possible loss
+    ids: Sequence[str]
+    #: a glob pattern, as for SCAN
+    match: str = "*"
+    #: the program that loads the copies
+    server: Path | None = None
+    #: whether a restore overwrites keys that differ
+    replace: bool = False
+
+
+class Comparison(Value):
+    """How one copy differs from the deployment. ``keys`` is ``None`` if the copy has no files that can be loaded."""
+
+    copy: KeptCopy
+    #: the number of keys in the copy that match the pattern and have not expired
+    keys: int | None = None
+    #: the keys that only the copy has
+    missing: Sequence[Difference] = ()
+    #: the keys with another value or expiry in the deployment
+    changed: Sequence[Difference] = ()
+    #: what could not be read
+    problems: Sequence[str] = ()
+    #: what a restore did
+    written: Written | None = None
+
+    def as_json(self) -> dict[str, Any]:
+        def entry(difference: Difference) -> dict[str, Any]:
+            return {
+                "database": difference.database,
+                "key": text_of(difference.key),
+                "key_base64": base64.b64encode(difference.key).decode(),
+                "difference": difference.what,
+            }
+
+        return {
+            **self.copy.as_json(),
+            "keys": self.keys,
+            "only_in_copy": [entry(d) for d in self.missing],
+            "other_value": [entry(d) for d in self.changed],
+            "not_read": list(self.problems),
+            **(self.written.as_json() if self.written else {}),
+        }
+
+
+class Comparisons(Value):
+    #: newest first
+    copies: Sequence[Comparison]
+    #: host -> why its records could not be read
+    unreachable: dict[str, str]
+
+    @property
+    def complete(self) -> bool:
+        """False if a copy has files, of which none could be loaded."""
+        return all(c.keys is not None or not c.problems for c in self.copies)
+
+
+async def show(spec: Spec, file: Path, request: Request, *, approve: Approve, emit: Emit) -> Comparisons:
+    """Lists the keys that differ. Changes nothing on the hosts."""
+    async with observed_deployment(spec, file, approve) as (deployment, state):
+        return await _each_copy(deployment, state, request, None, emit)
+
+
+async def restore(spec: Spec, file: Path, request: Request, *, approve: Approve, emit: Emit) -> Comparisons:
+    """Writes back the keys that the deployment lacks. Safe to run again after an interruption.
+
+    The newest copy goes first, so a key that several copies have gets its latest value.
+    """
+    if request.replace and len(request.ids) != 1:
+        what = "--replace needs one ID, because copies can have different values for a key"
+        raise UsageError(what, where="redkeep kept restore", next=kept_command("list", str(file)))
+    async with (
+        observed_deployment(spec, file, approve) as (deployment, state),
+        deployment.locked("kept restore"),
+    ):
+        return await _each_copy(deployment, state, request, approve, emit)
+
+
+async def _each_copy(
+    deployment: Deployment, state: State, request: Request, approve: Approve | None, emit: Emit
+) -> Comparisons:
+    """Compares one copy after the other, so that only one is in memory. With ``approve``, also restores each."""
+    copies, results = choose(state, request.ids, deployment.file), []
+    for copy in copies:
+        if len(copies) == 1:
+            require_known_format(copy)
+        if copy.unusable or not copy.files:
+            results.append(Comparison(copy, problems=[copy.problem] if copy.unusable else ()))
+            continue
+        try:
+            async with (
+                primaries_of_deployment(deployment, state) as live,
+                load_copy(deployment, state, copy, request.server, emit) as loaded,
+            ):
+                found = await _compare(copy, loaded, live, request.match, emit)
+                if approve:
+                    written = await _restore(deployment, found, loaded, live, request, approve, emit)
+                    found = replace(found, written=written)
+                results.append(found)
+        except UnreadableData as error:
+            if len(copies) == 1:
+                raise
+            results.append(Comparison(copy, problems=[error.what]))
+    return Comparisons(results, unreachable_hosts(state))
+
+
+async def _compare(copy: KeptCopy, loaded: LoadedCopy, live: Primaries, match: str, emit: Emit) -> Comparison:
+    found: list[Difference] = []
+    result = await compare(
+        loaded.keys, live, match=match, extra=False, retries=0, each=found.append, emit=emit
+    )
+    found.sort(key=lambda difference: (difference.database, difference.key))
+    missing, changed = [d for d in found if d.what == "missing"], [d for d in found if d.what != "missing"]
+    return Comparison(copy, result.equal + result.different, missing, changed, loaded.problems)
+
+
+async def _restore(
+    deployment: Deployment,
+    found: Comparison,
+    loaded: LoadedCopy,
+    live: Primaries,
+    request: Request,
+    approve: Approve,
+    emit: Emit,
+) -> Written:
+    to_replace = found.changed if request.replace else ()
+    if not found.missing and not to_replace:
+        return Written()
+    await require_room(loaded.keys, live, [*found.missing, *to_replace])
+    for problem in found.problems:
+        emit(Note(f"warning  {problem}"))
+    count = len(found.missing)
+    text = f"write {count:,} missing {'key' if count == 1 else 'keys'} of {found.copy.id} into {deployment.spec.name}"
+    detail = "Keys that were deleted on purpose come back too; --keys PATTERN limits the restore. "
+    if to_replace:
+        text += f", and overwrite {len(to_replace):,} with the old values"
+        detail += "Later changes of the overwritten keys are undone. Their values are saved to a file first."
+    else:
+        detail += "No existing key is changed."
+    hint = kept_command(f"show {found.copy.id}", str(deployment.file))
+    await confirm(approve, question(f"{text}?", detail), next=hint)
+    saved = await save_current_values(deployment, loaded, live, to_replace, emit) if to_replace else ""
+    written = await write_back(loaded.keys, live, found.missing, to_replace, emit)
+    deployment.journal("kept restore").note(
+        f"{written.restored + written.replaced} keys from {found.copy.id}"
+    )
+    return replace(written, saved_to=saved)

@@ -1,0 +1,105 @@
+"""Writes chosen keys of a kept copy into the deployment, without making a server evict other keys."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import AsyncIterator, Sequence
+from datetime import UTC, datetime
+from itertools import groupby
+
+from redkeep.errors import RefusedError
+from redkeep.kept.loading import DATABASES, LoadedCopy
+from redkeep.keys.comparing import Difference
+from redkeep.keys.copying import copy_keys
+from redkeep.keys.primaries import Primaries
+from redkeep.keys.scanning import BATCH_KEYS
+from redkeep.keys.tempserver import LoadOptions, run_temporary_server
+from redkeep.keys.values import key_infos
+from redkeep.model.events import Emit, Note
+from redkeep.model.sizes import human
+from redkeep.model.values import Value
+from redkeep.run.deployment import Deployment
+from redkeep.run.progress import ProgressMeter
+
+#: MEMORY USAGE is an estimate by another server, and leaves out the hash table and the connection's buffers.
+_MEMORY_FACTOR, _BYTES_PER_KEY, _BUFFER_BYTES = 1.5, 64, 256 << 10
+
+
+class Written(Value):
+    restored: int = 0
+    replaced: int = 0
+    #: the RDB file on this computer that has the overwritten values
+    saved_to: str = ""
+
+
+async def require_room(
+    copy: Primaries, live: Primaries, keys: Sequence[Difference], *, written: int = 0
+) -> None:
+    """Raises ``RefusedError`` if the keys might take a server to its ``maxmemory``, where it evicts or refuses."""
+    await live.refresh()
+    if not any(int(node.info["maxmemory"]) for node in live.nodes):
+        return
+    needed: Counter[str] = Counter()
+    async for batch in _batches(keys, copy):
+        for info in filter(None, await key_infos(copy.nodes[0], batch)):
+            needed[live.node_of(info.key).name] += int(info.memory * _MEMORY_FACTOR) + _BYTES_PER_KEY
+    for node in live.nodes:
+        limit = int(node.info["maxmemory"])
+        free = limit - int(node.info["used_memory"]) + int(node.info.get("mem_not_counted_for_evict", 0))
+        if limit and needed[node.name] and (size := needed[node.name] + _BUFFER_BYTES) > free:
+            done = f"{written:,} keys were written before" if written else "nothing was changed"
+            raise RefusedError(
+                f"the keys need about {human(size)}, but only {human(max(0, free))} are left below maxmemory; {done}",
+                where=node.name,
+                next="raise `memory` in the deployment file and run redkeep apply, or restore fewer keys: --keys PATTERN",
+            )
+
+
+async def write_back(
+    copy: Primaries,
+    live: Primaries,
+    missing: Sequence[Difference],
+    to_replace: Sequence[Difference],
+    emit: Emit,
+) -> Written:
+    """A missing key that an application has written meanwhile stays as it is."""
+    progress = ProgressMeter("restoring", len(missing) + len(to_replace), emit, keys=True)
+    restored = replaced = 0
+    for keys, replace in ((missing, False), (to_replace, True)):
+        for start in range(0, len(keys), BATCH_KEYS):
+            part = keys[start : start + BATCH_KEYS]
+            await require_room(copy, live, part, written=restored + replaced)  # applications write too
+            async for batch in _batches(part, copy, live):
+                result = await copy_keys(copy, live, copy.nodes[0], batch, replace=replace)
+                restored, replaced = restored + result.written, replaced + result.replaced
+            progress.add(len(part))
+    progress.end()
+    return Written(restored, replaced)
+
+
+async def save_current_values(
+    deployment: Deployment, loaded: LoadedCopy, live: Primaries, keys: Sequence[Difference], emit: Emit
+) -> str:
+    """Saves the deployment's values of these keys to a new RDB file, and returns its path."""
+    path = deployment.local_state.folder / f"replaced-{datetime.now(UTC):%Y%m%d-%H%M%S-%f}.rdb"
+    folder = loaded.work / "replaced"
+    folder.mkdir()
+    options = LoadOptions(databases=max(DATABASES, keys[-1].database + 1))
+    async with run_temporary_server(folder, loaded.binary, options, emit) as server:
+        saved = await server.primaries()
+        async for batch in _batches(keys, live, saved):
+            for node, indexes in live.by_node(batch):
+                await copy_keys(live, saved, node, [batch[i] for i in indexes])
+        await server.save(path)
+    emit(Note(f"the current values are saved in {path}"))
+    return str(path)
+
+
+async def _batches(keys: Sequence[Difference], *sides: Primaries) -> AsyncIterator[list[bytes]]:
+    """Yields batches of key names, each after selecting its database on all ``sides``."""
+    for database, group in groupby(keys, lambda difference: difference.database):
+        for side in sides:
+            await side.select(database)
+        names = [difference.key for difference in group]
+        for start in range(0, len(names), BATCH_KEYS):
+            yield names[start : start + BATCH_KEYS]
