@@ -252,19 +252,12 @@ def test_cluster_keys_go_to_the_owners_of_their_slots(binary, tmp_path):
 
 
 @pytest.mark.long
-def test_sentinel_with_tls_and_a_harmless_record(binary, tmp_path):
+def test_sentinel_with_tls_restores_a_replicas_copy_into_the_primary(binary, tmp_path):
     if not binary.engine.tls:
         pytest.skip("this server was built without TLS")
     with deployed(
         TlsSite(tmp_path, "sentinel", 2, binary), "replicas: 1\ntls: true\naccept_risk: true\n"
     ) as site:
-        address = site.admin(site.port + 1).info("replication")["master_host"]
-        record = f"reason=replica\nprimary={address},{site.port}\nlinked=%d\n"
-        keep(site, tmp_path, orders, port=site.port + 1, record=record % 1772331300)
-        copy_id, _ = keep(site, tmp_path, orders, port=site.port + 1, record=record % 1772331299)
-        (data_folder(site, site.port) / "kept").mkdir(exist_ok=True)
-        (data_folder(site, site.port) / "kept/complete-since").write_text("1772331300\n")
-        for command in ("status", "log"):
-            assert [copy["id"] for copy in site.run(command, "--json").ok().json["kept"]] == [copy_id]
+        copy_id, _ = keep(site, tmp_path, orders, port=site.port + 1, record="reason=replica\n")
         site.run("kept", "restore", copy_id, "--yes").ok()
         until(lambda: site.admin(site.port + 1).get("order:99") == "paid 99", what="the replica")

@@ -38,9 +38,6 @@ def listing_text(listing: Listing, file: Path) -> str:
         parts.append(_advice("To end the notice", f"dismiss {_target(listing.copies)}", file))
     else:
         parts.append(f"No {'reachable ' if listing.unreachable else ''}host has a record of missing writes.")
-    if harmless := [copy for copy in listing.others if copy.files]:
-        lines = bullets(f"{copy.id} ({human(copy.size)})" for copy in harmless)
-        parts.append(f"Old files that hold no missing write, and that expire by themselves:\n{lines}")
     return "\n\n".join([*parts, *_unreachable(listing.unreachable)])
 
 

@@ -9,6 +9,7 @@ from functools import partial
 
 from redkeep.errors import RedkeepError, WireError
 from redkeep.model.checkup import Checkup, HostView, Node, SkippedHost, Visit
+from redkeep.model.kept import possible_losses
 from redkeep.model.loadfailure import load_failure
 from redkeep.model.plan import Step
 from redkeep.model.topology import BUS_OFFSET, Address, Unreachable
@@ -105,6 +106,7 @@ async def examine_deployment(
             and node.paths.own_config not in facts.existing_paths
             and facts.digests.keys() & {node.paths.managed, node.paths.acl}
         },
+        possible_losses=possible_losses(state.observed.kept),
         returned_hosts={
             name: tuple(
                 Address(address, sock.port) for sock in facts.listeners for address in facts.addresses

@@ -1,6 +1,6 @@
 """Reads the records of kept copies on a host. The servers' user can write them, so their text is untrusted.
 
-``gather_facts`` includes this query. ``planning/keptcopies.py`` decides which records mean that writes may be missing.
+``gather_facts`` includes this query.
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ from collections.abc import Mapping
 from redkeep import hostscripts
 from redkeep.hosts.base import Host
 from redkeep.hosts.shell import as_user
-from redkeep.model.kept import KeptCopy, KeptOnHost
+from redkeep.model.kept import KeptCopy
 
 #: The highest format of a record that this Redkeep reads.
 RECORD_FORMAT = 1
@@ -40,13 +40,13 @@ def kept_query(base: str, user: str) -> str:
     )
 
 
-async def read_kept(host: Host, base: str, user: str) -> KeptOnHost:
+async def read_kept(host: Host, base: str, user: str) -> tuple[KeptCopy, ...]:
     """Reads only the kept copies, in one round trip. Raises ``HostError``."""
     result = await host.run(f"export LC_ALL=C; {kept_query(base, user)}", title="reading the kept copies")
     return parse_kept(result.stdout, host.name)
 
 
-def parse_kept(output: str, host: str) -> KeptOnHost:
+def parse_kept(output: str, host: str) -> tuple[KeptCopy, ...]:
     """A folder or record that cannot be read becomes a ``KeptCopy`` with a ``problem``."""
     lines = base64.b64decode(output).decode(errors="replace").split("\n")
     ports: dict[str, int] = {}
@@ -54,7 +54,6 @@ def parse_kept(output: str, host: str) -> KeptOnHost:
     files: dict[str, dict[str, int]] = defaultdict(dict)
     seen: set[str] = set()
     unreadable: dict[str, int] = {}
-    complete_since: dict[int, int] = {}
     for line in filter(None, map(_LINE.fullmatch, lines)):
         port, path = int(line["port"]), f"{line['kept']}/{line['name']}"
         if line["kind"] == "unreadable" or (line["kind"] == "folder" and "end" not in lines):
@@ -65,8 +64,6 @@ def parse_kept(output: str, host: str) -> KeptOnHost:
             seen.add(path)
         elif line["size"] and line["file"]:
             files[path][line["file"]] = int(line["size"])
-        elif line["name"] == "complete-since" and (time := _time(line["text"])) is not None:
-            complete_since[port] = time
         elif line["file"] == "record":
             key, _, value = (line["text"] or "").partition("=")
             records[path][key] = value.strip()
@@ -78,7 +75,7 @@ def parse_kept(output: str, host: str) -> KeptOnHost:
         KeptCopy(host, port, p, problem="the folder cannot be read", unusable=True)
         for p, port in unreadable.items()
     ]
-    return KeptOnHost(tuple(copies), complete_since)
+    return tuple(copies)
 
 
 def _copy(
@@ -92,7 +89,6 @@ def _copy(
         problem = "its record is damaged" if record else "its record is missing or empty"
     if problem:
         return KeptCopy(host, port, path, files=files, dismissed=dismissed, problem=problem, unusable=newer)
-    primary = re.fullmatch(r"([\w.:-]+),(\d{1,5})", record.get("primary", ""), re.ASCII)
     return KeptCopy(
         host,
         port,
@@ -106,8 +102,6 @@ def _copy(
         removed=record.get("files") == "removed",
         dismissed=dismissed,
         error=record.get("error", "")[:_MAX_ERROR_LENGTH],
-        primary=(primary[1], int(primary[2])) if primary else None,
-        linked=_time(record.get("linked")),
     )
 
 

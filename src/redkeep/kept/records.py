@@ -12,13 +12,12 @@ from redkeep.hosts.shell import as_user
 from redkeep.model.deploymentfile.spec import Spec
 from redkeep.model.events import Approve, confirm, question
 from redkeep.model.finding import listed
-from redkeep.model.kept import KeptCopy
+from redkeep.model.kept import KeptCopy, possible_losses
 from redkeep.model.lossnotices import kept_command
 from redkeep.model.sizes import human
 from redkeep.model.topology import Unreachable
 from redkeep.model.values import Value
 from redkeep.planning.identity import check_owner
-from redkeep.planning.keptcopies import kept_copies, possible_losses
 from redkeep.run.deployment import Deployment, State
 from redkeep.run.opening import open_deployment
 
@@ -29,8 +28,6 @@ _DISMISS = 'cd "$1" && rm -rf dump.rdb appendonly.aof appendonlydir && : >seen'
 class Listing(Value):
     #: the records which say that writes may be missing, oldest first
     copies: tuple[KeptCopy, ...]
-    #: the records that were dismissed, or after which no write is missing
-    others: tuple[KeptCopy, ...]
     #: host -> why its records could not be read
     unreachable: Mapping[str, str]
 
@@ -56,9 +53,7 @@ async def observed_deployment(
 
 async def list_copies(spec: Spec, file: Path, *, approve: Approve) -> Listing:
     async with observed_deployment(spec, file, approve) as (_, state):
-        losses = possible_losses(state.desired, state.observed)
-        others = tuple(copy for copy in kept_copies(state.observed) if copy not in losses)
-        return Listing(losses, others, unreachable_hosts(state))
+        return Listing(possible_losses(state.observed.kept), unreachable_hosts(state))
 
 
 def unreachable_hosts(state: State) -> dict[str, str]:
@@ -71,8 +66,8 @@ def choose(state: State, ids: Sequence[str], file: Path) -> list[KeptCopy]:
     The part of an ID after the slash is enough if only one copy has it, and all hosts answer.
     """
     if not ids:
-        return list(reversed(possible_losses(state.desired, state.observed)))
-    copies, down, chosen = kept_copies(state.observed), unreachable_hosts(state), set()
+        return list(reversed(possible_losses(state.observed.kept)))
+    copies, down, chosen = state.observed.kept, unreachable_hosts(state), set()
     for name in ids:
         matches = [copy.id for copy in copies if name in (copy.id, copy.id.rpartition("/")[2])]
         if (host := name.partition(":")[0]) in down:

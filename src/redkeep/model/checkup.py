@@ -17,6 +17,7 @@ from typing import TYPE_CHECKING, Any, Literal, TypeVar
 
 from redkeep.model.finding import by_key
 from redkeep.model.health import Health
+from redkeep.model.kept import KeptCopy
 from redkeep.model.nodedetails import Details, ServerLog
 from redkeep.model.plan import Step
 from redkeep.model.process import Disk, ProcessFacts
@@ -264,6 +265,8 @@ class Checkup(Value):
     missing_folders: Mapping[str, str] = field(default_factory=dict)
     #: host name -> its servers' addresses, for hosts that were removed from the deployment file but still run servers
     returned_hosts: Mapping[str, tuple[Address, ...]] = field(default_factory=dict)
+    #: the kept copies which say that writes may be missing
+    possible_losses: tuple[KeptCopy, ...] = ()
 
     @cached_property
     def vantages(self) -> Mapping[str, Vantage]:

@@ -5,7 +5,7 @@ The host scripts write them, ``hosts/keptcopies.py`` reads them, and ``model/los
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from dataclasses import field
 from datetime import UTC, datetime
 from typing import Any
@@ -36,10 +36,6 @@ class KeptCopy(Value):
     dismissed: bool = False
     #: the server's own error line
     error: str = ""
-    #: the address and port of the primary that a replica followed both before and after it replaced its data
-    primary: tuple[str, int] | None = None
-    #: the last time at which the replica is known to have followed ``primary``
-    linked: int | None = None
     #: why the record cannot be read
     problem: str = ""
     #: whether even the files cannot be used: the folder is unreadable, or has a newer format
@@ -71,9 +67,10 @@ class KeptCopy(Value):
         }
 
 
-class KeptOnHost(Value):
-    """What the folders ``kept/`` of one host's servers hold."""
+def oldest_first(copies: Iterable[KeptCopy]) -> tuple[KeptCopy, ...]:
+    return tuple(sorted(copies, key=lambda copy: (copy.until or copy.kept or 0, copy.id)))
 
-    copies: tuple[KeptCopy, ...] = ()
-    #: port -> the time since which that server has been a primary without losing a write; missing if unknown
-    complete_since: Mapping[int, int] = field(default_factory=dict)
+
+def possible_losses(copies: Iterable[KeptCopy]) -> tuple[KeptCopy, ...]:
+    """Returns the copies that the operator must be told about, oldest first."""
+    return oldest_first(copy for copy in copies if not copy.dismissed)

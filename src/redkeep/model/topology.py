@@ -13,7 +13,7 @@ from functools import cached_property
 from typing import Literal, NamedTuple
 
 from redkeep.model.engine import Engine
-from redkeep.model.kept import KeptOnHost
+from redkeep.model.kept import KeptCopy, oldest_first
 from redkeep.model.process import ProcessFacts
 from redkeep.model.slots import SlotRange
 from redkeep.model.values import Value
@@ -246,7 +246,7 @@ class HostFacts(Value):
     boot_id: str = ""
     acl_lines: tuple[str, ...] = field(default=(), repr=False)  # lines of the nodes' aclfiles: PATH:user ...
     certificates: str = ""  # the CA certificate and the servers' certificate on the host, as PEM text
-    kept: KeptOnHost = field(default_factory=KeptOnHost)
+    kept: tuple[KeptCopy, ...] = ()
 
 
 class Observed(Value):
@@ -266,3 +266,8 @@ class Observed(Value):
     def views(self) -> dict[str, NodeView]:
         """Views of the reachable nodes."""
         return {name: view for name, view in self.nodes.items() if isinstance(view, NodeView)}
+
+    @property
+    def kept(self) -> tuple[KeptCopy, ...]:
+        """The kept copies on the reachable hosts, oldest first."""
+        return oldest_first(copy for facts in self.facts.values() for copy in facts.kept)

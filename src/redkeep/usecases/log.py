@@ -10,7 +10,6 @@ import re
 import secrets
 from collections import defaultdict
 from collections.abc import Iterator, Mapping, Sequence
-from contextlib import suppress
 from datetime import UTC, datetime, timedelta
 from itertools import groupby
 from operator import itemgetter
@@ -24,12 +23,10 @@ from redkeep.hostscripts import invocation
 from redkeep.model.deploymentfile.spec import Spec
 from redkeep.model.events import Approve
 from redkeep.model.finding import listed
-from redkeep.model.kept import KeptCopy
+from redkeep.model.kept import KeptCopy, possible_losses
 from redkeep.model.serverlog import GREP_PATTERN, LogEvent, server_events, unit_events
 from redkeep.model.values import Value
 from redkeep.planning.hostfiles.layout import Layout
-from redkeep.planning.keptcopies import oldest_first, possible_losses
-from redkeep.run.deployment import Deployment
 from redkeep.run.opening import open_deployment
 from redkeep.state.journal import read_journal
 from redkeep.state.localstate import LocalState
@@ -64,14 +61,20 @@ async def log(spec: Spec, file: Path, *, hours: float, approve: Approve) -> Time
     entries = journal(spec, file)
     events = list(_command_events(entries))
     missing = []
-    kept: Sequence[KeptCopy] = ()
+    kept: list[KeptCopy] = []
     if not spec.adopted:  # Redkeep did not set up adopted servers, and does not read their logs
         async with open_deployment(spec, file, save_state=False, approve=approve) as deployment:
             missing = [f"{name}: {error.what}" for name, error in deployment.fleet.failed.items()]
             hosts = deployment.fleet.reachable_hosts
-            logs = (_host_events(name, host, deployment.layout, since) for name, host in hosts.items())
-            results, kept = await asyncio.gather(
-                asyncio.gather(*logs, return_exceptions=True), _possible_losses(deployment)
+            layout = deployment.layout
+            results = await asyncio.gather(
+                *(
+                    asyncio.gather(
+                        _host_events(name, host, layout, since), read_kept(host, layout.base, layout.user)
+                    )
+                    for name, host in hosts.items()
+                ),
+                return_exceptions=True,
             )
         hosts_by_address = defaultdict(set)
         for host in spec.hosts:
@@ -83,32 +86,14 @@ async def log(spec: Spec, file: Path, *, hours: float, approve: Approve) -> Time
             elif isinstance(result, BaseException):
                 raise result
             else:
-                host_events, addresses = result
+                (host_events, addresses), copies = result
+                kept += copies
                 events += host_events
                 for address in addresses:
                     hosts_by_address[address].add(name)
         events = [event._replace(text=_with_host_names(event.text, hosts_by_address)) for event in events]
     recent = sorted(e for e in events if since <= e.time < datetime.now(UTC) + _MAX_SKEW)
-    return Timeline(entries, recent, missing, kept)
-
-
-async def _possible_losses(deployment: Deployment) -> Sequence[KeptCopy]:
-    """Asks the servers only if a host has a record. If that fails, no record counts as harmless."""
-    layout, hosts = deployment.layout, deployment.fleet.reachable_hosts.values()
-    copies: list[KeptCopy] = []
-
-    async def read(host: Host) -> None:
-        with suppress(RedkeepError):  # the host's log cannot be read either, which the timeline reports
-            copies.extend(
-                [c for c in (await read_kept(host, layout.base, layout.user)).copies if not c.dismissed]
-            )
-
-    await asyncio.gather(*map(read, hosts))
-    if copies:
-        with suppress(RedkeepError):
-            state = await deployment.observe()
-            return possible_losses(state.desired, state.observed)
-    return oldest_first(copies)
+    return Timeline(entries, recent, missing, possible_losses(kept))
 
 
 def _with_host_names(text: str, hosts_by_address: Mapping[str, set[str]]) -> str:

@@ -8,6 +8,7 @@ from redkeep.model.checkup import BackupTimes
 from redkeep.model.deploymentfile.spec import Spec
 from redkeep.model.events import Approve
 from redkeep.model.health import Health, HealthState
+from redkeep.model.kept import KeptCopy, possible_losses
 from redkeep.model.topology import Address, HostFacts, NodeView, Observed, Unreachable
 from redkeep.model.values import Value
 from redkeep.planning.desired import Desired, DesiredNode
@@ -83,6 +84,8 @@ class Status(Value):
     backup: BackupTimes | None = None
     #: None if Redkeep did not create the deployment
     health: Health | None = None
+    #: the records which say that writes may be missing; they do not change ``state``
+    kept: tuple[KeptCopy, ...] = ()
 
 
 async def status(spec: Spec, file: Path, *, approve: Approve) -> Status:
@@ -131,6 +134,7 @@ async def status(spec: Spec, file: Path, *, approve: Approve) -> Status:
             tuple(advice),
             assessment.backup,
             health,
+            possible_losses(observed.kept),
         )
 
 

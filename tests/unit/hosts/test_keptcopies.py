@@ -47,24 +47,19 @@ def test_host_facts_have_records_files_and_times(tmp_path):
     (first / "appendonlydir").mkdir()
     (first / "appendonlydir/appendonly.aof.1.incr.aof").write_bytes(b"12345")
     (first / "dump.rdb").write_bytes(b"123")
-    second = keep(
-        base, "20260301-021545", "format=1\nreason=replica\nfrom=\nprimary=fd00::1,6379\nlinked=7", 6380
-    )
+    second = keep(base, "20260301-021545", "format=1\nreason=replica\nfrom=", 6380)
     (second / "seen").touch()
-    (second.parent / "complete-since").write_text("1772330000\n")
     keep(base, "current", RECORD)
-    kept = facts(base).kept
-    one, two = kept.copies
+    one, two = facts(base).kept
     assert (one.id, two.id) == ("a:6379/20260301-021545", "a:6380/20260301-021545")
     assert (one.path, one.since, one.until, one.size) == (str(first), 1772331300, 1772331345, 8)
     assert (one.error, one.dismissed, one.problem) == ("Bad file: a=b", False, "")
-    assert (two.since, two.primary, two.linked, two.dismissed) == (None, ("fd00::1", 6379), 7, True)
-    assert kept.complete_since == {6380: 1772330000}
+    assert (two.since, two.dismissed) == (None, True)
 
 
 def test_host_without_kept_folders_has_no_copies(tmp_path):
     (tmp_path / "6379/data").mkdir(parents=True)
-    assert facts(tmp_path).kept.copies == ()
+    assert facts(tmp_path).kept == ()
 
 
 @pytest.mark.parametrize(
@@ -73,7 +68,7 @@ def test_host_without_kept_folders_has_no_copies(tmp_path):
 )
 def test_record_that_cannot_be_read_is_reported_with_its_files(tmp_path, record, problem):
     (keep(tmp_path, "20260301-021545", record) / "dump.rdb").write_bytes(b"123")
-    (notice,) = loss_notices(facts(tmp_path).kept.copies)
+    (notice,) = loss_notices(facts(tmp_path).kept)
     assert problem in notice.what
     assert notice.command == "redkeep kept show a:6379/20260301-021545"
 
@@ -83,13 +78,13 @@ def test_text_of_a_record_changes_no_other_fact_and_a_pipe_does_not_block(tmp_pa
     os.mkfifo(keep(tmp_path, "2", None) / "record")
     found = facts(tmp_path)
     assert found.lock_holder == ""
-    assert [(c.until, bool(c.problem)) for c in found.kept.copies] == [(None, False), (None, True)]
+    assert [(c.until, bool(c.problem)) for c in found.kept] == [(None, False), (None, True)]
 
 
 def test_folder_that_cannot_be_listed_is_reported(tmp_path):
     keep(tmp_path, "1", RECORD)
     done = subprocess.run(["sh", "-c", kept_query(str(tmp_path), "no-such-user")], capture_output=True)
-    (copy,) = parse_kept(done.stdout.decode(), "a").copies
+    (copy,) = parse_kept(done.stdout.decode(), "a")
     assert copy.problem == "the folder cannot be read"
 
 

@@ -6,6 +6,7 @@ import time
 from typing import TYPE_CHECKING
 
 from redkeep.cli.inputs import load_spec, with_adopted_password
+from redkeep.cli.keptreport import losses_text
 from redkeep.cli.options import DEFAULT_FILE, FROM_OPTIONS, FileOption, JsonOption, with_login_options
 from redkeep.cli.output import bullets, clean, show, table
 from redkeep.cli.running import ERRORS_FOUND, run
@@ -34,7 +35,7 @@ def status(access: Access = FROM_OPTIONS, file: FileOption = DEFAULT_FILE, json:
         from redkeep.usecases.status import status as use_case
 
         result = run(lambda approve, emit: use_case(spec, file, approve=approve))
-    show(result, json, _text)
+    show(result, json, lambda result: _text(result) + losses_text(result.kept, file))
     return ERRORS_FOUND if result.state == "down" else 0
 
 

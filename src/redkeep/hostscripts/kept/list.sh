@@ -5,7 +5,6 @@ texts() {
     for kept; do
         shift
         [ -r "$kept" ] && [ -x "$kept" ] || echo "unreadable $kept"
-        [ ! -f "$kept/complete-since" ] || set -- "$@" "$kept/complete-since"
         for copy in "$kept"/[0-9]*; do
             [ ! -d "$copy" ] || echo "copy $copy"
             [ ! -e "$copy/seen" ] || echo "seen $copy"

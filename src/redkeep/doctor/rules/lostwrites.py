@@ -1,0 +1,18 @@
+"""The rule on kept copies: a server replaced its data, and acknowledged writes may be missing."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from redkeep.doctor.registry import FindingDraft, rule
+from redkeep.model.checkup import Checkup
+from redkeep.model.finding import listed
+from redkeep.model.lossnotices import loss_notices
+
+
+@rule("writes-may-be-missing", "warning")
+def writes_may_be_missing(checkup: Checkup) -> Iterator[FindingDraft]:
+    for notice in loss_notices(checkup.possible_losses, checkup.target):
+        evidence = f"{notice.what}. {notice.files} {', '.join(notice.places)}".strip()
+        subject = listed((copy.id for copy in notice.copies), 1)
+        yield FindingDraft(subject, evidence, (notice.advice, notice.command))
