@@ -188,3 +188,17 @@ def test_unreadable_file_is_never_skipped_silently(dump: bytes, tmp_path: Path) 
     rescue(run, "disk", "--mount", "--work", "work").error(2, "/var/lib/redis/dump.rdb (cannot be read)")
     assert run("rescue", "plan", "disk", "--mount").status == 3
     assert run("rescue", "extract", "disk", "bundle", "--mount").status == 1
+
+
+def test_kept_copies_are_chosen_only_if_the_server_has_no_data(tmp_path: Path) -> None:
+    data = "/var/lib/redkeep/shop/6379/data"
+    olddisk.put(
+        tmp_path / "root", f"{data}/kept/20260301-021545/dump.rdb", olddisk.rdb({b"a": b"1", b"b": b"2"})
+    )
+    olddisk.put(tmp_path / "root", f"{data}/dump.rdb", olddisk.rdb({b"current": b"1"}))
+    olddisk.put(tmp_path / "root", "/etc/os-release", "ID=debian\n")
+    for work, chosen in (("a", f"{data}/dump.rdb"), ("b", f"{data}/kept/20260301-021545/dump.rdb")):
+        report = Redkeep(tmp_path)("rescue", "redis", "root", "--work", work, "--json").ok()
+        assert report.json["files"][0]["path"] == chosen
+        assert "kept/20260301-021545" in report.stdout
+        (tmp_path / f"root{data}/dump.rdb").unlink(missing_ok=True)

@@ -7,6 +7,7 @@ not counted.
 
 from __future__ import annotations
 
+import re
 import time
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import suppress
@@ -29,6 +30,9 @@ from redkeep.rescue.disk.tree import (
     text_of,
     to_bytes,
 )
+
+#: Matches the files that a host of Redkeep keeps when a server replaces its data (docs/lost-writes.md).
+_KEPT_COPY = re.compile(r"/\d+/data/kept/")
 
 
 @dataclass(frozen=True)
@@ -79,13 +83,20 @@ class DataSet:
         return {name: value for name, value in vars(self).items() if name not in ("files", "notes")}
 
 
+def _without_kept_copies(datasets: Iterable[DataSet]) -> list[DataSet]:
+    everything = list(datasets)
+    current = [data for data in everything if not _KEPT_COPY.search(data.path)]
+    return current if any(data.recoverable or not data.whole for data in current) else everything
+
+
 def choose(datasets: Iterable[DataSet]) -> list[DataSet]:
     """Returns the data set with the most keys, followed by the alternatives that the user must choose from.
 
     The alternatives are newer data sets with fewer keys, and data sets whose keys could not all be counted.
     Among data sets with the same number of keys, one in a normal directory wins, then one that a configuration file
-    refers to, then the newest.
+    refers to, then the newest. Redkeep's kept copies are older states, and count only if no other data set has keys.
     """
+    datasets = _without_kept_copies(datasets)
 
     def rank(data: DataSet) -> tuple[int, ...]:
         return (
