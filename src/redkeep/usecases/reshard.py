@@ -44,6 +44,8 @@ from redkeep.run.opening import open_deployment
 from redkeep.run.slotmoves.emptyshards import keep_empty_shards
 from redkeep.run.slotmoves.keycounts import stray_slots, with_key_counts
 from redkeep.run.slotmoves.movestate import MAX_LATENCY, MoveState
+from redkeep.run.slotmoves.slotsizes import slot_bytes
+from redkeep.run.slotmoves.transfer import open_node
 from redkeep.run.steps import ACTIONS, Context
 from redkeep.run.verify import Check, Verified, verify
 from redkeep.state.unfinished import ReshardGoal
@@ -89,7 +91,7 @@ class ReshardRequest(Value):
 
 
 class MoveEstimate(Value):
-    """One planned move, with its number of keys, and its size in bytes as estimated from that number."""
+    """One planned move, with its number of keys, and the bytes of memory that they use."""
 
     move: SlotMove
     keys: int
@@ -319,8 +321,10 @@ async def _preview(
     estimates = []
     for move in _remaining_moves(state, goal):
         shard = shards[move.source]
-        keys = int(sum(shard.sizes.get(slot, 0) for slot in in_ranges(move.slots)))
-        size = shard.memory * keys / max(shard.keys, 1)
+        counts = {slot: int(shard.sizes.get(slot, 0)) for slot in in_ranges(move.slots)}
+        keys = sum(counts.values())
+        async with open_node(deployment.fleet, state.desired.node(move.source)) as source:
+            size = await slot_bytes(source, counts, shard.memory / max(shard.keys, 1))
         method = planning.move_method(state.observed, move.source, move.target, request.max_pause)
         estimates.append(MoveEstimate(move, keys, size, method))
     to_repair = {*unsettled_slots(cluster_views(state.desired, state.observed)), *stray}

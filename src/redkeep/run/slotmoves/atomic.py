@@ -9,14 +9,16 @@ CLUSTER MIGRATION).
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import time
 from collections.abc import Sequence
 from typing import TYPE_CHECKING, Literal
 
-from redkeep.errors import EngineError, ReplyError
+from redkeep.errors import EngineError, ReplyError, WireError
 from redkeep.model.engine import Capability
 from redkeep.model.slots import to_ranges
 from redkeep.model.values import Value
+from redkeep.run.slotmoves.slotsizes import MORE_MEMORY, memory_text
 from redkeep.run.slotmoves.transfer import MoveNode, open_node, wait_for_cluster_ok
 from redkeep.wire.replies import flat_map, text
 
@@ -94,11 +96,24 @@ async def move_atomically(
             context.move_state.moved_keys += key_count
             context.move_state.add_moved(len(slots), context.emit)
         elif not cancelled:
+            await _raise_if_out_of_memory(sender, receiver, job)
             status_command = " ".join(_REDIS_STATUS if direction == "in" else _VALKEY_STATUS)
             raise EngineError(
                 f"{source.name} could not migrate its slots: {job.error_message or job.state}",
                 where=f"{source.name} to {target.name}, {status_command} on {initiator.name}",
                 next="run the command again. Add --max-pause 10ms to move key by key instead",
+            )
+
+
+async def _raise_if_out_of_memory(source: MoveNode, target: MoveNode, job: MigrationJob) -> None:
+    """The source reports only a lost connection if the target is full. The target's own entry has the reason."""
+    with contextlib.suppress(WireError):  # the target is down, so the source's report is right
+        reasons = [other.error_message for other in await _jobs(target) if other.id == job.id]
+        if any("OOM" in reason or "maxmemory" in reason for reason in (job.error_message, *reasons)):
+            raise EngineError(
+                f"the keys do not fit, so the hash slots stay on {source.name}: {await memory_text(target)}",
+                where=f"from {source.name} to {target.name}",
+                next=MORE_MEMORY,
             )
 
 

@@ -18,7 +18,9 @@ from typing import Any
 from redkeep.errors import EngineError, ReplyError
 from redkeep.model.slots import key_slot
 from redkeep.run.slotmoves.movestate import MoveState
-from redkeep.run.slotmoves.transfer import MoveNode
+from redkeep.run.slotmoves.transfer import COMMAND_TIMEOUT, MoveNode
+from redkeep.tasks import becomes_true
+from redkeep.wire.replies import info
 
 
 async def existing_keys(node: MoveNode, keys: Sequence[bytes]) -> list[bytes]:
@@ -70,15 +72,21 @@ async def save(move_state: MoveState, keys: Sequence[bytes], *, winner: MoveNode
     move_state.duplicate_keys += len(lines)
 
 
-async def drop(node: MoveNode, keys: Sequence[bytes]) -> None:
-    """Deletes the keys. Call ``save`` first."""
+async def drop(node: MoveNode, keys: Sequence[bytes], *, wait: bool = False) -> None:
+    """Deletes the keys. Call ``save`` first. With ``wait``, returns only when their memory is free."""
     await _run_with_asking(node, [("UNLINK", key) for key in keys])
+
+    async def freed() -> bool:
+        return info(await node.client.call("INFO", "memory"))["lazyfree_pending_objects"] == "0"
+
+    if wait:
+        await becomes_true(freed, within=COMMAND_TIMEOUT, poll=0.05)
 
 
 async def _run_with_asking(node: MoveNode, commands: Sequence[tuple[Any, ...]]) -> list[Any]:
     """Runs each command after ASKING, which a server requires for a slot that it is importing."""
     sent: list[tuple[Any, ...]] = [part for command in commands for part in (("ASKING",), command)]
-    answers = (await node.client.pipeline(sent))[1::2]
+    answers = (await node.client.pipeline(sent, timeout=COMMAND_TIMEOUT))[1::2]
     for index, answer in enumerate(answers):
         if isinstance(answer, ReplyError):
             if answer.code != "ASK":

@@ -19,6 +19,7 @@ from redkeep.run.fleet import Fleet
 from redkeep.run.slotmoves import duplicates
 from redkeep.run.slotmoves.largekeys import SCAN_LIMIT, LargeKey, filter_large_keys
 from redkeep.run.slotmoves.movestate import MoveState
+from redkeep.run.slotmoves.slotsizes import MORE_MEMORY, memory_text
 from redkeep.run.slotmoves.throttle import Throttle
 from redkeep.run.slotmoves.transfer import COMMAND_TIMEOUT, Transfer, answers_within, wait_for_cluster_ok
 from redkeep.wire.client import Client
@@ -36,7 +37,6 @@ _MAX_CONNECTIONS, _RTT_PER_CONNECTION = 8, 0.005
 
 #: Beginning of the target's error message -> advice for the user.
 _HINTS = {
-    "OOM": "the target is full: raise maxmemory there, or move fewer slots",
     "NOAUTH": "redkeep apply repairs the passwords",
     "WRONGPASS": "redkeep apply repairs the passwords",
     "NOPERM": "redkeep apply repairs the users",
@@ -183,6 +183,14 @@ class KeyMover:
         message = answer.what.partition("Target instance replied with error: ")[2] or answer.what
         if message.startswith("BUSYKEY"):
             await self._resolve_duplicates(slot, keys)
+        elif message.startswith("OOM"):
+            # The target checks its memory first, so it does not say that it has these keys already.
+            if not await self._resolve_duplicates(slot, keys, target_full=True):
+                raise EngineError(
+                    f"the keys do not fit (OOM): {await memory_text(self.transfer.target)}",
+                    where=f"hash slot {slot}, from {self.transfer.source.name}",
+                    next=MORE_MEMORY,
+                )
         elif message.startswith("CLUSTERDOWN"):
             await wait_for_cluster_ok(self.transfer.target)
         elif message.startswith("IOERR"):
@@ -204,12 +212,17 @@ class KeyMover:
                 next=next(hints, "run the command again"),
             )
 
-    async def _resolve_duplicates(self, slot: int, keys: Sequence[bytes]) -> None:
-        """For keys that exist on both nodes, keeps the value on the slot's owner. Fails if the owner has changed."""
+    async def _resolve_duplicates(
+        self, slot: int, keys: Sequence[bytes], *, target_full: bool = False
+    ) -> bool:
+        """For keys that exist on both nodes, keeps the value on the slot's owner. Returns whether there were any.
+
+        Fails if the owner has changed.
+        """
         source, target = self.transfer.source, self.transfer.target
-        on_both = await duplicates.existing_keys(target, keys)
+        on_both = await duplicates.existing_keys(source, await duplicates.existing_keys(target, keys))
         if not on_both:
-            return
+            return False
         view = await source.view()
         source_owns_slot = any(slot in slot_range for slot_range in view.me.slots)
         if source_owns_slot != self.owner_is_source:
@@ -221,7 +234,12 @@ class KeyMover:
         if not self.owner_is_source:
             await duplicates.save(self.move_state, on_both, winner=target, loser=source)
             await duplicates.drop(source, on_both)
-            return
+            return True
         await duplicates.save(self.move_state, on_both, winner=source, loser=target)
+        if target_full:
+            # REPLACE needs room for both values. A key that has left the source meanwhile is current on the target.
+            await duplicates.drop(target, await duplicates.existing_keys(source, on_both), wait=True)
+            return True
         command = self.transfer.migrate(on_both, timeout_ms=_TIMEOUT_MS * 10, replace=True)
         await self._migrate_alone(slot, on_both, command, COMMAND_TIMEOUT)
+        return True

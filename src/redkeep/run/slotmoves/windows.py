@@ -29,6 +29,8 @@ if TYPE_CHECKING:
 _MAX_SLOTS, _MAX_KEYS = 64, 5000
 #: In seconds. If moving one key would block all clients for longer, the user must confirm the move.
 DEFAULT_MAX_PAUSE = 0.1
+#: Margin on the estimated pause, which is for an idle host.
+_BUSY_HOST_FACTOR = 20
 #: Maximum number of large keys that the confirmation question lists.
 _MAX_LISTED = 5
 
@@ -85,6 +87,9 @@ async def confirm_large_keys(context: Context, source: DesiredNode, large: Seque
     )
     lines = [heading, *(f"  {key}" for key in blocking[:_MAX_LISTED])]
     lines += [f"  and {len(blocking) - _MAX_LISTED} more"] if len(blocking) > _MAX_LISTED else []
+    detection = context.spec.timing.detection_ms / 1000
+    if blocking[0].pause * _BUSY_HOST_FACTOR > detection:
+        lines.append(f"A busy host takes longer. After {detection:g} s, the Cluster fails over to a replica.")
     question = Approval(
         "ordinary", f"move {len(blocking)} such keys from {source.name} anyway?", "\n".join(lines)
     )

@@ -17,6 +17,7 @@ from redkeep.run.context import Context
 from redkeep.run.slotmoves.atomic import move_atomically, wait_for_migrations
 from redkeep.run.slotmoves.largekeys import find_large_keys
 from redkeep.run.slotmoves.settle import settle
+from redkeep.run.slotmoves.slotsizes import require_room
 from redkeep.run.slotmoves.transfer import MoveNode, open_node
 from redkeep.run.slotmoves.windows import group_slots, move_in_windows
 
@@ -86,7 +87,7 @@ async def _move(context: Context, step: Step, stop: asyncio.Event) -> None:
 async def _prepare_target(
     context: Context, source: DesiredNode, target: DesiredNode, slots: list[int]
 ) -> None:
-    """Copies the source's functions to the target.
+    """Copies the source's functions to the target, and checks that the target has room for the keys.
 
     If the target already has keys in these slots, moves them back to the source, which might have the same keys.
     """
@@ -98,6 +99,8 @@ async def _prepare_target(
     if slots_with_stray_keys:
         async with context.move_state.reserve("migrate", source.name, target.name):
             await settle(context, slots_with_stray_keys)
+    async with open_node(context.fleet, source) as sender, open_node(context.fleet, target) as receiver:
+        await require_room(sender, receiver, slots)
 
 
 async def _split_by_method(
