@@ -20,6 +20,7 @@ from redkeep.run.deployment import Deployment, State
 
 #: Conflicts with software that Redkeep does not own. They raise ``RefusedError``, not ``EngineError``.
 _CONFLICT_RULES = frozenset({"preflight-port-taken", "preflight-other-redis"})
+_ROOM_RULES = frozenset({"preflight-disk", "preflight-memory"})
 #: Maximum number of additional errors in one message.
 _MAX_OTHER_ERRORS = 5
 
@@ -31,8 +32,8 @@ async def run_preflight(deployment: Deployment, state: State, plan: Plan) -> lis
         n.name for n in state.desired.nodes if n.host in facts and is_started(n, hosts[n.host], facts[n.host])
     }
     starting = {s.node for s in plan if s.action == "start"} - already_running
+    resized = {s.host for s in plan if "maxmemory" in s.args.get("settings", ())}
     if not starting:
-        resized = {s.host for s in plan if "maxmemory" in s.args.get("settings", ())}
         return memory_findings(deployment.spec, deployment.placement, state.observed.hosts, resized)
     # A probe tests whether one host can connect to a port of another host.
     wanted = tuple(
@@ -60,6 +61,16 @@ async def run_preflight(deployment: Deployment, state: State, plan: Plan) -> lis
             if ports
         }
         findings = check({**state.observed.hosts, **with_processes})
+    # A start of servers that exist already needs no new room, and can end an outage. So a shortage only warns.
+    growing = resized | {
+        n.host
+        for n in state.desired.nodes
+        if n.host in facts and n.paths.name not in facts[n.host].started_folders
+    }
+    findings = [
+        replace(f, severity="warning") if f.rule in _ROOM_RULES and f.subject not in growing else f
+        for f in findings
+    ]
     return [*_engine_mismatch(deployment), *map(_started_by_hand, sorted(by_hand)), *findings]
 
 
