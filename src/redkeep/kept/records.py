@@ -19,6 +19,7 @@ from redkeep.model.topology import Unreachable
 from redkeep.model.values import Value
 from redkeep.planning.identity import check_owner
 from redkeep.run.deployment import Deployment, State
+from redkeep.run.door import begin_change
 from redkeep.run.opening import open_deployment
 
 #: The marker comes last, so that a full disk has room for it, and an interrupted run leaves the notice.
@@ -100,6 +101,7 @@ def require_known_format(copy: KeptCopy) -> None:
 async def dismiss(spec: Spec, file: Path, ids: Sequence[str], *, approve: Approve) -> Dismissed:
     """Ends the notices and deletes the old files. The records stay until they expire."""
     async with observed_deployment(spec, file, approve) as (deployment, state):
+        await begin_change(deployment, "kept dismiss", state)
         copies = choose(state, ids, file)
         for copy in copies:
             require_known_format(copy)

@@ -21,6 +21,7 @@ from redkeep.model.kept import KeptCopy
 from redkeep.model.lossnotices import kept_command
 from redkeep.model.values import Value
 from redkeep.run.deployment import Deployment, State
+from redkeep.run.door import begin_change
 
 
 class Request(Value):
@@ -94,11 +95,10 @@ async def restore(spec: Spec, file: Path, request: Request, *, approve: Approve,
     if request.replace and len(request.ids) != 1:
         what = "--replace needs one ID, because copies can have different values for a key"
         raise UsageError(what, where="redkeep kept restore", next=kept_command("list", str(file)))
-    async with (
-        observed_deployment(spec, file, approve) as (deployment, state),
-        deployment.locked("kept restore"),
-    ):
-        return await _each_copy(deployment, state, request, approve, emit)
+    async with observed_deployment(spec, file, approve) as (deployment, state):
+        await begin_change(deployment, "kept restore", state)
+        async with deployment.locked("kept restore"):
+            return await _each_copy(deployment, state, request, approve, emit)
 
 
 async def _each_copy(
