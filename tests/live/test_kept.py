@@ -261,3 +261,21 @@ def test_sentinel_with_tls_restores_a_replicas_copy_into_the_primary(binary, tmp
         copy_id, _ = keep(site, tmp_path, orders, port=site.port + 1, record="reason=replica\n")
         site.run("kept", "restore", copy_id, "--yes").ok()
         until(lambda: site.admin(site.port + 1).get("order:99") == "paid 99", what="the replica")
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("persistence", ["rdb", "none", "rdb+aof"])
+def test_apply_keeps_the_writes_of_a_second_primary(binary, tmp_path, persistence):
+    site = Site(tmp_path, "standalone", 3, engine=binary)
+    with deployed(site, f"replicas: 2\npersistence: {persistence}\naccept_risk: true\n"):
+        first, second = site.admin(site.port), site.admin(site.port + 2)
+        orders(first)
+        assert first.wait(2, 30_000) == 2
+        second.replicaof("NO", "ONE")
+        second.set("only-here", "paid")
+        applied = site.run("apply", "--yes").ok()
+        assert second.get("only-here") is None
+        (copy,) = site.run("status", "--json").ok().json["kept"]
+        assert f"redkeep kept show {copy['id']}" in " ".join((applied.stdout + applied.stderr).split())
+        site.run("kept", "restore", copy["id"], "--yes").ok()
+        assert first.get("only-here") == "paid"

@@ -10,6 +10,7 @@ from redkeep.model.topology import NodeView
 from redkeep.planning.desired import DesiredNode
 from redkeep.planning.placing.placement import majority
 from redkeep.run.context import Context, in_failover, role_of
+from redkeep.run.keeping import old_files_kept
 from redkeep.run.steps.cluster import cluster_id
 from redkeep.run.steps.processes import spawn_gate, wait_until_ready
 from redkeep.run.steps.sentinels import point_sentinels_to
@@ -25,6 +26,11 @@ SYNC_TIMEOUT_S = 3600.0
 async def replicate(context: Context, step: Step) -> None:
     """Makes a node the replica of a primary, and waits until it has synchronized."""
     node, primary = context.desired.node(step.node), context.desired.node(step.args["primary"])
+    async with old_files_kept(context, node):
+        await _attach(context, node, primary)
+
+
+async def _attach(context: Context, node: DesiredNode, primary: DesiredNode) -> None:
     if context.spec.mode == "cluster":
         await context.fleet.call(node, "CLUSTER", "REPLICATE", await cluster_id(context, primary))
     else:

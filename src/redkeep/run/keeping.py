@@ -1,0 +1,82 @@
+"""Lets the host keep a server's files before Redkeep makes that server copy another server's data.
+
+``hostscripts/keep/`` links the files, and turns the links into a kept copy when a full sync has replaced the data.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import shlex
+from collections.abc import AsyncIterator
+
+from redkeep.errors import EngineError, ReplyError
+from redkeep.hosts.keptcopies import read_kept
+from redkeep.model.kept import KeptCopy
+from redkeep.model.lossnotices import cause, missing_writes
+from redkeep.model.topology import NodeView
+from redkeep.planning.desired import DesiredNode
+from redkeep.planning.switchover import NOWHERE
+from redkeep.run.context import Context
+from redkeep.tasks import becomes_true
+from redkeep.wire.replies import info
+
+_SAVE_SECONDS = 3600.0
+
+
+@contextlib.asynccontextmanager
+async def old_files_kept(context: Context, node: DesiredNode) -> AsyncIterator[None]:
+    """The block attaches the node to another primary. Raises ``EngineError`` before it if the data cannot be kept."""
+    view = await context.fleet.view(node)
+    if isinstance(view, NodeView) and not view.keys:
+        if view.role == "replica":  # the host must know that a shard was emptied on purpose
+            await _look(context, node)
+        yield
+        return
+    before = await _look(context, node)
+    if not isinstance(view, NodeView):
+        raise EngineError(
+            f"{node.name} does not answer: {view.reason}", where=node.host, next="redkeep check"
+        )
+    # A replica with a link has nothing that its primary lacks.
+    if view.info.get("aof_enabled") != "1" and (view.role == "primary" or not view.link_up):
+        if view.role == "primary" and view.cluster is None:  # later writes would not be in the snapshot
+            await context.fleet.call(node, "REPLICAOF", *NOWHERE)
+        await _save(context, node)
+        await _look(context, node)
+        if context.spec.persistence == "none":  # later starts must not load this snapshot; the link stays
+            await context.run_as_server_user(node, f"rm -f {shlex.quote(node.paths.data)}/dump.rdb")
+    yield
+    for copy in await _look(context, node):
+        if copy not in before and copy.node == node.name:
+            context.note(
+                f"warning  {missing_writes([copy])}: {cause(copy)}. See: redkeep kept show {copy.id}"
+            )
+
+
+async def _look(context: Context, node: DesiredNode) -> tuple[KeptCopy, ...]:
+    host, layout = context.host(node.host), context.fleet.layout
+    command = shlex.join([layout.keep, node.paths.folder])
+    await host.run(command, timeout=120.0, title=f"keeping the files of {node.name}")
+    return await read_kept(host, layout.base, layout.user)
+
+
+async def _save(context: Context, node: DesiredNode) -> None:
+    async def persistence() -> dict[str, str]:
+        return info(await context.fleet.call(node, "INFO", "persistence"))
+
+    async def idle() -> bool:
+        return (await persistence())["rdb_bgsave_in_progress"] == "0"
+
+    with contextlib.suppress(ReplyError):
+        await becomes_true(idle, within=_SAVE_SECONDS)  # a snapshot that is under way lacks the last writes
+        await context.fleet.call(node, "BGSAVE")
+        if (
+            await becomes_true(idle, within=_SAVE_SECONDS)
+            and (await persistence())["rdb_last_bgsave_status"] == "ok"
+        ):
+            return
+    raise EngineError(
+        f"{node.name} has keys that might exist nowhere else, and cannot save them; its data was not replaced",
+        where=f"{node.host}: {node.paths.data}/server.log",
+        next="make room on that disk, then run the command again",
+    )
