@@ -133,15 +133,17 @@ follow() {
 
 # The same steps as in run/steps/sentinelswitchover.py, which explains their order.
 switchover_sentinel() {
-    local i tries=0 new=''
+    local i tries=0 new='' pause_ms
     set_targets "$PEERS"
     find_candidates
     [ ${#CANDIDATES[@]} -gt 0 ] || skip_switchover "none of its replicas has a link"
     find_sentinel
     [ -n "$SENTINEL" ] || skip_switchover "no Sentinel has a quorum"
     log "writes are paused until ${#CANDIDATES[@]} replicas have caught up"
-    # If this script is killed here, writes resume after 1.5 s.
-    succeeded "$(query "$LOCAL_SERVER" CLIENT PAUSE 1500 WRITE)" || skip_switchover "writes cannot be paused"
+    # Both pauses together end before the Sentinels take them for a failure; see PAUSE_SHARE in that file.
+    pause_ms=$((${MONITORED_LIMIT:-1000} * 4 / 5))
+    # If this script is killed here, writes resume after 1.5 s at most.
+    succeeded "$(query "$LOCAL_SERVER" CLIENT PAUSE $((pause_ms < 500 ? 500 : pause_ms > 1500 ? 1500 : pause_ms)) WRITE)" || skip_switchover "writes cannot be paused"
     trap resume_writes EXIT
     until caught_up; do
         ((tries++ < 12)) && has_time_left || skip_switchover "the replicas did not catch up in time"
@@ -149,7 +151,7 @@ switchover_sentinel() {
     done
     # A replica of an unused address accepts no writes. So even if this script dies, no other server is promoted while
     # this one still accepts writes. This step is never undone.
-    query "$LOCAL_SERVER" CLIENT PAUSE 3000 WRITE >/dev/null
+    [ "$pause_ms" -le 1500 ] || query "$LOCAL_SERVER" CLIENT PAUSE $((pause_ms > 4500 ? 3000 : pause_ms - 1500)) WRITE >/dev/null
     follow 127.0.0.1,1 || skip_switchover "it cannot be made a replica"
     trap - EXIT
     until caught_up; do

@@ -40,6 +40,11 @@ from redkeep.wire.client import Client
 CATCH_UP_MS = 1000
 #: Milliseconds that writes stay paused after step 2, so that they wait instead of failing with READONLY.
 PAUSE_MS = 3000
+#: The two pauses together last at most this part of ``down-after-milliseconds``. A pause also holds a Sentinel's
+#: PUBLISH and the PING behind it, so after a longer one the Sentinels agree that the old primary is down. They start a
+#: second failover, or apply that agreement to the new primary for 5 s (``sentinelAskMasterStateToOtherSentinels``).
+#: Either loses writes. The pause itself protects no data after step 2.
+PAUSE_SHARE = 0.8
 #: Lifetime in seconds of the connection to the Sentinel. Closing it keeps a delayed SENTINEL FAILOVER from arriving.
 #: By then the Sentinels might have promoted a replica, and a second failover would lose its writes (1,450 writes in
 #: one test). The Sentinels wait at least 20 s after writes stop (``sentinelCheckSubjectivelyDown``: two INFO periods).
@@ -75,8 +80,8 @@ async def sentinel_switchover(context: Context, old: DesiredNode, new: DesiredNo
         async with await context.fleet.expiring_client(leader, COMMAND_EXPIRY) as sentinel:
             await sentinel.call("PING")
             await _align_with_info(context, leader, new, 2 * rewrite_seconds)
-            await _pause_until_synced(context, old, new)
-            await _demote_and_fail_over(context, sentinel, old, new)
+            paused_at = await _pause_until_synced(context, old, new)
+            await _demote_and_fail_over(context, sentinel, old, new, paused_at)
         promoted = await _wait_for_promotion(context, old)
         if promoted == old:
             return  # the candidate died, and the old primary has its role again; switchoverend.py reports that
@@ -95,11 +100,13 @@ async def sentinel_switchover(context: Context, old: DesiredNode, new: DesiredNo
 
 
 async def _demote_and_fail_over(
-    context: Context, sentinel: Client, old: DesiredNode, new: DesiredNode
+    context: Context, sentinel: Client, old: DesiredNode, new: DesiredNode, paused_at: float
 ) -> None:
     """Runs steps 2 to 4. If anything fails after step 2, the Sentinels still promote a replica."""
+    left_ms = context.spec.timing.detection_ms * PAUSE_SHARE - (time.monotonic() - paused_at) * 1000
+    pause_ms = int(max(1, min(PAUSE_MS, left_ms)))  # a shorter pause does not end the first one
     await _replicate_from(
-        context, old, NOWHERE.host, NOWHERE.port, first=[("CLIENT", "PAUSE", PAUSE_MS, "WRITE")]
+        context, old, NOWHERE.host, NOWHERE.port, first=[("CLIENT", "PAUSE", pause_ms, "WRITE")]
     )
 
     async def caught_up() -> bool:
@@ -253,11 +260,16 @@ def _is_promotable(entry: dict[str, str]) -> bool:
     )
 
 
-async def _pause_until_synced(context: Context, old: DesiredNode, new: DesiredNode) -> None:
-    """Pauses writes until all replicas have caught up. On timeout, resumes writes and raises ``RefusedError``."""
+async def _pause_until_synced(context: Context, old: DesiredNode, new: DesiredNode) -> float:
+    """Pauses writes until all replicas have caught up, and returns the ``time.monotonic`` at which the pause began.
+
+    On timeout, resumes writes and raises ``RefusedError``.
+    """
     replicas = await _linked_replicas(context, old, new)
-    await context.fleet.call(old, "CLIENT", "PAUSE", CATCH_UP_MS, "WRITE")
-    deadline = time.monotonic() + CATCH_UP_MS / 1000 * 0.8
+    pause_ms = min(CATCH_UP_MS, max(CATCH_UP_MS // 2, int(context.spec.timing.detection_ms * PAUSE_SHARE)))
+    paused_at = time.monotonic()
+    await context.fleet.call(old, "CLIENT", "PAUSE", pause_ms, "WRITE")
+    deadline = time.monotonic() + pause_ms / 1000 * 0.8
     try:
         while True:
             primary_offset = await _offset(context, old)
@@ -267,7 +279,7 @@ async def _pause_until_synced(context: Context, old: DesiredNode, new: DesiredNo
                 lag = max(0, *(primary_offset - offset for offset in offsets))
                 raise _refused(old, f"its replicas did not catch up in time and are {lag} bytes behind")
             if all(offset >= primary_offset for offset in offsets):
-                return
+                return paused_at
             await asyncio.sleep(POLL)
     except BaseException:
         await _unpause(context, old)
