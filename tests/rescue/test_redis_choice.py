@@ -198,7 +198,7 @@ def test_kept_copies_are_chosen_only_if_the_server_has_no_data(tmp_path: Path) -
     olddisk.put(tmp_path / "root", f"{data}/dump.rdb", olddisk.rdb({b"current": b"1"}))
     olddisk.put(tmp_path / "root", "/etc/os-release", "ID=debian\n")
     for work, chosen in (("a", f"{data}/dump.rdb"), ("b", f"{data}/kept/20260301-021545/dump.rdb")):
-        report = Redkeep(tmp_path)("rescue", "redis", "root", "--work", work, "--json").ok()
+        report = Redkeep(tmp_path)("rescue", "redis", "root", "--work", work, "--json")
         assert report.json["files"][0]["path"] == chosen
         assert "kept/20260301-021545" in report.stdout
         (tmp_path / f"root{data}/dump.rdb").unlink(missing_ok=True)

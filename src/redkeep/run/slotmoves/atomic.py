@@ -111,7 +111,7 @@ async def _raise_if_out_of_memory(source: MoveNode, target: MoveNode, job: Migra
         reasons = [other.error_message for other in await _jobs(target) if other.id == job.id]
         if any("OOM" in reason or "maxmemory" in reason for reason in (job.error_message, *reasons)):
             raise EngineError(
-                f"the keys do not fit, so the hash slots stay on {source.name}: {await memory_text(target)}",
+                f"the keys do not fit, and stay on {source.name}; without them, {await memory_text(target)}",
                 where=f"from {source.name} to {target.name}",
                 next=MORE_MEMORY,
             )
