@@ -15,8 +15,9 @@ from pathlib import Path
 
 import pytest
 
+from redkeep.model.engine import Engine
 from tests.cli import Redkeep
-from tests.live.servers import Binary, available, downloaded
+from tests.live.servers import Binary, downloaded
 from tests.live.site import Site, TlsSite
 
 from .released import FORMAT_0, FORMAT_1, RELEASES, Released, bundled_server_of_format_0, start
@@ -29,7 +30,9 @@ Deploy = Callable[..., tuple[Site, Released]]
 
 
 def valkey() -> Binary:
-    return next(binary for binary in available() if binary.path == downloaded("valkey"))
+    """Valkey 9.0, because the first release cannot set up the ACL users of 9.1.0."""
+    path = downloaded("valkey-9.0")
+    return Binary(path, Engine.from_banner(subprocess.check_output([path, "--version"], text=True)))
 
 
 @pytest.fixture
