@@ -11,6 +11,9 @@ class Receiver:
     def __init__(self) -> None:
         self.messages: list[dict[str, str]] = []
         self.beats: list[str] = []
+        #: messages with this word in their title get HTTP status 503, and are recorded in ``refused``
+        self.refuse = ""
+        self.refused: list[dict[str, str]] = []
         #: the answer to a heartbeat
         self.beat_reply = b"OK"
         messages, beats, receiver = self.messages, self.beats, self
@@ -23,8 +26,10 @@ class Receiver:
                 self.wfile.write(receiver.beat_reply)
 
             def do_POST(self) -> None:
-                messages.append(json.loads(self.rfile.read(int(self.headers["Content-Length"]))))
-                self.send_response(200)
+                message = json.loads(self.rfile.read(int(self.headers["Content-Length"])))
+                refused = receiver.refuse and receiver.refuse in message["title"]
+                (receiver.refused if refused else messages).append(message)
+                self.send_response(503 if refused else 200)
                 self.end_headers()
 
             def log_message(self, *_: object) -> None:

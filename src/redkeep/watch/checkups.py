@@ -26,6 +26,8 @@ class Problem(Value):
     text: str
     #: "no" if the topic is known to be bad, or "unknown"
     answer: str = "no"
+    #: the command that ends the problem, or finds its cause
+    command: str = "redkeep status"
 
 
 class HealthReport(Value):
@@ -50,7 +52,7 @@ class HealthReport(Value):
         health = status["health"]
         return cls(
             status["state"],
-            [Problem(p["topic"], p["text"], p["answer"]) for p in health["problems"]],
+            [Problem(p["topic"], p["text"], p["answer"], p["command"]) for p in health["problems"]],
             {topic: health[topic] for topic in ("writes", "failover", "backups") if health[topic]},
             status.get("kept", ()),
             [node["name"] for node in status["nodes"] if node["role"] == "unreachable"],

@@ -58,8 +58,8 @@ async def check_once(deployment: WatchedDeployment) -> WatchStatus:
         sentence = texts.status(probes.values(), health=health)
     down = health.state == "down" or any(p.outages for p in probes.values())
     state = "error" if down else "warning" if findings or not health.good else "ok"
-    advice = texts.say("what to do", "redkeep check")
     for problem in health.problems:
+        advice = texts.say("what to do", problem.command)
         severity = "error" if health.state == "down" and problem.topic == "writes" else "warning"
         findings.append(
             {"severity": severity, "subject": problem.topic, "text": problem.text, "next": advice}

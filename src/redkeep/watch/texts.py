@@ -122,8 +122,11 @@ class Texts:
         )
 
     def health_warning(self, topic: str, answer: str, problems: Sequence[Problem]) -> tuple[str, str]:
-        lines = [problem.text for problem in problems if problem.topic == topic][:_MAX_PROBLEMS]
-        return self.say(f"{topic} {answer}"), "\n".join([*lines, self.say("what to do", "redkeep check")])
+        shown = [problem for problem in problems if problem.topic == topic][:_MAX_PROBLEMS]
+        lines = [problem.text for problem in shown]
+        if shown and (self._chinese or not shown[-1].text.endswith(shown[0].command)):
+            lines.append(self.say("what to do", shown[0].command))
+        return self.say(f"{topic} {answer}"), "\n".join(lines)
 
     def not_delivered(self, recipient: str, reason: str) -> tuple[str, str]:
         return self.say("not delivered", recipient, reason), self.say("not delivered advice")

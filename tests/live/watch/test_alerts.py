@@ -6,7 +6,8 @@ import json
 import re
 import shlex
 import subprocess
-from contextlib import contextmanager
+import time
+from contextlib import closing, contextmanager
 from pathlib import Path
 from urllib.request import urlopen
 
@@ -14,6 +15,7 @@ import pytest
 
 from tests.cli import Redkeep
 from tests.live.deployments import replicated
+from tests.live.receiver import Receiver
 from tests.live.servers import available, until
 from tests.live.site import Site
 from tests.live.watch.robots import TOKEN, Robots
@@ -89,6 +91,23 @@ def test_refused_alert_is_retried_and_the_page_shows_no_old_numbers(tmp_path: Pa
 
 
 @pytest.mark.long
+def test_delayed_recovery_message_does_not_follow_the_next_alert(tmp_path: Path) -> None:
+    with closing(Receiver()) as receiver, replicated(available()[0], tmp_path) as (primary, *_):
+        run = Redkeep(tmp_path, environment={"HOME": str(tmp_path), "REDKEEP_ALERTS": receiver.url})
+        receiver.refuse = "recovered"
+        with watching(run, f"127.0.0.1:{primary.port}"):
+            primary.client().config_set("maxmemory", "1")
+            until(lambda: receiver.titles, seconds=60, what="the first alert")
+            primary.client().config_set("maxmemory", "0")
+            until(lambda: receiver.refused, seconds=90, what="the recovery message")
+            primary.client().config_set("maxmemory", "1")
+            until(lambda: len(receiver.titles) == 2, seconds=60, what="the second alert")
+            receiver.refuse = ""
+            time.sleep(15)  # a retry of the recovery message would arrive in this time
+        assert [title.partition(": ")[2] for title in receiver.titles] == ["the primary takes no writes"] * 2
+
+
+@pytest.mark.long
 def test_advice_about_a_failed_snapshot_ends_the_outage(tmp_path: Path, robots: Robots) -> None:
     with deployed(tmp_path, robots, "standalone", 1) as site, watching(site.run):
         admin = site.admin(site.servers[0])
@@ -121,6 +140,7 @@ def test_watch_agrees_with_status_that_no_failover_would_work(tmp_path: Path, ro
             site.admin(port).execute_command("SENTINEL", "SET", site.name, "auth-pass", "wrong")
         until(lambda: robots.texts, seconds=180, what="the alert")
         assert robots.texts[0].startswith(f"{site.name}: a failover would not work")
+        assert robots.texts[0].endswith("redkeep apply")
         assert get()["state"] == site.run("watch", "--once", "--json").json["state"] == "warning"
         assert "redkeep_healthy" in get("metrics")
         site.apply()
