@@ -54,7 +54,7 @@ class HealthReport(Value):
             status["state"],
             [Problem(p["topic"], p["text"], p["answer"], p["command"]) for p in health["problems"]],
             {topic: health[topic] for topic in ("writes", "failover", "backups") if health[topic]},
-            status.get("kept", ()),
+            status["kept"],
             [node["name"] for node in status["nodes"] if node["role"] == "unreachable"],
         )
 
