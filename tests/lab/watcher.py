@@ -58,8 +58,10 @@ class Watcher:
 
     @property
     def messages(self) -> list[dict[str, Any]]:
+        """Leaves out the messages about kept copies, which come whenever a host has written its record."""
         file = self.root / "root/messages"
-        return [json.loads(line) for line in file.read_text().splitlines()] if file.exists() else []
+        messages = [json.loads(line) for line in file.read_text().splitlines()] if file.exists() else []
+        return [message for message in messages if "some writes may be missing" not in message["title"]]
 
     @property
     def output(self) -> str:

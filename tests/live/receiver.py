@@ -8,7 +8,8 @@ from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 
 
 class Receiver:
-    def __init__(self) -> None:
+    def __init__(self, ignore: str = "") -> None:
+        """Messages with ``ignore`` in their title are accepted, but not recorded."""
         self.messages: list[dict[str, str]] = []
         self.beats: list[str] = []
         #: messages with this word in their title get HTTP status 503, and are recorded in ``refused``
@@ -28,7 +29,8 @@ class Receiver:
             def do_POST(self) -> None:
                 message = json.loads(self.rfile.read(int(self.headers["Content-Length"])))
                 refused = receiver.refuse and receiver.refuse in message["title"]
-                (receiver.refused if refused else messages).append(message)
+                if not (ignore and ignore in message["title"]):
+                    (receiver.refused if refused else messages).append(message)
                 self.send_response(503 if refused else 200)
                 self.end_headers()
 
