@@ -18,7 +18,7 @@ def deploy(
     fresh_lab: LabFactory, tmp_path: Path, text: str, hosts: tuple[str, ...] = ("a11", "a12", "b13")
 ) -> Site:
     site = Site.at(fresh_lab(list(hosts)), tmp_path)
-    site.write(text)
+    site.write(f"clients: public\n{text}")
     assert site.apply()["verified"]["ok"]
     return site
 
@@ -66,7 +66,8 @@ def test_deleted_data_folder_is_named(fresh_lab: LabFactory, tmp_path: Path) -> 
     server = site.admin(primary["name"])
     site.lab.exec(primary["host"], f"rm -r /var/lib/redkeep/{NAME}/6379/data")
     site.lab.call(server.bgsave)
-    eventually(lambda: next(p for p in site.primaries() if p["name"] != primary["name"]))
+    # the failover has ended when the other replica follows the new primary
+    eventually(lambda: next(n for n in site.status()["nodes"] if n["primary"] not in (None, primary["name"])))
     follow(site, first_finding(site, "data-folder-missing", "6379/data"))
     assert "data-folder-missing" not in str(site.run("check", "--json").json)
     assert_gone(site, "persistence-failing", "before")
@@ -81,7 +82,7 @@ def test_own_replica_at_its_old_address_is_no_intruder(fresh_lab: LabFactory, tm
     site.lab.power_on("b13")
     site.lab.wait_ready("b13")
     site.trust_keys()
-    site.write("mode: sentinel")
+    site.write("clients: public\nmode: sentinel")
     follow(site, first_finding(site, "address-changed", old), "--applications-ready")
     assert_gone(site, "address-changed", "before")
 
