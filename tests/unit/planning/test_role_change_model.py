@@ -1,10 +1,12 @@
 """Model check of a switchover: every order in which its participants can act, stop and restart.
 
 Participants: the command (`redkeep switchover`, or the stop script, which has the same steps), the old primary, the
-candidate, a third server, and all Sentinels as one participant. Each can be killed at any point. A killed server
-restarts through ``hostscripts/gate/main.sh``, or stays dead. The steps of `redkeep apply` come from the real planner.
+candidate, a third server, and all Sentinels as one participant. Each can be killed at any point, or all three hosts
+lose power and return in any order. A killed server restarts through the real gate (``gateround.py``), or stays dead.
+The steps of `redkeep apply` come from the real planner.
 
-Two properties hold in every reachable state:
+Three properties hold in every reachable state:
+- With Sentinels, no two servers accept writes after a power cut.
 - No acknowledged write is lost, unless all servers that had it were killed, which can happen without a switchover.
 - The deployment can reach one primary with all others as its replicas, by itself or with one `redkeep apply`.
 
@@ -16,10 +18,12 @@ from __future__ import annotations
 from collections import deque
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass, replace
-from functools import cache
+from functools import cache, partial
 from typing import NamedTuple
 
 import pytest
+from tests.bash import info
+from tests.unit.planning.gateround import one_round
 from tests.unit.planning.simulate import apply_all, bare, desired_of, observe
 from tests.unit.planning.test_replication import setup_of
 
@@ -30,14 +34,16 @@ from redkeep.planning.replication import replication_steps
 from redkeep.planning.switchover import NOWHERE
 
 OLD, CANDIDATE, THIRD = SERVERS = range(3)
-NAMES = ("the old primary", "the candidate", "the third server", "127.0.0.1:1")
+NAMES = ("the old primary", "the candidate", "the third server", "127.0.0.1:1", "127.0.0.1:2")
+ADDRESSES = ("10.0.0.1,6379", "10.0.0.2,6379", "10.0.0.3,6379", "127.0.0.1,1", "127.0.0.1,2")
 #: Special replication sources: none (the server is a primary), or an address where nothing listens.
-NO_SERVER, DEAD_END = -1, 3
+NO_SERVER, DEAD_END, HOLD = -1, 3, 4
 ENDED = 9  # value of State.command_step after the command ended or was killed
 
 
 class Server(NamedTuple):
-    state: str = "up"  # up, down (will restart), or dead (will not)
+    #: up, down (will restart), dead (will not), off (its host has no power), or starting (it has passed the gate)
+    state: str = "up"
     follows: int = NO_SERVER
     on_disk: int = NO_SERVER  # its primary after a restart, from node.conf
     linked: bool = False  # its replication link is up
@@ -70,6 +76,11 @@ class State(NamedTuple):
     preferred: int = CANDIDATE
     # the command's connection to a Sentinel has ended (COMMAND_EXPIRY in sentinelswitchover.py)
     timed_out: bool = False
+    had_power_cut: bool = False
+
+    @property
+    def sentinels_can_elect(self) -> bool:
+        return sum(server.state != "off" for server in self.servers) >= 2
 
     def with_server(self, number: int, **changes: object) -> State:
         servers = list(self.servers)
@@ -102,6 +113,7 @@ class Model:
     fence: bool = True  # the old primary becomes a replica before another server is promoted
     # a replica that died during a switchover does not start until the switchover has ended
     delays_start: bool = True
+    holds: bool = True  # a primary accepts no writes until the Sentinels see it as up
     replicas: int = 2
 
     # Automatic transitions ----------------------------------------------------------------------------------
@@ -109,7 +121,12 @@ class Model:
     def automatic(self, state: State) -> Transitions:
         for number in SERVERS:
             yield from self.link(state, number)
-            if state.servers[number].state == "down":
+            server = state.servers[number]
+            if server.state == "off":
+                yield f"the host of {NAMES[number]} boots", state.with_server(number, state="down")
+            elif server.state == "starting":
+                yield f"{NAMES[number]} answers", state.with_server(number, state="up")
+            elif server.state == "down" or (server.state == "up" and server.follows == HOLD):
                 yield from self.run_gate(state, number)
             yield from self.take_back(state, number)
         yield from self.sentinel_transitions(state) if self.sentinels else self.failover_to_transitions(state)
@@ -188,11 +205,14 @@ class Model:
     def sentinel_transitions(self, state: State) -> Transitions:
         """Models sentinel.c. Sentinels poll servers only every ten seconds."""
         primary = state.servers[state.sentinel_primary]
-        if state.suspects_primary != (not primary.is_primary):
-            timed_out = state.timed_out or (not primary.is_primary and state.command_step != ENDED)
+        if not state.sentinels_can_elect:
+            return
+        seems_down = primary.state != "up" or primary.follows not in (NO_SERVER, HOLD)
+        if state.suspects_primary != seems_down:
+            timed_out = state.timed_out or (seems_down and state.command_step != ENDED)
             yield (
                 "the Sentinels check the primary",
-                state._replace(suspects_primary=not primary.is_primary, timed_out=timed_out),
+                state._replace(suspects_primary=seems_down, timed_out=timed_out),
             )
         if state.promoting == NO_SERVER:
             if state.suspects_primary and (replica := select_replica(state)) != NO_SERVER:
@@ -233,65 +253,48 @@ class Model:
                 ),
             )
 
-    # The start script (gate), hostscripts/gate/main.sh -----------------------------------------------------------------
-
-    def boot(self, state: State, number: int, on_disk: int | None = None, **more: int) -> Transitions:
-        follows = state.servers[number].on_disk if on_disk is None else on_disk
-        text = f"{NAMES[number]} starts as " + (
-            f"a replica of {NAMES[follows]}" if follows != NO_SERVER else "a primary"
-        )
-        # A start takes at least a second. The command sends its requests within milliseconds.
-        state = state._replace(timed_out=state.command_step != ENDED)
-        yield (
-            text,
-            state.with_server(number, state="up", follows=follows, on_disk=follows, linked=False, **more),
-        )
+    # The gate -----------------------------------------------------------------------------------------------
 
     def run_gate(self, state: State, number: int) -> Transitions:
-        on_disk = state.servers[number].on_disk
-        if not self.sentinels:
-            followed = state.servers[on_disk] if on_disk in SERVERS else None
-            if followed and followed.state == "up" and followed.follows == number:  # was_promoted
-                if followed.failing_over and not self.delays_start:
-                    yield from self.boot(state, number, on_disk)
-                    return
-                if followed.failing_over:
-                    yield (
-                        f"{NAMES[number]} ends the failover before it starts",
-                        state.following(on_disk, NO_SERVER, saved=False),
-                    )
-                    return
-                if state.servers[number].copy_from == NO_SERVER:
-                    on_disk = NO_SERVER
-            primaries = [n for n in SERVERS if n != number and state.servers[n].is_primary]
-            if on_disk == NO_SERVER and primaries:  # gate_replication
-                on_disk = primaries[0]
-        elif on_disk == NO_SERVER and state.sentinel_primary != number:
-            on_disk = state.sentinel_primary
-        if on_disk != NO_SERVER:
-            yield from self.wait_for_switchover(state, number, on_disk)
-        elif not self.sentinels and (newer := replica_ahead(state, number)) != NO_SERVER:
-            yield from self.boot(state, number, newer, copy_from=newer)
-        elif replica_ahead(state, number) == NO_SERVER and state.promoting == NO_SERVER:
-            # If the Sentinels consider the server down, the script first gives them time to begin a failover.
-            waits = self.sentinels and state.suspects_primary and select_replica(state) != NO_SERVER
-            yield from (() if waits else self.boot(state._replace(suspects_primary=False), number, on_disk))
-
-    def wait_for_switchover(self, state: State, number: int, on_disk: int) -> Transitions:
-        followed = state.servers[on_disk] if on_disk in SERVERS else None
-        others = [s for n, s in enumerate(state.servers) if n not in (number, on_disk) and s.state == "up"]
-        if not (self.sentinels and self.delays_start and followed and followed.state == "up"):
-            if self.sentinels and self.delays_start and state.promoting != NO_SERVER:
-                return
-            yield from self.boot(state, number, on_disk)
-        elif followed.is_primary:
-            if state.sentinel_primary != on_disk or not state.suspects_primary:
-                yield from self.boot(state, number, on_disk)
-        elif state.sentinel_primary not in (on_disk, number):
-            yield from self.wait_for_switchover(state, number, state.sentinel_primary)
-        elif not others and state.promoting == NO_SERVER and state.sentinel_primary == on_disk:
-            text = f"the start script of {NAMES[number]} makes {NAMES[on_disk]} the primary again"
-            yield text, state.following(on_disk, NO_SERVER)
+        """One round of the real gate: of ``release_hold`` for a held server, otherwise of ``gate``."""
+        server, name = state.servers[number], NAMES[number]
+        own_host = ADDRESSES[number].partition(",")[0]
+        peers = " ".join(ADDRESSES[n] for n in SERVERS[: self.replicas + 1] if n != number)
+        sentinels = " ".join(ADDRESSES[n].replace("6379", "26379") for n in SERVERS if self.sentinels)
+        complete = self.durable and not state.had_power_cut
+        request = [
+            f"MODE={'sentinel' if self.sentinels else 'standalone'} ADDRESS={own_host} PORT=6379",
+            f"PEERS='{peers}' SENTINELS='{sentinels}' BOOT={'another' if state.had_power_cut else 'boot'}",
+            f"ROLE={ADDRESSES[server.on_disk] if server.on_disk != NO_SERVER else ''}",
+            f"AGE={age_of(server)} EMPTY={str(not server.data).lower()} DISK_COMPLETE={str(complete).lower()}",
+            *(["echo x >gate.returns"] if server.copy_from != NO_SERVER else []),
+            *([] if self.holds else ["hold_if_needed() { :; }"]),
+            *([] if self.delays_start else ["wait_for_switchover() { :; }", "was_promoted() { false; }"]),
+            "release_hold" if server.state == "up" else "gate",
+        ]
+        outcome, *words = one_round("; ".join(request), partial(reply_of, state, number))
+        if outcome == "start":
+            follows = ADDRESSES.index(words[0]) if words[0] else NO_SERVER
+            role = f"a replica of {NAMES[follows]}" if words[0] else "a primary"
+            # A start takes at least a second. The command sends its requests within milliseconds.
+            after = state._replace(timed_out=state.command_step != ENDED).with_server(
+                number,
+                state="starting" if state.had_power_cut else "up",  # the first start after a boot is slow
+                follows=follows,
+                on_disk=follows,
+                linked=False,
+                copy_from=follows if words[1] else NO_SERVER,
+            )
+            yield f"{name} starts as {role}", after
+        elif outcome == "send":
+            target = number if words[0] == "127.0.0.1,6379" else ADDRESSES.index(words[0])
+            command = " ".join(words[1:])
+            assert command == "FAILOVER ABORT" or words[1] == "REPLICAOF", command
+            if target != number and any(s.state == "starting" for s in state.servers):
+                return  # the gate waits for several seconds first, and a server answers by then
+            follows = NO_SERVER if words[2] in ("NO", "ABORT") else ADDRESSES.index(",".join(words[2:]))
+            after = state.following(target, follows, saved=command != "FAILOVER ABORT")
+            yield f"the gate of {name} sends {command} to {NAMES[target]}", after
 
     # The command --------------------------------------------------------------------------------------------
 
@@ -413,6 +416,20 @@ class Model:
                     after._replace(servers=servers, acknowledged=state.acknowledged & data_of_others),
                 )
 
+    def cut_power(self, state: State) -> Transitions:
+        """All hosts lose power."""
+        if state.kills or state.command_step != ENDED or not self.durable or not is_healthy(state):
+            return
+        # Without Sentinels, a primary cannot know of another one whose host is off. It waits only a few seconds.
+        if not self.sentinels and any(s.follows != s.on_disk for s in state.servers):
+            return
+        servers = tuple(
+            s._replace(state="off", linked=False, copied=False) if s.state == "up" else s
+            for s in state.servers
+        )
+        after = State(servers, ENDED, self.max_kills, state.acknowledged, state.sentinel_primary)
+        yield "all hosts lose power", after._replace(preferred=NO_SERVER, had_power_cut=True)
+
     def run_apply(self, state: State) -> Transitions:
         """Models ``redkeep apply``: runs the real planner's steps as run/steps/replication.py would."""
         for action, number, primary in planned_steps(self.sentinels, state.servers, state.sentinel_primary):
@@ -441,15 +458,44 @@ def replicate_writes(state: State, number: int) -> State:
     return state
 
 
-def replica_ahead(state: State, number: int) -> int:
-    """Models ``is_ahead`` in gate/main.sh: returns a replica with writes that this server's disk lacks."""
-    own_data = state.servers[number].data
-    ahead = [
-        n
-        for n in SERVERS
-        if (s := state.servers[n]).state == "up" and not s.is_primary and s.data & ~own_data
-    ]
-    return max(ahead, key=lambda n: state.servers[n].data, default=NO_SERVER)
+def age_of(server: Server) -> int:
+    """Seconds since the server's newest write."""
+    return 1000 - 100 * server.data
+
+
+def reply_of(state: State, asking: int, address: str, command: str) -> str:
+    """The reply of a server to INFO, or of a Sentinel to SENTINEL MASTER."""
+    known = {"127.0.0.1,6379": asking} | {ADDRESSES[n]: n for n in SERVERS}
+    number = known.get(address.replace("26379", "6379"))
+    server = Server("down") if number is None else state.servers[number]
+    if server.state == "off":
+        return ""
+    if command == "SENTINEL":
+        host, port = ADDRESSES[state.sentinel_primary].split(",")
+        flags = ["master", *["s_down,o_down"] * state.suspects_primary]
+        flags += ["disconnected"] * (state.servers[state.sentinel_primary].state != "up")
+        flags += ["failover_in_progress"] * (state.promoting != NO_SERVER)
+        entry = {
+            "ip": host,
+            "port": port,
+            "runid": "" if state.had_power_cut else "x",
+            "flags": ",".join(flags),
+        }
+        entry |= {"config-epoch": 1, "last-ok-ping-reply": 1000, "down-after-milliseconds": 5000}
+        return "".join(f"{name}\n{value}\n" for name, value in entry.items())
+    if server.state != "up":
+        return "Connection refused"
+    fields = {"run_id": number, "loading": 0, "role": "master" if server.is_primary else "slave"}
+    fields["connected_slaves"] = int(any(s.linked and s.follows == number for s in state.servers))
+    if not server.is_primary:
+        fields["master_host"], fields["master_port"] = ADDRESSES[server.follows].split(",")
+        fields["master_link_status"] = "up" if server.linked else "down"
+        fields["master_link_down_since_seconds"] = (
+            -1 if state.had_power_cut and not server.copied else age_of(server)
+        )
+        fields["master_failover_state"] = "failover-in-progress" if server.failing_over else "no-failover"
+        fields["slave_repl_offset"] = server.data
+    return info(**fields, **({"db0": "keys=1"} if server.data else {}))
 
 
 def select_replica(state: State) -> int:
@@ -472,7 +518,9 @@ def planned_steps(
     """The steps of ``planning/replication.py``, as (action, server, primary)."""
     desired, healthy = DEPLOYMENTS[sentinels]
     nodes = desired.servers
-    addresses = {DEAD_END: NOWHERE} | {n: Address(*nodes[n].announced) for n in SERVERS}
+    addresses = {DEAD_END: NOWHERE, HOLD: Address("127.0.0.1", 2)} | {
+        n: Address(*nodes[n].announced) for n in SERVERS
+    }
     hosts, views = dict(healthy.hosts), dict(healthy.nodes)
     for node, server in zip(nodes, servers, strict=True):
         folder, facts, view = node.paths.folder.rpartition("/")[2], hosts[node.host], views[node.name]
@@ -543,12 +591,13 @@ class Search:
                 *model.command_transitions(state),
                 *model.client_writes(state),
                 *model.kill_server(state),
+                *model.cut_power(state),
             ]:
                 if after in self.reached_from:
                     continue
                 self.reached_from[after] = (state, text)
                 waiting.append(after)
-                if has_lost_write(after):
+                if has_lost_write(after) or (model.sentinels and has_two_primaries(after)):
                     self.state_with_loss = after
                     break
 
@@ -580,6 +629,10 @@ def has_lost_write(state: State) -> bool:
     return bool(state.acknowledged & ~stored_writes)
 
 
+def has_two_primaries(state: State) -> bool:
+    return state.had_power_cut and sum(server.is_primary for server in state.servers) > 1
+
+
 def is_healthy(state: State) -> bool:
     primaries = [n for n in SERVERS if state.servers[n].is_primary]
     up = [n for n in SERVERS if state.servers[n].state == "up"]
@@ -590,8 +643,10 @@ def is_unrecoverable(model: Model, state: State) -> bool:
     """Whether no server is left, or the primary is permanently dead and there are no Sentinels. This also happens
     without a switchover, and the operator then removes the host.
     """
-    if model.sentinels:
-        return all(s.state == "dead" for s in state.servers)
+    if model.sentinels:  # a former primary waits for the Sentinels' primary until `redkeep apply --lost`
+        return state.servers[state.sentinel_primary].state == "dead" and all(
+            s.state == "dead" or (s.state == "down" and s.on_disk == NO_SERVER) for s in state.servers
+        )
     dead = [n for n in SERVERS if state.servers[n].state == "dead"]
     return any(
         all(s.state == "dead" or chain_primary(state, n) == d for n, s in enumerate(state.servers))
@@ -623,6 +678,7 @@ def test_no_interruption_loses_writes_or_gets_stuck(sentinels: bool, durable: bo
     ("model", "step"),
     [
         (Model(sentinels=True, durable=True, fence=False), "the old primary acknowledges a write"),
+        (Model(sentinels=True, durable=True, holds=False, max_kills=0), "all hosts lose power"),
         (Model(sentinels=True, durable=False, delays_start=False), "the candidate is killed"),
         (Model(sentinels=False, durable=False, delays_start=False), "the candidate is killed"),
     ],

@@ -121,8 +121,11 @@ read_peers() {
             note_bad_certificate "${TARGETS[i]}" "$info"
             SILENT+="${SILENT:+, }${TARGETS[i]/,/:} (${info%%$'\n'*})"
         elif [ "$(field role "$info")" = master ]; then
-            # A node that was just added is a primary too, but it is empty and has no replica.
-            if has_keys "$info" || [ "$(field connected_slaves "$info")" != 0 ]; then NEW_PRIMARY=${TARGETS[i]}; fi
+            # A node that was just added is a primary too, but it is empty and has no replica. Without Sentinels,
+            # nothing else would join two empty primaries.
+            if has_keys "$info" || ! field_is connected_slaves 0 "$info" || [ "$MODE,$EMPTY" = standalone,true ]; then
+                NEW_PRIMARY=${TARGETS[i]}
+            fi
         elif [ "$MODE,$(field master_link_status "$info")" = standalone,up ] &&
             ! replicates_from_self "$info"; then
             FOLLOWED_BY_PEER=$(field master_host "$info"),$(field master_port "$info")

@@ -43,6 +43,11 @@ is_ahead() {
     [ "$(field master_link_status "$1")" != up ] || down=0
     printf -v now '%(%s)T' -1
     if $DISK_COMPLETE; then
+        # A replica that followed another primary after our last write has that primary's writes.
+        if [ "$MODE" = sentinel ] && [ "$down" -ge 0 ] && ! replicates_from_self "$1"; then
+            [ "$down" != 0 ] || ! read_number master_last_io_seconds_ago "$1" || down=$VALUE
+            [ $((now - down)) -le $((NEWEST + 2)) ] || return 0
+        fi
         # If the replica was connected long after our disk last changed, this host was restored from an older disk
         # image. (After a power cut, a replica notices the lost link after repl-timeout, 60 s.)
         [ -n "$STOPPED_AT" ] && [ "$down" -ge 0 ] && [ "$down" -lt 1000000000 ] && [ $((now - down)) -gt $((STOPPED_AT + 120)) ]

@@ -37,14 +37,17 @@ was_promoted() {
 # If no other replica is left, the former primary, which has every write, gets its role back.
 # tests/unit/planning/test_role_change_model.py checks this.
 wait_for_switchover() {
-    local info i others restored_at='' saw_failover=false
+    local info i others restored_at='' saw_failover=false alone_since=$SECONDS
     while :; do
         info=$(query "$FOLLOWED" INFO replication)
         case $(field role "$info") in
             slave) ! is_held "$info" || return ;;
             master)
-                # Sentinels that still list that server as a replica would promote us. They refresh every ten seconds.
-                [ -n "$restored_at" ] && [ $((SECONDS - restored_at)) -lt 30 ] && read_sentinels && [[ $FLAGS == *slave* ]] || return
+                # Sentinels that still consider that server down, or a replica, would promote us. They ask for its
+                # role every ten seconds.
+                [ $((SECONDS - ${restored_at:-0})) -lt 30 ] || return
+                read_sentinels
+                [[ $FLAGS == *o_down* || $FLAGS == *failover_in_progress* || (-n $restored_at && $FLAGS == *slave*) ]] || return
                 delay_start 0.2 "the Sentinels do not report yet that ${FOLLOWED/,/:} is the primary again"
                 continue
                 ;;
@@ -71,7 +74,11 @@ wait_for_switchover() {
                 *) ! is_silent "${REPLIES[i]}" || [ "$SECONDS" -ge $((12 * WAIT_PEERS)) ] || ((others++)) ;;
             esac
         done
-        if [ "$others" = 1 ] && [[ $FLAGS != *failover_in_progress* ]]; then
+        # A third server that has just passed its gate does not answer yet, and could be elected. So wait for it.
+        [ "$others" = 1 ] || alone_since=$SECONDS
+        [ ${#TARGETS[@]} = 1 ] || [ $((SECONDS - alone_since)) -ge "$WAIT_PEERS" ] || others=2
+        # If the Sentinels name this node, they promote a replica by themselves, and perhaps not that one.
+        if [ "$others" = 1 ] && [[ $FLAGS != *failover_in_progress* ]] && ! is_self "$ELECTED_HOST" "$ELECTED_PORT"; then
             log "a switchover was interrupted: ${FOLLOWED/,/:} is the primary again"
             set_primary "$FOLLOWED" NO ONE
             restored_at=$SECONDS
