@@ -12,6 +12,7 @@ from pathlib import Path
 
 import pytest
 
+from tests.cli import delete_removed_data
 from tests.live.servers import available, running, until
 from tests.live.site import Site, TlsSite
 
@@ -280,3 +281,21 @@ def test_apply_keeps_the_writes_of_a_second_primary(binary, tmp_path, persistenc
         assert f"redkeep kept show {copy['id']}" in " ".join((applied.stdout + applied.stderr).split())
         site.run("kept", "restore", copy["id"], "--yes").ok()
         assert first.get("only-here") == "paid"
+
+
+@pytest.mark.long
+def test_removal_of_a_node_moves_its_copy_aside_and_says_so(binary, tmp_path):
+    site = Site(tmp_path, "standalone", 2, engine=binary)
+    settings = "persistence: none\naccept_risk: true\n"
+    try:
+        with deployed(site, f"replicas: 1\n{settings}"):
+            _, folder = keep(site, tmp_path, orders, port=site.port + 1)
+            files = sorted(contents(folder).values())
+            site.write(f"replicas: 0\n{settings}")
+            applied = site.run("apply", "--yes").ok()
+            said = " ".join((applied.stdout + applied.stderr).split())
+            moved = re.search(r"may be missing.* in (\S+/data/kept)", said)
+            assert moved, applied.transcript
+            assert sorted(contents(Path(moved[1], folder.name)).values()) == files
+    finally:
+        delete_removed_data(site.name)

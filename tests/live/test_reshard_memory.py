@@ -63,7 +63,6 @@ def test_target_that_fills_up_is_named_with_its_memory(cluster):
     assert result.status in (1, 4), result.transcript
     assert f"{cluster.name(1)} " in result.stderr
     assert "maxmemory" in result.stderr, result.transcript
-    print(result.transcript)
     cluster.admin(0).delete(key)
 
 

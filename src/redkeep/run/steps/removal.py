@@ -9,6 +9,8 @@ from functools import partial
 
 from redkeep.errors import EngineError
 from redkeep.hostscripts import invocation
+from redkeep.model.kept import possible_losses
+from redkeep.model.lossnotices import missing_writes
 from redkeep.model.plan import Step
 from redkeep.model.topology import NodeView
 from redkeep.planning.desired import DesiredNode
@@ -51,6 +53,11 @@ async def remove_node(context: Context, step: Step) -> None:
         await host.run(f"rm -f {shlex.quote(node.paths.unit_file)}; systemctl daemon-reload")
     if folder := moved.stdout.strip():
         context.note(f"{node.name} is stopped; its data is kept on {node.host} in {folder}")
+        if copies := [c for c in possible_losses(context.observed.kept) if c.node == node.name and c.files]:
+            context.note(
+                f"warning  {missing_writes(copies)}, and redkeep status no longer says so. "
+                f"The old files are on {node.host} in {folder}/{node.paths.name}/data/kept"
+            )
 
 
 async def _wait_until_removable(context: Context, node: DesiredNode) -> None:
