@@ -26,6 +26,17 @@ def test_links_lead_to_files_and_headings(page: Path) -> None:
             assert anchor in [re.sub(r"[^\w -]", "", h).lower().replace(" ", "-") for h in headings], target
 
 
+@pytest.mark.parametrize(("readme", "heading"), [("README.md", "All pages"), ("README.zh.md", "全部文档")])
+def test_readme_has_a_table_of_all_pages(readme: str, heading: str) -> None:
+    """Of a page that exists in both languages, the table has the one in the README's language."""
+    section = (ROOT / readme).read_text(encoding="utf-8").split(f"\n## {heading}\n")[1].split("\n## ")[0]
+    rows = "".join(line for line in section.splitlines() if line.startswith("|"))
+    pages = {page.name for page in ROOT.glob("docs/*.md")}
+    chinese = {name for name in pages if name.endswith(".zh.md")}
+    other_language = {name.replace(".zh", "") for name in chinese} if ".zh" in readme else chinese
+    assert set(re.findall(r"\]\(docs/([^)#]+\.md)\)", rows)) == pages - other_language
+
+
 @pytest.mark.parametrize("name", ["commands", "findings"])
 def test_reference_pages_match_the_code(name: str) -> None:
     generated = runpy.run_path(str(ROOT / "docs/generate.py"))[name]()
