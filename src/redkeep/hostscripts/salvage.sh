@@ -33,6 +33,18 @@ read_parts() {
     done <"$CHECKED"
 }
 
+# Prints the checker's report on the append-only file, and fails if the file is damaged. The checker of Valkey 9.1.0 takes
+# a base in Valkey's own RDB format for damaged commands, so such parts are checked one by one.
+check_parts() {
+    local part
+    if ! head -c 6 "${PARTS[0]-/dev/null}" 2>/dev/null | grep -qax VALKEY; then
+        checker aof "$CHECKED"
+        return
+    fi
+    checker rdb "${PARTS[0]}" >/dev/null || return
+    for part in "${PARTS[@]:1}"; do checker aof "$part" || return; done
+}
+
 # Sets VERDICT. For "cut", also sets DAMAGED (an index of PARTS) and GOOD_BYTES (the usable length of that part).
 examine() {
     local report i size lost=0 total=0
@@ -40,7 +52,7 @@ examine() {
     "$SERVER" --version >/dev/null # a checker that cannot run must not look like damage
     if [ "$AOF" = yes ]; then
         read_parts
-        report=$(checker aof "$CHECKED") && VERDICT=intact && return
+        report=$(check_parts) && VERDICT=intact && return
         DAMAGED=-1
         # The checker stops at the first damaged part, so its last analysis is about that part.
         if [[ $(grep -a 'AOF analyzed' <<<"$report" | tail -n 1) =~ $analysis ]] &&
