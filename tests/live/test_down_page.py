@@ -52,7 +52,6 @@ def follow(site, heading, *, skip="", **names):
         words = [names.get(word, word) for word in shlex.split(command)]
         result = site.run(*words, *(["--yes"] if ASKING.match(command) else []))
         assert result.status in (0, 3), result.transcript
-        print(result.transcript)
         output += result.text
     return output
 
