@@ -279,3 +279,19 @@ def test_held_primary_is_released_when_the_sentinels_see_it(lab, installed):
     assert count_missing(old.port, keys) == 0
     until(lambda: "replicaof" not in (old.data / "node.conf").read_text())
     assert [record for node in deployment.nodes for record in records(node)] == []
+
+
+@on_engines()
+def test_replica_that_missed_the_election_is_promoted_without_a_long_wait(lab, installed):
+    deployment = Sentinels.create(lab, installed, "aof")
+    old, new, other = deployment.nodes
+    keys = write_on_all_disks(old, new, other)
+    for port in deployment.ports:
+        call(port, "SENTINEL", "SET", "main", "failover-timeout", 600_000)  # they retry after 20 minutes
+    kill_at_once(new, other)
+    kill_at_once(old)
+    logs = list(lab.base.glob("sentinel-*/data/server.log"))
+    until(lambda: any("-failover-abort" in log.read_text() for log in logs))
+    new.start()
+    until(lambda: info(new.port)["role"] == "master")
+    assert count_missing(new.port, keys) == 0

@@ -42,6 +42,8 @@ export LC_ALL=C # lengths in bytes; messages in English
 #include gate/replication.sh
 #include gate/hold.sh
 
+#include gate/retry.sh
+
 #include gate/after.sh
 #include gate/cluster.sh
 # ---------------------------------------------------------------- main
@@ -108,7 +110,7 @@ case $OPTION in
     --after)
         if [ "$MODE" = sentinel ]; then
             ! is_replica || [ "$FOLLOWED" != "$HOLD" ] || release_hold
-            is_replica || watch_elections
+            if is_replica; then offer_for_election; else watch_elections; fi
         fi
         [ ! -e gate.returns ] || take_back
         [ ! -e gate.fences ] || fence_others

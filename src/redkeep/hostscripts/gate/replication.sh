@@ -92,22 +92,6 @@ wait_for_switchover() {
     done
 }
 
-# repeat_failover: the Sentinels gave up the failover of a switchover, because its candidate, this node, died. They would
-# try again only once the former primary has been a replica for 20 s more than down-after-milliseconds. It accepts no
-# writes, so asking for the failover again loses none. Near that time the request could meet their own election.
-repeat_failover() {
-    local sentinel
-    [[ $FLAGS != *_down* ]] && [ "$REPLICA_FOR_MS" -lt 16000 ] || return
-    for sentinel in $SENTINELS; do
-        succeeded "$(query "$sentinel" SENTINEL CKQUORUM "$PRIMARY_NAME")" || continue
-        read_sentinel_reply "$(query "$sentinel" SENTINEL MASTER "$PRIMARY_NAME")" || continue
-        [[ ${MONITORED_HOST,,},$MONITORED_PORT == "$FOLLOWED" && $MONITORED_FLAGS != *failover_in_progress* ]] || return
-        log "asking the Sentinel ${sentinel/,/:} to promote another replica"
-        query "$sentinel" SENTINEL FAILOVER "$PRIMARY_NAME" >/dev/null
-        return
-    done
-}
-
 # read_sentinels sets:
 #   ANSWERING                   the number of Sentinels that answer and monitor this deployment
 #   ELECTED_HOST, ELECTED_PORT  the primary with the highest config epoch

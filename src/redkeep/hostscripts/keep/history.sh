@@ -37,12 +37,18 @@ loses_nothing() {
 # in_sync_since ADDRESS: prints the last time at which that server is known to have had our writes.
 in_sync_since() { lookup "$1" "$K_REPLICAS" && echo "$VALUE" || echo "$K_LINKED"; }
 
+# event_time: prints the time of the log line in EVENT, if there is one: 1234:M 24 Nov 2026 21:02:19.123 * ...
+EVENT=
+event_time() {
+    [[ $EVENT =~ ^[0-9]+:[MS]\ ([0-9]+\ [A-Za-z]+\ [0-9]+\ [0-9:]+) ]] && date -d "${BASH_REMATCH[1]}" +%s 2>/dev/null
+}
+
 # data_replaced ID: a full sync has replaced the data with the history ID, which is empty if unknown.
 data_replaced() {
     local until
     if ! loses_nothing "$1"; then
         until=$(newest_write)
-        [[ $PERSISTENCE == *aof* || -n $K_STALE ]] || until='' # the server had more in memory than in its snapshot
+        [[ $PERSISTENCE == *aof* || -n $K_STALE ]] || until=$(event_time) # the server had more in memory than in its snapshot
         if [ "$K_ROLE" = master ]; then
             record former-primary "$(in_sync_since "$K_PRIMARY")" "$until" with-files || return
         else
@@ -65,7 +71,7 @@ now_primary_of() {
         K_OWN_IDS=${ids[*]:0:4}
     fi
     # A replica that was promoted before it synced lacks what the primary accepted while it was away.
-    [ -z "$K_STALE" ] || record rollback "$K_STALE" '' ${K_ERROR:+with-files} || return
+    [ -z "$K_STALE" ] || record rollback "$K_STALE" "$(event_time)" ${K_ERROR:+with-files} || return
     K_ROLE=master K_ID=$1 K_OFFSET='' K_STALE=''
 }
 
@@ -79,6 +85,7 @@ read_history() {
     [ "${K_LOG%,*}" != "${position%,*}" ] || ! is_number "${K_LOG#*,}" || start=${K_LOG#*,}
     [ "$start" -le "${position#*,}" ] || start=0
     while IFS= read -r line; do
+        EVENT=$line
         if [[ $line =~ Connecting\ to\ $primary\ ([^ ]+):([0-9]+)$ ]]; then
             K_PRIMARY=${BASH_REMATCH[2]},${BASH_REMATCH[3]}
             K_SYNC=
@@ -105,5 +112,5 @@ read_history() {
         dd if=server.log iflag=skip_bytes,count_bytes bs=1M skip="$start" count=$((${position#*,} - start)) status=none |
             grep -aE 'Connecting to|resync|sync: |replication ID'
     )
-    K_LOG=$position
+    K_LOG=$position EVENT=
 }

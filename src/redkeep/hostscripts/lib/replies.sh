@@ -83,12 +83,14 @@ read_myself() {
 #   MONITORED_FLAGS    the flags and the last reported role, with a comma at each end
 #   MONITORED_SILENCE  milliseconds since the Sentinel last had a valid reply to PING; empty if unknown
 #   MONITORED_ROLE_AGE milliseconds since the reported role changed; empty if unknown
+#   MONITORED_DOWN_FOR milliseconds since a quorum agreed that it is down; empty if it does not
+#   MONITORED_TIMEOUT  failover-timeout; empty if unknown
 #   MONITORED_LIMIT    down-after-milliseconds; empty if unknown
 # shellcheck disable=SC2034 # each program uses only some of these variables
 read_sentinel_reply() {
     local line name='' flags='' role='' framing='^([$*][0-9]+$|[-+][A-Z]|AUTH failed)'
     MONITORED_HOST='' MONITORED_PORT='' MONITORED_EPOCH='' MONITORED_RUN_ID='' MONITORED_SILENCE='' MONITORED_LIMIT=''
-    MONITORED_ROLE_AGE=''
+    MONITORED_ROLE_AGE='' MONITORED_DOWN_FOR='' MONITORED_TIMEOUT=''
     while IFS= read -r line; do # alternating names and values
         [[ ! $line =~ $framing ]] || continue
         if [ -z "$name" ]; then
@@ -104,6 +106,8 @@ read_sentinel_reply() {
             role-reported) role=$line ;;
             last-ok-ping-reply) ! is_number "$line" || MONITORED_SILENCE=$line ;;
             role-reported-time) ! is_number "$line" || MONITORED_ROLE_AGE=$line ;;
+            o-down-time) ! is_number "$line" || MONITORED_DOWN_FOR=$line ;;
+            failover-timeout) ! is_number "$line" || MONITORED_TIMEOUT=$line ;;
             down-after-milliseconds) ! is_number "$line" || MONITORED_LIMIT=$line ;;
         esac
         name=

@@ -1,0 +1,50 @@
+# ---------------------------------------------------------------- asking the Sentinels to repeat a failover
+# After a failed attempt, the Sentinels wait for twice their failover-timeout. If the attempt failed because this node was
+# down, the gate asks them to repeat it at once. SENTINEL FAILOVER has no vote, so it is sent only while no server
+# accepts writes, always to the same Sentinel, and never near the time of their own next attempt.
+
+# ask_for_failover CONDITION: asks the first Sentinel that has a quorum, if CONDITION holds for its reply.
+ask_for_failover() {
+    local sentinel
+    for sentinel in $SENTINELS; do
+        succeeded "$(query "$sentinel" SENTINEL CKQUORUM "$PRIMARY_NAME")" || continue
+        read_sentinel_reply "$(query "$sentinel" SENTINEL MASTER "$PRIMARY_NAME")" || continue
+        [[ ${MONITORED_HOST,,},$MONITORED_PORT == "$FOLLOWED" && $MONITORED_FLAGS != *failover_in_progress* ]] && "$1" || return
+        succeeded "$(query "$sentinel" SENTINEL FAILOVER "$PRIMARY_NAME")" && log "asked the Sentinel ${sentinel/,/:} to promote a replica"
+        return
+    done
+    return 1
+}
+
+# repeat_failover: the failover of a switchover was given up, because its candidate, this node, died. The Sentinels' own
+# attempt comes once the former primary has been a replica for 20 s more than down-after-milliseconds.
+repeat_failover() { [[ $FLAGS != *_down* ]] && [ "$REPLICA_FOR_MS" -lt 16000 ] && ask_for_failover true; }
+
+# between_attempts: true if a quorum considers the primary down and unreachable, and no attempt is due for some seconds.
+between_attempts() {
+    [[ -n $MONITORED_DOWN_FOR && ${MONITORED_TIMEOUT:-0} != 0 && $MONITORED_FLAGS == *disconnected* ]] || return
+    local since=$((MONITORED_DOWN_FOR % (2 * MONITORED_TIMEOUT)))
+    [ "$since" -gt 3000 ] && [ "$since" -lt $((2 * MONITORED_TIMEOUT - 4000)) ]
+}
+
+# offer_for_election: runs after the start of a replica. The Sentinels might have found no replica to promote while this
+# one started ("no-good-slave"). A replica without keys does not hurry them.
+offer_for_election() {
+    local info loaded_at='' down
+    while [ $((SECONDS - ${loaded_at:-$SECONDS})) -lt $((12 * WAIT_PEERS)) ]; do
+        sleep_for 0.5
+        info=$(query "127.0.0.1,$PORT" INFO)
+        if ! field_is loading 0 "$info"; then
+            [[ $info != *"Connection refused"* ]] || [ "$SECONDS" -lt 10 ] || return
+            continue
+        fi
+        : "${loaded_at:=$SECONDS}"
+        field_is master_link_status down "$info" && has_keys "$info" || return
+        FOLLOWED=$(field master_host "$info"),$(field master_port "$info")
+        ! read_field role "$(query "$FOLLOWED" INFO replication)" || return 0
+        read_sentinels
+        [[ $FLAGS != *failover_in_progress* ]] || continue
+        down=${FLAGS//o_down/#} down=${down//[^#]/}
+        [ $((${#down} * 2)) -le ${#TARGETS[@]} ] || ! ask_for_failover between_attempts || return 0
+    done
+}
