@@ -49,6 +49,8 @@ def rolling_restart(desired: Desired, observed: Observed, reasons: Mapping[str, 
                 why += "; no switchover, because applications use its address: writes are unavailable until it runs again"
             elif desired.spec.mode == "cluster" and is_displaced(primary, observed):
                 why += "; no switchover first, because the server would exit when it cannot save its new role"
+            elif _was_replaced(desired, observed, primary):
+                why += "; no switchover, because the Sentinels have already promoted another server"
             else:
                 others = [n for name, n in final_primaries.items() if name != primary.name]
                 step = _switchover_before_restart(desired, observed, primary, replicas, others)
@@ -59,6 +61,14 @@ def rolling_restart(desired: Desired, observed: Observed, reasons: Mapping[str, 
     # What remains are servers without a primary and without slots. Sentinels come last.
     remaining += [n for n in desired.sentinels if n.name in reasons]
     yield from (n.step("restart", "restart", reasons[n.name]) for n in remaining)
+
+
+def _was_replaced(desired: Desired, observed: Observed, primary: DesiredNode) -> bool:
+    """Whether all Sentinels report another primary. They do not demote a server that answers with errors (MISCONF)."""
+    reported = [desired.at(entry.address) for entry in desired.sentinel_entries(observed.nodes).values()]
+    return bool(reported) and all(
+        n is not None and n != primary and is_primary(observed, n) for n in reported
+    )
 
 
 def _switchover_before_restart(

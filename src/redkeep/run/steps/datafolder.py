@@ -62,7 +62,7 @@ async def leave_deleted_folder(context: Context, node: DesiredNode) -> None:
         epoch = view.cluster.current_epoch
         text = f"{nodes.rstrip()}\nvars currentEpoch {epoch} lastVoteEpoch {epoch}\n"
         await host.write([RemoteFile(node.paths.nodes_conf, text.encode(), 0o600, user or "root")], user=user)
-    if view.role == "primary" or not view.link_up:
+    if view.role == "primary" or not (view.link_up or await _follows_a_primary_with_keys(context, view)):
         # Every version loads a snapshot with the name of the single append-only file.
         name = "appendonly.aof" if context.spec.aof else "dump.rdb"
         script = invocation("nodes/savememory", node.paths.folder, name, SERVER_USER=user)
@@ -80,3 +80,10 @@ async def leave_deleted_folder(context: Context, node: DesiredNode) -> None:
                 next="do not stop this server. Correct that, then run redkeep apply again",
             ) from error
     await context.fleet.call(node, "CONFIG", "SET", "save", "")  # or the server would refuse to stop
+
+
+async def _follows_a_primary_with_keys(context: Context, replica: NodeView) -> bool:
+    """Such a replica only lacks its link because it cannot store the copy, which is about to replace its keys."""
+    primary = context.desired.at(replica.primary)
+    view = await context.fleet.view(primary) if primary else None
+    return isinstance(view, NodeView) and view.role == "primary" and view.keys > 0
