@@ -115,6 +115,7 @@ def test_todays_code_operates_a_released_deployment(
         with lab.inside("cli"):
             assert writer.lost() == []
         print(f"{writer.count()} acknowledged writes, none lost; longest gap {writer.longest_gap():.1f} s")
+        assert site.status()["kept"] == [], "planned changes raise no alarm"
         run("check").ok()
         run("history").ok()
         run("log").ok()

@@ -6,9 +6,11 @@ import shutil
 import signal
 import subprocess
 import time
+from dataclasses import replace
 
 import pytest
 
+from redkeep.planning.hostfiles.gate import gate_env
 from tests.live.gatelab import (
     BUNDLED,
     HOST,
@@ -295,3 +297,32 @@ def test_replica_that_missed_the_election_is_promoted_without_a_long_wait(lab, i
     new.start()
     until(lambda: info(new.port)["role"] == "master")
     assert count_missing(new.port, keys) == 0
+
+
+@on_engines(engines=BUNDLED)
+def test_snapshot_is_kept_if_the_append_only_file_was_switched_off_by_hand(lab, installed):
+    (node,) = lab.servers(installed, "standalone", 1, "rdb+aof")
+    node.prepare()
+    node.start_and_wait()
+    call_all(node.port, ("SET", "k", "v"), ("CONFIG", "SET", "appendonly", "no"), ("SET", "only-saved", "v"))
+    stop(node)
+    node.start_and_wait()
+    assert count_missing(node.port, ["only-saved"]) == 1
+    (record,) = records(node)
+    assert has_all(record, ["only-saved"])
+
+
+@on_engines(engines=BUNDLED)
+def test_append_only_file_that_was_switched_on_without_a_restart_is_trusted(lab, installed):
+    primary, replica = start_replication(lab, installed, "rdb")
+    call(primary.port, "CONFIG", "SET", "appendonly", "yes")
+    managed = primary.folder / "conf/managed.conf"
+    managed.write_text(managed.read_text().replace("appendonly no", "appendonly yes"))
+    (primary.folder / "conf/gate.env").write_text(gate_env(replace(primary.settings, persistence="rdb+aof")))
+    wait_for_files(primary)
+    keys = write_confirmed(primary.port)
+    stop(primary)
+    primary.start_and_wait()
+    wait_for_link(replica)
+    assert count_missing(primary.port, keys) == 0
+    assert records(primary) + records(replica) == [], primary.journal

@@ -46,15 +46,17 @@ read_disk() {
     is_number "$log_size" || log_size=0
     ! shut_down_cleanly "$log_size" || STOPPED_CLEANLY=true
     $STOPPED_CLEANLY || ! read_load_error "$log_size" || return
+    last_persistence=${K_AOF:-$last_persistence}
     if [[ $PERSISTENCE == *aof* ]]; then # the server reads only the append-only file, even if dump.rdb is newer
         for file in appendonlydir/*.aof appendonlydir/*.manifest appendonly.aof; do [ ! -e "$file" ] || aof+=("$file"); done
+        [ ${#aof[@]} -gt 0 ] || [ ! -s dump.rdb ] || LOST_NOTHING=$(saved_at_stop dump.rdb) # see keep_snapshot
         [ ${#aof[@]} -gt 0 ] && ! aof_is_unfinished || return
         [ -e appendonlydir/appendonly.aof.manifest ] || [ -e appendonly.aof ] || return
         EMPTY=false
         for file in $(stat -c %Y "${aof[@]}"); do [ "$file" -le "$NEWEST" ] || NEWEST=$file; done
         ! aof_is_cut "$boot" || { DISK_CUT=true && return; }
         # A write is in the page cache before its reply is sent, so a killed process loses none. A host crash might lose
-        # unsynced writes. `last_persistence` shows that the file was in use at the last start and is not a leftover.
+        # unsynced writes. `last_persistence` shows that the file was in use until the stop, and is not a leftover.
         if [[ $last_persistence == *aof* ]] && { [ "$boot" = "$BOOT" ] || [ "$APPENDFSYNC" = always ] || $STOPPED_CLEANLY; }; then
             DISK_COMPLETE=true LOST_NOTHING=true
             [ "$boot" = "$BOOT" ] || STOPPED_AT=$(larger "$NEWEST" "$(stat -c %Y server.log 2>/dev/null || echo 0)")
@@ -67,8 +69,13 @@ read_disk() {
         DISK_OFFSET=$(rdb_field repl-offset)
         is_number "$NEWEST" || NEWEST=0
         is_number "$DISK_OFFSET" || DISK_OFFSET=0
-        [ "$PERSISTENCE" = none ] || LOST_NOTHING=$STOPPED_CLEANLY
+        LOST_NOTHING=$(saved_at_stop dump.rdb)
     fi
+}
+
+# saved_at_stop FILE: prints true if the server wrote this snapshot while it shut down. SHUTDOWN NOSAVE does not.
+saved_at_stop() {
+    $STOPPED_CLEANLY && [ $(($(stat -c %Y "$1") + 5)) -ge "$(stat -c %Y server.log)" ] && echo true || echo false
 }
 
 # read_load_error SIZE: sets LOAD_ERROR if the log beyond SIZE bytes ends with a failure to load the files, and they

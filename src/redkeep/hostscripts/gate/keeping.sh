@@ -39,7 +39,7 @@ keep_files() {
     elif [ "$K_ROLE" = slave ]; then
         : "${K_STALE:=$NEWEST}"
     fi
-    K_KEYS='' K_SIZES='' K_STOPPED=''
+    K_KEYS='' K_AOF='' K_SIZES='' K_STOPPED=''
     save_state || return
     # Without its files the server starts empty, and copies the data of its primary.
     [ -z "$LOAD_ERROR" ] || { list_files && rm -f "${FILES[@]}"; }
@@ -52,8 +52,15 @@ record_rollback() {
         # Only the last two seconds before a power cut are not on the disk. The server still ran at K_AT.
         from=$(($(larger "$NEWEST" "${K_AT:-0}") - 2))
     fi
-    # If the files were deleted, the links still have them.
-    if $EMPTY; then record rollback "$from" "$1" with-files; else record rollback "$from" "$1"; fi
+    if $EMPTY; then # if the files were deleted, the links still have them
+        record rollback "$from" "$1" with-files
+    elif [[ $PERSISTENCE == *aof* && -e dump.rdb ]] && [ "$(stat -c %Y dump.rdb)" -ge "$NEWEST" ]; then
+        # The server ignores this snapshot, which has more than the append-only file, and will soon overwrite it.
+        rm -rf kept/current/files/appendonly*
+        record rollback "$from" "$1" with-files && link_files && use_new_links
+    else
+        record rollback "$from" "$1"
+    fi
 }
 
 # last_write_time: prints the latest time at which the server can have accepted a write. keep looks every minute.

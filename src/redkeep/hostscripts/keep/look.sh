@@ -27,6 +27,7 @@ read_info() {
     field_is loading 0 "$INFO" || { INFO= && return 1; }
 }
 
+# shellcheck disable=SC2034 # save_state reads the variables by name
 remember_info() {
     local id line others word online='ip=([^,]+),port=([0-9]+),state=online,.*lag=[01]($|,)'
     id=$(field master_replid "$INFO")
@@ -46,6 +47,8 @@ remember_info() {
         [ "$1" != --stopping ] || K_OFFSET=$(number_field master_repl_offset "$INFO")
     fi
     if has_keys "$INFO" || [ -n "$K_ERROR" ]; then K_KEYS=yes; else K_KEYS=no; fi
+    ! field_is aof_enabled 0 "$INFO" || K_AOF=none
+    [[ $INFO != *aof_enabled:1*aof_rewrite_in_progress:0*aof_rewrite_scheduled:0* ]] || K_AOF=aof
     while IFS= read -r line; do
         [[ $line == slave[0-9]* && $line =~ $online ]] || continue
         line=${BASH_REMATCH[1]},${BASH_REMATCH[2]} others=
