@@ -129,7 +129,7 @@ def test_full_memory_deleted_keys_and_damaged_files(deploy, tmp_path):
 
     folder = power_off(site, site.port)
     with max(folder.glob("appendonlydir/*.incr.aof")).open("ab") as file:
-        file.write(bytes(4096))
+        file.write(b"garbage\r\n")
     site.run("apply", "--yes")
     until(
         lambda: "redkeep salvage" in site.run("status").text or accepts_writes(site, site.port), what="advice"

@@ -114,6 +114,21 @@ def test_cluster_replica_replaces_a_primary_with_a_damaged_file_after_a_power_cu
 
 
 @on_engines()
+def test_zeros_at_the_end_of_the_only_copy_do_not_keep_the_server_down(lab, installed):
+    (node,) = lab.servers(installed, "standalone", 1, "aof")
+    node.prepare()
+    node.start_and_wait()
+    call(node.port, "SET", "k", "v")
+    node.kill()
+    as_after_a_reboot(node)
+    with command_file(node).open("ab") as file:
+        file.write(b"*3\r\n$3\r\nSE" + bytes(1_500_000))
+    node.start_and_wait()
+    assert count_missing(node.port, ["k"]) == 0
+    assert [record["reason"] for record in records(node)] == ["rollback"]
+
+
+@on_engines()
 def test_replica_keeps_writes_that_the_primary_lost_without_a_trace(lab, installed):
     primary, replica = start_replication(lab, installed, "aof")
     keys = write_on_all_disks(primary, replica)

@@ -126,9 +126,9 @@ def test_standalone_primary_is_replaced_by_one_command(deploy: Deploy) -> None:
     assert site.admin(site.port).dbsize() == 201
 
 
-def append_zeros(folder: Path) -> None:
+def append_garbage(folder: Path) -> None:
     with max(folder.glob("appendonlydir/*.incr.aof")).open("ab") as file:
-        file.write(bytes(4096))
+        file.write(b"garbage\r\n")
 
 
 def spoil(pattern: str) -> Callable[[Path], None]:
@@ -141,7 +141,7 @@ def spoil(pattern: str) -> Callable[[Path], None]:
 
 #: Damage -> the deployment's persistence, what causes it, the server's words, and the number of keys that remain.
 DAMAGES = {
-    "zeros": (AOF, append_zeros, "Bad file format reading the append only file", 201),
+    "garbage": (AOF, append_garbage, "Bad file format reading the append only file", 201),
     "base": (AOF, spoil("appendonlydir/*.base.rdb"), "Short read or OOM loading DB", 200),
     "snapshot": ("persistence: rdb\n", spoil("dump.rdb"), "Short read or OOM loading DB", 0),
 }
@@ -149,7 +149,7 @@ DAMAGES = {
 
 @pytest.mark.parametrize("engine", available(), ids=str)
 @pytest.mark.parametrize(
-    "damage", ["zeros", *(pytest.param(d, marks=pytest.mark.long) for d in ("base", "snapshot"))]
+    "damage", ["garbage", *(pytest.param(d, marks=pytest.mark.long) for d in ("base", "snapshot"))]
 )
 def test_damaged_files_are_quoted_kept_and_salvaged(deploy: Deploy, damage: str, engine: Binary) -> None:
     persistence, cause, error, keys = DAMAGES[damage]

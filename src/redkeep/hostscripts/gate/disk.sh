@@ -45,6 +45,7 @@ read_disk() {
     [ ! -e gate.boot ] || read -r boot last_persistence log_size <gate.boot
     is_number "$log_size" || log_size=0
     ! shut_down_cleanly "$log_size" || STOPPED_CLEANLY=true
+    strip_zeros
     $STOPPED_CLEANLY || ! read_load_error "$log_size" || return
     last_persistence=${K_AOF:-$last_persistence}
     if [[ $PERSISTENCE == *aof* ]]; then # the server reads only the append-only file, even if dump.rdb is newer
@@ -73,6 +74,30 @@ read_disk() {
     fi
 }
 
+# last_commands: sets LAST_COMMANDS to the file that the server appends to; empty for Redis 6.
+last_commands() {
+    local word name
+    LAST_COMMANDS=
+    [ -f appendonlydir/appendonly.aof.manifest ] || return
+    while read -r word name _; do
+        [[ $word != file || $name != appendonly.aof.*.incr.aof || $name == */* ]] || LAST_COMMANDS=appendonlydir/$name
+    done <appendonlydir/appendonly.aof.manifest
+}
+
+# strip_zeros: after a power cut, a file system can show zeros in place of blocks that it had not written. They hold no
+# data, since every command ends with a line break, but the server refuses to load them. Sets STRIPPED.
+strip_zeros() {
+    local zeros
+    STRIPPED=false
+    last_commands
+    while [ -s "$LAST_COMMANDS" ] && [ "$(tail -c 1 "$LAST_COMMANDS" | od -An -tx1)" = ' 00' ]; do
+        zeros=$(tail -c 1M "$LAST_COMMANDS" | tr -c '\0' x | tr '\0' 0 | sed 's/.*x//' | wc -c)
+        truncate -s "-$zeros" "$LAST_COMMANDS" || return
+        STRIPPED=true
+    done
+    ! $STRIPPED || log "removed the zeros at the end of $LAST_COMMANDS"
+}
+
 # saved_at_stop FILE: prints true if the server wrote this snapshot while it shut down. SHUTDOWN NOSAVE does not.
 saved_at_stop() {
     $STOPPED_CLEANLY && [ $(($(stat -c %Y "$1") + 5)) -ge "$(stat -c %Y server.log)" ] && echo true || echo false
@@ -98,14 +123,13 @@ read_load_error() {
 # BOOT is the boot ID at the last start. Each of three signs is enough: a file is shorter than keep saw it; or, after a
 # reboot, the last file ends within a command, or its last timestamp is older than its last change.
 aof_is_cut() {
-    local word last='' stamp='' cut=false
+    local word last=$LAST_COMMANDS stamp='' cut=$STRIPPED
     for word in $K_SIZES; do
         # Redis 6 uses one name for all its files, so another file of that name might be a rewrite.
         [ "${word%=*}" != appendonly.aof ] || [ appendonly.aof -ef kept/current/files/appendonly.aof ] || continue
         [ ! -f "${word%=*}" ] || [ "$(stat -c %s "${word%=*}")" -ge "${word#*=}" ] || cut=true
     done
     $cut || [ "$1" != "$BOOT" ] || return 1
-    for word in appendonlydir/appendonly.aof.*.incr.aof; do [[ ! -f $word || $last -nt $word ]] || last=$word; done
     [ -n "$last" ] || ! [ appendonly.aof -nt gate.boot ] || last=appendonly.aof
     if [ -s "$last" ]; then
         stamp=$(tail -c 4M "$last" | grep -aoE '^#TS:[1-9][0-9]{9}' | tail -n 1) stamp=${stamp#*:}
