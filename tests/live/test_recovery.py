@@ -174,3 +174,20 @@ def test_damaged_files_are_quoted_kept_and_salvaged(deploy: Deploy, damage: str,
     assert {p.name: p.read_bytes() for p in Path(result["kept"]).glob("**/*") if p.name in damaged} == damaged
     assert site.client().set("after", 1)
     assert "start-failed" not in {f["rule"] for f in site.run("check", "--json").json["findings"]}
+
+
+@pytest.mark.long
+def test_apply_waits_for_a_primary_that_copies_newer_writes(deploy: Deploy) -> None:
+    site = deploy("standalone", 2, "replicas: 1\n")
+    fill(site)
+    for port in (site.port, site.port + 1):
+        until(lambda p=port: site.admin(p).dbsize() == 200)
+        site.admin(port).save()
+    switches = [Power(site, port) for port in (site.port, site.port + 1)]
+    for switch in switches:
+        switch.off()
+    snapshot = switches[0].folder / "dump.rdb"
+    snapshot.write_bytes(snapshot.read_bytes()[:600])
+    site.run("apply", "--yes").ok()
+    assert site.admin(site.port).dbsize() == 200
+    assert site.run("status", "--json").json["state"] == "ok"

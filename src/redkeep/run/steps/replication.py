@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import shlex
+from functools import partial
 
 from redkeep.errors import EngineError
 from redkeep.model.plan import Step
@@ -21,6 +22,8 @@ from redkeep.tasks import becomes_true
 ELECTION_MS = 60_000
 
 SYNC_TIMEOUT_S = 3600.0
+#: How long a promotion waits for a primary that is taking its role back.
+TAKE_BACK_S = 600.0
 
 
 async def replicate(context: Context, step: Step) -> None:
@@ -81,6 +84,14 @@ async def promote(context: Context, step: Step) -> None:
                 where="SENTINEL FAILOVER",
                 next="run redkeep check to find the reason, then run redkeep apply again",
             )
+    elif await _gate_restores_the_primary(context):
+        context.note("waiting for the former primary, which copies newer writes from its replica")
+        if not await becomes_true(partial(_gate_has_finished, context), within=TAKE_BACK_S, poll=0.5):
+            raise EngineError(
+                "the former primary is still copying newer writes from its replica",
+                where=node.name,
+                next="redkeep explain gate",
+            )
     if await has_primary():
         return  # a former primary has come back meanwhile
     client = await context.fleet.client(node)
@@ -91,6 +102,23 @@ async def promote(context: Context, step: Step) -> None:
     if not context.desired.sentinels:
         # A former primary might come back. ``fence_others`` in gate/main.sh keeps it from accepting writes.
         await spawn_gate(context, node, "--fence")
+
+
+async def _gate_restores_the_primary(context: Context) -> bool:
+    """Whether ``take_back`` in gate/after.sh is at work. It changes the roles, and would undo a promotion."""
+    for name, view in (await context.fleet.views(context.desired.servers)).items():
+        node = context.desired.node(name)
+        marker = shlex.quote(f"{node.paths.data}/gate.returns")
+        # take_back holds a lock on that file while it runs
+        test = f"[ ! -e {marker} ] || flock -n 3 3<{marker} || echo held"
+        command = f"sh -c {shlex.quote(test)}"
+        if isinstance(view, NodeView) and (await context.run_as_server_user(node, command)).stdout:
+            return True
+    return False
+
+
+async def _gate_has_finished(context: Context) -> bool:
+    return not await _gate_restores_the_primary(context)
 
 
 async def _is_only_candidate(context: Context, node: DesiredNode) -> bool:
