@@ -129,6 +129,28 @@ def test_zeros_at_the_end_of_the_only_copy_do_not_keep_the_server_down(lab, inst
 
 
 @on_engines()
+def test_manifest_that_lost_its_last_line_hides_no_writes(lab, installed):
+    (node,) = lab.servers(installed, "standalone", 1, "aof")
+    node.prepare()
+    node.start_and_wait()
+    call(node.port, "SET", "k", "v")
+    node.kill()
+    manifest = node.data / "appendonlydir/appendonly.aof.manifest"
+    manifest.write_text(manifest.read_text().splitlines(keepends=True)[0])
+    node.start_and_wait()
+    assert count_missing(node.port, ["k"]) == 0, node.journal
+
+
+@on_engines(engines=BUNDLED)
+def test_primary_whose_first_start_failed_has_lost_nothing(lab, installed):
+    (node,) = lab.servers(installed, "standalone", 1, "rdb")
+    node.prepare()
+    assert node.start_gate().wait(60) == 0
+    node.start_and_wait()
+    assert records(node) == []
+
+
+@on_engines()
 def test_replica_keeps_writes_that_the_primary_lost_without_a_trace(lab, installed):
     primary, replica = start_replication(lab, installed, "aof")
     keys = write_on_all_disks(primary, replica)

@@ -45,6 +45,7 @@ read_disk() {
     [ ! -e gate.boot ] || read -r boot last_persistence log_size <gate.boot
     is_number "$log_size" || log_size=0
     ! shut_down_cleanly "$log_size" || STOPPED_CLEANLY=true
+    complete_manifest
     strip_zeros
     $STOPPED_CLEANLY || ! read_load_error "$log_size" || return
     last_persistence=${K_AOF:-$last_persistence}
@@ -72,30 +73,6 @@ read_disk() {
         is_number "$DISK_OFFSET" || DISK_OFFSET=0
         LOST_NOTHING=$(saved_at_stop dump.rdb)
     fi
-}
-
-# last_commands: sets LAST_COMMANDS to the file that the server appends to; empty for Redis 6.
-last_commands() {
-    local word name
-    LAST_COMMANDS=
-    [ -f appendonlydir/appendonly.aof.manifest ] || return
-    while read -r word name _; do
-        [[ $word != file || $name != appendonly.aof.*.incr.aof || $name == */* ]] || LAST_COMMANDS=appendonlydir/$name
-    done <appendonlydir/appendonly.aof.manifest
-}
-
-# strip_zeros: after a power cut, a file system can show zeros in place of blocks that it had not written. They hold no
-# data, since every command ends with a line break, but the server refuses to load them. Sets STRIPPED.
-strip_zeros() {
-    local zeros
-    STRIPPED=false
-    last_commands
-    while [ -s "$LAST_COMMANDS" ] && [ "$(tail -c 1 "$LAST_COMMANDS" | od -An -tx1)" = ' 00' ]; do
-        zeros=$(tail -c 1M "$LAST_COMMANDS" | tr -c '\0' x | tr '\0' 0 | sed 's/.*x//' | wc -c)
-        truncate -s "-$zeros" "$LAST_COMMANDS" || return
-        STRIPPED=true
-    done
-    ! $STRIPPED || log "removed the zeros at the end of $LAST_COMMANDS"
 }
 
 # saved_at_stop FILE: prints true if the server wrote this snapshot while it shut down. SHUTDOWN NOSAVE does not.

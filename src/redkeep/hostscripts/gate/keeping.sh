@@ -10,8 +10,14 @@ read_state() {
     fi
     read_history || return
     # The configuration can be older than the role at a clean stop. After a crash it can be newer than the last look.
-    ! $WAS_PRIMARY || [ -n "$K_OFFSET" ] || { [ "$K_ROLE" = new ] && [ ! -e gate.boot ]; } || K_ROLE=master
+    ! $WAS_PRIMARY || [ -n "$K_OFFSET" ] || has_never_run || K_ROLE=master
     $WAS_PRIMARY || [ "$K_ROLE,$K_KEYS" != master,no ] || K_ROLE=new # a Cluster node that has given its slots away
+}
+
+# has_never_run: true at the first start, and after starts that failed before the server accepted a connection.
+has_never_run() {
+    [ "$K_ROLE" = new ] || return
+    [ ! -e gate.boot ] || { [ -z "$K_AT" ] && $EMPTY && ! grep -qas 'Ready to accept' server.log; }
 }
 
 # keep_files primary|replica: runs just before the server starts in this role. Records a loss that is known by now.

@@ -35,6 +35,8 @@ export LC_ALL=C # lengths in bytes; messages in English
 #include keep/history.sh
 
 #include gate/disk.sh
+#include gate/repair.sh
+
 #include gate/keeping.sh
 
 #include gate/peers.sh
