@@ -280,6 +280,8 @@ class Node:
                 os.killpg(process.pid, signal.SIGKILL if signum == signal.SIGKILL else 0)
         for process in self.processes:
             process.wait(60)
+            with suppress(ProcessLookupError):  # as systemd does with what is left of a service
+                os.killpg(process.pid, signal.SIGKILL)
         self.processes.clear()
 
 

@@ -363,3 +363,56 @@ def test_append_only_file_that_was_switched_on_without_a_restart_is_trusted(lab,
     wait_for_link(replica)
     assert count_missing(primary.port, keys) == 0
     assert records(primary) + records(replica) == [], primary.journal
+
+
+@on_engines()
+def test_plain_primary_with_a_damaged_file_copies_its_replica_after_a_power_cut(lab, installed):
+    primary, replica = start_replication(lab, installed, "aof", wait_peers_seconds=60, query_seconds=20)
+    keys = write_on_all_disks(primary, replica)
+    primary.kill()
+    as_after_a_reboot(primary)
+    command_file(primary).write_bytes(command_file(primary).read_bytes().replace(b"*3", b"??", 1))
+    primary.start()
+    until(lambda: primary.restart_if_ended() or call(primary.port, "SET", "late", "1") == "OK")
+    assert count_missing(primary.port, keys) == 0
+
+
+@on_engines()
+def test_plain_primary_does_not_take_its_role_back_from_a_promoted_replica(lab, installed):
+    old, new = start_replication(lab, installed, "rdb", wait_peers_seconds=60, query_seconds=20)
+    write_confirmed(old.port)
+    old.kill()
+    assert old.start_gate().wait(60) == 0
+    assert (old.data / "gate.returns").exists()
+    call_all(new.port, ("REPLICAOF", "NO", "ONE"), ("CONFIG", "REWRITE"))
+    new.processes.append(subprocess.Popen([lab.base / "bin/gate", "--fence", new.folder]))
+    until(lambda: (new.data / "gate.fences").exists())
+    old.start()
+    until(lambda: not (old.data / "gate.returns").exists())
+    wait_for_link(old)
+    assert info(new.port)["role"] == "master"
+
+
+@on_engines(engines=BUNDLED)
+def test_plain_primary_takes_its_role_back_if_both_servers_follow_each_other(lab, installed):
+    old, other = start_replication(lab, installed, "rdb", query_seconds=20)
+    keys = write_confirmed(old.port)
+    call(old.port, "REPLICAOF", HOST, other.port)
+    (old.data / "gate.returns").write_text(f"{HOST},{other.port}\n")
+    subprocess.run([lab.base / "bin/gate", "--after", old.folder], check=False, timeout=90)
+    assert info(old.port)["role"] == "master"
+    assert count_missing(old.port, keys) == 0
+
+
+@on_engines()
+def test_primary_whose_snapshot_was_deleted_waits_for_its_replica(lab, installed):
+    primary, replica = start_replication(lab, installed, "rdb", wait_peers_seconds=60, query_seconds=20)
+    keys = write_confirmed(primary.port)
+    for node in (replica, primary):
+        stop(node)
+    (primary.data / "dump.rdb").unlink()
+    primary.start()
+    until(lambda: "files are damaged" in primary.journal)
+    replica.start()
+    until(lambda: call(primary.port, "SET", "late", "1") == "OK")
+    assert count_missing(primary.port, keys) == 0

@@ -30,11 +30,11 @@ sleep_for() { end_round wait; }
 allow_start() { end_round start "$ROLE" "$([ -s gate.returns ] && echo returns)"; }
 write_role() { ROLE=${1:+$1,$2}; }
 is_replica() { FOLLOWED=$ROLE; [ -n "$ROLE" ]; }
-load_state() { K_REPLICAS=''; }
+load_state() { K_REPLICAS='' K_REACHED='' K_ROLE=master; }
 read_disk() { DISK_CUT=false LOAD_ERROR='' STOPPED_AT='' DISK_REPLID=''; printf -v NEWEST '%(%s)T' -1; ((NEWEST -= AGE)); }
 log() { :; }
 sync() { :; }
-WAIT_PEERS=0 ALIASES='' PRIMARY_NAME=main ANYWAY=''
+WAIT_PEERS=0 PERSISTENCE=none ALIASES='' PRIMARY_NAME=main ANYWAY=''
 echo 'boot aof 0' >gate.boot
 : >node.conf
 while IFS= read -r -u 6 request; do

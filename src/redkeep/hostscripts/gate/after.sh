@@ -21,6 +21,11 @@ take_back() {
         esac
         case $(field role "$own_info"),$(field role "$other_info"),$(field master_host "$other_info"),$(field master_port "$other_info") in
             slave,master,*)
+                if has_script "$other" "$(promotion_mark "$other_info")"; then
+                    log "the operator has promoted ${other/,/:}: following it"
+                    rm -f gate.returns
+                    return
+                fi
                 if [ "$(field master_link_status "$own_info")" = up ]; then
                     fenced=$SECONDS
                     query "$other" REPLICAOF 127.0.0.1 1 >/dev/null
@@ -38,11 +43,18 @@ take_back() {
                     query "$other" REPLICAOF NO ONE >/dev/null
                 fi
                 ;;
-            slave,slave,*) [ "$(field master_link_status "$other_info")" = up ] || set_primary "$other" 127.0.0.1 1 ;;
+            slave,slave,*) # its link to this node can be up: it is dead and unnoticed, or the two follow each other
+                if replicates_from_self "$other_info" || ! field_is master_link_status up "$other_info"; then
+                    set_primary "$other" 127.0.0.1 1
+                fi
+                ;;
         esac
         sleep_for 0.1
     done
 }
+
+# promotion_mark INFO: prints an empty script. In the cache of that server, it says that the operator has promoted it.
+promotion_mark() { printf -- '-- redkeep: promoted by the operator to %s' "$(field master_replid "$1")"; }
 
 # read_replicas: sets `other` and `other_info` (the server that we copy from, and its INFO), and FURTHEST (the peer with
 # the highest offset). If a third server is already the primary, makes this node its replica permanently and exits.

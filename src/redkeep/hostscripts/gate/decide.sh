@@ -63,6 +63,8 @@ start_as_replica() {
         info=$(query "$SUCCESSOR" INFO)
         { field_is role master "$info" || field_is master_link_status up "$info"; } && field_is loading 0 "$info" &&
             [[ $info != *$'/voter.conf\n'* ]] && SET_ASIDE=true
+        # take_back makes that replica a primary only once this server runs.
+        [ ! -e gate.returns ] || ! has_keys "$info" || SET_ASIDE=true
     fi
     allow_start "$*"
 }

@@ -118,7 +118,10 @@ case $OPTION in
         [ ! -e gate.fences ] || fence_others
         ;;
     --failover) abort_stuck_failover ;;
-    --fence) rm -f gate.fences && fence_others ;;
+    --fence)
+        query "127.0.0.1,$PORT" SCRIPT LOAD "$(promotion_mark "$(query "127.0.0.1,$PORT" INFO replication)")" >/dev/null
+        rm -f gate.fences && fence_others
+        ;;
 esac
 [ -z "$OPTION" ] || exit 0
 

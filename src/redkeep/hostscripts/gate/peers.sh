@@ -22,11 +22,15 @@ was_in_sync() {
 # copy, have not started.
 DAMAGE_NOTICED_AT=
 awaits_replicas() {
-    [ -n "$ABSENT" ] && { $DISK_CUT || [ -n "$LOAD_ERROR" ]; } || return 1
+    [ -n "$ABSENT" ] && { $DISK_CUT || [ -n "$LOAD_ERROR" ] || files_are_missing; } || return 1
     [ $((SECONDS - ${DAMAGE_NOTICED_AT:=$SECONDS})) -lt $((12 * WAIT_PEERS)) ]
 }
+files_are_missing() {
+    $EMPTY && [ "$PERSISTENCE" != none ] && [ "$K_ROLE" != new ] || return
+    [[ $PERSISTENCE == *aof* ]] || $STOPPED_CLEANLY || [ -e kept/current/files/dump.rdb ]
+}
 wait_for_replicas() {
-    delay_start 0.2 "this node's files are damaged (${LOAD_ERROR:-the append-only file is cut off}), and replicas that" \
+    delay_start 0.2 "this node's files are damaged (${LOAD_ERROR:-one is missing or cut off}), and replicas that" \
         "might have a better copy have not started (limit: $((12 * WAIT_PEERS)) s)"
 }
 
@@ -40,12 +44,12 @@ is_ahead() {
         return
     fi
     down=$(number_field master_link_down_since_seconds "$1") || down=-1
-    [ "$(field master_link_status "$1")" != up ] || down=0
+    # A replica notices a dead link only after a minute. It has no write that is newer than the last byte it received.
+    ! field_is master_link_status up "$1" || down=$(number_field master_last_io_seconds_ago "$1") || down=0
     printf -v now '%(%s)T' -1
     if $DISK_COMPLETE; then
         # A replica that followed another primary after our last write has that primary's writes.
         if [ "$MODE" = sentinel ] && [ "$down" -ge 0 ] && ! replicates_from_self "$1"; then
-            [ "$down" != 0 ] || ! read_number master_last_io_seconds_ago "$1" || down=$VALUE
             [ $((now - down)) -le $((NEWEST + 2)) ] || return 0
         fi
         # If the replica was connected long after our disk last changed, this host was restored from an older disk
@@ -60,6 +64,9 @@ is_ahead() {
     if [ -n "$DISK_REPLID" ] && [ "$(field master_replid "$1")" = "$DISK_REPLID" ]; then
         ! read_number slave_repl_offset "$1" || [ "$VALUE" -gt "$DISK_OFFSET" ] # same replication ID: comparable offsets
         return
+    fi
+    if [[ $PERSISTENCE == *aof* && -n $K_REACHED ]] && ! $DISK_CUT && field_is master_replid "$K_ID" "$1"; then
+        ! read_number slave_repl_offset "$1" || [ "$VALUE" -ge "$K_REACHED" ] || return 1 # behind at keep's last look
     fi
     # If `down` is -1, or the time since 1970 (Redis 6.0), the replica has had no link since its start. So it started
     # together with this node, and its data also comes only from a disk. The two disks cannot be compared. If ours is

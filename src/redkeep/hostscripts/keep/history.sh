@@ -9,10 +9,13 @@ vouch() {
     local id
     for id in $K_OWN_IDS itself; do query "127.0.0.1,$PORT" SCRIPT LOAD "$(voucher "$id")" >/dev/null; done
 }
-primary_vouches_for() {
+primary_vouches_for() { has_script "$K_PRIMARY" "$(voucher "$1")"; }
+
+# has_script ADDRESS TEXT: true if that server has this script in its cache.
+has_script() {
     local digest
-    digest=$(voucher "$1" | sha1sum)
-    [[ $'\n'$(query "$K_PRIMARY" SCRIPT EXISTS "${digest%% *}") =~ $'\n':?1$ ]]
+    digest=$(printf '%s' "$2" | sha1sum)
+    [[ $'\n'$(query "$1" SCRIPT EXISTS "${digest%% *}") =~ $'\n':?1$ ]]
 }
 
 # loses_nothing ID: true if it is known that the history ID, which replaces our data, has all of that data.
@@ -60,7 +63,7 @@ data_replaced() {
 }
 
 now_copy_of() {
-    K_ROLE=slave K_ID=$1 K_OFFSET='' K_OWN_IDS='' K_STALE='' K_REPLICAS=''
+    K_ROLE=slave K_ID=$1 K_OFFSET='' K_REACHED='' K_OWN_IDS='' K_STALE='' K_REPLICAS=''
 }
 
 # now_primary_of ID: the server is a primary, with this replication ID.
@@ -72,7 +75,7 @@ now_primary_of() {
     fi
     # A replica that was promoted before it synced lacks what the primary accepted while it was away.
     [ -z "$K_STALE" ] || record rollback "$K_STALE" "$(event_time)" ${K_ERROR:+with-files} || return
-    K_ROLE=master K_ID=$1 K_OFFSET='' K_STALE=''
+    K_ROLE=master K_ID=$1 K_OFFSET='' K_REACHED='' K_STALE=''
 }
 
 # read_history: applies the new lines of the server's log. Sets EVENTS to their number. Fails if a record was needed

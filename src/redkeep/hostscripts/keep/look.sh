@@ -32,9 +32,10 @@ remember_info() {
     local id line others word online='ip=([^,]+),port=([0-9]+),state=online,.*lag=[01]($|,)'
     id=$(field master_replid "$INFO")
     printf -v K_AT '%(%s)T' -1
-    K_STOPPED=''
+    K_STOPPED='' K_REACHED=''
     if field_is role master "$INFO"; then
         [ "$K_ROLE" = new ] && ! has_keys "$INFO" || now_primary_of "$id" || return
+        K_REACHED=$(number_field master_repl_offset "$INFO")
     elif field_is master_link_status up "$INFO"; then
         K_PRIMARY=$(field master_host "$INFO"),$(field master_port "$INFO")
         # With `loglevel warning`, or after the log was rotated, only INFO shows a full sync.
