@@ -3,7 +3,6 @@
 import pytest
 from tests.bash import call, info
 
-
 ID = "a" * 40
 DOWN = {"master_link_status": "down"}
 RESTARTED = DOWN | {"master_link_down_since_seconds": -1, "db0": "keys=5"}

@@ -20,9 +20,16 @@ look() {
 }
 
 # read_info: sets INFO, and fails with an empty INFO unless the server answers and has loaded its data. Sets REFUSED if
-# the server is known to be stopped.
+# the server is known to be stopped. With --cheap it starts no process without TLS, but a frozen server can block it.
 read_info() {
-    INFO=$(query "127.0.0.1,$PORT" INFO) REFUSED=
+    REFUSED=
+    if [ -z "${1-}" ] || [ -n "$TLS_CA" ]; then
+        INFO=$(query "127.0.0.1,$PORT" INFO)
+    elif raw_query 127.0.0.1 "$PORT" INFO 2>/dev/null; then
+        INFO=$REPLY
+    else
+        INFO="Connection refused"
+    fi
     [[ $INFO != *"Connection refused"* && $INFO != *$'/voter.conf\n'* ]] || REFUSED=yes INFO=
     field_is loading 0 "$INFO" || { INFO= && return 1; }
 }
@@ -75,10 +82,15 @@ remember_sizes() {
 # follow_start: looks whenever the state of a server that has just started changes, until it has keys and replicates.
 # The timer would be up to a minute late.
 follow_start() {
-    local state last='' pause
+    local name state last='' pause
+    trap '' PIPE # a closed connection must not end this script
     while [ -e gate.boot ]; do
-        if read_info; then
-            state=$(field role "$INFO"),$(field master_link_status "$INFO"),$(field master_replid "$INFO")
+        if read_info --cheap; then
+            state=
+            for name in role master_link_status master_replid; do
+                read_field $name "$INFO"
+                state+=${state:+,}$VALUE
+            done
             ! has_keys "$INFO" || state+=,keys
             [[ $INFO != *state=online* ]] || state+=,replicas
             [ "$state" = "$last" ] || (look)
