@@ -23,7 +23,9 @@ from redkeep.backup.timer import script_path
 from redkeep.errors import RedkeepError, RefusedError, UsageError
 from redkeep.keys.comparing import compare
 from redkeep.keys.copying import copy, copy_functions, require_memory
+from redkeep.keys.flushing import flush_all
 from redkeep.keys.primaries import Primaries, Primary, primaries_of_file
+from redkeep.keys.saving import save_snapshots
 from redkeep.keys.scanning import map_databases
 from redkeep.keys.tempserver import (
     Binary,
@@ -164,6 +166,8 @@ async def restore(
                 async with _load_snapshot(folder, binary, snapshot, emit) as source:
                     counts.append(await _copy_and_compare(source, target, options, emit))
         keys, different = map(sum, zip(*counts, strict=True))
+        if not options.out:
+            await save_snapshots(target, emit)
         if replaces_all:
             await deployment.unfinished.put(_REQUEST_KEY, None)
         elif options.out and (keys or not options.match):
@@ -308,7 +312,7 @@ async def _load_all(
 async def _flush_all(target: Primaries) -> None:
     """Deletes all keys and functions. Waits until the memory is freed, because a full server would refuse new keys."""
     for node in target.nodes:
-        await node.client.call("FLUSHALL", "ASYNC")
+        await flush_all(node.client, "ASYNC")
         if _has_functions(node):
             await node.client.call("FUNCTION", "FLUSH")
     await target.refresh()

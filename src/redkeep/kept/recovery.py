@@ -15,6 +15,7 @@ from redkeep.kept.writeback import Written, require_room, save_current_values, w
 from redkeep.keys.comparing import Difference, compare
 from redkeep.keys.datafiles.content import text_of
 from redkeep.keys.primaries import Primaries, primaries_of_deployment
+from redkeep.keys.saving import save_snapshots
 from redkeep.model.deploymentfile.spec import Spec
 from redkeep.model.events import Approve, Emit, Note, confirm, question
 from redkeep.model.kept import KeptCopy
@@ -166,6 +167,7 @@ async def _restore(
     await confirm(approve, question(f"{text}?", detail), next=hint)
     saved = await save_current_values(deployment, loaded, live, to_replace, emit) if to_replace else ""
     written = await write_back(loaded.keys, live, found.missing, to_replace, emit)
+    await save_snapshots(live, emit)
     deployment.journal("kept restore").note(
         f"{written.restored + written.replaced} keys from {found.copy.id}"
     )

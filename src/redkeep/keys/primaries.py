@@ -73,6 +73,8 @@ class Primary:
 
 #: Connects to a node listed in CLUSTER NODES.
 ConnectPeer = Callable[[ClusterNode], Awaitable[Primary]]
+#: Returns name -> a connection to await, for each replica of these primaries.
+ConnectReplicas = Callable[[Sequence[Primary]], dict[str, Awaitable[Primary]]]
 
 
 @dataclass
@@ -85,6 +87,7 @@ class Primaries:
     #: for each hash slot, the index of its owner in ``nodes``; empty if the deployment is not a Cluster
     slots: list[int] = field(default_factory=list)
     connect_peer: ConnectPeer | None = None
+    connect_replicas: ConnectReplicas | None = None
 
     @property
     def cluster(self) -> bool:
@@ -218,6 +221,10 @@ async def primaries_at_url(
         async def connect_peer(node: ClusterNode) -> Primary:
             return await connect(Address(node.address.host or target.address.host, node.address.port))
 
+        def connect_replicas(nodes: Sequence[Primary]) -> dict[str, Awaitable[Primary]]:
+            addresses = {line.address for node in nodes for line in replies.replica_lines(node.info)}
+            return {str(address): connect(address) for address in addresses}
+
         address = target.address
         if target.sentinel:
             address = await _primary_of_sentinel(visitor, target)
@@ -227,7 +234,7 @@ async def primaries_at_url(
             host, port = first.info.get("master_host", "?"), first.info.get("master_port", "?")
             what, hint = "that is a replica, which accepts no writes", f"specify its primary, {host}:{port}"
             raise UsageError(what, where=str(target.address), next=hint)
-        yield await _connect_all(str(target), first, connect_peer)
+        yield await _connect_all(str(target), first, connect_peer, connect_replicas)
 
 
 @contextlib.asynccontextmanager
@@ -265,7 +272,12 @@ async def primaries_of_deployment(deployment: Deployment, state: State) -> Async
                 raise WireError(what, where=str(node.address), next="redkeep check")
             return await connect(by_id[node.id])
 
-        yield await _connect_all(str(file), await connect(primaries[0]), connect_peer)
+        def connect_replicas(_: Sequence[Primary]) -> dict[str, Awaitable[Primary]]:
+            return {
+                node.name: connect(node) for node, view in _running_nodes(state) if view.role == "replica"
+            }
+
+        yield await _connect_all(str(file), await connect(primaries[0]), connect_peer, connect_replicas)
 
 
 @contextlib.asynccontextmanager
@@ -341,12 +353,14 @@ def _login_error(what: str, name: str) -> LoginError:
     return LoginError(f"authentication failed: {what}", where=name, next=hint)
 
 
-async def _connect_all(title: str, first: Primary, connect_peer: ConnectPeer) -> Primaries:
+async def _connect_all(
+    title: str, first: Primary, connect_peer: ConnectPeer, connect_replicas: ConnectReplicas
+) -> Primaries:
     """Returns ``first`` and, if it is in a Cluster, connects to the other primaries as well."""
     if first.info.get("cluster_enabled") != "1":
-        return Primaries(title, [first])
+        return Primaries(title, [first], connect_replicas=connect_replicas)
     nodes, slots = await _slot_owners(first, connect_peer, [])
-    return Primaries(title, nodes, slots, connect_peer)
+    return Primaries(title, nodes, slots, connect_peer, connect_replicas)
 
 
 async def _slot_owners(

@@ -13,12 +13,13 @@ import shlex
 import time
 from collections.abc import AsyncIterator, Mapping
 
-from redkeep.errors import RefusedError, ReplyError
+from redkeep.errors import RedkeepError, RefusedError, ReplyError
 from redkeep.hosts.facts import OPERATOR_LOCK
 from redkeep.hostscripts import script
 from redkeep.keys.comparing import CompareResult
 from redkeep.keys.copying import copy, copy_functions, copy_keys
 from redkeep.keys.primaries import Primaries, primaries_of_file
+from redkeep.keys.saving import not_saved, save_snapshots
 from redkeep.migrate.migration import (
     REFUSE_WRITES,
     Sides,
@@ -95,6 +96,15 @@ async def stop_writes_and_copy(sides: Sides) -> tuple[CompareResult, int]:
             )
         await _configure_old_servers(sides, REFUSE_WRITES)
     return result, int((time.monotonic() - started) * 1000)
+
+
+async def save_copy(sides: Sides) -> None:
+    """Makes the new servers save the copied keys. A failure is only a warning."""
+    try:
+        async with _open_new_primaries(sides) as target:
+            await save_snapshots(target, sides.emit)
+    except RedkeepError as error:
+        sides.emit(not_saved(sides.deployment.spec.name, error))
 
 
 async def delete_copy(sides: Sides) -> None:

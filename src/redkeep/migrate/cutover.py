@@ -13,7 +13,7 @@ from pathlib import Path
 
 from redkeep.errors import EngineError, RefusedError
 from redkeep.hostscripts import script
-from redkeep.migrate.bycopy import allow_writes, copy_all, stop_writes_and_copy
+from redkeep.migrate.bycopy import allow_writes, copy_all, save_copy, stop_writes_and_copy
 from redkeep.migrate.crashes import recover_new_server, two_primaries_error, write_to_disk
 from redkeep.migrate.intocluster import forget_old_server
 from redkeep.migrate.migration import (
@@ -111,7 +111,9 @@ async def _cut_over_copied(sides: Sides) -> MigrationResult:
         final_copy, pause_ms = await stop_writes_and_copy(sides)
         await sides.store(phase="moved")
         result = replace(result, keys=final_copy.equal, writes_held_ms=pause_ms)
-    return replace(result, clients=await _disconnect_clients(sides))
+    clients = await _disconnect_clients(sides)
+    await save_copy(sides)
+    return replace(result, clients=clients)
 
 
 async def go_back(spec: Spec, file: Path, *, approve: Approve, emit: Emit) -> MigrationResult:

@@ -15,6 +15,7 @@ from urllib.parse import quote
 
 from redkeep.errors import HostUnreachable, RefusedError, ReplyError, UsageError, WireError
 from redkeep.hosts.base import Host
+from redkeep.keys.flushing import flush_all
 from redkeep.keys.primaries import LoginError, Primaries, Primary, primaries_at_url, primaries_of_client
 from redkeep.model.deploymentfile.spec import Spec
 from redkeep.model.events import Approve, Emit, confirm, question
@@ -408,6 +409,6 @@ async def config_set(client: Client, settings: Mapping[str, str]) -> None:
 
 async def delete_all(client: Client) -> None:
     """Deletes all keys and functions."""
-    await client.call("FLUSHALL")
+    await flush_all(client)
     with contextlib.suppress(ReplyError):  # Redis 6.2 has no functions
         await client.call("FUNCTION", "FLUSH")

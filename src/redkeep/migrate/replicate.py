@@ -11,7 +11,7 @@ from typing import Any
 from redkeep.errors import RefusedError, ReplyError, WireError
 from redkeep.keys.comparing import CompareResult, Difference
 from redkeep.keys.primaries import Primary
-from redkeep.migrate.bycopy import copy_all
+from redkeep.migrate.bycopy import copy_all, save_copy
 from redkeep.migrate.checks import check_before_start, check_empty
 from redkeep.migrate.compatibility import application_warnings
 from redkeep.migrate.intocluster import promote_in_cluster, replicate_in_cluster
@@ -100,6 +100,7 @@ async def migrate(
         if sides.migration.copied:
             await sides.store()
             result, seconds = await copy_all(sides)
+            await save_copy(sides)
             return _replication_result(sides, result, seconds * 1000)
         await open_tunnels(sides, restart=True)
         await replicate_from_old(sides)

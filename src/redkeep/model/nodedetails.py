@@ -79,7 +79,7 @@ class Details(Value):
     #: the newest entry first
     acl_log: tuple[AclLogEntry, ...] = ()
     slowlog: tuple[SlowCommand, ...] = ()
-    #: the number of FLUSHALL and FLUSHDB commands since the server started
+    #: the number of FLUSHALL and FLUSHDB commands since the server started; 0 if Redkeep sent the last one
     flush_count: int = 0
     #: each FLUSHALL or FLUSHDB that CLIENT LIST shows as a client's last command
     recent_flushes: tuple[SlowCommand, ...] = ()

@@ -26,6 +26,8 @@ from redkeep.model.topology import Address, ClusterView, NodeView
 from redkeep.wire import replies
 from redkeep.wire.client import Client
 
+#: The beginning of the client name with which Redkeep sends FLUSHALL.
+_OWN_FLUSH = "redkeep-flush-"
 #: Sentinels find each other through this channel of the servers that they monitor.
 _HELLO_CHANNEL = "__sentinel__:hello"
 
@@ -107,7 +109,11 @@ async def examine(client: Client, view: NodeView, answers: Mapping[tuple[str, ..
     denied = [e for e in acl_log if e.reason == "command" and e.client.startswith("sentinel-")]
     sentinel_users = frozenset([*(c.get("user", "default") for c in sentinels), *(e.user for e in denied)])
     samples, read_error = ((), "") if is_sentinel else await _sample_values(client, view)
-    flush_count = _flush_count(results["calls"])
+    flush_count = count_flushes(results["calls"])
+    if any(
+        _items(entry)[5:6] == [own_flush_name(flush_count).encode()] for entry in _items(results["slow"])
+    ):
+        flush_count = 0
     return Details(
         slot_owners=_slot_owners(id_or_slots) if view.cluster else (),
         modules=_module_names(results["modules"]),
@@ -274,12 +280,19 @@ def _slow_commands(reply: Any) -> Iterator[SlowCommand]:
     """Parses SLOWLOG GET: ID, time, microseconds, arguments, and since 4.0 the client's address and name."""
     for entry in _items(reply):
         match entry:
+            case [_, _, _, _, _, bytes(client), *_] if client.startswith(_OWN_FLUSH.encode()):
+                continue
             case [_, int(at), int(micros), [bytes(name), *_], bytes(address), *_]:
                 command, host = replies.text(name).upper(), _without_port(replies.text(address))
                 yield SlowCommand(command, host, micros / 1e6, max(0.0, time.time() - at))
 
 
-def _flush_count(reply: Any) -> int:
+def own_flush_name(number: int) -> str:
+    """The client name with which ``keys/flushing.py`` sends the flush that has this number in INFO commandstats."""
+    return f"{_OWN_FLUSH}{number}"
+
+
+def count_flushes(reply: Any) -> int:
     """Returns the number of FLUSHALL and FLUSHDB calls in INFO commandstats."""
     calls = replies.info(reply) if isinstance(reply, bytes) else {}
     matches = (re.match(r"calls=(\d+)", calls.get(f"cmdstat_{name.lower()}", "")) for name in FLUSH)

@@ -23,6 +23,7 @@ from redkeep.keys.copying import copy, copy_functions
 from redkeep.keys.datafiles.loading import LoadState, load_readable
 from redkeep.keys.datafiles.suspects import classify_value
 from redkeep.keys.primaries import Primaries
+from redkeep.keys.saving import save_snapshots
 from redkeep.keys.tempserver import (
     SERVER_TITLE,
     Binary,
@@ -297,6 +298,7 @@ async def _import_keys(
     if options.with_functions:
         functions = await copy_functions(source, target, replace=options.replace)
         report["functions"] = [{"library": name, "refused": refused} for name, refused in functions.items()]
+    await save_snapshots(target, emit)
     return report
 
 

@@ -1,0 +1,90 @@
+"""Makes servers save the keys that a command has written. Otherwise a crash before the next snapshot loses them."""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from collections.abc import Awaitable
+
+from redkeep.errors import EngineError, RedkeepError, ReplyError
+from redkeep.keys.primaries import Primaries, Primary
+from redkeep.model.events import Emit, Note
+from redkeep.wire import replies
+
+#: Seconds to wait for a replica that receives no data.
+_STALL_SECONDS = 30.0
+_POLL_SECONDS = 0.05
+
+
+async def save_snapshots(target: Primaries, emit: Emit) -> None:
+    """Saves on each primary and replica that has snapshots and no append-only file. A failure is only a warning."""
+    #: replication ID -> the offset that includes all written keys
+    offsets: dict[str, int] = {}
+
+    async def save_primary(node: Primary) -> None:
+        node.info = await _info(node)
+        offsets[node.info.get("master_replid", "")] = int(node.info.get("master_repl_offset", 0))
+        if await _relies_on_snapshots(node):
+            await _save(node)
+
+    async def save_replica(connecting: Awaitable[Primary]) -> None:
+        node = await connecting
+        if await _relies_on_snapshots(node):
+            await _catch_up(node, offsets)
+            await _save(node)
+
+    async def or_warn(name: str, work: Awaitable[None]) -> None:
+        try:
+            await work
+        except RedkeepError as error:
+            emit(not_saved(name, error))
+
+    # One group after the other, because a host can have both, and each snapshot needs memory.
+    await asyncio.gather(*(or_warn(node.name, save_primary(node)) for node in target.nodes))
+    replicas = target.connect_replicas(target.nodes) if target.connect_replicas else {}
+    await asyncio.gather(*(or_warn(name, save_replica(each)) for name, each in replicas.items()))
+
+
+def not_saved(name: str, error: RedkeepError) -> Note:
+    return Note(
+        f"warning  {name} has not saved the new keys to disk: {error.what}. "
+        "A crash before its next snapshot can lose them. To save them, run BGSAVE there as an administrator"
+    )
+
+
+async def _info(node: Primary) -> dict[str, str]:
+    return replies.info(await node.client.call("INFO"))
+
+
+async def _relies_on_snapshots(node: Primary) -> bool:
+    if node.info.get("aof_enabled") == "1":
+        return False
+    return bool(replies.flat_map(await node.client.call("CONFIG", "GET", "save")).get("save"))
+
+
+async def _catch_up(replica: Primary, offsets: dict[str, int]) -> None:
+    last_offset, deadline = -1, 0.0
+    while True:
+        info = await _info(replica)
+        offset, needed = int(info.get("master_repl_offset", 0)), offsets.get(info.get("master_replid", ""))
+        if needed is not None and offset >= needed and info.get("master_link_status") == "up":
+            return
+        if last_offset < 0 or (needed is not None and offset > last_offset):
+            last_offset, deadline = offset, time.monotonic() + _STALL_SECONDS
+        elif time.monotonic() > deadline:
+            raise EngineError("it has not received them from its primary yet", where=replica.name)
+        await asyncio.sleep(_POLL_SECONDS)
+
+
+async def _save(node: Primary) -> None:
+    # A snapshot that is already in progress can lack the last keys, so wait until a new one starts.
+    while isinstance(reply := (await node.client.pipeline([("BGSAVE",)]))[0], ReplyError):
+        if "in progress" not in reply.what and "child process" not in reply.what:
+            raise reply
+        await asyncio.sleep(10 * _POLL_SECONDS)
+    info = await _info(node)
+    while info.get("rdb_bgsave_in_progress") == "1":
+        await asyncio.sleep(_POLL_SECONDS)
+        info = await _info(node)
+    if info.get("rdb_last_bgsave_status") == "err":
+        raise EngineError("the snapshot failed, and the server's log says why", where=node.name)
