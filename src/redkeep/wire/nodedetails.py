@@ -110,9 +110,7 @@ async def examine(client: Client, view: NodeView, answers: Mapping[tuple[str, ..
     sentinel_users = frozenset([*(c.get("user", "default") for c in sentinels), *(e.user for e in denied)])
     samples, read_error = ((), "") if is_sentinel else await _sample_values(client, view)
     flush_count = count_flushes(results["calls"])
-    if any(
-        _items(entry)[5:6] == [own_flush_name(flush_count).encode()] for entry in _items(results["slow"])
-    ):
+    if any(_items(entry)[5:6] == [own_flush_name(flush_count).encode()] for entry in _items(results["slow"])):
         flush_count = 0
     return Details(
         slot_owners=_slot_owners(id_or_slots) if view.cluster else (),

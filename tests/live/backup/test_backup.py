@@ -140,12 +140,22 @@ def test_backup_is_complete_encrypted_and_verified(site: Site, store: Store) -> 
     assert site.run("backup", "key").ok().stdout.strip() == site.password("backup")
 
 
-def test_restore_is_saved_on_every_server_and_is_not_reported_as_a_flush(site: Site) -> None:
-    backup = complete_backup(site)
-    site.run("restore", backup, "--yes").ok()
-    for port in site.servers:
-        assert site.admin(port).info("persistence")["rdb_changes_since_last_save"] == 0
-    assert "data-flushed" not in site.run("check", "--json").stdout
+def test_restore_is_saved_on_every_server_and_is_not_reported_as_a_flush(tmp_path: Path) -> None:
+    site = Site(tmp_path, "standalone", 2, engine=available()[0])
+    store = Store(tmp_path / "store")
+    configure_backups(site, store)
+    with (tmp_path / "redkeep.yaml").open("a") as file:
+        file.write("persistence: rdb\nreplicas: 1\n")
+    try:
+        site.apply()
+        site.client().set("restored", "v")
+        site.run("restore", site.run("backup", "now", "--json").ok().json["id"], "--yes").ok()
+        for port in site.servers:
+            assert b"restored" in Path(site.admin(port).config_get("dir")["dir"], "dump.rdb").read_bytes()
+        assert "data-flushed" not in site.run("check", "--json").stdout
+    finally:
+        store.stop()
+        site.destroy()
 
 
 def test_restore_after_flushall_brings_back_all_or_selected_keys_and_can_be_undone(site: Site) -> None:
