@@ -8,10 +8,11 @@ from __future__ import annotations
 import csv
 import json
 import re
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from pathlib import Path
 
 from redkeep.errors import UsageError
+from redkeep.model.events import Emit, Note, ignore
 from redkeep.model.typedtext import decode, parse_number
 from redkeep.model.values import Value
 from redkeep.sizing.importing import Row, response_rows
@@ -39,7 +40,7 @@ class HostType(Value):
     operations: float = 0
 
 
-def catalogue(files: Iterable[Path]) -> list[HostType]:
+def catalogue(files: Iterable[Path], emit: Emit = ignore) -> list[HostType]:
     """Returns all types that are for sale. Later files update rows with the same provider and type, or add new ones.
 
     A file is CSV, or the JSON output of a cloud's command-line tool.
@@ -48,7 +49,7 @@ def catalogue(files: Iterable[Path]) -> list[HostType]:
     locations: dict[tuple[str, str], str] = {}
     for file in (BUILT_IN_TYPES, *files):
         try:
-            for number, cells in _read_rows(file):
+            for number, cells in _read_rows(file, lambda text: emit(Note(f"warning  {text}"))):
                 key = (cells.get("provider", "").casefold(), cells.get("type", "").casefold())
                 row = merged.setdefault(key, {})
                 row |= cells | {name: row[name] for name in ("provider", "type") if name in row}
@@ -62,7 +63,7 @@ def catalogue(files: Iterable[Path]) -> list[HostType]:
     return [_parse_row(row, locations[key]) for key, row in merged.items() if row.get("for_sale") != "no"]
 
 
-def _read_rows(file: Path) -> Iterator[tuple[int, Row]]:
+def _read_rows(file: Path, warn: Callable[[str], None]) -> Iterator[tuple[int, Row]]:
     """Yields (line or entry number, values) for each CSV line or JSON entry that is not empty."""
     data = file.read_bytes()
     if data.startswith(_WORKBOOKS):
@@ -71,7 +72,7 @@ def _read_rows(file: Path) -> Iterator[tuple[int, Row]]:
     if re.match(r'\s*(\{|\[\s*[]["{])', text):
         numbered = list(enumerate(response_rows(json.loads(text), file.stem), 1))
     else:
-        numbered = table_rows(text, str(file))
+        numbered = table_rows(text, str(file), warn)
     for number, row in numbered:
         cells = {column: str(value).strip() for column, value in row.items() if value}
         if not "".join(cells.values()).isprintable():

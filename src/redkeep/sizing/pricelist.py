@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 import csv
+import difflib
 import io
 import re
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 
 from redkeep.errors import UsageError
 from redkeep.model.typedtext import AmbiguousNumber, parse_number, plain, yes_or_no
@@ -39,22 +40,92 @@ _UNKNOWN = frozenset(
 #: A currency sign -> its code. Several currencies share the other signs, so those stay as they are.
 _CURRENCIES = {"€": "EUR", "£": "GBP", "元": "CNY", "RMB": "CNY", "US$": "USD", "￥": "¥"}
 _CURRENCY = re.compile(r"^(US\$|[$€£¥￥]|[A-Z]{3})|([$€£¥￥元]|[A-Z]{3})$")
+#: A sign that several currencies share -> their codes.
+_SHARED_SIGNS = {
+    "$": ("USD", "CAD", "AUD", "NZD", "HKD", "SGD", "TWD", "MOP", "MXN", "BRL", "ARS", "CLP", "COP"),
+    "¥": ("CNY", "CNH", "JPY"),
+}
+#: Currencies whose prices are written with a decimal point.
+_POINT_CURRENCIES = ("USD", "$", "CNY", "¥", "JPY", "GBP", "HKD", "SGD", "AUD", "INR")
+_NOTES = re.compile(r"notes?|comments?|remarks?|description|备注|说明", re.IGNORECASE)
 _TOTAL = re.compile(r"(grand |sub)?totals?:?|sum:?|合计:?|总计:?", re.IGNORECASE)
 
 
-def table_rows(text: str, file: str) -> list[tuple[int, Row]]:
+def table_rows(text: str, file: str, warn: Callable[[str], None]) -> list[tuple[int, Row]]:
     """Returns (line, values) for each row below the header. Numbers are written like 1500.5. Raises ``UsageError``."""
-    delimiter, header_line, header = _find_header(text, file)
-    rows = [
-        (line, row)
-        for line, cells in _records(text, delimiter)
-        if line > header_line and (row := _row(header, cells, f"{file}:{line}"))
-    ]
-    decimal = _decimal_separator(row for _, row in rows) or ("" if delimiter in ";；" else ".")
+    delimiter, header_line, headings = _find_header(text, file)
+    header = _columns(headings)
+    _warn_of_headings(headings, f"{file}:{header_line}", warn)
+    rows = []
+    lines = text.split("\n")
+    for line, cells in _records(text, delimiter):
+        if line > header_line and (row := _row(header, cells, f"{file}:{line}")):
+            if delimiter in ",，":
+                _check_split_numbers(headings, cells, lines[line - 1], f"{file}:{line}", warn)
+            rows.append((line, row))
+    shown = _decimal_separator(row for _, row in rows)
+    decimal = shown or ("" if delimiter in ";；" else ".")
     for line, row in rows:
+        price, currency = row.get("price_month", ""), row.get("currency", "")
+        if not shown and decimal and re.fullmatch(r"[1-9]\d{0,2}\.\d{3}", price):
+            if delimiter != "," and currency and currency not in _POINT_CURRENCIES:
+                _number(price, "price_month", "", f"{file}:{line}")  # raises an error with both readings
+            warn(
+                f"{file}:{line}: the price {price} is read as {float(price):g}, not as {price.replace('.', '')}"
+            )
         for column in _UNITS.keys() & row.keys():
             row[column] = _number(row[column], column, decimal, f"{file}:{line}")
+    _warn_of_repeats(rows, file, warn)
     return rows
+
+
+def _warn_of_headings(headings: list[str], where: str, warn: Callable[[str], None]) -> None:
+    """Names each ignored column that resembles a missing one. Without a column of prices, any might have them."""
+    header = _columns(headings)
+    missing = {heading: column for heading, column in _HEADINGS.items() if column not in header}
+    for heading, column in zip(map(plain, headings), header, strict=True):
+        if column or not heading or _NOTES.fullmatch(heading):
+            continue
+        if close := difflib.get_close_matches(re.sub(r"[\W_]", "", heading.lower()), missing, 1, 0.7):
+            warn(f"{where}: the column {heading!r} is ignored; did you mean {missing[close[0]]}?")
+        elif "price_month" not in header:
+            warn(f"{where}: the column {heading!r} is ignored; prices belong in a column price_month")
+
+
+def _check_split_numbers(
+    headings: list[str], cells: list[str], line: str, where: str, warn: Callable[[str], None]
+) -> None:
+    """Finds a number such as 1,500 without quotes, whose second part has landed in an ignored column."""
+    header = _columns(headings)
+    for i in range(1, min(len(header), len(cells))):
+        if header[i - 1] not in _UNITS or header[i]:
+            continue
+        joined = f"{plain(cells[i - 1])},{plain(cells[i])}"
+        thousands = re.fullmatch(r"\D{0,4}[1-9]\d{0,2},\d{3}(\.\d+)?", joined)
+        cents = header[i - 1] == "price_month" and re.fullmatch(r"\D{0,4}\d+,\d\d?", joined)
+        if not (thousands or cents) or joined not in plain(line):
+            continue
+        heading = plain(headings[i])
+        what = f"{joined} may be one number, or {header[i - 1]} and the column {heading!r}"
+        hint = f'write "{joined}" in quotes if it is one number; otherwise put a space after the comma'
+        if thousands and (not heading or _NOTES.fullmatch(heading)):
+            raise UsageError(what, where=where, next=hint)
+        if header[i - 1] == "price_month" and (thousands or not heading or _NOTES.fullmatch(heading)):
+            warn(f"{where}: {what}. It is read as two values; {hint}")
+
+
+def _warn_of_repeats(rows: Iterable[tuple[int, Row]], file: str, warn: Callable[[str], None]) -> None:
+    earlier: dict[tuple[str, str, str], tuple[int, str]] = {}
+    for line, row in rows:
+        name = row.get("type", "")
+        for column in sorted(row.keys() - {"provider", "type"}):
+            key, value = (row.get("provider", "").casefold(), name.casefold(), column), row[column]
+            first, other = earlier.get(key, (line, value))
+            if (float(other) != float(value)) if column in _UNITS else other != value:
+                warn(
+                    f"{file}:{line}: {name!r} has {column} {other} in line {first} and {value} here; the last counts"
+                )
+            earlier[key] = line, value
 
 
 def _records(text: str, delimiter: str) -> Iterator[tuple[int, list[str]]]:
@@ -72,7 +143,7 @@ def _columns(cells: list[str]) -> list[str]:
 
 
 def _find_header(text: str, file: str) -> tuple[str, int, list[str]]:
-    """Returns the delimiter, the header's line and its columns. Titles and Excel's ``sep=;`` may stand above it."""
+    """Returns the delimiter, the header's line and its headings. Titles and Excel's ``sep=;`` may stand above it."""
     for delimiter in filter(text.__contains__, _DELIMITERS):
         for line, cells in _records(text, delimiter):
             header = _columns(cells)
@@ -85,7 +156,9 @@ def _find_header(text: str, file: str) -> tuple[str, int, list[str]]:
                 if not column and plain(cell).lower() == "price" and "price_month" not in header:
                     hint = "if these are prices per month, name the column price_month"
                     raise UsageError("the column price does not say for how long", where=where, next=hint)
-            return delimiter, line, header
+            while not plain(cells[-1]):  # a delimiter at the end of the line makes no column
+                cells.pop()
+            return delimiter, line, cells
     raise UsageError(
         "no line names the columns provider and type",
         where=file,
@@ -99,7 +172,12 @@ def _row(header: list[str], cells: list[str], where: str) -> Row:
     cells = [re.sub(r'^="(.*)"$', r"\1", plain(cell)) for cell in cells]
     filled = [cell for cell in cells if cell]
     is_note = len(filled) < 2 and not any(cells[1:])
-    if is_note or filled[0].startswith("#") or _TOTAL.fullmatch(filled[0]) or _columns(cells) == header:
+    if (
+        is_note
+        or filled[0].startswith("#")
+        or _TOTAL.fullmatch(filled[0])
+        or _columns(cells)[: len(header)] == header
+    ):
         return {}
     if any(cells[len(header) :]):
         hint = 'put a value that contains the delimiter in quotes, such as "1,500"'
@@ -121,7 +199,15 @@ def _row(header: list[str], cells: list[str], where: str) -> Row:
         row[column] = re.sub(f"(?i)(?<=.) ?(?:{_UNITS[column]})$", "", row[column])
     if sign := _CURRENCY.search(row.get("price_month", "")):
         row["price_month"] = _CURRENCY.sub("", row["price_month"], count=1).strip()
-        row.setdefault("currency", sign[0])
+        given = row.setdefault("currency", sign[0]).upper()
+        one, other = (_CURRENCIES.get(name, name) for name in (given, sign[0]))
+        if (
+            one != other
+            and one not in _SHARED_SIGNS.get(other, ())
+            and other not in _SHARED_SIGNS.get(one, ())
+        ):
+            what = f"the price is in {sign[0]}, but the column currency says {given!r}"
+            raise UsageError(what, where=where, next="correct one of them")
     if currency := row.get("currency", "").upper():
         row["currency"] = _CURRENCIES.get(currency, currency)
     return row

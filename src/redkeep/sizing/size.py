@@ -120,7 +120,7 @@ async def size(
     ``shapes`` describe groups of similar keys. Without them, the data is read from ``source``: a URL or an RDB file.
     ``server`` is the server program to measure with, and ``types`` are files with more host types.
     """
-    host_types = catalogue(types)
+    host_types = catalogue(types, emit)
     binary = await binary_at(server, emit)
     emit(Note(f"Measuring a sample in {binary.engine} on this computer."))
     if shapes:

@@ -10,6 +10,7 @@ from redkeep.errors import UsageError
 from redkeep.sizing.catalogue import HostType, catalogue
 
 HEADER = "provider,type,vcpu,memory_gib,packets_per_second,bandwidth_gbps,currency,price_month\n"
+SHORT = "provider,type,vcpu,memory_gib,currency,price_month"
 SEMICOLONS = HEADER.replace(",", ";")
 ROW = "other,x.large,2,7.5,1500000,,EUR,1234.5\n"
 
@@ -54,6 +55,10 @@ def test_built_in_types_are_found_in_any_case(tmp_path: Path) -> None:
         (f"{HEADER}other,x,2,8,,,EUR,1,5\n", "csv:2", "more columns"),
         (f"{HEADER}other,x,2,8,,,EUR,ask us\n", "csv:2", "not a number: ask us"),
         ("provider,type,price\ntencent,S5.MEDIUM4,1\n", "csv:1", "name the column price_month"),
+        (f"{SHORT},\nother,x,2,8,CNY,1,500\n", "csv:2", "more columns"),
+        (f"{SHORT},note\nother,x,2,8,CNY,1,500\n", "csv:2", '"1,500" in quotes'),
+        (f"{SHORT}\nother,x,2,8,EUR,1.500\n".replace(",", "\t"), "csv:2", "1500 or 1.5"),
+        (f"{SHORT}\nother,x,2,8,CNY,$150\n", "csv:2", "the price is in $"),
         (ROW, "csv", "add a header line"),
         ("PK\x03\x04", "csv", "save the sheet as CSV"),
     ],
@@ -63,3 +68,20 @@ def test_unclear_lists_are_refused_with_the_line(text: str, where: str, words: s
         read(text, tmp_path)
     assert caught.value.where.endswith(where)
     assert words in str(caught.value)
+
+
+@pytest.mark.parametrize(
+    ("text", "price", "words"),
+    [
+        (f"{SHORT},disk\nother,x,2,8,CNY,150,500\n", 150, "150,500 may be one number"),
+        (f"{SHORT}\nother,x,2,8,USD,1.500\n", 1.5, "read as 1.5"),
+        (f"{SHORT}\nother,x,2,8,CNY,1\nOther,X,2,8,CNY,2\n", 2, "price_month 1 in line 2 and 2 here"),
+        (SHORT.replace("month", "mnth") + "\nother,x,2,8,CNY,1\n", None, "'price_mnth' is ignored; did you"),
+        (f"{SHORT},note,\nother,x,2,8,CNY,¥150,new,\nother,x,2,8,CNY,150.0, 500\n", 150, ""),
+    ],
+)
+def test_doubtful_lists_load_with_a_warning(text, price, words, tmp_path):
+    notes = []
+    (tmp_path / "prices.csv").write_text(text)
+    assert catalogue([tmp_path / "prices.csv"], notes.append)[-1].price == price
+    assert [words in note.text for note in notes] == ([True] if words else [])
