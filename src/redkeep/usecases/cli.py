@@ -6,8 +6,11 @@ import asyncio
 import os
 import shutil
 import signal
-from collections.abc import AsyncIterator, Sequence
-from contextlib import asynccontextmanager, suppress
+import sys
+from asyncio.subprocess import Process
+from collections.abc import AsyncIterator, Callable, Sequence
+from contextlib import AbstractAsyncContextManager, asynccontextmanager, suppress
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -17,14 +20,18 @@ from redkeep.install import bundled
 from redkeep.model.deploymentfile.spec import Spec
 from redkeep.model.events import Approve, Emit, Note
 from redkeep.model.slots import key_slot
+from redkeep.model.topology import NodeView
 from redkeep.planning.desired import DesiredNode
 from redkeep.planning.hostfiles.acl import ADMIN, APP
 from redkeep.run.deployment import State
 from redkeep.run.fleet import Fleet
 from redkeep.run.opening import open_deployment
+from redkeep.usecases.clilines import lines_by_node
 
 #: Timeout in seconds for connecting from a host to a server on that host.
 _CONNECT_TIMEOUT = 10.0
+#: Options of the client that change only its output.
+_OUTPUT_OPTIONS = frozenset({"--raw", "--no-raw", "--csv", "--json", "--quoted-json", "-2", "-3"})
 
 
 async def cli(
@@ -50,15 +57,53 @@ async def cli(
         options = ["--user", APP if user == "app" else ADMIN] if password else []
         if state.tls.on:
             options += ["--tls", "--cacert", str(deployment.local_state.ca_file)]
-        async with _relay(deployment.fleet.hosts[node.host], node.port) as port:
+
+        @asynccontextmanager
+        async def client(node: DesiredNode, stdin: int | None = None) -> AsyncIterator[Process]:
+            async with _relay(deployment.fleet.hosts[node.host], node.port) as port:
+                process = await asyncio.create_subprocess_exec(
+                    str(program),
+                    *("-h", "127.0.0.1", "-p", str(port), *options, *command),
+                    env={**os.environ, "REDISCLI_AUTH": password or ""},
+                    stdin=stdin,
+                )
+                try:
+                    yield process
+                finally:
+                    if process.stdin:
+                        process.stdin.close()
+                    await process.wait()
+
+        if spec.mode == "cluster" and set(words) <= _OUTPUT_OPTIONS and sys.stdin and not sys.stdin.isatty():
+            # The client's option -c cannot follow redirects: this computer might reach the nodes only through SSH.
+            lines = lines_by_node(sys.stdin.buffer, node, partial(_owner_of_key, state, deployment.fleet))
+            return await _feed_clients(lines, partial(client, stdin=asyncio.subprocess.PIPE))
+        async with client(node) as process:
             # let the client handle Ctrl-C
             asyncio.get_running_loop().add_signal_handler(signal.SIGINT, lambda: None)
-            process = await asyncio.create_subprocess_exec(
-                str(program),
-                *("-h", "127.0.0.1", "-p", str(port), *options, *command),
-                env={**os.environ, "REDISCLI_AUTH": password or ""},
-            )
             return await process.wait()
+
+
+async def _feed_clients(
+    lines: AsyncIterator[tuple[DesiredNode, bytes]],
+    client: Callable[[DesiredNode], AbstractAsyncContextManager[Process]],
+) -> int:
+    """Runs one client after the other, so that commands and replies keep their order. Stops if a client fails."""
+    item = await anext(lines, None)
+    while item:
+        node = item[0]
+        async with client(node) as process:
+            assert process.stdin
+            while item and item[0].name == node.name:
+                process.stdin.write(item[1])
+                try:
+                    await process.stdin.drain()
+                except ConnectionError:  # the client has exited
+                    return await process.wait()
+                item = await anext(lines, None)
+        if process.returncode:
+            return process.returncode
+    return 0
 
 
 async def _pick_node(state: State, words: Sequence[str], fleet: Fleet) -> tuple[DesiredNode, Sequence[str]]:
@@ -70,18 +115,28 @@ async def _pick_node(state: State, words: Sequence[str], fleet: Fleet) -> tuple[
     for node in nodes:
         if words and words[0] in (node.name, node.host):
             return node, words[1:]
-    views = state.observed.views
-    primaries = [(n, views[n.name]) for n in nodes if n.name in views and views[n.name].role == "primary"]
+    primaries = _primaries(state)
     if not primaries:
         raise RefusedError("no primary answers", where=state.desired.spec.name, next="redkeep status")
+    return await _owner_of_key(state, fleet, words) or primaries[0][0], words
+
+
+def _primaries(state: State) -> list[tuple[DesiredNode, NodeView]]:
+    nodes, views = state.desired.all_nodes, state.observed.views
+    return [(n, views[n.name]) for n in nodes if n.name in views and views[n.name].role == "primary"]
+
+
+async def _owner_of_key(state: State, fleet: Fleet, words: Sequence[str | bytes]) -> DesiredNode | None:
+    """Returns the primary of a Cluster that owns the command's first key, if the command has keys."""
+    primaries = _primaries(state)
     if words and len(primaries) > 1:
         with suppress(ReplyError):  # a command without keys
             keys = await fleet.call(primaries[0][0], "COMMAND", "GETKEYS", *words)
-            slot = key_slot(keys[0]) if isinstance(keys, list) else 0
+            slot = key_slot(keys[0]) if keys and isinstance(keys, list) else -1
             for node, view in primaries:
                 if view.cluster and any(slot in span for span in view.cluster.me.slots):
-                    return node, words
-    return primaries[0][0], words
+                    return node
+    return None
 
 
 @asynccontextmanager

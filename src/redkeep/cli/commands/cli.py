@@ -30,7 +30,8 @@ def cli(
     In the example, sz-1 is the name of a host in the deployment file.
 
     The client runs on this computer and connects through SSH. Redkeep sets the address, user, password and TLS.
-    In a Cluster, a command goes to the shard of its key. To pass options to redis-cli, put '--' before them.
+    In a Cluster, a command goes to the shard of its key, and so does each line from a pipe or file. An interactive
+    session stays on one node. To pass options to redis-cli, put '--' before them.
     """
     spec = load_spec(file)
     from redkeep.usecases.cli import cli as use_case
