@@ -171,6 +171,7 @@ def test_damaged_files_are_quoted_kept_and_salvaged(deploy: Deploy, damage: str,
     site.run("salvage", node).error(4)  # not confirmed
     result = site.run("salvage", node, "--yes", "--json").ok().json
     assert result["keys"] == keys
+    assert ("redkeep kept restore" in result["loss"]) == (keys == 0)
     assert {p.name: p.read_bytes() for p in Path(result["kept"]).glob("**/*") if p.name in damaged} == damaged
     assert site.client().set("after", 1)
     assert "start-failed" not in {f["rule"] for f in site.run("check", "--json").json["findings"]}

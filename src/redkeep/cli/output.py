@@ -111,12 +111,18 @@ def wrapped_lines(text: str) -> str:
     lines = []
     for line in text.splitlines():
         indent = " " * (len(line) - len(line.lstrip()))
-        lines.append(wrapped(line.lstrip(), indent, indent))
+        is_command = line.startswith(("  sysctl ", "  echo "))
+        lines.append(clean(line) if is_command else wrapped(line.lstrip(), indent, indent))
     return "\n".join(lines)
 
 
 def bullets(lines: Iterable[str]) -> str:
-    return "\n".join(wrapped(line, "  - ", "    ") for line in lines)
+    """Lines of an item that begin with two spaces are commands, and are not wrapped."""
+    result: list[str] = []
+    for item in lines:
+        text, *commands = item.split("\n  ")
+        result += [wrapped(text, "  - ", "    "), *(f"      {clean(command)}" for command in commands)]
+    return "\n".join(result)
 
 
 def table(rows: Sequence[Sequence[str]], *, indent: str = "") -> str:

@@ -50,8 +50,9 @@ async def restart(
         remaining = restarts_left(deployment.unfinished, state.observed)
         pending = [step for step in plan_all_steps(state.desired, state.observed) if step.stage != "restart"]
         if pending and not remaining:
+            steps = "1 step is" if len(pending) == 1 else f"{len(pending)} steps are"
             raise RefusedError(
-                f"the deployment differs from its file: {len(pending)} steps are needed first",
+                f"the deployment differs from its file: {steps} needed first",
                 where=str(file),
                 next="redkeep apply, then redkeep restart",
             )

@@ -15,6 +15,7 @@ from redkeep.hostscripts import script
 from redkeep.model.deploymentfile.spec import Spec
 from redkeep.model.events import Approve, Emit, confirm, question
 from redkeep.model.loadfailure import LoadFailure
+from redkeep.model.lossnotices import kept_command
 from redkeep.model.plan import Plan, Step
 from redkeep.model.sizes import human
 from redkeep.model.topology import NodeView
@@ -56,7 +57,7 @@ async def salvage(spec: Spec, file: Path, name: str, *, approve: Approve, emit: 
                 where=f"{node.host}: {node.paths.data}",
                 next="the host might have too little memory to load them. For details: redkeep check",
             )
-        loss = _describe_loss(verdict)
+        loss = _describe_loss(verdict, file)
         if copy := intact_copy(state.desired, state.observed, node):
             loss = f"It copies the data of {copy.name}. Writes that only its own files have are missing"
         detail = f"{failure.error}. {loss}. The damaged files are kept on the host"
@@ -115,7 +116,7 @@ async def _run_script(
     return (await deployment.fleet.hosts[node.host].run(command, timeout=_CHECK_LIMIT_S)).stdout.splitlines()
 
 
-def _describe_loss(verdict: str) -> str:
+def _describe_loss(verdict: str, file: Path) -> str:
     """``verdict`` is the first line that salvage.sh prints."""
     match verdict.split():
         case ["cut", lost, total]:
@@ -126,5 +127,7 @@ def _describe_loss(verdict: str) -> str:
             return f"It starts from its snapshot of {when:%Y-%m-%d %H:%M:%S} UTC. Later writes are missing"
         case _:
             return (
-                "No file can be loaded, so it starts without keys. To get them from a backup: redkeep restore"
+                "The server can load none of its files, so it starts without keys. After that, "
+                f"`{kept_command('restore', str(file))}` brings back the keys before the damage, if there are any. "
+                "To get all keys from a backup: redkeep restore"
             )

@@ -315,6 +315,15 @@ def test_apply_is_suggested_for_a_lost_host() -> None:
     assert finding.fix.endswith("redkeep apply --lost h1")
 
 
+def test_plain_apply_is_suggested_for_a_stopped_replica() -> None:
+    stopped = replace(node(6380), host="h2", view=Unreachable("connection refused"))
+    hosts = "replicas: 1\nhosts: [{name: h1}, {name: h2}]"
+    snapshot = checkup(node(6379), stopped, spec=load(f"mode: standalone\n{hosts}"))
+    snapshot = replace(snapshot, visits={**snapshot.visits, stopped.address: Visit("refused")})
+    (finding,) = (f for f in run_rules(snapshot).report.findings if f.rule == "host-down")
+    assert finding.commands == ("redkeep apply",)
+
+
 def test_fix_for_a_disabled_unit_is_apply_if_there_is_a_deployment_file() -> None:
     process = ProcessFacts(supervisor="redkeep-shop-6379.service", restart="always", starts_at_boot=False)
     disabled = replace(node(6379), process=process)

@@ -142,6 +142,7 @@ MERGE_BOMB = "x-0: &a0 {a: 1}\n" + "".join(
         ("name: *nothing\n", ":3", "*nothing refers to an anchor that is not defined"),
         ("replica: &n 2\nsentinels: *n\n", ":3: replica", "did you mean replicas?"),
         ("port 7000\nname: a\n", ":3", "as in port: VALUE"),
+        ("port: 7000\n---\nname: a\n", ":4", "remove this line"),
         ("port = 7000\n\nname: a\n", ":3", "as in port: VALUE"),
         ("engine:\n  flavor redis\n  source: package\n", ":4", "as in flavor: VALUE"),
         ('name: "shop”\nport: 7000\n', ":3", "” (U+201D)"),

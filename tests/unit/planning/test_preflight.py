@@ -10,6 +10,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
+from redkeep.cli.output import bullets, wrapped_lines
 from redkeep.model.deploymentfile.spec import Spec
 from redkeep.model.engine import Engine, Version
 from redkeep.model.finding import Finding
@@ -218,8 +219,8 @@ def test_own_and_unrelated_listeners_are_no_conflict() -> None:
         ("cluster", 6379, "", ()),
         ("cluster", 23500, "", ("port 33500, the Cluster bus of h1:23500, is", "ports=33500,")),
         ("cluster", 23500, "1,33500-33510", ()),
-        ("cluster", 23500, "33501-33510", ("ports=33501-33510,33500,",)),
-        ("cluster", 40000, "", ("port 40000 is", "in this range: 3", "ports=40000,40001,50000,50001,")),
+        ("cluster", 23500, "33501-33510", ("ports=33501-33510,33500\n",)),
+        ("cluster", 40000, "", ("port 40000 is", "in this range: 3", "ports=40000,40001,50000,50001\n")),
         ("sentinel", 23500, "", ()),
         ("sentinel", 40000, "", ("port 40000 is",)),
     ],
@@ -332,3 +333,10 @@ def test_unreachable_host_has_no_preflight_problems() -> None:
         preflight(spec, place(spec), plan_addresses(spec, None, REDIS), [], {"h1": Unreachable("timeout")})
         == []
     )
+
+
+def test_commands_that_reserve_ports_are_printed_on_their_own_lines() -> None:
+    kernel = {**HEALTHY.kernel, "net.ipv4.ip_local_port_range": "32768\t60999"}
+    finding = run_checks(spec_of(mode="cluster", port=40000), kernel=kernel)[0]
+    for text in (bullets([finding.fix]), wrapped_lines(finding.fix)):
+        assert tuple(line.strip() for line in text.splitlines()[-2:]) == finding.commands

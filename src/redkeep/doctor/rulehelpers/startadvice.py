@@ -84,6 +84,11 @@ def how_to_start(checkup: Checkup, addresses: Iterable[Address]) -> str:
     return "; ".join(parts)
 
 
+def host_answers(checkup: Checkup, addresses: Iterable[Address]) -> bool:
+    """Whether the host refused the connections to these nodes, which shows that it is up."""
+    return all(_kind_of_failure(checkup.visits.get(address)) == "refused" for address in addresses)
+
+
 def _kind_of_failure(visit: Visit | None) -> str:
     if visit is None:
         return "other"

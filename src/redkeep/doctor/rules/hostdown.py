@@ -17,7 +17,7 @@ from redkeep.doctor.rulehelpers.commands import explain_command, on_host, set_no
 from redkeep.doctor.rulehelpers.dataloss import newest_copy, reset_risk
 from redkeep.doctor.rulehelpers.downnodes import DownShard, down_nodes, down_shard
 from redkeep.doctor.rulehelpers.minreplicas import fewer_replicas_fix, lacks_replicas, required_replicas
-from redkeep.doctor.rulehelpers.ownservers import RESTORE_BY_APPLY, remedy_fix
+from redkeep.doctor.rulehelpers.ownservers import APPLY, RESTORE_BY_APPLY, remedy_fix
 from redkeep.doctor.rulehelpers.promotion import (
     demote_advice,
     promote_and_repoint,
@@ -30,6 +30,7 @@ from redkeep.doctor.rulehelpers.promotion import (
 from redkeep.doctor.rulehelpers.sentinelfixes import failover_fix, reset_fix
 from redkeep.doctor.rulehelpers.sentinelgroups import sentinel_nodes
 from redkeep.doctor.rulehelpers.startadvice import (
+    host_answers,
     how_to_start,
     overwrite_warning,
     start_advice,
@@ -157,6 +158,8 @@ def _lost_redundancy(checkup: Checkup, nodes: list[Node]) -> tuple[str, Fix]:
 
 def _replace_host_fix(checkup: Checkup, host: str, addresses: list[Address]) -> Fix:
     """Returns the fix if Redkeep manages the deployment. If no failover happens, redkeep apply promotes a replica."""
+    if host_answers(checkup, addresses) and not start_risks_data(checkup, addresses):
+        return f"host {host} is up, but nothing listens at {listed(addresses)}. Start what is stopped:", APPLY
     return (
         f"{start_advice(checkup, addresses)}. If host {host} is lost for good, "
         "remove or replace it in the deployment file, then:",

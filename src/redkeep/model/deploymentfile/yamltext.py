@@ -147,13 +147,15 @@ def _syntax_error(error: yaml.YAMLError, text: str, filename: str) -> SpecError:
     reported, line = line, min(first or line, len(lines))
     hint = "check indentation, quotes and brackets on and above this line"
     code = re.sub(r"(^|\s)#.*", "", lines[line - 1])
-    if odd := next(
+    if "single document" in what:
+        hint = "remove this line: --- begins a second document, and a deployment file has only one"
+    elif odd := next(
         (c for c in code if (not c.isascii() and not c.isalnum() and plain(c) != c) or c in QUOTES), ""
     ):
         hint = f"this line contains {odd} (U+{ord(odd):04X}): write ASCII punctuation, or put the text in straight quotes"
     elif "mapping values" in what and first == reported and code.count(": ") < 2:
         hint = "start this line in the same column as the other keys of its section; indent with spaces, not with tabs"
-    elif key := re.match(r"\s*(?:- +)?([\w-]+)( *=| +[^ :]|$)", code):
+    elif key := re.match(r"\s*(?:- +)?(\w[\w-]*)( *=| +[^ :]|$)", code):
         hint = f"write a colon and a space after the key, as in {key[1]}: VALUE"
     return SpecError(f"not valid YAML: {what}", where=f"{filename}:{line}", next=hint)
 

@@ -130,6 +130,7 @@ def _check_ephemeral_ports(
     example, owner = at_risk[0], node_at[at_risk[0]]
     bus_note = "" if example == owner.port else f", the Cluster bus of {owner.name},"
     to_reserve = ",".join(filter(None, [reserved, *map(str, at_risk)]))
+    setting = f"net.ipv4.ip_local_reserved_ports={to_reserve}"
     yield Finding(
         rule="preflight-outgoing-ports",
         severity="warning",
@@ -137,8 +138,8 @@ def _check_ephemeral_ports(
         evidence=f"port {example}{bus_note} is in the host's range for outgoing connections ({first} to {last})"
         + (f"; other ports in this range: {len(at_risk) - 1}" if at_risk[1:] else ""),
         why="the server cannot start while an outgoing connection uses its port",
-        fix=f"reserve the ports: sysctl -w net.ipv4.ip_local_reserved_ports={to_reserve}, and add the setting to "
-        "/etc/sysctl.d, or change the key `port` in the deployment file",
+        fix="change the key `port` in the deployment file, or reserve the ports as root on the host:\n"
+        f"  sysctl -w {setting}\n  echo {setting} >/etc/sysctl.d/90-redkeep-ports.conf",
     )
 
 
