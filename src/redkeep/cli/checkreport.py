@@ -54,7 +54,9 @@ def checked_text(checked: CheckResult) -> str:
         title = titles.pop(severity, _LAST_TITLE)
         causes = [f for f in group if not f.cause and f not in unchecked and f not in accepted]
         # during an outage, less urgent findings are listed without details
-        if in_detail := [f for f in causes if _is_outage(f) or not has_outage]:
+        if in_detail := [
+            f for f in causes if not has_outage or any(map(_is_outage, [f, *_effects([f], findings)]))
+        ]:
             parts += [f"\n{title}", *_with_consequences(in_detail, findings)]
         if without_details := [f.rule for f in causes if f not in in_detail]:
             parts.append(_short_list(_SHORT_TITLES[severity], without_details))
@@ -89,12 +91,23 @@ def _short_list(title: str, names: Sequence[str]) -> str:
 def _with_consequences(causes: list[Finding], all_findings: Sequence[Finding]) -> Iterator[str]:
     """Formats the causes in full. Their consequences are only named, because fixing a cause also fixes them."""
     last_why = ""
-    for cause in merge_findings(causes):
+    for group in _similar_groups(causes):
+        cause = _merge_group(group)
         yield _finding_text(replace(cause, why="") if cause.why == last_why else cause)
         last_why = cause.why
-        if rules := Counter(f.rule for f in all_findings if f.cause == f"{cause.rule} {cause.subject}"):
+        if rules := Counter(f.rule for f in _effects(group, all_findings)):
             names = ", ".join(rule if count == 1 else f"{rule} ({count})" for rule, count in rules.items())
             yield wrapped(f"This problem causes other findings: {names}", "    ", _INDENT)
+
+
+def _effects(causes: Sequence[Finding], all_findings: Sequence[Finding]) -> list[Finding]:
+    """Returns the findings that result from these, directly or through other findings."""
+    effects: list[Finding] = []
+    while causes:
+        names = {f"{f.rule} {f.subject}" for f in causes}
+        causes = [f for f in all_findings if f.cause in names and f not in effects]
+        effects += causes
+    return effects
 
 
 def changes_text(before: CheckResult, now: CheckResult) -> str:
@@ -118,6 +131,10 @@ def merge_findings(findings: list[Finding]) -> list[Finding]:
 
     Their evidence can differ. For example, six servers that each announce a wrong address become one finding.
     """
+    return [_merge_group(group) for group in _similar_groups(findings)]
+
+
+def _similar_groups(findings: list[Finding]) -> list[list[Finding]]:
     groups: dict[tuple[str, str, str], list[Finding]] = {}
     similar = Counter((f.rule, f.why) for f in findings)
     for f in findings:
@@ -126,7 +143,7 @@ def merge_findings(findings: list[Finding]) -> list[Finding]:
         else:
             ignore_evidence = similar[f.rule, f.why] > _MAX_SIMILAR and not _is_outage(f)
         groups.setdefault((f.rule, "" if ignore_evidence else f.evidence, f.why), []).append(f)
-    return [_merge_group(group) for group in groups.values()]
+    return list(groups.values())
 
 
 def _merge_group(group: list[Finding]) -> Finding:

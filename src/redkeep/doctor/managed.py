@@ -11,6 +11,7 @@ from redkeep.errors import RedkeepError, WireError
 from redkeep.model.checkup import Checkup, HostView, Node, SkippedHost, Visit
 from redkeep.model.kept import possible_losses
 from redkeep.model.loadfailure import load_failure
+from redkeep.model.nodedetails import ServerLog
 from redkeep.model.plan import Step
 from redkeep.model.topology import BUS_OFFSET, Address, Unreachable
 from redkeep.observe.discovery import visit_from_all
@@ -117,13 +118,22 @@ async def examine_deployment(
 
 
 def _with_own_log(node: Node, desired: DesiredNode, lines: list[str]) -> Node:
-    """Adds the log and the data folder to a stopped unit. Both are set in managed.conf, which the unit only includes."""
-    if node.log is None or not node.log.unit:
-        return node
+    """Adds the log and the data folder to a stopped unit. Both are set in managed.conf, which the unit only includes.
+
+    A server that has no stopped unit gets its log only if its last start could not listen.
+    """
     starts = [i for i, line in enumerate(lines) if "is starting" in line]
     since_start = lines[max(starts, default=0) :]
     if any("Ready to accept connections" in line for line in since_start):
         since_start = []  # this start worked, so its warnings explain nothing
+    if (
+        node.log is None
+        and not node.live_view
+        and any("TCP listening socket" in line for line in since_start)
+    ):
+        return replace(node, log=ServerLog(f"{desired.paths.data}/server.log", tuple(since_start)))
+    if node.log is None or not node.log.unit:
+        return node
     log = replace(
         node.log,
         file="" if desired.sentinel else f"{desired.paths.data}/server.log",

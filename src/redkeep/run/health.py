@@ -22,7 +22,7 @@ from redkeep.planning.desired import Desired, DesiredNode
 from redkeep.planning.health.backups import backup_conditions
 from redkeep.planning.health.hosts import backup_setup_problem, host_conditions
 from redkeep.planning.health.nodes import answering_conditions, node_conditions, promotion_conditions
-from redkeep.planning.health.sentinels import Logins, sentinel_conditions
+from redkeep.planning.health.sentinels import Logins, renamed_command_conditions, sentinel_conditions
 from redkeep.planning.health.writes import limit_conditions, write_conditions
 from redkeep.planning.planner import steps_left
 from redkeep.planning.switchover import is_primary
@@ -106,6 +106,7 @@ async def _serving(fleet: Fleet, state: State, migration: MigrationStatus | None
             *write_conditions(desired, observed, test_writes),
             *ready,
             *promotion_conditions(desired, observed),
+            *renamed_command_conditions(desired, observed),
         ]
         all_answer = all(n.name in observed.views for n in desired.nodes)
         settled = all(c.answer == "yes" for c in ready)

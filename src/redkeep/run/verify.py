@@ -11,10 +11,11 @@ import itertools
 import secrets
 import time
 from collections.abc import Mapping, Sequence
+from contextlib import suppress
 from functools import partial
 from typing import Any
 
-from redkeep.errors import RedkeepError, ReplyError
+from redkeep.errors import RedkeepError, ReplyError, WireError
 from redkeep.hosts.base import Host
 from redkeep.hosts.local import LocalHost
 from redkeep.model.slots import SlotRange, key_slot
@@ -60,6 +61,8 @@ async def verify(deployment: Deployment, state: State, *, seconds: float) -> lis
     deadline = time.monotonic() + seconds
     desired = state.desired
     views: Mapping[str, NodeView | Unreachable] = state.observed.nodes
+    if await _retry_failed_snapshots(deployment, desired, views, deadline):
+        views = await deployment.fleet.views(desired.nodes)
     while True:
         conditions = await readiness(deployment.fleet, desired, Observed(state.observed.hosts, views))
         checks = [Check(c.name, c.answer == "yes", c.text) for c in conditions]
@@ -69,6 +72,33 @@ async def verify(deployment: Deployment, state: State, *, seconds: float) -> lis
             return checks
         await asyncio.sleep(0.05)
         views = await deployment.fleet.views(desired.nodes)
+
+
+async def _retry_failed_snapshots(
+    deployment: Deployment, desired: Desired, views: Mapping[str, NodeView | Unreachable], deadline: float
+) -> bool:
+    """Lets each server whose last snapshot failed take another one. Returns whether there was such a server.
+
+    It refuses writes until a snapshot succeeds, and by itself it might not try again for an hour.
+    """
+
+    async def retry(node: DesiredNode) -> None:
+        with suppress(WireError):  # the checks report a server that still fails
+            await deployment.fleet.call(node, "BGSAVE", "SCHEDULE")
+        while time.monotonic() < deadline:
+            view = await deployment.fleet.view(node)
+            if not isinstance(view, NodeView) or view.info.get("rdb_bgsave_in_progress") != "1":
+                return
+            await asyncio.sleep(0.1)
+
+    failed = [
+        node
+        for node in desired.servers
+        if isinstance(view := views.get(node.name), NodeView)
+        and view.info.get("rdb_last_bgsave_status") == "err"
+    ]
+    await asyncio.gather(*map(retry, failed))
+    return bool(failed)
 
 
 async def _check_writes(

@@ -118,8 +118,12 @@ PHRASES = {
         "{} 的内存已满，按当前的淘汰策略没有键可以淘汰",
     ),
     "needs replica": (
-        "{} refuses writes while it has no replica in sync",
-        "{} 没有已同步的副本，因此拒绝写入",
+        "{} refuses writes while it has too few replicas in sync",
+        "{} 已同步的副本太少，因此拒绝写入",
+    ),
+    "needs more replicas": (
+        "{} refuses writes: min-replicas-to-write needs more replicas than the {} that it has in sync",
+        "{} 拒绝写入：已同步的副本有 {} 个，少于 min-replicas-to-write 的要求",
     ),
     "cannot save": (
         "{} cannot save its data to disk, and refuses writes until it can",
@@ -129,6 +133,9 @@ PHRASES = {
     "busy": ("{} is busy with a script", "{} 一直在执行脚本"),
     "wrong password": ("{} refuses the password", "{} 拒绝了 Redkeep 的密码"),
     "not running": ("the server {} is not running", "节点 {} 没有运行"),
+    "not running, several": ("the servers {} are not running", "节点 {} 没有运行"),
+    "no answer, several": ("{} do not answer", "{} 没有响应"),
+    "host unreachable, several": ("the hosts of {} cannot be reached", "无法连接 {} 所在的主机"),
     "no answer": ("{} does not answer", "{} 没有响应"),
     "host unreachable": ("the host of {} cannot be reached", "无法连接 {} 所在的主机"),
     "no host reachable": ("this machine reaches none of the hosts", "监控所在的机器无法连接任何一台主机"),
@@ -144,9 +151,17 @@ PHRASES = {
     ),
     "free disk": ("Make room on that host's disk", "清理该主机的磁盘"),
     # After a failed snapshot, a server refuses writes until one succeeds, and it may not try again for an hour.
-    "free disk and save": (
-        "Make room on that host's disk. Then let the server save: redkeep cli {} BGSAVE SCHEDULE",
-        "先清理该主机的磁盘，再让节点重新保存：redkeep cli {} BGSAVE SCHEDULE",
+    "save again": (
+        "When that is fixed, let the server save: redkeep cli {} BGSAVE SCHEDULE",
+        "排除原因后，让节点重新保存：redkeep cli {} BGSAVE SCHEDULE",
+    ),
+    "why no save": (
+        "Find the cause, such as a full disk: redkeep check",
+        "查找原因（例如磁盘已满）：redkeep check",
+    ),
+    "restore min-replicas": (
+        "If redkeep.yaml sets min-replicas-to-write, lower it there. Then: redkeep apply",
+        "如果 redkeep.yaml 设置了 min-replicas-to-write，先把它调小。然后执行：redkeep apply",
     ),
     "wait for loading": ("Writes work again when loading has finished", "加载完成后即可写入"),
     "kill script": ("End the script: redkeep cli {} SCRIPT KILL", "结束该脚本：redkeep cli {} SCRIPT KILL"),

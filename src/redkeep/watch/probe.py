@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import asyncio
 import random
+import re
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
@@ -34,6 +35,8 @@ _UNREACHABLE_AFTER_S = 2.0
 #: Prefixes of the errors that mean "the host did not answer" and "the server did not answer".
 _HOST_SILENT = ("host: ", "no answer in time", "connection failed")
 _SERVER_SILENT = (*_HOST_SILENT, "no server listens")
+#: What a probe adds to the error NOREPLICAS. Its user may not read min-replicas-to-write.
+REPLICAS_IN_SYNC = re.compile(r"\((\d+) of (\d+) replicas are in sync\)$")
 
 
 @dataclass
@@ -236,11 +239,22 @@ class Probe:
                     primary = _Primary(node, client, key)
                     return primary
                 except (RedkeepError, OSError) as error:
-                    self._errors[node] = _error_text(error)
+                    text = _error_text(error)
+                    if client is not None and text.startswith("NOREPLICAS"):
+                        text += await self._replicas_in_sync(client)
+                    self._errors[node] = text
                 await asyncio.sleep(WRITE_INTERVAL_S)
         finally:
             if client is not None and primary is None:
                 client.close()
+
+    async def _replicas_in_sync(self, client: Client) -> str:
+        """Returns the text that ``REPLICAS_IN_SYNC`` matches, or "" if the number is not known."""
+        with suppress(RedkeepError, OSError):
+            info = replies.info(await client.call("INFO", "replication"))
+            if (good := info.get("min_slaves_good_slaves", "")).isdecimal():
+                return f" ({good} of {len(self.nodes) - 1} replicas are in sync)"
+        return ""
 
     async def _key(self, client: Client, node: str) -> str:
         """Returns the key for the test write.

@@ -15,7 +15,7 @@ from redkeep.watch.chineselog import translate
 from redkeep.watch.clock import now
 from redkeep.watch.incidents import NO_WRITES_ALERT_S, Incident, IncidentEvent, Outage
 from redkeep.watch.phrases import PHRASES
-from redkeep.watch.probe import Probe
+from redkeep.watch.probe import REPLICAS_IN_SYNC, Probe
 
 #: Maximum number of server log events in a message, and in an incident on the status page.
 _LOG_LINES = 8
@@ -26,7 +26,7 @@ _MAX_PROBLEMS, _MAX_COMMANDS = 3, 8
 _CAUSES = {
     "OOM": ("out of memory", "free memory"),
     "NOREPLICAS": ("needs replica", "start replicas"),
-    "MISCONF": ("cannot save", "free disk and save"),
+    "MISCONF": ("cannot save", "save again"),
     "LOADING": ("loading", "wait for loading"),
     "BUSY": ("busy", "kill script"),
     "WRONGPASS": ("wrong password", "rewrite users"),
@@ -168,26 +168,31 @@ class Texts:
     ) -> tuple[str, str]:
         """Returns the cause of these outages, and what to do about it.
 
-        The error of the former primary has priority over the errors of the other servers.
+        The error of the former primary has priority over the errors of the other servers. Among these, a refusal
+        has priority over silence, because only a primary refuses a write for such a reason.
         """
         if unreachable:
             return self.say("no host reachable"), self._advice("check network")
         usual_advice = "failover expected" if failover_possible else "failover uncertain"
         if self._mode == "standalone":
             usual_advice = "no failover in this mode"
-        errors = [(o.primary, o.errors.get(o.primary, "")) for o in down]
-        errors += [pair for o in down for pair in o.errors.items()]
-        for node, error in errors:
+        of_primaries = [(o.primary, o.errors.get(o.primary, "")) for o in down]
+        of_all = [pair for o in down for pair in o.errors.items()]
+        for errors in (of_primaries, of_all):
             for prefix, (cause, advice) in _CAUSES.items():
-                if (
-                    error.startswith(prefix) and prefix == "MISCONF" and self.managed
-                ):  # each needs the command
-                    nodes = [*dict.fromkeys(name for name, text in errors if text.startswith(prefix))]
-                    return self.say(cause, node), "\n".join(
-                        self.say(advice, n) for n in nodes[:_MAX_COMMANDS]
-                    )
-                if error.startswith(prefix):
-                    return self.say(cause, node), self._advice(advice or usual_advice, node)
+                if not (found := {node: error for node, error in errors if error.startswith(prefix)}):
+                    continue
+                node, error = next(iter(found.items()))
+                if prefix == "MISCONF" and self.managed:  # each server needs the command
+                    nodes = [*dict.fromkeys(name for name, text in of_all if text.startswith(prefix))]
+                    commands = (self.say(advice, name) for name in nodes[:_MAX_COMMANDS])
+                    return self.say(cause, node), "\n".join([self.say("why no save"), *commands])
+                if counts := REPLICAS_IN_SYNC.search(error):
+                    advice = "restore min-replicas" if int(counts[1]) >= int(counts[2]) else advice
+                    return self.say("needs more replicas", node, counts[1]), self._advice(advice)
+                if not advice and len(found) > 1:  # any of them might be the primary
+                    cause, node = f"{cause}, several", listed(sorted(found))
+                return self.say(cause, node), self._advice(advice or usual_advice, node)
         return self.say("unknown cause"), self._advice(usual_advice)
 
     def situation(self, incident: Incident) -> str:

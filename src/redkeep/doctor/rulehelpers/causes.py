@@ -76,6 +76,7 @@ _EFFECTS = {
 }
 #: Deployment-wide findings that any node that is down can cause.
 _GLOBAL_EFFECTS = {"no-eligible-replica", "no-replica", "quorum-unreachable"}
+_SEVERITIES = ("error", "warning", "info")
 
 
 def with_causes(checkup: Checkup, findings: list[Finding]) -> list[Finding]:
@@ -100,9 +101,11 @@ def with_causes(checkup: Checkup, findings: list[Finding]) -> list[Finding]:
     outage = outage or next((f for f in findings if f.evidence.startswith("BUSY")), None)
 
     def cause_of(finding: Finding) -> Finding | None:
+        """The report shows only causes in full, so a cause must be as severe as its effect."""
         about = nodes(finding)
         for cause, effects, cause_nodes in causes:
-            if kind(finding) in effects and cause is not finding and about & cause_nodes:
+            severe_enough = _SEVERITIES.index(cause.severity) <= _SEVERITIES.index(finding.severity)
+            if kind(finding) in effects and cause is not finding and about & cause_nodes and severe_enough:
                 return cause
         return outage if finding.rule in _GLOBAL_EFFECTS else None
 

@@ -349,7 +349,7 @@ _CAUSES: tuple[tuple[str, str, MakeCommands | None], ...] = (
         _make_bind_optional,
     ),
     (
-        r".*:(\d+): bind: Address already in use",
+        r".*:(\d+): (?:bind|listen): Address already in use",
         "another program uses this port. Find the program and stop it:",
         lambda log, groups: (f"ss -ltnp 'sport = :{groups[0]}'",),
     ),

@@ -156,16 +156,19 @@ def run_rules(checkup: Checkup, adopted_spec: Spec | None = None) -> CheckResult
     reshaped = checkup.migration is not None and checkup.migration.reshaped
     rules = [RULES[name] for name in (_RULES_DURING_MIGRATION if reshaped else RULES)]
     findings = [finding for rule in rules for finding in _run_rule(rule, checkup)]
-    findings += [
-        _complete_finding(RULES[DEGRADED], draft, checkup) for draft in unexplained(checkup, findings)
-    ]
-    reported, suppressed = [], []
-    for finding in with_causes(checkup, [*findings, *not_checked(checkup, rules)]):
+
+    def suppressed_because(finding: Finding) -> str | None:
         of_this_rule = (s for s in (spec.suppress if spec else ()) if s.rule == finding.rule)
-        if suppression := next((s for s in of_this_rule if fnmatchcase(finding.subject, s.subject)), None):
-            suppressed.append((finding, suppression.because))
-        else:
-            reported.append(finding)
+        return next((s.because for s in of_this_rule if fnmatchcase(finding.subject, s.subject)), None)
+
+    shown = [f for f in findings if suppressed_because(f) is None]
+    findings += [
+        _complete_finding(RULES[DEGRADED], draft, checkup) for draft in unexplained(checkup, findings, shown)
+    ]
+    findings += not_checked(checkup, rules)
+    suppressed = [(f, because) for f in findings if (because := suppressed_because(f)) is not None]
+    # A suppressed finding is no cause: nothing would show its effects.
+    reported = with_causes(checkup, [f for f in findings if suppressed_because(f) is None])
     report = Report(checkup.target, _in_order_of_fixing(reported))
     sentinels = len(sentinel_nodes(checkup))
     servers = len(checkup.nodes) - sentinels

@@ -15,7 +15,7 @@ from redkeep.doctor.rulehelpers.commands import (
     set_and_save,
     set_on_each,
 )
-from redkeep.doctor.rulehelpers.logins import missing_rights_fix, missing_sentinel_rights
+from redkeep.doctor.rulehelpers.logins import missing_rights_fix, missing_sentinel_rights, refused_sentinels
 from redkeep.doctor.rulehelpers.promotion import (
     renamed_commands,
     renamed_sentinel_command,
@@ -94,11 +94,13 @@ def _rename_fix(checkup: Checkup, nodes: list[Node], missing: Sequence[str]) -> 
 
 def _isolated_sentinels(checkup: Checkup) -> Iterator[FindingDraft]:
     """Reports Sentinels that cannot reach a primary that this check can reach."""
+    refused = {(r.sentinel.name, r.server.name) for r in refused_sentinels(checkup)}  # see replication-auth
     for primary, _ in checkup.servers:
         isolated = by_key(
             (entry.name, sentinel)
             for sentinel, entry in checkup.sentinels_of(primary)
             if "s_down" in entry.flags and number(entry.settings.get("last-ping-reply")) > _PING_MS
+            if (sentinel.name, primary.name) not in refused
         )
         for name, sentinels in isolated.items():
             fix = f"allow the hosts of these Sentinels to connect to {primary.address} (firewall, bind)"
@@ -195,11 +197,17 @@ def no_eligible_replica(checkup: Checkup) -> Iterator[FindingDraft]:
         fixes = [
             set_and_save(checkup, n, r.setting, r.value) for n, v, r in reasons if r.setting and v.link_up
         ]
+        unlinked = [n for n, view in replicas if not view.link_up]
+        names = {n.name for n, _ in replicas}
+        refused = [r.sentinel for r in refused_sentinels(checkup) if r.server.name in names]
+        advice = "let the Sentinels connect and log in to the replicas (firewall, bind, passwords)"
+        if unlinked:
+            advice = "fix the link first (see replication-broken)"
         yield FindingDraft(
             primary.name,
             f"no replica can be promoted: {evidence}",
-            fixes[0] if fixes else "fix the link first (see replication-broken)",
-            about=(primary, *(n for n, view in replicas if not view.link_up)),
+            fixes[0] if fixes else advice,
+            about=(primary, *unlinked, *refused),
         )
 
 

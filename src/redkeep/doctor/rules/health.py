@@ -54,13 +54,19 @@ _WHY: dict[Topic, str] = {
 }
 
 
-def unexplained(checkup: Checkup, findings: Sequence[Finding]) -> Iterator[FindingDraft]:
-    """Yields drafts of the rule ``deployment-degraded``. ``findings`` are those of all rules."""
+def unexplained(
+    checkup: Checkup, findings: Sequence[Finding], shown: Sequence[Finding]
+) -> Iterator[FindingDraft]:
+    """Yields drafts of the rule ``deployment-degraded``. ``findings`` are those of all rules.
+
+    ``shown`` are those that the deployment file does not suppress. Only they can explain why writes fail.
+    """
     for problem in checkup.health.problems if checkup.health else ():
         rules = _RULES.get(problem.topic) or _RULES_BY_CONDITION.get(problem.name, set())
         serious = problem.topic in ("writes", "failover") or problem.name == "no restore is half done"
         enough = ("error",) if serious else ("error", "warning")
-        if any(f.rule in rules and f.severity in enough for f in findings):
+        explaining = shown if problem.topic == "writes" else findings
+        if any(f.rule in rules and f.severity in enough for f in explaining):
             continue
         evidence = problem.text.removesuffix(f". {FOR_THE_FIX}")
         fix: Fix = Command(problem.command)

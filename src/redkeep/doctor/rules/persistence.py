@@ -126,6 +126,17 @@ def _restart_with_data_commands(
     )
 
 
+def _save_commands(checkup: Checkup, node: Node) -> tuple[Command, ...]:
+    """Returns the commands that write the files again. Only a good snapshot ends the error of a failed one."""
+    if node.setting("appendonly") != "yes":
+        return (cli(checkup, node, "BGSAVE"),)
+    rewrite, snapshot = cli(checkup, node, "BGREWRITEAOF"), cli(checkup, node, "BGSAVE", "SCHEDULE")
+    if node.info.get("rdb_last_bgsave_status") != "err":
+        return (rewrite,)
+    aof_failed = "err" in (node.info.get("aof_last_write_status"), node.info.get("aof_last_bgrewrite_status"))
+    return (rewrite, snapshot) if aof_failed else (snapshot,)
+
+
 def _persistence_fix(checkup: Checkup, node: Node) -> Fix:
     if any(signs_in_settings(node)):
         return "do not let the server save to its current path: see signs-of-intrusion first"
@@ -134,7 +145,7 @@ def _persistence_fix(checkup: Checkup, node: Node) -> Fix:
     reason = _failure_reason(node)
     path, dedicated = shlex.quote(folder), is_dedicated_folder(folder)
     append_only = node.setting("appendonly") == "yes"
-    save = cli(checkup, node, "BGREWRITEAOF" if append_only else "BGSAVE")
+    save = _save_commands(checkup, node)
     owner = f"$(ps -o user= -p {node.process.pid if node.process else 'PID'}):"
     chown = f"chown -R {owner} {path}"
     supervisor = node.process.supervisor if node.process else ""
@@ -142,9 +153,9 @@ def _persistence_fix(checkup: Checkup, node: Node) -> Fix:
     if checkup.spec and reason == "No such file or directory":
         return "the data folder was removed while the server ran. This sets the node up again:", APPLY
     if checkup.spec and reason == "Read-only file system":
-        return f"the disk of {folder} is read-only, often after disk errors (dmesg). Repair it, then:", save
+        return f"the disk of {folder} is read-only, often after disk errors (dmesg). Repair it, then:", *save
     if reason == "Permission denied" and (dedicated or checkup.spec):
-        return "let the server's user write to the data folder:", on_host(checkup, node, chown), save
+        return "let the server's user write to the data folder:", on_host(checkup, node, chown), *save
     if reason == "No such file or directory" and dedicated and unit:
         return (
             "the data folder was removed while the server ran. Create it again, and restart the server "
@@ -174,10 +185,10 @@ def _persistence_fix(checkup: Checkup, node: Node) -> Fix:
         command = f'find {path} -name "temp-*.rdb" -mmin +60 -delete; du -xah {path} | sort -h | tail'
     else:
         return _unknown_reason_fix(checkup, node, folder, save)
-    return advice, on_host(checkup, node, command), save
+    return advice, on_host(checkup, node, command), *save
 
 
-def _unknown_reason_fix(checkup: Checkup, node: Node, folder: str, save: Command) -> Fix:
+def _unknown_reason_fix(checkup: Checkup, node: Node, folder: str, save: tuple[Command, ...]) -> Fix:
     log = node.setting("logfile") or "the server's log"
     accept_writes = (
         f"{log} shows the reason: no space in {folder} (df {folder}), no permission there, or no memory for a fork "
@@ -185,7 +196,7 @@ def _unknown_reason_fix(checkup: Checkup, node: Node, folder: str, save: Command
         set_now(checkup, node, "stop-writes-on-bgsave-error", "no"),
     )
     if node.info.get("aof_last_write_status") != "err":
-        return *accept_writes, "when it is fixed:", save
+        return *accept_writes, "when it is fixed:", *save
     no_aof = set_now(checkup, node, "appendonly", "no")
     return (
         *accept_writes,

@@ -126,7 +126,7 @@ def start_failed(checkup: Checkup) -> Iterator[FindingDraft]:
         if remedy and remedy.command != "redkeep check":
             yield FindingDraft(node.name, remedy.problem, remedy_fix(remedy))
             continue
-        if node.live_view or node.log is None or not node.log.unit:
+        if node.live_view or node.log is None or not (node.log.unit or checkup.spec):
             if remedy:  # no systemd unit, or the server is loading at this moment
                 yield FindingDraft(node.name, remedy.problem, explain_command("start-failed"))
             continue
@@ -144,4 +144,5 @@ def start_failed(checkup: Checkup) -> Iterator[FindingDraft]:
             fix = (first_step, later) if isinstance(first_step, str) else (*first_step, later)
         unit = f"container {node.log.unit}" if node.log.container else node.log.unit
         status = f"{state.get('ActiveState', 'not active')} ({state.get('SubState', '?')})"
-        yield FindingDraft(node.name, f"{unit} is {status}: {failure.log_line}", fix)
+        subject = f"{unit} is {status}" if node.log.unit else "it does not start. Its log says"
+        yield FindingDraft(node.name, f"{subject}: {failure.log_line}", fix)

@@ -17,7 +17,7 @@ from redkeep.doctor.rulehelpers.commands import (
 )
 from redkeep.doctor.rulehelpers.downnodes import down_replicas
 from redkeep.doctor.rulehelpers.minreplicas import fewer_replicas_fix, lacks_replicas, required_replicas
-from redkeep.doctor.rulehelpers.ownservers import RESTORE_BY_APPLY
+from redkeep.doctor.rulehelpers.ownservers import APPLY, RESTORE_BY_APPLY
 from redkeep.doctor.rulehelpers.promotion import replace_primary_fix
 from redkeep.doctor.rulehelpers.sentinelgroups import sentinel_nodes
 from redkeep.doctor.rulehelpers.startadvice import overwrite_warning
@@ -187,19 +187,30 @@ def _readonly_errors(checkup: Checkup, node: Node, view: NodeView) -> Iterator[F
         yield FindingDraft(node.name, evidence, (advice, cli(checkup, node, "REPLICAOF", "NO", "ONE")), why)
 
 
+def _replicas_text(count: int) -> str:
+    return "1 replica" if count == 1 else f"{count} replicas"
+
+
 def _too_few_replicas(checkup: Checkup, node: Node, view: NodeView) -> Iterator[FindingDraft]:
     if lacks_replicas(node):
         wanted = required_replicas(node) if view.config else "set"
         good = number(view.info.get("min_slaves_good_slaves"))
         unlinked = [n for n, v in checkup.replicas_of(node) if not v.link_up]
+        missing = (*unlinked, *down_replicas(checkup, view))
+        advice = "start the missing replicas. To accept writes with fewer copies until then:"
+        fix: Fix = (advice, *fewer_replicas_fix(checkup, [node], good))
+        if checkup.spec and (node.desired_settings or {}).get("min-replicas-to-write", "0") != str(wanted):
+            fix = RESTORE_BY_APPLY
+        elif checkup.spec and required_replicas(node) > checkup.spec.replicas:
+            advice = "the deployment file has too few replicas for its min-replicas-to-write. Lower that setting, then:"
+            fix = (advice, APPLY)
         yield FindingDraft(
             node.name,
             f"NOREPLICAS: min-replicas-to-write is {wanted}, but the number of connected, up-to-date replicas is {good} "
             "(INFO replication)",
-            (
-                "start the missing replicas. To accept writes with fewer copies until then:",
-                *fewer_replicas_fix(checkup, [node], good),
-            ),
-            about=(node, *unlinked, *down_replicas(checkup, view)),
-            why="All writes are refused until enough replicas are back.",
+            fix,
+            about=(node, *missing),
+            why=f"All writes are refused: the primary needs {_replicas_text(required_replicas(node))}, has {good}."
+            if view.config
+            else "All writes are refused until enough replicas are back.",
         )

@@ -14,6 +14,11 @@ from redkeep.planning.quorum import failover_conditions, refusing_peers
 
 #: (Sentinel, server) -> whether the Sentinel is logged in there as its own user. A pair is missing if that is unknown.
 Logins = Mapping[tuple[str, str], bool]
+#: The commands with which a Sentinel watches the nodes, asks for votes, and changes a server's role.
+_SENT_BY_SENTINELS = {
+    *("AUTH", "PING", "INFO", "PUBLISH", "SUBSCRIBE", "SENTINEL"),
+    *("MULTI", "SLAVEOF", "REPLICAOF", "CONFIG", "CLIENT", "EXEC"),
+}
 
 
 def sentinel_conditions(desired: Desired, observed: Observed, logins: Logins) -> Iterator[Condition]:
@@ -95,6 +100,24 @@ def sentinel_conditions(desired: Desired, observed: Observed, logins: Logins) ->
         yield Condition(
             "failover", "enough Sentinels can vote", "no" if all_seen else "unknown", f"{text}. {FOR_THE_FIX}"
         )
+
+
+def renamed_command_conditions(desired: Desired, observed: Observed) -> Iterator[Condition]:
+    """Whether the Sentinels send commands by their real names. Redkeep's servers have no other names."""
+    renamed = [
+        (node.name, command)
+        for node in desired.sentinels
+        if (facts := observed.facts.get(node.host))
+        for key in facts.sentinel_settings.get(node.paths.folder, {})
+        if key.startswith(f"rename-command {desired.spec.name} ")
+        and (command := key.rpartition(" ")[2].upper()) in _SENT_BY_SENTINELS
+    ]
+    if renamed:
+        problem = (
+            f"the servers do not know the name under which {_pairs(renamed, 'would send')} (rename-command)"
+        )
+        text = f"{problem}. To repair that: {APPLY}"
+        yield Condition("failover", "the Sentinels use the commands' real names", "no", text, APPLY)
 
 
 def _pairs(pairs: list[tuple[str, str]], verb: str) -> str:

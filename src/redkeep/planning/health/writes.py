@@ -5,12 +5,14 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping
 
 from redkeep.errors import ReplyError, WireError
-from redkeep.model.health import CHECK, Condition
-from redkeep.model.topology import Observed
+from redkeep.model.health import APPLY, CHECK, Condition
+from redkeep.model.topology import NodeView, Observed
 from redkeep.planning.desired import Desired
 from redkeep.planning.health.nodes import FOR_THE_FIX
 from redkeep.planning.switchover import is_writable
 from redkeep.planning.writewarnings import server_warnings, write_warnings
+
+_MIN_REPLICAS = "min-replicas-to-write"
 
 
 def write_conditions(
@@ -28,6 +30,8 @@ def write_conditions(
         # The server's own figures say more than its error, and a full server can still accept a tiny write.
         problem = next((w.text for w in server_warnings(name, observed.views[name]) if w.refused), "")
         command = CHECK
+        if not problem and isinstance(error, ReplyError) and error.code == "NOREPLICAS":
+            problem, command = _too_few_replicas(desired, name, observed.views[name])
         if not problem and isinstance(error, ReplyError):
             problem = f"{name} refuses writes: {error.what.rstrip('.')}. {FOR_THE_FIX}"
         elif not problem and error:
@@ -36,6 +40,19 @@ def write_conditions(
                 f"{name} does not complete a write ({error.what}). If CLIENT PAUSE is the cause: {command}"
             )
         yield Condition.unless(problem, "writes", "every primary accepts a write", command=command)
+
+
+def _too_few_replicas(desired: Desired, name: str, view: NodeView) -> tuple[str, str]:
+    """Returns the problem of a primary that answers NOREPLICAS, and its command. The problem is empty without figures."""
+    needed, good = view.config.get(_MIN_REPLICAS, ""), view.info.get("min_slaves_good_slaves")
+    if not (needed.isdecimal() and good):
+        return "", CHECK
+    problem = (
+        f"{name} refuses writes (NOREPLICAS): it needs {needed} replica{'s' * (needed != '1')}, has {good}"
+    )
+    if desired.node(name).settings.get(_MIN_REPLICAS, "0") != needed:
+        return f"{problem}. To restore {_MIN_REPLICAS}: {APPLY}", APPLY
+    return f"{problem}. {FOR_THE_FIX}", CHECK
 
 
 def limit_conditions(observed: Observed) -> Iterator[Condition]:
