@@ -416,3 +416,23 @@ def test_primary_whose_snapshot_was_deleted_waits_for_its_replica(lab, installed
     replica.start()
     until(lambda: call(primary.port, "SET", "late", "1") == "OK")
     assert count_missing(primary.port, keys) == 0
+
+
+@pytest.mark.long
+@on_engines()
+def test_cluster_primary_is_not_replaced_just_after_its_return(lab, installed):
+    """Its restarted replica could be elected as soon as it had copied the primary, which accepted writes by then."""
+    cluster = Cluster.create(lab, installed, "aof", wait_peers_seconds=10)
+    primary, replica, other = cluster.nodes[0], cluster.nodes[3], cluster.nodes[1]
+    for node in cluster.nodes:
+        call(node.port, "CONFIG", "SET", "cluster-node-timeout", 6000)
+    keys = write_on_all_disks(primary, replica, slot_tag=cluster.tags[0])
+    kill_at_once(primary, replica)
+    as_after_a_reboot(primary, replica)
+    replica.start_and_wait()
+    until(lambda: "master,fail " in call(other.port, "CLUSTER", "NODES"))
+    primary.start()
+    until(lambda: "fail" not in call(other.port, "CLUSTER", "NODES"))
+    cluster.wait_healthy()
+    assert cluster.primary_of(0) is primary, primary.journal
+    assert count_missing(primary.port, keys) == 0

@@ -19,11 +19,15 @@ read_own_node() {
 
 # read_view ADDRESS TEXT: parses one peer's reply to CLUSTER NODES, and updates the variables that read_cluster lists.
 read_view() {
-    local line owner='' owner_epoch=-1 my_slots=0 size=0 slot
+    local line now owner='' owner_epoch=-1 my_slots=0 size=0 slot
     while read -r line; do
         read_node "$line" && node_owns_slots || continue
         ((size++))
-        [ "$NODE_ID" != "$MY_ID" ] || my_slots=1
+        if [ "$NODE_ID" = "$MY_ID" ]; then
+            my_slots=1
+            printf -v now '%(%s)T' -1
+            if node_is_failing || ((NODE_PING_SENT > 0 && NODE_PING_SENT / 1000 < now - 2)); then SUSPECTED=true; fi
+        fi
         for slot in "${NODE_SLOTS[@]}"; do
             [ "${slot%-*}" -le "$MY_SLOT" ] && [ "$MY_SLOT" -le "${slot#*-}" ] && owner_epoch=$NODE_EPOCH owner=$NODE_ADDRESS
         done
@@ -42,6 +46,7 @@ read_view() {
 
 # read_cluster sets:
 #   REPLACED               true if another primary has our slots
+#   SUSPECTED              true if a peer considers this node failing, or soon will
 #   ANSWERING_IDS          the IDs of the peers that answer
 #   PRIMARIES, VOTERS      the number of primaries with slots, and of those that answer
 #   REPLICAS, NO_FAILOVER  our replicas that may be promoted, and those that must not
@@ -49,7 +54,7 @@ read_view() {
 #   MISSING                true if one of our replicas might be running but does not answer, or no peer answers
 read_cluster() {
     local i id any_silent=false
-    REPLACED=false MISSING=false REPLICA_ABSENT='' BAD_CERTIFICATES='' ANSWERING_IDS='' PRIMARIES=0 VOTERS=0 REPLICAS=() NO_FAILOVER=()
+    REPLACED=false SUSPECTED=false MISSING=false REPLICA_ABSENT='' BAD_CERTIFICATES='' ANSWERING_IDS='' PRIMARIES=0 VOTERS=0 REPLICAS=() NO_FAILOVER=()
     set_targets "$PEERS"
     query_all CLUSTER NODES
     ! password_is_refused || wait_for_password
@@ -151,25 +156,42 @@ clear_slot_marks() {
         mv -f nodes.conf.new nodes.conf && log "removed the marks of unfinished slot moves from nodes.conf"
 }
 
+# outlast_suspicion: the others call a primary failing for two node timeouts, even if it is back. A replica that has
+# restarted cannot be elected at first, but it can as soon as it has copied this node, which by then accepts writes. So
+# after a reboot the voter answers in place of this node until no peer suspects it. Needs a recent read_cluster.
+outlast_suspicion() {
+    local until=$((SECONDS + 8 * WAIT_PEERS))
+    has_rebooted && [ -z "$LOAD_ERROR" ] && ! has_slot_marks || return
+    while $SUSPECTED && ! $REPLACED && [ "$SECONDS" -lt $until ]; do
+        start_voter
+        delay_start 0.2 "other nodes still consider this primary failing, and could replace it while it accepts writes"
+        read_cluster
+    done
+    ! $REPLACED || start_replaced
+}
+
+start_replaced() {
+    stop_voter
+    clear_slot_marks
+    STARTS_AS=replica SET_ASIDE=true
+    allow_start "another primary has these slots now"
+}
+
 # gate_cluster: waits until this node may start. If a replica is ahead, that replica must be promoted first.
 gate_cluster() {
     $WAS_PRIMARY || start_as_replica "not a primary with slots"
     [ -n "$REPLICA_IDS" ] || allow_start "this primary has no replica"
     if $DISK_COMPLETE; then
-        if has_slot_marks; then
+        if has_slot_marks || has_rebooted; then
             read_cluster
-            ! $REPLACED || clear_slot_marks
+            ! $REPLACED || start_replaced
+            outlast_suspicion
         fi
         allow_start "the append-only file holds every write"
     fi
     while :; do
         read_cluster
-        if $REPLACED; then
-            stop_voter
-            clear_slot_marks
-            STARTS_AS=replica SET_ASIDE=true
-            allow_start "another primary has these slots now"
-        fi
+        ! $REPLACED || start_replaced
         TARGETS=("${REPLICAS[@]}")
         read_peers
         if [ -n "$AHEAD" ]; then
@@ -193,6 +215,7 @@ gate_cluster() {
         elif $MISSING && may_wait_longer; then
             delay_start 0.2 "peers do not answer (limit: $WAIT_PEERS s)"
         else
+            outlast_suspicion
             allow_start "no replica is ahead of this primary"
         fi
     done

@@ -139,6 +139,8 @@ keep_snapshot() {
     mv dump.rdb appendonly.aof
 }
 
+has_rebooted() { [ ! -e gate.boot ] || [[ $(<gate.boot) != "$BOOT "* ]]; }
+
 larger() { [ "$1" -gt "$2" ] && echo "$1" || echo "$2"; }
 
 # shut_down_cleanly SIZE: true if the log has grown beyond SIZE bytes and ends with the message of a clean shutdown. All

@@ -10,7 +10,7 @@ is_held() { field_is master_host "${HOLD%,*}" "$1" && field_is master_port "${HO
 # hold_if_needed: a restart of the process needs no hold if the server will answer long before an election can begin.
 hold_if_needed() {
     [ "$ANSWERING" -gt 0 ] && [ -z "$LOAD_ERROR" ] || return
-    [ "$MARGIN_MS" -lt 2500 ] || [[ $(<gate.boot) != "$BOOT "* ]] || return
+    [ "$MARGIN_MS" -lt 2500 ] || has_rebooted || return
     write_role "${HOLD%,*}" "${HOLD#*,}"
 }
 

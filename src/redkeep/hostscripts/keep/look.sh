@@ -79,8 +79,8 @@ remember_sizes() {
     K_SIZES=$sizes
 }
 
-# follow_start: looks whenever the state of a server that has just started changes, until it has keys and replicates.
-# The timer would be up to a minute late.
+# follow_start: looks whenever the state of a server that has just started changes, until it has keys and replicates,
+# and for half a minute at least. The timer would be up to a minute late.
 follow_start() {
     local name state last='' pause
     trap '' PIPE # a closed connection must not end this script
@@ -96,7 +96,7 @@ follow_start() {
             [ "$state" = "$last" ] || (look)
             last=$state
             case $state in
-                slave,up,*,keys* | master,*,keys,replicas) return ;;
+                slave,up,*,keys* | master,*,keys,replicas) pause=1 && [ "$SECONDS" -lt 30 ] || return ;;
                 slave,down,*) pause=0.5 && [ "$SECONDS" -lt 900 ] || return ;;
                 *) pause=$((1 + SECONDS / 5)) && [ "$SECONDS" -lt 120 ] || return ;;
             esac

@@ -41,6 +41,7 @@ consider_replica() {
 #   NODE_ADDRESS           HOST,PORT
 #   NODE_FLAGS             with a comma at each end: ,myself,master,
 #   NODE_EPOCH, NODE_LINK  its config epoch; "connected" or "disconnected"
+#   NODE_PING_SENT         the Unix time in milliseconds of a PING that it has not answered, or 0
 #   NODE_SLOTS             an array of the slots and ranges that it owns
 #   NODE_MOVING            true if a slot is marked as migrating or importing
 # shellcheck disable=SC2034 # each program uses only some of these variables
@@ -54,7 +55,8 @@ read_node() {
     [ ${#words[@]} -ge 8 ] && [[ ${words[0]} =~ ^[0-9a-f]{40}$ ]] && is_number "${words[6]}" || return 1
     word=${words[1]%%@*}
     NODE_ID=${words[0]} NODE_ADDRESS=${word%:*},${word##*:} NODE_FLAGS=,${words[2]}, NODE_PRIMARY=${words[3]}
-    NODE_EPOCH=${words[6]} NODE_LINK=${words[7]} NODE_SLOTS=() NODE_MOVING=false
+    NODE_EPOCH=${words[6]} NODE_LINK=${words[7]} NODE_SLOTS=() NODE_MOVING=false NODE_PING_SENT=0
+    ! is_number "${words[4]}" || NODE_PING_SENT=${words[4]}
     for word in "${words[@]:8}"; do
         if [[ $word =~ ^(0|[1-9][0-9]{0,4})(-[1-9][0-9]{0,4})?$ ]]; then NODE_SLOTS+=("$word"); else NODE_MOVING=true; fi
     done
