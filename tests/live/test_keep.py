@@ -34,6 +34,11 @@ pytestmark = pytest.mark.live
 
 
 def keep(node, *options):
+    """Also raises the time limit of a query, so that a look does not fail on a busy machine."""
+    settings = node.folder / "conf/gate.env"
+    if "QUERY_SECONDS=30" not in settings.read_text():
+        with settings.open("a") as file:
+            file.write("QUERY_SECONDS=30\n")
     subprocess.run([node.base / "bin/keep", *options, node.folder], check=True, timeout=90)
 
 

@@ -18,10 +18,25 @@ has_script() {
     [[ $'\n'$(query "$1" SCRIPT EXISTS "${digest%% *}") =~ $'\n':?1$ ]]
 }
 
+# is_still_empty: true if the server had no keys at the last look, and its append-only file has not grown since.
+is_still_empty() {
+    local word
+    [ "$K_KEYS" = no ] || return
+    for word in $K_SIZES; do
+        [ "$(stat -c %s "kept/current/files/${word%=*}" 2>/dev/null)" = "${word#*=}" ] || return
+    done
+}
+
+# has_changed_shard: true if this Cluster node now follows the primary of another shard. No failover does that: its
+# slots have moved away, or it was moved as a replica.
+has_changed_shard() {
+    [ -n "$K_OTHERS" ] && read_myself "$(<nodes.conf)" && [[ " $K_OTHERS " == *" $NODE_PRIMARY "* ]]
+}
+
 # loses_nothing ID: true if it is known that the history ID, which replaces our data, has all of that data.
 loses_nothing() {
     local info
-    [ "$K_ROLE" != new ] && [ "$K_KEYS" != no ] || return 0
+    if [ "$K_ROLE" = new ] || is_still_empty || has_changed_shard; then return 0; fi
     [ "$K_ROLE" = slave ] && [ -n "$K_ID" ] || return 1
     [ "$1" != "$K_ID" ] || return 0
     [ -n "$K_PRIMARY" ] || return 1

@@ -42,12 +42,14 @@ remember_info() {
     K_STOPPED='' K_REACHED=''
     if field_is role master "$INFO"; then
         [ "$K_ROLE" = new ] && ! has_keys "$INFO" || now_primary_of "$id" || return
+        remember_shards
         K_REACHED=$(number_field master_repl_offset "$INFO")
     elif field_is master_link_status up "$INFO"; then
         K_PRIMARY=$(field master_host "$INFO"),$(field master_port "$INFO")
         # With `loglevel warning`, or after the log was rotated, only INFO shows a full sync.
         [ -z "$K_ID" ] || [ "$id" = "$K_ID" ] || field_is master_replid2 "$K_ID" "$INFO" || data_replaced "$id" || return
         now_copy_of "$id"
+        remember_shards
     fi
     : "${K_ROLE:=slave}"
     if field_is master_replid "$K_ID" "$INFO" && field_is role slave "$INFO"; then
@@ -65,6 +67,19 @@ remember_info() {
     done <<<"$INFO"
 }
 
+remember_shards() {
+    local line own
+    K_OTHERS=
+    [ "$MODE" = cluster ] && read_myself "$(<nodes.conf)" || return 0
+    own=" $NODE_ID $NODE_PRIMARY "
+    # Just after a failover, nodes.conf can still show this node without its slots.
+    node_owns_slots || [ "$NODE_PRIMARY" != - ] || return 0
+    while read -r line; do
+        read_node "$line" && node_owns_slots && [[ $own != *" $NODE_ID "* ]] && K_OTHERS+=" $NODE_ID"
+        [ "$NODE_ID" != "${own:42:40}" ] || node_owns_slots || { K_OTHERS= && break; } # our primary was replaced
+    done <nodes.conf
+}
+
 # remember_sizes: the gate compares these sizes at the next start. A file that is shorter by then was cut off, so only
 # a running server can lower its size.
 remember_sizes() {
@@ -74,6 +89,7 @@ remember_sizes() {
     while read -r name size; do
         [[ $name == *.aof ]] || continue
         [ -n "$INFO" ] || ! lookup "$name" "$K_SIZES" || [ "$VALUE" -lt "$size" ] || size=$VALUE
+        [ -n "$INFO" ] || [[ "$K_SIZES " == *"$name=$size "* ]] || K_KEYS=
         sizes+=" $name=$size"
     done < <(stat -c '%n %s' "${FILES[@]}" 2>/dev/null)
     K_SIZES=$sizes
