@@ -42,7 +42,8 @@ def demo(
         show(result, json, lambda demo: _format_result(demo, keep_running=not once))
         if not once:
             try:
-                await asyncio.Event().wait()
+                while True:  # noqa: ASYNC110  # if another thread receives Ctrl-C, only a timer wakes the loop
+                    await asyncio.sleep(0.5)
             finally:
                 err("cleaning up")
 
