@@ -105,13 +105,15 @@ def connect(site: Site, server: str, timeout: float) -> Any:
 
 
 def had_two_primaries(writes: list[Write]) -> bool:
-    """Whether a server accepted a write that was sent within a second after another server had accepted one, and the
-    other server then accepted a further write."""
+    """Whether two servers took turns in acknowledging writes of one shard: A, B, A, B within a second.
+
+    A, B, A alone also happens when two hosts shut down, and each switches over to the other.
+    """
     for tag in {write.key[1] for write in writes}:
         shard = sorted((w for w in writes if w.key[1] == tag), key=lambda w: w.acknowledged)
         changes = [(a, b) for a, b in itertools.pairwise(shard) if a.server != b.server]
-        for (first, second), (_, third) in itertools.pairwise(changes):
-            if third.server == first.server and second.acknowledged < third.sent < first.acknowledged + 1:
+        for (first, _), (_, last) in zip(changes, changes[2:], strict=False):
+            if last.acknowledged < first.acknowledged + 1:
                 return True
     return False
 
