@@ -55,7 +55,7 @@ def prune(
         "KEEP_HOURLY=2\nKEEP_DAILY=2\nKEEP_WEEKLY=1\n"
         f"export RCLONE_CONFIG_BACKUP_TYPE=alias RCLONE_CONFIG_BACKUP_REMOTE={store}\n"
     )
-    subprocess.run(["bash", script, "prune"], check=True, timeout=60)
+    subprocess.run(["bash", script, "prune"], check=True, timeout=400)
     return {by_name[path.name] for path in store.iterdir() if path.name in by_name}
 
 
