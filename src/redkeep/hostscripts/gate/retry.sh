@@ -33,11 +33,9 @@ offer_for_election() {
     local info loaded_at='' down
     while [ $((SECONDS - ${loaded_at:-$SECONDS})) -lt $((12 * WAIT_PEERS)) ]; do
         sleep_for 0.5
+        own_server_listens || { [ "$SECONDS" -lt 10 ] && continue; } || return
         info=$(query "127.0.0.1,$PORT" INFO)
-        if ! field_is loading 0 "$info"; then
-            [[ $info != *"Connection refused"* ]] || [ "$SECONDS" -lt 10 ] || return
-            continue
-        fi
+        field_is loading 0 "$info" || continue
         : "${loaded_at:=$SECONDS}"
         field_is master_link_status down "$info" && has_keys "$info" || return
         FOLLOWED=$(field master_host "$info"),$(field master_port "$info")

@@ -20,10 +20,12 @@ look() {
 }
 
 # read_info: sets INFO, and fails with an empty INFO unless the server answers and has loaded its data. Sets REFUSED if
-# the server is known to be stopped. With --cheap it starts no process without TLS, but a frozen server can block it.
+# the server is known to be stopped. With --cheap it starts no client without TLS, but a frozen server can block it.
 read_info() {
     REFUSED=
-    if [ -z "${1-}" ] || [ -n "$TLS_CA" ]; then
+    if ! own_server_listens; then
+        INFO="Connection refused"
+    elif [ -z "${1-}" ] || [ -n "$TLS_CA" ]; then
         INFO=$(query "127.0.0.1,$PORT" INFO)
     elif raw_query 127.0.0.1 "$PORT" INFO 2>/dev/null; then
         INFO=$REPLY
