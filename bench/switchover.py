@@ -156,7 +156,11 @@ class Bench:
             status = await self.redkeep("status")
             primaries = {n["name"] for n in status["nodes"] if n["role"] == "primary"}
             replicated_from = {n["primary"] for n in status["nodes"] if n["role"] == "replica"}
-            if status["state"] == "ok" and replicated_from <= primaries:
+            # The engine's command saves no role, and bench.crash edits the scripts. Both count as a difference.
+            problems = status["problems"]
+            only_differs = problems and all("differs from its file" in problem for problem in problems)
+            in_sync = all(n["link"] == "up" for n in status["nodes"] if n["role"] == "replica")
+            if (status["state"] == "ok" or (only_differs and in_sync)) and replicated_from <= primaries:
                 return
             if self.mode == "standalone" and len(primaries) == 1:
                 for node in status["nodes"]:
