@@ -228,7 +228,8 @@ def one_run(site: Site, mode: str, run: int, rng: random.Random) -> tuple[Counte
             time.sleep(3)
     if not recovered or status["state"] != "ok":
         return counts + Counter({"NOT RECOVERED": 1}), f"{', '.join(steps)}: {status['problems']}"
-    present, kept = readable(site, status, run), status.get("kept", [])
+    time.sleep(5)  # a host writes its record a moment after the sync
+    present, kept = readable(site, status, run), site.status().get("kept", [])
     in_copies = set().union(*(stored_in(site.lab.root_of(c["host"]) / c["path"][1:]) for c in kept))
     missing = [write for write in writers.writes if write.key not in present]
     counts += Counter(
