@@ -149,7 +149,11 @@ def test_restore_is_saved_on_every_server_and_is_not_reported_as_a_flush(tmp_pat
     try:
         site.apply()
         site.client().set("restored", "v")
-        site.run("restore", site.run("backup", "now", "--json").ok().json["id"], "--yes").ok()
+        # The replica sends the backup, and gets writes only a moment after its first sync.
+        until(lambda: all(site.admin(port).dbsize() == 1 for port in site.servers))
+        backup = site.run("backup", "now", "--json").ok().json
+        assert backup["keys"] == 1
+        site.run("restore", backup["id"], "--yes").ok()
         for port in site.servers:
             assert b"restored" in Path(site.admin(port).config_get("dir")["dir"], "dump.rdb").read_bytes()
         assert "data-flushed" not in site.run("check", "--json").stdout
