@@ -1,4 +1,4 @@
-# make install | demo | unit | docs | check | test | test-all | histories | bench | dist | lock | newest | clean. Needs Python 3.11 or later, and make.
+# make install | demo | unit | docs | translations | check | test | test-all | histories | bench | dist | lock | newest | clean. Needs Python 3.11 or later, and make.
 
 PYTHON ?= python3
 VENV := .venv
@@ -10,12 +10,12 @@ LOCK := requirements.txt
 # compiles everything anew.
 unexport PYTHONDONTWRITEBYTECODE
 
-.PHONY: install demo unit docs check test test-all histories packages bench dist lock newest clean
+.PHONY: install demo unit docs translations check test test-all histories packages bench dist lock newest clean
 
 install: $(VENV)/.installed
 
 # Debian's Python comes without the part that makes virtual environments; root can add it.
-$(VENV)/.installed: $(LOCK) pyproject.toml src/redkeep/__init__.py
+$(VENV)/.installed: $(LOCK) pyproject.toml src/redkeep/__init__.py translations/zh_CN.po
 	@$(PYTHON) -c 'import sys; sys.exit(sys.version_info < (3, 11))' || { \
 		echo "Python 3.11 or later is needed, and $(PYTHON) is older: make PYTHON=python3.12" >&2; exit 1; }
 	@$(PYTHON) -c 'import ensurepip' 2>/dev/null || { \
@@ -41,6 +41,10 @@ unit: install
 # docs/commands.md and docs/findings.md; the pictures of the README: python docs/generate.py --picture
 docs: install
 	$(BIN)/python docs/generate.py
+
+# Adds new texts to translations/zh_CN.po, and lists those without a translation.
+translations: install
+	$(BIN)/python -m translations.update
 
 check: install
 	$(BIN)/ruff check

@@ -56,7 +56,9 @@ def test_the_diagram_shows_the_imports(imports: dict[str, set[str]]) -> None:
 
 def test_source_files_named_in_comments_and_documents_exist(root: Path) -> None:
     """A reference may leave out leading folders: ``steps/cluster.py`` matches ``src/redkeep/run/steps/cluster.py``."""
-    files = [p for folder in ("src", "tests", "docs", "bench") for p in (root / folder).rglob("*")]
+    files = [
+        p for folder in ("src", "tests", "docs", "bench", "translations") for p in (root / folder).rglob("*")
+    ]
     paths = "\n".join(f"/{p.relative_to(root)}" for p in files) + "\n"
     documents = [*root.glob("*.md"), *(p for p in files if p.suffix in (".md", ".py", ".sh"))]
     missing = {

@@ -14,15 +14,19 @@ import typer
 from typer.core import TyperCommand, TyperGroup, TyperOption
 
 from redkeep.cli.output import CommandLineError, out
+from redkeep.cli.translatedhelp import TranslatingFormatter, summary
+from redkeep.messages import tr
+from redkeep.messages.language import ENGLISH, language
+from redkeep.messages.recognition import recognized
 
 #: Help section -> commands. Command NAME is the function or Typer group NAME in ``cli/commands/NAME``.
 COMMANDS = {
-    "Set up": ("demo", "size", "bench", "init", "plan", "apply", "url", "client", "migrate"),
-    "Inspect": ("status", "cli", "check", "top", "keys", "explain", "log", "history"),
-    "Change": ("switchover", "reshard", "restart", "rotate", "release", "destroy"),
-    "Prepare for failures": ("watch", "drill", "backup"),
-    "Recover": ("promote", "salvage", "kept", "restore", "rescue"),
-    "Other": ("schema", "completion"),
+    tr("Set up"): ("demo", "size", "bench", "init", "plan", "apply", "url", "client", "migrate"),
+    tr("Inspect"): ("status", "cli", "check", "top", "keys", "explain", "log", "history"),
+    tr("Change"): ("switchover", "reshard", "restart", "rotate", "release", "destroy"),
+    tr("Prepare for failures"): ("watch", "drill", "backup"),
+    tr("Recover"): ("promote", "salvage", "kept", "restore", "rescue"),
+    tr("Other"): ("schema", "completion"),
 }
 NAMES = [name for names in COMMANDS.values() for name in names]
 #: Commands that the help does not list. A release had them, so scripts might use them.
@@ -33,7 +37,16 @@ _METAVARS = {"path": "PATH", "int range": "N", "float range": "N", "int": "N", "
 _MAX_OPTION_WIDTH = 22
 
 
-class Command(TyperCommand):
+class _TranslatedHelp:
+    def get_help(self: Any, ctx: Any) -> str:
+        formatter = ctx.make_formatter()
+        if language() != ENGLISH:
+            formatter = TranslatingFormatter(width=formatter.width)
+        self.format_help(ctx, formatter)
+        return str(formatter.getvalue().rstrip("\n"))
+
+
+class Command(_TranslatedHelp, TyperCommand):
     """Adds ``--verbose`` to every command, and formats the help of its options.
 
     ``main.py`` and ``terminal.py`` read ``--verbose`` directly from the arguments.
@@ -64,6 +77,10 @@ class Command(TyperCommand):
         for title, rows in sections.items():
             if not rows:
                 continue
+            if language() != ENGLISH:
+                with formatter.section(title):
+                    formatter.write_dl(rows, col_max=_MAX_OPTION_WIDTH)
+                continue
             formatter.write(f"\n{title}:\n")
             width = max((len(name) for name, _ in rows if len(name) <= _MAX_OPTION_WIDTH), default=2)
             for name, description in rows:
@@ -89,15 +106,26 @@ class Command(TyperCommand):
 
 def _description(param: Any) -> str:
     """Returns the help of an argument or option, followed by its range and default. An empty default is left out."""
-    text = str(param.help)
+    text = tr(str(param.help))
     if getattr(param.type, "max", None):
-        text += f" Range: {param.type.min:g} to {param.type.max:g}."
+        text += tr(" Range: {least:g} to {most:g}.", least=param.type.min, most=param.type.max)
     if param.required:
-        return f"{text} Required."
-    return f"{text} Default: {param.default}." if param.default else text
+        return text + tr(" Required.")
+    return text + tr(" Default: {value}.", value=param.default) if param.default else text
 
 
-class LazyGroup(TyperGroup):
+class Group(_TranslatedHelp, TyperGroup):
+    """A command with subcommands."""
+
+    def format_commands(self, ctx: Any, formatter: Any) -> None:
+        if language() == ENGLISH:
+            super().format_commands(ctx, formatter)
+            return
+        with formatter.section("Commands"):
+            formatter.write_dl([(name, summary(c)) for name, c in self.commands.items() if not c.hidden])
+
+
+class LazyGroup(Group):
     """Imports only the command that the user runs: importing all of them takes 20 ms."""
 
     def get_command(self, ctx: Any, cmd_name: str) -> Any:
@@ -114,7 +142,11 @@ class LazyGroup(TyperGroup):
     def format_commands(self, ctx: Any, formatter: Any) -> None:
         for title, names in COMMANDS.items():
             with formatter.section(title):
-                rows = [(name, self.get_command(ctx, name).get_short_help_str(limit=100)) for name in names]
+                commands = {name: self.get_command(ctx, name) for name in names}
+                rows = [
+                    (name, c.get_short_help_str(limit=100) if language() == ENGLISH else summary(c))
+                    for name, c in commands.items()
+                ]
                 formatter.write_dl(rows, col_max=12)
 
 
@@ -122,7 +154,7 @@ def _load_command(name: str) -> Any:
     command = getattr(import_module(f"redkeep.cli.commands.{name}"), name)
     parent = typer.Typer(rich_markup_mode=None, add_completion=False)
     if isinstance(command, typer.Typer):
-        parent.add_typer(command, name=name)
+        parent.add_typer(command, name=name, cls=Group)
         for subcommand in command.registered_commands:
             subcommand.cls = Command
     else:
@@ -167,7 +199,9 @@ def run(arguments: list[str]) -> int:
         context = getattr(error, "ctx", None)
         command = context.command_path if context else "redkeep"
         raise CommandLineError(
-            error.format_message().replace("\n\t", " ").rstrip("."), where=command, next=f"{command} --help"
+            recognized(error.format_message().replace("\n\t", " ").rstrip(".")),
+            where=command,
+            next=f"{command} --help",
         ) from None
     except typer.Abort:
         raise KeyboardInterrupt from None

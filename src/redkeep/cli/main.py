@@ -10,6 +10,7 @@ import warnings
 
 from redkeep.cli.output import CommandLineError, OutputClosed, OutputError, err, show_error
 from redkeep.errors import RedkeepError
+from redkeep.messages import tr
 
 #: The exit statuses that a shell reports for a program that was ended by SIGINT, and by SIGPIPE.
 INTERRUPTED, OUTPUT_CLOSED = 130, 141
@@ -54,8 +55,10 @@ def _run_command(arguments: list[str]) -> int:
     try:
         if sys.platform == "win32" or os.name == "nt":
             raise RedkeepError(
-                "Redkeep does not run on Windows itself; install and run it in WSL, Windows' built-in Linux",
-                where="this computer",
+                tr(
+                    "Redkeep does not run on Windows itself; install and run it in WSL, Windows' built-in Linux"
+                ),
+                where=tr("this computer"),
                 next="wsl --install",
             )
         from redkeep.cli.commandline import run
@@ -71,7 +74,7 @@ def _run_command(arguments: list[str]) -> int:
     except RedkeepError as error:
         return _report(error, as_json, verbose)
     except KeyboardInterrupt:
-        err("interrupted; run the same command again to finish")
+        err(tr("interrupted; run the same command again to finish"))
         return INTERRUPTED
     except Exception as error:
         first = error
@@ -80,7 +83,7 @@ def _run_command(arguments: list[str]) -> int:
         bug = RedkeepError(
             f"{type(first).__name__}: {first}",
             where="redkeep " + (sys.argv[1] if len(sys.argv) > 1 else ""),
-            next="this is a bug in Redkeep" + ("" if verbose else "; -v shows the traceback"),
+            next=tr("this is a bug in Redkeep") + ("" if verbose else tr("; -v shows the traceback")),
         )
         return _report(_local_error(error) or bug, as_json, verbose)
 
@@ -93,16 +96,18 @@ def _local_error(error: Exception) -> RedkeepError | None:
         return explain_import_error(error)
     if isinstance(error, RuntimeError) and "home directory" in str(error):  # pathlib's message
         return RedkeepError(
-            "this user has no home folder",
-            where=f"uid {os.geteuid()}, and HOME is not set",
-            next="set HOME to a folder that this user owns: export HOME=/path",
+            tr("this user has no home folder"),
+            where=tr("uid {uid}, and HOME is not set", uid=os.geteuid()),
+            next=tr("set HOME to a folder that this user owns: export HOME=/path"),
         )
     if not isinstance(error, OSError) or not (error.filename or error.errno in _RESOURCE_ERRORS):
         return None
     return RedkeepError(
-        f"system error on this computer: {error.strerror or error}",
-        where=str(error.filename or "the disk, the memory or the limit on open files"),
-        next="check that path, its permissions and the space on its disk, then run the same command again",
+        tr("system error on this computer: {reason}", reason=error.strerror or error),
+        where=str(error.filename or tr("the disk, the memory or the limit on open files")),
+        next=tr(
+            "check that path, its permissions and the space on its disk, then run the same command again"
+        ),
     )
 
 

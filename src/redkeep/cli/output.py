@@ -1,4 +1,4 @@
-"""Writes to standard output and standard error, and formats text and tables."""
+"""Writes to standard output and standard error, and formats text and tables. Marked texts are translated here."""
 
 from __future__ import annotations
 
@@ -9,6 +9,10 @@ from collections.abc import Callable, Iterable, Sequence
 from typing import Any, TypeVar
 
 from redkeep.errors import RedkeepError, UsageError
+from redkeep.messages import joined, tr
+from redkeep.messages.columns import left, width, wrap_wide
+from redkeep.messages.language import ENGLISH, language
+from redkeep.messages.translation import translated
 
 T = TypeVar("T")
 
@@ -26,6 +30,11 @@ class OutputError(RedkeepError):
 
 
 def out(text: str) -> None:
+    """Translates a text, and prints it with ``out_verbatim``."""
+    out_verbatim(translated(text))
+
+
+def out_verbatim(text: str) -> None:
     """Prints to standard output. Raises ``OutputClosed`` or ``OutputError``."""
     try:
         sys.stdout.write(text.removesuffix("\n") + "\n")
@@ -34,9 +43,9 @@ def out(text: str) -> None:
         raise OutputClosed from None
     except OSError as error:
         raise OutputError(
-            f"the result cannot be written: {error.strerror}",
-            where="standard output",
-            next="free some space or send the output elsewhere, then run the same command again",
+            tr("the result cannot be written: {reason}", reason=error.strerror),
+            where=tr("standard output"),
+            next=tr("free some space or send the output elsewhere, then run the same command again"),
         ) from None
 
 
@@ -44,7 +53,7 @@ def out_json(document: Any) -> None:
     import json
 
     ascii_only = sys.stdout.encoding.lower() != "utf-8"  # JSON must be UTF-8, and ASCII is valid UTF-8
-    out(json.dumps(document, indent=2, ensure_ascii=ascii_only, default=str))
+    out_verbatim(json.dumps(document, indent=2, ensure_ascii=ascii_only, default=str))
 
 
 def show(result: T, json: bool, text: Callable[[T], str]) -> None:
@@ -58,7 +67,7 @@ def show(result: T, json: bool, text: Callable[[T], str]) -> None:
 def err(text: str) -> None:
     """Prints to standard error, ignoring write errors."""
     try:
-        sys.stderr.write(text + "\n")
+        sys.stderr.write(translated(text) + "\n")
         sys.stderr.flush()
     except OSError:
         pass
@@ -69,14 +78,17 @@ def show_error(error: RedkeepError, *, as_json: bool) -> None:
     if as_json:
         out_json({"error": {"what": error.what, "where": error.where, "next": error.next}})
     elif sys.stderr.isatty():  # wrapped parts can take several lines, so they need labels
-        parts = (("", error.what), ("where: ", error.where), ("next:  ", error.next))
-        err(wrapped_lines("\n".join(label + text for label, text in parts if text)))
+        parts = (("", error.what), (tr("where: "), error.where), (tr("next:  "), error.next))
+        err(wrapped_lines(joined("\n", [label + text for label, text in parts if text])))
     else:
-        err("\n".join(map(clean, str(error).splitlines())))
+        text = joined("\n", filter(None, (error.what, error.where, error.next)))
+        err("\n".join(map(clean, translated(text).splitlines())))
 
 
 def clean(text: str) -> str:
     """Escapes control characters, so that text from a server or host cannot control the terminal."""
+    if text.isprintable():
+        return text
     return "".join(c if c.isprintable() else f"\\x{ord(c):02x}" for c in text)
 
 
@@ -84,8 +96,8 @@ def clean(text: str) -> str:
 WIDTH = 80
 #: Matches a shell command that follows a colon at the end of a text.
 _COMMAND = re.compile(
-    r"(?<=: )(?:redkeep|sudo|sysctl|systemctl|ssh|ssh-add|ssh-copy-id|ssh-keygen|mkdir|eval|apt-get|dnf|yum"
-    r"|rm|env|redis-cli|valkey-cli) [^;]*$"
+    r"(?:(?<=: )|(?<=：))(?:redkeep|sudo|sysctl|systemctl|ssh|ssh-add|ssh-copy-id|ssh-keygen|mkdir|eval|apt-get|dnf|yum"
+    r"|rm|env|redis-cli|valkey-cli) [^;，；。（]*$"
 )
 
 
@@ -95,10 +107,12 @@ def wrapped(text: str, first: str = "", rest: str = "") -> str:
     Words are not broken, and a trailing command that does not fit gets its own line, so that paths and commands
     can be copied.
     """
-    text = clean(text)
-    command = _COMMAND.search(text) if len(first) + len(text) > WIDTH else None
+    text = clean(translated(text))
+    command = _COMMAND.search(text) if width(first) + width(text) > WIDTH else None
     if command:
         return f"{wrapped(text[: command.start()].rstrip(), first, rest)}\n{rest}  {command[0]}"
+    if language() != ENGLISH and not (first + text).isascii():
+        return "\n".join(wrap_wide(text, WIDTH, first, rest)) if text else ""
     return textwrap.fill(
         text,
         WIDTH,
@@ -112,7 +126,7 @@ def wrapped(text: str, first: str = "", rest: str = "") -> str:
 def wrapped_lines(text: str) -> str:
     """Wraps each line separately, keeping its indentation."""
     lines = []
-    for line in text.splitlines():
+    for line in translated(text).splitlines():
         indent = " " * (len(line) - len(line.lstrip()))
         is_command = line.startswith(("  sysctl ", "  echo "))
         lines.append(clean(line) if is_command else wrapped(line.lstrip(), indent, indent))
@@ -123,19 +137,20 @@ def bullets(lines: Iterable[str]) -> str:
     """Lines of an item that begin with two spaces are commands, and are not wrapped."""
     result: list[str] = []
     for item in lines:
-        text, *commands = item.split("\n  ")
+        text, *commands = translated(item).split("\n  ")
         result += [wrapped(text, "  - ", "    "), *(f"      {clean(command)}" for command in commands)]
     return "\n".join(result)
 
 
 def table(rows: Sequence[Sequence[str]], *, indent: str = "") -> str:
     """Aligns the cells in columns. The last cell is wrapped if at least a quarter of the line is left for it."""
-    widths = [max(len(row[i]) for row in rows) for i in range(len(rows[0]) - 1)]
+    rows = [[translated(cell) for cell in row] for row in rows]
+    widths = [max(width(row[i]) for row in rows) for i in range(len(rows[0]) - 1)]
     lines = []
     for *cells, last in rows:
-        start = indent + "".join(f"{c.ljust(w)}  " for c, w in zip(cells, widths, strict=True))
-        can_wrap = last and len(start) < WIDTH * 3 // 4
-        lines.append(wrapped(last, start, " " * len(start)) if can_wrap else start + last)
+        start = indent + "".join(f"{left(c, w)}  " for c, w in zip(cells, widths, strict=True))
+        can_wrap = last and width(start) < WIDTH * 3 // 4
+        lines.append(wrapped(last, start, " " * width(start)) if can_wrap else start + last)
     return "\n".join(map(str.rstrip, lines))
 
 

@@ -6,6 +6,7 @@ from collections.abc import Callable, Coroutine
 from typing import TYPE_CHECKING, Any, TypeVar
 
 from redkeep.errors import RedkeepError
+from redkeep.messages import tr
 
 if TYPE_CHECKING:
     from redkeep.model.events import Approve, Emit
@@ -51,5 +52,5 @@ def run(
     try:
         return asyncio.run(main())
     except BrokenPipeError as error:
-        hint = "run the same command again to finish"
-        raise RedkeepError(f"a connection broke: {error}", next=hint) from error
+        hint = tr("run the same command again to finish")
+        raise RedkeepError(tr("a connection broke: {error}", error=error), next=hint) from error

@@ -13,6 +13,8 @@ from typing import TYPE_CHECKING
 
 from redkeep.cli.output import bullets, clean, err, wrapped, wrapped_lines
 from redkeep.errors import RefusedError
+from redkeep.messages import joined, tr
+from redkeep.messages.translation import translated
 from redkeep.model.events import Approval, Event, Note, Progress, StageStarted, StepDone, StepStarted
 from redkeep.model.finding import listed
 from redkeep.model.plan import STAGES, Step
@@ -30,21 +32,22 @@ def event_line(event: Event, *, verbose: bool) -> str | None:
         step = event.step
         if not verbose and event.status == "done":
             return None
-        columns = (event.status, step.host, step.action, step.node, f"{event.seconds:.2f} s")
-        return "  ".join(filter(None, columns))
+        columns = (tr(event.status), step.host, step.action, step.node, f"{event.seconds:.2f} s")
+        return joined("  ", filter(None, columns))
     if isinstance(event, StageStarted):
         names = listed((step.node or step.host for step in event.steps), _MAX_NAMES)
         # The switchover before a primary's restart belongs to the restart stage. Give it its own title.
         stage = "switchover" if {s.action for s in event.steps} == {"switchover"} else event.name
         title = STAGES.get(stage, stage)
-        return wrapped(": ".join(filter(None, (title, names))), "", "  ")
+        return wrapped(joined(": ", filter(None, (title, names))), "", "  ")
     if isinstance(event, Progress):
         return _progress_text(event) if event.done >= event.total else None
     return wrapped_lines(event.text) if isinstance(event, Note) else None
 
 
 def _progress_text(event: Progress) -> str:
-    return f"{clean(event.what)}  {event.done:.10g}/{event.total:.10g} {event.unit}".rstrip()
+    what, unit = translated(event.what), translated(event.unit)
+    return f"{clean(what)}  {event.done:.10g}/{event.total:.10g} {unit}".rstrip()
 
 
 class PlainView:
@@ -116,7 +119,7 @@ class LiveView(PlainView):
         self._refresh()
 
     def _print(self, line: str) -> None:
-        self._console.print(line)
+        self._console.print(translated(line))
 
     def stop(self) -> None:
         if self._status is not None:
@@ -127,7 +130,7 @@ class LiveView(PlainView):
         from rich.text import Text
 
         names = [f"{step.node or step.host} {step.action}" for step in self._running.values()]
-        text = "  ".join(filter(None, (listed(names, _MAX_NAMES), self._progress)))
+        text = translated("  ".join(filter(None, (listed(names, _MAX_NAMES), self._progress))))
         if not text or self._held is not None:
             self.stop()
         elif self._status is None:
@@ -163,10 +166,10 @@ class Confirmations:
             if approval.detail:
                 err(wrapped_lines(approval.detail))
             if approval.applications:
-                err(f"Applications must be changed:\n{bullets(approval.applications)}")
-            sys.stderr.write(wrapped_lines(f"{approval.text} [yes/no]") + " ")
+                err(tr("Applications must be changed:\n") + bullets(approval.applications))
+            sys.stderr.write(wrapped_lines(approval.text + " [yes/no]") + " ")
             sys.stderr.flush()
-            return (await _read_line()).strip().lower() in ("y", "yes")
+            return (await _read_line()).strip().lower() in ("y", "yes", "是")
 
 
 def _no_terminal_error(approval: Approval, *, yes_is_enough: bool) -> RefusedError:
@@ -177,21 +180,21 @@ def _no_terminal_error(approval: Approval, *, yes_is_enough: bool) -> RefusedErr
     """
     if approval.applications and not yes_is_enough:
         return RefusedError(
-            "this change requires changes in the applications, so --yes alone is not enough",
+            tr("this change requires changes in the applications, so --yes alone is not enough"),
             where=clean("; ".join(approval.applications)),
-            next="when the applications are ready, run the command again with --applications-ready --yes",
+            next=tr("when the applications are ready, run the command again with --applications-ready --yes"),
         )
     lines = [line.strip() for line in approval.detail.splitlines()]
     what, where = approval.text, "; ".join(lines)
     if yes_is_enough:
-        hint = "run it with --yes, or at a terminal"
+        hint = tr("run it with --yes, or at a terminal")
     elif len(lines) == 3:
         what, where, hint = lines
     else:
-        hint = approval.file_hint or "run it at a terminal; --yes does not answer this question"
+        hint = approval.file_hint or tr("run it at a terminal; --yes does not answer this question")
     return RefusedError(
-        f"confirmation needed, but this is not an interactive terminal: {what}",
-        where=where or "standard input and standard error are not both a terminal",
+        tr("confirmation needed, but this is not an interactive terminal: {what}", what=what),
+        where=where or tr("standard input and standard error are not both a terminal"),
         next=hint,
     )
 

@@ -9,6 +9,7 @@ from collections.abc import Awaitable, Callable, Sequence
 from typing import Literal
 
 from redkeep.errors import RefusedError
+from redkeep.messages import tr, trn
 from redkeep.model.plan import Step
 from redkeep.model.values import Value
 
@@ -83,13 +84,13 @@ def question(text: str, detail: str = "", *, applications: Sequence[str] = ()) -
 
 
 def these_steps(count: int) -> str:
-    return "this step" if count == 1 else f"these {count} steps"
+    return trn("this step", "these {count} steps", count)
 
 
 async def confirm(approve: Approve, approval: Approval, *, next: str, where: str = "") -> None:
     """Asks the question. Raises ``RefusedError`` with the hint ``next`` if the answer is no."""
     if not await approve(approval):
-        raise RefusedError("nothing was changed: not confirmed", where=where, next=next)
+        raise RefusedError(tr("nothing was changed: not confirmed"), where=where, next=next)
 
 
 def ignore(event: Event) -> None:

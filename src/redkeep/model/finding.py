@@ -6,6 +6,7 @@ from collections.abc import Callable, Iterable
 from dataclasses import field
 from typing import Any, Literal, TypeVar
 
+from redkeep.messages import joined, tr
 from redkeep.model.values import Value
 
 Severity = Literal["error", "warning", "info"]
@@ -71,8 +72,10 @@ class Report(Value):
 def listed(names: Iterable[object], limit: int = 6, between: str = ", ") -> str:
     """Returns ``a, b, c and 4 more``, without duplicates."""
     unique = list(dict.fromkeys(map(str, names)))
-    more = f"{between.strip(', ')} and {len(unique) - limit} more" if len(unique) > limit else ""
-    return between.join(unique[:limit]) + more
+    shown = joined(between, unique[:limit])
+    if len(unique) <= limit:
+        return shown
+    return tr("{names} and {count} more", names=shown + between.strip(", "), count=len(unique) - limit)
 
 
 Key = TypeVar("Key")

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import re
 
+from redkeep.messages import tr
 from redkeep.model.typedtext import AmbiguousNumber, parse_number, plain
 
 _UNITS = dict.fromkeys(("", "b", "byte", "bytes", "字节"), 1)
@@ -79,7 +80,10 @@ def human(size: int) -> str:
 
 def duration(seconds: float) -> str:
     """Formats seconds for display: ``3 hours``, ``90 s``."""
-    for factor, unit in ((86400, "days"), (3600, "hours"), (60, "minutes")):
-        if seconds >= 2 * factor:
-            return f"{seconds / factor:.0f} {unit}"
-    return f"{seconds:.1f} s".replace(".0 s", " s")
+    if seconds >= 2 * 86400:
+        return tr("{count:.0f} days", count=seconds / 86400)
+    if seconds >= 2 * 3600:
+        return tr("{count:.0f} hours", count=seconds / 3600)
+    if seconds >= 2 * 60:
+        return tr("{count:.0f} minutes", count=seconds / 60)
+    return tr("{count} s", count=f"{seconds:.1f}".removesuffix(".0"))

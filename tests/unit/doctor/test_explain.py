@@ -13,6 +13,7 @@ from redkeep.doctor.explain import explain as explain_module
 from redkeep.doctor.explain.explain import LANGUAGES, Page, join_lines, language, page, pages, topics
 from redkeep.doctor.rules import RULES
 from redkeep.errors import UsageError
+from redkeep.messages.language import chosen_language
 
 #: The pages that explain how the engine and Redkeep behave.
 GENERAL_TOPICS = [
@@ -185,12 +186,12 @@ def test_missing_translation_shows_english_with_a_note() -> None:
 def test_language_comes_from_the_option_or_the_locale(
     wanted: str | None, environment: dict[str, str], expected: str
 ) -> None:
-    assert language(wanted, environment) == expected
+    assert language(wanted or chosen_language(environment)) == expected
 
 
 def test_unknown_language_is_an_error() -> None:
     with pytest.raises(UsageError, match="no pages in 'fr'"):
-        language("fr", {})
+        language("fr")
 
 
 def test_summaries_are_the_first_paragraph() -> None:

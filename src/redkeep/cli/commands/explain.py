@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 import sys
 import unicodedata
 from collections.abc import Iterator
@@ -66,7 +65,7 @@ def explain(
     from redkeep.doctor.explain.explain import language, page, pages
     from redkeep.doctor.explain.figures import TOPICS
 
-    page_language = language(lang, os.environ)
+    page_language = language(lang)
     if rule is None:
         all_pages = pages(page_language)
         document = {

@@ -10,6 +10,7 @@ from redkeep.cli.keptreport import losses_text
 from redkeep.cli.options import DEFAULT_FILE, FROM_OPTIONS, FileOption, JsonOption, with_login_options
 from redkeep.cli.output import bullets, clean, show, table
 from redkeep.cli.running import ERRORS_FOUND, run
+from redkeep.messages import joined, tr
 from redkeep.model.sizes import duration, human
 
 if TYPE_CHECKING:
@@ -47,24 +48,28 @@ _HOST_PREFIX = "host: "
 
 def _text(result: Status) -> str:
     if all(n.link == "not started" for n in result.nodes):
-        text = f"{result.name} is not running. To create or start it: redkeep apply"
+        text = tr("{name} is not running. To create or start it: redkeep apply", name=result.name)
         return f"{text}\n{bullets(result.suggestions)}" if result.suggestions else text
     versions = {n.version for n in result.nodes} - {None}
     engine = result.engine if len(versions) < 2 else result.engine.partition(" ")[0]
-    parts = [f"{result.name}: {result.state} ({result.mode}, {engine})"]
+    parts = [f"{result.name}: " + tr(result.state) + f" ({result.mode}, {engine})"]
     reasons = [n.link.removeprefix(_HOST_PREFIX) for n in result.nodes if n.link.startswith(_HOST_PREFIX)]
     if reasons:
-        parts.append("Hosts that cannot be reached:\n" + bullets(dict.fromkeys(reasons)))
+        parts.append(tr("Hosts that cannot be reached:\n") + bullets(dict.fromkeys(reasons)))
     columns = {
-        "node": [n.name for n in result.nodes],
-        "role": [
-            clean(f"replica of {n.primary}" if n.role == "replica" and n.primary else n.role)
+        tr("node"): [n.name for n in result.nodes],
+        tr("role"): [
+            clean(
+                tr("replica of {primary}", primary=n.primary)
+                if n.role == "replica" and n.primary
+                else tr(n.role)
+            )
             for n in result.nodes
         ],
-        "slots": ["" if n.slots is None or n.role == "replica" else str(n.slots) for n in result.nodes],
-        "memory": [_memory_cell(n) for n in result.nodes],
-        "state": [_state_cell(n, result) for n in result.nodes],
-        "version": [n.version or "" for n in result.nodes],
+        tr("slots"): ["" if n.slots is None or n.role == "replica" else str(n.slots) for n in result.nodes],
+        tr("memory"): [_memory_cell(n) for n in result.nodes],
+        tr("state"): [_state_cell(n, result) for n in result.nodes],
+        tr("version"): [n.version or "" for n in result.nodes],
     }
     if len(versions) < 2:  # the first line of the output already shows the version
         del columns["version"]
@@ -72,36 +77,39 @@ def _text(result: Status) -> str:
         del columns["slots"]
     parts.append(table([list(columns), *zip(*columns.values(), strict=True)]))
     if (backup := result.backup) and backup.snapshot:
-        stored = f"; writes backed up {duration(time.time() - backup.writes)} ago" if backup.writes else ""
-        parts.append(f"Backup: verified, {duration(time.time() - backup.snapshot)} old{stored}")
+        text = tr("Backup: verified, {age} old", age=duration(time.time() - backup.snapshot))
+        if backup.writes:
+            text += tr("; writes backed up {age} ago", age=duration(time.time() - backup.writes))
+        parts.append(text)
     elif backup:
-        parts.append("Backup: none is verified yet")
+        parts.append(tr("Backup: none is verified yet"))
     if result.problems:
-        parts.append(f"Problems:\n{bullets(result.problems)}")
+        parts.append(tr("Problems:\n") + bullets(result.problems))
     if result.suggestions:
-        parts.append(f"Suggestions:\n{bullets(result.suggestions)}")
+        parts.append(tr("Suggestions:\n") + bullets(result.suggestions))
     if result.state in ("degraded", "down") and not result.problems:
-        parts.append("For the cause and what to do: redkeep check")
-    return "\n\n".join(parts)
+        parts.append(tr("For the cause and what to do: redkeep check"))
+    return joined("\n\n", parts)
 
 
 def _memory_cell(node: NodeStatus) -> str:
     if node.memory_bytes is None or node.role == "sentinel":
         return ""
-    return human(node.memory_bytes) + (f" of {human(node.limit_bytes)}" if node.limit_bytes else "")
+    used = human(node.memory_bytes)
+    return tr("{used} of {limit}", used=used, limit=human(node.limit_bytes)) if node.limit_bytes else used
 
 
 def _state_cell(node: NodeStatus, result: Status) -> str:
     primaries = sum(n.role == "primary" for n in result.nodes)
     if node.role == "primary" and primaries > 1 and result.mode != "cluster":
-        return f"PROBLEM: one of {primaries} primaries"
+        return tr("PROBLEM: one of {primaries} primaries", primaries=primaries)
     if node.link.startswith(_HOST_PREFIX):
-        return "host cannot be reached"
+        return tr("host cannot be reached")
     if node.role != "replica" or node.link != "up":
-        texts = {"up": "ok", "down": "no connection to its primary"}
+        texts = {"up": tr("ok"), "down": tr("no connection to its primary")}
         return texts.get(node.link, clean(node.link.removesuffix(" (connection refused)")))
     # if the primary's host loses power, the replica still reports its link as up for a minute
     if any(n.name == node.primary and n.role == "unreachable" for n in result.nodes):
-        return "its primary does not answer"
+        return tr("its primary does not answer")
     behind = node.lag_bytes or 0
-    return f"{human(behind)} behind" if behind > _NORMAL_LAG_BYTES else "in sync"
+    return tr("{behind} behind", behind=human(behind)) if behind > _NORMAL_LAG_BYTES else tr("in sync")

@@ -7,17 +7,16 @@ headings follow. If a translation is missing, the English page is shown, with a 
 from __future__ import annotations
 
 import difflib
-from collections.abc import Mapping
 from importlib.resources import files
 from typing import Any, Final
 
 from redkeep.errors import UsageError
+from redkeep.messages.language import language as terminal_language
 from redkeep.model.values import Value
 
 #: Supported languages, each with the note shown when a page falls back to English.
 LANGUAGES: Final = {"en": "", "zh": "本页暂无中文译文，以下为英文原文。"}
 _ENGLISH = "en"
-_LOCALE_VARIABLES = ("LC_ALL", "LC_MESSAGES", "LANG")
 #: A name that a release accepted -> the page.
 _ALIASES = {"recover": "second-computer"}
 #: Chinese characters and their punctuation begin at this code point.
@@ -71,11 +70,10 @@ def topics() -> list[str]:
     return sorted(name.removesuffix(".md") for name in names if name.endswith(".md"))
 
 
-def language(wanted: str | None, environment: Mapping[str, str]) -> str:
-    """Returns ``wanted``, or by default the language of the locale."""
+def language(wanted: str | None) -> str:
+    """Returns ``wanted``, or by default the language of the terminal."""
     if wanted is None:
-        locale = next((value for name in _LOCALE_VARIABLES if (value := environment.get(name))), "")
-        return "zh" if locale.lower().startswith("zh") else _ENGLISH
+        return terminal_language()
     if wanted not in LANGUAGES:
         hint = f"one of {', '.join(LANGUAGES)}"
         raise UsageError(f"no pages in {wanted!r}", where="redkeep explain --lang", next=hint)

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, Any
 
@@ -129,7 +128,7 @@ def runbook(
 
     layout = run(lambda approve, emit: read_layout(evidence, partition, emit)) if evidence else DiskLayout()
     ids = {"region": region, "zone": zone, "instance": instance, "disk": disk}
-    result = rescue_runbook.runbook(cloud, language(lang, os.environ), layout, partition, **ids)
+    result = rescue_runbook.runbook(cloud, language(lang), layout, partition, **ids)
     show(result, json, _runbook_text)
 
 

@@ -1,0 +1,46 @@
+"""Measures, pads and wraps text in which Chinese characters take two columns."""
+
+from __future__ import annotations
+
+import re
+import unicodedata
+
+#: A line does not begin with the first of these marks, and does not end with the second.
+_CLOSING, _OPENING = "，。；：、）」』】》”’？！", "（「『【《“‘"
+#: What is kept on one line: a path, a short phrase in Latin letters such as a command, a word, or one other character.
+_UNIT = re.compile(
+    rf"[{_OPENING}]*(?:[~.]*/[^\s{_CLOSING}{_OPENING}]+|(?<![!-~] )[!-~][ -~]{{0,44}}(?![ -~])"
+    rf"|[!-~\xa1-\u2015]+|\S)[{_CLOSING}]* *| +"
+)
+
+
+def is_wide(character: str) -> bool:
+    return bool(character) and unicodedata.east_asian_width(character) in ("W", "F")
+
+
+def width(text: str) -> int:
+    """Returns the number of columns of a line."""
+    return len(text) if text.isascii() else sum(1 + is_wide(c) for c in text if not unicodedata.combining(c))
+
+
+def left(text: str, columns: int) -> str:
+    """``str.ljust`` in columns."""
+    return f"{text}{' ' * (columns - width(text))}"
+
+
+def right(text: str, columns: int) -> str:
+    """``str.rjust`` in columns."""
+    return f"{' ' * (columns - width(text))}{text}"
+
+
+def wrap_wide(text: str, columns: int, first: str = "", rest: str = "") -> list[str]:
+    """Wraps a line between words and between Chinese characters. ``first`` and ``rest`` prefix the lines."""
+    lines, is_empty = [first], True
+    for unit in _UNIT.findall(text):
+        fits_a_line = width(rest + unit.rstrip()) <= columns
+        for piece in [unit] if fits_a_line else re.findall(r"\S+ *| +", unit):
+            if not is_empty and width(lines[-1] + piece.rstrip()) > columns:
+                lines.append(rest)
+            lines[-1] += piece
+            is_empty = False
+    return [line.rstrip() for line in lines]

@@ -1,0 +1,136 @@
+"""Translates marked texts just before they are shown."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator, Mapping, Sequence
+from functools import cache
+from pathlib import Path
+from string import Formatter
+from typing import Any
+
+from redkeep.messages import LENGTHS, RECENT, START, Message, lookup_key
+from redkeep.messages.columns import is_wide
+from redkeep.messages.language import CHINESE, ENGLISH, language
+
+#: A place where a message can begin: a word, or a punctuation mark.
+_BEGINNING = re.compile(r"(?<![^\s(\[])\S|[,;:.](?= )")
+#: What stands before and after a message that was joined with others.
+_BREAK_BEFORE = re.compile(r"(?:^ *|\n *|[,;:.?!] |  |[(\[，；：。]|- )\Z")
+_BREAK_AFTER = re.compile(r" *$| *\n|[,;:.?!)\]]+(?:\s|$)|  | [(\[]")
+_SENTENCE_BEFORE = re.compile(r"(?:^ *|\n *|[.?!] |  |。|- )\Z")
+#: A message with this number of spaces is also found between ordinary words.
+_LONG = 3
+_WIDE_MARKS = {",": "，", ";": "；", ":": "：", ".": "。", "?": "？"}
+
+
+def translated(text: str, into: str = "") -> str:
+    """Returns the text in the terminal's language, or in the language ``into``. What has no translation stays."""
+    into = into or language()
+    return text if into == ENGLISH else _translate(text, catalogue(into), len(text) + 1)
+
+
+@cache
+def catalogue(into: str) -> Mapping[str, str]:
+    """Returns template -> translation. It is empty in a source tree that was not built."""
+    from gettext import GNUTranslations
+
+    path = Path(__file__).with_name("zh_CN.mo")
+    if into != CHINESE or not path.exists():
+        return {}
+    with path.open("rb") as file:
+        entries: dict[str, str] = GNUTranslations(file)._catalog  # type: ignore[attr-defined]  # no method lists it
+    return {template: translation for template, translation in entries.items() if template}
+
+
+def _translate(text: str, entries: Mapping[str, str], limit: int) -> str:
+    """Looks only for messages that are shorter than ``limit``, so that no message is found inside itself."""
+    if not isinstance(text, Message):
+        return _join(list(_pieces(text, entries, limit)))
+    limit = len(lookup_key(text))
+    if text.parts:
+        return _join([(_translate(part, entries, limit), part) for part in text.parts])
+    template = text.template.strip()
+    translation = entries.get(f"{text.context}\x04{template}" if text.context else template)
+    if not translation:
+        return text
+    try:
+        filled = _Filler(entries, limit).vformat(translation, (), text.values) if text.values else translation
+    except (LookupError, ValueError):  # a wrong translation must not hide the message
+        return text
+    before, _, after = text.template.partition(template)
+    return ("" if before == " " and not filled[0].isascii() else before) + filled + after
+
+
+class _Filler(Formatter):
+    """Translates the values too."""
+
+    def __init__(self, entries: Mapping[str, str], limit: int) -> None:
+        self._entries, self._limit = entries, limit
+
+    def format_field(self, value: Any, format_spec: str) -> str:
+        return _translate(format(value, format_spec), self._entries, self._limit)
+
+    def vformat(self, format_string: str, args: Sequence[Any], kwargs: Mapping[str, Any]) -> str:
+        """Leaves out the space beside a value if the value is Chinese too, and a second full stop after it."""
+        result, after_value = "", False
+        for literal, name, spec, conversion in self.parse(format_string):
+            if after_value and is_wide(result[-1:]) and literal[:1] == " " and is_wide(literal[1:2]):
+                literal = literal[1:]
+            result += literal.removeprefix("。") if result.endswith("。") else literal
+            if name:
+                value = self.format_field(self.convert_field(kwargs[name], conversion), spec or "")
+                tight = literal[-1:] == " " and is_wide(result[-2:-1]) and is_wide(value[:1])
+                result, after_value = (result[:-1] if tight else result) + value, True
+        return result
+
+
+def _pieces(text: str, entries: Mapping[str, str], limit: int) -> Iterator[tuple[str, str]]:
+    """Splits a plain string into recent messages and what lies between them. Yields (translation, English)."""
+    done = 0
+    for beginning in _BEGINNING.finditer(text):
+        start = beginning.start()
+        if start < done:
+            continue
+        first = text[start].lower()
+        for length in sorted(LENGTHS.get(first + text[start + 1 : start + START], ()), reverse=True):
+            end = start + length
+            message = RECENT.get(first + text[start + 1 : end]) if length < limit else None
+            if message is not None and end <= len(text) and _stands_alone(message, text, start, end):
+                translation = _translate(message, entries, limit)
+                if translation != message:
+                    yield text[done:start], text[done:start]
+                    has_stop = message.rstrip().endswith(".")
+                    yield translation.strip().removesuffix("。" if has_stop else ""), text[start:end]
+                    done = end
+                    break
+    yield text[done:], text[done:]
+
+
+def _stands_alone(message: Message, text: str, start: int, end: int) -> bool:
+    """Whether the message was put here, and is not just the same words inside a command or a server's reply."""
+    before = text[max(0, start - 20) : start]
+    if text[start].isupper() and message.lstrip()[0].islower() and not _SENTENCE_BEFORE.search(before):
+        return False
+    if text.count(" ", start, end) >= _LONG:
+        return not (text[end - 1].isalnum() and re.match(r"[.:/-]?\w", text[end : end + 2], re.ASCII))
+    begins = text[start] in ",;:.(" or _BREAK_BEFORE.search(before)
+    return bool(begins and (text[end - 1] in ",;:?!)" or _BREAK_AFTER.match(text, end)))
+
+
+def _join(pieces: Sequence[tuple[str, str]]) -> str:
+    """Joins (translation, English) pieces. Punctuation between them becomes Chinese next to a translation."""
+    pieces = [piece for piece in pieces if piece[0]]
+    changed = [False, *(new != old for new, old in pieces), False]
+    result = ""
+    for index, (text, _) in enumerate(pieces):
+        if not changed[index + 1]:
+            mark = re.match(r"([,;:.?])(?: (?! )|(?=\s)|$)", text) if changed[index] else None
+            if mark and (is_wide(result[-1]) or text[mark.end() :].strip() or index + 1 < len(pieces)):
+                text = ("" if result[-1] in "。？" else _WIDE_MARKS[mark[1]]) + text[mark.end() :]
+            if changed[index + 2] and text[-2:-1] in _WIDE_MARKS and text[-1] == " ":
+                text = text[:-2] + _WIDE_MARKS[text[-2]]
+        if result[-1:] == " " and result[-2:-1] in tuple("，；：。？") and changed[index + 1]:
+            result = result[:-1]
+        result += text
+    return result

@@ -1,0 +1,40 @@
+"""Texts that no call of ``tr`` spells out, listed here so that the catalogue has them. Nothing imports this file."""
+
+from redkeep.messages import tr
+
+# Typer's errors, for ``recognized``.
+tr("Missing command")
+tr("Missing argument {name}")
+tr("Missing option {name}")
+tr("Choose from: {choices}")
+tr("No such command {name}")
+tr("No such command {name}. Did you mean {similar}?")
+tr("No such option: {name}")
+tr("No such option: {name} (Possible options: {similar})")
+tr("Option {name} requires an argument")
+tr("Option {name} does not take a value")
+tr("Got unexpected extra argument(s) ({arguments})")
+tr("Invalid value for {name}: {reason}")
+tr("{value} is not one of {choices}")
+tr("{value} is not a valid {kind}")
+tr("{value} is not in the range {range}")
+tr("Path {path} does not exist")
+tr("Path {path} is not readable")
+tr("Show this message and exit.")
+tr("Usage: ")
+tr("Arguments")
+tr("Options")
+tr("Commands")
+
+# Values that are shown as words, for ``tr(node.role)``, and sentences of the host scripts, for ``recognized``.
+tr("primary")
+tr("replica")
+tr("sentinel")
+tr("unreachable")
+tr("ok")
+tr("degraded")
+tr("down")
+tr("error")
+tr("warning")
+tr("done")
+tr("failed")
