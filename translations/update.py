@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import ast
-import inspect
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
@@ -14,7 +13,7 @@ from babel.messages.pofile import read_po, write_po
 from translations.build import ROOT, SOURCE, compile_catalogue
 
 from redkeep.cli.commandline import NAMES, app
-from redkeep.cli.translatedhelp import paragraphs
+from redkeep.cli.translatedhelp import EXAMPLE, paragraphs
 
 PACKAGE = ROOT / "src/redkeep"
 #: Function -> the number of its first arguments that are texts.
@@ -53,7 +52,7 @@ def marks(path: Path) -> list[ast.Call]:
 
 
 def _help_texts(command: Any) -> Iterator[str]:
-    yield from paragraphs(inspect.cleandoc(command.help or ""))
+    yield from (text for text in paragraphs(command.help or "") if not text.startswith(EXAMPLE))
     for param in command.params:
         if not param.hidden:
             yield from filter(None, (param.help, getattr(param, "rich_help_panel", None)))

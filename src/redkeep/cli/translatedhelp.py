@@ -12,6 +12,9 @@ from redkeep.messages import tr
 from redkeep.messages.columns import left, width, wrap_wide
 from redkeep.messages.translation import translated
 
+#: A paragraph that begins like this has only a command, which needs no translation.
+EXAMPLE = "Example: "
+
 
 def paragraphs(text: str) -> list[str]:
     """Returns the paragraphs, each as one line. As in Typer, one that begins with ``\\b`` keeps its lines."""
@@ -37,7 +40,12 @@ class TranslatingFormatter(HelpFormatter):
 
     def write_text(self, text: str) -> None:
         indent = " " * self.current_indent
-        blocks = [self._wrap(translated(tr(paragraph)), indent, indent) for paragraph in paragraphs(text)]
+        blocks = [
+            indent + translated(tr("Example: {command}\n", command=paragraph.removeprefix(EXAMPLE)))
+            if paragraph.startswith(EXAMPLE)
+            else self._wrap(translated(tr(paragraph)), indent, indent)
+            for paragraph in paragraphs(text)
+        ]
         self.write("\n".join(blocks))
 
     def write_dl(self, rows: Sequence[tuple[str, str]], col_max: int = 30, col_spacing: int = 2) -> None:
