@@ -15,6 +15,7 @@ from datetime import datetime
 from functools import cached_property
 from typing import TYPE_CHECKING, Any, Literal, TypeVar
 
+from redkeep.messages import tr
 from redkeep.model.finding import by_key
 from redkeep.model.health import Health
 from redkeep.model.kept import KeptCopy
@@ -41,11 +42,11 @@ LoginState = Literal["none", "ok", "refused", "withheld"]
 
 
 #: ``Visit.detail`` if the server, or another program on this port, does not answer.
-SILENT = "accepts connections but does not answer"
+SILENT = tr("accepts connections but does not answer")
 #: Start of ``Visit.detail`` if a host name cannot be resolved. The name follows this text.
-UNKNOWN_NAME = "no address is known for the name"
+UNKNOWN_NAME = tr("no address is known for the name")
 #: ``Visit.detail`` if a program answers, but not like a server.
-STOPS_ANSWERING, NOT_THIS_PROTOCOL = "disconnects in the middle of its answers", "not this protocol"
+STOPS_ANSWERING, NOT_THIS_PROTOCOL = tr("disconnects in the middle of its answers"), tr("not this protocol")
 #: Start of the error that Redis and Valkey send before they disconnect at `maxclients` (acceptCommonHandler in
 #: networking.c). With TLS, servers disconnect without sending this error.
 TOO_MANY_CLIENTS = "ERR max number of clients"

@@ -9,6 +9,7 @@ from collections.abc import Mapping
 from statistics import median
 from typing import Any, Literal
 
+from redkeep.messages import tr
 from redkeep.model.values import Value
 
 FaultKind = Literal[
@@ -27,14 +28,18 @@ SLICE_MS = 50
 
 #: A one-line description of each fault.
 FAULTS: dict[FaultKind, str] = {
-    "primary-kill": "kill -9 of a primary; the process is then restarted automatically",
-    "primary-hang": "a primary is frozen (SIGSTOP) and later resumed; meanwhile, a replica can replace it",
-    "replica-kill": "kill -9 of a replica",
-    "sentinel-kill": "kill -9 of a Sentinel",
-    "host-loss": "every process of a host is killed, and the host is cut off from the network, except for SSH",
-    "partition": "the network between two groups of hosts is cut; clients still reach both sides",
-    "full-disk": "a host's data disk is full when a snapshot starts",
-    "slow-disk": "a host's data disk is limited to ten writes per second when a snapshot starts",
+    "primary-kill": tr("kill -9 of a primary; the process is then restarted automatically"),
+    "primary-hang": tr(
+        "a primary is frozen (SIGSTOP) and later resumed; meanwhile, a replica can replace it"
+    ),
+    "replica-kill": tr("kill -9 of a replica"),
+    "sentinel-kill": tr("kill -9 of a Sentinel"),
+    "host-loss": tr(
+        "every process of a host is killed, and the host is cut off from the network, except for SSH"
+    ),
+    "partition": tr("the network between two groups of hosts is cut; clients still reach both sides"),
+    "full-disk": tr("a host's data disk is full when a snapshot starts"),
+    "slow-disk": tr("a host's data disk is limited to ten writes per second when a snapshot starts"),
 }
 
 #: Faults that last until they are undone.

@@ -10,6 +10,7 @@ import re
 from collections.abc import Mapping
 from datetime import date
 
+from redkeep.messages import tr
 from redkeep.model.engine import Engine, Flavor
 from redkeep.model.process import Package
 from redkeep.model.values import Value
@@ -72,7 +73,7 @@ VULNERABILITIES = (
     # Advisory and releases of October 2025; Redis 8.4 and Valkey 9.0 came after it.
     Vulnerability(
         "CVE-2025-49844",
-        "anyone with permission to run a script can run code on the host",
+        tr("anyone with permission to run a script can run code on the host"),
         {
             "redis": {(6, 2): 20, (7, 2): 11, (7, 4): 6, (8, 0): 4, (8, 2): 2},
             "valkey": {(7, 2): 11, (8, 0): 6, (8, 1): 4},
@@ -81,7 +82,7 @@ VULNERABILITIES = (
     # CVE record of CISA, August 2026: can be exploited without a password if TLS is on.
     Vulnerability(
         "CVE-2026-81934",
-        "anyone can run code on the host through the TLS port",
+        tr("anyone can run code on the host through the TLS port"),
         {
             "redis": {
                 (6, 2): 24,
@@ -100,7 +101,9 @@ VULNERABILITIES = (
     # Release notes of July 2026. They name no fixed release of 7.2, so patch 0 makes all of 7.2 count as fixed.
     Vulnerability(
         "CVE-2026-56684",
-        "a client with permission to kill other connections can run code on the host through the TLS port",
+        tr(
+            "a client with permission to kill other connections can run code on the host through the TLS port"
+        ),
         {"valkey": {(7, 2): 0, (8, 0): 10, (8, 1): 9, (9, 0): 5, (9, 1): 1}},
         tls=True,
     ),

@@ -13,6 +13,7 @@ from functools import total_ordering
 from typing import Literal
 
 from redkeep.errors import EngineError
+from redkeep.messages import tr
 from redkeep.model.values import Value
 
 Flavor = Literal["redis", "valkey"]
@@ -31,7 +32,10 @@ class Version(Value):
     def parse(cls, text: str) -> Version:
         match = re.search(r"(\d+)\.(\d+)(?:\.(\d+))?", text)
         if not match:
-            raise EngineError(f"not a server version: {text[:80]!r}", next="expected something like 7.0.15")
+            raise EngineError(
+                tr("not a server version: {text!r}", text=text[:80]),
+                next=tr("expected something like 7.0.15"),
+            )
         return cls(int(match[1]), int(match[2]), int(match[3] or 0))
 
     def __lt__(self, other: Version) -> bool:
@@ -123,7 +127,7 @@ class Engine(Value):
         """
         match = re.search(r"(?:(Redis|Valkey) server|^Server) v=(\S+)", text)
         if not match:
-            raise EngineError(f"not a Redis or Valkey server: {text.strip()[:120]!r}")
+            raise EngineError(tr("not a Redis or Valkey server: {text!r}", text=text.strip()[:120]))
         flavor: Flavor = "redis" if match[1] == "Redis" else "valkey"
         return cls(flavor, Version.parse(match[2]))
 
@@ -144,15 +148,20 @@ class Engine(Value):
         oldest = _OLDEST_FROM_SOURCE if from_source and self.flavor == "redis" else self.oldest_supported
         if self.version >= oldest:
             return None
-        return (
-            f"{self} is older than {oldest}: it lacks the replication, ACL and announce settings "
-            f"that a safe deployment needs, and gets no security fixes"
+        return tr(
+            "{engine} is older than {oldest}: it lacks the replication, ACL and announce settings "
+            "that a safe deployment needs, and gets no security fixes",
+            engine=self,
+            oldest=oldest,
         )
 
     def warning(self) -> str | None:
         """Returns a warning for a version that is deployable but outdated, or ``None``."""
         if self.flavor == "redis" and self.version < Version(6, 2):
-            return f"Redis {self.version} is past its end of life and gets no fixes; plan the upgrade to 7.0 or later"
+            return tr(
+                "Redis {version} is past its end of life and gets no fixes; plan the upgrade to 7.0 or later",
+                version=self.version,
+            )
         return None
 
     @property

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from datetime import datetime, timedelta
 
+from redkeep.messages import tr
 from redkeep.model.checkup import Checkup, Node, number
 from redkeep.model.finding import by_key
 from redkeep.model.serverlog import DEATHS, LogEvent
@@ -34,15 +35,19 @@ class Failover(Value):
 
     @property
     def event(self) -> LogEvent:
-        text = f"failover to {self.promoted or 'a replica'}"
+        text = tr("failover to {node}", node=self.promoted or tr("a replica"))
         if self.cause is None:
             return LogEvent(self.time, "deployment", text, "failover")
         if self.cause.kind in DEATHS:
-            text += ", because its process had ended"
+            text += tr(", because its process had ended")
         elif self.cause.kind == "started":
-            text += ", and the old primary restarted at that time"
+            text += tr(", and the old primary restarted at that time")
         else:
-            text += f" during {self.cause.detail}" if self.cause.detail else f"; {self.cause.text}"
+            text += (
+                tr(" during {command}", command=self.cause.detail)
+                if self.cause.detail
+                else "; " + self.cause.text
+            )
         return LogEvent(self.time, self.cause.subject, text, "failover")
 
 

@@ -11,6 +11,7 @@ from dataclasses import field
 from typing import Any, TypeVar
 
 from redkeep.errors import DamagedRecord, NewerRecord
+from redkeep.messages import tr
 from redkeep.model.values import Value
 
 Document = dict[str, Any]
@@ -64,12 +65,17 @@ class Format(Value):
     def refuse_newer(self, number: int, where: str) -> None:
         if number > self.current:
             raise NewerRecord(
-                f"a newer Redkeep wrote {self.title} in format {number}; this Redkeep reads up to format {self.current}",
+                tr(
+                    "a newer Redkeep wrote {title} in format {number}; this Redkeep reads up to format {current}",
+                    title=self.title,
+                    number=number,
+                    current=self.current,
+                ),
                 where=where,
-                next="upgrade Redkeep, then run the command again; nothing was changed",
+                next=tr("upgrade Redkeep, then run the command again; nothing was changed"),
             )
 
     def damaged(self, where: str) -> DamagedRecord:
         return DamagedRecord(
-            f"{self.title} is damaged, or is not from Redkeep", where=where, next=self.repair
+            tr("{title} is damaged, or is not from Redkeep", title=self.title), where=where, next=self.repair
         )

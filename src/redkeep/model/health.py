@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import Any, Literal, get_args
 
+from redkeep.messages import tr
 from redkeep.model.values import Value
 
 Answer = Literal["yes", "no", "unknown"]
@@ -18,7 +19,7 @@ HealthState = Literal["ok", "migrating", "degraded", "down"]
 #: The command that ends most problems, and the one that finds the cause if the problem can have several.
 APPLY, CHECK = "redkeep apply", "redkeep check"
 
-NODES_ANSWER = "every node answers"
+NODES_ANSWER = tr("every node answers")
 
 
 class Condition(Value):

@@ -8,6 +8,7 @@ from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, field
 from statistics import median_low
 
+from redkeep.messages import tr
 from redkeep.model.finding import by_key
 from redkeep.model.keypatterns import MAX_NAME_BYTES, Shapes, patterns_of, signatures
 from redkeep.model.memoryuse import Growth, LargeKey, MemoryUse, Pattern, PatternGrowth, ProcessMemory
@@ -18,7 +19,7 @@ LARGEST = 20
 _REMEMBERED = 200
 #: The maximum number of patterns in a result. The last one stands for all smaller patterns.
 _MAX_PATTERNS = 500
-OTHERS = "(other keys)"
+OTHERS = tr("(other keys)")
 _MAX_CACHED_SIGNATURES = 50_000
 #: Each random token has its own signature, and folding it is slow. So after this number of keys, a last word of this
 #: length counts as one more token, unless the key is large.

@@ -6,6 +6,7 @@ import shlex
 from collections.abc import Sequence
 from datetime import UTC, datetime
 
+from redkeep.messages import tr
 from redkeep.model.finding import Command, listed
 from redkeep.model.kept import KeptCopy
 from redkeep.model.values import Value
@@ -15,10 +16,10 @@ _INCIDENT_SECONDS = 6 * 3600
 _MAX_NOTICES = _MAX_PLACES = 3
 
 _REASONS = {
-    "former-primary": "was the primary, and then copied another primary's data",
-    "replica": "copied the data of a primary that may have had fewer writes",
-    "damaged": "had files that were cut off or damaged",
-    "rollback": "started as the primary from files that lack its last writes",
+    "former-primary": tr("{node} was the primary, and then copied another primary's data"),
+    "replica": tr("{node} copied the data of a primary that may have had fewer writes"),
+    "damaged": tr("{node} had files that were cut off or damaged"),
+    "rollback": tr("{node} started as the primary from files that lack its last writes"),
 }
 
 
@@ -58,37 +59,46 @@ def kept_command(words: str, file: str) -> Command:
 def _notice(copies: Sequence[KeptCopy], file: str) -> LossNotice:
     first, with_files = copies[0], [copy for copy in copies if copy.files]
     nodes = listed((copy.node for copy in copies), 3)
-    why = cause(first) if len(copies) == 1 else f"{len(copies)} records on {nodes}"
+    why = (
+        cause(first) if len(copies) == 1 else tr("{count} records on {nodes}", count=len(copies), nodes=nodes)
+    )
     what = f"{missing_writes(copies)}: {why}"
     shown = with_files or [copy for copy in copies if copy.problem]
     places = [f"{copy.host}:{copy.path}" for copy in shown[:_MAX_PLACES]]
-    places += [f"and {len(shown) - _MAX_PLACES} more"] if len(shown) > _MAX_PLACES else []
+    places += [tr("and {count} more", count=len(shown) - _MAX_PLACES)] if len(shown) > _MAX_PLACES else []
     if with_files:
         expires = min((copy.expires for copy in with_files if copy.expires), default=None)
-        files = f"The old files are kept{f' until {clock_time(expires)}' if expires else ''} in:"
-        advice, words = "To see the keys that differ:", f"show {shown[0].id if len(shown) == 1 else '--all'}"
+        files = (
+            tr("The old files are kept until {time} in:", time=clock_time(expires))
+            if expires
+            else tr("The old files are kept in:")
+        )
+        advice, words = (
+            tr("To see the keys that differ:"),
+            f"show {shown[0].id if len(shown) == 1 else '--all'}",
+        )
     else:
-        files = "No old files were found in:" if places else no_files(copies)
-        advice, words = "To end this notice:", f"dismiss {first.id}"
+        files = tr("No old files were found in:") if places else no_files(copies)
+        advice, words = tr("To end this notice:"), f"dismiss {first.id}"
         if len(copies) > 1:
-            advice, words = "To list the records:", "list"
+            advice, words = tr("To list the records:"), "list"
     return LossNotice(tuple(copies), what, files, tuple(places), advice, kept_command(words, file))
 
 
 def no_files(copies: Sequence[KeptCopy]) -> str:
     """Says why these records have no data files."""
     if any(copy.removed for copy in copies):
-        return "The old files were deleted early, because the disk was getting full."
+        return tr("The old files were deleted early, because the disk was getting full.")
     if any(copy.dismissed for copy in copies):
-        return "The record was dismissed, and has no files."
-    return "No file holds these writes."
+        return tr("The record was dismissed, and has no files.")
+    return tr("No file holds these writes.")
 
 
 def cause(copy: KeptCopy) -> str:
     """Returns a sentence such as "sz-1:6379 had files that were cut off or damaged"."""
     if copy.problem:
-        return f"{copy.node} has a kept copy, but {copy.problem}"
-    text = f"{copy.node} {_REASONS.get(copy.reason, 'replaced its data')}"
+        return tr("{node} has a kept copy, but {problem}", node=copy.node, problem=copy.problem)
+    text = _REASONS.get(copy.reason, tr("{node} replaced its data")).format(node=copy.node)
     return f"{text} ({copy.error})" if copy.error else text
 
 
@@ -96,16 +106,16 @@ def missing_writes(copies: Sequence[KeptCopy]) -> str:
     """Returns "writes between A and B may be missing", for the period that covers all these records."""
     starts, ends = [c.since for c in copies if c.since], [c.until for c in copies if c.until]
     if len(ends) < len(copies):
-        return "writes of an unknown time may be missing"
+        return tr("writes of an unknown time may be missing")
     end = clock_time(max(ends))
     if len(starts) < len(copies):
-        return f"writes before {end} may be missing"
+        return tr("writes before {end} may be missing", end=end)
     # The times can come from two hosts, whose clocks can differ.
     start, end = clock_time(min(starts + ends)), clock_time(max(starts + ends))
     (start_day, start_time, start_zone), (end_day, end_time, end_zone) = start.split(), end.split()
     if (start_day, start_zone) == (end_day, end_zone):
         start, end = f"{start_day} {start_time}", f"{end_time} {end_zone}"
-    return f"writes between {start} and {end} may be missing"
+    return tr("writes between {start} and {end} may be missing", start=start, end=end)
 
 
 def clock_time(time: int) -> str:

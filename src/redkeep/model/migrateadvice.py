@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
+from redkeep.messages import tr
 from redkeep.model.topology import Address
 
 if TYPE_CHECKING:
@@ -12,9 +13,10 @@ if TYPE_CHECKING:
 
 def migrate_instead(source: str) -> str:
     """``source`` is the URL of the servers' primary."""
-    return (
+    return tr(
         "copy the keys to new servers instead. Create them on other hosts or ports (redkeep init -f new.yaml, "
-        f"redkeep apply -f new.yaml), then: redkeep migrate {source} --into new.yaml"
+        "redkeep apply -f new.yaml), then: redkeep migrate {source} --into new.yaml",
+        source=source,
     )
 
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 import base64
 import re
 
+from redkeep.messages import tr
 from redkeep.model.typedtext import NotText, decode, plain
 
 _BLOCK = re.compile(r"-----BEGIN ([A-Z0-9 ]+)-----(.*?)-----END \1-----", re.DOTALL)
@@ -25,7 +26,7 @@ def pem_text(data: bytes) -> str:
         blocks = []
     text = "".join(_block(label, body) for label, body in blocks)
     if not text or not text.isascii():
-        raise ValueError("the file has no certificate or key in PEM format")
+        raise ValueError(tr("the file has no certificate or key in PEM format"))
     return text
 
 

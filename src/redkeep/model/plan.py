@@ -10,34 +10,37 @@ from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import field
 from typing import Any
 
+from redkeep.messages import tr
 from redkeep.model.values import Value
 
 #: Stage names and their titles, in order. A planner may skip stages, but never reorder them.
 STAGES = {
-    "clients": "close connections of servers at maxclients",  # first, because such a server refuses Redkeep too
-    "logins": "give replicas and Sentinels their own users",  # at the end of a takeover
-    "engine": "install the server software",
-    "host": "prepare hosts",  # users, kernel settings, folders, firewall
-    "open": "open ports in the hosts' firewalls",
-    "files": "write configuration",  # also ACL files, certificates, units
-    "certificates": "load new certificates",  # every new connection between nodes depends on them
-    "start": "start servers",
-    "slots": "assign hash slots",  # a config epoch can be set only before CLUSTER MEET
-    "meet": "connect the nodes of the Cluster",
-    "replicate": "start replication",
-    "monitor": "set up Sentinels",
-    "settings": "change settings",  # at run time
-    "settle": "repair interrupted moves of hash slots",
-    "move": "move hash slots",
-    "switchover": "switch over a primary",  # one shard after the other
-    "in-turn": "change one node after the other",  # changes that other nodes depend on
-    "restart": "restart servers",  # for settings that cannot be changed at run time
-    "remove": "stop removed servers",
-    "forget": "forget removed servers",
-    "reset": "reset Sentinels",  # one after the other
-    "clean": "clean up hosts",
-    "tidy": "remove old nodes from the hosts' files",
-    "close": "close ports in the hosts' firewalls",
+    "clients": tr(
+        "close connections of servers at maxclients"
+    ),  # first, because such a server refuses Redkeep too
+    "logins": tr("give replicas and Sentinels their own users"),  # at the end of a takeover
+    "engine": tr("install the server software"),
+    "host": tr("prepare hosts"),  # users, kernel settings, folders, firewall
+    "open": tr("open ports in the hosts' firewalls"),
+    "files": tr("write configuration"),  # also ACL files, certificates, units
+    "certificates": tr("load new certificates"),  # every new connection between nodes depends on them
+    "start": tr("start servers"),
+    "slots": tr("assign hash slots"),  # a config epoch can be set only before CLUSTER MEET
+    "meet": tr("connect the nodes of the Cluster"),
+    "replicate": tr("start replication"),
+    "monitor": tr("set up Sentinels"),
+    "settings": tr("change settings"),  # at run time
+    "settle": tr("repair interrupted moves of hash slots"),
+    "move": tr("move hash slots"),
+    "switchover": tr("switch over a primary"),  # one shard after the other
+    "in-turn": tr("change one node after the other"),  # changes that other nodes depend on
+    "restart": tr("restart servers"),  # for settings that cannot be changed at run time
+    "remove": tr("stop removed servers"),
+    "forget": tr("forget removed servers"),
+    "reset": tr("reset Sentinels"),  # one after the other
+    "clean": tr("clean up hosts"),
+    "tidy": tr("remove old nodes from the hosts' files"),
+    "close": tr("close ports in the hosts' firewalls"),
 }
 
 

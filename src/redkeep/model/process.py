@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from dataclasses import field
 
+from redkeep.messages import tr
 from redkeep.model.values import Value
 
 
@@ -36,7 +37,7 @@ class StartLine(Value):
     position: int
 
     def __str__(self) -> str:
-        return f"{self.file} line {self.number}"
+        return tr("{file} line {number}", file=self.file, number=self.number)
 
 
 class Starters(Value):

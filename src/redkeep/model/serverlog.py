@@ -8,6 +8,8 @@ from contextlib import suppress
 from datetime import UTC, datetime
 from typing import Any, Literal, NamedTuple
 
+from redkeep.messages import tr
+
 #: What an event means for ``timeline.py``. Empty if the event is only shown.
 Kind = Literal[
     "",
@@ -71,96 +73,107 @@ _SUPERVISOR_LINE = re.compile(
     r"(\d{4}-\d\d-\d\d \d\d:\d\d:\d\d) supervise: the server ended with status (\d+)"
 )
 
-AFTER_KILL = "after it was killed or its host failed"
-OOM_KILLED = "was killed: the host had no memory left"
+AFTER_KILL = tr("after it was killed or its host failed")
+OOM_KILLED = tr("was killed: the host had no memory left")
 _SIGNALS = {
     "4": "SIGILL",
     "6": "SIGABRT",
     "7": "SIGBUS",
     "8": "SIGFPE",
-    "11": "SIGSEGV, a segmentation fault",
+    "11": tr("SIGSEGV, a segmentation fault"),
 }
 _CLIENT = r"id=\d+ addr=(\S+) "
 _AT_LIMIT = ".*overcoming of output buffer limits"
 
-#: Log pattern -> kind and text of the event. The pattern's groups replace ``{}``. ``watch/chineselog.py`` translates
-#: the texts.
+#: Log pattern -> kind and text of the event. The pattern's groups are the text's values, in order.
 _SERVER_MESSAGES: dict[str, tuple[Kind, str]] = {
-    r"(?:Redis|Valkey) version=([\d.]+).* just started": ("started", "started (version {})"),
+    r"(?:Redis|Valkey) version=([\d.]+).* just started": ("started", tr("started (version {version})")),
     r"^(?:Ready to accept|The server is now ready to accept|Sentinel ID is|Errors trying to shut)": (
         "ready",
         "",
     ),
     r"^Server initialized": ("listening", ""),
-    r"^User requested shutdown": ("stopped", "is stopped on request"),
+    r"^User requested shutdown": ("stopped", tr("is stopped on request")),
     r"is now ready to exit, bye bye": ("stopped", ""),
-    r"^\w+ [\d.]+ crashed by signal: (\d+)": ("crashed", "crashed with signal {}"),
-    r"^==> (\S+:\d+) .* is not true": ("crashed", "crashed: an assertion failed in {}"),
-    r"^Out Of Memory allocating": ("crashed", "crashed: the host refused it more memory"),
-    r"^Guru Meditation: (.{1,120})": ("crashed", "crashed: {}"),
-    r"(?:MASTER|PRIMARY) MODE enabled": ("promoted", "became a primary"),
-    r"Failover election won": ("elected", "was elected primary"),
+    r"^\w+ [\d.]+ crashed by signal: (\d+)": ("crashed", tr("crashed with signal {signal}")),
+    r"^==> (\S+:\d+) .* is not true": ("crashed", tr("crashed: an assertion failed in {place}")),
+    r"^Out Of Memory allocating": ("crashed", tr("crashed: the host refused it more memory")),
+    r"^Guru Meditation: (.{1,120})": ("crashed", tr("crashed: {reason}")),
+    r"(?:MASTER|PRIMARY) MODE enabled": ("promoted", tr("became a primary")),
+    r"Failover election won": ("elected", tr("was elected primary")),
     r"(?:Manual|Forced) failover .*request accepted|^Taking over|user requested FAILOVER": ("requested", ""),
     r"(?:REPLICAOF|SLAVEOF) 127\.0\.0\.1:1 enabled": (
         "requested",
-        "no longer accepts writes: another server becomes the primary",
+        tr("no longer accepts writes: another server becomes the primary"),
     ),
-    r"(?:REPLICAOF|SLAVEOF) (\S+) enabled": ("", "became a replica of {}"),
-    r"Reconfiguring myself as a replica of": ("", "became a replica"),
+    r"(?:REPLICAOF|SLAVEOF) (\S+) enabled": ("", tr("became a replica of {primary}")),
+    r"Reconfiguring myself as a replica of": ("", tr("became a replica")),
     r"(?:MASTER|PRIMARY) timeout|Connection with (?:master|primary) lost": (
         "",
-        "lost the connection to its primary",
+        tr("lost the connection to its primary"),
     ),
     r"(?:MASTER|PRIMARY) <-> REPLICA sync: Finished with success": (
         "",
-        "has loaded a full copy from its primary",
+        tr("has loaded a full copy from its primary"),
     ),
-    r"Successful partial resynchronization with (?:master|primary)": ("", "caught up with its primary"),
-    r"Cluster state changed: fail": ("", "refuses requests: the Cluster is down"),
-    r"Cluster state changed: ok": ("", "serves requests again: the Cluster is up"),
+    r"Successful partial resynchronization with (?:master|primary)": ("", tr("caught up with its primary")),
+    r"Cluster state changed: fail": ("", tr("refuses requests: the Cluster is down")),
+    r"Cluster state changed: ok": ("", tr("serves requests again: the Cluster is up")),
     r"Can't save in background: (.*)|Background saving error|Write error saving DB on disk: (.*)": (
         "",
-        "cannot save its data {}",
+        tr("cannot save its data {reason}"),
     ),
     r"Error writing to the AOF file: (.*)|short write while writing to the AOF": (
         "",
-        "cannot write its append-only file {}",
+        tr("cannot write its append-only file {reason}"),
     ),
-    r"Asynchronous AOF fsync is taking too long": ("slow", "waited for a slow disk (fsync)"),
-    r"[Ss]low script detected": ("slow", "was blocked by a script"),
-    rf"{_CLIENT}.* flags=\w*S{_AT_LIMIT}": ("", "disconnected the replica {} at its output buffer limit"),
+    r"Asynchronous AOF fsync is taking too long": ("slow", tr("waited for a slow disk (fsync)")),
+    r"[Ss]low script detected": ("slow", tr("was blocked by a script")),
+    rf"{_CLIENT}.* flags=\w*S{_AT_LIMIT}": (
+        "",
+        tr("disconnected the replica {client} at its output buffer limit"),
+    ),
     rf"{_CLIENT}.* flags=\w*P{_AT_LIMIT}": (
         "dropped",
-        "disconnected the subscriber {} at its output buffer limit",
+        tr("disconnected the subscriber {client} at its output buffer limit"),
     ),
-    rf"{_CLIENT}{_AT_LIMIT}": ("dropped", "disconnected the client {} at its output buffer limit"),
+    rf"{_CLIENT}{_AT_LIMIT}": ("dropped", tr("disconnected the client {client} at its output buffer limit")),
     rf"max query buffer length: {_CLIENT}": (
         "dropped",
-        "disconnected the client {} at its query buffer limit",
+        tr("disconnected the client {client} at its query buffer limit"),
     ),
-    rf"^Evicting client: {_CLIENT}": ("dropped", "disconnected the client {} at maxmemory-clients"),
+    rf"^Evicting client: {_CLIENT}": ("dropped", tr("disconnected the client {client} at maxmemory-clients")),
     r"\+switch-master \S+ (\S+) (\S+) (\S+) (\S+)": (
         "switched",
-        "this host's Sentinel learned of a failover from {0}:{1} to {2}:{3}",
+        tr("this host's Sentinel learned of a failover from {old_host}:{old_port} to {host}:{port}"),
     ),
-    r"\+odown master \S+ (\S+) (\S+)": ("agreed", "Sentinels agree that the primary {}:{} is down"),
-    r"Marking node ([0-9a-f]{8})\S* .*as failing": ("", "most primaries agree that the node {} is down"),
-    r"-failover-abort-(\S+)": ("", "a failover was aborted: {}"),
-    r"Bad directive|FATAL CONFIG FILE ERROR|Fatal error, can't open config": ("", "does not start: {line}"),
-    r"Bad file format reading the append only file": ("", "does not start: {line}"),
+    r"\+odown master \S+ (\S+) (\S+)": (
+        "agreed",
+        tr("Sentinels agree that the primary {host}:{port} is down"),
+    ),
+    r"Marking node ([0-9a-f]{8})\S* .*as failing": (
+        "",
+        tr("most primaries agree that the node {node} is down"),
+    ),
+    r"-failover-abort-(\S+)": ("", tr("a failover was aborted: {reason}")),
+    r"Bad directive|FATAL CONFIG FILE ERROR|Fatal error, can't open config": (
+        "",
+        tr("does not start: {line}"),
+    ),
+    r"Bad file format reading the append only file": ("", tr("does not start: {line}")),
 }
 #: The same for systemd's messages about a unit.
 _UNIT_MESSAGES: dict[str, tuple[Kind, str]] = {
-    r"Main process exited, code=killed, status=9/": ("killed", "was killed (SIGKILL)"),
+    r"Main process exited, code=killed, status=9/": ("killed", tr("was killed (SIGKILL)")),
     r"Main process exited, code=(?:dumped|killed), status=(4|6|7|8|11)/": (
         "crashed",
-        "crashed with signal {}",
+        tr("crashed with signal {signal}"),
     ),
-    r"Main process exited, code=exited, status=([1-9]\d*)": ("exited", "exited with status {}"),
+    r"Main process exited, code=exited, status=([1-9]\d*)": ("exited", tr("exited with status {status}")),
     r"Failed with result 'oom-kill'": ("oom", OOM_KILLED),
-    r"Scheduled restart job|scheduling restart": ("relaunched", "systemd started it again"),
+    r"Scheduled restart job|scheduling restart": ("relaunched", tr("systemd started it again")),
     r"^Started ": ("launched", ""),
-    r"Start request repeated too quickly": ("", "is no longer restarted: it failed too often"),
+    r"Start request repeated too quickly": ("", tr("is no longer restarted: it failed too often")),
 }
 
 #: Filters for awk on the host, to transfer less. Together they must match the lines that ``_SERVER_MESSAGES`` describes.
@@ -253,7 +266,7 @@ class _LogReader:
                 self.events.append(event)
             return
         if sender := re.match(r"Killed by PID: (\d+)", message):
-            self._add_to_crash(f"the signal came from process {sender[1]}")
+            self._add_to_crash(tr("the signal came from process {pid}", pid=sender[1]))
         if kind in ("listening", "ready"):
             if self._starting and self._alive:
                 gap = (self._starting.time - self._alive).total_seconds()
@@ -283,7 +296,13 @@ class _LogReader:
     def read_client(self, line: str) -> None:
         """Takes the line that follows CURRENT CLIENT INFO in a crash report."""
         if client := re.match(rf"{_CLIENT}.* cmd=(\S+)", line):
-            self._add_to_crash(f"it was running {client[2].upper().replace('|', ' ')} from {client[1]}")
+            self._add_to_crash(
+                tr(
+                    "it was running {command} from {client}",
+                    command=client[2].upper().replace("|", " "),
+                    client=client[1],
+                )
+            )
 
     def _add_to_crash(self, clause: str) -> None:
         if self.events and (last := self.events[-1]).kind == "crashed" and clause[:12] not in last.text:
@@ -294,12 +313,13 @@ class _LogReader:
         for pattern, (kind, template) in table.items():
             if hit := re.search(pattern, message[:2000], flags):
                 groups = [g for g in hit.groups() if g]
-                if template.endswith("signal {}") and groups[0] in _SIGNALS:
-                    groups[0] += f" ({_SIGNALS[groups[0]]})"
+                if template.endswith("signal {signal}") and groups[0] in _SIGNALS:
+                    groups[0] += " (" + _SIGNALS[groups[0]] + ")"
+                values = dict(zip(re.findall(r"\{(\w+)\}", template), groups, strict=False))
                 try:
-                    text = template.format(*groups, line=message)
-                except IndexError:  # the alternative that matched has no group
-                    text = template.partition("{")[0]
+                    text = template.format(**values | {"line": message})
+                except KeyError:  # the alternative that matched has no group
+                    text = tr(template.partition(" {")[0])
                 return LogEvent(time, self._subject, text.strip(), kind)
         return None
 
@@ -307,10 +327,10 @@ class _LogReader:
 def _with_dropped_client(event: LogEvent, message: str) -> LogEvent:
     """Adds the client's name and last command, and sets ``detail`` to the limit that it reached."""
     fields = dict(re.findall(r" (name|cmd)=(?!\*redacted)(\S+)", message))
-    text = event.text + (f"; its name was {fields['name']}" if "name" in fields else "")
+    text = event.text + (tr("; its name was {name}", name=fields["name"]) if "name" in fields else "")
     limit = next(
         (word for word in ("subscriber", "query", "maxmemory-clients") if word in event.text), "output"
     )
     if limit != "subscriber" and fields.get("cmd", "NULL") != "NULL":
-        text += f"; its last command was {fields['cmd'].upper().replace('|', ' ')}"
+        text += tr("; its last command was {command}", command=fields["cmd"].upper().replace("|", " "))
     return event._replace(text=text, detail=limit)

@@ -40,10 +40,10 @@ def parse_size(value: str | int) -> int:
             decimal = "." if "," not in match[1] or _UNITS[match[2]] == 1 else ""
             return int(parse_number(match[1], decimal) * _UNITS[match[2]])
     except AmbiguousNumber as error:
-        raise ValueError(f"not a clear size: {value}; {error}") from None
+        raise ValueError(tr("not a clear size: {value}; {error}", value=value, error=error)) from None
     except ValueError:
         pass
-    raise ValueError(f"not a size: {value}")
+    raise ValueError(tr("not a size: {value}", value=value))
 
 
 def parse_duration(text: str, default_unit: str = "") -> float:
@@ -56,7 +56,7 @@ def parse_duration(text: str, default_unit: str = "") -> float:
     if len(parts) == 1 and not parts[0][1]:
         parts = [(parts[0][0], default_unit)]
     if not parts or _NUMBER_AND_UNIT.sub("", written) or any(unit not in _SECONDS for _, unit in parts):
-        raise ValueError(f"not a duration: {text}")
+        raise ValueError(tr("not a duration: {text}", text=text))
     return sum(float(parse_number(n, "" if "," in n else ".")) * _SECONDS[unit] for n, unit in parts)
 
 

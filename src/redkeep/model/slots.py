@@ -11,6 +11,8 @@ from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from itertools import pairwise
 
+from redkeep.messages import tr
+
 SLOTS = 16384
 
 
@@ -62,7 +64,7 @@ class SlotRange:
         first, _, last = text.partition("-")
         parsed = cls(int(first), int(last or first))
         if not 0 <= parsed.first <= parsed.last < SLOTS:
-            raise ValueError(f"not hash slots: {text[:80]!r}")
+            raise ValueError(tr("not hash slots: {text!r}", text=text[:80]))
         return parsed
 
     @property

@@ -8,6 +8,7 @@ from pathlib import Path
 from urllib.parse import unquote, urlsplit
 
 from redkeep.errors import UsageError
+from redkeep.messages import tr
 from redkeep.model.topology import Address
 from redkeep.model.typedtext import plain
 from redkeep.model.values import Value
@@ -15,11 +16,11 @@ from redkeep.model.values import Value
 _SCHEMES = ("redis", "valkey", "sentinel")
 _TLS_SCHEMES = ("rediss", "valkeys", "sentinels")
 _PORT, _SENTINEL_PORT = 6379, 26379
-_WHERE = "the address on the command line"
-_ESCAPE_HINT = (
+_WHERE = tr("the address on the command line")
+_ESCAPE_HINT = tr(
     "write / as %2F, # as %23, ? as %3F, @ as %40 and % as %25 in the password, or use REDKEEP_PASSWORD"
 )
-_FORMAT_HINT = "write redis://HOST:PORT, rediss://HOST:PORT, sentinel://HOST:PORT/NAME or HOST:PORT"
+_FORMAT_HINT = tr("write redis://HOST:PORT, rediss://HOST:PORT, sentinel://HOST:PORT/NAME or HOST:PORT")
 
 
 class Target(Value):
@@ -74,21 +75,25 @@ def parse_target(text: str) -> Target:
     text = login + at + re.sub(r"^(\w+[:：]//)?[^/]*", lambda address: plain(address[0]), rest)
     scheme, separator, _ = text.partition("://")
     if separator and scheme.lower() not in _SCHEMES + _TLS_SCHEMES:
-        raise UsageError(f"invalid server address: {scheme[:20]}://", where=_WHERE, next=_FORMAT_HINT)
+        raise UsageError(
+            tr("invalid server address: {scheme}://", scheme=scheme[:20]), where=_WHERE, next=_FORMAT_HINT
+        )
     try:
         parts = urlsplit(text if separator else f"redis://{text}")
         # an unescaped character in the password ended the host part too early
         if "@" in f"{parts.path}{parts.query}{parts.fragment}":
             raise UsageError(
-                "invalid server address: unescaped character in the password", where=_WHERE, next=_ESCAPE_HINT
+                tr("invalid server address: unescaped character in the password"),
+                where=_WHERE,
+                next=_ESCAPE_HINT,
             )
         port, host = parts.port, parts.hostname or ""
     except ValueError:
         raise UsageError(
-            "invalid server address: the host or port is invalid", where=_WHERE, next=_FORMAT_HINT
+            tr("invalid server address: the host or port is invalid"), where=_WHERE, next=_FORMAT_HINT
         ) from None
     if not host or not re.fullmatch(r"[\w.:-]+", host, re.ASCII) or (not separator and "@" in text):
-        raise UsageError("invalid server address: it has no valid host", where=_WHERE, next=_FORMAT_HINT)
+        raise UsageError(tr("invalid server address: it has no valid host"), where=_WHERE, next=_FORMAT_HINT)
     sentinel = parts.scheme.startswith("sentinel")
     return Target(
         Address(host, port or (_SENTINEL_PORT if sentinel else _PORT)),

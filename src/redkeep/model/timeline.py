@@ -8,6 +8,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping, Sequence
 from datetime import UTC, datetime, timedelta
 
+from redkeep.messages import joined, tr
 from redkeep.model.checkup import Checkup, Node, number
 from redkeep.model.finding import by_key
 from redkeep.model.nodedetails import FLUSH, SlowCommand
@@ -25,9 +26,9 @@ BOOT_S = 600
 #: A drill records its fault just after it has caused it, in whole seconds.
 _DRILL_RECORD_S = 3
 
-WITH_HOST = "it ended when its host failed or was reset"
-BY_DRILL = "a drill caused this"
-NO_LOG = "the reason is not known, because its log was not read"
+WITH_HOST = tr("it ended when its host failed or was reset")
+BY_DRILL = tr("a drill caused this")
+NO_LOG = tr("the reason is not known, because its log was not read")
 
 
 def node_events(checkup: Checkup) -> Mapping[str, Sequence[LogEvent]]:
@@ -66,9 +67,9 @@ def unexplained_start(checkup: Checkup, node: Node) -> LogEvent | None:
     if start is None or any((e.time - start).total_seconds() > -_SAME_EVENT_S for e in starts):
         return None
     loaded = number(node.info.get("rdb_last_load_keys_loaded")) if node.role == "primary" else 0
-    clauses = [f"started, and loaded {loaded} keys" if loaded else "started", NO_LOG]
+    clauses = [tr("started, and loaded {count} keys", count=loaded) if loaded else tr("started"), NO_LOG]
     clauses += [e.text for e in events if e.kind == "counted"]
-    return LogEvent(start, node.name, "; ".join(clauses), "started")
+    return LogEvent(start, node.name, joined("; ", clauses), "started")
 
 
 def merged(logged: Sequence[LogEvent], of_hosts: Sequence[LogEvent], host: str) -> Iterator[LogEvent]:
@@ -123,14 +124,28 @@ def _reported(checkup: Checkup, node: Node) -> Iterator[LogEvent]:
     for command in node.details.slowlog:
         if command.seconds >= _SLOW_S and (time := _time(command.at)):
             length, client = duration(round(command.seconds, 1)), client_of(command)
-            text = f"was blocked for {length} by {command.name} from {client}"
-            article = "an" if command.name[:1] in "AEIOU" else "a"
-            detail = f"{article} {command.name} of {length} from {client}"
+            text = tr(
+                "was blocked for {length} by {command} from {client}",
+                length=length,
+                command=command.name,
+                client=client,
+            )
+            vowel = command.name[:1] in "AEIOU"
+            template = (
+                tr("an {command} of {length} from {client}")
+                if vowel
+                else tr("a {command} of {length} from {client}")
+            )
+            detail = template.format(command=command.name, length=length, client=client)
             yield LogEvent(time, node.name, text, "slow", command.seconds, detail)
     for command in flushes(node) if node.role == "primary" else ():
         if time := _time(command.at or checkup.time.timestamp() - command.seconds_ago):
-            text = f"all keys{' of a database' * (command.name == 'FLUSHDB')} were deleted by {command.name}"
-            yield LogEvent(time, node.name, f"{text} from {client_of(command)}", "flushed")
+            if command.name == "FLUSHDB":
+                template = tr("all keys of a database were deleted by {command} from {client}")
+            else:
+                template = tr("all keys were deleted by {command} from {client}")
+            text = template.format(command=command.name, client=client_of(command))
+            yield LogEvent(time, node.name, text, "flushed")
 
 
 def flushes(node: Node) -> list[SlowCommand]:
@@ -144,7 +159,9 @@ def flushes(node: Node) -> list[SlowCommand]:
 
 
 def client_of(command: SlowCommand) -> str:
-    return (command.host or "a script or a Unix socket") + (f" ({command.client})" if command.client else "")
+    return (command.host or tr("a script or a Unix socket")) + (
+        f" ({command.client})" if command.client else ""
+    )
 
 
 def _time(seconds: float) -> datetime | None:

@@ -11,6 +11,8 @@ import re
 from contextlib import suppress
 from typing import TYPE_CHECKING
 
+from redkeep.messages import tr
+
 if TYPE_CHECKING:
     from decimal import Decimal
 
@@ -45,7 +47,7 @@ class NotText(ValueError):
     """The bytes are not text in a known encoding. ``line`` counts from 1."""
 
     def __init__(self, line: int) -> None:
-        super().__init__(f"line {line} is not text in UTF-8, UTF-16, GBK or Windows-1252")
+        super().__init__(tr("line {line} is not text in UTF-8, UTF-16, GBK or Windows-1252", line=line))
         self.line = line
 
 
@@ -55,7 +57,8 @@ class AmbiguousNumber(ValueError):
     def __init__(self, text: str) -> None:
         whole, rest = re.split("[.,]", text)
         self.readings = whole + rest, f"{whole}.{rest}".rstrip("0").rstrip(".")
-        super().__init__(f"{text} may mean {' or '.join(self.readings)}")
+        first, second = self.readings
+        super().__init__(tr("{text} may mean {first} or {second}", text=text, first=first, second=second))
 
 
 def decode(data: bytes) -> str:
@@ -136,4 +139,4 @@ def parse_number(text: str, decimal: str = "") -> Decimal:
         )
         if match and (value := Decimal(number.replace(match[1] or " ", "").replace(point, "."))) < 10**18:
             return value
-    raise ValueError(f"not a number: {text}")
+    raise ValueError(tr("not a number: {text}", text=text))

@@ -2,13 +2,15 @@
 
 from __future__ import annotations
 
+import re
+
 from redkeep.model.serverlog import _SERVER_MESSAGES, _UNIT_MESSAGES
 from redkeep.watch.chineselog import translate
 
 
 def test_every_event_has_a_translation() -> None:
     texts = [text for _, text in (_SERVER_MESSAGES | _UNIT_MESSAGES).values() if text]
-    events = [text.format(*"1234", line="5") for text in texts]
+    events = [re.sub(r"\{\w+\}", "1", text) for text in texts]
     assert [event for event in events if translate(event) == event] == []
     assert translate("became a replica of a:1") == "成为 a:1 的副本"
 

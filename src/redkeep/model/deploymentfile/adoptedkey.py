@@ -10,6 +10,7 @@ from collections.abc import Iterator
 from contextlib import suppress
 
 from redkeep.errors import SpecError
+from redkeep.messages import tr
 from redkeep.model.deploymentfile.load import load
 from redkeep.model.deploymentfile.punctuation import key_name
 
@@ -20,7 +21,9 @@ _KEY_AND_VALUE = re.compile(r"""["'“]?(\w+)["'”]?[^\S\n]*[:：]\s*(?:[^\s,�
 def without_adopted(text: str, filename: str) -> str:
     """Raises ``SpecError`` if the key cannot be removed, or if the file is invalid without it."""
     before = load(text, filename)
-    failure = _cannot("remove", filename)
+    failure = _cannot(
+        tr("Redkeep must remove the key `adopted`, but cannot edit a file of this form"), filename
+    )
     for edited in _removals(text):
         try:
             after = load(edited, filename)
@@ -45,7 +48,7 @@ def with_adopted(text: str, filename: str) -> str:
         with suppress(SpecError):
             if load(edited, filename) == before.model_copy(update={"adopted": True}):
                 return edited
-    raise _cannot("add", filename)
+    raise _cannot(tr("Redkeep must add the key `adopted`, but cannot edit a file of this form"), filename)
 
 
 def _removals(text: str) -> Iterator[str]:
@@ -68,9 +71,9 @@ def _additions(text: str) -> Iterator[str]:
             yield f"{text[: first.start()]}{first[1]}{_LINE}{text[first.start() :]}"
 
 
-def _cannot(verb: str, filename: str) -> SpecError:
+def _cannot(what: str, filename: str) -> SpecError:
     return SpecError(
-        f"Redkeep must {verb} the key `adopted`, but cannot edit a file of this form",
+        what,
         where=filename,
-        next="write each top-level key on a line of its own, without aliases",
+        next=tr("write each top-level key on a line of its own, without aliases"),
     )

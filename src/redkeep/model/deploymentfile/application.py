@@ -14,6 +14,7 @@ from typing import Annotated
 from pydantic import AfterValidator, Field, StrictStr, model_validator
 
 from redkeep.errors import UsageError
+from redkeep.messages import tr
 from redkeep.model.commands import allowed_commands, command_categories, commands_in
 from redkeep.model.deploymentfile.hosts import SpecModel
 from redkeep.model.deploymentfile.problems import BadValue, Conflicts, did_you_mean
@@ -54,7 +55,7 @@ def _acl_name(word: str) -> str:
     if not commands_in(name):
         categories = {f"@{category}" for row in command_categories().values() for category in row}
         hint = did_you_mean(name, categories if "@" in name else command_categories())
-        raise BadValue(f"not a command: {word[:80]}", hint)
+        raise BadValue(tr("not a command: {word}", word=word[:80]), hint)
     return name
 
 
@@ -80,19 +81,23 @@ class Application(SpecModel):
             where = ("allow", index)
             if word in self.deny:
                 yield Problem(
-                    where, f"{word} is also listed under `deny`", "remove it from `allow` or from `deny`"
+                    where,
+                    tr("{word} is also listed under `deny`", word=word),
+                    tr("remove it from `allow` or from `deny`"),
                 )
             elif harmful := sorted(commands_in(word) - _harmless_commands()):
-                more = f" (and {len(harmful) - 1} more)" if len(harmful) > 1 else ""
-                what = (
-                    f"refused: with {harmful[0]}{more}, anyone who has the application's password can take over or "
-                    "stop the server, or copy its data"
+                more = tr(" (and {count} more)", count=len(harmful) - 1) if len(harmful) > 1 else ""
+                what = tr(
+                    "refused: with {command}{more}, anyone who has the application's password can take over or "
+                    "stop the server, or copy its data",
+                    command=harmful[0],
+                    more=more,
                 )
                 yield Problem(where, what, alternative_to(word))
         permitted = allowed_commands([*_DEFAULT_RULES.split(), *self._extra_rules()])
         if denied := ", ".join(sorted(_TEST_COMMANDS - permitted)):
-            what = f"Redkeep needs {denied} to test whether applications can work"
-            yield Problem(("deny",), what, f"add to allow: {denied}")
+            what = tr("Redkeep needs {denied} to test whether applications can work", denied=denied)
+            yield Problem(("deny",), what, tr("add to allow: {denied}", denied=denied))
 
     def _extra_rules(self) -> list[str]:
         """Returns the entries of ``deny`` and ``allow`` as ACL rules.
@@ -111,9 +116,9 @@ class Application(SpecModel):
             )
         if self.allow or self.deny:
             raise UsageError(
-                f"{engine.name} cannot deny individual subcommands",
+                tr("{engine} cannot deny individual subcommands", engine=engine.name),
                 where="application",
-                next="remove the key `application`, or use Redis 7.0 or later",
+                next=tr("remove the key `application`, or use Redis 7.0 or later"),
             )
         return tuple(_DEFAULT_RULES_BEFORE_7.split())
 
@@ -129,8 +134,8 @@ def alternative_to(word: str) -> str:
     if commands_in(word) <= _harmless_commands():
         return ""
     if word.startswith("config"):
-        return "change settings in this file (below settings:), and read them with redkeep cli CONFIG GET"
+        return tr("change settings in this file (below settings:), and read them with redkeep cli CONFIG GET")
     harmless_parts = (commands_in(word) & _harmless_commands()) - {word}
     if any(not name.endswith("|help") for name in harmless_parts):
-        return "list the individual commands that the application needs"
-    return "run it as the administrator, with redkeep cli"
+        return tr("list the individual commands that the application needs")
+    return tr("run it as the administrator, with redkeep cli")

@@ -7,6 +7,7 @@ from collections.abc import Iterator
 from itertools import combinations
 from math import ceil
 
+from redkeep.messages import tr
 from redkeep.model.deploymentfile.hosts import HostSpec, merge_cidrs
 from redkeep.model.deploymentfile.spec import Spec
 from redkeep.model.deploymentfile.yamltext import KeyPath, Problem
@@ -25,13 +26,15 @@ def conflicts(spec: Spec) -> Iterator[Problem]:
         yield from _port_problems(spec)
     yield from _access_problems(spec)
     if "{port}" not in spec.settings.get("unixsocket", "{port}") and spec.nodes_total > len(spec.hosts):
-        hint = 'put {port} into the path, such as "/run/redis/{port}.sock"'
-        yield Problem(("settings", "unixsocket"), "several servers on one host cannot share one socket", hint)
+        hint = tr('put {port} into the path, such as "/run/redis/{port}.sock"')
+        yield Problem(
+            ("settings", "unixsocket"), tr("several servers on one host cannot share one socket"), hint
+        )
     if "save" in spec.settings and not spec.rdb:
         yield Problem(
             ("settings", "save"),
-            f"the setting `save` contradicts `persistence: {spec.persistence}`",
-            "write persistence: rdb",
+            tr("the setting `save` contradicts `persistence: {persistence}`", persistence=spec.persistence),
+            tr("write persistence: rdb"),
         )
 
 
@@ -39,81 +42,99 @@ def _engine_problems(spec: Spec) -> Iterator[Problem]:
     source, path = spec.engine.source, spec.engine.path
     version = spec.engine.version
     if not path and (source == "binary" or (source == "tarball" and not version)):
-        hint = "add the key `path` with the location, relative to this file"
-        hint += "; or add `version`, to build the official source archive" if source == "tarball" else ""
-        yield Problem(("engine",), f"`source: {source}` needs a path", hint)
+        hint = tr("add the key `path` with the location, relative to this file")
+        hint += tr("; or add `version`, to build the official source archive") if source == "tarball" else ""
+        yield Problem(("engine",), tr("`source: {source}` needs a path", source=source), hint)
     if spec.engine.sha256 and (path or (source != "tarball" and "source" in spec.engine.model_fields_set)):
-        what = "`sha256` is only for the official source archive"
-        yield Problem(("engine", "sha256"), what, "remove it, or remove `source` and `path`")
+        what = tr("`sha256` is only for the official source archive")
+        yield Problem(("engine", "sha256"), what, tr("remove it, or remove `source` and `path`"))
     elif spec.engine.sha256 and (version or "").count(".") != 2:
         yield Problem(
-            ("engine", "sha256"), "`sha256` needs a full `version`", "add one, such as version: 7.2.15"
+            ("engine", "sha256"),
+            tr("`sha256` needs a full `version`"),
+            tr("add one, such as version: 7.2.15"),
         )
     if source == "binary" and path and not path.startswith("/") and not (spec.hosts and spec.is_local):
-        hint = "write the program's path on the hosts, such as /usr/local/bin/redis-server"
-        yield Problem(("engine", "path"), f"not an absolute path: {path}", hint)
+        hint = tr("write the program's path on the hosts, such as /usr/local/bin/redis-server")
+        yield Problem(("engine", "path"), tr("not an absolute path: {path}", path=path), hint)
     if source in ("bundled", "package") and path:
-        hint = "remove it, or set `source` to tarball or binary"
-        yield Problem(("engine", "path"), f"`source: {source}` takes no path", hint)
+        hint = tr("remove it, or set `source` to tarball or binary")
+        yield Problem(("engine", "path"), tr("`source: {source}` takes no path", source=source), hint)
 
 
 def _count_problems(spec: Spec) -> Iterator[Problem]:
     host_count = len(spec.hosts)
     if not host_count:
         yield Problem(
-            ("hosts",), "no hosts", "list at least one host, or write hosts: [local] for this machine"
+            ("hosts",), tr("no hosts"), tr("list at least one host, or write hosts: [local] for this machine")
         )
         return
     if spec.mode == "cluster" and spec.shards < 3:
-        hint = "write at least 3, or set `mode: sentinel` for one primary"
-        yield Problem(("shards",), f"a cluster needs 3 shards for a majority vote, not {spec.shards}", hint)
+        hint = tr("write at least 3, or set `mode: sentinel` for one primary")
+        yield Problem(
+            ("shards",),
+            tr("a cluster needs 3 shards for a majority vote, not {shards}", shards=spec.shards),
+            hint,
+        )
     if spec.mode != "cluster" and spec.shards > 1:
         yield Problem(
             ("shards",),
-            f"{spec.shards} shards need `mode: cluster`",
-            "remove the key `shards`, or change `mode`",
+            tr("{shards} shards need `mode: cluster`", shards=spec.shards),
+            tr("remove the key `shards`, or change `mode`"),
         )
     if spec.mode == "sentinel" and spec.replicas < 1:
         yield Problem(
-            ("replicas",), "`mode: sentinel` needs at least one replica to promote", "write at least 1"
+            ("replicas",),
+            tr("`mode: sentinel` needs at least one replica to promote"),
+            tr("write at least 1"),
         )
     if spec.mode == "sentinel" and spec.sentinels < 1:
         yield Problem(
-            ("sentinels",), "`mode: sentinel` needs Sentinels", "write 3, or set `mode: standalone`"
+            ("sentinels",), tr("`mode: sentinel` needs Sentinels"), tr("write 3, or set `mode: standalone`")
         )
     if spec.is_local or spec.accept_risk:
         return
-    available = "there is 1" if host_count == 1 else f"there are {host_count}"
-    hint = (
+    available = tr("there is 1") if host_count == 1 else tr("there are {count}", count=host_count)
+    hint = tr(
         "add hosts, or write accept_risk: true to run several on one host (they fail together with that host)"
     )
     if spec.replicas >= host_count:
-        what = f"too few hosts: a primary and its replicas need {spec.replicas + 1} hosts, but {available}"
-        fewer = f", or write replicas: {host_count - 1}" if host_count >= 3 else ""
+        what = tr(
+            "too few hosts: a primary and its replicas need {count} hosts, but {available}",
+            count=spec.replicas + 1,
+            available=available,
+        )
+        fewer = tr(", or write replicas: {count}", count=host_count - 1) if host_count >= 3 else ""
         yield Problem(("hosts",), what, hint + fewer)
     elif spec.sentinels > host_count:
-        what = f"too few hosts: {spec.sentinels} Sentinels need one host each, but {available}"
-        fewer = f", or write sentinels: {host_count}" if host_count >= 3 else ""
+        what = tr(
+            "too few hosts: {sentinels} Sentinels need one host each, but {available}",
+            sentinels=spec.sentinels,
+            available=available,
+        )
+        fewer = tr(", or write sentinels: {count}", count=host_count) if host_count >= 3 else ""
         yield Problem(("hosts",), what, hint + fewer)
 
 
 def _host_problems(spec: Spec) -> Iterator[Problem]:
     for index, host in enumerate(spec.hosts):
         if host.is_local and len(spec.hosts) > 1:
-            hint = "list either only `local`, or only hosts that are reached by SSH"
-            yield Problem(("hosts", index), "the host `local` cannot be combined with other hosts", hint)
+            hint = tr("list either only `local`, or only hosts that are reached by SSH")
+            yield Problem(("hosts", index), tr("the host `local` cannot be combined with other hosts"), hint)
     for key in ("name", "ssh", "private", "public"):
         yield from _duplicates(spec, key)
     for index, host in enumerate(spec.hosts):
         if spec.clients == "public" and not host.public:
-            what = f"the file sets `clients: public`, but {host.name} has no public address"
-            hint = "add the key `public` with the address that clients connect to, or write clients: private"
+            what = tr("the file sets `clients: public`, but {host} has no public address", host=host.name)
+            hint = tr(
+                "add the key `public` with the address that clients connect to, or write clients: private"
+            )
             yield Problem(("hosts", index), what, hint)
         for key, value in (("private", host.private), ("public", host.public)):
             if value and not host.is_local and (value.startswith("127.") or value == "::1"):
-                what = f"no other host reaches {host.name} at {value}"
+                what = tr("no other host reaches {host} at {address}", host=host.name, address=value)
                 yield Problem(
-                    ("hosts", index, key), what, "write the address of one of its network interfaces"
+                    ("hosts", index, key), what, tr("write the address of one of its network interfaces")
                 )
 
 
@@ -132,9 +153,9 @@ def _duplicates(spec: Spec, key: str) -> Iterator[Problem]:
     """Yields a problem for each host that has the same value for this key as an earlier host."""
     first_index: dict[tuple[str, str], int] = {}
     hint = (
-        "list it once; with accept_risk: true, one host can run all nodes"
+        tr("list it once; with accept_risk: true, one host can run all nodes")
         if key == "ssh"
-        else "give each host a different value"
+        else tr("give each host a different value")
     )
     for index, host in enumerate(spec.hosts):
         if not (value := getattr(host, key)):
@@ -145,7 +166,14 @@ def _duplicates(spec: Spec, key: str) -> Iterator[Problem]:
         earlier = first_index.setdefault((scope, compared), index)
         if earlier != index:
             yield Problem(
-                ("hosts", index, key), f"{value} is already the {key} value of hosts[{earlier}]", hint
+                ("hosts", index, key),
+                tr(
+                    "{value} is already the {key} value of hosts[{earlier}]",
+                    value=value,
+                    key=key,
+                    earlier=earlier,
+                ),
+                hint,
             )
 
 
@@ -156,7 +184,7 @@ def _port_problems(spec: Spec) -> Iterator[Problem]:
     ranges: list[tuple[str, KeyPath, range]] = [("port", ("port",), range(spec.port, spec.port + per_host))]
     if spec.mode == "cluster":
         bus = spec.port + BUS_OFFSET
-        ranges.append(("the cluster bus (port + 10000)", ("port",), range(bus, bus + per_host)))
+        ranges.append((tr("the cluster bus (port + 10000)"), ("port",), range(bus, bus + per_host)))
     if spec.mode == "sentinel":
         sentinels = ceil(spec.sentinels / len(spec.hosts))
         ranges.append(
@@ -164,14 +192,24 @@ def _port_problems(spec: Spec) -> Iterator[Problem]:
         )
     for (first_name, _, first), (second_name, path, second) in combinations(ranges, 2):
         if shared := range(max(first.start, second.start), min(first.stop, second.stop)):
-            usage = f"{first_name} takes {_format_ports(first)}, {second_name} takes {_format_ports(second)}"
+            usage = tr(
+                "{first_name} takes {first_ports}, {second_name} takes {second_ports}",
+                first_name=first_name,
+                first_ports=_format_ports(first),
+                second_name=second_name,
+                second_ports=_format_ports(second),
+            )
             yield Problem(
-                path, f"two servers on port {shared.start}: {usage}", "write ports that are further apart"
+                path,
+                tr("two servers on port {port}: {usage}", port=shared.start, usage=usage),
+                tr("write ports that are further apart"),
             )
     for name, path, taken in ranges:
         if taken.stop > 65_536:
             yield Problem(
-                path, f"{name} takes {_format_ports(taken)}, and ports end at 65535", "write a lower port"
+                path,
+                tr("{name} takes {ports}, and ports end at 65535", name=name, ports=_format_ports(taken)),
+                tr("write a lower port"),
             )
 
 
@@ -185,11 +223,13 @@ def _access_problems(spec: Spec) -> Iterator[Problem]:
     if spec.clients == "public":
         yield Problem(
             ("auth",),
-            "`auth: none` is refused if the file sets `clients: public`",
-            "write auth: password, or clients: private",
+            tr("`auth: none` is refused if the file sets `clients: public`"),
+            tr("write auth: password, or clients: private"),
         )
     if not spec.allow_from or any(network.endswith("/0") for network in merge_cidrs(spec.allow_from)):
-        what = "`auth: none` accepts every client unless `allow_from` limits the addresses"
+        what = tr("`auth: none` accepts every client unless `allow_from` limits the addresses")
         yield Problem(
-            ("auth",), what, "write auth: password, or list the applications' addresses under `allow_from`"
+            ("auth",),
+            what,
+            tr("write auth: password, or list the applications' addresses under `allow_from`"),
         )

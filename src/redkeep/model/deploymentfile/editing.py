@@ -10,6 +10,7 @@ from typing import Any
 import yaml
 
 from redkeep.errors import SpecError
+from redkeep.messages import tr
 from redkeep.model.deploymentfile.load import load
 from redkeep.model.deploymentfile.punctuation import key_name
 
@@ -40,14 +41,16 @@ def with_entries(text: str, filename: str, entries: Sequence[Entry]) -> str:
         # The default of crash_failover depends on persistence and appendfsync.
         if actual | {"crash_failover": None} == expected | {"crash_failover": None}:
             return text
-        reason = "its form is unusual"
+        reason = tr("its form is unusual")
     except (yaml.YAMLError, ValueError):
-        reason = "its form is unusual"
+        reason = tr("its form is unusual")
     except SpecError as error:
-        reason = f"it would be invalid: {error.what}"
+        reason = tr("it would be invalid: {reason}", reason=error.what)
     lines = "; ".join(entry_line(*entry) for entry in entries)
     raise SpecError(
-        f"the deployment file was not changed, because {reason}", where=filename, next=f"add by hand: {lines}"
+        tr("the deployment file was not changed, because {reason}", reason=reason),
+        where=filename,
+        next=tr("add by hand: {lines}", lines=lines),
     )
 
 

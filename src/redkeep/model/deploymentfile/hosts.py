@@ -9,6 +9,7 @@ from typing import Annotated, Any
 
 from pydantic import AfterValidator, BaseModel, BeforeValidator, ConfigDict, Field, StrictStr, model_validator
 
+from redkeep.messages import tr
 from redkeep.model.deploymentfile.problems import BadValue
 
 LOCAL = "local"
@@ -33,11 +34,14 @@ def _safe_name(value: str) -> str:
     if not _NAME.fullmatch(value):
         if _NAME.fullmatch(usable := re.sub("[_ .]", "-", value.lower())):
             raise BadValue(
-                f"not a valid name: {value}", f"write {usable}: lower-case letters, digits and hyphens"
+                tr("not a valid name: {value}", value=value),
+                tr("write {usable}: lower-case letters, digits and hyphens", usable=usable),
             )
         raise BadValue(
-            f"not a valid name: {value}",
-            "write a lower-case letter, then at most 30 lower-case letters, digits and hyphens, such as sz-1",
+            tr("not a valid name: {value}", value=value),
+            tr(
+                "write a lower-case letter, then at most 30 lower-case letters, digits and hyphens, such as sz-1"
+            ),
         )
     return value
 
@@ -48,14 +52,16 @@ def _ip_address(value: str) -> str:
         parsed = ipaddress.ip_address(value)
     except ValueError:
         raise BadValue(
-            f"not an IP address: {value}", "write an IPv4 or IPv6 address, such as 10.0.0.11"
+            tr("not an IP address: {value}", value=value),
+            tr("write an IPv4 or IPv6 address, such as 10.0.0.11"),
         ) from None
     if isinstance(parsed, ipaddress.IPv6Address) and parsed.ipv4_mapped:
         parsed = parsed.ipv4_mapped
     unusable = parsed.is_unspecified or parsed.is_multicast or (parsed.version == 6 and parsed.is_link_local)
     if unusable or "%" in value or str(parsed) == "255.255.255.255":
         raise BadValue(
-            f"not the address of a host: {value}", "write an address at which other hosts reach this one"
+            tr("not the address of a host: {value}", value=value),
+            tr("write an address at which other hosts reach this one"),
         )
     return str(parsed)
 
@@ -64,12 +70,15 @@ def _ssh_target(value: str) -> str:
     match = _SSH.fullmatch(value)
     if not match:
         raise BadValue(
-            f"not an SSH destination: {value}",
-            "write user@host, user@host:port, or a name from ~/.ssh/config; an IPv6 address with a port in [brackets]",
+            tr("not an SSH destination: {value}", value=value),
+            tr(
+                "write user@host, user@host:port, or a name from ~/.ssh/config; an IPv6 address with a port in [brackets]"
+            ),
         )
     if match["port"] and not 0 < int(match["port"]) < 65_536:
         raise BadValue(
-            f"not a port: {match['port']}", "write a port from 1 to 65535, or leave it out for the default"
+            tr("not a port: {port}", port=match["port"]),
+            tr("write a port from 1 to 65535, or leave it out for the default"),
         )
     return value
 
@@ -80,15 +89,18 @@ _NO_DATA_IN = ("/boot", "/dev", "/etc", "/proc", "/root", "/run", "/sys", "/var/
 
 def _data_dir(value: str) -> str:
     """Validates a folder whose path goes into units and scripts, and returns it without extra slashes."""
-    hint = "write the full path of a folder on the data disk, such as /data/redis"
+    hint = tr("write the full path of a folder on the data disk, such as /data/redis")
     parts = [part for part in value.split("/") if part not in ("", ".")]
     path = "/" + "/".join(parts)
     if not value.startswith("/") or ".." in parts or not parts:
-        raise BadValue(f"not the full path of a folder: {value}", hint)
+        raise BadValue(tr("not the full path of a folder: {value}", value=value), hint)
     if not re.fullmatch(r"[\w./+@-]+", path) or any(len(part.encode()) > 255 for part in parts):
-        raise BadValue(f"not a usable path: {value}", "use only letters, digits and . _ - + @ in its names")
+        raise BadValue(
+            tr("not a usable path: {value}", value=value),
+            tr("use only letters, digits and . _ - + @ in its names"),
+        )
     if taken := next((p for p in _NO_DATA_IN if f"{path}/".startswith(f"{p}/")), None):
-        raise BadValue(f"servers cannot keep their data in {taken}", hint)
+        raise BadValue(tr("servers cannot keep their data in {folder}", folder=taken), hint)
     return path
 
 
@@ -98,7 +110,10 @@ def _matching(pattern: str, what: str, example: str) -> AfterValidator:
 
     def check(value: str) -> str:
         if not compiled.fullmatch(value):
-            raise BadValue(f"not {what}: {value}", f"write it like {example}")
+            raise BadValue(
+                tr("not {what}: {value}", what=what, value=value),
+                tr("write it like {example}", example=example),
+            )
         return value
 
     return AfterValidator(check)
@@ -116,13 +131,16 @@ Text = Annotated[StrictStr, BeforeValidator(_number_to_text)]
 DataDirPath = Annotated[StrictStr, AfterValidator(_data_dir)]
 IpAddress = Annotated[StrictStr, AfterValidator(_ip_address)]
 Zone = Annotated[
-    Text, _matching(r"[\w.-]+(/[\w.-]+)?", "a zone", "aliyun/sz-a: cloud or region, then the zone in it")
+    Text,
+    _matching(r"[\w.-]+(/[\w.-]+)?", tr("a zone"), tr("aliyun/sz-a: cloud or region, then the zone in it")),
 ]
-Network = Annotated[Text, _matching(r"[\w.:/-]+", "the name of a network", "aliyun-vpc1")]
+Network = Annotated[Text, _matching(r"[\w.:/-]+", tr("the name of a network"), "aliyun-vpc1")]
 Fingerprint = Annotated[
     StrictStr,
     _matching(
-        r"SHA256:[A-Za-z0-9+/]{43}=?", "a fingerprint", "the output of ssh-keygen -l: SHA256:<43 characters>"
+        r"SHA256:[A-Za-z0-9+/]{43}=?",
+        tr("a fingerprint"),
+        tr("the output of ssh-keygen -l: SHA256:<43 characters>"),
     ),
     AfterValidator(lambda value: value.rstrip("=")),  # OpenSSH omits the padding, other tools keep it
 ]
@@ -166,7 +184,8 @@ class HostSpec(SpecModel):
             return {"name": LOCAL, "ssh": LOCAL}
         if isinstance(data, str):
             raise BadValue(
-                f"a host needs a name: {data}", f"write {{name: h1, ssh: {data}}}, and do not rename it later"
+                tr("a host needs a name: {value}", value=data),
+                tr("write {{name: h1, ssh: {value}}}, and do not rename it later", value=data),
             )
         if isinstance(data, dict) and data.get("ssh") is None:
             name = data.get("name")

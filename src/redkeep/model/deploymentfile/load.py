@@ -10,6 +10,7 @@ from typing import Any, get_args
 from pydantic import BaseModel, ValidationError
 
 from redkeep.errors import SpecError
+from redkeep.messages import tr
 from redkeep.model.deploymentfile.checks import conflicts
 from redkeep.model.deploymentfile.hosts import LOCAL
 from redkeep.model.deploymentfile.problems import problems_of
@@ -54,8 +55,8 @@ def load(text: str, filename: str = "redkeep.yaml") -> Spec:
         return _validate(read(text, filename))
     if specs and odd_indent:
         line = text.count("\n", 0, odd_indent.end()) + 1
-        what = "the meaning of the file depends on the width of a tab or of a full-width space"
-        raise SpecError(what, where=f"{filename}:{line}", next="indent with spaces only")
+        what = tr("the meaning of the file depends on the width of a tab or of a full-width space")
+        raise SpecError(what, where=f"{filename}:{line}", next=tr("indent with spaces only"))
     raise min(errors, key=lambda error: error.what.startswith("not valid YAML"))
 
 
@@ -79,7 +80,7 @@ def _validate(document: Document) -> Spec:
     problems = list(document.problems)
     if document.data is None:
         empty = Problem(
-            (), "the file is empty", "write at least the keys `mode` and `hosts`, or run redkeep init"
+            (), tr("the file is empty"), tr("write at least the keys `mode` and `hosts`, or run redkeep init")
         )
         raise document.error([*problems, empty])
     try:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import re
 from typing import Any
 
+from redkeep.messages import tr
 from redkeep.model.deploymentfile.problems import BadValue, Conflicts
 from redkeep.model.deploymentfile.yamltext import Problem
 
@@ -31,11 +32,11 @@ _MANAGED: dict[str, str] = {
 )  # fmt: skip
 #: Like ``_MANAGED``, for all settings whose name starts with the prefix.
 _MANAGED_PREFIXES: dict[str, str] = {
-    "cluster-": "mode, failover or clients",
+    "cluster-": tr("mode, failover or clients"),
     "tls-": "tls",
     "replica-announce": "clients",
     "slave-announce": "clients",
-    "sentinel": "sentinels or failover",
+    "sentinel": tr("sentinels or failover"),
 }
 
 #: Old name -> new name; all supported servers accept both. We convert to the new name, or else one setting could
@@ -56,12 +57,12 @@ _SETTING_NAME = re.compile(r"[a-z][a-z0-9-]{0,63}", re.ASCII)
 def validate(value: Any) -> dict[str, str]:
     """Validates the ``settings`` mapping, and returns it with numbers converted to text."""
     if not isinstance(value, dict):
-        raise BadValue("not a mapping (key: value)", "write settings as key: value, such as hz: 20")
+        raise BadValue(tr("not a mapping (key: value)"), tr("write settings as key: value, such as hz: 20"))
     problems = [problem for name, text in value.items() if (problem := _problem(str(name), text))]
     for old, new in _OLD_NAMES.items():
         if old in value and new in value:
-            what = f"{old} is an old name of {new}, which is also set"
-            problems.append(Problem((old,), what, "remove one of them"))
+            what = tr("{old} is an old name of {new}, which is also set", old=old, new=new)
+            problems.append(Problem((old,), what, tr("remove one of them")))
     if problems:
         raise Conflicts(problems)
     return {_OLD_NAMES.get(str(name), str(name)): str(text) for name, text in value.items()}
@@ -80,24 +81,34 @@ def is_socket_path(text: str) -> bool:
 
 def _problem(name: str, value: Any) -> Problem | None:
     if not _SETTING_NAME.fullmatch(name):
-        what = f"not the name of a server setting: {name[:80]}"
-        return Problem((name,), what, "write it as in redis.conf, in lower case")
+        what = tr("not the name of a server setting: {name}", name=name[:80])
+        return Problem((name,), what, tr("write it as in redis.conf, in lower case"))
     if name == "unixsocket":  # Redkeep writes it too; see planning/hostfiles/unixsocket.py
-        hint = "write an absolute path of letters, digits and / . _ -, such as /run/redis/redis.sock"
+        hint = tr("write an absolute path of letters, digits and / . _ -, such as /run/redis/redis.sock")
         return (
             None
             if is_socket_path(str(value))
-            else Problem((name,), f"not a path for a socket: {str(value)[:80]}", hint)
+            else Problem((name,), tr("not a path for a socket: {value}", value=str(value)[:80]), hint)
         )
     if (key := key_for_setting(name)) is not None:
-        no_key_hint = "remove the setting: Redkeep derives it from the rest of the file"
+        no_key_hint = tr("remove the setting: Redkeep derives it from the rest of the file")
         return Problem(
-            (name,), f"{name} is written by Redkeep", f"use the key {key} instead" if key else no_key_hint
+            (name,),
+            tr("{name} is written by Redkeep", name=name),
+            tr("use the key {key} instead", key=key) if key else no_key_hint,
         )
     if name == "save" and len(str(value).split()) % 2:
-        return Problem((name,), f"not pairs of SECONDS CHANGES: {value}", "write it like 3600 1 300 100")
+        return Problem(
+            (name,),
+            tr("not pairs of SECONDS CHANGES: {value}", value=value),
+            tr("write it like 3600 1 300 100"),
+        )
     if isinstance(value, bool):
-        return Problem((name,), f"not a valid setting value: {str(value).lower()}", "write yes or no")
+        return Problem(
+            (name,), tr("not a valid setting value: {value}", value=str(value).lower()), tr("write yes or no")
+        )
     if not isinstance(value, str | int) or any(ord(c) < 32 for c in str(value)):
-        return Problem((name,), "not a word or a number on one line", "write the value as in redis.conf")
+        return Problem(
+            (name,), tr("not a word or a number on one line"), tr("write the value as in redis.conf")
+        )
     return None

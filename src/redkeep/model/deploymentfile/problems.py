@@ -6,6 +6,8 @@ import re
 from collections.abc import Iterable, Iterator, Mapping
 from typing import Any, get_args
 
+from redkeep.messages import tr, tr_in
+from redkeep.messages.recognition import recognized
 from redkeep.model.deploymentfile.yamltext import KeyPath, Problem
 from redkeep.model.engine import Flavor, Source
 
@@ -22,13 +24,13 @@ _ENGINE_KEYS = dict.fromkeys(get_args(Flavor), "flavor") | dict.fromkeys(get_arg
 
 #: Type of a pydantic error -> the description of the expected value.
 _EXPECTED_TYPES = {
-    "int_type": "a whole number",
-    "bool_type": "true or false",
-    "string_type": "text",
-    "tuple_type": "a list",
-    "dict_type": "a mapping (key: value)",
-    "model_type": "a mapping (key: value)",
-    "model_attributes_type": "a mapping (key: value)",
+    "int_type": tr("a whole number"),
+    "bool_type": tr("true or false"),
+    "string_type": tr_in("kind of value", "text"),
+    "tuple_type": tr("a list"),
+    "dict_type": tr("a mapping (key: value)"),
+    "model_type": tr("a mapping (key: value)"),
+    "model_attributes_type": tr("a mapping (key: value)"),
 }
 
 
@@ -66,37 +68,49 @@ def problems_of(
 
 def _problem(path: KeyPath, error: Mapping[str, Any], valid_keys: Mapping[str, Iterable[str]]) -> Problem:
     kind, ctx, name = error["type"], error.get("ctx") or {}, str(path[-1]) if path else ""
-    value_suffix = "" if path and path[0] == _SECRET_KEY else f": {shorten(error['input'])}"
+    value_suffix = "" if path and path[0] == _SECRET_KEY else ": " + shorten(error["input"])
     if kind == "extra_forbidden":
         known = valid_keys.get(".".join(p for p in path[:-1] if isinstance(p, str)), ())
-        return Problem(path, f"unknown key: {name}", did_you_mean(name, known))
+        return Problem(path, tr("unknown key: {name}", name=name), did_you_mean(name, known))
     if kind == "missing":
-        return Problem(path, f"{name} is missing", f"add {name}: ... here; redkeep schema describes it")
+        return Problem(
+            path,
+            tr("{name} is missing", name=name),
+            tr("add {name}: ... here; redkeep schema describes it", name=name),
+        )
     if kind == "literal_error":
         allowed = (
             str(ctx.get("expected", "")).replace("'", "").replace("True", "true").replace("False", "false")
         )
-        return Problem(path, f"not a valid value for {name}{value_suffix}", f"write {allowed}")
+        others, _, last = allowed.rpartition(" or ")
+        allowed = tr("{first} or {second}", first=others, second=last) if others else last
+        return Problem(
+            path,
+            tr("not a valid value for {name}", name=name) + value_suffix,
+            tr("write {value}", value=allowed),
+        )
     if kind in _EXPECTED_TYPES:
         return Problem(
             path,
-            f"not {_EXPECTED_TYPES[kind]}{value_suffix}",
-            f"write {_suggestion(path, kind, error['input'])}",
+            tr("not {kind}", kind=_EXPECTED_TYPES[kind]) + value_suffix,
+            tr("write {value}", value=_suggestion(path, kind, error["input"])),
         )
-    limits = {"greater_than_equal": "at least {ge}", "less_than_equal": "at most {le}"}
+    limits = {"greater_than_equal": tr("at least {ge}"), "less_than_equal": tr("at most {le}")}
     if kind in limits:
         limit = limits[kind].format(**ctx)
-        return Problem(path, f"out of range{value_suffix}", f"write a number of {limit}")
-    return Problem(path, f"{error['msg']}{value_suffix}")
+        return Problem(path, tr("out of range") + value_suffix, tr("write a number of {limit}", limit=limit))
+    return Problem(path, recognized(error["msg"]) + value_suffix)
 
 
 def _suggestion(path: KeyPath, kind: str, value: Any) -> str:
     """Returns the correct spelling of a value if it can be guessed, or else the expected type."""
     if path and path[0] != _SECRET_KEY and isinstance(value, str):
         if kind == "int_type" and (number := _REJECTED_NUMBER.fullmatch(value)):
-            return f"{number[1].replace('_', '')} without leading zeros"
+            return tr("{number} without leading zeros", number=number[1].replace("_", ""))
         if path == ("engine",) and value in _ENGINE_KEYS:
-            return f"a mapping (key: value): engine: {{{_ENGINE_KEYS[value]}: {value}}}"
+            return tr(
+                "a mapping (key: value): engine: {{{key}: {value}}}", key=_ENGINE_KEYS[value], value=value
+            )
     return _EXPECTED_TYPES[kind]
 
 
@@ -106,20 +120,20 @@ def did_you_mean(word: str, known: Iterable[str]) -> str:
 
     words = list(known)
     if closest := difflib.get_close_matches(word.lower(), words, n=1):
-        return f"did you mean {closest[0]}?"
+        return tr("did you mean {closest}?", closest=closest[0])
     if len(words) <= _MAX_LISTED:
-        return f"valid here: {', '.join(words)}"
-    return "remove it; redkeep schema lists the valid keys"
+        return tr("valid here: {words}", words=", ".join(words))
+    return tr("remove it; redkeep schema lists the valid keys")
 
 
 def shorten(value: Any) -> str:
     """Returns a short form of a value for use in a message."""
     if value is None:
-        return "nothing"
+        return tr_in("kind of value", "nothing")
     if isinstance(value, bool):
         return str(value).lower()
     if isinstance(value, dict):
-        return "a mapping"
+        return tr("a mapping")
     if isinstance(value, tuple | list):
-        return "a list"
+        return tr("a list")
     return str(value)[:80]

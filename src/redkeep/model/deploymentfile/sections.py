@@ -9,6 +9,7 @@ from typing import Annotated, Any, Literal
 
 from pydantic import AfterValidator, BeforeValidator, Field, StrictBool, StrictInt, StrictStr, model_validator
 
+from redkeep.messages import tr
 from redkeep.model.deploymentfile.hosts import SpecModel, Text
 from redkeep.model.deploymentfile.problems import BadValue, shorten
 from redkeep.model.engine import Flavor, Source
@@ -26,17 +27,20 @@ def validate_memory(value: Any) -> Any:
     """Validates a memory size and returns it in bytes, or ``None`` if it is not set."""
     if value is None:
         return None
-    hint = "write a number with a unit, such as 512MiB or 2GiB"
+    hint = tr("write a number with a unit, such as 512MiB or 2GiB")
     if isinstance(value, bool) or not isinstance(value, str | int):
-        raise BadValue("not a size", hint)
+        raise BadValue(tr("not a size"), hint)
     try:
         parsed = parse_size(value)
     except ValueError as error:
         raise BadValue(str(error), hint) from None
     if parsed < _MIN_MEMORY:
-        raise BadValue(f"too little memory for a server: {value}", f"the unit may be missing; {hint}")
+        raise BadValue(
+            tr("too little memory for a server: {value}", value=value),
+            tr("the unit may be missing; {hint}", hint=hint),
+        )
     if parsed > _MAX_MEMORY:
-        raise BadValue(f"more memory than any machine has: {value}", hint)
+        raise BadValue(tr("more memory than any machine has: {value}", value=value), hint)
     return parsed
 
 
@@ -48,8 +52,8 @@ def validate_failover(value: Any) -> Any:
         if 200 <= (milliseconds := round(1000 * parse_duration(str(value), "ms"))) <= 600_000:
             return milliseconds
     raise BadValue(
-        f"not a valid value for failover: {shorten(value)}",
-        "write fast, balanced, patient, or milliseconds from 200 to 600000, or a time such as 5s",
+        tr("not a valid value for failover: {value}", value=shorten(value)),
+        tr("write fast, balanced, patient, or milliseconds from 200 to 600000, or a time such as 5s"),
     )
 
 
@@ -60,20 +64,21 @@ def validate_network(value: str) -> str:
     except ValueError:
         parsed = None
     if parsed is None or "%" in value:
-        hint = "write an address or a range, such as 198.51.100.7 or 10.0.0.0/16"
+        hint = tr("write an address or a range, such as 198.51.100.7 or 10.0.0.0/16")
         with suppress(ValueError):
-            hint = f"write {ipaddress.ip_network(value, strict=False)}"
-        raise BadValue(f"not an IP address or range: {value}", hint)
+            hint = tr("write {value}", value=ipaddress.ip_network(value, strict=False))
+        raise BadValue(tr("not an IP address or range: {value}", value=value), hint)
     if "/" not in value and parsed.is_unspecified:
-        hint = f"write {value}/0 for all addresses, or leave allow_from out"
-        raise BadValue(f"no host has this address: {value}", hint)
+        hint = tr("write {value}/0 for all addresses, or leave allow_from out", value=value)
+        raise BadValue(tr("no host has this address: {value}", value=value), hint)
     return str(parsed)
 
 
 def _validate_variable(value: str) -> str:
     if not re.fullmatch(r"[A-Za-z_][A-Za-z0-9_]*", value):
         raise BadValue(
-            "not the name of an environment variable", "write a name such as SHOP_REDIS_PASSWORD, without $"
+            tr("not the name of an environment variable"),
+            tr("write a name such as SHOP_REDIS_PASSWORD, without $"),
         )
     return value
 
@@ -84,15 +89,17 @@ Variable = Annotated[StrictStr, AfterValidator(_validate_variable)]
 def _validate_version(value: str) -> str:
     if not re.fullmatch(r"[0-9][0-9A-Za-z.:~+_-]*", value):
         raise BadValue(
-            f"not a version: {value}",
-            "write a version such as 7.0.15, or a package version such as 5:7.0.15-1~deb12u1",
+            tr("not a version: {value}", value=value),
+            tr("write a version such as 7.0.15, or a package version such as 5:7.0.15-1~deb12u1"),
         )
     return value
 
 
 def _validate_sha256(value: str) -> str:
     if not re.fullmatch(r"[0-9a-fA-F]{64}", value):
-        raise BadValue("not a SHA-256", "write the 64 hexadecimal digits from the makers' list of hashes")
+        raise BadValue(
+            tr("not a SHA-256"), tr("write the 64 hexadecimal digits from the makers' list of hashes")
+        )
     return value.lower()
 
 
@@ -146,7 +153,9 @@ class SecretSource(SpecModel):
             return data
         if isinstance(data, dict) and set(data) - {"env", "command"}:
             return data  # the error about the unknown key is more useful
-        raise BadValue("a password must not be written in this file", 'write {env: NAME} or {command: "..."}')
+        raise BadValue(
+            tr("a password must not be written in this file"), tr('write {env: NAME} or {command: "..."}')
+        )
 
 
 class Passwords(SpecModel):
@@ -182,8 +191,11 @@ def _validate_backup_location(value: str) -> str:
         if _BACKUP_LOCATION.fullmatch(value) and (value[:3] != "s3:" or S3Address.parse(value[3:]).path):
             return value.rstrip("/") or "/"
     raise BadValue(
-        f"not a valid backup location: {shorten(value)}",
-        "write s3:https://ENDPOINT/BUCKET, sftp:USER@HOST:/PATH, or the absolute path of a directory that all hosts share",
+        tr("not a valid backup location: {value}", value=shorten(value)),
+        tr(
+            "write s3:https://ENDPOINT/BUCKET, sftp:USER@HOST:/PATH, or the absolute path of a directory that all "
+            "hosts share"
+        ),
     )
 
 
@@ -196,7 +208,10 @@ def _parse_interval(value: Any) -> Any:
     with suppress(ValueError):
         seconds = round(parse_duration(_INTERVALS.get(str(value).lower(), str(value))))
     if not 600 <= seconds <= 7 * 86400 or seconds % 60:
-        raise BadValue(f"not a valid backup interval: {shorten(value)}", "write 10m to 7d, such as 1h")
+        raise BadValue(
+            tr("not a valid backup interval: {value}", value=shorten(value)),
+            tr("write 10m to 7d, such as 1h"),
+        )
     return seconds
 
 
@@ -238,7 +253,7 @@ class AlertUrl(SpecModel):
     @classmethod
     def _refuse_plain_url(cls, data: Any) -> Any:
         if isinstance(data, str):
-            raise BadValue("a URL with a token must not be written in this file", "write {env: NAME}")
+            raise BadValue(tr("a URL with a token must not be written in this file"), tr("write {env: NAME}"))
         return data
 
 

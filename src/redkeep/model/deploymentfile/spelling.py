@@ -14,6 +14,7 @@ from typing import Annotated, Any, Literal, Union, get_args, get_origin
 
 from pydantic import BaseModel
 
+from redkeep.messages import tr
 from redkeep.model.deploymentfile.hosts import LOCAL, HostSpec
 from redkeep.model.deploymentfile.punctuation import FREE_TEXT, VERBATIM, key_name
 from redkeep.model.deploymentfile.spec import Spec
@@ -72,8 +73,12 @@ class _Speller:
                 inner = get_args(kind)[1]
             if key in result:
                 line = self.document.line((*typed_path, typed))
-                what = f"duplicate key: {typed} is another spelling of {key}, which is also set"
-                self.document.problems.append(Problem((*path, key), what, "keep one of them", line))
+                what = tr(
+                    "duplicate key: {typed} is another spelling of {key}, which is also set",
+                    typed=typed,
+                    key=key,
+                )
+                self.document.problems.append(Problem((*path, key), what, tr("keep one of them"), line))
             else:
                 result[key] = self.value(value, inner, (*path, key), (*typed_path, typed))
         return result
@@ -89,10 +94,12 @@ class _Speller:
         if not isinstance(value, str) or not path or kind is None:
             return value
         if key == "command" and unquoted(value) != value:
-            what = (
-                f"the command is in typographic quotes ({value[0]}{value[-1]}), which the shell does not know"
+            what = tr(
+                "the command is in typographic quotes ({opening}{closing}), which the shell does not know",
+                opening=value[0],
+                closing=value[-1],
             )
-            self.document.problems.append(Problem(path, what, "write straight quotes (\" or ')"))
+            self.document.problems.append(Problem(path, what, tr("write straight quotes (\" or ')")))
         if key in FREE_TEXT:
             return value if key in VERBATIM else unquoted(value)
         if kind is HostSpec or (path[0] == "hosts" and key in ("name", "ssh")):

@@ -13,6 +13,8 @@ from typing import Any
 import yaml
 
 from redkeep.errors import SpecError
+from redkeep.messages import joined, tr
+from redkeep.messages.recognition import recognized
 from redkeep.model.typedtext import QUOTES, plain
 from redkeep.model.values import Value
 
@@ -77,20 +79,27 @@ class Document:
         ordered = sorted(problems, key=lambda problem: problem.line or self.line(problem.path))
         first, *rest = ((_one_line(p.what), self.where(p.path, p.line), _one_line(p.next)) for p in ordered)
         what, where, next = first
-        others = (f"also {place}: " + "; ".join(filter(None, (bad, hint))) for bad, place, hint in rest)
-        return SpecError(what, where=where, next="\n".join(filter(None, (next, *others))))
+        others = (
+            tr("also {place}: ", place=place) + joined("; ", filter(None, (bad, hint)))
+            for bad, place, hint in rest
+        )
+        return SpecError(what, where=where, next=joined("\n", filter(None, (next, *others))))
 
 
 def _one_line(text: str) -> str:
     """Makes text from the file safe for a message: replaces control characters and limits the length."""
+    if text.isprintable() and len(text) <= _MAX_MESSAGE:
+        return text
     clean = "".join(char if char.isprintable() else "?" for char in text)
-    return clean if len(clean) <= _MAX_MESSAGE else clean[:_MAX_MESSAGE] + "..."
+    return recognized(clean if len(clean) <= _MAX_MESSAGE else clean[:_MAX_MESSAGE] + "...")
 
 
 def check_length(text: str, filename: str) -> None:
     if len(text) > _MAX_CHARS:
         raise SpecError(
-            "too long for a deployment file", where=filename, next="specify the deployment file with -f FILE"
+            tr("too long for a deployment file"),
+            where=filename,
+            next=tr("specify the deployment file with -f FILE"),
         )
 
 
@@ -107,16 +116,19 @@ def read(text: str, filename: str) -> Document:
             depth += isinstance(event, yaml.CollectionStartEvent) - isinstance(event, yaml.CollectionEndEvent)
             if depth > _MAX_DEPTH:
                 line = event.start_mark.line + 1 if event.start_mark else 1
-                hint = "compare it with the file that redkeep init writes"
-                raise SpecError("nested too deeply", where=f"{filename}:{line}", next=hint)
+                hint = tr("compare it with the file that redkeep init writes")
+                raise SpecError(tr("nested too deeply"), where=f"{filename}:{line}", next=hint)
             if isinstance(event, yaml.NodeEvent) and event.anchor:
                 if not isinstance(event, yaml.AliasEvent):
                     anchors.add(event.anchor)
                 elif event.anchor not in anchors:
                     raise SpecError(
-                        f"*{_one_line(event.anchor)} refers to an anchor that is not defined above it",
+                        tr(
+                            "*{anchor} refers to an anchor that is not defined above it",
+                            anchor=_one_line(event.anchor),
+                        ),
                         where=f"{filename}:{event.start_mark.line + 1 if event.start_mark else 1}",
-                        next="check its spelling; put a value that begins with * in quotes",
+                        next=tr("check its spelling; put a value that begins with * in quotes"),
                     )
         root = yaml.compose(text, Loader=_LOADER)
     except yaml.YAMLError as error:
@@ -132,7 +144,7 @@ def _syntax_error(error: yaml.YAMLError, text: str, filename: str) -> SpecError:
     if isinstance(error, yaml.MarkedYAMLError):
         mark = error.problem_mark or error.context_mark
         line = mark.line + 1 if mark else 1
-        what = ", ".join(part for part in (error.context, error.problem) if part)
+        what = joined(", ", (tr(part) for part in (error.context, error.problem) if part))
         # A key without a colon, or an open quote or bracket, is noticed only on a later line.
         if error.context_mark and re.search("simple key|quoted scalar|flow", error.context or ""):
             first = error.context_mark.line + 1
@@ -142,22 +154,30 @@ def _syntax_error(error: yaml.YAMLError, text: str, filename: str) -> SpecError:
             first = line if re.search(r":(\s|$)", content) else number
     else:  # a character that YAML forbids: the position counts bytes
         line = text.encode()[: getattr(error, "position", 0)].count(b"\n") + 1
-        what = getattr(error, "reason", "") or "the file contains a character that YAML does not allow"
+        what = tr(getattr(error, "reason", "")) or tr(
+            "the file contains a character that YAML does not allow"
+        )
     lines = text.splitlines() or [""]
     reported, line = line, min(first or line, len(lines))
-    hint = "check indentation, quotes and brackets on and above this line"
+    hint = tr("check indentation, quotes and brackets on and above this line")
     code = re.sub(r"(^|\s)#.*", "", lines[line - 1])
     if "single document" in what:
-        hint = "remove this line: --- begins a second document, and a deployment file has only one"
+        hint = tr("remove this line: --- begins a second document, and a deployment file has only one")
     elif odd := next(
         (c for c in code if (not c.isascii() and not c.isalnum() and plain(c) != c) or c in QUOTES), ""
     ):
-        hint = f"this line contains {odd} (U+{ord(odd):04X}): write ASCII punctuation, or put the text in straight quotes"
+        hint = tr(
+            "this line contains {character} (U+{code:04X}): write ASCII punctuation, or put the text in straight quotes",
+            character=odd,
+            code=ord(odd),
+        )
     elif "mapping values" in what and first == reported and code.count(": ") < 2:
-        hint = "start this line in the same column as the other keys of its section; indent with spaces, not with tabs"
+        hint = tr(
+            "start this line in the same column as the other keys of its section; indent with spaces, not with tabs"
+        )
     elif key := re.match(r"\s*(?:- +)?(\w[\w-]*)( *=| +[^ :]|$)", code):
-        hint = f"write a colon and a space after the key, as in {key[1]}: VALUE"
-    return SpecError(f"not valid YAML: {what}", where=f"{filename}:{line}", next=hint)
+        hint = tr("write a colon and a space after the key, as in {key}: VALUE", key=key[1])
+    return SpecError(tr("not valid YAML: {what}", what=what), where=f"{filename}:{line}", next=hint)
 
 
 class _Builder:
@@ -177,8 +197,8 @@ class _Builder:
         self.visited.setdefault(id(node), path)
         too_many = self.repeated_values > _MAX_REPEATED_VALUES or self.repeated_chars > _MAX_REPEATED_CHARS
         if too_many or self.depth > _MAX_DEPTH:
-            what = "aliases (*name) repeat too many values, or an alias contains itself"
-            raise self.document.error([Problem(path[:1], what, "write the values without aliases")])
+            what = tr("aliases (*name) repeat too many values, or an alias contains itself")
+            raise self.document.error([Problem(path[:1], what, tr("write the values without aliases"))])
         self.depth += 1
         try:
             return self.convert(node, path)
@@ -187,7 +207,7 @@ class _Builder:
 
     def convert(self, node: Any, path: KeyPath) -> Any:
         if node.tag not in _PLAIN_TAGS:
-            self.problem(path, f"YAML tags are not supported: {node.tag}", "remove the tag")
+            self.problem(path, tr("YAML tags are not supported: {tag}", tag=node.tag), tr("remove the tag"))
         if isinstance(node, yaml.MappingNode):
             return self.mapping(node, path)
         if isinstance(node, yaml.SequenceNode):
@@ -207,7 +227,7 @@ class _Builder:
                 merged = self.merge(child, path, key.start_mark.line + 1) | merged
                 continue
             if not isinstance(key, yaml.ScalarNode):
-                self.problem(path, "a key must be a word", "write key: value")
+                self.problem(path, tr("a key must be a word"), tr("write key: value"))
                 continue
             name = str(key.value)
             child_path = (*path, name)
@@ -215,7 +235,10 @@ class _Builder:
             if name in values:
                 first = self.document.lines[child_path]
                 self.problem(
-                    child_path, f"duplicate key: {name} is already on line {first}", "keep one of them", line
+                    child_path,
+                    tr("duplicate key: {name} is already on line {line}", name=name, line=first),
+                    tr("keep one of them"),
+                    line,
                 )
                 continue
             # A scalar can be on a line below its key. For an alias, use the key's line: PyYAML reports the anchor's.
@@ -233,7 +256,9 @@ class _Builder:
             if isinstance(values := self.value(source, path), dict):
                 merged |= values
             else:
-                self.problem(path, "<< needs a mapping (key: value)", "write <<: *name of a mapping", line)
+                self.problem(
+                    path, tr("<< needs a mapping (key: value)"), tr("write <<: *name of a mapping"), line
+                )
         return merged
 
     def problem(self, path: KeyPath, what: str, next: str, line: int | None = None) -> None:
