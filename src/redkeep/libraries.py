@@ -13,6 +13,7 @@ from importlib.util import find_spec
 from pathlib import Path
 
 from redkeep.errors import RedkeepError
+from redkeep.messages import tr
 
 #: Module -> the package that provides it. Other modules get no install command: their name may be a stranger's on PyPI.
 _PACKAGES = {"rattler": "py-rattler", "yaml": "pyyaml", "yara": "yara-python"} | {
@@ -35,13 +36,17 @@ def explain_import_error(error: BaseException) -> RedkeepError | None:
     if isinstance(error, ModuleNotFoundError) and (
         package := _PACKAGES.get((error.name or "").split(".")[0])
     ):
-        return _missing(package, "this command")
+        return _missing(package, tr("this command"))
     return None
 
 
 def _missing(package: str, purpose: str) -> RedkeepError:
     return RedkeepError(
-        f"{purpose} needs the Python library {package}, which is not installed",
+        tr(
+            "{purpose} needs the Python library {package}, which is not installed",
+            purpose=purpose,
+            package=package,
+        ),
         where=sys.prefix,
         next=install_command(package),
     )

@@ -17,6 +17,8 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from redkeep.errors import SpecError, UsageError
+from redkeep.messages import tr
+from redkeep.messages.translation import translated
 
 if TYPE_CHECKING:
     from redkeep.model.deploymentfile.spec import Spec
@@ -46,7 +48,10 @@ def load_for_apply(file: Path) -> tuple[Spec, str | None]:
         from redkeep.model.migrateadvice import migrate_instead, source_url
 
         advice = migrate_instead(source_url(spec))
-        error.next += f". If the file describes the servers correctly, they cannot be taken over: {advice}"
+        error.next += tr(
+            ". If the file describes the servers correctly, they cannot be taken over: {advice}",
+            advice=advice,
+        )
         raise
     return managed, _adopted_password(spec, file)
 
@@ -79,23 +84,30 @@ def _read(file: Path) -> str:
     try:
         return decode(file.read_bytes())
     except FileNotFoundError:
-        hint = "create the file with redkeep init, or choose a different one with -f FILE"
+        hint = tr("create the file with redkeep init, or choose a different one with -f FILE")
         try:
             where = str(file.parent.resolve())
         except FileNotFoundError:
-            where = "the current folder, which was deleted"
+            where = tr("the current folder, which was deleted")
         # Notepad appends .txt, and hides it.
         if similar := next(file.parent.glob(f"{glob.escape(file.stem)}.[yY]*[lL]*"), None):
-            hint = f"rename {similar.name} to {file.name}, or add: -f {shlex.quote(str(similar))}"
-        raise UsageError(f"no {file.name} here", where=where, next=hint) from None
+            hint = tr(
+                "rename {similar} to {file}, or add: -f {path}",
+                similar=similar.name,
+                file=file.name,
+                path=shlex.quote(str(similar)),
+            )
+        raise UsageError(tr("no {file} here", file=file.name), where=where, next=hint) from None
     except NotText as error:
         where = f"{file}:{error.line}"
         raise UsageError(
-            "not a text file in a known encoding", where=where, next="save it as UTF-8"
+            tr("not a text file in a known encoding"), where=where, next=tr("save it as UTF-8")
         ) from None
     except OSError as error:
-        hint = "check the path and its permissions, or choose a different file with -f FILE"
-        raise UsageError(f"cannot read {file}: {error.strerror}", where=str(file), next=hint) from None
+        hint = tr("check the path and its permissions, or choose a different file with -f FILE")
+        raise UsageError(
+            tr("cannot read {file}: {reason}", file=file, reason=error.strerror), where=str(file), next=hint
+        ) from None
 
 
 def load_target_or_file(target: str, file: Path) -> Spec:
@@ -132,14 +144,16 @@ def read_password(file: Path | None) -> str:
     if str(file) == "-" and sys.stdin.isatty():
         import getpass
 
-        return getpass.getpass("Password: ", sys.stderr)
+        return getpass.getpass(translated(tr("Password: ")), sys.stderr)
     from redkeep.model.typedtext import NotText, decode
 
     try:
         return decode(_first_line_of_stdin() if str(file) == "-" else file.read_bytes()).partition("\n")[0]
     except (OSError, NotText) as error:
-        hint = "save the file as UTF-8" if isinstance(error, NotText) else "check the path"
-        raise UsageError(f"cannot read the password: {error}", where=str(file), next=hint) from None
+        hint = tr("save the file as UTF-8") if isinstance(error, NotText) else tr("check the path")
+        raise UsageError(
+            tr("cannot read the password: {error}", error=error), where=str(file), next=hint
+        ) from None
 
 
 def _first_line_of_stdin() -> bytes:
@@ -164,4 +178,4 @@ def _adopted_password(spec: Spec, file: Path) -> str:
         return password
     import getpass
 
-    return getpass.getpass("Password (press Enter for none): ", sys.stderr)
+    return getpass.getpass(translated(tr("Password (press Enter for none): ")), sys.stderr)

@@ -10,6 +10,7 @@ from importlib.resources import files
 from typing import Final
 
 from redkeep.errors import UsageError
+from redkeep.messages import tr
 
 #: The environment variable from which the generated client code reads the password.
 PASSWORD_VARIABLE: Final = "REDIS_PASSWORD"
@@ -57,9 +58,9 @@ def find(name: str) -> Library:
             return library
     names = [library.name for library in LIBRARIES]
     similar = difflib.get_close_matches(normalized, names, n=1, cutoff=0.6)
-    hint = f"did you mean {similar[0]}? " if similar else ""
+    hint = tr("did you mean {similar}? ", similar=similar[0]) if similar else ""
     raise UsageError(
-        f"no settings for a client library {normalized!r}",
+        tr("no settings for a client library {name!r}", name=normalized),
         where="redkeep client NAME",
-        next=f"{hint}available: {', '.join(names)}",
+        next=tr("{hint}available: {names}", hint=hint, names=", ".join(names)),
     )

@@ -16,6 +16,7 @@ from typing import Any
 from redkeep.clients.libraries import PASSWORD_VARIABLE, Library
 from redkeep.clients.template import render
 from redkeep.errors import UsageError
+from redkeep.messages import tr
 from redkeep.model.topology import Address
 from redkeep.model.values import Value
 
@@ -50,8 +51,8 @@ def settings(library: Library, details: ConnectionDetails) -> tuple[SettingsFile
     Raises ``UsageError`` if the library does not support the deployment's mode.
     """
     if details.mode in library.unsupported_modes:
-        what = f"{library.title.partition(' (')[0]} cannot use a Cluster"
-        hint = "create a separate deployment with mode: sentinel for this application"
+        what = tr("{library} cannot use a Cluster", library=library.title.partition(" (")[0])
+        hint = tr("create a separate deployment with mode: sentinel for this application")
         raise UsageError(what, where=f"redkeep client {library.name}", next=hint)
     values = _values(library, details)
     return tuple(SettingsFile(name, render(_template(file), values)) for name, file in library.files.items())
@@ -76,9 +77,12 @@ def _values(library: Library, details: ConnectionDetails) -> dict[str, Any]:
     if details.password is not None:
         if "${" in details.password and library.language == "spring":
             raise UsageError(
-                "Spring would read ${ in this password as a placeholder",
+                tr("Spring would read ${ in this password as a placeholder"),
                 where="redkeep client --reveal",
-                next=f"leave out --reveal, and set the environment variable {PASSWORD_VARIABLE}",
+                next=tr(
+                    "leave out --reveal, and set the environment variable {variable}",
+                    variable=PASSWORD_VARIABLE,
+                ),
             )
         password = quoted(details.password, library)
     untested = "NOT TESTED: this library cannot run in Redkeep's test environment."

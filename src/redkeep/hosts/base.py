@@ -19,6 +19,8 @@ from typing import Any
 from redkeep.errors import CommandFailed
 from redkeep.hosts.shell import GRACE_SECONDS, as_user, install_script, sha256
 from redkeep.hostscripts import invocation
+from redkeep.messages import tr
+from redkeep.messages.recognition import recognized
 from redkeep.model.files import RemoteFile
 from redkeep.model.values import Value
 
@@ -165,14 +167,16 @@ class Host(ABC):
         script, archive = install_script(files)
         if user:
             script = f"{as_user(user)}sh -c {shlex.quote(script)}"
-        title = f"writing {files[0].path}" + (f" and {len(files) - 1} more" if len(files) > 1 else "")
+        title = tr("writing {path}", path=files[0].path) + (
+            tr(" and {count} more", count=len(files) - 1) if len(files) > 1 else ""
+        )
         await self.run(script, stdin=archive, title=title)
 
     async def read(self, path: str) -> bytes | None:
         """Returns a file's content, or ``None`` if it does not exist. Raises ``CommandFailed`` if it is unreadable."""
         quoted = shlex.quote(path)
         script = f"[ -e {quoted} ] || exit {_STATUS_NO_FILE}; exec cat -- {quoted}"
-        title = f"reading {path}"
+        title = tr("reading {path}", path=path)
         result = await self.run(script, check=False, title=title)
         if result.status not in (0, _STATUS_NO_FILE):
             raise self._failure(title, result, _DEFAULT_TIMEOUT_SECONDS)
@@ -186,7 +190,7 @@ class Host(ABC):
         script = invocation(
             "files/upload", TARGET=path, FOLDER=folder, TEMPORARY=temporary, MODE=f"{mode:o}", DIGEST=digest
         )
-        title = f"copying {Path(source).name} to {path}"
+        title = tr("copying {file} to {path2}", file=Path(source).name, path2=path)
         size = (await asyncio.to_thread(os.stat, source)).st_size
         timeout = _UPLOAD_TIMEOUT_SECONDS + size // _SLOWEST_BYTES_PER_SECOND
         await self.run(script, stdin=Path(source), timeout=timeout, title=title)
@@ -196,25 +200,39 @@ class Host(ABC):
         subject = first_line if len(first_line) <= 100 else first_line[:97] + "..."
         output = result.stderr.strip()[-4000:]
         if result.timed_out:
-            what = f"a command took longer than {timeout:g} s and was stopped: {subject}"
-            hint = "find out why the host is slow (top, dmesg), then run the command again"
+            what = tr(
+                "a command took longer than {timeout:g} s and was stopped: {subject}",
+                timeout=timeout,
+                subject=subject,
+            )
+            hint = tr("find out why the host is slow (top, dmesg), then run the command again")
         else:
-            reason = output.splitlines()[-1] if output else "it printed no error"
-            what = f"a command failed with status {result.status}: {subject}: {reason}"
+            reason = recognized(output.splitlines()[-1]) if output else tr("it printed no error")
+            what = tr(
+                "a command failed with status {status}: {subject}: {reason}",
+                status=result.status,
+                subject=subject,
+                reason=reason,
+            )
             hint = _next_step(output)
-        return CommandFailed(what, where=f"host {self.name}", next=hint, status=result.status, output=output)
+        return CommandFailed(
+            what, where=tr("host {host}", host=self.name), next=hint, status=result.status, output=output
+        )
 
 
 def _next_step(output: str) -> str:
     """Returns what the user should do about a command's error output."""
     if "No space left on device" in output or "Disk quota exceeded" in output:
-        return "free up space on the host's disk, then run the command again to continue"
+        return tr("free up space on the host's disk, then run the command again to continue")
     if "Read-only file system" in output:
-        return "the host's disk is mounted read-only: look for disk errors with dmesg"
+        return tr("the host's disk is mounted read-only: look for disk errors with dmesg")
     if match := re.search(r"^(/.*) does not belong to root$", output, re.MULTILINE):
-        return f"make root the owner on that host: chown root: {shlex.quote(match[1])}"
+        return tr("make root the owner on that host: chown root: {path}", path=shlex.quote(match[1]))
     if match := re.search(r"([\w.+-]+): (?:command )?not found$", output, re.MULTILINE):
-        return f"install the program {match[1]} on that host, then run the command again to continue"
+        return tr(
+            "install the program {program} on that host, then run the command again to continue",
+            program=match[1],
+        )
     if "Permission denied" in output or "Operation not permitted" in output:
-        return "log in as root, or as a user that may use sudo"
-    return "fix this error, then run the command again to continue"
+        return tr("log in as root, or as a user that may use sudo")
+    return tr("fix this error, then run the command again to continue")

@@ -18,6 +18,7 @@ from redkeep.hosts.firewalls import OwnRules, parse_firewalls
 from redkeep.hosts.keptcopies import kept_query, parse_kept
 from redkeep.hosts.shell import sections, systemd_units
 from redkeep.hostscripts import invocation, script
+from redkeep.messages import tr
 from redkeep.model.sentinelfile import saved_settings
 from redkeep.model.topology import HostFacts, Listener
 from redkeep.model.values import Value
@@ -130,9 +131,11 @@ def parse(
         return replace(facts, firewalls=firewalls)
     except (ValueError, KeyError, IndexError) as error:
         raise HostError(
-            f"unexpected output of commands on the host ({error!r:.80})",
+            tr("unexpected output of commands on the host ({error!r:.80})", error=error),
             where=name,
-            next="use a Linux host with a POSIX shell, and make sure that its login profile prints nothing",
+            next=tr(
+                "use a Linux host with a POSIX shell, and make sure that its login profile prints nothing"
+            ),
         ) from error
 
 

@@ -14,6 +14,7 @@ from collections.abc import Mapping
 from redkeep import hostscripts
 from redkeep.hosts.base import Host
 from redkeep.hosts.shell import as_user
+from redkeep.messages import tr
 from redkeep.model.kept import KeptCopy
 
 #: The highest format of a record that this Redkeep reads.
@@ -42,7 +43,7 @@ def kept_query(base: str, user: str) -> str:
 
 async def read_kept(host: Host, base: str, user: str) -> tuple[KeptCopy, ...]:
     """Reads only the kept copies, in one round trip. Raises ``HostError``."""
-    result = await host.run(f"export LC_ALL=C; {kept_query(base, user)}", title="reading the kept copies")
+    result = await host.run(f"export LC_ALL=C; {kept_query(base, user)}", title=tr("reading the kept copies"))
     return parse_kept(result.stdout, host.name)
 
 
@@ -72,7 +73,7 @@ def parse_kept(output: str, host: str) -> tuple[KeptCopy, ...]:
         for path, port in ports.items()
     ]
     copies += [
-        KeptCopy(host, port, p, problem="the folder cannot be read", unusable=True)
+        KeptCopy(host, port, p, problem=tr("the folder cannot be read"), unusable=True)
         for p, port in unreadable.items()
     ]
     return tuple(copies)
@@ -84,9 +85,9 @@ def _copy(
     version, problem = _time(record.get("format")), ""
     newer = version is not None and version > RECORD_FORMAT
     if newer:
-        problem = "a newer Redkeep wrote its record: upgrade Redkeep"
+        problem = tr("a newer Redkeep wrote its record: upgrade Redkeep")
     elif not version or not re.fullmatch(r"[a-z-]{1,30}", record.get("reason", "")):
-        problem = "its record is damaged" if record else "its record is missing or empty"
+        problem = tr("its record is damaged") if record else tr("its record is missing or empty")
     if problem:
         return KeptCopy(host, port, path, files=files, dismissed=dismissed, problem=problem, unusable=newer)
     return KeptCopy(

@@ -10,6 +10,8 @@ from redkeep.hosts import userkeys
 from redkeep.hosts.ssh import SshHost
 from redkeep.hosts.sshlogin import Login
 from redkeep.hostscripts import invocation
+from redkeep.messages import tr
+from redkeep.messages.recognition import recognized
 from redkeep.model.prompts import TERMINAL
 
 
@@ -26,22 +28,31 @@ async def offer_key(hosts: Iterable[SshHost]) -> None:
         return
     for file, logins in by_key.items():
         is_new = not any(login.keys.files for login in logins.values())
-        key = (
-            f"Create the SSH key {file}, without a passphrase, and install it"
-            if is_new
-            else f"Install your SSH key {file}"
-        )
         accounts = ", ".join(login.settings.account for login in logins.values())
-        answer = await terminal.ask(
-            f"{key} for {accounts}, to log in there with the key from now on? [yes/no]", echo=True
+        question = (
+            tr(
+                "Create the SSH key {file}, without a passphrase, and install it for {accounts}, "
+                "to log in there with the key from now on? [yes/no]"
+            )
+            if is_new
+            else tr(
+                "Install your SSH key {file} for {accounts}, to log in there with the key from now on? [yes/no]"
+            )
         )
+        answer = await terminal.ask(question.format(file=file, accounts=accounts), echo=True)
         if (answer or "").strip().lower() not in ("y", "yes"):
             continue
         try:
             if is_new:
                 userkeys.create(file)
         except OSError as error:
-            terminal.say(f"The key could not be created: {error.filename}: {error.strerror}")
+            terminal.say(
+                tr(
+                    "The key could not be created: {filename}: {reason}",
+                    filename=error.filename,
+                    reason=error.strerror,
+                )
+            )
             continue
         for host, login in logins.items():
             terminal.say(await _install(host, login, file))
@@ -51,18 +62,25 @@ async def _install(host: SshHost, login: Login, file: Path) -> str:
     """Returns the result as a line for the user."""
     account, key = login.settings.account, userkeys.public_key(file)
     if key is None:
-        return f"The key was not installed for {account}: {file} cannot be read"
+        return tr(
+            "The key was not installed for {account}: {file} cannot be read", account=account, file=file
+        )
     try:
         script = invocation("setup/authorizekey")
-        result = await host.run(script, stdin=key.export_public_key(), root=False, title="installing the key")
+        result = await host.run(
+            script, stdin=key.export_public_key(), root=False, title=tr("installing the key")
+        )
         works = await host.accepts_key()
     except HostError as error:
-        return f"The key was not installed for {account}: {error.what}"
+        return tr("The key was not installed for {account}: {reason}", account=account, reason=error.what)
     if works:
         login.secret("login").replaced_by_key()
-        return f"{account} accepts the key."
-    reason = (
-        result.stdout.strip()
-        or "check PubkeyAuthentication and AuthorizedKeysFile in its /etc/ssh/sshd_config"
+        return tr("{account} accepts the key.", account=account)
+    reason = recognized(result.stdout.strip()) or tr(
+        "check PubkeyAuthentication and AuthorizedKeysFile in its /etc/ssh/sshd_config"
     )
-    return f"The key is in ~/.ssh/authorized_keys of {account}, but the host does not accept it: {reason}"
+    return tr(
+        "The key is in ~/.ssh/authorized_keys of {account}, but the host does not accept it: {reason}",
+        account=account,
+        reason=reason,
+    )

@@ -20,6 +20,7 @@ from redkeep.errors import ForeignListener
 from redkeep.hosts.base import Host, Result, RunningCommand, Streams
 from redkeep.hosts.ports import socket_owners
 from redkeep.hosts.shell import ENVIRONMENT, GRACE_SECONDS, TIMEOUT_STATUS, timed_out, with_timeout
+from redkeep.messages import tr
 
 
 class LocalHost(Host):
@@ -51,7 +52,11 @@ class LocalHost(Host):
             if others := socket_owners(peer, local) - trusted:
                 writer.close()
                 raise ForeignListener(
-                    f"another user of this machine (ID {min(others)}) listens on port {port}"
+                    tr(
+                        "another user of this machine (ID {user}) listens on port {port}",
+                        user=min(others),
+                        port=port,
+                    )
                 )
         return reader, writer
 

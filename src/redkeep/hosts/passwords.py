@@ -13,6 +13,7 @@ from contextlib import suppress
 from functools import lru_cache
 
 from redkeep.errors import RedkeepError
+from redkeep.messages import tr
 from redkeep.model.prompts import TERMINAL, Prompts
 
 #: The number of tries at a terminal, as in ssh and sudo.
@@ -41,7 +42,7 @@ def _lock_of(loop: asyncio.AbstractEventLoop) -> asyncio.Lock:
 def require_nothing_typed(who: str) -> None:
     """Raises ``RedkeepError`` if a later login would need the operator again. ``who`` is what runs unattended."""
     for error in _typed.values():
-        what = f"{who} runs unattended, so it cannot ask for a password or passphrase"
+        what = tr("{who} runs unattended, so it cannot ask for a password or passphrase", who=who)
         raise RedkeepError(what, where=error.where, next=error.next)
 
 
@@ -60,9 +61,11 @@ async def _askpass(program: str, prompt: str) -> str | None:
         )
     except OSError as error:
         raise RedkeepError(
-            f"the program in SSH_ASKPASS cannot be run: {error.strerror}",
+            tr("the program in SSH_ASKPASS cannot be run: {reason}", reason=error.strerror),
             where=program,
-            next="set SSH_ASKPASS to the path of an executable file that prints the password, or unset it",
+            next=tr(
+                "set SSH_ASKPASS to the path of an executable file that prints the password, or unset it"
+            ),
         ) from None
     try:
         async with asyncio.timeout(_ASKPASS_SECONDS):
@@ -114,9 +117,13 @@ class Secret:
         earlier = [key for key in _typed if key[0] == purpose != "key" and key in _accepted]
         same = earlier[-1] if self.terminal and earlier and not self.answers else None
         if self.terminal and self.answers:
-            self.terminal.say("That was not accepted. Try again.")
+            self.terminal.say(tr("That was not accepted. Try again."))
         if same:
-            prompt = f"{prompt.removesuffix(':')} (Enter: as for {same[1].partition(' ')[0]}):"
+            prompt = tr(
+                "{prompt} (Enter: as for {account}):",
+                prompt=prompt.removesuffix(":"),
+                account=same[1].partition(" ")[0],
+            )
         answer = await self.ask_other(prompt)
         if answer == "" and same:
             answer = _accepted[same]

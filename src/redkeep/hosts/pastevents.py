@@ -12,6 +12,7 @@ from datetime import UTC, datetime, timedelta
 from redkeep.errors import HostError
 from redkeep.hosts.base import Host
 from redkeep.hosts.serverlogs import run_sections
+from redkeep.messages import tr
 from redkeep.model import serverlog
 from redkeep.model.serverlog import OOM_KILLED, LogEvent, oom_kills, server_events, unit_events
 from redkeep.model.timeline import covers
@@ -73,7 +74,9 @@ async def _sections(
         **variables,
     )
     if not sections or not re.match(r"host [+-]\d{4} \d{1,11}\.\d* \d{1,10}\.\d+", sections[0][0]):
-        raise HostError("the command that reads the logs failed", next="check that the host has awk and tail")
+        raise HostError(
+            tr("the command that reads the logs failed"), next=tr("check that the host has awk and tail")
+        )
     return sections
 
 
@@ -82,7 +85,7 @@ def _parse(host: str, sections: Sequence[tuple[str, list[str]]], names: Mapping[
     _, utc_offset, seconds, uptime, *addresses = header.split()
     now = float(seconds.rstrip("N"))  # BusyBox lacks nanoseconds
     booted = now - float(uptime)
-    own = [LogEvent(datetime.fromtimestamp(booted, UTC), host, "the host started", "booted")]
+    own = [LogEvent(datetime.fromtimestamp(booted, UTC), host, tr("the host started"), "booted")]
     by_node: defaultdict[str, list[LogEvent]] = defaultdict(list)
     for header, lines in others:
         source, _, key = header.partition(" ")
@@ -94,7 +97,7 @@ def _parse(host: str, sections: Sequence[tuple[str, list[str]]], names: Mapping[
         elif source == "journal" and lines:
             by_node[name] += unit_events(name, _in_order(lines))
         elif source == "restarts" and (count := re.fullmatch(r"NRestarts=([1-9]\d*)", "".join(lines))):
-            text = f"the number of its restarts by systemd is {count[1]}"
+            text = tr("the number of its restarts by systemd is {count}", count=count[1])
             by_node[name].append(LogEvent(datetime.fromtimestamp(now, UTC), name, text, "counted"))
     kills = list(oom_kills("\n".join(kernel), booted))
     for name, events in by_node.items():
@@ -126,4 +129,6 @@ def _drills(host: str, lines: Sequence[str]) -> Iterator[LogEvent]:
         with suppress(ValueError, OverflowError, OSError):
             at, seconds = map(int, line.split())
             time = datetime.fromtimestamp(at, UTC)
-            yield LogEvent(time, host, "redkeep drill caused a fault", "drill", detail=str(max(0, seconds)))
+            yield LogEvent(
+                time, host, tr("redkeep drill caused a fault"), "drill", detail=str(max(0, seconds))
+            )

@@ -9,6 +9,7 @@ import struct
 from typing import Any
 
 from redkeep.errors import RedkeepError
+from redkeep.messages import tr
 from redkeep.model.topology import BUS_OFFSET
 
 #: From sock_diag(7): the netlink protocol, the message type, and the offset of ``idiag_uid`` in the reply.
@@ -27,9 +28,11 @@ def free_block(count: int) -> int:
         if all(map(is_free, [*ports, *(port + BUS_OFFSET for port in ports)])):
             return first
     raise RedkeepError(
-        "no free ports on this machine",
+        tr("no free ports on this machine"),
         where="127.0.0.1",
-        next="stop programs that listen on ports 20000 to 21000 and 30000 to 31000 (ss -ltnp), or try again",
+        next=tr(
+            "stop programs that listen on ports 20000 to 21000 and 30000 to 31000 (ss -ltnp), or try again"
+        ),
     )
 
 

@@ -17,6 +17,7 @@ from redkeep.errors import HostError, RedkeepError, RefusedError
 from redkeep.hosts.base import Host
 from redkeep.hosts.hostkeys import Accept, HostKeys
 from redkeep.hosts.local import LocalHost
+from redkeep.messages import tr
 from redkeep.model.deploymentfile.hosts import LOCAL, HostSpec
 from redkeep.model.deploymentfile.spec import Spec
 from redkeep.model.events import Approval, Approve
@@ -40,9 +41,11 @@ def refuse_adopted(spec: Spec, file: Path) -> None:
     """Raises ``RefusedError`` for an existing deployment that Redkeep has not completely taken over yet."""
     if spec.adopted:
         raise RefusedError(
-            "Redkeep does not operate this deployment yet, or only a part of it (adopted: true)",
+            tr("Redkeep does not operate this deployment yet, or only a part of it (adopted: true)"),
             where=str(file),
-            next="redkeep apply starts or continues the takeover. You can already use redkeep status and redkeep check",
+            next=tr(
+                "redkeep apply starts or continues the takeover. You can already use redkeep status and redkeep check"
+            ),
         )
 
 
@@ -119,14 +122,15 @@ def host_key_prompt(approve: Approve) -> Accept:
 
     async def accept(keys: Mapping[str, str]) -> bool:
         host, fingerprint = next(iter(keys.items()))
-        question = f"first contact with {host}: trust its SSH key from now on?"
+        question = tr("first contact with {host}: trust its SSH key from now on?", host=host)
         if len(keys) > 1:
-            question = "first contact with these hosts: trust their SSH keys from now on?"
+            question = tr("first contact with these hosts: trust their SSH keys from now on?")
         by_number = sorted(keys, key=lambda name: (len(name), name))  # h2 comes before h10
         lines = [f"{name}  {keys[name]}" for name in by_number]
-        hint = (
+        hint = tr(
             "check the key on the host (ssh-keygen -lf /etc/ssh/ssh_host_ed25519_key.pub), then write "
-            f'fingerprint: "{fingerprint}" into the deployment file'
+            'fingerprint: "{fingerprint}" into the deployment file',
+            fingerprint=fingerprint,
         )
         return await approve(Approval("host-key", question, "\n".join(lines), hint))
 

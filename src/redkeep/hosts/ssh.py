@@ -24,6 +24,7 @@ from redkeep.hosts.sshlibrary import Connection, SSHKnownHosts, asyncssh
 from redkeep.hosts.sshlogin import Client, Login
 from redkeep.hosts.sshstreams import SshProcess, SshStream
 from redkeep.hosts.sudo import Sudo, find_sudo
+from redkeep.messages import tr
 
 #: Seconds until a host counts as unreachable, from the first packet to the login.
 CONNECT_TIMEOUT = 10.0
@@ -76,9 +77,9 @@ class SshHost(Host):
         destination = Destination.parse(login, jump)
         if not destination:
             raise HostUnreachable(
-                f"not an SSH login: {login!r}",
-                where=f"host {name}",
-                next="write user@address or user@address:port",
+                tr("not an SSH login: {login!r}", login=login),
+                where=tr("host {host}", host=name),
+                next=tr("write user@address or user@address:port"),
             )
         self.name = name
         self._login = login
@@ -128,12 +129,12 @@ class SshHost(Host):
         except asyncssh.ChannelOpenError as error:
             if error.code == asyncssh.OPEN_ADMINISTRATIVELY_PROHIBITED:
                 raise NotForwarded(
-                    f"sshd of {self.name} does not allow forwarding (AllowTcpForwarding)"
+                    tr("sshd of {host} does not allow forwarding (AllowTcpForwarding)", host=self.name)
                 ) from None
             error_class = ConnectionRefusedError if "refused" in error.reason.lower() else OSError
             # sshd reports "open failed" for every immediate failure, whatever the cause
             cause_unknown = error.reason == "open failed"
-            reason = "unreachable (no route, or refused)" if cause_unknown else error.reason
+            reason = tr("unreachable (no route, or refused)") if cause_unknown else error.reason
             raise error_class(reason) from None
         except asyncssh.DisconnectError as error:
             raise ssherrors.session_lost(self.name, self._login, error) from error
@@ -273,9 +274,9 @@ class SshHost(Host):
             size += len(part)
             if size > _MAX_OUTPUT_BYTES:
                 raise HostError(
-                    f"a command on this host printed more than {_MAX_OUTPUT_BYTES >> 20} MB",
+                    tr("a command on this host printed more than {size} MB", size=_MAX_OUTPUT_BYTES >> 20),
                     where=f"{self.name} ({self._login})",
-                    next="check the host for a break-in: Redkeep's commands never print that much",
+                    next=tr("check the host for a break-in: Redkeep's commands never print that much"),
                 )
         return b"".join(parts)
 
@@ -300,7 +301,7 @@ class SshHost(Host):
         earlier, _, last = jump.rpartition(",")
         if jump not in self._bastions:
             self._bastions[jump] = SshHost(
-                f"bastion {last}",
+                tr("bastion {login}", login=last),
                 last,
                 self._keys,
                 config=self._config,

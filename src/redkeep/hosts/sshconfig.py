@@ -22,6 +22,7 @@ from pathlib import Path
 from typing import Any
 
 from redkeep.hosts.sshlibrary import SSHClientConfig, asyncssh
+from redkeep.messages import tr
 from redkeep.model.values import Value
 
 #: Keyword in lower case -> its values.
@@ -166,7 +167,7 @@ def _local_user() -> str:
     try:
         return getpass.getuser()
     except (KeyError, OSError):
-        raise ValueError("this user has no name: set the variable USER") from None
+        raise ValueError(tr("this user has no name: set the variable USER")) from None
 
 
 def _settings(destination: Destination, keywords: _Keywords, *, expanded: bool) -> SshSettings:

@@ -16,6 +16,7 @@ from pathlib import Path
 from redkeep.errors import HostUnreachable
 from redkeep.hosts.sshconfig import SshSettings
 from redkeep.hosts.userkeys import new_key_file
+from redkeep.messages import joined, tr
 
 #: What sshd prints instead of running a command, if the account's password has expired (session.c, do_pwchange).
 EXPIRED = "Password change required"
@@ -27,63 +28,98 @@ def key_changed(
     """``files`` are the ``known_hosts`` files with the old key. Without files, that key is in the deployment file."""
     forget = " && ".join(shlex.join(["ssh-keygen", "-R", label, "-f", str(file)]) for file in files)
     return HostUnreachable(
-        f"the SSH host key of {host} has changed: the machine was reinstalled, or this is an attack",
-        where=f"{label}: expected {' or '.join(sorted(known))}, offered {' and '.join(sorted(offered))}",
-        next="compare the key in the cloud console. If the new key is right, "
-        + (f"forget the old key: {forget}" if files else "correct the fingerprint in the deployment file"),
+        tr(
+            "the SSH host key of {host} has changed: the machine was reinstalled, or this is an attack",
+            host=host,
+        ),
+        where=tr(
+            "{label}: expected {known}, offered {offered}",
+            label=label,
+            known=joined(tr(" or "), sorted(known)),
+            offered=joined(tr(" and "), sorted(offered)),
+        ),
+        next=tr(
+            "compare the key in the cloud console. If the new key is right, forget the old key: {command}",
+            command=forget,
+        )
+        if files
+        else tr(
+            "compare the key in the cloud console. If the new key is right, correct the fingerprint in the deployment file"
+        ),
     )
 
 
 def key_unknown(host: str, label: str, offered: str) -> HostUnreachable:
     return HostUnreachable(
-        f"the SSH host key of {host} is not known, and was not accepted",
+        tr("the SSH host key of {host} is not known, and was not accepted", host=host),
         where=f"{label}: {offered}",
-        next="accept the key when asked, log in once with ssh, or set the host's `fingerprint` in the deployment file",
+        next=tr(
+            "accept the key when asked, log in once with ssh, or set the host's `fingerprint` in the deployment file"
+        ),
     )
 
 
 def session_lost(host: str, login: str, error: Exception | None) -> HostUnreachable:
-    reason = str(error).strip() if error else "the host closed the connection"
+    reason = str(error).strip() if error else tr("the host closed the connection")
     return HostUnreachable(
-        f"the SSH session with {host} was lost: {reason or type(error).__name__}",
-        where=f"host {host} ({login})",
-        next="check that the host is up and reachable, then run the command again to continue",
+        tr(
+            "the SSH session with {host} was lost: {reason}", host=host, reason=reason or type(error).__name__
+        ),
+        where=tr("host {host} ({login})", host=host, login=login),
+        next=tr("check that the host is up and reachable, then run the command again to continue"),
     )
 
 
 def _where(host: str, settings: SshSettings) -> str:
     destination = settings.destination
     port = f":{destination.port}" if destination.port else ""
-    return f"host {host} ({settings.user}@{destination.host}{port})"
+    return tr(
+        "host {host} ({user}@{address}{port})",
+        host=host,
+        user=settings.user,
+        address=destination.host,
+        port=port,
+    )
 
 
 def no_sudo(host: str, settings: SshSettings, output: str) -> HostUnreachable:
     lines = [line for line in output.splitlines() if line.strip() and not line.startswith("This incident")]
     user, reason = settings.user, lines[-1].strip() if lines else "refused"
     rule = f"{user} ALL=(ALL) NOPASSWD: ALL"
-    hint = f"log in as root, or add this line to a file in /etc/sudoers.d: {rule}"
+    hint = tr("log in as root, or add this line to a file in /etc/sudoers.d: {rule}", rule=rule)
     if re.search(r"script: .*not found", reason):
-        what = f"sudo on {host} needs a terminal (requiretty), and the program script is missing there"
-        hint = f"log in as root, or add this line to a file in /etc/sudoers.d: Defaults:{user} !requiretty"
+        what = tr(
+            "sudo on {host} needs a terminal (requiretty), and the program script is missing there", host=host
+        )
+        hint = tr(
+            "log in as root, or add this line to a file in /etc/sudoers.d: Defaults:{user} !requiretty",
+            user=user,
+        )
     elif "not found" in reason:
-        what = f"{user} on {host} is not root, and there is no sudo"
+        what = tr("{user} on {host} is not root, and there is no sudo", user=user, host=host)
     elif "is required" in reason:
-        what = f"sudo asks {user} on {host} for a password"
+        what = tr("sudo asks {user} on {host} for a password", user=user, host=host)
         file = "/etc/sudoers.d/redkeep-" + re.sub(r"\W", "-", user)  # sudo ignores names with a dot
-        hint = (
+        hint = tr(
             "type it at a terminal, or set SSH_ASKPASS, or let sudo work without it: "
-            f"ssh -t {settings.destination.words} \"echo '{rule}' | sudo tee {file}\""
+            "ssh -t {login} \"echo '{rule}' | sudo tee {file}\"",
+            login=settings.destination.words,
+            rule=rule,
+            file=file,
         )
     else:
-        what = f"{user} on {host} may not use sudo: {reason}"
-    return HostUnreachable(what, where=f"host {host}", next=hint)
+        what = tr("{user} on {host} may not use sudo: {reason}", user=user, host=host, reason=reason)
+    return HostUnreachable(what, where=tr("host {host}", host=host), next=hint)
 
 
 def wrong_sudo_password(host: str, settings: SshSettings) -> HostUnreachable:
     return HostUnreachable(
-        f"sudo on {host} does not accept the password of {settings.user}",
+        tr("sudo on {host} does not accept the password of {user}", host=host, user=settings.user),
         where=_where(host, settings),
-        next=f"run the command again, or test the password: ssh -t {settings.destination.words} sudo true",
+        next=tr(
+            "run the command again, or test the password: ssh -t {login} sudo true",
+            login=settings.destination.words,
+        ),
     )
 
 
@@ -99,17 +135,24 @@ def login_refused(
         steps += [] if file.parent.is_dir() else [f"mkdir -m 700 {shlex.quote(str(file.parent))}"]
         steps.append(f"ssh-keygen -t ed25519 -N '' -f {quoted}")
     commands = " && ".join([*steps, f"ssh-copy-id -i {quoted} {settings.destination.words}"])
-    reason = "it rejected all SSH keys" if keys or settings.agent else "this computer has no SSH key"
+    reason = tr("it rejected all SSH keys") if keys or settings.agent else tr("this computer has no SSH key")
     if takes_password:
-        reason += ", and asks for a password"
-        advice = "type the password at a terminal, or set SSH_ASKPASS, or load your key (ssh-add), or install a key"
+        reason += tr(", and asks for a password")
+        advice = tr(
+            "type the password at a terminal, or set SSH_ASKPASS, or load your key (ssh-add), or install a key"
+        )
     else:
-        advice = (
+        advice = tr(
             "check the user name, load your key (ssh-add), or name its file with IdentityFile in ~/.ssh/config. "
             "If the host has no key of yours, add one in the cloud console, or allow passwords there and run"
         )
     return HostUnreachable(
-        "; ".join([f"{host} does not accept this login: {reason}", *(f"cannot use {p}" for p in problems)]),
+        "; ".join(
+            [
+                tr("{host} does not accept this login: {reason}", host=host, reason=reason),
+                *(tr("cannot use {problem}", problem=p) for p in problems),
+            ]
+        ),
         where=_where(host, settings),
         next=f"{advice}: {commands}",
     )
@@ -117,31 +160,46 @@ def login_refused(
 
 def wrong_password(host: str, settings: SshSettings) -> HostUnreachable:
     return HostUnreachable(
-        f"{host} does not accept this login: the password is wrong, or {settings.user} may not log in with one",
+        tr(
+            "{host} does not accept this login: the password is wrong, or {user} may not log in with one",
+            host=host,
+            user=settings.user,
+        ),
         where=_where(host, settings),
-        next="check the user name and the password, or reset the password in the cloud console. "
-        f"To test the login: ssh {settings.destination.words}",
+        next=tr(
+            "check the user name and the password, or reset the password in the cloud console. "
+            "To test the login: ssh {login}",
+            login=settings.destination.words,
+        ),
     )
 
 
 def password_expired(host: str, settings: SshSettings, reason: str) -> HostUnreachable:
     return HostUnreachable(
-        f"the password of {settings.user} on {host} has expired"
-        + (f", and was not changed: {reason}" if reason else ", and must be changed first"),
+        tr("the password of {user} on {host} has expired", user=settings.user, host=host)
+        + (
+            tr(", and was not changed: {reason}", reason=reason)
+            if reason
+            else tr(", and must be changed first")
+        ),
         where=_where(host, settings),
-        next=f"log in once, and choose a new password: ssh {settings.destination.words}",
+        next=tr("log in once, and choose a new password: ssh {login}", login=settings.destination.words),
     )
 
 
 def key_locked(host: str, settings: SshSettings, file: Path, *, wrong: bool) -> HostUnreachable:
     start_agent = "" if settings.agent else 'eval "$(ssh-agent -s)" && '
     return HostUnreachable(
-        f"the passphrase of the SSH key {file} is wrong"
+        tr("the passphrase of the SSH key {file} is wrong", file=file)
         if wrong
-        else f"the SSH key {file} needs its passphrase",
+        else tr("the SSH key {file} needs its passphrase", file=file),
         where=_where(host, settings),
-        next="type it at a terminal, or set SSH_ASKPASS, or load the key into an agent: "
-        f"{start_agent}ssh-add {shlex.quote(str(file))}",
+        next=tr(
+            "type it at a terminal, or set SSH_ASKPASS, or load the key into an agent: "
+            "{start_agent}ssh-add {file}",
+            start_agent=start_agent,
+            file=shlex.quote(str(file)),
+        ),
     )
 
 
@@ -149,11 +207,15 @@ def not_started(host: str, settings: SshSettings, output: str) -> HostUnreachabl
     """``output`` is what the login printed instead of starting a command."""
     if EXPIRED in output:
         return password_expired(host, settings, "")
+    reason = output.splitlines()[-1] if output else tr("it printed no reason")
     return HostUnreachable(
-        f"the login on {host} runs no commands: {(output or 'it printed no reason').splitlines()[-1]}",
+        tr("the login on {host} runs no commands: {reason}", host=host, reason=reason),
         where=_where(host, settings),
-        next="check the user name, and that its .bashrc neither exits nor starts another shell. "
-        f"This must print ok: ssh {settings.destination.words} echo ok",
+        next=tr(
+            "check the user name, and that its .bashrc neither exits nor starts another shell. "
+            "This must print ok: ssh {login} echo ok",
+            login=settings.destination.words,
+        ),
     )
 
 
@@ -161,18 +223,24 @@ def connect_failed(host: str, login: str, error: Exception) -> HostUnreachable:
     text = str(error).strip() or type(error).__name__
     match error:
         case TimeoutError():
-            what = f"{host} did not answer in time"
-            advice = "start the host, or allow your address on its SSH port (security group), then run the command again"
+            what = tr("{host} did not answer in time", host=host)
+            advice = tr(
+                "start the host, or allow your address on its SSH port (security group), then run the command again"
+            )
         case socket.gaierror():
-            what = f"the name of {host} could not be resolved"
-            advice = "check the ssh address in the deployment file, or the alias in ~/.ssh/config"
+            what = tr("the name of {host} could not be resolved", host=host)
+            advice = tr("check the ssh address in the deployment file, or the alias in ~/.ssh/config")
         case _ if isinstance(error, ConnectionRefusedError) or "refused" in text.lower():
-            what = f"{host} refuses SSH connections: nothing listens on that port"
-            advice = "check the SSH port, and that sshd runs on the host"
+            what = tr("{host} refuses SSH connections: nothing listens on that port", host=host)
+            advice = tr("check the SSH port, and that sshd runs on the host")
         case OSError():
-            what = f"cannot reach {host}: {os.strerror(error.errno) if error.errno else text}"
-            advice = "check the address, and your own network"
+            what = tr(
+                "cannot reach {host}: {reason}",
+                host=host,
+                reason=tr(os.strerror(error.errno)) if error.errno else text,
+            )
+            advice = tr("check the address, and your own network")
         case _:
-            what = f"no SSH session with {host}: {text}"
-            advice = "test the login with: ssh -v"
-    return HostUnreachable(what, where=f"host {host} ({login})", next=advice)
+            what = tr("no SSH session with {host}: {reason}", host=host, reason=text)
+            advice = tr("test the login with: ssh -v")
+    return HostUnreachable(what, where=tr("host {host} ({login})", host=host, login=login), next=advice)

@@ -14,6 +14,7 @@ from redkeep.hosts import launch, passwords, ssherrors, userkeys
 from redkeep.hosts.passwords import Secret
 from redkeep.hosts.sshconfig import SshSettings
 from redkeep.hosts.sshlibrary import Connection, asyncssh
+from redkeep.messages import tr
 
 #: Opens a connection, checks the host key, and authenticates with the client and these arguments of asyncssh.
 Connect = Callable[["Client", dict[str, Any]], Awaitable[Connection]]
@@ -176,7 +177,7 @@ class Login:
 
     async def _unlock(self, file: Path) -> bool:
         secret = self.secret("key", str(file))
-        while passphrase := await secret.ask(f"Enter passphrase for key '{file}':"):
+        while passphrase := await secret.ask(tr("Enter passphrase for key '{file}':", file=file)):
             if userkeys.unlock(file, passphrase):
                 secret.accept(passphrase, ssherrors.key_locked(self.name, self.settings, file, wrong=False))
                 return True
@@ -189,7 +190,7 @@ class Login:
             answers = secret.answers
             # Ask before connecting if possible, because sshd waits only two minutes for a login.
             if password is None and "password" in self._methods:
-                password = await secret.ask(f"{self.settings.account}'s password:")
+                password = await secret.ask(tr("{account}'s password", account=self.settings.account) + ":")
                 if password is None:
                     break
             if connection := await self._with_password(secret, password):

@@ -9,6 +9,7 @@ from collections.abc import Awaitable
 from typing import Any, TypeVar
 
 from redkeep.hosts.sshlibrary import asyncssh
+from redkeep.messages import tr
 
 T = TypeVar("T")
 
@@ -50,4 +51,4 @@ async def _translated(work: Awaitable[T]) -> T:
     try:
         return await work
     except asyncssh.Error as error:
-        raise ConnectionResetError(f"the SSH session was lost ({error.reason})") from error
+        raise ConnectionResetError(tr("the SSH session was lost ({reason})", reason=error.reason)) from error

@@ -8,6 +8,7 @@ from dataclasses import field
 from redkeep.hosts import launch, passwords, ssherrors
 from redkeep.hosts.sshlibrary import Connection
 from redkeep.hosts.sshlogin import Login
+from redkeep.messages import tr
 from redkeep.model.values import Value
 
 #: sudo can wait for a name server, and pauses after a wrong password.
@@ -45,9 +46,10 @@ async def find_sudo(connection: Connection, login: Login) -> Sudo:
     if not untried and not secret.can_ask:
         raise ssherrors.wrong_sudo_password(login.name, settings) if secret.was_wrong else unattended
     tried: list[str] = []
+    prompt = tr("[sudo] password for {account}", account=settings.account) + ":"
 
     async def next_password() -> str | None:
-        answer = untried.pop() if untried else await secret.ask(f"[sudo] password for {settings.account}:")
+        answer = untried.pop() if untried else await secret.ask(prompt)
         tried.extend(filter(None, [answer]))
         return answer
 

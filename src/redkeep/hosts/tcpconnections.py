@@ -8,6 +8,7 @@ import shlex
 
 from redkeep.errors import HostError
 from redkeep.hosts.base import Host
+from redkeep.messages import tr
 from redkeep.model.values import Value
 
 #: The TCP states in which a server still counts the connection among its clients.
@@ -41,7 +42,7 @@ async def connections(host: Host, ss_filter: str, *, with_pids: bool = False) ->
                 pids = frozenset(map(int, re.findall(r"pid=(\d+)", " ".join(rest))))
                 open_connections.append(TcpConnection(port, address, peer_port, pids, local_address))
     except ValueError as error:
-        raise HostError(f"unexpected output of ss: {error}", where=host.name) from error
+        raise HostError(tr("unexpected output of ss: {error}", error=error), where=host.name) from error
     return open_connections
 
 

@@ -6,6 +6,7 @@ import shlex
 from collections.abc import Mapping
 
 from redkeep.hosts.base import Host
+from redkeep.messages import joined, tr, trn
 from redkeep.model.finding import Finding, Severity, listed
 
 _COREUTILS = (
@@ -16,16 +17,16 @@ _COREUTILS = (
 
 #: What the programs are for -> the programs.
 NEEDED = {
-    "every deployment": (*_COREUTILS, "bash", "find", "flock", "grep", "gzip", "sed", "tar"),
-    "servers without systemd": ("setsid",),
-    "servers under systemd": ("journalctl", "systemctl", "systemd-run"),
-    "the servers' own user": ("setpriv",),
-    "creating the servers' user": ("useradd",),
+    tr("every deployment"): (*_COREUTILS, "bash", "find", "flock", "grep", "gzip", "sed", "tar"),
+    tr("servers without systemd"): ("setsid",),
+    tr("servers under systemd"): ("journalctl", "systemctl", "systemd-run"),
+    tr("the servers' own user"): ("setpriv",),
+    tr("creating the servers' user"): ("useradd",),
     "backups": ("cmp", "xargs"),
-    "backups of Valkey 9 with TLS": ("openssl",),
+    tr("backups of Valkey 9 with TLS"): ("openssl",),
     "data_dir": ("mountpoint",),
-    "taking over servers": ("awk", "setsid", "ss", "xargs"),
-    "redkeep check and redkeep watch": ("awk",),
+    tr("taking over servers"): ("awk", "setsid", "ss", "xargs"),
+    tr("redkeep check and redkeep watch"): ("awk",),
 }
 
 #: Program -> its package with apt, and with dnf or yum. Other programs are in a package of their own name.
@@ -46,7 +47,7 @@ async def missing_tools(host: Host, purposes: Mapping[str, Severity]) -> Finding
     """Returns one finding for all that the host lacks. ``purposes`` has keys of ``NEEDED``. Raises ``HostError``."""
     wanted = {tool: purpose for purpose in purposes for tool in NEEDED[purpose]}
     script = f'for t in {shlex.join([*wanted, *_MANAGERS])}; do command -v "$t" >/dev/null || echo "$t"; done'
-    absent = (await host.run(script, title="looking for the programs that Redkeep needs")).stdout.split()
+    absent = (await host.run(script, title=tr("looking for the programs that Redkeep needs"))).stdout.split()
     missing = [tool for tool in wanted if tool in absent]
     if not missing:
         return None
@@ -64,9 +65,15 @@ async def missing_tools(host: Host, purposes: Mapping[str, Severity]) -> Finding
         rule="preflight-tools",
         severity="error" if any(purposes[reason] == "error" for reason in reasons) else "warning",
         subject=host.name,
-        evidence=f"{host.name} lacks the program{'s' * (len(missing) > 1)} {listed(missing, len(missing))}",
-        why=f"needed for {', and for '.join(reasons)}",
-        fix=f"run as root on that host: {commands[manager]}"
+        evidence=trn(
+            "{host} lacks the program {names}",
+            "{host} lacks the programs {names}",
+            len(missing),
+            host=host.name,
+            names=listed(missing, len(missing)),
+        ),
+        why=tr("needed for {purposes}", purposes=joined(tr(", and for "), map(tr, reasons))),
+        fix=tr("run as root on that host: {command}", command=commands[manager])
         if manager
-        else f"install on that host: {packages}",
+        else tr("install on that host: {packages}", packages=packages),
     )

@@ -12,6 +12,7 @@ from pathlib import Path
 
 from redkeep.errors import EngineError
 from redkeep.hosts.shell import sha256
+from redkeep.messages import tr
 from redkeep.model.engine import Engine, Flavor, Version
 from redkeep.model.values import Value
 
@@ -38,7 +39,7 @@ def archive_digest(path: Path) -> str:
         status = path.stat()
         return _digest(path, status.st_mtime_ns, status.st_size)
     except OSError as error:
-        raise _unusable(path, f"the sources cannot be read: {error.strerror}") from None
+        raise _unusable(path, tr("the sources cannot be read: {reason}", reason=error.strerror)) from None
 
 
 @functools.lru_cache(maxsize=8)
@@ -62,13 +63,15 @@ def _read(path: Path, digest: str) -> SourceArchive:
             ]
             trees = [root for root in roots if {f"{root}src/server.c", f"{root}src/redis.c"} & names.keys()]
             if not trees:
-                raise _unusable(path, "there is no source tree of Redis or Valkey in it")
+                raise _unusable(path, tr("there is no source tree of Redis or Valkey in it"))
             tree = min(trees, key=len)
             stream = archive.extractfile(names[f"{tree}src/version.h"])
             assert stream is not None  # it is a file
             header = stream.read().decode(errors="replace")
     except (tarfile.TarError, EOFError, OSError) as error:
-        raise _unusable(path, f"not a source archive: {str(error).splitlines()[0].rstrip(':')}") from None
+        raise _unusable(
+            path, tr("not a source archive: {reason}", reason=str(error).splitlines()[0].rstrip(":"))
+        ) from None
     # Valkey also declares REDIS_VERSION, for compatibility
     declared = dict(re.findall(r'#define\s+(VALKEY|REDIS)_VERSION\s+"([^"]+)"', header))
     flavor: Flavor = "valkey" if "VALKEY" in declared else "redis"
@@ -85,5 +88,7 @@ def _read(path: Path, digest: str) -> SourceArchive:
 
 def _unusable(path: Path, what: str) -> EngineError:
     return EngineError(
-        what, where=str(path), next="set the key `engine.path` to a source archive (.tar.gz, .tgz or .tar.xz)"
+        what,
+        where=str(path),
+        next=tr("set the key `engine.path` to a source archive (.tar.gz, .tgz or .tar.xz)"),
     )

@@ -12,6 +12,7 @@ from redkeep.install.installation import (
     identify_server,
     is_requested,
 )
+from redkeep.messages import tr
 from redkeep.model.engine import EngineRequest, Installed
 from redkeep.model.topology import HostFacts
 
@@ -23,20 +24,25 @@ async def find(host: Host, _facts: HostFacts | None, request: EngineRequest) -> 
 async def install(job: Installation) -> Installed:
     """Installs nothing. Identifies the server program, or raises ``EngineError`` if it is not usable."""
     host, request = job.host, job.request
-    path, where = _path(host, request), f"host {host.name}"
+    path, where = _path(host, request), tr("host {host}", host=host.name)
     installed = await identify_server(host, path)
     if installed is None:
         raise EngineError(
-            f"no server program at {path}",
+            tr("no server program at {path}", path=path),
             where=where,
-            next="correct the key `engine.path`, or install the server at that path on every host",
+            next=tr("correct the key `engine.path`, or install the server at that path on every host"),
         )
     check_engine(host, request, installed.engine, job.note)
     if not is_requested(request, installed.engine):
         raise EngineError(
-            f"{path} is {installed.engine}, but version {request.version} was requested",
+            tr(
+                "{path} is {engine}, but version {version} was requested",
+                path=path,
+                engine=installed.engine,
+                version=request.version,
+            ),
             where=where,
-            next="correct the key `engine.version` or `engine.path`",
+            next=tr("correct the key `engine.version` or `engine.path`"),
         )
     return installed
 
@@ -48,8 +54,11 @@ async def forecast(job: Installation) -> Forecast:
 def _path(host: Host, request: EngineRequest) -> str:
     if not request.path or not request.path.startswith("/"):
         raise EngineError(
-            f"`source: binary` needs the absolute path of a server program, not {request.path!r}",
-            where=f"engine.path, for host {host.name}",
-            next="write `path: /usr/local/bin/redis-server` under the key `engine`",
+            tr(
+                "`source: binary` needs the absolute path of a server program, not {path!r}",
+                path=request.path,
+            ),
+            where=tr("engine.path, for host {host}", host=host.name),
+            next=tr("write `path: /usr/local/bin/redis-server` under the key `engine`"),
         )
     return request.path

@@ -21,6 +21,7 @@ from redkeep.install.installation import (
     install_folder,
     is_requested,
 )
+from redkeep.messages import tr
 from redkeep.model.engine import Engine, EngineRequest, Flavor, Installed, Version
 from redkeep.model.topology import HostFacts
 from redkeep.planning.placing.preflight import MIN_GLIBC
@@ -46,13 +47,25 @@ def _program(installation: Installation) -> Program:
     program = _newest(request, facts.architecture)
     if program is None:
         if available := ", ".join(map(str, _servers(request, facts.architecture))):
-            raise installation.failure(f"{request} was requested, but there is only {available}")
-        raise installation.failure(f"there is no bundled server for {facts.architecture}")
+            raise installation.failure(
+                tr(
+                    "{request} was requested, but there is only {available}",
+                    request=request,
+                    available=available,
+                )
+            )
+        raise installation.failure(
+            tr("there is no bundled server for {architecture}", architecture=facts.architecture)
+        )
     glibc = re.fullmatch(r"glibc (\d+)\.(\d+).*", facts.libc)
     if not glibc or (int(glibc[1]), int(glibc[2])) < MIN_GLIBC:
         raise installation.failure(
-            f"the bundled server needs glibc {MIN_GLIBC[0]}.{MIN_GLIBC[1]} or later, and the host has "
-            f"{facts.libc or 'an unknown C library'}"
+            tr(
+                "the bundled server needs glibc {major}.{minor} or later, and the host has {libc}",
+                major=MIN_GLIBC[0],
+                minor=MIN_GLIBC[1],
+                libc=facts.libc or tr("an unknown C library"),
+            )
         )
     return program
 
@@ -69,8 +82,8 @@ async def install(installation: Installation) -> Installed:
     installed = _installed(program, folder)
     result = await host.run(f"{shlex.quote(installed.server)} --version", check=False)
     if not result.ok:
-        reason = (result.stderr.strip() or "no output").splitlines()[-1]
-        raise installation.failure(f"the bundled server does not run there: {reason}")
+        reason = (result.stderr.strip().splitlines() or [tr("no output")])[-1]
+        raise installation.failure(tr("the bundled server does not run there: {reason}", reason=reason))
     return installed
 
 
@@ -79,9 +92,9 @@ async def on_this_computer(note: Notify, flavor: Flavor = "valkey") -> Installed
     program = _newest(EngineRequest(flavor, "bundled"), os.uname().machine)
     if program is None or os.uname().sysname != "Linux":
         raise EngineError(
-            "there is no bundled server for this computer",
-            where=f"{os.uname().sysname} on {os.uname().machine}",
-            next="install redis-server or valkey-server, and pass it with --server PATH",
+            tr("there is no bundled server for this computer"),
+            where=tr("{system} on {machine}", system=os.uname().sysname, machine=os.uname().machine),
+            next=tr("install redis-server or valkey-server, and pass it with --server PATH"),
         )
     return _installed(program, str(await condaforge.fetch(program, note)))
 
@@ -92,7 +105,10 @@ async def newest_on(host: Host, facts: HostFacts, flavor: Flavor, note: Notify) 
         return (await on_this_computer(note, flavor)).server
     program = _newest(EngineRequest(flavor, "bundled"), facts.architecture)
     if program is None:
-        raise EngineError(f"there is no bundled server for {facts.architecture}", where=f"host {host.name}")
+        raise EngineError(
+            tr("there is no bundled server for {architecture}", architecture=facts.architecture),
+            where=tr("host {host}", host=host.name),
+        )
     return _installed(program, await condaforge.copy(program, host, install_folder(host, facts), note)).server
 
 

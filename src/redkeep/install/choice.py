@@ -15,6 +15,7 @@ from redkeep.errors import EngineError
 from redkeep.hosts.base import Host
 from redkeep.install import installers, releases
 from redkeep.install.installation import Forecast, Installation
+from redkeep.messages import joined, tr, tr_in
 from redkeep.model.endoflife import Vulnerability, distribution_end_of_life, exposed_flaws
 from redkeep.model.engine import Engine, EngineRequest, Flavor
 from redkeep.model.finding import listed
@@ -65,12 +66,12 @@ class Option(Value):
     def title(self) -> str:
         request = self.request
         source = {
-            "package": "the distribution's package",
-            "bundled": "bundled",
-            "tarball": "built from source",
+            "package": tr("the distribution's package"),
+            "bundled": tr_in("source", "bundled"),
+            "tarball": tr("built from source"),
             "binary": request.path,
         }[request.source]
-        return f"{self.engine.name if self.engine else request.flavor.capitalize()}, {source}"
+        return joined(", ", (self.engine.name if self.engine else request.flavor.capitalize(), source or ""))
 
 
 async def examine(
@@ -145,23 +146,25 @@ async def choose(situation: Situation, requests: Sequence[EngineRequest], *, avo
             return replace(option, why="; ".join(reasons.values()) or _FIRST_CHOICE[request.source])
         if not objection:
             flawed.append(option)
-            objection = f"{option.title}, has {listed(flaw.id for flaw in option.flaws)}"
+            objection = tr(
+                "{title}, has {flaws}", title=option.title, flaws=listed(flaw.id for flaw in option.flaws)
+            )
         reasons.setdefault(request.source, objection)
     if flawed:
         best = min(flawed, key=lambda o: (sum(flaw.pre_auth for flaw in o.flaws), len(o.flaws)))
         others = [reason for source, reason in reasons.items() if source != best.request.source]
         return replace(best, why="; ".join(others))
     last = next(
-        iter(option.obstacles), EngineError("", next="write another `version` under the key `engine`")
+        iter(option.obstacles), EngineError("", next=tr("write another `version` under the key `engine`"))
     )
-    what = "no source has a server for these hosts: " + "; ".join(reversed(reasons.values()))
+    what = tr("no source has a server for these hosts: ") + "; ".join(reversed(reasons.values()))
     return replace(option, obstacles=(EngineError(what, where=last.where or "engine", next=last.next),))
 
 
 _FIRST_CHOICE = {
-    "package": "every host has a supported one, and the distribution fixes its flaws",
-    "bundled": "it needs neither a package nor a compiler",
-    "tarball": "the deployment file gives the hash of the archive",
+    "package": tr("every host has a supported one, and the distribution fixes its flaws"),
+    "bundled": tr("it needs neither a package nor a compiler"),
+    "tarball": tr("the deployment file gives the hash of the archive"),
 }
 
 
@@ -171,11 +174,11 @@ def _objection(situation: Situation, option: Option) -> str:
         return option.obstacles[0].what
     if one_way_failover_risk(option.engines):
         names = listed(sorted({engine.name for engine in option.engines.values()}))
-        return f"the hosts' packages ({names}) cannot all load each other's data"
+        return tr("the hosts' packages ({names}) cannot all load each other's data", names=names)
     for engine in option.engines.values():
         for running in situation.running:
             if not engine.loads_from(running):
-                return f"{engine} cannot load the data of {running}"
+                return tr("{engine} cannot load the data of {running}", engine=engine, running=running)
     return ""
 
 

@@ -22,6 +22,7 @@ from redkeep.errors import EngineError
 from redkeep.hosts.shell import sha256
 from redkeep.install.condaforge import cache_folder
 from redkeep.install.installation import Notify
+from redkeep.messages import tr
 
 MIRROR_VARIABLE = "REDKEEP_SOURCE_MIRROR"
 #: Seconds without an answer. A blocked site often drops packets, and ``plan`` waits this long for it.
@@ -66,7 +67,7 @@ async def download(url: str, digests: Collection[str], note: Notify) -> Path:
     """Returns the path of the file in the cache. Raises ``EngineError`` unless its SHA-256 is one of ``digests``."""
     if path := await asyncio.to_thread(_cached, digests):
         return path
-    note(f"downloading {shown(url)}")
+    note(tr("downloading {url}", url=shown(url)))
     folder = cache_folder() / "downloads"
     try:
         folder.mkdir(parents=True, exist_ok=True)
@@ -77,17 +78,25 @@ async def download(url: str, digests: Collection[str], note: Notify) -> Path:
                 while chunk := await asyncio.to_thread(response.read, _CHUNK_BYTES):
                     file.write(chunk)
                     if file.tell() > _MAX_ARCHIVE_BYTES:
-                        raise ValueError("the file is far too large")
+                        raise ValueError(tr("the file is far too large"))
             digest = await asyncio.to_thread(sha256, partial)
             if digest in digests:
                 return await asyncio.to_thread(partial.replace, folder / digest)
     except _NETWORK_ERRORS as error:
         raise _failure(url, error) from None
     raise EngineError(
-        f"{_name(url)} is not the published file: its SHA-256 is {digest}, not {' or '.join(sorted(digests))}",
+        tr(
+            "{file} is not the published file: its SHA-256 is {digest}, not {expected}",
+            file=_name(url),
+            digest=digest,
+            expected=" or ".join(sorted(digests)),
+        ),
         where=shown(url),
-        next=f"run the command again. If the hash is wrong again, use another mirror ({MIRROR_VARIABLE}). "
-        "The file was not used",
+        next=tr(
+            "run the command again. If the hash is wrong again, use another mirror ({variable}). "
+            "The file was not used",
+            variable=MIRROR_VARIABLE,
+        ),
     )
 
 
@@ -99,7 +108,7 @@ def _cached(digests: Collection[str]) -> Path | None:
 def _open(url: str) -> IO[bytes]:
     parts = urllib.parse.urlsplit(url)
     if parts.scheme not in ("https", "http", "file"):
-        raise ValueError("a mirror is a folder, or a URL that begins with https:// or http://")
+        raise ValueError(tr("a mirror is a folder, or a URL that begins with https:// or http://"))
     request = urllib.request.Request(shown(url), headers={"User-Agent": f"redkeep/{__version__}"})  # noqa: S310
     if parts.username:
         login = urllib.parse.unquote(f"{parts.username}:{parts.password or ''}")
@@ -123,18 +132,22 @@ def _failure(url: str, error: Exception) -> EngineError:
     if isinstance(error, urllib.error.HTTPError):
         error.close()
         reason, missing = (
-            f"HTTP status {error.code}",
+            tr("HTTP status {code}", code=error.code),
             error.code in (403, 404, 410),
         )  # object stores answer 403
     elif url.startswith("file:"):
         missing = Path(urllib.request.url2pathname(urllib.parse.urlsplit(url).path)).parent.is_dir()
     hint = (
-        f"put {_name(url)} on the mirror, or correct {MIRROR_VARIABLE}"
+        tr("put {file} on the mirror, or correct {variable}", file=_name(url), variable=MIRROR_VARIABLE)
         if mirrored("")
-        else f"set https_proxy, or use a mirror: export {MIRROR_VARIABLE}=URL_OR_FOLDER"
+        else tr("set https_proxy, or use a mirror: export {variable}=URL_OR_FOLDER", variable=MIRROR_VARIABLE)
     )
     kind = MissingFile if missing else EngineError
-    return kind(f"{_name(url)} cannot be downloaded: {reason}", where=shown(url), next=hint)
+    return kind(
+        tr("{file} cannot be downloaded: {reason}", file=_name(url), reason=reason),
+        where=shown(url),
+        next=hint,
+    )
 
 
 def _name(url: str) -> str:

@@ -10,6 +10,7 @@ from collections.abc import Awaitable, Callable
 from redkeep.errors import EngineError
 from redkeep.hosts.base import Host
 from redkeep.hostscripts import invocation
+from redkeep.messages import joined, tr
 from redkeep.model.engine import Engine, EngineRequest, Installed
 from redkeep.model.topology import HostFacts
 from redkeep.model.values import Value
@@ -40,7 +41,7 @@ class Installation(Value):
 
     @property
     def where(self) -> str:
-        return f"host {self.host.name} ({self.system})"
+        return tr("host {host} ({system})", host=self.host.name, system=self.system)
 
     def failure(self, what: str, hint: str = "") -> EngineError:
         """Returns an error that suggests ``hint``, and then the other values of ``engine.source``."""
@@ -75,16 +76,19 @@ async def identify_server(host: Host, path: str, *, glob: str = "", guard: str =
         return None
     lines = result.stdout.splitlines()
     if not result.ok or not lines:
+        reason = (result.stderr.strip().splitlines() or [tr("it prints nothing")])[-1]
         raise EngineError(
-            f"{pattern} cannot be run: {(result.stderr.strip() or 'it prints nothing').splitlines()[-1]}",
-            where=f"host {host.name}",
-            next="use a server that was built for this host's processor and C library",
+            tr("{path} cannot be run: {reason}", path=pattern, reason=reason),
+            where=tr("host {host}", host=host.name),
+            next=tr("use a server that was built for this host's processor and C library"),
         )
     try:
         banner = Engine.from_banner(lines[0])
     except EngineError as error:
-        advice = "give the path of redis-server or valkey-server itself"
-        raise EngineError(error.what, where=f"{pattern} on host {host.name}", next=advice) from None
+        advice = tr("give the path of redis-server or valkey-server itself")
+        raise EngineError(
+            error.what, where=tr("{path} on host {host}", path=pattern, host=host.name), next=advice
+        ) from None
     engine = Engine(banner.flavor, banner.version, tls="tls=yes" in lines)
     server = next(line.removeprefix("server=") for line in lines if line.startswith("server="))
     clis = [line.removeprefix("cli=") for line in lines if line.startswith("cli=")]
@@ -106,12 +110,15 @@ async def find_usable(host: Host, request: EngineRequest, path: str, *, guard: s
 
 def check_engine(host: Host, request: EngineRequest, engine: Engine, note: Notify | None = None) -> None:
     """Raises ``EngineError`` if the server has the wrong flavor or is too old. Passes warnings to ``note``."""
-    where = f"host {host.name}"
+    where = tr("host {host}", host=host.name)
     if engine.flavor != request.flavor:
         raise EngineError(
-            f"{request.flavor} was requested, but this is {engine}",
+            tr("{flavor} was requested, but this is {engine}", flavor=request.flavor, engine=engine),
             where=where,
-            next=f"write `flavor: {engine.flavor}` under the key `engine`, or choose another source",
+            next=tr(
+                "write `flavor: {flavor}` under the key `engine`, or choose another source",
+                flavor=engine.flavor,
+            ),
         )
     if reason := engine.refusal(from_source=request.source == "tarball"):
         raise EngineError(reason, where=where, next=other_sources_hint(request))
@@ -145,12 +152,12 @@ def version_matches(requested: str, version: str) -> bool:
 def other_sources_hint(request: EngineRequest) -> str:
     """Returns a hint that lists the other values of ``engine.source``."""
     if request.source == "tarball":
-        return "use the source archive of a newer release"
+        return tr("use the source archive of a newer release")
     hints = {
         "package": "`source: package`",
         "bundled": "`source: bundled`",
-        "tarball": "`source: tarball` with a `version` or the `path` of a source archive",
-        "binary": "`source: binary` with the `path` of a server program",
+        "tarball": tr("`source: tarball` with a `version` or the `path` of a source archive"),
+        "binary": tr("`source: binary` with the `path` of a server program"),
     }
     del hints[request.source]
-    return "alternatives under the key `engine`: " + ", or ".join(hints.values())
+    return tr("alternatives under the key `engine`: ") + joined(tr(", or "), hints.values())

@@ -23,6 +23,7 @@ from redkeep.install.installation import (
     other_sources_hint,
     version_matches,
 )
+from redkeep.messages import tr
 from redkeep.model.engine import Engine, EngineRequest, Installed, Version
 from redkeep.model.topology import HostFacts
 from redkeep.model.values import Value
@@ -64,7 +65,10 @@ async def find(host: Host, _facts: HostFacts | None, request: EngineRequest) -> 
 
 async def forecast(job: Installation) -> Forecast:
     offer = await _offer(job, _usable_manager(job), read_only=True)
-    return Forecast(offer.engine, (f"dnf's module stream {offer.stream} is enabled",) if offer.stream else ())
+    return Forecast(
+        offer.engine,
+        (tr("dnf's module stream {stream} is enabled", stream=offer.stream),) if offer.stream else (),
+    )
 
 
 async def install(job: Installation) -> Installed:
@@ -75,23 +79,36 @@ async def install(job: Installation) -> Installed:
         await _install_server(job, manager)
         installed = await identify_server(host, f"/usr/bin/{flavor}-server")
     if installed is None:
-        raise job.failure(f"the package is installed, but there is no /usr/bin/{flavor}-server")
+        raise job.failure(
+            tr("the package is installed, but there is no /usr/bin/{flavor}-server", flavor=flavor)
+        )
     check_engine(host, job.request, installed.engine, job.note)
     if await _distribution_server_runs(job, manager):
-        job.note(f"the distribution's own {flavor} runs on {host.name}; Redkeep does not change it")
+        job.note(
+            tr(
+                "the distribution's own {flavor} runs on {host}; Redkeep does not change it",
+                flavor=flavor,
+                host=host.name,
+            )
+        )
     return installed
 
 
 def _usable_manager(job: Installation) -> PackageManager:
     host, manager = job.host, package_manager(job.facts)
     if manager is None:
-        raise job.failure(f"`source: package` is not possible: {host.name} has neither apt nor dnf")
+        raise job.failure(
+            tr("`source: package` is not possible: {host} has neither apt nor dnf", host=host.name)
+        )
     if not job.facts.root:
         # On this computer, the user can install the package by hand. Redkeep then needs no root access.
         command = manager.install_command(manager.packages(job.request.flavor))
-        what = f"`source: package` is not possible: {host.name} gives Redkeep no root access"
+        what = tr("`source: package` is not possible: {host} gives Redkeep no root access", host=host.name)
         raise job.failure(
-            what, f"as root: {command}, then run redkeep apply again; " if host.is_local else ""
+            what,
+            tr("as root: {command}, then run redkeep apply again; ", command=command)
+            if host.is_local
+            else "",
         )
     return manager
 
@@ -99,7 +116,7 @@ def _usable_manager(job: Installation) -> PackageManager:
 async def _install_server(job: Installation, manager: PackageManager) -> None:
     offer = await _offer(job, manager, read_only=False)
     packages, units = manager.packages(job.request.flavor), manager.units(job.request.flavor)
-    job.note(f"installing {packages[0]} {offer.version}")
+    job.note(tr("installing {package} {version}", package=packages[0], version=offer.version))
     if isinstance(manager, Dnf):  # without a version, dnf leaves an installed older package as it is
         script = manager.install_script(packages, offer.version, units, offer.stream)
     else:
@@ -112,11 +129,17 @@ async def _offer(job: Installation, manager: PackageManager, *, read_only: bool)
     offer = await _choose_version(job, manager, read_only=read_only)
     if await _distribution_server_runs(job, manager):
         raise EngineError(
-            f"the distribution's own {job.request.flavor} server is running, "
-            f"and installing {offer.version} would restart it",
+            tr(
+                "the distribution's own {flavor} server is running, "
+                "and installing {version} would restart it",
+                flavor=job.request.flavor,
+                version=offer.version,
+            ),
             where=job.where,
-            next="remove the key `engine.version` to use the installed version, or stop that server, "
-            "or use `source: tarball`",
+            next=tr(
+                "remove the key `engine.version` to use the installed version, or stop that server, "
+                "or use `source: tarball`"
+            ),
         )
     return offer
 
@@ -140,14 +163,28 @@ async def _choose_version(job: Installation, manager: PackageManager, *, read_on
             return offer
         if matching:  # newer lists would not bring another release series
             newest = max((o.engine for o in matching), key=lambda e: e.version)
-            raise job.failure(f"{job.system} has {newest}, which is older than {newest.oldest_supported}")
+            raise job.failure(
+                tr(
+                    "{system} has {newest}, which is older than {oldest_supported}",
+                    system=job.system,
+                    newest=newest,
+                    oldest_supported=newest.oldest_supported,
+                )
+            )
     if streams:
-        what = f"{package} {request.version} is not available in {job.system}, only {', '.join(streams)}"
+        what = tr(
+            "{package} {version} is not available in {system}, only {versions}",
+            package=package,
+            version=request.version,
+            system=job.system,
+            versions=", ".join(streams),
+        )
     else:
-        what = f"{job.system} has no package {package}"
+        what = tr("{system} has no package {package}", system=job.system, package=package)
     if error:
         raise job.failure(
-            f"{what} (error while reading the package lists: {error})", "repair the host's repositories, or "
+            tr("{what} (error while reading the package lists: {error})", what=what, error=error),
+            tr("repair the host's repositories, or "),
         )
     raise job.failure(what)
 
@@ -174,7 +211,11 @@ async def available_versions(
         result = await job.host.run(script, check=False, timeout=_LIST_TIMEOUT_S)
     except CommandFailed:
         raise job.failure(
-            f"the package lists of {job.host.name} did not arrive within {_LIST_TIMEOUT_S:.0f} s"
+            tr(
+                "the package lists of {host} did not arrive within {seconds:.0f} s",
+                host=job.host.name,
+                seconds=_LIST_TIMEOUT_S,
+            )
         ) from None
     errors = (
         re.search(pattern, f"{result.stderr}\n{result.stdout}", re.MULTILINE)
@@ -198,10 +239,11 @@ async def _run_installation(job: Installation, script: str, subject: str, hint: 
     if not result.ok:
         lines = [line.strip() for line in (result.stdout + result.stderr).splitlines() if line.strip()]
         errors = [line for line in lines if line.startswith(("E:", "Error", "dpkg: error"))]
+        reason = (errors or lines or [tr("no reason given")])[-1]
         raise EngineError(
-            f"{subject} could not be installed: {(errors or lines or ['no reason given'])[-1]}",
+            tr("{packages} could not be installed: {reason}", packages=subject, reason=reason),
             where=job.where,
-            next=f"fix this and run the command again{hint}",
+            next=tr("fix this and run the command again{hint}", hint=hint),
         )
 
 

@@ -23,6 +23,7 @@ from redkeep.hosts.base import Host
 from redkeep.install import condaforge, downloads
 from redkeep.install.installation import Notify, install_folder
 from redkeep.install.unpacking import unpack
+from redkeep.messages import tr
 from redkeep.model.engine import Version
 from redkeep.model.topology import HostFacts
 
@@ -44,11 +45,11 @@ async def install(host: Host, facts: HostFacts, note: Notify) -> str:
         packed = await asyncio.to_thread(_repacked, archive)
     except EngineError as error:
         raise _unavailable(host, facts, version, error) from None
-    note(f"copying rclone {_version()} to {host.name}")
+    note(tr("copying rclone {version} to {host}", version=_version(), host=host.name))
     await unpack(host, packed, _folder(host, facts))
     path, version = await _newest_on(host, facts)
     if version is None or version < OLDEST:
-        raise _unavailable(host, facts, version, EngineError("the downloaded rclone does not run there"))
+        raise _unavailable(host, facts, version, EngineError(tr("the downloaded rclone does not run there")))
     return path
 
 
@@ -69,13 +70,15 @@ async def on_this_computer(note: Notify) -> str:
     """Returns the path of rclone on the operator's computer. Raises ``UsageError`` if it is missing or too old."""
     if sys.platform.startswith("linux") and (program := _pinned(platform.machine())):
         return f"{await condaforge.fetch(program, note)}/bin/rclone"
-    hint = f"install rclone {OLDEST} or later (https://rclone.org/downloads/), then try again"
+    hint = tr(
+        "install rclone {oldest} or later (https://rclone.org/downloads/), then try again", oldest=OLDEST
+    )
     if not (path := shutil.which("rclone")):
-        raise UsageError("rclone is not installed", where="this computer", next=hint)
+        raise UsageError(tr("rclone is not installed"), where=tr("this computer"), next=hint)
     process = await asyncio.create_subprocess_exec(path, "version", stdout=asyncio.subprocess.PIPE)
     match = re.match(rb"rclone v(\d+\.\d+)", (await process.communicate())[0])
     if match and Version.parse(match[1].decode()) < OLDEST:
-        raise UsageError(f"rclone {match[1].decode()} is too old", where=path, next=hint)
+        raise UsageError(tr("rclone {version} is too old", version=match[1].decode()), where=path, next=hint)
     return path
 
 
@@ -114,12 +117,12 @@ def _archive_name(facts: HostFacts) -> str:
 async def _release(facts: HostFacts) -> tuple[str, list[str]]:
     """Returns the URL of the makers' archive for this host, and its published hash."""
     if facts.architecture not in _ARCHITECTURES:
-        raise EngineError(f"Redkeep has no build for {facts.architecture}")
+        raise EngineError(tr("Redkeep has no build for {architecture}", architecture=facts.architecture))
     name, site = _archive_name(facts), f"https://downloads.rclone.org/v{_version()}"
     sums = await downloads.read_text(downloads.mirrored("SHA256SUMS") or f"{site}/SHA256SUMS")
     digests = re.findall(rf"^([0-9a-f]{{64}}) [ *]{re.escape(name)}\s*$", sums, re.MULTILINE)
     if not digests:
-        raise EngineError(f"SHA256SUMS has no line for {name}")
+        raise EngineError(tr("SHA256SUMS has no line for {name}", name=name))
     return downloads.mirrored(name) or f"{site}/{name}", digests
 
 
@@ -129,7 +132,7 @@ def _repacked(archive: Path) -> bytes:
         with zipfile.ZipFile(archive) as zipped:
             program = zipped.read(next(n for n in zipped.namelist() if posixpath.basename(n) == "rclone"))
     except (zipfile.BadZipFile, StopIteration):
-        raise EngineError("the downloaded archive has no program rclone") from None
+        raise EngineError(tr("the downloaded archive has no program rclone")) from None
     packed, folder, file = io.BytesIO(), tarfile.TarInfo("bin"), tarfile.TarInfo("bin/rclone")
     folder.type, folder.mode, file.mode, file.size = tarfile.DIRTYPE, 0o755, 0o755, len(program)
     with tarfile.open(fileobj=packed, mode="w:gz", compresslevel=4) as tar:
@@ -139,18 +142,24 @@ def _repacked(archive: Path) -> bytes:
 
 
 def _unavailable(host: Host, facts: HostFacts, version: Version | None, error: EngineError) -> EngineError:
-    has = f"has rclone {version}" if version else "has no rclone"
-    hint = (
+    has = (
+        tr("{host} has rclone {version}", host=host.name, version=version)
+        if version
+        else tr("{host} has no rclone", host=host.name)
+    )
+    hint = tr(
         "install the build from https://rclone.org/downloads/ there as /usr/local/bin/rclone "
         "(most distributions' packages are too old)"
     )
     if facts.architecture in _ARCHITECTURES:
-        hint += (
-            f", or put {_archive_name(facts)} and its SHA256SUMS into a folder on this computer, "
-            f"and set {downloads.MIRROR_VARIABLE} to that folder"
+        hint += tr(
+            ", or put {archive} and its SHA256SUMS into a folder on this computer, "
+            "and set {variable} to that folder",
+            archive=_archive_name(facts),
+            variable=downloads.MIRROR_VARIABLE,
         )
     return EngineError(
-        f"{host.name} {has}, backups need {OLDEST} or later, and {error.what}",
-        where=f"host {host.name}",
-        next=f"{hint}. Then run redkeep apply",
+        has + tr(", backups need {version} or later, and {reason}", version=OLDEST, reason=error.what),
+        where=tr("host {host}", host=host.name),
+        next=tr("{hint}. Then run redkeep apply", hint=hint),
     )

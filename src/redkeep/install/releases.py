@@ -12,6 +12,7 @@ from importlib.resources import files
 from redkeep.errors import EngineError
 from redkeep.install import downloads
 from redkeep.install.installation import version_matches
+from redkeep.messages import tr
 from redkeep.model.engine import Engine, EngineRequest, Flavor, Version
 from redkeep.model.finding import listed
 from redkeep.model.values import Value
@@ -60,9 +61,9 @@ async def find_release(request: EngineRequest) -> Release:
     flavor, wanted, built_in = request.flavor, request.version, known(request.flavor)
     if wanted and not re.fullmatch(r"\d+(\.\d+){0,2}", wanted):
         raise EngineError(
-            f"{wanted} is not the version of a source release",
+            tr("{wanted} is not the version of a source release", wanted=wanted),
             where="engine.version",
-            next=f"write a version such as {max(built_in)}",
+            next=tr("write a version such as {version}", version=max(built_in)),
         )
     if wanted and request.sha256:
         return Release(Engine(flavor, Version.parse(wanted)), frozenset([request.sha256]), "engine.sha256")
@@ -79,23 +80,36 @@ async def find_release(request: EngineRequest) -> Release:
             in_known_series = [v for v in matching if (v.major, v.minor) <= (newest.major, newest.minor)]
             version = max(in_known_series or matching)
             # A mirror cannot replace a hash that Redkeep has.
-            source = "Redkeep's list" if version in built_in else downloads.shown(url)
+            source = tr("Redkeep's list") if version in built_in else downloads.shown(url)
             return Release(Engine(flavor, version), frozenset(built_in.get(version, hashes[version])), source)
     if failure:
         raise EngineError(
-            f"the published hash of {flavor} {wanted} cannot be read: {failure.what}",
+            tr(
+                "the published hash of {flavor} {version} cannot be read: {reason}",
+                flavor=flavor,
+                version=wanted,
+                reason=failure.what,
+            ),
             where=failure.where,
-            next=f"look up the hash in {_LISTS[flavor]}, and write the full `version` and its `sha256` under the key "
-            f"`engine`. Or put that list on a mirror as {flavor}-hashes, and set {downloads.MIRROR_VARIABLE}",
+            next=tr(
+                "look up the hash in {url}, and write the full `version` and its `sha256` under the key "
+                "`engine`. Or put that list on a mirror as {flavor}-hashes, and set {variable}",
+                url=_LISTS[flavor],
+                flavor=flavor,
+                variable=downloads.MIRROR_VARIABLE,
+            ),
         )
     other: Flavor = "valkey" if flavor == "redis" else "redis"
     series = {(v.major, v.minor): v for v in sorted(published)}
     raise EngineError(
-        f"{flavor} {wanted} is not among the published releases",
+        tr("{flavor} {version} is not among the published releases", flavor=flavor, version=wanted),
         where=downloads.shown(url),
-        next=f"if you mean {other}, write `flavor: {other}` under the key `engine`"
+        next=tr("if you mean {other}, write `flavor: {other}` under the key `engine`", other=other)
         if has_series(other, wanted or "") and not has_series(flavor, wanted or "")
-        else f"correct the key `engine.version`. The newest are {listed(reversed(series.values()))}",
+        else tr(
+            "correct the key `engine.version`. The newest are {versions}",
+            versions=listed(reversed(series.values())),
+        ),
     )
 
 
@@ -108,7 +122,7 @@ async def _published(flavor: Flavor) -> tuple[Hashes, str]:
     url = _LISTS[flavor]
     if hashes := _parse(await downloads.read_text(url), flavor):
         return hashes, url
-    raise EngineError("the answer is not a list of hashes", where=url)
+    raise EngineError(tr("the answer is not a list of hashes"), where=url)
 
 
 def _parse(text: str, flavor: Flavor) -> Hashes:

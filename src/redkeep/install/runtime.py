@@ -21,6 +21,7 @@ from redkeep.hosts.base import Host
 from redkeep.install import condaforge
 from redkeep.install.installation import Notify, install_folder
 from redkeep.install.unpacking import unpack
+from redkeep.messages import tr
 from redkeep.model.topology import HostFacts
 from redkeep.model.values import Value
 
@@ -60,10 +61,13 @@ async def install(host: Host, facts: HostFacts, note: Notify) -> Runtime:
         inherited = os.environ.get("PYTHONPATH", "").split(":")
         paths = [_PACKAGE.parent, *(Path.cwd() / path for path in inherited if path)]
         return Runtime(sys.executable, ":".join(map(str, paths)))
-    where = f"host {host.name}"
+    where = tr("host {host}", host=host.name)
     program = next((p for p in condaforge.pinned(facts.architecture) if p.name == "python"), None)
     if program is None:
-        raise NoRuntime(f"Redkeep has no Python for {facts.architecture} processors", where=where)
+        raise NoRuntime(
+            tr("Redkeep has no Python for {architecture} processors", architecture=facts.architecture),
+            where=where,
+        )
     base = posixpath.dirname(install_folder(host, facts))
     digest, files = await asyncio.to_thread(_code)
     python, code = f"{base}/{program.folder}", f"{base}/code-{digest}"
@@ -73,7 +77,7 @@ async def install(host: Host, facts: HostFacts, note: Notify) -> Runtime:
         return runtime
     try:
         await asyncio.gather(condaforge.copy(program, host, base, note), unpack(host, _packed(files), code))
-        await host.run(test, title="starting Python")
+        await host.run(test, title=tr("starting Python"))
     except (EngineError, CommandFailed) as error:
         raise NoRuntime(error.what, where=error.where or where, next=error.next) from None
     return runtime

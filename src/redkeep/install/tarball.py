@@ -36,6 +36,7 @@ from redkeep.install.installation import (
 from redkeep.install.releases import Release, find_release
 from redkeep.install.toolchain import Toolchain, packages_to_install, prepare_toolchain
 from redkeep.install.unpacking import unpack
+from redkeep.messages import tr
 from redkeep.model.engine import Engine, EngineRequest, Installed
 from redkeep.model.topology import HostFacts
 
@@ -44,9 +45,9 @@ _BUILD_TIMEOUT_S, _TESTS_TIMEOUT_S = 3600.0, 3 * 3600.0
 
 #: Exit status of the build script -> message.
 _FAILURES = {
-    71: "the build failed",
-    72: "the server was built but does not work",
-    73: "the test suite failed",
+    71: tr("the build failed"),
+    72: tr("the server was built but does not work"),
+    73: tr("the test suite failed"),
 }
 
 #: Matches the lines of build output that explain a failure.
@@ -83,13 +84,28 @@ async def _forecast(job: Installation) -> Forecast:
         await downloads.require_available(release.url, release.digests)
         engine = release.engine
         notes.append(
-            f"{downloads.shown(release.url)} is downloaded, and checked with the hash in {release.hash_source}"
+            tr(
+                "{url} is downloaded, and checked with the hash in {hash_source}",
+                url=downloads.shown(release.url),
+                hash_source=release.hash_source,
+            )
         )
     else:
         engine = await expected(request)
     packages = await packages_to_install(jobs[0], engine)
-    first = f", after installing {' '.join(packages)}" if packages else ""
-    return Forecast(engine, (*notes, f"{jobs[0].host.name} builds {engine.name} in a few minutes{first}"))
+    first = tr(", after installing {packages}", packages=" ".join(packages)) if packages else ""
+    return Forecast(
+        engine,
+        (
+            *notes,
+            tr(
+                "{host} builds {engine} in a few minutes{first}",
+                host=jobs[0].host.name,
+                engine=engine.name,
+                first=first,
+            ),
+        ),
+    )
 
 
 async def install(job: Installation) -> Installed:
@@ -102,13 +118,13 @@ async def install(job: Installation) -> Installed:
     )
     folder = f"{install_folder(host, facts)}/{name}"
     if builder is not host:
-        job.note(f"copying the build from {builder.name} to {host.name}")
+        job.note(tr("copying the build from {builder} to {host}", builder=builder.name, host=host.name))
         await unpack(host, packed, folder)
     try:
         if installed := await identify_server(host, f"{folder}/bin/{request.flavor}-server"):
             return installed
     except EngineError as error:
-        job.note(f"the copy does not work on {host.name}: {error.what}")
+        job.note(tr("the copy does not work on {host}: {reason}", host=host.name, reason=error.what))
     await host.run(f"rm -rf {shlex.quote(folder)}")
     return await _build_here(job)
 
@@ -175,9 +191,13 @@ async def _build_here(job: Installation) -> Installed:
     check_engine(host, request, sources.engine, job.note)
     if not is_requested(request, sources.engine):
         raise EngineError(
-            f"the archive contains {sources.engine}, but version {request.version} was requested",
+            tr(
+                "the archive contains {engine}, but version {version} was requested",
+                engine=sources.engine,
+                version=request.version,
+            ),
             where=where,
-            next="correct the key `engine.version` or `engine.path`",
+            next=tr("correct the key `engine.version` or `engine.path`"),
         )
     name = f"{request.flavor}-{sources.engine.version}-official" if request.is_official else sources.name
     await _build(
@@ -187,9 +207,13 @@ async def _build_here(job: Installation) -> Installed:
     built = await identify_server(host, f"{folder}/bin/{request.flavor}-server")
     if built is None or built.engine.version != sources.engine.version:
         raise EngineError(
-            f"the built server reports {built.engine if built else 'nothing'}, not {sources.engine}",
-            where=f"host {host.name}",
-            next=f"see {folder}/build.log on that host",
+            tr(
+                "the built server reports {reported}, not {engine}",
+                reported=built.engine if built else tr("nothing"),
+                engine=sources.engine,
+            ),
+            where=tr("host {host}", host=host.name),
+            next=tr("see {folder}/build.log on that host", folder=folder),
         )
     return built
 
@@ -202,13 +226,18 @@ async def expected(request: EngineRequest) -> Engine:
 async def _build(job: Installation, sources: SourceArchive, name: str, tools: Toolchain) -> None:
     host, base = job.host, install_folder(job.host, job.facts)
     job.note(
-        f"building {sources.engine} on {host.name}"
-        + (", then running its test suite" if job.request.run_tests else "")
+        tr("building {engine} on {host}", engine=sources.engine, host=host.name)
+        + (tr(", then running its test suite") if job.request.run_tests else "")
     )
     # Do not upload to /tmp: other users see the file name in the process list, and could create the file first.
     archive = f"{base}/.{name}.{secrets.token_hex(4)}"
     if not sources.includes_jemalloc:
-        job.note(f"the sources include no jemalloc: {sources.engine} is built with libc's allocator")
+        job.note(
+            tr(
+                "the sources include no jemalloc: {engine} is built with libc's allocator",
+                engine=sources.engine,
+            )
+        )
     settings = {
         "prefix": base,
         "name": name,
@@ -226,7 +255,7 @@ async def _build(job: Installation, sources: SourceArchive, name: str, tools: To
     result = await host.run(invocation("install/compile", **settings), check=False, timeout=timeout)
     if result.ok:
         if sources.includes_jemalloc and "malloc=libc" in result.stdout:
-            job.note(f"jemalloc could not be built on {host.name}: libc's allocator is used")
+            job.note(tr("jemalloc could not be built on {host}: libc's allocator is used", host=host.name))
         return
     output = re.sub(
         r"\x1b\[[\d;]*m", "", result.stdout or result.stderr
@@ -234,13 +263,13 @@ async def _build(job: Installation, sources: SourceArchive, name: str, tools: To
     # Show the most specific line. make's "Entering directory" and "Leaving directory" lines are of no use.
     lines = [line.strip() for line in output if line.strip() and "ing directory '" not in line]
     not_from_make = [line for line in lines if not line.startswith("make") or line.endswith("Stop.")]
-    errors = list(filter(_ERROR_LINE.search, not_from_make)) or not_from_make or lines or ["no output"]
+    errors = list(filter(_ERROR_LINE.search, not_from_make)) or not_from_make or lines or [tr("no output")]
     last_error = re.sub(r"/var/tmp/redkeep-build\.\w+/", "", errors[-1])
-    failure = _FAILURES.get(result.status, "the build was aborted")
+    failure = _FAILURES.get(result.status, tr("the build was aborted"))
     raise EngineError(
         f"{sources.engine}: {failure}: {last_error}",
-        where=f"host {host.name}, full log: {base}/{name}.log",
-        next="fix this and run the command again; " + other_sources_hint(job.request),
+        where=tr("host {host}, full log: {base}/{name}.log", host=host.name, base=base, name=name),
+        next=tr("fix this and run the command again; ") + other_sources_hint(job.request),
     )
 
 

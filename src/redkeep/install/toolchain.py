@@ -8,12 +8,13 @@ from redkeep.errors import EngineError
 from redkeep.hostscripts import invocation
 from redkeep.install.installation import Installation
 from redkeep.install.package import available_versions, install_build_tools, package_manager
+from redkeep.messages import joined, tr
 from redkeep.model.engine import Engine
 from redkeep.model.values import Value
 
 #: Valkey and Redis 6.0 and later need C11 with <stdatomic.h> (Redis's src/Makefile tests the same include).
 _OLDEST_GCC = (4, 9)
-_WITHOUT_COMPILER = "use `source: package` or `source: bundled`, which need no compiler"
+_WITHOUT_COMPILER = tr("use `source: package` or `source: bundled`, which need no compiler")
 
 
 class Toolchain(Value):
@@ -31,14 +32,24 @@ async def prepare_toolchain(installation: Installation, engine: Engine, *, cplus
         names = list(dict.fromkeys([*missing, "openssl"]))
         packages = manager.packages_for_tools(names)
         command = manager.install_command(packages)
-        if await installation.ask(f"{host} needs {', '.join(names)} to build {engine}. Run {command}?"):
-            installation.note(f"installing {' '.join(packages)}")
+        if await installation.ask(
+            tr(
+                "{host} needs {names} to build {engine}. Run {command}?",
+                host=host,
+                names=", ".join(names),
+                engine=engine,
+                command=command,
+            )
+        ):
+            installation.note(tr("installing {packages}", packages=" ".join(packages)))
             await install_build_tools(installation, manager, packages)
             detected, missing = await _detect(installation, engine, cplusplus=cplusplus)
     if missing:
         raise _missing_error(installation, engine, detected, missing)
     if not detected.get("openssl"):
-        installation.note(f"{host} has no OpenSSL headers: {engine} is built without TLS")
+        installation.note(
+            tr("{host} has no OpenSSL headers: {engine} is built without TLS", host=host, engine=engine)
+        )
     return Toolchain(detected["cc"], tls=bool(detected.get("openssl")))
 
 
@@ -60,9 +71,14 @@ async def packages_to_install(installation: Installation, engine: Engine) -> tup
                 _require_c11(installation, engine, f"gcc {versions[0].rpartition(':')[2]}")
             return manager.packages_for_tools([*missing, "openssl"])
     raise EngineError(
-        f"{engine} needs {package} for its build, which could not be installed: {error or 'there is no such package'}",
+        tr(
+            "{engine} needs {package} for its build, which could not be installed: {reason}",
+            engine=engine,
+            package=package,
+            reason=error or tr("there is no such package"),
+        ),
         where=installation.where,
-        next=f"repair the host's repositories; or {_WITHOUT_COMPILER}",
+        next=tr("repair the host's repositories; or {alternative}", alternative=_WITHOUT_COMPILER),
     )
 
 
@@ -70,22 +86,26 @@ def _missing_error(
     installation: Installation, engine: Engine, detected: dict[str, str], missing: list[str]
 ) -> EngineError:
     names = {
-        "cc": "a C compiler",
-        "c++": "a C++ compiler",
-        "tclsh": "tclsh (for `run_tests`)",
-        "openssl": "OpenSSL's development package",
+        "cc": tr("a C compiler"),
+        "c++": tr("a C++ compiler"),
+        "tclsh": tr("tclsh (for `run_tests`)"),
+        "openssl": tr("OpenSSL's development package"),
     }
-    what = " and ".join(names.get(name, name) for name in missing)
+    what = joined(tr(" and "), (names.get(name, name) for name in missing))
     if detected.get("cc") and "cc" in missing:
-        what = f"a working C compiler ({detected['cc']}: {detected.get('error', 'it cannot compile C11')})"
+        what = tr(
+            "a working C compiler ({compiler}: {reason})",
+            compiler=detected["cc"],
+            reason=detected.get("error", tr("it cannot compile C11")),
+        )
     manager = package_manager(installation.facts)
-    command = "the distribution's package manager"
+    command = tr("the distribution's package manager")
     if manager:
         command = manager.install_command(manager.packages_for_tools([*missing, "openssl"]))
     return EngineError(
-        f"{engine} cannot be built on this host: {what} is missing",
+        tr("{engine} cannot be built on this host: {what} is missing", engine=engine, what=what),
         where=installation.where,
-        next=f"install it: {command}; or {_WITHOUT_COMPILER}",
+        next=tr("install it: {command}; or {alternative}", command=command, alternative=_WITHOUT_COMPILER),
     )
 
 
@@ -93,9 +113,13 @@ def _require_c11(installation: Installation, engine: Engine, compiler: str) -> N
     version = re.search(r"(?i)\b(?:gcc|cc)\b.*?(\d+)\.(\d+)", compiler)
     if version and (int(version[1]), int(version[2])) < _OLDEST_GCC:
         raise EngineError(
-            f"the compiler is too old for {engine}: {compiler}; it needs C11 atomics, gcc 4.9 or later",
+            tr(
+                "the compiler is too old for {engine}: {compiler}; it needs C11 atomics, gcc 4.9 or later",
+                engine=engine,
+                compiler=compiler,
+            ),
             where=installation.where,
-            next=f"install gcc 5 or later as cc; or {_WITHOUT_COMPILER}",
+            next=tr("install gcc 5 or later as cc; or {alternative}", alternative=_WITHOUT_COMPILER),
         )
 
 

@@ -14,6 +14,7 @@ from typing import Any
 
 from redkeep.errors import NodeUnreachable, RedkeepError, ReplyError
 from redkeep.hosts.base import Host
+from redkeep.messages import tr
 from redkeep.meter.load import CLIENT_TIMEOUT_SECONDS, AppAccess, WriteStream
 from redkeep.model.slots import key_slot
 from redkeep.wire.client import Client, Login
@@ -68,7 +69,7 @@ async def connect_from_host(
 
     async def ask_any(addresses: Sequence[tuple[str, int]], *command: str) -> Any:
         """Sends the command to one address after another, and returns the first reply that is not nil."""
-        last_error: RedkeepError = NodeUnreachable("no server to ask")
+        last_error: RedkeepError = NodeUnreachable(tr("no server to ask"))
         for host, port in addresses:
             try:
                 async with await open_client(host, port) as client:

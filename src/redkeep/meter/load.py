@@ -15,6 +15,7 @@ from itertools import pairwise
 from typing import Any
 
 from redkeep.errors import RedkeepError
+from redkeep.messages import tr
 from redkeep.model.values import Value
 
 #: Prefix of the test keys. Redkeep removes them at the end. If Redkeep is killed, they expire.
@@ -121,9 +122,14 @@ class Load:
         while stream := next((stream for stream in self.streams if len(stream.times) < 10), None):
             if time.monotonic() > deadline:
                 raise RedkeepError(
-                    f"writes to {stream.shard} are not acknowledged from here, so there is nothing to measure",
-                    where=stream.errors[-1][1] if stream.errors else "no answer",
-                    next="run the command on a computer that can reach the announced addresses; nothing was changed",
+                    tr(
+                        "writes to {shard} are not acknowledged from here, so there is nothing to measure",
+                        shard=stream.shard,
+                    ),
+                    where=stream.errors[-1][1] if stream.errors else tr("no answer"),
+                    next=tr(
+                        "run the command on a computer that can reach the announced addresses; nothing was changed"
+                    ),
                 )
             await asyncio.sleep(0.05)
 

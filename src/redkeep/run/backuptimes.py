@@ -12,6 +12,7 @@ from collections.abc import Iterable, Mapping
 from redkeep.errors import RedkeepError
 from redkeep.hosts.base import Host
 from redkeep.hostscripts import invocation
+from redkeep.messages.recognition import recognized
 from redkeep.model.checkup import BackupTimes
 from redkeep.model.files import RemoteFile
 from redkeep.run.deployment import Deployment
@@ -49,7 +50,7 @@ async def backup_times(deployment: Deployment, hosts: Mapping[str, Host]) -> Bac
         return max((times[0] for times in times_in(key)), default=0)
 
     problems = [
-        f"{host}: {problem}"
+        f"{host}: " + recognized(problem)
         for host, state in sorted(states.items())
         if (problem := state.get("problem-writes") or state.get("problem-due"))
     ]

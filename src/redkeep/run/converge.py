@@ -13,6 +13,7 @@ from contextlib import AbstractAsyncContextManager, nullcontext
 from typing import Any, Generic, TypeVar
 
 from redkeep.errors import StuckError
+from redkeep.messages import tr
 from redkeep.model.events import Emit, StageStarted, StepDone, StepStarted, StepStatus
 from redkeep.model.plan import Plan, Step
 from redkeep.model.values import Value
@@ -87,9 +88,11 @@ async def converge(
         if ids <= previous_ids or all(runs[i] >= _MAX_RUNS for i in ids):
             step = steps[0]
             raise StuckError(
-                f"{step.action} was carried out but had no effect: {step.why}",
+                tr("{action} was carried out but had no effect: {why}", action=step.action, why=step.why),
                 where=step.node or step.host,
-                next="find the program on that host that undoes the change. To see recent events: redkeep log",
+                next=tr(
+                    "find the program on that host that undoes the change. To see recent events: redkeep log"
+                ),
             )
         emit(StageStarted(stage.name, steps))
         # Let the other steps finish when one fails, so that none is left half done.

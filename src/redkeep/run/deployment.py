@@ -18,6 +18,7 @@ from redkeep.hosts.firewalls import OwnRules
 from redkeep.hosts.sessions import connect_removed
 from redkeep.install import installers
 from redkeep.install.choice import Option
+from redkeep.messages import joined, tr, trn
 from redkeep.model.deploymentfile.spec import Spec
 from redkeep.model.engine import Engine, EngineRequest, Installed, Version
 from redkeep.model.topology import HostFacts, NodeView, Observed, Unreachable
@@ -172,7 +173,9 @@ class Deployment:
     def require_created(self) -> None:
         """Raises ``UsageError`` before the first ``apply``."""
         if self.local_state.load_secrets() is None:
-            raise UsageError("this deployment does not exist yet", where=str(self.file), next="redkeep apply")
+            raise UsageError(
+                tr("this deployment does not exist yet"), where=str(self.file), next="redkeep apply"
+            )
 
     def save_secrets(self) -> None:
         """Saves the passwords, and sets ``save_state``, so that new certificates are saved too.
@@ -211,9 +214,11 @@ class Deployment:
             self.local_state, stored.secrets
         ):
             raise RefusedError(
-                "another command changed the passwords or certificates of this deployment in the meantime",
+                tr(
+                    "another command changed the passwords or certificates of this deployment in the meantime"
+                ),
                 where=str(self.file),
-                next="run the same command again",
+                next=tr("run the same command again"),
             )
 
     @asynccontextmanager
@@ -266,7 +271,7 @@ class Deployment:
         if await self._update_membership():  # which nodes leave depends on their roles
             inputs = self._compose_inputs(address_plan, wanted_tls, certificates, tls=tls.on)
             desired = compose(inputs)
-        not_started = Unreachable("not started", refused=True)
+        not_started = Unreachable(tr("not started"), refused=True)
         services = await oldnodes.old_processes(
             self.fleet.hosts, {n: views[n] for n in self._hand_built_nodes if n in views}
         )
@@ -348,7 +353,7 @@ class Deployment:
             self.fleet.failed |= sessions.failed
         for host in unknown.keys() - trusted.keys():
             self.unconfirmed_hosts.add(host)
-            reason = "not contacted: no deployment file on this computer lists this host"
+            reason = tr("not contacted: no deployment file on this computer lists this host")
             self.fleet.failed[host] = HostUnreachable(reason)
         await self._observe_hosts(engine=False)
         return True
@@ -409,7 +414,7 @@ class Deployment:
     def require_all_hosts(self, state: State) -> None:
         """Raises ``HostUnreachable`` if any host of the deployment file is unreachable."""
         can_write = is_writable(state.desired, state.observed)
-        impact = "applications can write" if can_write else "applications probably cannot write"
+        impact = tr("applications can write") if can_write else tr("applications probably cannot write")
         self._require_reachable(state.observed.hosts, impact)
 
     def _require_reachable(self, hosts: Mapping[str, HostFacts | Unreachable], impact: str = "") -> None:
@@ -419,19 +424,30 @@ class Deployment:
         if not down:
             return
         first_error = self.fleet.fact_errors.get(next(iter(down)))
-        if first_error and len(down) == 1:
-            what, where, pronoun = first_error.what, first_error.where, "it"
+        is_one = first_error is not None and len(down) == 1
+        if first_error and is_one:
+            what, where = first_error.what, first_error.where
         else:
             reasons = "; ".join(f"{n} ({f.reason})" for n, f in list(down.items())[:6])
-            what = f"{len(down)} of {len(hosts)} hosts cannot be reached: {reasons}"
-            where, pronoun = f"{self.file}: hosts", "them"
-        hint = (first_error and first_error.next) or "start the hosts, then run the command again"
+            what = tr(
+                "{count} of {total} hosts cannot be reached: {reasons}",
+                count=len(down),
+                total=len(hosts),
+                reasons=reasons,
+            )
+            where = f"{self.file}: hosts"
+        hint = (first_error and first_error.next) or tr("start the hosts, then run the command again")
         if identities(hosts):  # the deployment exists and can continue without these hosts
             what += f"; {impact}" if impact else ""
             options = " ".join(f"--lost {name}" for name in down)
-            hint += (
-                f". If {' and '.join(down)} will not come back, replace or remove {pronoun} in the "
-                f"deployment file, then: redkeep apply {options}"
+            hint += trn(
+                ". If {hosts} will not come back, replace or remove it in the deployment file, then: "
+                "redkeep apply {options}",
+                ". If {hosts} will not come back, replace or remove them in the deployment file, then: "
+                "redkeep apply {options}",
+                1 if is_one else 2,
+                hosts=joined(tr(" and "), down),
+                options=options,
             )
         raise HostUnreachable(what, where=where, next=hint)
 

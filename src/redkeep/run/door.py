@@ -10,6 +10,7 @@ from collections.abc import Awaitable, Callable, Iterator, Mapping
 from typing import Any, Literal
 
 from redkeep.errors import RefusedError
+from redkeep.messages import tr
 from redkeep.model.deploymentfile.spec import Spec
 from redkeep.model.values import Value
 from redkeep.planning.identity import check_identity, check_owner
@@ -95,9 +96,9 @@ async def begin_change(
             raise RefusedError(blocking.what, where=str(deployment.file), next=blocking.next)
         if file_was_applied and not unfinished.was_applied(spec) and guards.identity != "unchecked":
             raise RefusedError(
-                "another command applied a different deployment file in the meantime",
+                tr("another command applied a different deployment file in the meantime"),
                 where=str(deployment.file),
-                next="get the current file, then run the same command again",
+                next=tr("get the current file, then run the same command again"),
             )
 
     def check_under_lock() -> None:
@@ -137,9 +138,11 @@ def _half_done(requests: Mapping[str, Any], spec: Spec) -> Iterator[HalfDone]:
         if migration["phase"] != "moved":  # "moved" means that this deployment has become the primary
             under_way = HalfDone(
                 "migration",
-                f"a migration from {source} is under way, and other changes have to wait",
-                "redkeep migrate --cut-over completes the migration; redkeep migrate --cancel cancels it; "
-                "if the old server or its keys are gone, redkeep migrate --finish keeps the copy",
+                tr("a migration from {source} is under way, and other changes have to wait", source=source),
+                tr(
+                    "redkeep migrate --cut-over completes the migration; redkeep migrate --cancel cancels it; "
+                    "if the old server or its keys are gone, redkeep migrate --finish keeps the copy"
+                ),
             )
             yield under_way
             if not migration.get("copied"):
@@ -149,12 +152,19 @@ def _half_done(requests: Mapping[str, Any], spec: Spec) -> Iterator[HalfDone]:
             reshaped = not migration.get("copied") and (spec.mode == "cluster" or not spec.replicas)
             yield HalfDone(
                 "migration layout" if reshaped else "migration end",
-                f"the migration from {source} is not finished, and other changes have to wait",
-                "redkeep migrate --finish ends the migration; redkeep migrate --back returns to the old server",
+                tr(
+                    "the migration from {source} is not finished, and other changes have to wait",
+                    source=source,
+                ),
+                tr(
+                    "redkeep migrate --finish ends the migration; redkeep migrate --back returns to the old server"
+                ),
             )
     if command := restore_command(requests):
         yield HalfDone(
-            "restore", "a restore was interrupted, so keys are missing", f"to finish it: {command}"
+            "restore",
+            tr("a restore was interrupted, so keys are missing"),
+            tr("to finish it: {command}", command=command),
         )
     if requests.get("reshard"):
-        yield HalfDone("reshard", "a reshard is unfinished", "to finish it: redkeep reshard")
+        yield HalfDone("reshard", tr("a reshard is unfinished"), tr("to finish it: redkeep reshard"))

@@ -13,12 +13,13 @@ from pathlib import Path
 from typing import Any
 
 from redkeep.errors import DamagedRecord
+from redkeep.messages import tr
 from redkeep.model.drill import SLICE_MS, Drill
 from redkeep.model.formats import Document, Format
 
 _FOLDER = "drills"
 _FILE_NAME = re.compile(r"\d{8}-\d{6}-.+\.json")
-DRILL = Format("the record of a drill", "delete the file, or move it out of its folder")
+DRILL = Format(tr("the record of a drill"), tr("delete the file, or move it out of its folder"))
 
 
 def save_drill(state_folder: Path, drill: Drill, began: datetime) -> Drill:

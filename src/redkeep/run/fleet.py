@@ -17,6 +17,7 @@ from redkeep.hosts import facts
 from redkeep.hosts.base import Host
 from redkeep.hosts.local import LocalHost
 from redkeep.hosts.tcpconnections import connections
+from redkeep.messages import tr
 from redkeep.model.checkup import TOO_MANY_CLIENTS
 from redkeep.model.deploymentfile.spec import Spec
 from redkeep.model.finding import listed
@@ -78,11 +79,13 @@ class Fleet:
     def none_reachable_error(self) -> HostUnreachable:
         """Returns the error for when no host is reachable. The cause is then most likely on this computer."""
         return HostUnreachable(
-            f"this computer reaches none of the {len(self.failed)} hosts"
+            tr("this computer reaches none of the {count} hosts", count=len(self.failed))
             if len(self.failed) > 1
-            else "this computer cannot reach the host",
+            else tr("this computer cannot reach the host"),
             where=listed((error.what for error in self.failed.values()), 3, "; "),
-            next="check this computer's network (Wi-Fi, VPN) and your SSH keys, and test the login with ssh",
+            next=tr(
+                "check this computer's network (Wi-Fi, VPN) and your SSH keys, and test the login with ssh"
+            ),
         )
 
     async def facts(self, queries: Mapping[str, facts.FactsQuery]) -> dict[str, HostFacts | Unreachable]:
@@ -119,7 +122,7 @@ class Fleet:
             with contextlib.suppress(HostError):
                 sockets = await connections(self.hosts[node.host], f"sport = :{node.port}")
                 clients = client_counts(node, failure.reason, (c.address for c in sockets))
-            reason = "max number of clients reached" if clients else failure.reason
+            reason = tr("max number of clients reached") if clients else failure.reason
             return replace(failure, reason=reason, client_counts=clients)
 
     async def preconnect(self, nodes: Iterable[PlacedNode]) -> None:

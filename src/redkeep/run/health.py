@@ -13,6 +13,7 @@ from dataclasses import replace
 from datetime import UTC, datetime, timedelta
 
 from redkeep.errors import RedkeepError, WireError
+from redkeep.messages import tr, trn
 from redkeep.model.checkup import BackupTimes, MigrationStatus
 from redkeep.model.health import APPLY, Condition, Health
 from redkeep.model.topology import Observed
@@ -73,11 +74,14 @@ async def assess(
         conditions += await recovery_conditions(fleet, state.desired, state.observed)
     if backup and spec.backup and spec.backup.every and _backups_expected(deployment, backup):
         problem = backup_setup_problem(state.desired, state.observed)
-        conditions.append(Condition.unless(problem, "backups", "the hosts take backups", command=APPLY))
+        conditions.append(Condition.unless(problem, "backups", tr("the hosts take backups"), command=APPLY))
         conditions += backup_conditions(backup, spec.backup.every, time.time(), spec.name)
     for host in await removed.with_old_servers(state) if removed else ():
-        text = f"{host} is no longer in the deployment file, but its old servers still run: redkeep apply stops them"
-        conditions.append(Condition("deployment", "removed hosts run no servers", "no", text, APPLY))
+        text = tr(
+            "{host} is no longer in the deployment file, but its old servers still run: redkeep apply stops them",
+            host=host,
+        )
+        conditions.append(Condition("deployment", tr("removed hosts run no servers"), "no", text, APPLY))
     conditions += _change_conditions(deployment, state, migration)
     return Assessment(Health(tuple(conditions), migrating=migration is not None), backup)
 
@@ -93,9 +97,13 @@ async def _serving(fleet: Fleet, state: State, migration: MigrationStatus | None
     desired, observed = state.desired, state.observed
     if migration and migration.reshaped and len(observed.views) == len(observed.nodes):
         # The migration has changed the servers' roles on purpose.
-        problem = "" if migration.healthy else f"{migration.text}. To continue: {migration.next}"
+        problem = (
+            ""
+            if migration.healthy
+            else tr("{state}. To continue: {next}", state=migration.text, next=migration.next)
+        )
         conditions = [
-            Condition.unless(problem, "writes", "the migration is in order", command=migration.next)
+            Condition.unless(problem, "writes", tr("the migration is in order"), command=migration.next)
         ]
         conditions += answering_conditions(desired, observed)
         return conditions
@@ -147,7 +155,7 @@ async def _sentinel_logins(fleet: Fleet, desired: Desired, observed: Observed) -
 
 
 def _certificate_conditions(observed: Observed) -> Iterator[Condition]:
-    title = "the certificates are valid"
+    title = tr("the certificates are valid")
     for name, facts in observed.facts.items():
         if not facts.certificates:
             continue
@@ -156,12 +164,16 @@ def _certificate_conditions(observed: Observed) -> Iterator[Condition]:
         try:
             certificates = x509.load_pem_x509_certificates(facts.certificates.encode())
         except ValueError:
-            text = f"{name}: a certificate file cannot be read; redkeep apply replaces it"
+            text = tr("{host}: a certificate file cannot be read; redkeep apply replaces it", host=name)
             yield Condition("deployment", title, "unknown", text, APPLY)
             continue
         end = min(c.not_valid_after_utc for c in certificates)
         if end - datetime.now(UTC) < _EXPIRY_WARNING:
-            text = f"{name}: a certificate expires on {end:%Y-%m-%d}; redkeep apply replaces it"
+            text = tr(
+                "{host}: a certificate expires on {end:%Y-%m-%d}; redkeep apply replaces it",
+                host=name,
+                end=end,
+            )
             yield Condition("deployment", title, "no", text, APPLY)
 
 
@@ -178,23 +190,29 @@ def _change_conditions(
     """Whether no change is half done, and the hosts and nodes are as the last ``apply`` left them."""
     _, holder = lock_holder(state.observed)
     restore = command = restore_command(deployment.unfinished.requests)
-    problem = (
+    problem = tr(
         "a restore was interrupted: keys are missing, and no backups are taken until it has ended. Finish it first, "
-        f"because apply lets applications use the incomplete keys: {command}"
+        "because apply lets applications use the incomplete keys: {command}",
+        command=command,
     )
     if holder.endswith("(restore)"):
         command = "redkeep status"
-        problem = (
-            f"a restore is running, and keys are missing until it ends. To see when it has ended: {command}"
+        problem = tr(
+            "a restore is running, and keys are missing until it ends. To see when it has ended: {command}",
+            command=command,
         )
     yield Condition.unless(
-        problem if restore else "", "deployment", "no restore is half done", command=command
+        problem if restore else "", "deployment", tr("no restore is half done"), command=command
     )
     if migration:
-        problem = "" if migration.healthy else f"{migration.text}. To continue: {migration.next}"
-        yield Condition.unless(problem, "deployment", "the migration is in order", command=migration.next)
+        problem = (
+            ""
+            if migration.healthy
+            else tr("{state}. To continue: {next}", state=migration.text, next=migration.next)
+        )
+        yield Condition.unless(problem, "deployment", tr("the migration is in order"), command=migration.next)
         return
-    title, observed = "the deployment matches its file", state.observed
+    title, observed = tr("the deployment matches its file"), state.observed
     if holder or not deployment.unfinished.was_applied(deployment.spec):
         return  # differences are expected
     # Another version of Redkeep wrote other files and settings. That is no fault, so only other differences count.
@@ -202,7 +220,9 @@ def _change_conditions(
     if not pending and any(node.name not in observed.views for node in state.desired.nodes):
         yield Condition("deployment", title, "unknown")
     else:
-        problem = pending and f"the deployment differs from its file: redkeep apply ({pending})"
+        problem = pending and tr(
+            "the deployment differs from its file: redkeep apply ({pending})", pending=pending
+        )
         yield Condition.unless(problem, "deployment", title, command=APPLY)
 
 
@@ -213,7 +233,7 @@ def pending_steps(state: State, actions: Collection[str] | None = None) -> str:
             s for s in steps_left(state.desired, state.observed) if actions is None or s.action in actions
         ]
     except RedkeepError:  # the deployment file is refused; redkeep plan shows why
-        return "the deployment file must be corrected first"
+        return tr("the deployment file must be corrected first")
     if not steps:
         return ""
-    return "1 step" if len(steps) == 1 else f"{len(steps)} steps"
+    return trn("{count} step", "{count} steps", len(steps))

@@ -11,6 +11,7 @@ from collections.abc import AsyncIterator
 
 from redkeep.errors import EngineError, ReplyError
 from redkeep.hosts.keptcopies import read_kept
+from redkeep.messages import tr
 from redkeep.model.kept import KeptCopy
 from redkeep.model.lossnotices import cause, missing_writes
 from redkeep.model.topology import NodeView
@@ -35,7 +36,9 @@ async def old_files_kept(context: Context, node: DesiredNode) -> AsyncIterator[N
     before = await _look(context, node)
     if not isinstance(view, NodeView):
         raise EngineError(
-            f"{node.name} does not answer: {view.reason}", where=node.host, next="redkeep check"
+            tr("{node} does not answer: {reason}", node=node.name, reason=view.reason),
+            where=node.host,
+            next="redkeep check",
         )
     # A replica with a link has nothing that its primary lacks.
     if view.info.get("aof_enabled") != "1" and (view.role == "primary" or not view.link_up):
@@ -49,14 +52,19 @@ async def old_files_kept(context: Context, node: DesiredNode) -> AsyncIterator[N
     for copy in await _look(context, node):
         if copy not in before and copy.node == node.name:
             context.note(
-                f"warning  {missing_writes([copy])}: {cause(copy)}. See: redkeep kept show {copy.id}"
+                tr(
+                    "warning  {loss}: {cause}. See: redkeep kept show {copy}",
+                    loss=missing_writes([copy]),
+                    cause=cause(copy),
+                    copy=copy.id,
+                )
             )
 
 
 async def _look(context: Context, node: DesiredNode) -> tuple[KeptCopy, ...]:
     host, layout = context.host(node.host), context.fleet.layout
     command = shlex.join([layout.keep, node.paths.folder])
-    await host.run(command, timeout=120.0, title=f"keeping the files of {node.name}")
+    await host.run(command, timeout=120.0, title=tr("keeping the files of {node}", node=node.name))
     return await read_kept(host, layout.base, layout.user)
 
 
@@ -76,7 +84,10 @@ async def _save(context: Context, node: DesiredNode) -> None:
         ):
             return
     raise EngineError(
-        f"{node.name} has keys that might exist nowhere else, and cannot save them; its data was not replaced",
+        tr(
+            "{node} has keys that might exist nowhere else, and cannot save them; its data was not replaced",
+            node=node.name,
+        ),
         where=f"{node.host}: {node.paths.data}/server.log",
-        next="make room on that disk, then run the command again",
+        next=tr("make room on that disk, then run the command again"),
     )

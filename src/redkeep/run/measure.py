@@ -14,6 +14,7 @@ from functools import partial
 from typing import Any
 
 from redkeep.errors import RedkeepError, ReplyError
+from redkeep.messages import tr
 from redkeep.meter.hostclient import connect_from_host
 from redkeep.meter.load import AppAccess, Audit, Connect, Load, WriteStream, audit, connect
 from redkeep.model.slots import hash_tag
@@ -50,7 +51,7 @@ async def current_primaries(
 
 
 def shard_name(number: int) -> str:
-    return f"shard {number + 1}"
+    return tr("shard {shard}", shard=number + 1)
 
 
 def new_hash_tags(slots: Mapping[str, int | None]) -> dict[str, str]:
@@ -82,7 +83,7 @@ def connector_for_load(
     """
     app = app_access(deployment, state)
     if deployment.spec.is_local or deployment.spec.clients == "public":
-        return (lambda stream: connect(app)), "here, with redis-py"
+        return (lambda stream: connect(app)), tr("here, with redis-py")
     hosts = [h.name for h in deployment.spec.hosts]
     usable = [name for name in hosts if name not in avoid and name in deployment.fleet.hosts]
     name = usable[-1] if usable else hosts[0]
@@ -111,8 +112,10 @@ async def wait_until(
 ) -> None:
     """Waits for the condition. On timeout, raises an error whose message begins with ``failure``."""
     if not await becomes_true(condition, within=seconds, poll=0.05):
-        hint = "redkeep status and redkeep check show what is wrong"
-        raise RedkeepError(f"{failure} within {seconds:.0f} s", next=hint)
+        hint = tr("redkeep status and redkeep check show what is wrong")
+        raise RedkeepError(
+            tr("{failure} within {seconds:.0f} s", failure=failure, seconds=seconds), next=hint
+        )
 
 
 @contextlib.asynccontextmanager

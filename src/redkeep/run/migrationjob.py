@@ -5,6 +5,8 @@ from __future__ import annotations
 from datetime import UTC, datetime
 
 from redkeep.errors import RedkeepError
+from redkeep.messages import tr
+from redkeep.messages.recognition import recognized
 from redkeep.model.events import Progress
 from redkeep.run.deployment import Deployment, State
 from redkeep.run.jobs.job import Job
@@ -23,23 +25,50 @@ async def first_step_lines(deployment: Deployment, state: State) -> list[str]:
     try:
         view = await Job(deployment.fleet.hosts[name], deployment.layout, MIGRATE).look()
     except RedkeepError as error:
-        return [f"the state of the migration's copy on {name} is not known: {error.what}"]
+        return [
+            tr(
+                "the state of the migration's copy on {host} is not known: {reason}",
+                host=name,
+                reason=error.what,
+            )
+        ]
     if view.about != FIRST_STEP:
         return []
     if view.running:
         last = next((event for event in reversed(view.events) if isinstance(event, Progress)), None)
-        progress = f" ({last.what}: {last.done:,.0f} of {last.total:,.0f} {last.unit})" if last else ""
-        return [
-            f"{name} is copying and comparing the keys{' '.join(['', *progress.split()])}. To follow: {again}"
-        ]
+        text = tr("{host} is copying and comparing the keys", host=name)
+        if last:
+            what, unit = (recognized(" ".join(words.split())) for words in (last.what, last.unit))
+            text += tr(
+                " ({what}: {done:,.0f} of {total:,.0f} {unit})",
+                what=what,
+                done=last.done,
+                total=last.total,
+                unit=unit,
+            )
+        return [text + tr(". To follow: {command}", command=again)]
     result = view.result if isinstance(view.result, dict) else {}
     if failure := view.error.what if view.error else result.get("sync_failed", [""])[0]:
-        return [f"the copy of the keys is not complete: {failure}. To continue: {again}"]
+        return [
+            tr(
+                "the copy of the keys is not complete: {failure}. To continue: {command}",
+                failure=recognized(failure),
+                command=again,
+            )
+        ]
     if "equal" not in result:
-        return [f"the copy of the keys has ended without a result. To continue: {again}"]
+        return [tr("the copy of the keys has ended without a result. To continue: {command}", command=again)]
     at = f"{datetime.fromtimestamp(view.ended, UTC):%Y-%m-%d %H:%M} UTC"
     equal, different = int(result["equal"]), int(result["different"])
     # Keys that are copied one by one can differ until --cut-over copies the latest changes.
     if different and not migration.get("copied"):
-        return [f"{different:,} of {equal + different:,} keys differed at {at}. To list them: {again}"]
-    return [f"{equal + different:,} keys were copied and compared at {at}"]
+        return [
+            tr(
+                "{different:,} of {total:,} keys differed at {at}. To list them: {command}",
+                different=different,
+                total=equal + different,
+                at=at,
+                command=again,
+            )
+        ]
+    return [tr("{total:,} keys were copied and compared at {at}", total=equal + different, at=at)]

@@ -17,6 +17,7 @@ from redkeep.hosts.base import Host
 from redkeep.hosts.facts import listeners
 from redkeep.hosts.processes import ServerProcess, processes
 from redkeep.hostscripts import invocation
+from redkeep.messages import tr
 from redkeep.model.deploymentfile.spec import Spec
 from redkeep.model.process import ProcessFacts
 from redkeep.model.topology import HostFacts, NodeView, Unreachable
@@ -121,9 +122,16 @@ def old_nodes(
             continue
         if not any(sock.port == node.port for sock in facts.listeners):
             raise RefusedError(
-                f"no {node.kind} listens on port {node.port} of {node.host}, but the deployment file expects one",
+                tr(
+                    "no {kind} listens on port {port} of {host}, but the deployment file expects one",
+                    kind=tr(node.kind),
+                    port=node.port,
+                    host=node.host,
+                ),
                 where=node.name,
-                next="start it, or correct the keys `hosts`, `port`, `replicas` and `sentinels` in the file",
+                next=tr(
+                    "start it, or correct the keys `hosts`, `port`, `replicas` and `sentinels` in the file"
+                ),
             )
         old.add(node.name)
     return frozenset(old)

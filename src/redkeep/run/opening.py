@@ -12,6 +12,7 @@ from pathlib import Path
 from redkeep.errors import RefusedError
 from redkeep.hosts.local import LocalHost
 from redkeep.hosts.sessions import Sessions, connect, host_key_prompt, refuse_adopted
+from redkeep.messages import tr
 from redkeep.model.deploymentfile.spec import Spec
 from redkeep.model.events import Approve
 from redkeep.model.migrateadvice import migrate_instead, source_url
@@ -66,9 +67,12 @@ async def open_deployment(
         )
         if adopt is not None and not systemd:
             raise RefusedError(
-                "Redkeep did not create this deployment, and a takeover needs root and systemd",
+                tr("Redkeep did not create this deployment, and a takeover needs root and systemd"),
                 where=str(file),
-                next=f"run this as root on a host with systemd, or {migrate_instead(source_url(spec))}",
+                next=tr(
+                    "run this as root on a host with systemd, or {advice}",
+                    advice=migrate_instead(source_url(spec)),
+                ),
             )
         layout = layout_for(spec, base=base, systemd=systemd)
         connected = sessions or await connect(spec, local_state.root, host_key_prompt(approve))
@@ -121,8 +125,13 @@ def _unknown_host_keys_error(refused: list[RefusedError]) -> RefusedError:
     if len(refused) == 1:
         return refused[0]
     return RefusedError(
-        f"the SSH host keys of {len(refused)} hosts are unknown, and this is not an interactive terminal",
+        tr(
+            "the SSH host keys of {count} hosts are unknown, and this is not an interactive terminal",
+            count=len(refused),
+        ),
         where="; ".join(error.where for error in refused),
-        next="check each key on its host (ssh-keygen -lf /etc/ssh/ssh_host_ed25519_key.pub), "
-        "then add `fingerprint: SHA256:...` to each host in the deployment file",
+        next=tr(
+            "check each key on its host (ssh-keygen -lf /etc/ssh/ssh_host_ed25519_key.pub), "
+            "then add `fingerprint: SHA256:...` to each host in the deployment file"
+        ),
     )

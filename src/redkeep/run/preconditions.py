@@ -5,6 +5,7 @@ from __future__ import annotations
 from operator import attrgetter
 
 from redkeep.errors import RefusedError, SpecError
+from redkeep.messages import joined, tr
 from redkeep.model.topology import Unreachable
 from redkeep.planning.identity import identities, removal_reports
 from redkeep.run.deployment import Deployment, State
@@ -23,10 +24,14 @@ def refuse_outdated_adopted_file(deployment: Deployment, state: State) -> None:
         and not deployment.unfinished.was_applied(deployment.spec)
     ):
         raise RefusedError(
-            "Redkeep already operates these servers with a different deployment file; nothing was changed",
+            tr(
+                "Redkeep already operates these servers with a different deployment file; nothing was changed"
+            ),
             where=f"{deployment.file}: adopted: true",
-            next="use the file that was applied last. To use this file instead, delete its `adopted: true` line, "
-            "then redkeep plan",
+            next=tr(
+                "use the file that was applied last. To use this file instead, delete its `adopted: true` line, "
+                "then redkeep plan"
+            ),
         )
 
 
@@ -44,23 +49,39 @@ def require_majority(deployment: Deployment, state: State) -> None:
     # records of hosts whose removal is certain are already excluded
     for name, others in removal_reports(records).items():
         raise RefusedError(
-            f"hosts disagree about {name}: according to {' and '.join(others)}, it was removed from the deployment",
-            where=f"{deployment.layout.identity} on these hosts",
-            next=f"if {name} was removed and has come back: redkeep apply --remove {name}; "
-            f"if not, an intruder might be on {' or '.join(others)}",
+            tr(
+                "hosts disagree about {host}: according to {others}, it was removed from the deployment",
+                host=name,
+                others=joined(tr(" and "), others),
+            ),
+            where=tr("{identity} on these hosts", identity=deployment.layout.identity),
+            next=tr(
+                "if {host} was removed and has come back: redkeep apply --remove {host}; "
+                "if not, an intruder might be on {others}",
+                host=name,
+                others=joined(tr(" or "), others),
+            ),
         )
     members = newest.hosts.keys() - deployment.lost_hosts - deployment.unconfirmed_hosts
     down = {name: facts for name in sorted(members) if isinstance(facts := hosts.get(name), Unreachable)}
     recorded = [name for name in members if name in records]
     if down and len(recorded) <= len(down):
-        in_file = " and ".join(h.name for h in deployment.spec.hosts if h.name in down)
+        in_file = joined(tr(" and "), (h.name for h in deployment.spec.hosts if h.name in down))
         command = "redkeep apply " + " ".join(f"--lost {name}" for name in down)
-        if_lost = f"take {in_file} out of the deployment file, then {command}" if in_file else command
+        if_lost = (
+            tr("take {hosts} out of the deployment file, then {command}", hosts=in_file, command=command)
+            if in_file
+            else command
+        )
         raise RefusedError(
-            f"{len(down)} of {len(recorded) + len(down)} hosts cannot be reached, and a change needs more than half of "
-            "them. The unreachable hosts might have newer passwords",
+            tr(
+                "{count} of {total} hosts cannot be reached, and a change needs more than half of "
+                "them. The unreachable hosts might have newer passwords",
+                count=len(down),
+                total=len(recorded) + len(down),
+            ),
             where="; ".join(f"{name}: {facts.reason}" for name, facts in down.items()),
-            next=f"bring them back; if they are lost for good, {if_lost}",
+            next=tr("bring them back; if they are lost for good, {if_lost}", if_lost=if_lost),
         )
     refuse_conflict(deployment)
 
@@ -68,9 +89,9 @@ def require_majority(deployment: Deployment, state: State) -> None:
 def refuse_conflict(deployment: Deployment) -> None:
     if deployment.unfinished.conflict:
         raise RefusedError(
-            "two computers applied different deployment files, each to some of the hosts",
+            tr("two computers applied different deployment files, each to some of the hosts"),
             where="; ".join(" ".join(names) for names in deployment.unfinished.conflict),
-            next="keep the hosts with the data you need in the deployment file, and remove the others",
+            next=tr("keep the hosts with the data you need in the deployment file, and remove the others"),
         )
 
 
@@ -93,11 +114,11 @@ def check_duplicate_hosts(state: State) -> None:
     for first, second in duplicate_hosts(state):
         former = next((n for n in (first, second) if n not in in_file), "")
         raise SpecError(
-            f"{first} and {second} are the same machine",
+            tr("{first} and {second} are the same machine", first=first, second=second),
             where=f"hosts: {first}, {second}",
-            next=f"a host cannot be renamed: put {former} back; nothing was changed"
+            next=tr("a host cannot be renamed: put {former} back; nothing was changed", former=former)
             if former
-            else "one host can run several nodes; list it once",
+            else tr("one host can run several nodes; list it once"),
         )
 
 
@@ -107,7 +128,9 @@ def check_hosts(state: State) -> None:
     for name, facts in state.observed.facts.items():
         if state.desired.hosts[name].systemd and not facts.systemd:
             raise RefusedError(
-                "systemd does not run on this host (or the login is not root there)",
+                tr("systemd does not run on this host (or the login is not root there)"),
                 where=f"{name}: {facts.system} {facts.system_version}",
-                next="use a host with systemd, and a login that is root or can use sudo without a password",
+                next=tr(
+                    "use a host with systemd, and a login that is root or can use sudo without a password"
+                ),
             )

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import time
 
+from redkeep.messages import tr, tr_in
 from redkeep.model.events import Emit, Progress
 
 _INTERVAL = 0.5  # seconds
@@ -27,8 +28,8 @@ class ProgressMeter:
         self._reported = now
         rate = self.done / (now - self._began)
         seconds_left = max(0, self._total - self.done) / rate if rate else 0
-        speed = f"{rate:,.0f} per second" if self._in_keys else f"{rate / _MIB:.1f} MiB/s"
-        self._report(f"  {speed}  {seconds_left:.0f} s left")
+        speed = tr("{rate:,.0f} per second", rate=rate) if self._in_keys else f"{rate / _MIB:.1f} MiB/s"
+        self._report(tr("  {speed}  {seconds_left:.0f} s left", speed=speed, seconds_left=seconds_left))
         return True
 
     def end(self) -> None:
@@ -38,6 +39,6 @@ class ProgressMeter:
     def _report(self, suffix: str) -> None:
         done, total = self.done, max(self.done, self._total)
         if self._in_keys:
-            self._emit(Progress(self._label, done, total, f"keys{suffix}"))
+            self._emit(Progress(self._label, done, total, tr_in("unit", "keys") + suffix))
         else:
-            self._emit(Progress(self._label, round(done / _MIB, 1), round(total / _MIB, 1), f"MiB{suffix}"))
+            self._emit(Progress(self._label, round(done / _MIB, 1), round(total / _MIB, 1), "MiB" + suffix))

@@ -18,6 +18,7 @@ from typing import Any
 from redkeep.errors import RedkeepError, ReplyError, WireError
 from redkeep.hosts.base import Host
 from redkeep.hosts.local import LocalHost
+from redkeep.messages import tr
 from redkeep.model.slots import SlotRange, key_slot
 from redkeep.model.topology import NodeView, Observed, Unreachable
 from redkeep.model.values import Value
@@ -29,6 +30,7 @@ from redkeep.wire.client import Client
 
 _KEY_PREFIX = "redkeep:verify"
 _KEY_TTL_SECONDS = 60
+_HERE = tr("here")
 
 
 class Check(Value):
@@ -38,7 +40,7 @@ class Check(Value):
 
     @property
     def failure(self) -> str:
-        return f'check "{self.name}" failed' + (f": {self.detail}" if self.detail else "")
+        return tr('check "{name}" failed', name=self.name) + (": " + self.detail if self.detail else "")
 
 
 class Verified:
@@ -122,16 +124,16 @@ def _client_host(deployment: Deployment) -> tuple[Host, str]:
     """
     name = deployment.placement.servers[-1].host
     if deployment.spec.is_local:
-        return deployment.fleet.hosts[name], "here"
+        return deployment.fleet.hosts[name], _HERE
     if deployment.spec.clients == "public":
-        return LocalHost(), "here"
+        return LocalHost(), _HERE
     return deployment.fleet.hosts[name], name
 
 
 async def _check_write(deployment: Deployment, node: DesiredNode, slots: Sequence[SlotRange]) -> Check:
     host, host_name = _client_host(deployment)
     check = await _write_from(deployment, node, slots, host, host_name, node.network.for_clients)
-    if check.ok or not deployment.spec.allow_from or host_name != "here" or deployment.spec.is_local:
+    if check.ok or not deployment.spec.allow_from or host_name != _HERE or deployment.spec.is_local:
         return check
     # ``allow_from`` might exclude this computer on purpose, but it never excludes the deployment's hosts.
     name = deployment.placement.servers[-1].host
@@ -149,7 +151,7 @@ async def _write_from(
     target: str,
 ) -> Check:
     address = f"{target}:{node.port}"
-    title = f"written and read at {address} from {host_name}"
+    title = tr("written and read at {address} from {host}", address=address, host=host_name)
     # In a Cluster, take the first random key that belongs to one of this primary's slots.
     keys = (f"{_KEY_PREFIX}:{secrets.token_hex(4)}" for _ in itertools.count())
     key = next(k for k in keys if not slots or any(key_slot(k.encode()) in span for span in slots))

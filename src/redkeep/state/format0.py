@@ -15,12 +15,13 @@ from typing import Any
 
 from redkeep.errors import HostError
 from redkeep.hosts.base import Host
+from redkeep.messages import tr
 from redkeep.model.formats import Document, Format
 from redkeep.planning.hostfiles.layout import SHARED_USER, Layout
 from redkeep.state.localstate import LocalState
 
 _REQUEST = Format(
-    "the record of an interrupted command", "delete the file, then run the interrupted command again"
+    tr("the record of an interrupted command"), tr("delete the file, then run the interrupted command again")
 )
 #: Format 0 stores each interrupted command in the local state, as COMMAND.json. Command -> a function that turns the
 #: file into the request that ``unfinished.json`` has.

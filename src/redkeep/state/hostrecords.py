@@ -13,13 +13,14 @@ from typing import Any
 
 from redkeep.errors import CommandFailed, DamagedRecord, HostError
 from redkeep.hosts.base import Host
+from redkeep.messages import tr
 from redkeep.model.formats import Document, Format
 from redkeep.model.values import Value
 from redkeep.planning.hostfiles.layout import Layout
 from redkeep.planning.identity import Identity, former_members
 from redkeep.state.secrets.hostsecrets import HostRecord
 
-UNFINISHED = Format("the record of unfinished commands", "rename the file, then redkeep apply")
+UNFINISHED = Format(tr("the record of unfinished commands"), tr("rename the file, then redkeep apply"))
 
 
 class StoredRequests(Value):
@@ -81,7 +82,9 @@ async def read_host_records(hosts: Mapping[str, Host], layout: Layout) -> HostRe
             damaged[name][path] = error
         except CommandFailed as error:
             if error.status == 1:  # the status of cat; any other is a problem of the host
-                damaged[name][path] = DamagedRecord(f"a record cannot be read: {error.what}", where=where)
+                damaged[name][path] = DamagedRecord(
+                    tr("a record cannot be read: {reason}", reason=error.what), where=where
+                )
         except HostError:
             pass  # the observation reports an unreachable host
         return None
@@ -118,5 +121,9 @@ def _with_repair(host: str, errors: Mapping[str, DamagedRecord]) -> DamagedRecor
     return DamagedRecord(
         errors[paths[0]].what,
         where=f"{host}: {', '.join(paths)}",
-        next=f"run this on {host}, then redkeep apply, which writes the record again: {commands}",
+        next=tr(
+            "run this on {host}, then redkeep apply, which writes the record again: {commands}",
+            host=host,
+            commands=commands,
+        ),
     )

@@ -10,14 +10,15 @@ from pathlib import Path
 from typing import Any
 
 from redkeep.errors import RedkeepError
+from redkeep.messages import tr
 from redkeep.model.formats import MALFORMED, Format
 from redkeep.model.plan import Step
 from redkeep.model.values import Value
 
 #: Each line has its own format, because different versions of Redkeep append to one file.
 ENTRY = Format(
-    "a line of the journal",
-    "rename the file",
+    tr("a line of the journal"),
+    tr("rename the file"),
     # Format 0 has no process ID, which tells the runs of one command apart. The negative hour takes its place.
     migrations={
         0: lambda entry: {**entry, "process": -int(datetime.fromisoformat(entry["at"]).timestamp() // 3600)}

@@ -24,6 +24,7 @@ from dataclasses import replace
 from pathlib import Path
 
 from redkeep.errors import RefusedError, UsageError
+from redkeep.messages import tr
 from redkeep.planning.hostfiles.acl import ROLES
 from redkeep.state.secrets.rotation import for_hosts
 from redkeep.state.secrets.secretsfile import SecretsFile, make_password
@@ -41,7 +42,8 @@ class LocalState:
     def __init__(self, deployment_file: Path, name: str) -> None:
         if not _NAME.fullmatch(name):  # checked again here, because the name becomes part of a path
             raise UsageError(
-                f"not a valid deployment name: {name!r}", next="use only letters, digits, dots and dashes"
+                tr("not a valid deployment name: {name!r}", name=name),
+                next=tr("use only letters, digits, dots and dashes"),
             )
         self.root = deployment_file.absolute().parent / FOLDER
         self.folder = self.root / name
@@ -86,9 +88,11 @@ class LocalState:
             old = self.load_secrets()
             if old is not None and old.deployment_id != contents.deployment_id:
                 raise RefusedError(
-                    "the hosts and this folder belong to different deployments",
+                    tr("the hosts and this folder belong to different deployments"),
                     where=f"{self.path}: {old.deployment_id}; hosts: {contents.deployment_id}",
-                    next="use the .redkeep folder that belongs to these hosts, or choose another deployment name",
+                    next=tr(
+                        "use the .redkeep folder that belongs to these hosts, or choose another deployment name"
+                    ),
                 )
             if old is not None and for_hosts(old) == for_hosts(contents):
                 self._write("secrets.json", replace(contents, generation=old.generation).to_json())
@@ -129,9 +133,13 @@ class LocalState:
     def _require_same_name(self, contents: SecretsFile) -> SecretsFile:
         if contents.name != self.name:
             raise RefusedError(
-                f"these are the secrets of the deployment {contents.name!r}, not of {self.name!r}",
+                tr(
+                    "these are the secrets of the deployment {other!r}, not of {name!r}",
+                    other=contents.name,
+                    name=self.name,
+                ),
                 where=str(self.path),
-                next="a deployment cannot be renamed: put the old name back, or start a new one",
+                next=tr("a deployment cannot be renamed: put the old name back, or start a new one"),
             )
         return contents
 
@@ -171,7 +179,8 @@ class LocalState:
         """Returns the file's path. Refuses a path outside the folder, because ``name`` can contain a host name."""
         if ".." in Path(name).parts or Path(name).is_absolute():
             raise UsageError(
-                f"not a valid file name: {name!r}", next="use only letters, digits, dots and dashes"
+                tr("not a valid file name: {name!r}", name=name),
+                next=tr("use only letters, digits, dots and dashes"),
             )
         return self.folder / name
 
@@ -185,9 +194,9 @@ class LocalState:
         # If Redkeep runs as root, the path may also belong to the owner of the parent folder.
         allowed_uid = path.parent.stat().st_uid if os.geteuid() == 0 else os.geteuid()
         if status.st_uid not in (os.geteuid(), allowed_uid):
-            what = "the folder with the passwords belongs to another user"
+            what = tr("the folder with the passwords belongs to another user")
             raise RefusedError(
-                what, where=str(path), next="run Redkeep as the folder's owner, or move the folder away"
+                what, where=str(path), next=tr("run Redkeep as the folder's owner, or move the folder away")
             )
         old_mode = stat.S_IMODE(status.st_mode)
         if not old_mode & 0o077:
@@ -195,12 +204,19 @@ class LocalState:
         path.chmod(mode)
         if stat.S_IMODE(path.stat().st_mode) & 0o077:
             raise RefusedError(
-                "other users can read the passwords, because this file system ignores permissions",
+                tr("other users can read the passwords, because this file system ignores permissions"),
                 where=str(path),
-                next="move the deployment file to a file system with permissions (on WSL: below your home folder)",
+                next=tr(
+                    "move the deployment file to a file system with permissions (on WSL: below your home folder)"
+                ),
             )
         self.notes.append(
-            f"{path} was readable by other users: changed its mode from {old_mode:o} to {mode:o}"
+            tr(
+                "{path} was readable by other users: changed its mode from {old_mode:o} to {mode:o}",
+                path=path,
+                old_mode=old_mode,
+                mode=mode,
+            )
         )
 
 

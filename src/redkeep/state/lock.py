@@ -19,6 +19,8 @@ from redkeep.errors import HostError, LockedError
 from redkeep.hosts.base import Host, RunningCommand
 from redkeep.hosts.facts import OPERATOR_LOCK
 from redkeep.hostscripts import invocation
+from redkeep.messages import tr
+from redkeep.messages.recognition import recognized
 from redkeep.model.topology import Observed
 from redkeep.tasks import raise_first_error
 
@@ -32,7 +34,13 @@ async def locked(hosts: Sequence[tuple[Host, str]], *, purpose: str) -> AsyncIte
     Each entry of ``hosts`` is a host and the deployment's folder on that host. The first host is locked before the
     others, so only one of two simultaneous operators wins. If the lock is lost, the block is cancelled.
     """
-    holder = f"{_user()}@{socket.gethostname()} since {datetime.now(UTC):%Y-%m-%d %H:%M:%S} UTC ({purpose})"
+    holder = tr(
+        "{user}@{computer} since {since:%Y-%m-%d %H:%M:%S} UTC ({purpose})",
+        user=_user(),
+        computer=socket.gethostname(),
+        since=datetime.now(UTC),
+        purpose=purpose,
+    )
     sessions: list[RunningCommand] = []
     heartbeat: asyncio.Task[None] | None = None
     try:
@@ -48,9 +56,9 @@ async def locked(hosts: Sequence[tuple[Host, str]], *, purpose: str) -> AsyncIte
         if heartbeat is None or not heartbeat.done() or heartbeat.cancelled():
             raise
         raise LockedError(
-            "the lock was lost: a host restarted, or there was no connection to it for 30 seconds",
+            tr("the lock was lost: a host restarted, or there was no connection to it for 30 seconds"),
             where=", ".join(host.name for (host, _), s in zip(hosts, sessions, strict=True) if not s.alive),
-            next="run the same command again; another operator might have started a command meanwhile",
+            next=tr("run the same command again; another operator might have started a command meanwhile"),
         ) from None
     finally:
         if heartbeat is not None:
@@ -60,7 +68,7 @@ async def locked(hosts: Sequence[tuple[Host, str]], *, purpose: str) -> AsyncIte
 
 def lock_holder(observed: Observed) -> tuple[str, str]:
     """Returns the first locked host and the holder of its lock, or two empty strings."""
-    holders = ((n, f.lock_holder) for n, f in observed.facts.items() if f.lock_holder)
+    holders = ((n, recognized(f.lock_holder)) for n, f in observed.facts.items() if f.lock_holder)
     return next(holders, ("", ""))
 
 
@@ -76,9 +84,9 @@ def require_unlocked(observed: Observed) -> None:
 
 def _locked_error(host: str, holder: str) -> LockedError:
     return LockedError(
-        "another operator is working on this deployment",
-        where=f"{host}: {holder or 'holder unknown'}",
-        next="wait for that command to end. The lock is released even if the command is killed",
+        tr("another operator is working on this deployment"),
+        where=f"{host}: " + (recognized(holder) or tr("holder unknown")),
+        next=tr("wait for that command to end. The lock is released even if the command is killed"),
     )
 
 
@@ -99,9 +107,9 @@ async def _acquire(host: Host, base: str, holder: str) -> RunningCommand:
     if line.startswith("held"):
         raise _locked_error(host.name, line.removeprefix("held").removeprefix(" "))
     raise HostError(
-        "the lock could not be taken",
+        tr("the lock could not be taken"),
         where=f"{host.name}: {base}/{OPERATOR_LOCK}",
-        next="check on that host that the disk is not full or read-only: df -h; dmesg | tail",
+        next=tr("check on that host that the disk is not full or read-only: df -h; dmesg | tail"),
     )
 
 

@@ -13,6 +13,7 @@ from collections.abc import Collection, Mapping
 from dataclasses import field
 from typing import Any
 
+from redkeep.messages import tr
 from redkeep.model.formats import Format
 from redkeep.model.values import Value
 from redkeep.planning.identity import Identity
@@ -20,7 +21,7 @@ from redkeep.planning.placing.placement import host_of
 from redkeep.state.localstate import LocalState
 
 _FILE = "members.json"
-MEMBERS = Format("this computer's list of members", "delete the file; redkeep apply writes it again")
+MEMBERS = Format(tr("this computer's list of members"), tr("delete the file; redkeep apply writes it again"))
 
 
 class Members(Value):

@@ -22,6 +22,7 @@ from typing import Any
 from redkeep import __version__
 from redkeep.errors import DamagedRecord, HostError, RefusedError
 from redkeep.hosts.base import Host
+from redkeep.messages import tr
 from redkeep.model.checkup import MigrationStatus
 from redkeep.model.deploymentfile.spec import Spec
 from redkeep.model.files import RemoteFile
@@ -142,9 +143,9 @@ class Unfinished:
             return ReshardGoal(str(document["request"]), slots, str(document["at"]))
         except (ValueError, KeyError, TypeError, AttributeError):
             raise RefusedError(
-                "the hosts' record of an unfinished reshard cannot be read",
+                tr("the hosts' record of an unfinished reshard cannot be read"),
                 where="unfinished.json",
-                next="redkeep reshard --abandon discards the record; moved slots stay where they are",
+                next=tr("redkeep reshard --abandon discards the record; moved slots stay where they are"),
             ) from None
 
     async def put_reshard(self, goal: ReshardGoal) -> None:
@@ -211,12 +212,19 @@ def unfinished_lines(unfinished: Unfinished, observed: Observed) -> tuple[str, .
     """Returns messages about interrupted commands and damaged records. ``planning/switchover.py`` reports switchovers."""
     lines = [f"{error.what} ({error.where}): {error.next}" for error in unfinished.damaged]
     if left := restarts_left(unfinished, observed):
-        lines.append(f"a restart was interrupted before {', '.join(left)}; redkeep apply continues it")
+        lines.append(
+            tr("a restart was interrupted before {nodes}; redkeep apply continues it", nodes=", ".join(left))
+        )
     if reshard := unfinished.requests.get("reshard"):
         request = reshard.get("request", "") if isinstance(reshard, dict) else ""
-        lines.append(f"a reshard is unfinished (redkeep reshard {request}); redkeep apply continues it")
+        lines.append(
+            tr(
+                "a reshard is unfinished (redkeep reshard {request}); redkeep apply continues it",
+                request=request,
+            )
+        )
     if migration := migration_status(unfinished, observed):
-        lines.append(f"{migration.text}. To continue: {migration.next}")
+        lines.append(tr("{state}. To continue: {next}", state=migration.text, next=migration.next))
     return tuple(lines)
 
 
@@ -234,26 +242,33 @@ def migration_status(unfinished: Unfinished, observed: Observed) -> MigrationSta
         # on one server, and a single server runs with an append-only file.
         is_cluster = any(v.cluster for v in observed.views.values())
         reshaped = not copied and (is_cluster or len(observed.nodes) == 1)
-        text = f"this deployment is the primary, but the migration from {source} is not finished"
+        text = tr(
+            "this deployment is the primary, but the migration from {source} is not finished", source=source
+        )
         own_replicas = sum(v.role == "replica" and v.link_up for v in observed.views.values())
         if copied:
-            text += " (there is no way back)"
+            text += tr(" (there is no way back)")
         elif sum(len(v.replicas) for v in observed.views.values()) <= own_replicas:
-            text += (
+            text += tr(
                 "; the old server does not replicate from it, so there is no way back "
                 "unless redkeep migrate --cut-over can reconnect it"
             )
         healthy = not reshaped or view is not None
         return MigrationStatus(text, "redkeep migrate --finish", healthy=healthy, reshaped=reshaped)
     if phase != "following" and any(facts.lock_holder for facts in observed.facts.values()):
-        text = f"redkeep migrate --{phase} is running"
+        text = tr("redkeep migrate --{phase} is running", phase=phase)
         return MigrationStatus(text, "redkeep status", reshaped=not copied)
     if phase != "following":
-        text = f"redkeep migrate --{phase} was interrupted, and perhaps no server accepts writes"
+        text = tr(
+            "redkeep migrate --{phase} was interrupted, and perhaps no server accepts writes", phase=phase
+        )
         return MigrationStatus(text, f"redkeep migrate --{phase}", healthy=False, reshaped=not copied)
     if copied or (view and view.role == "replica" and (view.link_up or view.syncing)):
-        text = f"the migration from {source} is under way, and applications still use the old server"
+        text = tr(
+            "the migration from {source} is under way, and applications still use the old server",
+            source=source,
+        )
         return MigrationStatus(text, "redkeep migrate --cut-over", reshaped=not copied)
-    text = f"{node} does not replicate from the old server, so its copy is out of date"
-    text += " (if the old server has lost its keys, redkeep migrate --finish keeps the copy)"
+    text = tr("{node} does not replicate from the old server, so its copy is out of date", node=node)
+    text += tr(" (if the old server has lost its keys, redkeep migrate --finish keeps the copy)")
     return MigrationStatus(text, f"redkeep migrate {source}", healthy=False)

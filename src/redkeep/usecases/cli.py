@@ -17,6 +17,7 @@ from typing import Any
 from redkeep.errors import EngineError, HostError, RefusedError, ReplyError
 from redkeep.hosts.base import Host
 from redkeep.install import bundled
+from redkeep.messages import tr
 from redkeep.model.deploymentfile.spec import Spec
 from redkeep.model.events import Approve, Emit, Note
 from redkeep.model.slots import key_slot
@@ -45,8 +46,8 @@ async def cli(
         try:
             program = (await bundled.on_this_computer(lambda text: emit(Note(text)))).cli
         except EngineError as error:
-            what = "neither redis-cli nor valkey-cli is installed here"
-            hint = "install one (macOS: brew install redis)"
+            what = tr("neither redis-cli nor valkey-cli is installed here")
+            hint = tr("install one (macOS: brew install redis)")
             raise RefusedError(what, where=error.what, next=hint) from None
     async with open_deployment(spec, file, save_state=False, approve=approve) as deployment:
         deployment.require_created()
@@ -117,7 +118,7 @@ async def _pick_node(state: State, words: Sequence[str], fleet: Fleet) -> tuple[
             return node, words[1:]
     primaries = _primaries(state)
     if not primaries:
-        raise RefusedError("no primary answers", where=state.desired.spec.name, next="redkeep status")
+        raise RefusedError(tr("no primary answers"), where=state.desired.spec.name, next="redkeep status")
     return await _owner_of_key(state, fleet, words) or primaries[0][0], words
 
 

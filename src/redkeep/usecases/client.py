@@ -9,6 +9,7 @@ from redkeep.clients.libraries import LIBRARIES, PASSWORD_VARIABLE, Library
 from redkeep.clients.settings import ConnectionDetails, SettingsFile, settings
 from redkeep.clients.timeouts import client_timeouts
 from redkeep.errors import RefusedError
+from redkeep.messages import joined, tr
 from redkeep.model.deploymentfile.spec import Spec
 from redkeep.model.events import Approve
 from redkeep.model.values import Value
@@ -41,8 +42,10 @@ def libraries() -> list[dict[str, str]]:
             "name": lib.name,
             "title": lib.title,
             "proven": lib.tested_with,
-            "limits": "".join(f"; cannot use mode: {mode}" for mode in lib.unsupported_modes)
-            + ("" if lib.tested_with else "; NOT TESTED"),
+            "limits": joined(
+                "", (tr("; cannot use mode: {mode}", mode=mode) for mode in lib.unsupported_modes)
+            )
+            + ("" if lib.tested_with else tr("; NOT TESTED")),
         }
         for lib in LIBRARIES
     ]
@@ -54,9 +57,13 @@ async def client(
     """Returns the settings for the running deployment. Raises ``UsageError`` before the first ``apply``."""
     if spec.mode == "sentinel" and (spec.auth, spec.sentinel_auth) == ("password", "none"):
         raise RefusedError(
-            "the client settings would send the password to the Sentinels, which have none (sentinel_auth: none)",
+            tr(
+                "the client settings would send the password to the Sentinels, which have none (sentinel_auth: none)"
+            ),
             where=str(file),
-            next="once all applications send the password, set sentinel_auth: password, then run redkeep apply",
+            next=tr(
+                "once all applications send the password, set sentinel_auth: password, then run redkeep apply"
+            ),
         )
     urls = await url(spec, file, approve=approve, reveal=reveal)
     details = ConnectionDetails(

@@ -8,6 +8,7 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from typing import BinaryIO
 
 from redkeep.errors import UsageError
+from redkeep.messages import tr
 from redkeep.planning.desired import DesiredNode
 
 #: A word, as sdssplitargs() of redis-cli reads it: plain text, which may end with a part in quotes.
@@ -33,9 +34,16 @@ async def lines_by_node(
         target = None if in_transaction and not waiting else await owner(words)
         if target and target.name != node.name and session_command:
             raise UsageError(
-                f"this key is on another shard, where {session_command} has no effect; the lines from here on were not run",
-                where=f"line {number} of the input",
-                next=f"send the commands of each shard separately, such as: redkeep cli {target.name}",
+                tr(
+                    "this key is on another shard, where {session_command} has no effect; "
+                    "the lines from here on were not run",
+                    session_command=session_command,
+                ),
+                where=tr("line {number} of the input", number=number),
+                next=tr(
+                    "send the commands of each shard separately, such as: redkeep cli {target}",
+                    target=target.name,
+                ),
             )
         node = target or node
         if name in (b"AUTH", b"HELLO") or (name == b"SELECT" and words[1:] != [b"0"]):

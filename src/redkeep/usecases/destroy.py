@@ -16,6 +16,7 @@ from redkeep.errors import RefusedError
 from redkeep.hosts.base import Host
 from redkeep.hosts.facts import OPERATOR_LOCK
 from redkeep.hostscripts import invocation
+from redkeep.messages import tr
 from redkeep.model.deploymentfile.spec import Spec
 from redkeep.model.events import Approval, Approve, Emit, Note, confirm
 from redkeep.model.topology import HostFacts, Unreachable
@@ -67,19 +68,24 @@ async def destroy(
         duplicates = {second for _, second in duplicate_hosts(state)}
         hosts = [host for host in _deployed_hosts(deployment, state) if host not in duplicates]
         if not hosts:
-            which_hosts = "its reachable hosts" if unreached else "its hosts"
-            emit(Note(f"nothing of this deployment is on {which_hosts}"))
+            which_hosts = tr("its reachable hosts") if unreached else tr("its hosts")
+            emit(Note(tr("nothing of this deployment is on {which_hosts}", which_hosts=which_hosts)))
             return DestroyResult({}, unreached, {})
         on_disks = _folders_on_data_disks(state, hosts, delete_data)
-        outcome = "deleted permanently" if delete_data else "kept in a renamed folder on each host"
-        question = f"destroy {spec.name} on {', '.join(hosts)}? its data is {outcome}"
+        outcome = tr("deleted permanently") if delete_data else tr("kept in a renamed folder on each host")
+        question = tr(
+            "destroy {deployment} on {hosts}? its data is {outcome}",
+            deployment=spec.name,
+            hosts=", ".join(hosts),
+            outcome=outcome,
+        )
         if unreached:
-            question += f"; unreachable hosts stay unchanged: {', '.join(unreached)}"
-        detail = "applications lose their connections at once"
+            question += tr("; unreachable hosts stay unchanged: {unreached}", unreached=", ".join(unreached))
+        detail = tr("applications lose their connections at once")
         if migration := deployment.unfinished.requests.get(MIGRATE):
-            detail += f", and the migration from {migration['source']} ends unfinished"
+            detail += tr(", and the migration from {source} ends unfinished", source=migration["source"])
         approval = Approval("ordinary", question, detail)
-        await confirm(approve, approval, where=str(file), next="run redkeep destroy again")
+        await confirm(approve, approval, where=str(file), next=tr("run redkeep destroy again"))
         stamp = f"{datetime.now(UTC):%Y%m%d-%H%M%S}"
         move_to = "" if delete_data else f"{deployment.layout.base}.destroyed-{stamp}"
         async with deployment.locked("destroy", hosts):
@@ -91,8 +97,19 @@ async def destroy(
             sessions, facts = deployment.fleet.hosts, state.observed.facts
             await asyncio.gather(*(take_down(deployment, sessions[h], facts[h], move_to) for h in hosts))
         for host, folder in on_disks if move_to else ():
-            emit(Note(f"{host}: the data files are on the data disk, in {folder}.destroyed-{stamp}"))
-        deployment.journal("destroy").note(f"destroyed on {', '.join(hosts)}; data {outcome}")
+            emit(
+                Note(
+                    tr(
+                        "{host}: the data files are on the data disk, in {folder}.destroyed-{stamp}",
+                        host=host,
+                        folder=folder,
+                        stamp=stamp,
+                    )
+                )
+            )
+        deployment.journal("destroy").note(
+            tr("destroyed on {hosts}; data {outcome}", hosts=", ".join(hosts), outcome=outcome)
+        )
         return DestroyResult(dict.fromkeys(hosts, move_to), unreached, earlier)
 
 
@@ -105,9 +122,12 @@ def _folders_on_data_disks(state: State, hosts: list[str], delete_data: bool) ->
                 folders.add((host, place.path.rsplit("/", 2)[0]))
             elif place.disk and delete_data:
                 raise RefusedError(
-                    "the data cannot be deleted, because its disk is not mounted",
+                    tr("the data cannot be deleted, because its disk is not mounted"),
                     where=f"{host}: {place.disk}",
-                    next=f"on that host, run mount {shlex.quote(place.disk)}; or leave out --delete-data",
+                    next=tr(
+                        "on that host, run mount {disk}; or leave out --delete-data",
+                        disk=shlex.quote(place.disk),
+                    ),
                 )
     return sorted(folders)
 
@@ -122,9 +142,15 @@ def _deployed_hosts(deployment: Deployment, state: State) -> list[str]:
     for host, identity in by_host.items():
         if secrets is None or identity.id != secrets.deployment_id:
             raise RefusedError(
-                f"{deployment.spec.name} on this host is a different deployment from the one in .redkeep/",
+                tr(
+                    "{deployment} on this host is a different deployment from the one in .redkeep/",
+                    deployment=deployment.spec.name,
+                ),
                 where=f"{host}: {deployment.layout.base} ({identity.id})",
-                next=f"if {deployment.local_state.folder} belongs to a destroyed deployment, rename it and try again",
+                next=tr(
+                    "if {folder} belongs to a destroyed deployment, rename it and try again",
+                    folder=deployment.local_state.folder,
+                ),
             )
     return [
         host

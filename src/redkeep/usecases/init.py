@@ -9,6 +9,8 @@ from ipaddress import ip_address
 from pathlib import Path
 
 from redkeep.errors import RefusedError, SpecError, UsageError
+from redkeep.messages import tr
+from redkeep.messages.translation import translated
 from redkeep.model.deploymentfile.load import load
 from redkeep.model.deploymentfile.problems import BadValue
 from redkeep.model.deploymentfile.sections import validate_network
@@ -68,8 +70,13 @@ def parse_host(text: str, index: int) -> dict[str, str]:
     for part in rest:
         key, _, value = part.partition("=")
         if key not in _HOST_KEYS or not value:
-            hint = f"write NAME=user@address, then any of {', '.join(f'{k}=...' for k in _HOST_KEYS)}, separated by commas"
-            raise UsageError(f"not a valid host option: {part}", where=f"--host {text}", next=hint)
+            hint = tr(
+                "write NAME=user@address, then any of {options}, separated by commas",
+                options=", ".join(f"{k}=..." for k in _HOST_KEYS),
+            )
+            raise UsageError(
+                tr("not a valid host option: {part}", part=part), where=f"--host {text}", next=hint
+            )
         host[key] = value
     return host
 
@@ -87,18 +94,19 @@ def render(answers: Answers) -> str:
         port = _ONE_HOST_CLUSTER_PORT
     more = [] if port is None else [f"port: {port}"]
     if answers.allow_from:
-        more += ["allow_from:                 # the applications; all others are blocked"]
+        more += [tr("allow_from:                 # the applications; all others are blocked")]
         more += [f"  - {scalar(network)}" for network in answers.allow_from]
     if answers.accept_risk:
-        more += ["accept_risk: true           # remove it when there are three hosts"]
+        more += [tr("accept_risk: true           # remove it when there are three hosts")]
     # No other host has a copy from which a crashed server could get its writes back.
     is_alone = len(hosts) == 1 and hosts[0]["ssh"] != "local"
     if is_alone:
-        more += ["persistence: rdb+aof        # a crash loses at most one second of writes"]
-    text = _TEMPLATE.format(
-        persistence="" if is_alone else _PERSISTENCE_EXAMPLE,
-        more="".join(f"{line}\n" for line in more),
-        allow_from="" if answers.allow_from else _ALLOW_FROM_EXAMPLE,
+        more += [tr("persistence: rdb+aof        # a crash loses at most one second of writes")]
+    text = str.format(  # not Message.format: the YAML parser takes only a plain string
+        translated(_TEMPLATE),
+        persistence="" if is_alone else translated(_PERSISTENCE_EXAMPLE),
+        more="".join(f"{translated(line)}\n" for line in more),
+        allow_from="" if answers.allow_from else translated(_ALLOW_FROM_EXAMPLE),
         name=scalar(answers.name),
         mode=scalar(answers.mode),
         engine=engine,
@@ -123,8 +131,8 @@ def require_new(file: Path) -> None:
 
 
 def _exists(file: Path) -> RefusedError:
-    hint = "choose another file name, or overwrite it with --force"
-    return RefusedError(f"{file.name} already exists", where=str(file), next=hint)
+    hint = tr("choose another file name, or overwrite it with --force")
+    return RefusedError(tr("{file} already exists", file=file.name), where=str(file), next=hint)
 
 
 def write(text: str, file: Path, *, force: bool = False) -> Spec:
@@ -136,8 +144,10 @@ def write(text: str, file: Path, *, force: bool = False) -> Spec:
     except FileExistsError:
         raise _exists(file) from None
     except OSError as error:
-        hint = "choose a file in a folder that you can write to"
-        raise UsageError(f"cannot write {file}: {error.strerror}", where=str(file), next=hint) from None
+        hint = tr("choose a file in a folder that you can write to")
+        raise UsageError(
+            tr("cannot write {file}: {reason}", file=file, reason=error.strerror), where=str(file), next=hint
+        ) from None
     return spec
 
 
@@ -187,7 +197,7 @@ def one_line(text: str) -> str:
     return "".join(c if c.isprintable() else "?" for c in text)[:300]
 
 
-_TEMPLATE = """\
+_TEMPLATE = tr("""\
 # redkeep plan shows what would change. redkeep apply makes the changes; run it
 # again after each edit of this file.
 
@@ -201,6 +211,6 @@ clients: {clients:<19}# private: inside the hosts' network | public
 # Common options. All keys: redkeep schema
 # maxmemory: 2GiB           # data limit of each server; default: no limit
 # eviction: allkeys-lru     # delete old keys if memory is full; default: never
-{persistence}{allow_from}"""
-_PERSISTENCE_EXAMPLE = "# persistence: aof          # a crash loses at most one second of writes\n"
-_ALLOW_FROM_EXAMPLE = "# allow_from: [10.0.0.0/8]  # addresses that may connect; default: any\n"
+{persistence}{allow_from}""")
+_PERSISTENCE_EXAMPLE = tr("# persistence: aof          # a crash loses at most one second of writes\n")
+_ALLOW_FROM_EXAMPLE = tr("# allow_from: [10.0.0.0/8]  # addresses that may connect; default: any\n")

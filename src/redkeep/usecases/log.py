@@ -18,6 +18,7 @@ from typing import Any
 
 from redkeep.errors import RedkeepError
 from redkeep.hosts.keptcopies import read_kept
+from redkeep.messages import tr, trn
 from redkeep.model.checkup import Checkup, Node
 from redkeep.model.deploymentfile.spec import Spec
 from redkeep.model.events import Approve
@@ -93,7 +94,7 @@ async def log(spec: Spec, file: Path, *, hours: float, approve: Approve) -> Time
         for address in result.addresses:
             hosts_by_address[address].add(name)
         for node in result.by_node.keys() - nodes.keys():
-            nodes[node] = Node(node, Address(name, 0), name, Unreachable("no answer"))
+            nodes[node] = Node(node, Address(name, 0), name, Unreachable(tr("no answer")))
     checkup = with_results(Checkup(str(file), datetime.now(UTC), tuple(nodes.values())), [*by_host.values()])
     events += timeline(checkup)
     events = [event._replace(text=_with_host_names(event.text, hosts_by_address)) for event in events]
@@ -146,9 +147,9 @@ def _command_events(entries: Sequence[dict[str, Any]]) -> Iterator[LogEvent]:
             continue
         done = sum(e.get("event") == "done" for e in steps)
         errors = [str(e["error"]) for e in steps if e.get("error")]
-        text = f"{command}: 1 step" if done == 1 else f"{command}: {done} steps"
+        text = trn("{command}: {count} step", "{command}: {count} steps", done, command=command)
         # if a step changes a value, its "why" has the form "old -> new"
         if changed := dict.fromkeys(e["why"] for e in steps if " -> " in str(e.get("why"))):
             text += f"; {listed(changed, 4)}"
-        text += f"; failed: {errors[-1]}" if errors else ""
+        text += tr("; failed: {error}", error=errors[-1]) if errors else ""
         yield LogEvent(datetime.fromisoformat(steps[0]["at"]), "redkeep", text)

@@ -8,6 +8,7 @@ from __future__ import annotations
 from pathlib import Path
 
 from redkeep.errors import RefusedError
+from redkeep.messages import tr
 from redkeep.model.deploymentfile.spec import Spec
 from redkeep.model.events import Approval, Approve, Emit, confirm, question
 from redkeep.model.plan import Plan
@@ -42,7 +43,7 @@ async def promote(spec: Spec, file: Path, name: str, *, approve: Approve, emit: 
             return PromoteResult(node.name, None)
         old = failed_primary(state.desired, state.observed, node)
         approval = _question(state.desired, state.observed, old, node)
-        await confirm(approve, approval, next="run the command again")
+        await confirm(approve, approval, next=tr("run the command again"))
 
         async def replan(after: str) -> Round[Context]:
             now = await deployment.observe(hosts=False)
@@ -50,7 +51,10 @@ async def promote(spec: Spec, file: Path, name: str, *, approve: Approve, emit: 
             if after or is_primary(now.observed, node):
                 return Round(Plan(), context)
             args = {"from": failed_primary(now.desired, now.observed, node).name}
-            return Round(Plan.of([node.step("replicate", "promote", f"{old.name} is down", **args)]), context)
+            return Round(
+                Plan.of([node.step("replicate", "promote", tr("{old} is down", old=old.name), **args)]),
+                context,
+            )
 
         async with deployment.locked("promote"):
             journal, actions = deployment.journal("promote"), {"promote": fail_over}
@@ -62,14 +66,16 @@ def _question(desired: Desired, observed: Observed, old: DesiredNode, new: Desir
     view, best = observed.views[new.name], best_replica(desired, observed, new)
     if best and (not has_copy(view) or observed.views[best.name].offset > view.offset):
         raise RefusedError(
-            f"{best.name} has newer data than {new.name}",
-            where=f"shard {new.shard + 1}",
+            tr("{best} has newer data than {new}", best=best.name, new=new.name),
+            where=tr("shard {shard}", shard=new.shard + 1),
             next=f"redkeep promote {best.name}",
         )
-    text = f"make {new.name} the primary instead of {old.name}?"
+    text = tr("make {new} the primary instead of {old}?", new=new.name, old=old.name)
     if not has_copy(view):
         return Approval(
-            "risk", text, f"{new.name} has no copy of the data. All keys of this shard are then missing"
+            "risk",
+            text,
+            tr("{new} has no copy of the data. All keys of this shard are then missing", new=new.name),
         )
     cost = promotion_cost(new.name, view, old.name)
     return question(text, cost, applications=change_of_primary(desired, old.name, new.name))

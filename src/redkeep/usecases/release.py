@@ -9,6 +9,7 @@ from pathlib import Path
 from redkeep.errors import RefusedError
 from redkeep.hosts.shell import as_user
 from redkeep.hostscripts import invocation
+from redkeep.messages import tr
 from redkeep.model.deploymentfile.spec import Spec
 from redkeep.model.events import Approval, Approve, confirm
 from redkeep.model.files import RemoteFile
@@ -33,8 +34,8 @@ async def release(spec: Spec, file: Path, *, approve: Approve) -> tuple[str, ...
     """
     async with open_deployment(spec, file, save_state=False, approve=approve) as deployment:
         if not deployment.systemd:
-            hint = "redkeep destroy stops the servers, and keeps their data"
-            raise RefusedError("these servers are not systemd services", where=str(file), next=hint)
+            hint = tr("redkeep destroy stops the servers, and keeps their data")
+            raise RefusedError(tr("these servers are not systemd services"), where=str(file), next=hint)
         state = await deployment.observe()
         interrupted = _was_interrupted(state)
         await begin_change(deployment, "release (begun)" if interrupted else "release", state)
@@ -42,17 +43,20 @@ async def release(spec: Spec, file: Path, *, approve: Approve) -> tuple[str, ...
             plan = plan_apply(state.desired, state.observed)
             if plan or deployment.rotating or deployment.unfinished.requests:
                 raise RefusedError(
-                    "the deployment differs from its file; nothing was changed",
+                    tr("the deployment differs from its file; nothing was changed"),
                     where=str(file),
-                    next="redkeep apply, then redkeep release",
+                    next=tr("redkeep apply, then redkeep release"),
                 )
         approval = Approval(
             "ordinary",
-            f"stop managing {spec.name} with Redkeep?",
-            "The servers keep running, and applications notice nothing. But Redkeep's scripts are removed: a primary "
-            "no longer switches over before it stops, and a former primary no longer checks for a new one before it starts",
+            tr("stop managing {deployment} with Redkeep?", deployment=spec.name),
+            tr(
+                "The servers keep running, and applications notice nothing. But Redkeep's scripts are removed: a primary "
+                "no longer switches over before it stops, and a former primary no longer checks for a new one "
+                "before it starts"
+            ),
         )
-        await confirm(approve, approval, where=str(file), next="run redkeep release again")
+        await confirm(approve, approval, where=str(file), next=tr("run redkeep release again"))
         async with deployment.locked("release"):
             servers, hosts = state.desired.servers, state.desired.hosts.values()
             await asyncio.gather(*(deployment.fleet.call(node, "CONFIG", "REWRITE") for node in servers))

@@ -13,6 +13,7 @@ from pathlib import Path
 from typing import Any
 
 from redkeep.errors import RefusedError, UsageError
+from redkeep.messages import tr, trn
 from redkeep.model.deploymentfile.spec import Spec
 from redkeep.model.events import Approve, Emit, Note, confirm, question, these_steps
 from redkeep.model.values import Value
@@ -50,16 +51,26 @@ async def restart(
         remaining = restarts_left(deployment.unfinished, state.observed)
         pending = [step for step in plan_all_steps(state.desired, state.observed) if step.stage != "restart"]
         if pending and not remaining:
-            steps = "1 step is" if len(pending) == 1 else f"{len(pending)} steps are"
             raise RefusedError(
-                f"the deployment differs from its file: {steps} needed first",
+                trn(
+                    "the deployment differs from its file: {count} step is needed first",
+                    "the deployment differs from its file: {count} steps are needed first",
+                    len(pending),
+                ),
                 where=str(file),
-                next="redkeep apply, then redkeep restart",
+                next=tr("redkeep apply, then redkeep restart"),
             )
         selected = _select_nodes(state, requested)
         interrupted_run = deployment.unfinished.requests.get("restart", {})
         if remaining:
-            emit(Note(f"an earlier restart was interrupted; continuing with {', '.join(remaining)}"))
+            emit(
+                Note(
+                    tr(
+                        "an earlier restart was interrupted; continuing with {remaining}",
+                        remaining=", ".join(remaining),
+                    )
+                )
+            )
             # Add only nodes that the user named, and that were not part of the interrupted run.
             selected = [n for n in selected if requested and n not in interrupted_run]
         views = state.observed.views
@@ -68,8 +79,10 @@ async def restart(
         report = plan_report(deployment, state)
         show(replace(report, notes=()))
         count = len(list(report.plan))
-        approval = question(f"carry out {these_steps(count)}?", applications=report.applications)
-        await confirm(approve, approval, next="run the command again")
+        approval = question(
+            tr("carry out {steps}?", steps=these_steps(count)), applications=report.applications
+        )
+        await confirm(approve, approval, next=tr("run the command again"))
         names = tuple(deployment.to_restart)
         run_ids = {**(interrupted_run if remaining else {}), **deployment.to_restart}
         done, _, checks = await run_plan(deployment, approve, emit, command="restart", restarts=run_ids)
@@ -81,5 +94,9 @@ def _select_nodes(state: State, requested: Sequence[str]) -> list[str]:
     for word in requested:
         if not any(word in (n.name, n.host) for n in nodes):
             names = ", ".join(n.name for n in nodes[:6])
-            raise UsageError(f"no such node or host: {word}", where="redkeep restart", next=f"nodes: {names}")
+            raise UsageError(
+                tr("no such node or host: {word}", word=word),
+                where="redkeep restart",
+                next=tr("nodes: {names}", names=names),
+            )
     return [n.name for n in nodes if not requested or n.name in requested or n.host in requested]

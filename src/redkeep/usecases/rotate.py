@@ -12,6 +12,7 @@ from pathlib import Path
 from typing import Any
 
 from redkeep.errors import RefusedError, UsageError
+from redkeep.messages import tr
 from redkeep.model.deploymentfile.spec import Spec
 from redkeep.model.events import Approval, Approve, Emit, Note, confirm, question
 from redkeep.model.values import Value
@@ -75,15 +76,17 @@ async def rotate(
             roles, phases = unfinished, deployment.secrets_file.phases
             # in these phases, the interrupted command was ``rotate --finish``
             revoked = phases.get("app") in (END, DONE) or phases.get(CA) in (USE, END, DONE)
-            approval = Approval("ordinary", f"continue the interrupted change of {describe_roles(roles)}?")
+            approval = Approval(
+                "ordinary", tr("continue the interrupted change of {roles}?", roles=describe_roles(roles))
+            )
         else:
             roles = _select_roles(deployment, wanted, emit, revoke=revoke, tls=state.tls.on)
             revoked = revoke
             if whole_plan(state.desired, state.observed):
                 raise RefusedError(
-                    "the deployment differs from its file",
+                    tr("the deployment differs from its file"),
                     where=str(file),
-                    next="redkeep apply, then run the command again",
+                    next=tr("redkeep apply, then run the command again"),
                 )
             if revoke:
                 updated = finish_rotation(deployment.secrets_file, roles)
@@ -95,7 +98,7 @@ async def rotate(
             if not roles:
                 return RotateResult((), revoke, (), "", time.monotonic() - started, (), ())
             approval = _finish_question(roles) if revoke else _start_question(roles, spec)
-        await confirm(approve, approval, next="run the command again")
+        await confirm(approve, approval, next=tr("run the command again"))
         done, _, checks = await run_plan(deployment, approve, emit, command="rotate")
         waiting = waiting_roles(deployment.secrets_file)
         remaining = []
@@ -107,7 +110,7 @@ async def rotate(
         seconds = time.monotonic() - started
         result = RotateResult(roles, revoked, waiting, ca, seconds, tuple(done), tuple(checks))
     if remaining and result.ok:
-        emit(Note(f"finished the interrupted change of {describe_roles(roles)}"))
+        emit(Note(tr("finished the interrupted change of {roles}", roles=describe_roles(roles))))
         return await rotate(spec, file, remaining, revoke=False, approve=approve, emit=emit)
     return result
 
@@ -122,54 +125,70 @@ def _select_roles(
     choices = ", ".join(_VALID_ARGUMENTS)
     for word in wanted:
         if word not in _VALID_ARGUMENTS:
-            raise UsageError(f"no such password: {word}", where="redkeep rotate", next=f"one of {choices}")
+            raise UsageError(
+                tr("no such password: {word}", word=word),
+                where="redkeep rotate",
+                next=tr("one of {choices}", choices=choices),
+            )
     everything = ALL in wanted or not wanted
     if revoke:
         return tuple(r for r in waiting_roles(deployment.secrets_file) if everything or r in wanted)
     if not wanted:
-        hint = f"after a break-in: redkeep rotate {ALL}. Otherwise choose one of {choices}"
-        raise UsageError("rotate which password?", where="redkeep rotate", next=hint)
+        hint = tr(
+            "after a break-in: redkeep rotate {all}. Otherwise choose one of {choices}",
+            all=ALL,
+            choices=choices,
+        )
+        raise UsageError(tr("rotate which password?"), where="redkeep rotate", next=hint)
     roles = []
     for role in (*ROLES, CA) if everything else dict.fromkeys(wanted):
         if role in deployment.secrets_file.external_roles:
-            text = f"the password of {role} comes from a source set in the deployment file"
-            hint = "change the password at that source, then run redkeep apply"
+            text = tr("the password of {role} comes from a source set in the deployment file", role=role)
+            hint = tr("change the password at that source, then run redkeep apply")
         elif role == "app" and deployment.secrets.app is None:
-            text = "the application needs no password (auth: none)"
-            hint = "set auth: password in the deployment file"
+            text = tr("the application needs no password (auth: none)")
+            hint = tr("set auth: password in the deployment file")
         elif role == CA and not tls:
-            text = "the deployment has no CA, because TLS is off"
-            hint = "set tls: true in the deployment file"
+            text = tr("the deployment has no CA, because TLS is off")
+            hint = tr("set tls: true in the deployment file")
         else:
             roles.append(role)
             continue
         if not everything:
             raise RefusedError(text, where="tls" if role == CA else f"passwords.{role}", next=hint)
         if role != CA:
-            emit(Note(f"{role} is skipped: {text}"))
+            emit(Note(tr("{role} is skipped: {reason}", role=role, reason=text)))
     return tuple(roles)
 
 
 def _start_question(roles: Sequence[str], spec: Spec) -> Approval:
-    lines = ["No connection is closed, and no server is restarted."]
+    lines = [tr("No connection is closed, and no server is restarted.")]
     if CA in roles and spec.mode == "sentinel":
-        lines = ["No connection to a server is closed. Sentinels restart, one after the other."]
-    if old_secrets := _app_secrets(roles, "old"):
-        lines.append(f"Applications can use {old_secrets} until redkeep rotate --finish.")
-    return Approval("ordinary", f"replace {describe_roles(roles)}?", "\n".join(lines))
+        lines = [tr("No connection to a server is closed. Sentinels restart, one after the other.")]
+    if old_secrets := _app_secrets(roles, old=True):
+        lines.append(
+            tr("Applications can use {old_secrets} until redkeep rotate --finish.", old_secrets=old_secrets)
+        )
+    return Approval("ordinary", tr("replace {roles}?", roles=describe_roles(roles)), "\n".join(lines))
 
 
 def _finish_question(roles: Sequence[str]) -> Approval:
-    new_secrets = _app_secrets(roles, "new")
+    new_secrets = _app_secrets(roles, old=False)
     return question(
-        f"revoke {describe_roles(roles, 'old ')}?",
-        "Existing connections stay open.",
-        applications=[f"without {new_secrets}, applications cannot connect any more"],
+        tr("revoke {roles}?", roles=describe_roles(roles, "old ")),
+        tr("Existing connections stay open."),
+        applications=[
+            tr("without {new_secrets}, applications cannot connect any more", new_secrets=new_secrets)
+        ],
     )
 
 
-def _app_secrets(roles: Sequence[str], old_or_new: str) -> str:
+def _app_secrets(roles: Sequence[str], *, old: bool) -> str:
     """Describes the secrets in ``roles`` that applications use, as in "the old password and CA file"."""
-    labels = {"app": "password", CA: "CA file"}
-    texts = [text for role, text in labels.items() if role in roles]
-    return f"the {old_or_new} {' and '.join(texts)}" if texts else ""
+    if "app" in roles and CA in roles:
+        return tr("the old password and CA file") if old else tr("the new password and CA file")
+    if CA in roles:
+        return tr("the old CA file") if old else tr("the new CA file")
+    if "app" in roles:
+        return tr("the old password") if old else tr("the new password")
+    return ""

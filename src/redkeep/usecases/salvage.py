@@ -12,6 +12,7 @@ from pathlib import Path
 from redkeep.errors import RefusedError
 from redkeep.hosts.shell import as_user
 from redkeep.hostscripts import script
+from redkeep.messages import tr
 from redkeep.model.deploymentfile.spec import Spec
 from redkeep.model.events import Approve, Emit, confirm, question
 from redkeep.model.loadfailure import LoadFailure
@@ -53,15 +54,24 @@ async def salvage(spec: Spec, file: Path, name: str, *, approve: Approve, emit: 
         verdict = (await _run_script(deployment, node, "look", failure))[0]
         if verdict == "intact":
             raise RefusedError(
-                f"the engine's checker finds no damage in the files of {node.name}, although: {failure.error}",
+                tr(
+                    "the engine's checker finds no damage in the files of {node}, although: {error}",
+                    node=node.name,
+                    error=failure.error,
+                ),
                 where=f"{node.host}: {node.paths.data}",
-                next="the host might have too little memory to load them. For details: redkeep check",
+                next=tr("the host might have too little memory to load them. For details: redkeep check"),
             )
         loss = _describe_loss(verdict, file)
         if copy := intact_copy(state.desired, state.observed, node):
-            loss = f"It copies the data of {copy.name}. Writes that only its own files have are missing"
-        detail = f"{failure.error}. {loss}. The damaged files are kept on the host"
-        await confirm(approve, question(f"salvage {node.name}?", detail), next="run the command again")
+            loss = tr(
+                "It copies the data of {copy}. Writes that only its own files have are missing",
+                copy=copy.name,
+            )
+        detail = tr("{error}. {loss}. The damaged files are kept on the host", error=failure.error, loss=loss)
+        await confirm(
+            approve, question(tr("salvage {node}?", node=node.name), detail), next=tr("run the command again")
+        )
         kept = ""
 
         async def replace_files(context: Context, step: Step) -> None:
@@ -92,14 +102,16 @@ async def salvage(spec: Spec, file: Path, name: str, *, approve: Approve, emit: 
 async def _require_damage(deployment: Deployment, state: State, node: DesiredNode) -> LoadFailure:
     failure = (await load_failures(deployment.fleet, state.desired, state.observed)).get(node.name)
     if failure is None:
-        what = f"the log of {node.name} shows no damaged file"
+        what = tr("the log of {node} shows no damaged file", node=node.name)
         if node.host not in state.observed.facts:
-            what = f"the host of {node.name} cannot be reached"
-        raise RefusedError(f"nothing was changed: {what}", where=node.host, next="redkeep check")
+            what = tr("the host of {node} cannot be reached", node=node.name)
+        raise RefusedError(
+            tr("nothing was changed: {reason}", reason=what), where=node.host, next="redkeep check"
+        )
     remedy = load_remedy(state.desired, state.observed, node, failure)
     if not remedy.command.startswith("redkeep salvage"):
         raise RefusedError(
-            f"nothing was changed: {remedy.problem}",
+            tr("nothing was changed: {reason}", reason=remedy.problem),
             where=node.host,
             next=f"{remedy.advice}: {remedy.command}",
         )
@@ -120,14 +132,21 @@ def _describe_loss(verdict: str, file: Path) -> str:
     """``verdict`` is the first line that salvage.sh prints."""
     match verdict.split():
         case ["cut", lost, total]:
-            sizes = f"{human(int(lost))} of {human(int(total))}"
-            return f"Its append-only file loses the last {sizes}, and the writes in that part"
+            return tr(
+                "Its append-only file loses the last {lost} of {total}, and the writes in that part",
+                lost=human(int(lost)),
+                total=human(int(total)),
+            )
         case ["snapshot", time]:
             when = datetime.fromtimestamp(int(time), UTC)
-            return f"It starts from its snapshot of {when:%Y-%m-%d %H:%M:%S} UTC. Later writes are missing"
+            return tr(
+                "It starts from its snapshot of {when:%Y-%m-%d %H:%M:%S} UTC. Later writes are missing",
+                when=when,
+            )
         case _:
-            return (
+            return tr(
                 "The server can load none of its files, so it starts without keys. After that, "
-                f"`{kept_command('restore', str(file))}` brings back the keys before the damage, if there are any. "
-                "To get all keys from a backup: redkeep restore"
+                "`{command}` brings back the keys before the damage, if there are any. "
+                "To get all keys from a backup: redkeep restore",
+                command=kept_command("restore", str(file)),
             )

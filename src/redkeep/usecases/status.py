@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from pathlib import Path
 
+from redkeep.messages import tr
 from redkeep.model.checkup import BackupTimes
 from redkeep.model.deploymentfile.spec import Spec
 from redkeep.model.events import Approve
@@ -67,7 +68,7 @@ class NodeStatus(Value):
             view.cluster.me.slot_count if view.cluster else None,
             view.memory,
             maxmemory_of(view),
-            "up" if view.link_up else "syncing" if view.syncing else "down",
+            "up" if view.link_up else tr("syncing") if view.syncing else "down",
             max(0, primary_view.offset - view.offset) if primary_view else None,
             str(view.engine),
         )
@@ -111,14 +112,18 @@ async def status(spec: Spec, file: Path, *, approve: Approve) -> Status:
         assessment = await assess(deployment, state, removed)
         health = assessment.health
         _, holder = lock_holder(observed)
-        advice = [f"another command is changing the deployment now: {holder}"] if holder else []
+        advice = (
+            [tr("another command is changing the deployment now: {holder}", holder=holder)] if holder else []
+        )
         advice += rotation_lines(deployment.secrets_file)
         migration = migration_status(deployment.unfinished, observed)
         upgraded = deployment.unfinished.upgraded
         changed = upgraded or not deployment.unfinished.was_applied(spec)
         if changed and not (holder or migration) and (pending := pending_steps(state)):
-            what = "Redkeep was upgraded" if upgraded else "the deployment file was changed"
-            advice.append(f"{what} since the last apply: redkeep plan ({pending})")
+            what = tr("Redkeep was upgraded") if upgraded else tr("the deployment file was changed")
+            advice.append(
+                tr("{what} since the last apply: redkeep plan ({pending})", what=what, pending=pending)
+            )
         # A migration can change the servers' roles on purpose.
         if not (migration and migration.reshaped):
             advice += primary_hints(desired, observed, deployment.unfinished.switchover)
@@ -148,12 +153,12 @@ async def status(spec: Spec, file: Path, *, approve: Approve) -> Status:
 
 def _node_status(node: DesiredNode, desired: Desired, observed: Observed) -> NodeStatus:
     announced = str(Address(node.network.for_clients or "?", node.port))
-    view = observed.nodes.get(node.name, Unreachable("not asked"))
+    view = observed.nodes.get(node.name, Unreachable(tr("not asked")))
     if isinstance(view, Unreachable):
         host = observed.hosts.get(node.host)
         reason = f"host: {host.reason}" if isinstance(host, Unreachable) else view.reason
         if isinstance(host, HostFacts) and host.services.get(node.paths.unit) == "activating":
-            reason = "waits at its start gate (redkeep explain gate)"
+            reason = tr("waits at its start gate (redkeep explain gate)")
         return NodeStatus(node.name, node.host, "unreachable", announced, link=reason)
     if view.primary is None:
         return NodeStatus.of(node.name, node.host, announced, view)

@@ -19,6 +19,7 @@ from pathlib import Path
 from typing import Any
 
 from redkeep.errors import EngineError, RefusedError, UsageError, WireError
+from redkeep.messages import tr
 from redkeep.model.deploymentfile.spec import Spec
 from redkeep.model.events import Approve, Emit, Note, confirm, question
 from redkeep.model.plan import Plan, Step
@@ -128,18 +129,18 @@ async def switchover(
 def _require_primary(deployment: Deployment, state: State) -> None:
     if replica_to_promote(state.desired, state.observed):
         raise RefusedError(
-            "no server accepts writes",
+            tr("no server accepts writes"),
             where=str(deployment.file),
-            next="redkeep apply promotes the most up-to-date replica; then run the command again",
+            next=tr("redkeep apply promotes the most up-to-date replica; then run the command again"),
         )
     if deployment.local_state.load_secrets() is None or not any(
         is_primary(state.observed, n) for n in state.desired.servers
     ):
         deployment.require_all_hosts(state)
         raise RefusedError(
-            "no primary of this deployment answers",
+            tr("no primary of this deployment answers"),
             where=str(deployment.file),
-            next="see redkeep status; redkeep apply creates what does not exist yet",
+            next=tr("see redkeep status; redkeep apply creates what does not exist yet"),
         )
 
 
@@ -155,12 +156,13 @@ def _changes_to_run(
     unfinished = tuple(change for c in stored if (change := _resumed_change(state, request, c)))
     for change in unfinished:
         if is_primary(state.observed, state.desired.node(change.replica)):
-            text = (
-                f"an earlier switchover was interrupted after {change.replica} became the primary. This run only "
-                f"completes that switchover. To switch over again: redkeep switchover {change.replica}"
+            text = tr(
+                "an earlier switchover was interrupted after {replica} became the primary. This run only "
+                "completes that switchover. To switch over again: redkeep switchover {replica}",
+                replica=change.replica,
             )
         else:
-            text = f"a switchover is unfinished: {change}"
+            text = tr("a switchover is unfinished: {change}", change=change)
         emit(Note(text))
     if request.resume:
         return unfinished, unfinished
@@ -214,9 +216,14 @@ def _requested_changes(
         node = desired.server(request.to, _TO_OPTION)
         if request.target and node.shard not in _select_shards(state, request.target):
             raise UsageError(
-                f"{request.to} belongs to shard {node.shard + 1}, not to {request.target}",
+                tr(
+                    "{to} belongs to shard {shard}, not to {target}",
+                    to=request.to,
+                    shard=node.shard + 1,
+                    target=request.target,
+                ),
                 where=_TO_OPTION,
-                next="redkeep status shows the replicas of each primary",
+                next=tr("redkeep status shows the replicas of each primary"),
             )
         if is_primary(observed, node):
             return ()
@@ -252,11 +259,13 @@ def _select_shards(state: State, target: str) -> set[int]:
     if not target and len(shards) == 1:
         return shards
     raise UsageError(
-        f"no such shard, node or host: {target}"
+        tr("no such shard, node or host: {target}", target=target)
         if target
-        else "this deployment has several shards, and none was named",
+        else tr("this deployment has several shards, and none was named"),
         where="redkeep switchover",
-        next=f"name a shard (1 to {len(shards)}), a node or a host; redkeep status shows them",
+        next=tr(
+            "name a shard (1 to {count}), a node or a host; redkeep status shows them", count=len(shards)
+        ),
     )
 
 
@@ -264,19 +273,23 @@ def _primary(state: State, shard: int) -> DesiredNode:
     primary = primary_of_shard(state.desired, state.observed, shard)
     if primary is None:
         raise RefusedError(
-            "the shard does not have exactly one reachable primary, so a switchover without loss is impossible",
-            where=f"shard {shard + 1}",
-            next="see redkeep status. If the primary is down, wait for the failover. If the shard is new, run redkeep apply",
+            tr(
+                "the shard does not have exactly one reachable primary, so a switchover without loss is impossible"
+            ),
+            where=tr("shard {shard}", shard=shard + 1),
+            next=tr(
+                "see redkeep status. If the primary is down, wait for the failover. If the shard is new, run redkeep apply"
+            ),
         )
     return primary
 
 
 def _no_change_reason(request: SwitchoverRequest) -> str:
     if request.restore:
-        return "all primaries are on their planned hosts, as far as possible"
+        return tr("all primaries are on their planned hosts, as far as possible")
     if request.to is not None:
-        return f"{request.to} is the primary already"
-    return f"there is no primary on {request.target}"
+        return tr("{to} is the primary already", to=request.to)
+    return tr("there is no primary on {target}", target=request.target)
 
 
 async def _confirm(
@@ -287,16 +300,16 @@ async def _confirm(
     emit: Emit,
 ) -> None:
     text = "; ".join(map(str, changes))
-    detail = "Writes pause for a moment, and no write is lost"
+    detail = tr("Writes pause for a moment, and no write is lost")
     applications = [line for c in changes for line in change_of_primary(desired, c.primary, c.replica)]
     if not applications:
-        detail += ". Clients find the new primary by themselves"
+        detail += tr(". Clients find the new primary by themselves")
     if request.to is not None:  # the user has named the new address, so --yes is enough
         for line in applications:
             emit(Note(line))
         applications = []
-    approval = question(f"{text}: continue?", detail, applications=applications)
-    await confirm(approve, approval, next="run redkeep switchover again")
+    approval = question(tr("{changes}: continue?", changes=text), detail, applications=applications)
+    await confirm(approve, approval, next=tr("run redkeep switchover again"))
 
 
 async def _run_switchovers(
@@ -323,7 +336,9 @@ async def _run_switchovers(
             if is_primary(state.observed, state.desired.node(change.replica)) and not must_repeat:
                 remaining.remove(change)
         await deployment.unfinished.put_switchover(remaining)
-        plan = Plan.of(switchover_step(state.desired, c.primary, c.replica, "requested") for c in remaining)
+        plan = Plan.of(
+            switchover_step(state.desired, c.primary, c.replica, tr("requested")) for c in remaining
+        )
         return Round(plan, Context(deployment.fleet, state.desired, state.observed, approve, emit))
 
     async def timed_switchover(context: Context, step: Step) -> None:
@@ -347,4 +362,4 @@ async def _run_switchovers(
         if isinstance(error, RefusedError | SwitchoverUndone) or deployment.spec.mode == "cluster":
             await deployment.unfinished.put_switchover(())
         raise
-    return SwitchoverResult(tuple(results), "" if results else "the primary has changed in the meantime")
+    return SwitchoverResult(tuple(results), "" if results else tr("the primary has changed in the meantime"))

@@ -6,6 +6,7 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import Any, Literal
 
+from redkeep.messages import tr
 from redkeep.model.deploymentfile.spec import Spec
 from redkeep.model.events import Approve
 from redkeep.model.topology import Address
@@ -106,17 +107,22 @@ def application_lines(deployment: Deployment, state: State) -> tuple[str, ...]:
     password = None if deployment.secrets.app is None else "PASSWORD"
     lines = []
     if spec.mode == "sentinel":
-        lines.append(f"Sentinels: {','.join(str(e.address) for e in nodes if e.kind == 'sentinel')}")
-        lines.append(f"name to ask the Sentinels for: {spec.name}")
+        lines.append(
+            tr(
+                "Sentinels: {addresses}",
+                addresses=",".join(str(e.address) for e in nodes if e.kind == "sentinel"),
+            )
+        )
+        lines.append(tr("name to ask the Sentinels for: {deployment}", deployment=spec.name))
     elif spec.mode == "cluster":
-        lines.append(f"Cluster nodes: {','.join(str(e.address) for e in servers)}")
+        lines.append(tr("Cluster nodes: {addresses}", addresses=",".join(str(e.address) for e in servers)))
     else:
         url = redis_url(servers[0].address, user=APP, password=password, tls=tls)
         lines.append(f"URL: {url}")
     if password:
-        lines.append("user: default (or leave it empty). Show the password: redkeep url --reveal")
+        lines.append(tr("user: default (or leave it empty). Show the password: redkeep url --reveal"))
     if tls:
-        lines.append(f"TLS, with the CA file {deployment.local_state.ca_file}")
+        lines.append(tr("TLS, with the CA file {ca_file}", ca_file=deployment.local_state.ca_file))
     return tuple(lines)
 
 

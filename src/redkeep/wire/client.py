@@ -19,6 +19,7 @@ from typing import Any, cast
 import hiredis
 
 from redkeep.errors import ForeignListener, NodeUnreachable, ReplyError
+from redkeep.messages import tr
 from redkeep.model.checkup import NOT_THIS_PROTOCOL
 from redkeep.model.values import Value
 from redkeep.wire.tls import over_tls
@@ -28,8 +29,8 @@ Reply = Any
 #: Opens a connection. Returns a reader and a writer that work like those of asyncio.
 Opener = Callable[[], Awaitable[tuple[Any, Any]]]
 
-NO_ANSWER = "no answer in time"
-NO_LISTENER = "no server listens there (connection refused)"
+NO_ANSWER = tr("no answer in time")
+NO_LISTENER = tr("no server listens there (connection refused)")
 #: Replies to AUTH from a server without a password: the text since Redis 6.0, and the older text.
 NO_PASSWORD_REPLIES = ("without any password", "no password is set")
 
@@ -237,12 +238,12 @@ class Client:
             while (reply := self._parser.gets()) is False:
                 data = await self._reader.read(_READ_BYTES)
                 if not data:
-                    raise EOFError("connection closed by the server")
+                    raise EOFError(tr("connection closed by the server"))
                 self._received_bytes += len(data)
                 # Check for a huge array, because the parser allocates memory for all elements before they arrive.
                 limit = self.max_reply_bytes
                 if limit and (self._received_bytes > limit or _HUGE_ARRAY.search(self._tail + data)):
-                    raise EOFError("the reply is too large")
+                    raise EOFError(tr("the reply is too large"))
                 self._tail = data[-16:]
                 self._parser.feed(data)
         except hiredis.HiredisError as error:
@@ -315,13 +316,22 @@ def direct(host: str, port: int) -> Opener:
 def _unreachable(where: str, error: BaseException) -> NodeUnreachable:
     match error:
         case TimeoutError():
-            what, hint = NO_ANSWER, "check that the host is up, and that its security group allows this port"
+            what, hint = (
+                NO_ANSWER,
+                tr("check that the host is up, and that its security group allows this port"),
+            )
         case ForeignListener():
-            what, hint = str(error), "find the program with ss -ltnp as root, stop it, then run redkeep apply"
+            what, hint = (
+                str(error),
+                tr("find the program with ss -ltnp as root, stop it, then run redkeep apply"),
+            )
         case ConnectionRefusedError():
-            what, hint = NO_LISTENER, "start the server, or correct the address"
+            what, hint = NO_LISTENER, tr("start the server, or correct the address")
         case _:
-            what, hint = f"connection failed: {error}", "check that the server runs, and whether it needs TLS"
+            what, hint = (
+                tr("connection failed: {error}", error=error),
+                tr("check that the server runs, and whether it needs TLS"),
+            )
     failure = NodeUnreachable(what, where=where, next=hint)
     failure.refused = isinstance(error, ConnectionRefusedError)
     return failure

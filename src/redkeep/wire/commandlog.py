@@ -7,6 +7,7 @@ import time
 from collections.abc import Mapping, Sequence
 from typing import Any
 
+from redkeep.messages import tr
 from redkeep.model.commands import command_categories
 from redkeep.model.nodedetails import SlowCommand
 from redkeep.model.usage import OWN_NAME, Connection, counter
@@ -48,7 +49,11 @@ def _detail(words: Sequence[bytes]) -> str:
         return ""
     if name in ("eval", "eval_ro"):  # the text of a script might contain values
         called = re.findall(rb"""\.p?call\(\s*['"](\w+)['"]""", words[1])
-        return f"(it calls {replies.text(b', '.join(dict.fromkeys(called)).upper())})" if called else ""
+        return (
+            tr("(it calls {commands})", commands=replies.text(b", ".join(dict.fromkeys(called)).upper()))
+            if called
+            else ""
+        )
     if name == "scan":
         return replies.text(words[upper.index(b"MATCH") + 1]) if b"MATCH" in upper[:-1] else ""
     if name in ("keys", "publish", "spublish", "evalsha", "evalsha_ro", "fcall", "fcall_ro"):

@@ -15,6 +15,7 @@ from datetime import UTC, datetime
 from typing import Any
 
 from redkeep.errors import HostError, NodeUnreachable, NotForwarded, RedkeepError, ReplyError
+from redkeep.messages import tr
 from redkeep.model.checkup import SILENT, STOPS_ANSWERING, TOO_MANY_CLIENTS, Certificate, Visit
 from redkeep.model.values import Value
 from redkeep.wire import replies
@@ -26,7 +27,7 @@ _MAX_REPLY_BYTES = 32 << 20
 #: A server without TLS reads a TLS handshake as an incomplete command and never answers, so this timeout is short.
 #: It grows with the timeout of the caller, because a blocked server answers a handshake late too.
 _HANDSHAKE_SECONDS = 1.5
-_PROTECTED = "protected mode: only loopback connections are accepted"
+_PROTECTED = tr("protected mode: only loopback connections are accepted")
 
 
 class Trust(Value):
@@ -71,7 +72,7 @@ async def contact_bus(opener: Opener, *, timeout: float) -> Visit:
             _, certificate = await _handshake(opener, reader, writer, None)
         return Visit("open", tls=True, certificate=certificate)
     except (OSError, EOFError, ValueError) as error:
-        return Visit("open", f"no TLS: {_describe(error)}")
+        return Visit("open", tr("no TLS: {reason}", reason=_describe(error)))
     finally:
         writer.close()
 
@@ -92,7 +93,7 @@ async def _connect_and_ping(
         except TimeoutError:
             return ContactResult(Visit("open", SILENT))
         except (OSError, EOFError, ValueError) as error:
-            return ContactResult(Visit("open", f"no TLS: {_describe(error)}"))
+            return ContactResult(Visit("open", tr("no TLS: {reason}", reason=_describe(error))))
         reader = writer = stream
     digest = certificate.sha256 if certificate else ""
     client = Client(
@@ -115,7 +116,7 @@ async def _ping(client: Client, visit: Visit) -> ContactResult:
         ):  # a hung server answers neither command; a program that imitates Redis might answer only PING
             detail = STOPS_ANSWERING if client.was_answered else SILENT
         elif visit.tls:
-            detail += (
+            detail += tr(
                 ", after the TLS handshake: the server might require a client certificate (--cert, --key)"
             )
         return ContactResult(replace(visit, detail=detail))
@@ -199,6 +200,6 @@ def _describe(error: BaseException) -> str:
     if isinstance(error, ConnectionRefusedError):
         return NO_LISTENER
     if isinstance(error, OSError) and error.errno in (errno.ENETUNREACH, errno.EHOSTUNREACH):
-        return "no route to this address"
+        return tr("no route to this address")
     message = error.what if isinstance(error, RedkeepError) else str(error)
     return (message or type(error).__name__)[:200]

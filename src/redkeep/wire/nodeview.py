@@ -7,6 +7,7 @@ from collections.abc import Sequence
 from typing import Any
 
 from redkeep.errors import EngineError, NodeUnreachable, ReplyError, WireError
+from redkeep.messages import tr
 from redkeep.model.engine import Engine
 from redkeep.model.topology import Address, NodeView, SentinelEntry, Unreachable
 from redkeep.wire import replies
@@ -52,8 +53,8 @@ async def observe_with(
         return await _view(client, answers), dict(zip(commands, results, strict=True))
     except (ValueError, KeyError, TypeError, AttributeError, EngineError) as error:
         raise WireError(
-            f"unexpected replies: {error!r:.120}",
-            next="check that this is the address of a Redis or Valkey server",
+            tr("unexpected replies: {error!r:.120}", error=error),
+            next=tr("check that this is the address of a Redis or Valkey server"),
         ) from error
 
 

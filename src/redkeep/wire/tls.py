@@ -8,6 +8,7 @@ from pathlib import Path
 from typing import Any
 
 from redkeep.errors import UsageError
+from redkeep.messages import tr
 from redkeep.model.pem import pem_text
 
 _READ_BYTES = 1 << 16
@@ -118,7 +119,9 @@ def tls_context(ca: Path | None) -> ssl.SSLContext:
     try:
         return client_context(pem_text(ca.read_bytes()).encode())
     except (OSError, ValueError) as error:
-        raise UsageError(f"no usable CA file: {error}", where=str(ca), next="use a PEM file") from None
+        raise UsageError(
+            tr("no usable CA file: {error}", error=error), where=str(ca), next=tr("use a PEM file")
+        ) from None
 
 
 def load_certificate(context: ssl.SSLContext, certificate: Path, key: Path | None) -> None:

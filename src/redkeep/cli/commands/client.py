@@ -10,6 +10,7 @@ from redkeep.cli.inputs import load_spec
 from redkeep.cli.options import DEFAULT_FILE, FileOption, JsonOption
 from redkeep.cli.output import err, show
 from redkeep.cli.running import run
+from redkeep.messages import joined
 
 if TYPE_CHECKING:
     from redkeep.usecases.client import ClientSettings
@@ -40,8 +41,8 @@ def client(
     from redkeep.usecases.client import libraries
 
     if name is None:
-        lines = [f"{lib['name']:<17}{lib['title']}{lib['limits']}" for lib in libraries()]
-        show({"libraries": libraries()}, json, lambda _: "\n".join(lines))
+        lines = [f"{lib['name']:<17}{lib['title']}" + lib["limits"] for lib in libraries()]
+        show({"libraries": libraries()}, json, lambda _: joined("\n", lines))
         return
     library = find(f"{name.strip()}-{stack.strip()}" if stack else name)
     spec = load_spec(file)

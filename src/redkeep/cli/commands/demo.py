@@ -10,6 +10,7 @@ from redkeep.cli.commands.drill import chart_of_writes
 from redkeep.cli.options import JsonOption, Mode
 from redkeep.cli.output import err, show
 from redkeep.cli.running import run
+from redkeep.messages import tr
 
 if TYPE_CHECKING:
     from redkeep.drill.demo import Demo
@@ -45,7 +46,7 @@ def demo(
                 while True:  # noqa: ASYNC110  # if another thread receives Ctrl-C, only a timer wakes the loop
                     await asyncio.sleep(0.5)
             finally:
-                err("cleaning up")
+                err(tr("cleaning up"))
 
     try:
         run(lambda approve, emit: use_case(mode, emit=emit, ready=show_and_wait))
@@ -58,15 +59,27 @@ def _format_result(result: Demo, *, keep_running: bool) -> str:
     run = result.drill.runs[0]
     lines = [
         "",
-        f"Acknowledged writes over time; ! marks when {run.subject} was killed:",
+        tr("Acknowledged writes over time; ! marks when {subject} was killed:", subject=run.subject),
         *chart_of_writes(run),
         "",
-        f"  Writes stopped for {run.window_ms:,.0f} ms. All servers were healthy after "
-        f"{run.redundant_again_ms:,.0f} ms.",
-        f"  {run.acknowledged:,} writes were acknowledged, and {run.lost:,} of them are lost "
-        "(counted by another client).",
-        f"  {result.engine}, {len(result.nodes)} processes",
+        tr(
+            "  Writes stopped for {window_ms:,.0f} ms. All servers were healthy after "
+            "{redundant_again_ms:,.0f} ms.",
+            window_ms=run.window_ms,
+            redundant_again_ms=run.redundant_again_ms,
+        ),
+        tr(
+            "  {acknowledged:,} writes were acknowledged, and {lost:,} of them are lost "
+            "(counted by another client).",
+            acknowledged=run.acknowledged,
+            lost=run.lost,
+        ),
+        tr("  {engine}, {count} processes", engine=result.engine, count=len(result.nodes)),
     ]
     if keep_running:
-        lines += ["", "The deployment runs until Ctrl-C. Connect with:", *(f"  {u}" for u in result.urls[:3])]
+        lines += [
+            "",
+            tr("The deployment runs until Ctrl-C. Connect with:"),
+            *(f"  {u}" for u in result.urls[:3]),
+        ]
     return "\n".join(lines)

@@ -8,6 +8,7 @@ from redkeep.cli.inputs import load_spec
 from redkeep.cli.options import DEFAULT_FILE, FileOption, JsonOption, YesOption
 from redkeep.cli.output import out, out_json
 from redkeep.cli.running import run
+from redkeep.messages import tr
 
 
 def destroy(
@@ -38,9 +39,24 @@ def destroy(
         out_json(result.as_json())
     else:
         for host, data_folder in sorted(result.kept.items()):
-            out(f"{host}: servers removed" + (f"; their data is in {data_folder}" if data_folder else ""))
+            out(
+                tr("{host}: servers removed", host=host)
+                + (tr("; their data is in {data_folder}", data_folder=data_folder) if data_folder else "")
+            )
         for host, folders in sorted(result.earlier.items()):
-            out(f"{host}: data of servers that were removed earlier is still in {', '.join(folders)}")
+            out(
+                tr(
+                    "{host}: data of servers that were removed earlier is still in {folders}",
+                    host=host,
+                    folders=", ".join(folders),
+                )
+            )
         for host, reason in sorted(result.unreached.items()):
-            out(f"{host}: not reached ({reason}); run redkeep destroy again when the host is back")
+            out(
+                tr(
+                    "{host}: not reached ({reason}); run redkeep destroy again when the host is back",
+                    host=host,
+                    reason=reason,
+                )
+            )
     return 1 if result.unreached else 0

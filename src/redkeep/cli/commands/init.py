@@ -20,22 +20,26 @@ from redkeep.cli.options import (
 from redkeep.cli.output import err, out, out_json, wrapped
 from redkeep.cli.running import run
 from redkeep.errors import UsageError
+from redkeep.messages import tr
+from redkeep.messages.translation import translated
 
 if TYPE_CHECKING:
     from redkeep.model.deploymentfile.spec import Spec
     from redkeep.model.targets import Access
 
 _MODES = {
-    "standalone": "one server. If it fails, Redis is down until the server is back",
-    "sentinel": "replicas with automatic failover; best on 3 or more hosts",
-    "cluster": "for data too large for one server; best on 3 or more hosts.\n"
-    "              Needs client libraries that support Redis Cluster",
+    "standalone": tr("one server. If it fails, Redis is down until the server is back"),
+    "sentinel": tr("replicas with automatic failover; best on 3 or more hosts"),
+    "cluster": tr(
+        "for data too large for one server; best on 3 or more hosts.\n"
+        "              Needs client libraries that support Redis Cluster"
+    ),
 }
-_FEW_HOSTS = (
+_FEW_HOSTS = tr(
     "With {hosts}, sentinel and cluster run several nodes on one host. They survive the crash of a server process, "
     "but not the loss of that host. The file then says accept_risk: true, and you can add hosts later without an outage."
 )
-_OPEN_TO_ALL_WARNING = (
+_OPEN_TO_ALL_WARNING = tr(
     "Any computer that can reach the servers and has the password may connect. To allow only your "
     "applications, add their addresses to the file, as in allow_from: [203.0.113.7]"
 )
@@ -125,8 +129,8 @@ def init(
 
     if from_:
         if host or mode:
-            what = "--from cannot be combined with --host or --mode"
-            raise UsageError(what, where="redkeep init", next="remove --host and --mode")
+            what = tr("--from cannot be combined with --host or --mode")
+            raise UsageError(what, where="redkeep init", next=tr("remove --host and --mode"))
         from redkeep.doctor.adopted.initfrom import generate_deployment_file
         from redkeep.doctor.check import parse_targets
 
@@ -150,7 +154,7 @@ def init(
         if not offered and sys.stdin.isatty() and not json and (mode, len(hosts)) != ("cluster", 2):
             err("\n" + _few_hosts_text(len(hosts)))
             accept_risk = (
-                _ask("Accept this risk, or use standalone", choices=("accept", "standalone")) == "accept"
+                _ask(tr("Accept this risk, or use standalone"), choices=("accept", "standalone")) == "accept"
             )
             mode = mode if accept_risk else "standalone"
     if asks and host != ["local"] and not networks and clients in (None, "private"):
@@ -165,7 +169,9 @@ def init(
     if lacks_hosts(mode, hosts) and not accept_risk and not json:
         out(
             wrapped(
-                "A Cluster on two hosts does not survive the loss of one. Add a host, or write accept_risk: true."
+                tr(
+                    "A Cluster on two hosts does not survive the loss of one. Add a host, or write accept_risk: true."
+                )
             )
         )
 
@@ -175,7 +181,7 @@ def _show_result(spec: Spec, file: Path, *, json: bool, next: str) -> None:
         hosts = [host.name for host in spec.hosts]
         out_json({"file": str(file), "name": spec.name, "mode": spec.mode, "hosts": hosts})
         return
-    out(f"wrote {file}; review it, then run: {next}")
+    out(tr("wrote {file}; review it, then run: {next}", file=file, next=next))
     if not (spec.adopted or spec.is_local or spec.allow_from):
         out(wrapped(_OPEN_TO_ALL_WARNING))
 
@@ -183,24 +189,24 @@ def _show_result(spec: Spec, file: Path, *, json: bool, next: str) -> None:
 def _ask_missing(mode: str | None, host: list[str] | None) -> tuple[str, list[str]]:
     """Asks for a missing ``--mode`` or ``--host``. Returns the mode and the hosts."""
     if not sys.stdin.isatty():
-        missing = " and ".join(o for o, given in (("--host", host), ("--mode", mode)) if not given)
+        missing = "--mode" if host else "--host" if mode else tr("--host and --mode")
         raise UsageError(
-            f"missing: {missing}; this is not an interactive terminal",
+            tr("missing: {missing}; this is not an interactive terminal", missing=missing),
             where="redkeep init",
             next="redkeep init --mode sentinel --host root@10.0.0.1 --host root@10.0.0.2 ...",
         )
     if not host:
-        err("Which hosts? Enter their SSH logins, separated by spaces:")
-        err("root@203.0.113.11 root@203.0.113.12 ...; or local for this computer.")
-        host = _logins(_ask("Hosts"))
+        err(tr("Which hosts? Enter their SSH logins, separated by spaces:"))
+        err(tr("root@203.0.113.11 root@203.0.113.12 ...; or local for this computer."))
+        host = _logins(_ask(tr("Hosts")))
     if not mode:
-        err("\nWhich mode?")
+        err(tr("\nWhich mode?"))
         for name, meaning in _MODES.items():
-            err(f"  {name:<12}{meaning}")
+            err(f"  {name:<12}" + meaning)
         if len(host) < 3 and host != ["local"]:
             err(_few_hosts_text(len(host)))
         suggestion = "sentinel" if len(host) > 2 else "standalone"
-        mode = _ask("Mode", default=suggestion, choices=tuple(_MODES))
+        mode = _ask(tr("Mode"), default=suggestion, choices=tuple(_MODES))
     return mode, host
 
 
@@ -213,19 +219,19 @@ def _logins(answer: str) -> list[str]:
 
 
 def _few_hosts_text(count: int) -> str:
-    return wrapped(_FEW_HOSTS.format(hosts="one host" if count == 1 else "two hosts"))
+    return wrapped(_FEW_HOSTS.format(hosts=tr("one host") if count == 1 else tr("two hosts")))
 
 
 def _ask_applications() -> tuple[str, tuple[str, ...]]:
     """Returns the values of ``clients`` and ``allow_from``. One question, because programs answer these in order."""
     from redkeep.usecases.init import parse_networks
 
-    err("\nWhere are the applications? Enter their IP addresses or ranges, such as")
-    err("203.0.113.7 or 10.0.0.0/16. All other addresses are then blocked. Or enter:")
-    err("  private     anywhere in the private network of these hosts")
-    err("  public      on the internet, at addresses that you do not know yet")
+    err(tr("\nWhere are the applications? Enter their IP addresses or ranges, such as"))
+    err(tr("203.0.113.7 or 10.0.0.0/16. All other addresses are then blocked. Or enter:"))
+    err(tr("  private     anywhere in the private network of these hosts"))
+    err(tr("  public      on the internet, at addresses that you do not know yet"))
     while True:
-        answer = _ask("Applications", default="private")
+        answer = _ask(tr("Applications"), default="private")
         if len(words := [w for w in ("private", "public") if w.startswith(answer.lower())]) == 1:
             return words[0], ()
         try:
@@ -234,7 +240,7 @@ def _ask_applications() -> tuple[str, tuple[str, ...]]:
         except UsageError as error:
             if any(map(str.isdigit, answer)):
                 err(wrapped(f"{error.what}; {error.next}"))
-        err("Please type addresses, private or public.")
+        err(tr("Please type addresses, private or public."))
 
 
 def _clients_at(networks: tuple[str, ...]) -> str:
@@ -250,12 +256,12 @@ def _with_public_addresses(hosts: list[str]) -> list[str]:
 
     missing = [h for h in hosts if not public_address(parse_host(h, 1))]
     while missing:
-        err(f"\nEnter the public addresses of {' '.join(missing)}, in this order:")
-        addresses = _ask("Addresses").replace(",", " ").split()
+        err(tr("\nEnter the public addresses of {hosts}, in this order:", hosts=" ".join(missing)))
+        addresses = _ask(tr("Addresses")).replace(",", " ").split()
         if len(addresses) == len(missing):
             public = dict(zip(missing, addresses, strict=True))
             return [f"{h},public={public[h]}" if h in public else h for h in hosts]
-        err(f"You entered {len(addresses)} addresses for {len(missing)} hosts.")
+        err(tr("You entered {count} addresses for {hosts} hosts.", count=len(addresses), hosts=len(missing)))
     return hosts
 
 
@@ -264,9 +270,13 @@ def _ask(question: str, *, default: str | None = None, choices: tuple[str, ...] 
     from redkeep.model.typedtext import plain
 
     while True:
-        answer = plain(str(typer.prompt(question, default, err=True)))
+        answer = plain(str(typer.prompt(translated(question), default, err=True)))
         matches = [c for c in choices if c.startswith(answer.lower())] if choices else [answer]
         if answer and len(matches) == 1:
             return matches[0]
-        expected = f"{', '.join(choices[:-1])} or {choices[-1]}" if choices else "an answer"
-        err(f"Please type {expected}.")
+        expected = (
+            tr("{others} or {last}", others=", ".join(choices[:-1]), last=choices[-1])
+            if choices
+            else tr("an answer")
+        )
+        err(tr("Please type {expected}.", expected=expected))

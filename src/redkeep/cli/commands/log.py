@@ -22,6 +22,8 @@ from redkeep.cli.options import (
 from redkeep.cli.output import bullets, clean, show, table
 from redkeep.cli.running import run
 from redkeep.errors import HostError, RefusedError, UsageError, WireError
+from redkeep.messages import joined, tr
+from redkeep.messages.recognition import recognized
 from redkeep.model.finding import listed
 
 if TYPE_CHECKING:
@@ -66,7 +68,7 @@ def log(
     access = replace(access, machines=tuple(ssh or ()))
     if targets and steps:
         raise UsageError(
-            "a target and --steps cannot be combined", where="redkeep log", next="remove one of them"
+            tr("a target and --steps cannot be combined"), where="redkeep log", next=tr("remove one of them")
         )
     spec = None if targets else load_spec(file)
     from redkeep.usecases.log import journal
@@ -76,8 +78,10 @@ def log(
         show({"entries": entries}, json, lambda _: _steps_text(entries))
         return
     if spec and ssh and not spec.adopted:
-        hint = "remove --ssh: the deployment file already has the SSH logins"
-        raise UsageError("--ssh is only for servers that Redkeep did not deploy", where=str(file), next=hint)
+        hint = tr("remove --ssh: the deployment file already has the SSH logins")
+        raise UsageError(
+            tr("--ssh is only for servers that Redkeep did not deploy"), where=str(file), next=hint
+        )
     access = with_adopted_password(access, spec, file) if spec else access
     result = run(lambda approve, emit: _timeline(targets or [], spec, file, access, hours, approve))
     if json:
@@ -127,29 +131,41 @@ def _text(result: Timeline, hours: float, last: int) -> str:
             rows.append((event, [event.subject]))
     parts = []
     if 0 < last < len(rows):
-        parts.append(f"The last {last} of {len(rows)} lines. To see all: redkeep log --last 0")
+        parts.append(
+            tr(
+                "The last {last} of {count} lines. To see all: redkeep log --last 0",
+                last=last,
+                count=len(rows),
+            )
+        )
     for day, group in itertools.groupby(rows[-last:], lambda row: row[0].time.astimezone().date()):
         lines = [
-            [f"{event.time.astimezone():%H:%M:%S}", f"{listed(sorted(nodes), 3)}: {clean(event.text)}"]
+            [
+                f"{event.time.astimezone():%H:%M:%S}",
+                listed(sorted(nodes), 3) + ": " + recognized(clean(event.text)),
+            ]
             for event, nodes in group
         ]
-        parts.append(f"{day:%A, %Y-%m-%d}\n" + table(lines, indent="  "))
+        parts.append(tr(day.strftime("%A")) + f", {day:%Y-%m-%d}\n" + table(lines, indent="  "))
     if not result.events and not result.kept:
-        nothing = "No event was found" if result.missing else "Nothing happened"
-        parts.append(f"{nothing} in the last {hours:g} hours.")
+        parts.append(
+            tr("No event was found in the last {hours:g} hours.", hours=hours)
+            if result.missing
+            else tr("Nothing happened in the last {hours:g} hours.", hours=hours)
+        )
     if result.missing:
-        parts.append("Logs that could not be read:\n" + bullets(result.missing))
-    return "\n".join(parts)
+        parts.append(tr("Logs that could not be read:\n") + bullets(result.missing))
+    return joined("\n", parts)
 
 
 def _steps_text(entries: Sequence[dict[str, Any]]) -> str:
     if not entries:
-        return "No command has changed this deployment from this computer yet."
+        return tr("No command has changed this deployment from this computer yet.")
     rows = []
     for entry in entries:
-        seconds = f"{entry['seconds']} s" if "seconds" in entry else ""
+        seconds = tr("{seconds} s", seconds=entry["seconds"]) if "seconds" in entry else ""
         detail = entry.get("why") or entry.get("error") or entry.get("text") or seconds
         when = entry.get("at", "")[:19].replace("T", " ")
         columns = [clean(entry.get(key, "")) for key in ("command", "event", "step")]
-        rows.append([when, *columns, clean(str(detail))])
+        rows.append([when, *columns, recognized(clean(str(detail)))])
     return table(rows)

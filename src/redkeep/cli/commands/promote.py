@@ -10,6 +10,7 @@ from redkeep.cli.inputs import load_spec
 from redkeep.cli.options import DEFAULT_FILE, FileOption, JsonOption, YesOption
 from redkeep.cli.output import show
 from redkeep.cli.running import run
+from redkeep.messages import tr
 
 if TYPE_CHECKING:
     from redkeep.usecases.promote import PromoteResult
@@ -44,6 +45,13 @@ def promote(
 
 def _text(result: PromoteResult) -> str:
     if result.replaced is None:
-        return f"nothing to do: {result.primary} is the primary already"
-    lines = [f"{result.primary} is the primary now (before: {result.replaced})", *result.applications]
-    return "\n".join([*lines, f"{result.replaced} becomes its replica when it is back"])
+        return tr("nothing to do: {primary} is the primary already", primary=result.primary)
+    lines = [
+        tr(
+            "{primary} is the primary now (before: {replaced})",
+            primary=result.primary,
+            replaced=result.replaced,
+        ),
+        *result.applications,
+    ]
+    return "\n".join([*lines, tr("{replaced} becomes its replica when it is back", replaced=result.replaced)])

@@ -6,6 +6,7 @@ from redkeep.cli.inputs import load_spec
 from redkeep.cli.options import DEFAULT_FILE, FileOption, JsonOption
 from redkeep.cli.output import show, wrapped
 from redkeep.cli.running import run
+from redkeep.messages import tr
 
 
 def recover(file: FileOption = DEFAULT_FILE, json: JsonOption = False) -> None:
@@ -19,4 +20,15 @@ def recover(file: FileOption = DEFAULT_FILE, json: JsonOption = False) -> None:
     from redkeep.usecases.recover import recover as use_case
 
     result = run(lambda approve, emit: use_case(spec, file, approve=approve, emit=emit))
-    show(result, json, lambda r: wrapped(f"the passwords of {spec.name} from {r.host} are in {r.folder}"))
+    show(
+        result,
+        json,
+        lambda r: wrapped(
+            tr(
+                "the passwords of {deployment} from {host} are in {folder}",
+                deployment=spec.name,
+                host=r.host,
+                folder=r.folder,
+            )
+        ),
+    )

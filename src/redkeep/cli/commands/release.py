@@ -6,6 +6,7 @@ from redkeep.cli.inputs import load_spec, with_adopted_key
 from redkeep.cli.options import DEFAULT_FILE, FileOption, JsonOption, YesOption
 from redkeep.cli.output import bullets, out, out_json
 from redkeep.cli.running import run
+from redkeep.messages import tr
 
 
 def release(yes: YesOption = False, file: FileOption = DEFAULT_FILE, json: JsonOption = False) -> None:
@@ -26,8 +27,17 @@ def release(yes: YesOption = False, file: FileOption = DEFAULT_FILE, json: JsonO
         out_json({"services": services})
         return
     folder = f"/var/lib/redkeep/{spec.name}"
-    out(f"Redkeep no longer manages {spec.name}. These services keep running:\n{bullets(services)}\n")
     out(
-        f"Configuration files in {folder} on the hosts: PORT/data/node.conf, sentinel-PORT/data/sentinel.conf"
+        tr(
+            "Redkeep no longer manages {deployment}. These services keep running:\n{services}\n",
+            deployment=spec.name,
+            services=bullets(services),
+        )
     )
-    out("Your copy of the passwords: the folder .redkeep, next to the deployment file")
+    out(
+        tr(
+            "Configuration files in {folder} on the hosts: PORT/data/node.conf, sentinel-PORT/data/sentinel.conf",
+            folder=folder,
+        )
+    )
+    out(tr("Your copy of the passwords: the folder .redkeep, next to the deployment file"))

@@ -9,6 +9,7 @@ from redkeep.cli.inputs import load_spec
 from redkeep.cli.options import DEFAULT_FILE, ApplicationsReadyOption, FileOption, JsonOption, YesOption
 from redkeep.cli.output import bullets, err, show
 from redkeep.cli.running import run
+from redkeep.messages import tr
 from redkeep.model.finding import listed
 
 
@@ -41,8 +42,15 @@ def restart(
         applications_ready=applications_ready,
     )
     failed = [c.failure for c in result.checks if not c.ok]
-    text = f"restarted in {result.seconds:.1f} s: {listed(sorted(result.nodes), 12)}"
+    text = tr(
+        "restarted in {seconds:.1f} s: {nodes}",
+        seconds=result.seconds,
+        nodes=listed(sorted(result.nodes), 12),
+    )
     if failed:
-        text = f"These nodes have problems after the restart:\n{bullets(failed)}\nFor details: redkeep status"
+        text = tr(
+            "These nodes have problems after the restart:\n{problems}\nFor details: redkeep status",
+            problems=bullets(failed),
+        )
     show(result, json, lambda _: text)
     return 0 if result.ok else 1

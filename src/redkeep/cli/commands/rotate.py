@@ -10,6 +10,7 @@ from redkeep.cli.inputs import load_spec
 from redkeep.cli.options import DEFAULT_FILE, ApplicationsReadyOption, FileOption, JsonOption, YesOption
 from redkeep.cli.output import bullets, show
 from redkeep.cli.running import run
+from redkeep.messages import tr
 
 if TYPE_CHECKING:
     from redkeep.usecases.rotate import RotateResult
@@ -58,21 +59,22 @@ def rotate(
 
 def _text(result: RotateResult) -> str:
     if failed := [c.failure for c in result.checks if not c.ok]:
-        return (
-            f"The rotation is not complete on these nodes:\n{bullets(failed)}\n"
-            "Old and new passwords both work. Run the command again."
+        return tr(
+            "The rotation is not complete on these nodes:\n{problems}\n"
+            "Old and new passwords both work. Run the command again.",
+            problems=bullets(failed),
         )
     if not result.roles and result.finished:
-        return "There is nothing to finish. To replace passwords and the CA: redkeep rotate all"
+        return tr("There is nothing to finish. To replace passwords and the CA: redkeep rotate all")
     if not result.roles:
-        return "There is nothing to replace."
+        return tr("There is nothing to replace.")
     if result.finished:
-        return f"no longer accepted: {result.names}"
-    lines = [f"replaced in {result.seconds:.1f} s: {result.names}"]
+        return tr("no longer accepted: {names}", names=result.names)
+    lines = [tr("replaced in {seconds:.1f} s: {names}", seconds=result.seconds, names=result.names)]
     if result.waiting:
-        lines.append("Now give all applications:")
-        lines += ["  - the new password: redkeep url --reveal"] if "app" in result.waiting else []
-        lines += [f"  - the new CA file: {result.ca}"] if result.ca else []
-        lines.append("The old ones still work. When all applications are updated, run:")
+        lines.append(tr("Now give all applications:"))
+        lines += [tr("  - the new password: redkeep url --reveal")] if "app" in result.waiting else []
+        lines += [tr("  - the new CA file: {ca}", ca=result.ca)] if result.ca else []
+        lines.append(tr("The old ones still work. When all applications are updated, run:"))
         lines.append("  redkeep rotate --finish")
     return "\n".join(lines)

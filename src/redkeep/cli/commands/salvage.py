@@ -10,6 +10,7 @@ from redkeep.cli.inputs import load_spec
 from redkeep.cli.options import DEFAULT_FILE, FileOption, JsonOption, YesOption
 from redkeep.cli.output import show
 from redkeep.cli.running import run
+from redkeep.messages import tr
 
 if TYPE_CHECKING:
     from redkeep.usecases.salvage import SalvageResult
@@ -38,5 +39,11 @@ def salvage(
 
 
 def _text(result: SalvageResult) -> str:
-    keys = "" if result.keys is None else f", with {result.keys} keys"
-    return f"{result.node} runs again{keys}.\n{result.loss}.\nThe damaged files are kept in {result.kept}"
+    keys = "" if result.keys is None else tr(", with {keys} keys", keys=result.keys)
+    return tr(
+        "{node} runs again{keys}.\n{loss}.\nThe damaged files are kept in {kept}",
+        node=result.node,
+        keys=keys,
+        loss=result.loss,
+        kept=result.kept,
+    )

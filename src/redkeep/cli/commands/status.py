@@ -11,6 +11,7 @@ from redkeep.cli.options import DEFAULT_FILE, FROM_OPTIONS, FileOption, JsonOpti
 from redkeep.cli.output import bullets, clean, show, table
 from redkeep.cli.running import ERRORS_FOUND, run
 from redkeep.messages import joined, tr
+from redkeep.messages.recognition import recognized
 from redkeep.model.sizes import duration, human
 
 if TYPE_CHECKING:
@@ -55,7 +56,7 @@ def _text(result: Status) -> str:
     parts = [f"{result.name}: " + tr(result.state) + f" ({result.mode}, {engine})"]
     reasons = [n.link.removeprefix(_HOST_PREFIX) for n in result.nodes if n.link.startswith(_HOST_PREFIX)]
     if reasons:
-        parts.append(tr("Hosts that cannot be reached:\n") + bullets(dict.fromkeys(reasons)))
+        parts.append(tr("Hosts that cannot be reached:\n") + bullets(map(recognized, dict.fromkeys(reasons))))
     columns = {
         tr("node"): [n.name for n in result.nodes],
         tr("role"): [
@@ -107,7 +108,7 @@ def _state_cell(node: NodeStatus, result: Status) -> str:
         return tr("host cannot be reached")
     if node.role != "replica" or node.link != "up":
         texts = {"up": tr("ok"), "down": tr("no connection to its primary")}
-        return texts.get(node.link, clean(node.link.removesuffix(" (connection refused)")))
+        return texts.get(node.link, recognized(clean(node.link.removesuffix(" (connection refused)"))))
     # if the primary's host loses power, the replica still reports its link as up for a minute
     if any(n.name == node.primary and n.role == "unreachable" for n in result.nodes):
         return tr("its primary does not answer")

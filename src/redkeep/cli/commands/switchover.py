@@ -18,6 +18,7 @@ from redkeep.cli.options import (
 from redkeep.cli.output import show
 from redkeep.cli.running import run
 from redkeep.errors import UsageError
+from redkeep.messages import tr
 
 if TYPE_CHECKING:
     from redkeep.usecases.switchover import SwitchoverResult
@@ -58,9 +59,9 @@ def switchover(
     """
     if restore and (target or to):
         raise UsageError(
-            "--restore cannot be combined with a shard or --to",
+            tr("--restore cannot be combined with a shard or --to"),
             where="redkeep switchover",
-            next="use --restore alone",
+            next=tr("use --restore alone"),
         )
     spec = load_spec(file)
     from redkeep.usecases.switchover import SwitchoverRequest
@@ -78,16 +79,26 @@ def switchover(
 
 def _text(result: SwitchoverResult) -> str:
     if not result.shards:
-        return f"nothing to do: {result.reason}"
+        return tr("nothing to do: {reason}", reason=result.reason)
     lines = []
     for shard in result.shards:
         change, probed = shard.change, shard.probed
         lines.append(
-            f"shard {change.shard + 1}: {change.replica} is the primary now (before: {change.primary})"
+            tr(
+                "shard {shard}: {replica} is the primary now (before: {primary})",
+                shard=change.shard + 1,
+                replica=change.replica,
+                primary=change.primary,
+            )
         )
         if probed:
             lines.append(
-                f"  writes paused for {probed.window_ms:.0f} ms; "
-                f"{probed.audit.acknowledged} test writes were acknowledged, {probed.audit.lost} of them lost"
+                tr(
+                    "  writes paused for {window_ms:.0f} ms; "
+                    "{acknowledged} test writes were acknowledged, {lost} of them lost",
+                    window_ms=probed.window_ms,
+                    acknowledged=probed.audit.acknowledged,
+                    lost=probed.audit.lost,
+                )
             )
     return "\n".join(lines)

@@ -11,6 +11,7 @@ from redkeep.cli.inputs import load_spec
 from redkeep.cli.options import DEFAULT_FILE, FileOption, JsonOption
 from redkeep.cli.output import show
 from redkeep.cli.running import run
+from redkeep.messages import joined, tr
 
 if TYPE_CHECKING:
     from redkeep.usecases.url import Urls
@@ -42,24 +43,31 @@ def _text(result: Urls) -> str:
     from urllib.parse import quote
 
     lines = []
-    for role, title in (("primary", "Primary"), ("replica", "Replicas"), ("no answer", "Not answering")):
+    for role, title in (
+        ("primary", tr("Primary")),
+        ("replica", tr("Replicas")),
+        ("no answer", tr("Not answering")),
+    ):
         if urls := result.urls(role):
-            lines.append("Primaries" if role == "primary" and len(urls) > 1 else title)
+            lines.append(tr("Primaries") if role == "primary" and len(urls) > 1 else title)
             lines += [f"  {url}" for url in urls]
     if result.sentinels:
         addresses = ",".join(map(str, result.sentinels))
-        lines += [f"Sentinels (ask them for the name {result.primary_name})", f"  {addresses}"]
+        lines += [
+            tr("Sentinels (ask them for the name {primary_name})", primary_name=result.primary_name),
+            f"  {addresses}",
+        ]
         if result.password is not None:
-            lines.append("  Give them the same password, unless the file has sentinel_auth: none.")
+            lines.append(tr("  Give them the same password, unless the file has sentinel_auth: none."))
     primary = next(iter(result.urls("primary")), "")
     if result.tls:
-        lines += ["CA file, which applications need", f"  {result.ca}"]
+        lines += [tr("CA file, which applications need"), f"  {result.ca}"]
     if result.tls and primary:
-        lines += ["URL with the CA file, for Python", f"  {primary}?ssl_ca_certs={quote(result.ca)}"]
+        lines += [tr("URL with the CA file, for Python"), f"  {primary}?ssl_ca_certs={quote(result.ca)}"]
     if primary:
         client = ["redis-cli", *(["--cacert", result.ca] if result.tls else []), "-u", primary]
-        lines += ["Try it", f"  {shlex.join([*client, 'PING'])}"]
-    lines += ["Settings that let your application follow a failover", "  redkeep client"]
+        lines += [tr("Try it"), f"  {shlex.join([*client, 'PING'])}"]
+    lines += [tr("Settings that let your application follow a failover"), "  redkeep client"]
     if not result.revealed and result.password is not None:
-        lines = ["The password is shown as PASSWORD. To see it: redkeep url --reveal", "", *lines]
-    return "\n".join(lines)
+        lines = [tr("The password is shown as PASSWORD. To see it: redkeep url --reveal"), "", *lines]
+    return joined("\n", lines)

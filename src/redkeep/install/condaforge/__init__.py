@@ -26,6 +26,8 @@ from typing import Any
 from redkeep.errors import EngineError
 from redkeep.hosts.base import Host
 from redkeep.install.unpacking import unpack
+from redkeep.messages import tr
+from redkeep.messages.recognition import recognized
 from redkeep.model.values import Value
 
 _MIRROR_EXAMPLE = "export REDKEEP_MIRROR=https://mirrors.tuna.tsinghua.edu.cn/anaconda/cloud/conda-forge"
@@ -80,7 +82,7 @@ async def fetch(program: Program, note: Callable[[str], None]) -> Path:
     assert child.stderr
     try:
         async for line in child.stdout:
-            note(line.decode().strip())
+            note(recognized(line.decode().strip()))
         errors = (await child.stderr.read()).decode(errors="replace").strip().splitlines()
         if await child.wait() == 0:
             return folder
@@ -90,9 +92,15 @@ async def fetch(program: Program, note: Callable[[str], None]) -> Path:
                 child.kill()
             await child.wait()
     raise EngineError(
-        f"{program} could not be downloaded: {(errors or ['no reason given'])[-1]}",
+        tr(
+            "{program} could not be downloaded: {reason}",
+            program=program,
+            reason=recognized(errors[-1]) if errors else tr("no reason given"),
+        ),
         where=os.environ.get("REDKEEP_MIRROR") or "conda-forge",
-        next=f"run the command again. If conda-forge is slow, use a mirror: {_MIRROR_EXAMPLE}",
+        next=tr(
+            "run the command again. If conda-forge is slow, use a mirror: {example}", example=_MIRROR_EXAMPLE
+        ),
     )
 
 
@@ -102,6 +110,6 @@ async def copy(program: Program, host: Host, base: str, note: Callable[[str], No
     if (await host.run(f"[ -e {shlex.quote(path)} ]", check=False)).ok:
         return path
     archive = await fetch(program, note) / "packed.tar.gz"
-    note(f"copying {program} to {host.name}")
+    note(tr("copying {program} to {host}", program=program, host=host.name))
     await unpack(host, archive, path)
     return path

@@ -18,6 +18,7 @@ from dataclasses import replace
 
 from redkeep.errors import HostError, RefusedError
 from redkeep.hosts.base import Host
+from redkeep.messages import tr
 from redkeep.model.formats import Document
 from redkeep.model.values import Value
 from redkeep.planning.hostfiles.layout import Layout
@@ -98,9 +99,13 @@ def superseding_record(records: Mapping[str, HostRecord], local: HostRecord | No
     (text, highest_count), *others = counts.most_common()
     if generation and any(count == highest_count for _, count in others):
         raise RefusedError(
-            "two computers changed the passwords or certificates of this deployment at the same time",
-            where=f"{', '.join(reached)}: secrets.json differs, although its change counter is {generation} on all of them",
-            next="run the interrupted command again on the computer where it began",
+            tr("two computers changed the passwords or certificates of this deployment at the same time"),
+            where=tr(
+                "{hosts}: secrets.json differs, although its change counter is {generation} on all of them",
+                hosts=", ".join(reached),
+                generation=generation,
+            ),
+            next=tr("run the interrupted command again on the computer where it began"),
         )
     return None if local is not None and local.to_json() == text else HostRecord.from_json(text)
 

@@ -11,6 +11,7 @@ from collections.abc import Mapping
 from dataclasses import replace
 
 from redkeep.errors import UsageError
+from redkeep.messages import tr
 from redkeep.model.deploymentfile.sections import Passwords
 from redkeep.planning.hostfiles.acl import ROLES, Secrets
 from redkeep.planning.hostfiles.quoting import check_secret
@@ -21,10 +22,12 @@ from redkeep.state.secrets.secretsfile import SecretsFile, make_password
 _COMMAND_SECONDS = 60
 #: The name under which the backup key is stored with the passwords, and the environment variable that can supply it.
 BACKUP, BACKUP_KEY_VARIABLE = "backup", "REDKEEP_BACKUP_KEY"
-_REPLACE_KEY = "redkeep backup key --replace, then redkeep apply"
-USE_SAVED_KEY = (
-    f"put the key that you saved into {BACKUP_KEY_VARIABLE} (read -rs {BACKUP_KEY_VARIABLE} && export "
-    f"{BACKUP_KEY_VARIABLE}), then run {_REPLACE_KEY}"
+_REPLACE_KEY = tr("redkeep backup key --replace, then redkeep apply")
+USE_SAVED_KEY = tr(
+    "put the key that you saved into {variable} (read -rs {variable} && export "
+    "{variable}), then run {commands}",
+    variable=BACKUP_KEY_VARIABLE,
+    commands=_REPLACE_KEY,
 )
 
 
@@ -76,9 +79,13 @@ def require_same_backup_key(secrets_file: SecretsFile) -> None:
     stored = secrets_file.passwords.get(BACKUP)
     if stored and backup_key_from_environment() not in ("", stored):
         raise UsageError(
-            "this deployment already has a different backup key",
+            tr("this deployment already has a different backup key"),
             where=BACKUP_KEY_VARIABLE,
-            next=f"to keep its key: unset {BACKUP_KEY_VARIABLE}. To use the key in that variable: {_REPLACE_KEY}",
+            next=tr(
+                "to keep its key: unset {variable}. To use the key in that variable: {commands}",
+                variable=BACKUP_KEY_VARIABLE,
+                commands=_REPLACE_KEY,
+            ),
         )
 
 
@@ -96,9 +103,9 @@ def secrets_of(secrets_file: SecretsFile, *, auth: bool = True) -> Secrets:
 def password_from_environment(name: str, where: str) -> str:
     if name not in os.environ:
         raise UsageError(
-            f"the environment variable {name} is not set",
+            tr("the environment variable {name} is not set", name=name),
             where=f"{where}.env",
-            next=f"set it: read -rs {name} && export {name}",
+            next=tr("set it: read -rs {name} && export {name}", name=name),
         )
     # A variable from a file with Windows line ends has a carriage return at its end.
     return check_secret(os.environ[name].removesuffix("\r"), where=f"{where}.env ({name})")
@@ -107,7 +114,7 @@ def password_from_environment(name: str, where: str) -> str:
 def _from_command(command: str, where: str) -> str:
     """Returns the command's output without the final line break. Never shows the output: it may be the password."""
     where = f"{where}.command"
-    by_hand = "run the command by hand to see its output"
+    by_hand = tr("run the command by hand to see its output")
     try:
         result = subprocess.run(
             ["sh", "-c", command],
@@ -117,12 +124,14 @@ def _from_command(command: str, where: str) -> str:
             check=False,
         )
     except subprocess.TimeoutExpired:
-        message = f"the command gave no password within {_COMMAND_SECONDS} s"
+        message = tr("the command gave no password within {seconds} s", seconds=_COMMAND_SECONDS)
         raise UsageError(message, where=where, next=by_hand) from None
     if result.returncode:
-        raise UsageError(f"the command ended with status {result.returncode}", where=where, next=by_hand)
+        raise UsageError(
+            tr("the command ended with status {status}", status=result.returncode), where=where, next=by_hand
+        )
     try:
         password = result.stdout.decode()
     except UnicodeDecodeError:
-        raise UsageError("the command's output is not UTF-8 text", where=where, next=by_hand) from None
+        raise UsageError(tr("the command's output is not UTF-8 text"), where=where, next=by_hand) from None
     return check_secret(password.removesuffix("\n").removesuffix("\r"), where=where)

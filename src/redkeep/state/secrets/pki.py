@@ -37,6 +37,7 @@ from cryptography.x509.oid import ExtendedKeyUsageOID as Usage
 from cryptography.x509.oid import NameOID
 
 from redkeep.errors import RefusedError
+from redkeep.messages import tr
 from redkeep.planning.compose import HostCertificate
 from redkeep.state.localstate import LocalState
 from redkeep.state.secrets.secretsfile import ACCEPT, END, USE
@@ -216,17 +217,19 @@ class Pki:
         where = str(self._local_state.folder / "pki")
         if self._lacks_key(certificate):
             raise RefusedError(
-                "the key of the deployment's certificate authority is missing",
+                tr("the key of the deployment's certificate authority is missing"),
                 where=f"{where}/ca.key",
-                next="copy the folder .redkeep from the computer that created the deployment. Or, with the deployment "
-                "file that was applied last: redkeep rotate ca, then redkeep rotate --finish",
+                next=tr(
+                    "copy the folder .redkeep from the computer that created the deployment. Or, with the deployment "
+                    "file that was applied last: redkeep rotate ca, then redkeep rotate --finish"
+                ),
             )
         loaded = load_pem_private_key(keys[0], None)
         if not (isinstance(loaded, ec.EllipticCurvePrivateKey) and _key_matches(certificate, keys[0])):
             raise RefusedError(
-                "this key does not belong to the CA",
+                tr("this key does not belong to the CA"),
                 where=f"{where}/ca.key",
-                next="restore the correct key file",
+                next=tr("restore the correct key file"),
             )
         return loaded
 

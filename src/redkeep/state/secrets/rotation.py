@@ -28,6 +28,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import replace
 
 from redkeep.errors import RefusedError
+from redkeep.messages import tr, trn
 from redkeep.planning.hostfiles.acl import ROLES
 from redkeep.state.secrets.secretsfile import ACCEPT, CA, DONE, END, USE, WAIT, SecretsFile
 
@@ -44,9 +45,9 @@ def begin_rotation(secrets: SecretsFile, new: Mapping[str, str], where: str = ""
         if role in secrets.previous:
             command = "redkeep rotate" if role in secrets.phases else "redkeep rotate --finish"
             raise RefusedError(
-                f"the password of {role} was changed before, and the previous one still works",
-                where=where or f"password: {role}",
-                next=f"finish that change first: {command}; nothing was changed",
+                tr("the password of {role} was changed before, and the previous one still works", role=role),
+                where=where or tr("password: {role}", role=role),
+                next=tr("finish that change first: {command}; nothing was changed", command=command),
             )
     return replace(
         secrets,
@@ -59,9 +60,9 @@ def begin_ca_rotation(secrets: SecretsFile) -> SecretsFile:
     """Starts a CA rotation. Raises ``RefusedError`` if one is in progress."""
     if CA in secrets.phases:
         raise RefusedError(
-            "the CA was changed before, and the previous one is still trusted",
+            tr("the CA was changed before, and the previous one is still trusted"),
             where="pki/ca.crt",
-            next="finish that change first: redkeep rotate --finish; nothing was changed",
+            next=tr("finish that change first: redkeep rotate --finish; nothing was changed"),
         )
     return replace(secrets, phases={**secrets.phases, CA: ACCEPT})
 
@@ -74,13 +75,21 @@ def rotating_roles(secrets: SecretsFile) -> tuple[str, ...]:
 def describe_roles(roles: Sequence[str], adjective: str = "") -> str:
     """Returns a text such as ``the old passwords of app, admin and the old CA``. ``adjective``: "old ", "new " or ""."""
     passwords = [role for role in roles if role != CA]
-    parts = []
-    if passwords:
-        noun = "passwords" if len(passwords) > 1 else "password"
-        parts.append(f"the {adjective}{noun} of {', '.join(passwords)}")
-    if CA in roles:
-        parts.append(f"the {adjective}CA")
-    return " and ".join(parts)
+    count, names = len(passwords), ", ".join(passwords)
+    first, second = {
+        "": (trn("the password of {names}", "the passwords of {names}", count, names=names), tr("the CA")),
+        "old ": (
+            trn("the old password of {names}", "the old passwords of {names}", count, names=names),
+            tr("the old CA"),
+        ),
+        "new ": (
+            trn("the new password of {names}", "the new passwords of {names}", count, names=names),
+            tr("the new CA"),
+        ),
+    }[adjective]
+    if passwords and CA in roles:
+        return tr("{first} and {second}", first=first, second=second)
+    return first if passwords else second if CA in roles else ""
 
 
 def next_phase(secrets: SecretsFile) -> SecretsFile | None:
@@ -143,16 +152,19 @@ def rotation_lines(secrets: SecretsFile) -> list[str]:
     roles = rotating_roles(secrets)
     if for_apps := [r for r in roles if r in ("app", CA) and secrets.phases[r] == ACCEPT]:
         names = describe_roles(for_apps, "new ")
-        notes.append(f"{names}: the current credentials work until redkeep rotate --finish")
+        notes.append(tr("{names}: the current credentials work until redkeep rotate --finish", names=names))
     if others := sorted(set(roles) - set(for_apps)):
         names = describe_roles(others)
         notes.append(
-            f"a change is under way ({names}): old and new both work until redkeep apply has finished it"
+            tr(
+                "a change is under way ({names}): old and new both work until redkeep apply has finished it",
+                names=names,
+            )
         )
     if waiting := waiting_roles(secrets):
         names = describe_roles(waiting, "old ")
         if len(waiting) > 1:
-            notes.append(f"{names} still work: redkeep rotate --finish")
+            notes.append(tr("{names} still work: redkeep rotate --finish", names=names))
         else:
-            notes.append(f"{names} still works: redkeep rotate --finish")
+            notes.append(tr("{names} still works: redkeep rotate --finish", names=names))
     return notes

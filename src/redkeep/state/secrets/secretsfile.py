@@ -9,6 +9,7 @@ import uuid
 from collections.abc import Mapping
 from dataclasses import field
 
+from redkeep.messages import tr
 from redkeep.model.formats import Document, Format
 from redkeep.model.values import Value
 from redkeep.planning.hostfiles.acl import ROLES
@@ -31,8 +32,8 @@ def _from_format_0(document: Document) -> Document:
 
 
 SECRETS = Format(
-    "the secrets file",
-    "rename this file; the next command restores it from the hosts",
+    tr("the secrets file"),
+    tr("rename this file; the next command restores it from the hosts"),
     migrations={0: _from_format_0},
     is_format_0=lambda document: "generation" not in document,
 )
