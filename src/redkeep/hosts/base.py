@@ -190,7 +190,7 @@ class Host(ABC):
         script = invocation(
             "files/upload", TARGET=path, FOLDER=folder, TEMPORARY=temporary, MODE=f"{mode:o}", DIGEST=digest
         )
-        title = tr("copying {file} to {path2}", file=Path(source).name, path2=path)
+        title = tr("copying {file} to {path}", file=Path(source).name, path=path)
         size = (await asyncio.to_thread(os.stat, source)).st_size
         timeout = _UPLOAD_TIMEOUT_SECONDS + size // _SLOWEST_BYTES_PER_SECOND
         await self.run(script, stdin=Path(source), timeout=timeout, title=title)

@@ -59,7 +59,9 @@ def _translate(text: str, entries: Mapping[str, str], limit: int) -> str:
     except (LookupError, ValueError):  # a wrong translation must not hide the message
         return text
     before, _, after = text.template.partition(template)
-    return ("" if before == " " and not filled[0].isascii() else before) + filled + after
+    if before == " " != after and not filled[0].isascii():  # a word between two values keeps both spaces
+        before = ""
+    return before + filled + ("" if after == " " and filled[-1] in "，；：、？。" else after)
 
 
 class _Filler(Formatter):

@@ -91,6 +91,7 @@ tr("cannot save its data")
 tr("cannot write its append-only file")
 
 # Values that are shown as words, for ``tr(node.role)``, and sentences of the host scripts, for ``recognized``.
+# Values that are shown as words, for ``tr(node.role)``, and texts of other processes, for ``recognized``.
 tr("primary")
 tr("replica")
 tr("sentinel")
