@@ -61,7 +61,7 @@ def _translate(text: str, entries: Mapping[str, str], limit: int) -> str:
     before, _, after = text.template.partition(template)
     if before == " " != after and not filled[0].isascii():  # a word between two values keeps both spaces
         before = ""
-    return before + filled + ("" if after == " " and filled[-1] in "，；：、？。" else after)
+    return before + filled + ("" if after in (" ", "  ") and filled[-1] in "，；：、？。" else after)
 
 
 class _Filler(Formatter):

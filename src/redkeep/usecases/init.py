@@ -9,7 +9,8 @@ from ipaddress import ip_address
 from pathlib import Path
 
 from redkeep.errors import RefusedError, SpecError, UsageError
-from redkeep.messages import tr
+from redkeep.messages import joined, tr
+from redkeep.messages.recognition import recognized
 from redkeep.messages.translation import translated
 from redkeep.model.deploymentfile.load import load
 from redkeep.model.deploymentfile.problems import BadValue
@@ -118,8 +119,9 @@ def render(answers: Answers) -> str:
         load(text, "redkeep.yaml")
     except SpecError as error:  # drop line numbers: the file does not exist yet
         key = error.where.partition(": ")[2]
-        hint = re.sub(r"^also redkeep\.yaml:\d+: ", "also ", error.next, flags=re.MULTILINE)
-        hint = hint.replace("write accept_risk: true", "add --accept-risk")
+        hint = error.next.replace("write accept_risk: true", "add --accept-risk")
+        problems = re.split(r"^also redkeep\.yaml:\d+: ", hint, flags=re.MULTILINE)
+        hint = joined(tr("also "), map(recognized, problems))
         where = f"redkeep init: {key}" if key else "redkeep init"
         raise UsageError(error.what, where=where, next=hint) from None
     return text
