@@ -17,6 +17,7 @@ from operator import attrgetter
 from typing import Any
 
 from redkeep.errors import NewerRecord, RefusedError
+from redkeep.messages import tr, tr_in
 from redkeep.model.deploymentfile.spec import Spec
 from redkeep.model.formats import MALFORMED, Format
 from redkeep.model.slots import SLOTS, in_ranges, parse_ranges
@@ -24,10 +25,15 @@ from redkeep.model.values import Value
 
 _ID = re.compile(r"\d{8}-\d{6}", re.ASCII)  # the date and time in UTC: 20261224-140305
 _NAME = re.compile(r"\w[\w.-]*-\d{1,5}", re.ASCII)  # OWNER.HOST-PORT, or HOST-PORT in older backups
-_KINDS = {"timer": "scheduled", "now": "manual", "restore": "safety", "chain": "point in time"}
+_KINDS = {
+    "timer": tr_in("backup", "scheduled"),
+    "now": tr_in("backup", "manual"),
+    "restore": tr_in("backup", "safety"),
+    "chain": tr("point in time"),
+}
 _RECEIPT_FIELDS = ("name", "kind", "slots", "time", "bytes", "sha256", "installation")
 #: The format of the receipts and proofs of snapshots and chains. The same rule is ``newer_format`` in list.sh.
-RECEIPT = Format("the description of a backup", "redkeep backup list, and choose another backup")
+RECEIPT = Format(tr("the description of a backup"), tr("redkeep backup list, and choose another backup"))
 
 
 class Chain(Value):
@@ -142,7 +148,7 @@ class Backup(Value):
 
     @property
     def kind(self) -> str:
-        return _KINDS.get(str(self.snapshots[0].kind), "other")
+        return _KINDS.get(str(self.snapshots[0].kind), tr_in("backup", "other"))
 
     @property
     def second(self) -> int:
@@ -174,7 +180,7 @@ def _stored_file(document: Mapping[str, Any]) -> str:
 
 def _parse(document: Mapping[str, Any]) -> ShardSnapshot | int | None:
     """Returns the snapshot of a receipt, or the number of keys of a proof. Raises ``DamagedRecord`` or ``NewerRecord``."""
-    where = f"the backup store: {document.get('unreadable') or _stored_file(document)}"
+    where = tr("the backup store: {file}", file=document.get("unreadable") or _stored_file(document))
     try:
         current = RECEIPT.migrated(document, where)
         # Validate IDs and names: they are used in paths, and every host can write into the store.
@@ -245,4 +251,6 @@ def overdue(available: Sequence[Backup], spec: Spec) -> str:
     age = datetime.now(UTC) - datetime.fromisoformat(newest.time)
     if age.total_seconds() < 2 * every:
         return ""
-    return f"OVERDUE: the newest verified backup is {age.total_seconds() / 3600:.1f} hours old"
+    return tr(
+        "OVERDUE: the newest verified backup is {hours:.1f} hours old", hours=age.total_seconds() / 3600
+    )

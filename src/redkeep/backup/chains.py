@@ -20,6 +20,7 @@ from typing import Any
 from redkeep.backup.backups import RECEIPT, Backup, Chain, ShardSnapshot, slots_of
 from redkeep.errors import UsageError
 from redkeep.keys.datafiles.replay import REWRITTEN_START, for_replay, words_of
+from redkeep.messages import joined, tr
 from redkeep.model.slots import SLOTS
 
 #: The path of one piece in the store: HOST-PORT/CHAIN_ID/START-END-UNTIL.aof.gz. The piece has the bytes START to END
@@ -42,7 +43,7 @@ def parse_chains(text: str) -> list[Chain]:
             pieces[match[1], match[2]].append(tuple(map(int, match.groups()[2:])))
         elif line.startswith("{"):
             key, document = RECEIPT.read(
-                line, "the backup store: chains/", lambda d: ((str(d["name"]), str(d["chain"])), d)
+                line, tr("the backup store: chains/"), lambda d: ((str(d["name"]), str(d["chain"])), d)
             )
             receipts[key].update(document)
     complete = [
@@ -87,12 +88,12 @@ def backup_at(available: Sequence[Chain], second: int) -> Backup:
             None, (last_restorable_second(available, before=second), min(later_starts, default=0))
         )
         raise UsageError(
-            f"the backups do not have all writes up to {iso_time(second)}"
+            tr("the backups do not have all writes up to {time}", time=iso_time(second))
             + _reshard_between(
                 available, last_restorable_second(available, second), min(later_starts, default=0)
             ),
-            where="the backup store",
-            next=" or ".join(f"redkeep restore --at {iso_time(n)}" for n in nearest_seconds)
+            where=tr("the backup store"),
+            next=joined(tr(" or "), (f"redkeep restore --at {iso_time(n)}" for n in nearest_seconds))
             or "redkeep backup list",
         )
     snapshots = []
@@ -109,7 +110,11 @@ def _reshard_between(available: Sequence[Chain], before: int, after: int) -> str
         return ""
     if {chain.slots for chain in old} == {chain.slots for chain in new}:
         return ""
-    return f": hash slots moved (a reshard), so the {after - before - 1} s after {iso_time(before)} cannot be restored"
+    return tr(
+        ": hash slots moved (a reshard), so the {seconds} s after {time} cannot be restored",
+        seconds=after - before - 1,
+        time=iso_time(before),
+    )
 
 
 def restorable_ranges(available: Sequence[Chain]) -> list[tuple[int, int]]:

@@ -13,6 +13,7 @@ from redkeep.backup.hosts import read_owner, script_on, server_hosts
 from redkeep.backup.owners import Catalog, Owner, Period
 from redkeep.backup.reading import read_catalog, warn_of_unreadable
 from redkeep.errors import NewerRecord, RedkeepError, RefusedError, UsageError
+from redkeep.messages import joined, tr
 from redkeep.model.events import Emit, Note
 from redkeep.run.deployment import Deployment, State
 from redkeep.state.secrets.passwords import USE_SAVED_KEY
@@ -32,12 +33,12 @@ async def choose_backup(
         for _ in range(2):  # after a failover, a server uploads nothing on the first call
             with contextlib.suppress(UsageError):
                 return choose(catalog, id_, second, owner, emit)
-            emit(Note("storing the newest writes first"))
+            emit(Note(tr("storing the newest writes first")))
             await asyncio.sleep(min(_AOF_DELAY_S, second + _AOF_DELAY_S - time.time()))
             uploads = (script_on(deployment, host).run("writes") for host in server_hosts(state))
             for result in await asyncio.gather(*uploads, return_exceptions=True):
                 if isinstance(result, RedkeepError):
-                    emit(Note(f"warning  {result.where}: {result.what}"))
+                    emit(Note(tr("warning  {where}: {what}", where=result.where, what=result.what)))
             catalog = await catalog_of(deployment, state, needs_chains=True)
     return choose(catalog, id_, second, owner, emit)
 
@@ -77,14 +78,18 @@ def choose(catalog: Catalog, id_: str, second: int | None, owner: str, emit: Emi
         return chosen
     if chosen.has_duplicate_slots:
         raise RefusedError(
-            "two nodes stored the same hash slots: one of them was disconnected, and has old values",
-            where=f"backup {chosen.id}: {', '.join(snapshot.node for snapshot in chosen.snapshots)}",
-            next="redkeep backup list, and restore another backup",
+            tr("two nodes stored the same hash slots: one of them was disconnected, and has old values"),
+            where=tr(
+                "backup {backup}: {nodes}",
+                backup=chosen.id,
+                nodes=", ".join(snapshot.node for snapshot in chosen.snapshots),
+            ),
+            next=tr("redkeep backup list, and restore another backup"),
         )
     if chosen.keys is None:
         raise RefusedError(
-            "this backup is not verified, so it may be damaged",
-            where=f"backup {chosen.id}",
+            tr("this backup is not verified, so it may be damaged"),
+            where=tr("backup {backup}", backup=chosen.id),
             next=f"redkeep backup verify {chosen.id}{_option(owner)}",
         )
     return chosen
@@ -110,13 +115,15 @@ def find_backup(catalog: Catalog, id_: str, owner: str = "") -> Backup:
         return others[0]
     if others:
         raise UsageError(
-            f"the backup {id_} belongs to other hosts, so name its owner",
+            tr("the backup {backup} belongs to other hosts, so name its owner", backup=id_),
             where=", ".join(str(catalog.owners[backup.installation]) for backup in others),
-            next=" or ".join(f"add --owner {backup.owner}" for backup in others),
+            next=joined(tr(" or "), (tr("add --owner {owner}", owner=backup.owner) for backup in others)),
         )
     if error and any(path.startswith(id_) for path in catalog.needs_another_key):
         raise _wrong_key(catalog)
-    raise error or UsageError(f"no backup {id_}", where="the backup store", next="redkeep backup list")
+    raise error or UsageError(
+        tr("no backup {backup}", backup=id_), where=tr("the backup store"), next="redkeep backup list"
+    )
 
 
 def _periods(catalog: Catalog, owner: str) -> list[Period]:
@@ -134,38 +141,43 @@ def _require_certain_owner(catalog: Catalog, second: int | None) -> None:
         candidates = [catalog.history[0].owner, *catalog.rivals]
         at = "" if second is None else f" --at {iso_time(second)}"
         raise RefusedError(
-            "it is not certain which hosts had the data of this deployment last; nothing was changed",
+            tr("it is not certain which hosts had the data of this deployment last; nothing was changed"),
             where="; ".join(
-                f"{owner}, until {local_time(iso_time(owner.last_active))}" for owner in candidates
+                tr("{owner}, until {time}", owner=owner, time=local_time(iso_time(owner.last_active)))
+                for owner in candidates
             ),
-            next=" or ".join(f"redkeep restore{at} --owner {owner.id}" for owner in candidates),
+            next=joined(tr(" or "), (f"redkeep restore{at} --owner {owner.id}" for owner in candidates)),
         )
 
 
 def _wrong_key(catalog: Catalog) -> RedkeepError:
-    own = f". For the backups of these hosts, add --owner {catalog.own.id}" if catalog.own.has_data else ""
+    own = tr("For the backups of these hosts, add --owner {owner}", owner=catalog.own.id)
     return UsageError(
-        "the store has backups of earlier hosts, but they are encrypted with another key",
-        where=f"the backup store: {catalog.needs_another_key[-1]}",
-        next=USE_SAVED_KEY + own,
+        tr("the store has backups of earlier hosts, but they are encrypted with another key"),
+        where=tr("the backup store: {file}", file=catalog.needs_another_key[-1]),
+        next=USE_SAVED_KEY + ". " + own if catalog.own.has_data else USE_SAVED_KEY,
     )
 
 
 def _no_backup(catalog: Catalog, owner: str) -> RedkeepError:
     if owner:
-        return UsageError(f"the owner {owner} has no backup", where="--owner", next="redkeep backup list")
+        return UsageError(
+            tr("the owner {owner} has no backup", owner=owner), where="--owner", next="redkeep backup list"
+        )
     if catalog.needs_another_key:
         return _wrong_key(catalog)
     if catalog.undecryptable and not catalog.backups:
-        what = "no backup in the store can be read: they are encrypted with another key, or damaged"
-        return UsageError(what, where=f"the backup store: {catalog.undecryptable[-1]}", next=USE_SAVED_KEY)
+        what = tr("no backup in the store can be read: they are encrypted with another key, or damaged")
+        return UsageError(
+            what, where=tr("the backup store: {file}", file=catalog.undecryptable[-1]), next=USE_SAVED_KEY
+        )
     if others := [other for other in catalog.outsiders if other != catalog.own]:
         return UsageError(
-            "these hosts have no backup yet; the store has only backups of other hosts",
+            tr("these hosts have no backup yet; the store has only backups of other hosts"),
             where=", ".join(map(str, others)),
-            next=f"redkeep backup now, or redkeep restore --owner {others[-1].id}",
+            next=tr("redkeep backup now, or {command}", command=f"redkeep restore --owner {others[-1].id}"),
         )
-    return UsageError("there is no backup yet", where="the backup store", next="redkeep backup now")
+    return UsageError(tr("there is no backup yet"), where=tr("the backup store"), next="redkeep backup now")
 
 
 def _refuse_newer_format(catalog: Catalog, candidates: list[Backup]) -> None:
@@ -184,19 +196,27 @@ def _default(catalog: Catalog, owner: str, emit: Emit) -> Backup:
         last = last_restorable_second(period.chains)
         has_later_writes = last > (snapshot.second if snapshot else 0)
         if has_later_writes and period.owner != catalog.own and period.owner.has_data:
-            emit(Note(f"the hosts of that backup stored their writes up to {local_time(iso_time(last))}"))
+            note = tr(
+                "the hosts of that backup stored their writes up to {time}", time=local_time(iso_time(last))
+            )
+            emit(Note(note))
             if snapshot:
-                emit(Note(f"for their last snapshot without later writes, give its ID: {snapshot.id}"))
+                note = tr(
+                    "for their last snapshot without later writes, give its ID: {backup}", backup=snapshot.id
+                )
+                emit(Note(note))
             return backup_at(period.chains, last)
         if has_later_writes:
             # Do not restore the newest writes by default: they include the mistake that the user wants to undo.
             option = f"--at {iso_time(last)}{_option(owner)}"
-            which = (
-                "writes after this snapshot"
+            warning = (
+                tr("warning  writes after this snapshot are left out. To include them: {option}")
                 if snapshot
-                else "the writes of these hosts are in no snapshot, and"
+                else tr(
+                    "warning  the writes of these hosts are in no snapshot, and are left out. To include them: {option}"
+                )
             )
-            emit(Note(f"warning  {which} are left out. To include them: {option}"))
+            emit(Note(warning.format(option=option)))
         # Do not go back to earlier hosts only because the backups of later ones are not verified.
         if chosen := snapshot or next((backup for backup in period.backups if not backup.verified), None):
             return chosen
@@ -211,23 +231,29 @@ def _at(catalog: Catalog, second: int, owner: str) -> Backup:
         return backup_at(chains, second)
     except UsageError as error:
         if not chains:
-            error.what += (
+            error.what += tr(
                 ": no writes are stored, only snapshots (writes need backup.every and an append-only file)"
             )
             backups = (backup for period in _periods(catalog, owner) for backup in period.backups)
             if before := next((b for b in backups if b.second <= second and b.can_be_default), None):
-                error.next = (
-                    f"for the last snapshot before that time: redkeep restore {before.id}{_option(owner)}"
+                error.next = tr(
+                    "for the last snapshot before that time: {command}",
+                    command=f"redkeep restore {before.id}{_option(owner)}",
                 )
         elif owner:
-            error.next = " or ".join(
-                command + _option(owner) if "--at" in command else command
-                for command in error.next.split(" or ")
+            error.next = joined(
+                tr(" or "),
+                (
+                    command + _option(owner) if "--at" in command else command
+                    for command in error.next.split(" or ")
+                ),
             )
         for other in () if owner else catalog.owners.values():
             if any(first <= second <= last for first, last in restorable_ranges(other.chains)):
-                whose = "these hosts before their restore" if other == catalog.own else str(other)
-                error.next += f". For the keys of {whose} at that time, add --owner {other.id}"
+                whose = tr("these hosts before their restore") if other == catalog.own else str(other)
+                error.next += ". " + tr(
+                    "For the keys of {whose} at that time, add --owner {owner}", whose=whose, owner=other.id
+                )
         raise
 
 
@@ -236,17 +262,27 @@ def _say_whose(catalog: Catalog, chosen: Backup, emit: Emit, *, told: bool) -> N
     if owner == catalog.own:
         for other in catalog.outsiders if catalog.me.claimed and not (told or catalog.me.source) else ():
             if other.began < owner.began:
-                emit(
-                    Note(f"warning  the data of {other} was never restored here. For it: --owner {other.id}")
+                warning = tr(
+                    "warning  the data of {other} was never restored here. For it: --owner {owner}",
+                    other=other,
+                    owner=other.id,
                 )
+                emit(Note(warning))
         return
     earlier = any(period.owner == owner for period in catalog.history)
     emit(
         Note(
-            f"the backup is from {owner}" if earlier else f"warning  the backup is from other hosts: {owner}"
+            tr("the backup is from {owner}", owner=owner)
+            if earlier
+            else tr("warning  the backup is from other hosts: {owner}", owner=owner)
         )
     )
     for other in () if told else catalog.outsiders:
         if other.last_active > chosen.second and other != owner:
-            whose = "these hosts" if other == catalog.own else str(other)
-            emit(Note(f"warning  newer backups of {whose} are left out. To use them: --owner {other.id}"))
+            whose = tr("these hosts") if other == catalog.own else str(other)
+            warning = tr(
+                "warning  newer backups of {whose} are left out. To use them: --owner {owner}",
+                whose=whose,
+                owner=other.id,
+            )
+            emit(Note(warning))

@@ -26,6 +26,7 @@ from redkeep.backup.owners import Catalog, Owner
 from redkeep.backup.reading import Script, warn_of_unreadable
 from redkeep.errors import RedkeepError, RefusedError, UsageError
 from redkeep.keys.primaries import primaries_of
+from redkeep.messages import tr
 from redkeep.model.deploymentfile.spec import Spec
 from redkeep.model.events import Approve, Emit, Note, confirm, question
 from redkeep.model.sizes import human
@@ -67,7 +68,9 @@ async def open_for_backup(
             await begin_change(deployment, command, state)
         deployment.require_all_hosts(state)
         if not any(facts.identity for facts in state.observed.facts.values()):
-            raise UsageError("the hosts do not have this deployment", where=str(file), next="redkeep apply")
+            raise UsageError(
+                tr("the hosts do not have this deployment"), where=str(file), next="redkeep apply"
+            )
         await install_script(deployment, state, emit)
         yield deployment, state
 
@@ -109,7 +112,7 @@ def new_id(now: datetime) -> str:
 async def take_snapshot(script: Script, node: str, folder: str, id_: str, kind: str, emit: Emit) -> str:
     """Stores and verifies the snapshot of the server in ``folder``. Returns the ID of its owner."""
     (stored,) = await script.json("take", id_, folder, kind)
-    emit(Note(f"{node}: {human(stored['bytes'])} stored"))
+    emit(Note(tr("{node}: {size} stored", node=node, size=human(stored["bytes"]))))
     await _verify_snapshot(script, id_, stored["name"], emit)
     return str(stored["installation"])
 
@@ -122,8 +125,8 @@ async def stored_backup(script: Script, id_: str, installations: Collection[str]
         if backup.id == id_ and backup.installation in installations:
             return backup
     raise RedkeepError(
-        "hash slots moved between the shards during the backup, so the backup is incomplete",
-        where=f"backup {id_}",
+        tr("hash slots moved between the shards during the backup, so the backup is incomplete"),
+        where=tr("backup {backup}", backup=id_),
         next="redkeep backup now",
     )
 
@@ -149,10 +152,11 @@ async def verify(
                 if "damaged in the store" in error.what:
                     others = [b for period in catalog.history for b in period.backups if b != chosen]
                     intact = next((b.id for b in others if b.can_be_default), "")
-                    error.next = "it cannot be repaired. For a new backup: redkeep backup now"
-                    error.next += f". For the newest other verified one: redkeep restore {intact}" * bool(
-                        intact
-                    )
+                    error.next = tr("it cannot be repaired. For a new backup: redkeep backup now")
+                    if intact:
+                        error.next += ". " + tr(
+                            "For the newest other verified one: redkeep restore {backup}", backup=intact
+                        )
                 raise
         stored = {(b.id, b.installation): b for b in await read_backups(deployment, state)}
         verified = stored.get((chosen.id, chosen.installation), chosen)
@@ -174,10 +178,17 @@ async def claim(spec: Spec, file: Path, *, approve: Approve, emit: Emit) -> Owne
     """Records that these hosts have the deployment's data, whatever other hosts have stored."""
     async with open_for_backup(spec, file, approve, emit, "backup claim") as (deployment, state):
         catalog = await catalog_of(deployment, state)
-        detail = "No backup is deleted. Those of other hosts can be restored with --owner."
+        detail = tr("No backup is deleted. Those of other hosts can be restored with --owner.")
         if catalog.awaits_restore:
-            detail = f"These hosts have not restored the backups of {catalog.history[0].owner}. {detail}"
-        text = f"make these hosts the production of {spec.name}, whose backups a restore uses?"
+            detail = tr(
+                "These hosts have not restored the backups of {owner}. {detail}",
+                owner=catalog.history[0].owner,
+                detail=detail,
+            )
+        text = tr(
+            "make these hosts the production of {deployment}, whose backups a restore uses?",
+            deployment=spec.name,
+        )
         await confirm(approve, question(text, detail), next="redkeep backup list")
         async with deployment.locked("backup"):
             owner = await read_owner(deployment)
@@ -196,9 +207,9 @@ async def replace_key(spec: Spec, file: Path, *, approve: Approve) -> str:
     """Makes REDKEEP_BACKUP_KEY the key in the local state, for the next ``apply``. Returns what to tell the user."""
     if not backup_key_from_environment():
         raise UsageError(
-            f"the environment variable {BACKUP_KEY_VARIABLE} is not set",
+            tr("the environment variable {name} is not set", name=BACKUP_KEY_VARIABLE),
             where="--replace",
-            next=f"read -rs {BACKUP_KEY_VARIABLE} && export {BACKUP_KEY_VARIABLE}, then try again",
+            next=tr("read -rs {name} && export {name}, then try again", name=BACKUP_KEY_VARIABLE),
         )
     async with open_deployment(spec, file, save_state=False, approve=approve) as deployment:
         deployment.require_created()
@@ -206,14 +217,20 @@ async def replace_key(spec: Spec, file: Path, *, approve: Approve) -> str:
         assert stored is not None
         deployment.secrets_file = with_backup_key(stored, replaceable=True)
         if deployment.secrets_file == stored:
-            return "The deployment already has this key. To give it to the hosts: redkeep apply"
+            return tr("The deployment already has this key. To give it to the hosts: redkeep apply")
         await _confirm_new_key(deployment, approve)
         deployment.local_state.save(deployment.secrets_file)
         kept = "".join(
-            f"Backups with the previous key need that key. It is {name} in {deployment.local_state.path}\n"
+            tr(
+                "Backups with the previous key need that key. It is {name} in {path}\n",
+                name=name,
+                path=deployment.local_state.path,
+            )
             for name in deployment.secrets_file.passwords.keys() - stored.passwords.keys() - {BACKUP}
         )
-        return f"The backup key is replaced.\n{kept}To give the new key to the hosts: redkeep apply"
+        return tr(
+            "The backup key is replaced.\n{kept}To give the new key to the hosts: redkeep apply", kept=kept
+        )
 
 
 async def _confirm_new_key(deployment: Deployment, approve: Approve) -> None:
@@ -223,12 +240,13 @@ async def _confirm_new_key(deployment: Deployment, approve: Approve) -> None:
     except RedkeepError:
         return  # the hosts have no backups set up, or cannot read the store
     if documents and not any("unreadable" in document for document in documents):
-        detail = (
-            f"The present key opens every backup in the store, so the key in {BACKUP_KEY_VARIABLE} opens none. "
-            "With it, redkeep restore finds only backups that are taken from then on."
+        detail = tr(
+            "The present key opens every backup in the store, so the key in {name} opens none. "
+            "With it, redkeep restore finds only backups that are taken from then on.",
+            name=BACKUP_KEY_VARIABLE,
         )
-        hint = f"to see the present key: unset {BACKUP_KEY_VARIABLE}; redkeep backup key"
-        await confirm(approve, question("replace the backup key?", detail), next=hint)
+        hint = tr("to see the present key: unset {name}; redkeep backup key", name=BACKUP_KEY_VARIABLE)
+        await confirm(approve, question(tr("replace the backup key?"), detail), next=hint)
 
 
 async def read_backups(deployment: Deployment, state: State) -> list[Backup]:
@@ -241,11 +259,13 @@ async def _verify_snapshot(script: Script, id_: str, name: str, emit: Emit, *, s
     try:
         (loaded,) = await script.json("prove", id_, name)
         node = re.sub(r"^[0-9a-f]{8}\.", "", name)
-        emit(Note(f"{node}: loaded into a temporary server, {loaded['keys']:,} keys"))
+        emit(
+            Note(tr("{node}: loaded into a temporary server, {keys:,} keys", node=node, keys=loaded["keys"]))
+        )
     except RedkeepError as error:
         if strict:
             raise
-        emit(Note(f"warning  not verified: {error.what}"))
+        emit(Note(tr("warning  not verified: {reason}", reason=error.what)))
 
 
 def host_for(state: State, snapshot: ShardSnapshot) -> str:
@@ -270,7 +290,7 @@ def _snapshot_sources(state: State) -> list[DesiredNode]:
         replicas = (other for other in answering if _replicates_from(views[other.name], primary, view))
         sources.append(next(replicas, primary))
     if not sources:
-        raise RefusedError("no primary answers", where=state.desired.spec.name, next="redkeep status")
+        raise RefusedError(tr("no primary answers"), where=state.desired.spec.name, next="redkeep status")
     return sources
 
 

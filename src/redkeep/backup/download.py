@@ -24,6 +24,7 @@ from redkeep.keys.tempserver import (
     TemporaryServer,
     run_temporary_server,
 )
+from redkeep.messages import tr
 from redkeep.model.events import Emit
 from redkeep.run.progress import ProgressMeter
 
@@ -49,7 +50,9 @@ def temporary_folders(parent: Path, backup: Backup, slot: int | None) -> Iterato
             folder.mkdir(mode=0o700, parents=True)
         yield folders
     except LoadFailed as error:
-        error.where = f"backup {backup.id}"  # not the server's log file: it is deleted with the folder
+        error.where = tr(
+            "backup {backup}", backup=backup.id
+        )  # not the server's log file: it is deleted with the folder
         raise
     finally:
         shutil.rmtree(root, ignore_errors=True)
@@ -82,8 +85,10 @@ async def download_snapshot(
         if size < expected_size and second > intact_until:
             last_good = iso_time(max(intact_until, snapshot.chain.since))
             raise RedkeepError(
-                "a part of the stored writes is damaged, or the store cannot be read; nothing was changed",
-                where=f"backup chain {chain}, after {last_good}",
+                tr(
+                    "a part of the stored writes is damaged, or the store cannot be read; nothing was changed"
+                ),
+                where=tr("backup chain {chain}, after {time}", chain=chain, time=last_good),
                 next=f"redkeep restore --at {last_good}",
             )
         await asyncio.to_thread(prepare_aof, aof_folder / "commands.aof", second)
@@ -91,9 +96,14 @@ async def download_snapshot(
         (aof_folder / "appendonly.aof.manifest").write_text(manifest, encoding="ascii")
     if digest != snapshot.sha256:
         raise RedkeepError(
-            "a snapshot is damaged or missing, or its download failed; nothing was changed",
-            where=f"backup {backup.id}: {snapshot.node}, read through {script.host.name}",
-            next="redkeep backup list, and restore another backup"
+            tr("a snapshot is damaged or missing, or its download failed; nothing was changed"),
+            where=tr(
+                "backup {backup}: {node}, read through {host}",
+                backup=backup.id,
+                node=snapshot.node,
+                host=script.host.name,
+            ),
+            next=tr("redkeep backup list, and restore another backup")
             if snapshot.chain
             else f"redkeep backup verify {backup.id}",
         )

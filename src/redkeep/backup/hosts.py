@@ -22,6 +22,7 @@ from redkeep.backup.timer import enable_timers_command, remove_timers_command, s
 from redkeep.errors import DamagedRecord, RedkeepError, RefusedError, UsageError
 from redkeep.hostscripts import script
 from redkeep.install import rclone, runtime
+from redkeep.messages import tr
 from redkeep.model.deploymentfile.sections import BackupSpec
 from redkeep.model.deploymentfile.spec import Spec
 from redkeep.model.events import Emit, Note
@@ -51,9 +52,9 @@ def backup_section(spec: Spec, file: Path) -> BackupSpec:
     """Returns the section ``backup`` of the deployment file. Raises ``UsageError`` if it is missing."""
     if spec.backup is None:
         raise UsageError(
-            "the deployment file does not say where to store backups",
+            tr("the deployment file does not say where to store backups"),
             where=str(file),
-            next="add `backup: {to: s3:https://ENDPOINT/BUCKET}` to the file, then run redkeep apply",
+            next=tr("add `backup: {to: s3:https://ENDPOINT/BUCKET}` to the file, then run redkeep apply"),
         )
     return spec.backup
 
@@ -64,7 +65,7 @@ def applied_settings(deployment: Deployment) -> BackupSpec:
     saved = deployment.local_state.load_secrets()
     if saved is None or saved.passwords.get(BACKUP) != deployment.secrets_file.passwords[BACKUP]:
         raise UsageError(
-            "the hosts do not have the current encryption key for backups yet",
+            tr("the hosts do not have the current encryption key for backups yet"),
             where=str(deployment.file),
             next="redkeep apply",
         )
@@ -103,9 +104,10 @@ async def install_script(deployment: Deployment, state: State, emit: Emit, *, st
         stored_credentials = await host.read(_credentials_path(deployment))
         if missing_variables and stored_credentials is None:
             raise UsageError(
-                f"the environment variable {missing_variables[0]} is not set",
+                tr("the environment variable {name} is not set", name=missing_variables[0]),
                 where=f"{deployment.file}: backup.environment",
-                next="; ".join(f"read -rs {v} && export {v}" for v in missing_variables) + ", then try again",
+                next="; ".join(f"read -rs {v} && export {v}" for v in missing_variables)
+                + tr(", then try again"),
             )
         host_settings = settings | {
             "HOST": name,
@@ -128,9 +130,11 @@ async def install_script(deployment: Deployment, state: State, emit: Emit, *, st
         moved = bool(previous and _STORE_LINES.findall(previous) != _STORE_LINES.findall(text))
         if moved and not start:
             raise UsageError(
-                "the hosts use another backup store or key; nothing was changed",
+                tr("the hosts use another backup store or key; nothing was changed"),
                 where=f"{deployment.file}: backup.to",
-                next="to make the hosts use this one: redkeep apply. To only look into it: redkeep backup rehearse",
+                next=tr(
+                    "to make the hosts use this one: redkeep apply. To only look into it: redkeep backup rehearse"
+                ),
             )
         keeps_settings = previous and not (start or deployment.unfinished.was_applied(deployment.spec))
         if keeps_settings:
@@ -142,11 +146,10 @@ async def install_script(deployment: Deployment, state: State, emit: Emit, *, st
             if start:
                 await _replace_credentials(deployment, name, new_credentials, emit)
             else:
-                emit(
-                    Note(
-                        "the hosts use their own access keys. To give them those of this shell: redkeep apply"
-                    )
+                note = tr(
+                    "the hosts use their own access keys. To give them those of this shell: redkeep apply"
                 )
+                emit(Note(note))
         if scheduled and (start or set(timers) & set(changed)):
             await host.run(enable_timers_command(layout))
         elif deployment.systemd and not (scheduled or keeps_settings):
@@ -156,14 +159,16 @@ async def install_script(deployment: Deployment, state: State, emit: Emit, *, st
     if backup_spec.to.startswith("/") and len(names) > 1:
         await _require_shared(deployment, names, backup_spec.to)
     if any(await asyncio.gather(*(install(number, name) for number, name in enumerate(names)))):
-        emit(
-            Note(
-                "warning  the backup store or its key has changed. Restore uses only the backups that this store "
-                "has with this key. To see them: redkeep backup list"
-            )
+        warning = tr(
+            "warning  the backup store or its key has changed. Restore uses only the backups that this store "
+            "has with this key. To see them: redkeep backup list"
         )
+        emit(Note(warning))
     if not existing:
-        emit(Note("warning  if all hosts are lost, you need the backup key. Save it now: redkeep backup key"))
+        warning = tr(
+            "warning  if all hosts are lost, you need the backup key. Save it now: redkeep backup key"
+        )
+        emit(Note(warning))
     if not owner.began:  # its oldest backup shows when it began, but only until that backup is deleted
         with contextlib.suppress(RedkeepError):
             catalog = await read_catalog(script_on(deployment, names[0], _APPLY_TIMEOUT_S), owner)
@@ -187,14 +192,15 @@ async def _replace_credentials(deployment: Deployment, name: str, content: bytes
         with contextlib.suppress(RedkeepError):
             await present.run("owners")
             await host.run(shlex.join(["rm", "-f", f"{path}.new"]))
-            emit(
-                Note(
-                    f"warning  {name} keeps its access keys, because those of this shell do not work: {error.what}"
-                )
+            warning = tr(
+                "warning  {host} keeps its access keys, because those of this shell do not work: {reason}",
+                host=name,
+                reason=error.what,
             )
+            emit(Note(warning))
             return
     await host.run(shlex.join(["mv", "-f", f"{path}.new", path]))
-    emit(Note(f"{name} has new access keys for the backup store"))
+    emit(Note(tr("{host} has new access keys for the backup store", host=name)))
 
 
 def server_hosts(state: State) -> list[str]:
@@ -218,7 +224,7 @@ async def read_owner(deployment: Deployment) -> Owner | None:
         try:
             owners += [Owner.from_json(text, f"{name}: {deployment.layout.backup_owner}")] if text else []
         except DamagedRecord as error:
-            error.next = "delete that file, then run redkeep apply"
+            error.next = tr("delete that file, then run redkeep apply")
             errors.append(error)
     if errors and not owners:
         raise errors[0]
@@ -259,7 +265,7 @@ async def set_up(deployment: Deployment, state: State, emit: Emit) -> None:
     try:
         owner = await install_script(deployment, state, emit, start=True)
     except RedkeepError as error:
-        emit(Note(f"warning  backups are not set up: {error.what}. {error.next}"))
+        emit(Note(tr("warning  backups are not set up: {what}. {next}", what=error.what, next=error.next)))
         return
     await _prepare_restores(deployment, state, emit)
     first = script_on(deployment, server_hosts(state)[0], _APPLY_TIMEOUT_S)
@@ -268,7 +274,13 @@ async def set_up(deployment: Deployment, state: State, emit: Emit) -> None:
             emit(Note(text))
         await first.run("announce")
     except RedkeepError as error:
-        emit(Note(f"warning  backups will fail on {first.host.name}: {error.what}. {error.next}"))
+        warning = tr(
+            "warning  backups will fail on {host}: {what}. {next}",
+            host=first.host.name,
+            what=error.what,
+            next=error.next,
+        )
+        emit(Note(warning))
         with contextlib.suppress(RedkeepError):
             await record_problem(deployment, first.host.name, f"{_SET_UP}{error.what}")
         return
@@ -297,9 +309,13 @@ async def _require_shared(deployment: Deployment, names: Sequence[str], folder: 
     for name, result in zip(names, results, strict=True):
         if not result.ok:
             raise RefusedError(
-                f"the hosts do not share this directory: {name} does not see what {names[0]} writes",
+                tr(
+                    "the hosts do not share this directory: {host} does not see what {writer} writes",
+                    host=name,
+                    writer=names[0],
+                ),
                 where=f"{deployment.file}: backup.to: {folder}",
-                next="mount the same directory on all hosts (NFS), or use S3",
+                next=tr("mount the same directory on all hosts (NFS), or use S3"),
             )
 
 

@@ -18,6 +18,7 @@ from redkeep.errors import EngineError, RedkeepError, UsageError
 from redkeep.install import condaforge
 from redkeep.keys.scratch import scratch_folder
 from redkeep.keys.tempserver import Binary, LoadFailed, binary_at
+from redkeep.messages import tr
 from redkeep.model.engine import Engine, Flavor, Version
 from redkeep.model.events import Emit, Note
 from redkeep.model.keytally import Tally
@@ -43,7 +44,7 @@ async def keys_of_snapshot(path: Path, server: Path | None, emit: Emit) -> KeysR
         except LoadFailed as error:
             error.where = str(path)  # not the server's log file: it is deleted with the folder
             if "RDB reading" in error.reason or "Short read" in error.reason:
-                error.what = f"the file is damaged or cut off; {error.what}"
+                error.what = tr("the file is damaged or cut off; {what}", what=error.what)
             raise
     time = datetime.fromtimestamp(modified, UTC).isoformat(timespec="seconds")
     return KeysReport(str(path), time, tally.result(), notes=notes)
@@ -56,8 +57,10 @@ def _copy(path: Path, copy: Path) -> float:
         with path.open("rb") as file:
             content = gzip.GzipFile(fileobj=file) if file.peek(2)[:2] == b"\x1f\x8b" else file
             if not re.match(rb"REDIS\d{4}|VALKEY\d{3}", start := content.read(9)):
-                hint = "give a snapshot, such as dump.rdb. To get one from a server: redis-cli --rdb dump.rdb"
-                raise UsageError("this is not an RDB file", where=str(path), next=hint)
+                hint = tr(
+                    "give a snapshot, such as dump.rdb. To get one from a server: redis-cli --rdb dump.rdb"
+                )
+                raise UsageError(tr("this is not an RDB file"), where=str(path), next=hint)
             with copy.open("w+b") as output:
                 output.write(start)
                 shutil.copyfileobj(content, output, 1 << 20)
@@ -69,10 +72,14 @@ def _copy(path: Path, copy: Path) -> float:
     except (OSError, EOFError, zlib.error) as error:
         reason = getattr(error, "strerror", None) or error
         if copy.exists():
-            hint = "check that the file is whole, and that the folder in TMPDIR has room for a copy"
-            raise RedkeepError(f"the file cannot be copied: {reason}", where=str(path), next=hint) from None
-        hint = "check the path and its permissions"
-        raise UsageError(f"cannot read the file: {reason}", where=str(path), next=hint) from None
+            hint = tr("check that the file is whole, and that the folder in TMPDIR has room for a copy")
+            raise RedkeepError(
+                tr("the file cannot be copied: {reason}", reason=reason), where=str(path), next=hint
+            ) from None
+        hint = tr("check the path and its permissions")
+        raise UsageError(
+            tr("cannot read the file: {reason}", reason=reason), where=str(path), next=hint
+        ) from None
 
 
 async def measure_snapshot(
@@ -88,17 +95,26 @@ async def measure_snapshot(
     append_script(folder, "*", _LIFETIME_MS)
     async with load_snapshot(folder, binary, emit) as loaded:
         counts, node = await take_counts(loaded), loaded.nodes[0]
-        progress = ProgressMeter("measuring", counts.stored, emit, keys=True)
+        progress = ProgressMeter(tr("measuring"), counts.stored, emit, keys=True)
         tally = await measure_keys(KeySource(name, node.client, node.info, None, 0), None, progress.add)
         progress.end()
     notes = []
     if writer is None or _series(writer) != _series(binary.engine):
-        written = f"{writer.name} wrote the file. " if writer else ""
+        written = tr("{writer} wrote the file. ", writer=writer.name) if writer else ""
         notes.append(
-            f"{written}The sizes are those in {binary.engine.name}. For another server, add --server PATH."
+            tr(
+                "{written}The sizes are those in {engine}. For another server, add --server PATH.",
+                written=written,
+                engine=binary.engine.name,
+            )
         )
     if counts.expired:
-        notes.append(f"{counts.expired:,} of the keys have expired since the snapshot. They are counted.")
+        notes.append(
+            tr(
+                "{expired:,} of the keys have expired since the snapshot. They are counted.",
+                expired=counts.expired,
+            )
+        )
     return tally, tuple(notes)
 
 

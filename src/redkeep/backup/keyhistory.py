@@ -21,6 +21,7 @@ from redkeep.errors import RedkeepError, RefusedError, UsageError
 from redkeep.keys.accounting import account
 from redkeep.keys.scratch import scratch_folder
 from redkeep.keys.shards import Shards, shards_of
+from redkeep.messages import tr
 from redkeep.model.deploymentfile.spec import Spec
 from redkeep.model.events import Approve, Emit
 from redkeep.model.keytally import Tally, growth
@@ -95,9 +96,11 @@ async def keys_in_backups(
         history = [(backup, summaries[backup.id]) for backup in earlier if backup.id in summaries]
         if since_s and not history:
             raise UsageError(
-                f"no {'earlier ' * bool(chosen)}backup has a summary of its keys yet",
-                where="the backup store",
-                next="each new backup gets one. To take the first: redkeep backup now",
+                tr("no earlier backup has a summary of its keys yet")
+                if chosen
+                else tr("no backup has a summary of its keys yet"),
+                where=tr("the backup store"),
+                next=tr("each new backup gets one. To take the first: redkeep backup now"),
             )
         if chosen is None:
             report, tally = await _present(spec, store, history, every_key=every_key, emit=emit)
@@ -111,7 +114,8 @@ async def keys_in_backups(
     points = [(backup.time, summary) for backup, summary in history if backup.id != report.backup]
     if (age := end - history[0][0].second) < since_s * 0.9:
         report = replace(
-            report, notes=(*report.notes, f"The oldest summary is only {duration(round(age))} old.")
+            report,
+            notes=(*report.notes, tr("The oldest summary is only {age} old.", age=duration(round(age)))),
         )
     return replace(report, growth=growth([*points, (report.time, tally)]))
 
@@ -129,7 +133,10 @@ def _spread(backups: list[Backup], start: float) -> list[Backup]:
 
 def _of_backup(spec: Spec, backup: Backup, tally: Tally, process: ProcessMemory | None = None) -> KeysReport:
     return KeysReport(
-        f"{spec.name}, backup {backup.id}", backup.time, tally.result(process), backup=backup.id
+        tr("{deployment}, backup {backup}", deployment=spec.name, backup=backup.id),
+        backup.time,
+        tally.result(process),
+        backup=backup.id,
     )
 
 
@@ -141,17 +148,17 @@ async def _present(
     async with contextlib.AsyncExitStack() as stack:
         try:
             if store.deployment is None:
-                raise RedkeepError("no host answers", where=spec.name, next="redkeep check")
+                raise RedkeepError(tr("no host answers"), where=spec.name, next="redkeep check")
             shards = await stack.enter_async_context(shards_of(store.deployment))
         except RedkeepError as error:
             if every_key or len(history) == 1:
                 raise
-            tally.not_seen.append(f"the changes after the newest backup: {error.what}")
+            tally.not_seen.append(tr("the changes after the newest backup: {what}", what=error.what))
             return _of_backup(spec, backup, tally), tally
         process = ProcessMemory.total(process_memory(shard.server.info) for shard in shards.shards)
         if every_key or len(history) == 1 or not (shards.not_seen or _is_current(tally, shards, process)):
             if shards.not_seen:
-                what = f"the growth is unknown without {shards.not_seen[0]}"
+                what = tr("the growth is unknown without {not_seen}", not_seen=shards.not_seen[0])
                 raise RedkeepError(what, where=spec.name, next="redkeep check")
             return await account(spec.name, shards, every_key=every_key, emit=emit)
     return _of_backup(spec, backup, tally, process), tally
@@ -171,13 +178,15 @@ async def _measure_backup(
 ) -> tuple[Tally, tuple[str, ...]]:
     """Downloads the snapshots, and loads one after the other into a temporary server on this computer."""
     if backup.has_duplicate_slots:
-        what = "two nodes stored the same hash slots, so their keys would count twice"
+        what = tr("two nodes stored the same hash slots, so their keys would count twice")
         raise RefusedError(
-            what, where=f"backup {backup.id}", next="redkeep backup list, and choose another backup"
+            what,
+            where=tr("backup {backup}", backup=backup.id),
+            next=tr("redkeep backup list, and choose another backup"),
         )
     total, notes = Tally(), list[str]()
     with temporary_folders(store.folder, backup, None) as folders:
-        progress = ProgressMeter("downloading", backup.bytes, emit)
+        progress = ProgressMeter(tr("downloading"), backup.bytes, emit)
         for snapshot, folder in folders.items():
             await download_snapshot(store.script, backup, snapshot, folder, progress)
         progress.end()

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from redkeep.backup.owners import Catalog
+from redkeep.messages import tr
 from redkeep.model.sizes import duration
 from redkeep.state.secrets.passwords import USE_SAVED_KEY
 
@@ -17,25 +18,32 @@ _MANUAL_SILENCE_S = 86400
 def owner_notices(catalog: Catalog, interval: int | None, now: float) -> Iterator[str]:
     """``interval`` is the number of seconds between scheduled backups."""
     if catalog.needs_another_key:
-        yield (
+        yield tr(
             "warning  the store has backups of earlier hosts that are encrypted with another key. If you do not need "
-            f"them, run redkeep backup claim. To restore them: {USE_SAVED_KEY}"
+            "them, run redkeep backup claim. To restore them: {advice}",
+            advice=USE_SAVED_KEY,
         )
     for other in catalog.owners.values():
         silence = max(0, now - other.last_active)
         limit = _WRITES_SILENCE_S if other.chains else 2 * interval if interval else _MANUAL_SILENCE_S
         replaced = other.record.installation == catalog.me.source and other.last_active <= catalog.own.began
         if other != catalog.own and silence < limit and not (other.record.destroyed or replaced):
-            advice = "Their backups are kept apart from those of these hosts"
+            advice = tr("Their backups are kept apart from those of these hosts")
             if other.began < catalog.own.began and not catalog.me.claimed:
-                advice = "If they are lost, ignore this. If they keep running, these hosts count as a spare"
-                advice += "" if catalog.awaits_restore else ", until you run: redkeep backup claim"
-            yield (
-                f"warning  other hosts may still write to this backup store: {other} did so {duration(silence)} ago. "
-                f"{advice}"
+                advice = tr(
+                    "If they are lost, ignore this. If they keep running, these hosts count as a spare"
+                )
+                advice += "" if catalog.awaits_restore else tr(", until you run: redkeep backup claim")
+            yield tr(
+                "warning  other hosts may still write to this backup store: {other} did so {silence} ago. "
+                "{advice}",
+                other=other,
+                silence=duration(silence),
+                advice=advice,
             )
     if catalog.awaits_restore:
-        yield (
-            f"the store has the backups of earlier hosts: {catalog.history[0].owner}. To bring their data back, run "
-            "redkeep restore. Only if you do not want that data: redkeep backup claim"
+        yield tr(
+            "the store has the backups of earlier hosts: {owner}. To bring their data back, run "
+            "redkeep restore. Only if you do not want that data: redkeep backup claim",
+            owner=catalog.history[0].owner,
         )

@@ -21,11 +21,12 @@ from typing import Any
 
 from redkeep.backup.backups import Backup, Chain, host_of, short
 from redkeep.errors import DamagedRecord, RefusedError, UsageError
+from redkeep.messages import tr
 from redkeep.model.finding import listed
 from redkeep.model.formats import Document, Format
 from redkeep.model.values import Value
 
-OWNER = Format("the record of the backups' owner", "redkeep apply writes it again")
+OWNER = Format(tr("the record of the backups' owner"), tr("redkeep apply writes it again"))
 #: A rehearsal or an unfinished recovery does not last this long. Older hosts might be the production.
 _TRIAL_S = 2 * 86400
 #: Later times than this in the future come from a wrong clock.
@@ -76,7 +77,7 @@ def parse_owners(text: str) -> list[Owner]:
     owners = []
     for line in text.splitlines():
         with suppress(DamagedRecord):
-            owners.append(Owner.from_json(line, "the backup store: *.owner.json"))
+            owners.append(Owner.from_json(line, tr("the backup store: *.owner.json")))
     return owners
 
 
@@ -119,7 +120,7 @@ class Stored(Value):
         return any(not self.backups or any(end for end, _ in chain.pieces) for chain in self.chains)
 
     def __str__(self) -> str:
-        return f"owner {self.id}" + (f" ({listed(self.hosts, 3)})" if self.hosts else "")
+        return tr("owner {owner}", owner=self.id) + (f" ({listed(self.hosts, 3)})" if self.hosts else "")
 
 
 class Period(Value):
@@ -186,7 +187,11 @@ class Catalog(Value):
         found = [owner for name, owner in self.owners.items() if name.startswith(text.strip().lower())]
         if len(found) == 1:
             return found[0]
-        what = f"more than one owner begins with {text}" if found else f"the store has no owner {text}"
+        what = (
+            tr("more than one owner begins with {text}", text=text)
+            if found
+            else tr("the store has no owner {text}", text=text)
+        )
         raise UsageError(what, where="--owner", next="redkeep backup list")
 
     @cached_property

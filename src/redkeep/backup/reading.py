@@ -12,6 +12,8 @@ from redkeep.backup.chains import parse_chains
 from redkeep.backup.owners import Catalog, Owner, parse_owners
 from redkeep.errors import NewerRecord, RedkeepError, RefusedError
 from redkeep.hosts.base import Host
+from redkeep.messages import tr
+from redkeep.messages.recognition import recognized
 from redkeep.model.events import Emit, Note
 from redkeep.model.finding import listed
 from redkeep.model.values import Value
@@ -30,12 +32,18 @@ class Script(Value):
         result = await self.host.run(shlex.join([*self.command, *words]), timeout=self.timeout_s, check=False)
         if not result.ok:
             lines = result.stderr.strip().splitlines()
-            what = lines[-1] if lines else f"the backup script ended with status {result.status}"
-            hint = "correct that, then run the same command again"
+            what = (
+                recognized(lines[-1])
+                if lines
+                else tr("the backup script ended with status {status}", status=result.status)
+            )
+            hint = tr("correct that, then run the same command again")
             if re.search("StatusCode: 40[13]|Forbidden|InvalidAccessKey|SignatureDoesNotMatch", what):
-                hint = "check the access keys and their rights. To change them, set the variables of backup.environment, "
-                hint += "and run redkeep apply"
-            raise RedkeepError(what, where=f"host {self.host.name}", next=hint)
+                hint = tr(
+                    "check the access keys and their rights. To change them, set the variables of "
+                    "backup.environment, and run redkeep apply"
+                )
+            raise RedkeepError(what, where=tr("host {host}", host=self.host.name), next=hint)
         return result.stdout
 
     async def json(self, *words: str) -> list[dict[str, Any]]:
@@ -67,6 +75,9 @@ async def read_catalog(script: Script, me: Owner, *, needs_chains: bool = False)
 def warn_of_unreadable(catalog: Catalog, emit: Emit) -> None:
     errors = sorted(catalog.errors.items())
     if names := [error.where.rpartition(" ")[2] for _, error in errors if not isinstance(error, NewerRecord)]:
-        emit(Note(f"warning  damaged, or encrypted with another key: {listed(names, 1)}"))
+        emit(Note(tr("warning  damaged, or encrypted with another key: {names}", names=listed(names, 1))))
     if newer := [id_ for id_, error in reversed(errors) if isinstance(error, NewerRecord)]:
-        emit(Note(f"warning  written by a newer Redkeep: {listed(newer, 1)}. To use it, upgrade Redkeep"))
+        warning = tr(
+            "warning  written by a newer Redkeep: {newer}. To use it, upgrade Redkeep", newer=listed(newer, 1)
+        )
+        emit(Note(warning))

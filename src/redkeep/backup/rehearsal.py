@@ -25,6 +25,8 @@ from redkeep.hosts.local import LocalHost
 from redkeep.hostscripts import script as script_text
 from redkeep.install import rclone
 from redkeep.keys.tempserver import binary_at
+from redkeep.messages import tr
+from redkeep.messages.recognition import recognized
 from redkeep.model.deploymentfile.spec import Spec
 from redkeep.model.events import Approve, Emit, Note
 from redkeep.model.values import Value
@@ -82,12 +84,12 @@ async def rehearse(
             chosen = choose(catalog, id_, second, owner, emit)
             folders = stack.enter_context(temporary_folders(root, chosen, None))
             download_began = time.monotonic()
-            progress = ProgressMeter("downloading", chosen.bytes, emit)
+            progress = ProgressMeter(tr("downloading"), chosen.bytes, emit)
             for snapshot, folder in folders.items():
                 await download_snapshot(script, chosen, snapshot, folder, progress)
             progress.end()
         except RedkeepError as error:  # the advice must not lead from a rehearsal to a real restore
-            error.next = error.next.replace("redkeep restore", "redkeep backup rehearse")
+            error.next = recognized(error.next.replace("redkeep restore", "redkeep backup rehearse"))
             raise
         download_seconds = time.monotonic() - download_began
         binary = await binary_at(
@@ -110,13 +112,18 @@ async def rehearse(
 
 def _wrong_key() -> UsageError:
     key = backup_key_from_environment()
-    spaces = ", and begins or ends with a space" if key != key.strip() else ""
+    spaces = tr(", and begins or ends with a space") if key != key.strip() else ""
     return UsageError(
-        "this key opens no backup in the store: they are encrypted with another key",
-        where=f"{BACKUP_KEY_VARIABLE} has {len(key)} characters{spaces}"
+        tr("this key opens no backup in the store: they are encrypted with another key"),
+        where=tr(
+            "{name} has {count} characters{spaces}", name=BACKUP_KEY_VARIABLE, count=len(key), spaces=spaces
+        )
         if key
-        else "the key in the local state",
-        next=f"compare it with the key of the hosts that took the backups: env -u {BACKUP_KEY_VARIABLE} redkeep backup key",
+        else tr("the key in the local state"),
+        next=tr(
+            "compare it with the key of the hosts that took the backups: env -u {name} redkeep backup key",
+            name=BACKUP_KEY_VARIABLE,
+        ),
     )
 
 
@@ -141,11 +148,12 @@ async def read_store(
                 if await host.read(deployment.layout.backup_settings):
                     script = Script(host, (deployment.layout.backup_script,))
                     catalog = await read_catalog(script, newcomer)
-                    emit(
-                        Note(
-                            f"warning  reading through {name}. Without the hosts, this fails: {problem.what}"
-                        )
+                    warning = tr(
+                        "warning  reading through {host}. Without the hosts, this fails: {reason}",
+                        host=name,
+                        reason=problem.what,
                     )
+                    emit(Note(warning))
                     return script, catalog, name
     raise problem
 
@@ -158,15 +166,19 @@ async def _local_script(spec: Spec, file: Path, root: Path, emit: Emit) -> Scrip
     missing = [name for name in section.environment if not os.environ.get(name)]
     for name in missing if key else [BACKUP_KEY_VARIABLE]:
         raise UsageError(
-            f"the environment variable {name} is not set",
-            where="this computer",
-            next=f"read -rs {name} && export {name}, then try again",
+            tr("the environment variable {name} is not set", name=name),
+            where=tr("this computer"),
+            next=tr("read -rs {name} && export {name}, then try again", name=name),
         )
     if section.to.startswith("/") and not await asyncio.to_thread(Path(section.to, spec.name).is_dir):
         raise UsageError(
-            f"this computer has no directory {section.to}/{spec.name}",
+            tr(
+                "this computer has no directory {folder}/{deployment}",
+                folder=section.to,
+                deployment=spec.name,
+            ),
             where=f"{file}: backup.to",
-            next="mount the store there, or run the command on a computer that has it",
+            next=tr("mount the store there, or run the command on a computer that has it"),
         )
     program = await rclone.on_this_computer(lambda text: emit(Note(text)))
     files = {

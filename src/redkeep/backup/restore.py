@@ -31,6 +31,7 @@ from redkeep.backup.restoresteps import not_recorded
 from redkeep.backup.safetycopy import still_exists
 from redkeep.errors import LockedError, RedkeepError
 from redkeep.keys.primaries import Primaries, primaries_of_file
+from redkeep.messages import tr
 from redkeep.model.deploymentfile.spec import Spec
 from redkeep.model.events import Approve, Emit, Note
 from redkeep.run.door import begin_change
@@ -54,9 +55,12 @@ async def restore(
             if not (leader and view and view.running):
                 raise
             if options.out or not options.repeats(view.about, str(file) if options.into else ""):
-                error.next = f"the hosts run another restore. To see its end: {follow_command(deployment)}"
+                error.next = tr(
+                    "the hosts run another restore. To see its end: {command}",
+                    command=follow_command(deployment),
+                )
                 raise
-            emit(Note("the hosts are running this restore already"))
+            emit(Note(tr("the hosts are running this restore already")))
             return await follow(deployment, leader, options, approve, emit)
 
 
@@ -88,11 +92,11 @@ async def _restore(spec: Spec, file: Path, options: RestoreOptions, approve: App
             try:
                 return await _on_hosts(origin, into, target, plan, started, approve, emit)
             except HostUnfit as error:
-                emit(
-                    Note(
-                        f"warning  the keys pass through this computer, because the hosts cannot restore them: {error.what}"
-                    )
+                warning = tr(
+                    "warning  the keys pass through this computer, because the hosts cannot restore them: {reason}",
+                    reason=error.what,
                 )
+                emit(Note(warning))
                 # These connections were idle, and a server might have closed them.
                 target = await enter(primaries_of_file(deployment.spec, deployment.file, approve))
         await enter(deployment.locked("restore"))
@@ -118,9 +122,13 @@ async def _on_hosts(
     needs_file = options.saves_matching_keys or (
         options.replaces_all and options.safety_copy and not plan.has_store
     )
-    when = "once the current keys are saved on it" if needs_file else "meanwhile"
-    emit(Note(f"the hosts restore the keys; this computer may go offline {when}"))
-    emit(Note(f"to follow from any computer: {follow_command(deployment)}"))
+    offline = (
+        tr("the hosts restore the keys; this computer may go offline once the current keys are saved on it")
+        if needs_file
+        else tr("the hosts restore the keys; this computer may go offline meanwhile")
+    )
+    emit(Note(offline))
+    emit(Note(tr("to follow from any computer: {command}", command=follow_command(deployment))))
     try:
         return await follow(deployment, leader, options, approve, emit, others)
     except asyncio.CancelledError:

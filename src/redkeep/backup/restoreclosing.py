@@ -13,14 +13,15 @@ from collections.abc import Awaitable, Mapping
 from redkeep.errors import RedkeepError, WireError
 from redkeep.keys.primaries import Primaries, Primary
 from redkeep.keys.saving import catch_up, written_offsets
+from redkeep.messages import tr
 from redkeep.model.events import Emit, Note
 from redkeep.planning.hostfiles.acl import APP, CLOSED
 from redkeep.wire import replies
 from redkeep.wire.client import Client
 
-STAYS_CLOSED = (
-    "until a restore has ended, applications are refused, except by a server that has restarted. "
-    "To let them use the incomplete keys: redkeep apply"
+STAYS_CLOSED = tr(
+    "warning  until a restore has ended, applications are refused, except by a server that has "
+    "restarted. To let them use the incomplete keys: redkeep apply"
 )
 
 
@@ -53,14 +54,19 @@ async def wait_for_replicas(target: Primaries, replicas: set[str], emit: Emit) -
                 return name not in replicas or await catch_up(node, target, offsets)
         except RedkeepError as error:
             if name in replicas:
-                emit(Note(f"warning  the replica {name} might lack restored keys: {error.what}"))
+                warning = tr(
+                    "warning  the replica {node} might lack restored keys: {reason}",
+                    node=name,
+                    reason=error.what,
+                )
+                emit(Note(warning))
             return True
 
     others = _others(target)
     for name, follows in zip(others, await asyncio.gather(*map(wait, others, others.values())), strict=True):
         if not follows:
-            hint = "when redkeep status shows one primary for each shard, run the same command again"
-            raise RedkeepError("a failover has interrupted the restore", where=name, next=hint)
+            hint = tr("when redkeep status shows one primary for each shard, run the same command again")
+            raise RedkeepError(tr("a failover has interrupted the restore"), where=name, next=hint)
 
 
 async def open_deployment_again(target: Primaries, settings: Mapping[str, str], emit: Emit) -> None:
@@ -72,7 +78,12 @@ async def open_deployment_again(target: Primaries, settings: Mapping[str, str], 
                 await _open_server(client)
                 await client.all([("CONFIG", "SET", *setting) for setting in settings.items()])
         except WireError as error:
-            emit(Note(f"warning  {name} might still refuse applications: {error.what}. Run: redkeep apply"))
+            warning = tr(
+                "warning  {node} might still refuse applications: {reason}. Run: redkeep apply",
+                node=name,
+                reason=error.what,
+            )
+            emit(Note(warning))
 
     others = _others(target)
     await asyncio.gather(*map(open_replica, others, others.values()))

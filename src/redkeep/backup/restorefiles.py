@@ -18,6 +18,7 @@ from pathlib import Path
 from redkeep.backup.restoreclosing import close_server
 from redkeep.errors import EngineError, NodeUnreachable, ReplyError, WireError
 from redkeep.keys.primaries import Primary, read_primary
+from redkeep.messages import tr
 from redkeep.model.events import Emit, Progress
 from redkeep.wire import replies
 from redkeep.wire.client import Client
@@ -31,7 +32,7 @@ Keyspace = dict[int, dict[str, int]]
 START_SECONDS = 120.0
 _POLL_SECONDS = 0.05
 _MIB = 1 << 20
-AGAIN = "when redkeep status reaches all servers, run the same command again; it then copies the keys"
+AGAIN = tr("when redkeep status reaches all servers, run the same command again; it then copies the keys")
 
 
 class StagedFile:
@@ -62,7 +63,7 @@ class StagedFile:
         async with await connect() as client:
             before = await read_primary(client, name)
             if before.info["role"] != "master":
-                raise EngineError("a failover has interrupted the restore", where=name, next=AGAIN)
+                raise EngineError(tr("a failover has interrupted the restore"), where=name, next=AGAIN)
             await client.call("CONFIG", "REWRITE")  # settings that were changed by hand survive the restart
             (self._data / "restore.staged").replace(self._data / "restore.rdb")
             self._stopped = True
@@ -77,9 +78,9 @@ class StagedFile:
             size = os.fstat(self._descriptor).st_size / _MIB
             while (node := await read_primary(client, name)).info["loading"] == "1":
                 done = int(node.info.get("loading_loaded_bytes", 0)) / _MIB
-                emit(Progress("starting", round(min(done, size - 0.1), 1), round(size, 1), "MiB"))
+                emit(Progress(tr("starting"), round(min(done, size - 0.1), 1), round(size, 1), "MiB"))
                 await asyncio.sleep(2 * _POLL_SECONDS)
-            emit(Progress("starting", round(size, 1), round(size, 1), "MiB"))
+            emit(Progress(tr("starting"), round(size, 1), round(size, 1), "MiB"))
         self._require_loaded(node)
         return node.info["run_id"]
 
@@ -92,13 +93,17 @@ class StagedFile:
             for counts in self._keyspace.values()
         )
         if os.path.lexists(self._data / "restore.rdb"):
-            raise EngineError("the server has restarted without its new file", where=node.name, next=AGAIN)
+            raise EngineError(
+                tr("the server has restarted without its new file"), where=node.name, next=AGAIN
+            )
         if loaded < least:
             raise EngineError(
-                f"the server has loaded {loaded:,} of {least:,} keys", where=node.name, next=AGAIN
+                tr("the server has loaded {loaded:,} of {least:,} keys", loaded=loaded, least=least),
+                where=node.name,
+                next=AGAIN,
             )
         if node.info["role"] != "master":
-            raise EngineError("a failover has interrupted the restore", where=node.name, next=AGAIN)
+            raise EngineError(tr("a failover has interrupted the restore"), where=node.name, next=AGAIN)
 
 
 def remove_files(data: Path) -> None:
@@ -116,4 +121,4 @@ async def _restarted(name: str, connect: Connect, old_run_id: str) -> Client:
             if replies.info(await client.call("INFO", "server"))["run_id"] != old_run_id:
                 stack.pop_all()
                 return client
-    raise EngineError("the server has not started again", where=name, next=AGAIN)
+    raise EngineError(tr("the server has not started again"), where=name, next=AGAIN)

@@ -17,6 +17,8 @@ from redkeep.backup.restorerequest import Restored, RestoreOptions
 from redkeep.backup.safetycopy import save_to_file
 from redkeep.errors import HostError, RedkeepError, UsageError
 from redkeep.keys.primaries import primaries_of_file
+from redkeep.messages import tr
+from redkeep.messages.recognition import recognized
 from redkeep.model.deploymentfile.spec import Spec
 from redkeep.model.events import Approve, Emit, Note, confirm, question
 from redkeep.model.formats import MALFORMED
@@ -66,21 +68,21 @@ async def follow(
                 await leader.tell(f"answer-{answered}", answer)
         await _end(deployment, leader, others, failed=last.error is not None)
     except HostError as error:
-        error.what = f"{error.what}; the hosts might still be restoring"
-        error.next = f"when the host answers again: {follow_command(deployment)}"
+        error.what = tr("{what}; the hosts might still be restoring", what=error.what)
+        error.next = tr("when the host answers again: {command}", command=follow_command(deployment))
         raise
     if last.error:
         if isinstance(last.error, HostUnfit | JobDied) and not (last.state or {}).get("begun"):
-            last.error.next = (
+            last.error.next = tr(
                 "nothing was changed. Run the restore again; with --here, this computer does the work"
             )
         elif not last.ended and options.replaces_all:  # a job that was killed could not say this
-            emit(Note(f"warning  {STAYS_CLOSED}"))
+            emit(Note(STAYS_CLOSED))
         raise last.error
     try:
         return Restored.from_record(last.result)
     except MALFORMED:
-        raise JOB.damaged(f"host {leader.host.name}: {leader.folder}") from None
+        raise JOB.damaged(tr("host {host}: {folder}", host=leader.host.name, folder=leader.folder)) from None
 
 
 async def _answer(
@@ -100,7 +102,7 @@ async def _answer(
     try:
         async with in_background(show_presence()):
             if "text" in asked:
-                return {"result": await approve(question(str(asked["text"])))}
+                return {"result": await approve(question(recognized(str(asked["text"]))))}
             async with primaries_of_file(deployment.spec, deployment.file, approve) as target:
                 return {"result": (await save_to_file(deployment, target, options, emit)).as_json()}
     except RedkeepError as error:
@@ -118,8 +120,11 @@ async def cancel_unless_begun(deployment: Deployment, leader: Job, others: Seque
                 break
             if not view.running:
                 await _end(deployment, leader, others, failed=True)
-                return Interrupted("the restore is cancelled; nothing was changed")
-    return Interrupted("the hosts continue the restore", next=f"to see its end: {follow_command(deployment)}")
+                return Interrupted(tr("the restore is cancelled; nothing was changed"))
+    return Interrupted(
+        tr("the hosts continue the restore"),
+        next=tr("to see its end: {command}", command=follow_command(deployment)),
+    )
 
 
 def follow_command(deployment: Deployment) -> str:
@@ -151,11 +156,11 @@ async def follow_last(
         leader, view = await _require_restore(deployment)
         options = RestoreOptions.from_json(view.about["options"])
         if not view.running:
-            emit(
-                Note(
-                    f"this restore began at {local_time(iso_time(int(view.about['started'])))}, and has ended"
-                )
+            note = tr(
+                "this restore began at {time}, and has ended",
+                time=local_time(iso_time(int(view.about["started"]))),
             )
+            emit(Note(note))
         return await follow(deployment, leader, options, approve, emit), options
 
 
@@ -164,9 +169,13 @@ async def stop(spec: Spec, file: Path, *, approve: Approve) -> str:
     async with open_deployment(spec, file, save_state=False, approve=approve) as deployment:
         jobs = _jobs(deployment)
         if not any(view.running for view in await asyncio.gather(*(job.look() for job in jobs))):
-            raise UsageError("the hosts run no restore", where=str(file), next="redkeep status")
-        detail = "If it has deleted the current keys already, keys are missing until you restore again."
-        await confirm(approve, question(f"stop the restore of {spec.name}?", detail), next=FOLLOW)
+            raise UsageError(tr("the hosts run no restore"), where=str(file), next="redkeep status")
+        detail = tr("If it has deleted the current keys already, keys are missing until you restore again.")
+        await confirm(
+            approve,
+            question(tr("stop the restore of {deployment}?", deployment=spec.name), detail),
+            next=FOLLOW,
+        )
         if led := await last_restore(deployment):
             await led[0].stop()
             await led[0].mark_seen()
@@ -181,7 +190,9 @@ async def _require_restore(deployment: Deployment) -> tuple[Job, JobView]:
     if deployment.fleet.failed and not (found and found[1].running):
         raise next(iter(deployment.fleet.failed.values()))
     if found is None:
-        raise UsageError("these hosts have run no restore", where=str(deployment.file), next="redkeep status")
+        raise UsageError(
+            tr("these hosts have run no restore"), where=str(deployment.file), next="redkeep status"
+        )
     return found
 
 

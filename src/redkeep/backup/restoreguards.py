@@ -15,33 +15,47 @@ from redkeep.keys.fitting import require_storable
 from redkeep.keys.primaries import Primaries
 from redkeep.keys.room import Demand
 from redkeep.keys.scanning import map_databases
+from redkeep.messages import joined, tr
 from redkeep.model.commands import commands_in
 from redkeep.model.events import Approve, Emit, Note, confirm, question
 from redkeep.wire import replies
 
-_MORE_MEMORY = "raise `maxmemory` in the deployment file and run redkeep apply"
+_MORE_MEMORY = tr("raise `maxmemory` in the deployment file and run redkeep apply")
 _MAX_NAMES = 3
-KEEP_EXPIRED = "add --keep-expired 1h, or --keep-expired forever"
+KEEP_EXPIRED = tr("add --keep-expired 1h, or --keep-expired forever")
 
 
 async def confirm_restore(
     name: str, target: Primaries, chosen: Backup, options: RestoreOptions, approve: Approve, *, resumed: bool
 ) -> None:
     when = local_time(chosen.time)
-    count = f"{chosen.keys:,} " if chosen.keys is not None else ""
-    text = f"replace all {sum(target.databases.values()):,} keys of {name} with the {count}keys of {when}?"
-    saving = "The current keys and functions are backed up first."
+    text = (
+        tr("replace all {count:,} keys of {name} with the keys of {when}?")
+        if chosen.keys is None
+        else tr("replace all {count:,} keys of {name} with the {stored:,} keys of {when}?")
+    ).format(count=sum(target.databases.values()), name=name, stored=chosen.keys, when=when)
+    saving = tr("The current keys and functions are backed up first.")
     if options.match:
-        renamed = f", and add the prefix {options.prefix}" if options.prefix else ""
-        text = f"restore the keys that match {options.match} from {when} into {name}{renamed}?"
-        saving = "Keys that this overwrites are saved to a file first."
+        renamed = tr(", and add the prefix {prefix}", prefix=options.prefix) if options.prefix else ""
+        text = tr(
+            "restore the keys that match {pattern} from {when} into {name}{renamed}?",
+            pattern=options.match,
+            when=when,
+            name=name,
+            renamed=renamed,
+        )
+        saving = tr("Keys that this overwrites are saved to a file first.")
     if options.prefix and not options.replace:
-        saving = "No current key is changed."
+        saving = tr("No current key is changed.")
     elif not options.safety_copy:
-        saving = "The current keys are NOT saved, so this cannot be undone."
-    detail = saving if options.match else f"{saving} Stop your applications until the restore ends."
+        saving = tr("The current keys are NOT saved, so this cannot be undone.")
+    detail = (
+        saving
+        if options.match
+        else tr("{saving} Stop your applications until the restore ends.", saving=saving)
+    )
     if resumed:
-        detail = f"This continues an interrupted restore. {detail}"
+        detail = tr("This continues an interrupted restore. {detail}", detail=detail)
     await confirm(approve, question(text, detail), next="redkeep backup list")
 
 
@@ -77,14 +91,14 @@ class Examination:
         try:
             await map_databases(source, target, None)
         except RefusedError as error:
-            error.next = (
+            error.next = tr(
                 "restore into a deployment without a Cluster, with enough databases; nothing was changed"
             )
             raise
         try:
             await require_storable(source, target, match=options.pattern, functions=not options.match)
         except RefusedError as error:
-            error.next = (
+            error.next = tr(
                 "restore --into a deployment with the backup's engine, or choose --keys; nothing was changed"
             )
             raise
@@ -147,53 +161,71 @@ class Guards:
         """
         options, stored = self.options, self.found.counts.stored
         if stored and self.left_out == stored:
-            matching = f" that match {options.match}" if options.match else ""
+            what = (
+                tr(
+                    "all keys of the backup that match {pattern} ({count:,}) have expired since then; nothing was changed"
+                )
+                if options.match
+                else tr("all keys of the backup ({count:,}) have expired since then; nothing was changed")
+            )
             # With a pattern, this has the exit status of "no key matches".
             raise (RedkeepError if options.match else RefusedError)(
-                f"all keys of the backup{matching} ({stored:,}) have expired since then; nothing was changed",
-                where=f"the backup of {local_time(self.chosen.time)}",
-                next=f"to restore them with a new time to live, {KEEP_EXPIRED}",
+                what.format(pattern=options.match, count=stored),
+                where=tr("the backup of {time}", time=local_time(self.chosen.time)),
+                next=tr("to restore them with a new time to live, {advice}", advice=KEEP_EXPIRED),
             )
         # The default can be the last second of earlier hosts, whose number of keys is not known before it is loaded.
         if not stored and options.replaces_all and options.second is None and self.chosen.snapshots[0].chain:
             raise RefusedError(
-                "the hosts of this backup had no keys at their end; nothing was changed",
-                where=f"the backup of {local_time(self.chosen.time)}, owner {self.chosen.owner}",
-                next="give an ID or --at (redkeep backup list). If you do not need their data: redkeep backup claim",
+                tr("the hosts of this backup had no keys at their end; nothing was changed"),
+                where=tr(
+                    "the backup of {time}, owner {owner}",
+                    time=local_time(self.chosen.time),
+                    owner=self.chosen.owner,
+                ),
+                next=tr(
+                    "give an ID or --at (redkeep backup list). If you do not need their data: redkeep backup claim"
+                ),
             )
         if self.found.taken:
             raise RefusedError(
-                f"{self.found.taken:,} of the new key names exist already, with other values; nothing was changed",
+                tr(
+                    "{count:,} of the new key names exist already, with other values; nothing was changed",
+                    count=self.found.taken,
+                ),
                 where=", ".join(self.found.taken_names) + (" ..." if self.found.taken > _MAX_NAMES else ""),
-                next="choose another --prefix, or add --replace to overwrite these keys",
+                next=tr("choose another --prefix, or add --replace to overwrite these keys"),
             )
         await self._require_room()
         surprises = []
         if self.left_out:
-            expired = (
-                f"{self.left_out:,} of the {stored:,} keys have expired since the backup, and are left out"
+            expired = tr(
+                "{left_out:,} of the {stored:,} keys have expired since the backup, and are left out",
+                left_out=self.left_out,
+                stored=stored,
             )
-            emit(Note(f"warning  {expired}. To keep them, {KEEP_EXPIRED}"))
+            emit(Note(tr("warning  {expired}. To keep them, {advice}", expired=expired, advice=KEEP_EXPIRED)))
             if 2 * self.left_out > stored:
-                surprises.append("most keys have expired")
+                surprises.append(tr("most keys have expired"))
         if new_writes and options.replaces_all:
-            emit(
-                Note(
-                    f"warning  applications are writing ({new_writes:,} commands since this restore began). Stop them: "
-                    "their next writes may be deleted without a copy, and then they are refused"
-                )
+            warning = tr(
+                "warning  applications are writing ({count:,} commands since this restore began). Stop them: "
+                "their next writes may be deleted without a copy, and then they are refused",
+                count=new_writes,
             )
-            surprises.append("applications are writing")
+            emit(Note(warning))
+            surprises.append(tr("applications are writing"))
         if surprises and options.replaces_all:
-            text = f"replace all keys, although {' and '.join(surprises)}?"
-            await confirm(approve, question(text), next="run the command again when you are ready")
+            text = tr("replace all keys, although {reasons}?", reasons=joined(tr(" and "), surprises))
+            await confirm(approve, question(text), next=tr("run the command again when you are ready"))
 
     async def _require_room(self) -> None:
         if self.options.replaces_all:
-            next = f"{_MORE_MEMORY}, or restore into a deployment with more memory"
+            next = tr("{advice}, or restore into a deployment with more memory", advice=_MORE_MEMORY)
             await self.found.demand.require_room_when_empty(self.target, self.found.memory, next=next)
         elif not self.options.allow_eviction:
-            next = (
-                f"{_MORE_MEMORY}; or restore fewer keys, or to a file (--out). For a cache: --allow-eviction"
+            next = tr(
+                "{advice}; or restore fewer keys, or to a file (--out). For a cache: --allow-eviction",
+                advice=_MORE_MEMORY,
             )
             await self.found.demand.require_room(self.target, next=next)

@@ -8,6 +8,7 @@ from collections.abc import AsyncIterator
 
 from redkeep.errors import WireError
 from redkeep.keys.primaries import Primaries
+from redkeep.messages import tr
 from redkeep.planning.hostfiles.acl import GUEST, digest
 from redkeep.run.jobs.records import HostUnfit
 
@@ -29,7 +30,13 @@ async def guest_login(target: Primaries) -> AsyncIterator[list[str]]:
                     "ACL", "SETUSER", GUEST, "reset", "on", f"#{digest(password)}", *_RULES.split()
                 )
             except WireError as error:
-                raise HostUnfit(f"{node.name} refuses a user for the other hosts: {error.what}") from None
+                raise HostUnfit(
+                    tr(
+                        "{node} refuses a user for the other hosts: {reason}",
+                        node=node.name,
+                        reason=error.what,
+                    )
+                ) from None
         yield [GUEST, password]
     finally:
         await _on_each(target, "ACL", "SETUSER", GUEST, "off", "resetpass")

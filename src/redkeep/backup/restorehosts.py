@@ -23,6 +23,7 @@ from redkeep.errors import CommandFailed, EngineError, HostError, HostUnreachabl
 from redkeep.install import bundled, runtime
 from redkeep.keys.direct import describe_servers
 from redkeep.keys.primaries import Primaries
+from redkeep.messages import tr
 from redkeep.model.engine import Engine, Flavor, Version
 from redkeep.model.events import Emit, Note
 from redkeep.model.privateranges import is_loopback, is_public
@@ -61,7 +62,7 @@ class _Header(Value):
         version = re.search(rb"(?s)\xfa.(redis|valkey)-ver.(\d+\.\d+)", start)
         memory = re.search(rb"(?s)\xfa\x08used-mem(?:\xc2(.{4})|[\x01-\x14](\d+)\xfa)", start)
         if not (version and memory):
-            raise HostUnfit("the start of a snapshot cannot be read")
+            raise HostUnfit(tr("the start of a snapshot cannot be read"))
         return cls(
             Engine("redis" if version[1] == b"redis" else "valkey", Version.parse(version[2].decode())),
             int(memory[2]) if memory[2] else int.from_bytes(memory[1], "little"),
@@ -172,7 +173,7 @@ async def start_on_hosts(
         while not (view := await job.look(wait=0.1)).state:
             if not view.running:
                 if view.error is None or isinstance(view.error, JobDied):
-                    raise HostUnfit(f"the job on {me} has ended at its start")
+                    raise HostUnfit(tr("the job on {host} has ended at its start", host=me))
                 raise view.error
 
     try:
@@ -214,9 +215,9 @@ def _require_safe_route(origin: Side, into: Side) -> None:
     for node in into.state.desired.all_servers:
         address = node.network.for_clients
         if is_loopback(address) and not all_local:
-            raise HostUnfit(f"{node.name} accepts no connections from other hosts")
+            raise HostUnfit(tr("{node} accepts no connections from other hosts", node=node.name))
         if is_public(address) and not into.state.tls.on:
-            raise HostUnfit(f"{node.name} has a public address and no TLS")
+            raise HostUnfit(tr("{node} has a public address and no TLS", node=node.name))
 
 
 async def _read_headers(

@@ -35,6 +35,7 @@ from redkeep.hosts.local import LocalHost
 from redkeep.keys.direct import connect_described, primaries_described
 from redkeep.keys.primaries import Primaries
 from redkeep.keys.tempserver import available_memory, binary_at
+from redkeep.messages import tr
 from redkeep.model.events import Approval, Note
 from redkeep.model.files import RemoteFile
 from redkeep.model.sizes import human
@@ -64,7 +65,7 @@ async def work(request: dict[str, Any], context: JobContext) -> Any:
             target = await stack.enter_async_context(primaries_described(servers))
             for node in target.nodes:  # at a private address, another network can have another server
                 if node.info.get("run_id") != servers["servers"][node.name]["run_id"]:
-                    raise WireError("it is not the process that this computer has seen", where=node.name)
+                    raise WireError(tr("it is not the process that this computer has seen"), where=node.name)
             if len(request["team"]) > 1:
                 client = await stack.enter_async_context(await connect_described(servers, request["meeting"]))
                 client.timeout = target.nodes[0].client.timeout
@@ -75,7 +76,9 @@ async def work(request: dict[str, Any], context: JobContext) -> Any:
                 await board.post(member.message)
                 await client.call("CLIENT", "LIST", "ID", 1)  # Redis 6.0 refuses this
         except WireError as error:
-            raise HostUnfit(f"{request['me']} cannot use {error.where}: {error.what}") from None
+            raise HostUnfit(
+                tr("{host} cannot use {node}", host=request["me"], node=error.where) + ": " + error.what
+            ) from None
         host = _Host(request, context, target, member, stack)
         host.require_same_record()
         host.require_room()
@@ -138,15 +141,17 @@ class _Host:
             and path.exists()
             and json.loads(path.read_bytes())["generation"] > self._record["generation"]
         ):
-            what = "another command has changed the deployment in the meantime; nothing was changed"
-            raise LockedError(what, where=self._request["me"], next="run the same command again")
+            what = tr("another command has changed the deployment in the meantime; nothing was changed")
+            raise LockedError(what, where=self._request["me"], next=tr("run the same command again"))
 
     def require_room(self) -> None:
         if self._request["snapshots"]:
             with self._or_unfit():
                 shutil.rmtree(self._folder / "restore", ignore_errors=True)  # left over from a killed restore
-                self._require("memory", self._request["memory"] * _MEMORY_FACTOR, available_memory())
-                self._require("disk space", self._request["disk"], shutil.disk_usage(self._folder).free)
+                self._require(tr("free memory"), self._request["memory"] * _MEMORY_FACTOR, available_memory())
+                self._require(
+                    tr("free disk space"), self._request["disk"], shutil.disk_usage(self._folder).free
+                )
 
     async def examine(self) -> Any:
         request = self._request
@@ -171,7 +176,7 @@ class _Host:
         # The backup of the present keys is verified in another temporary server.
         if available_memory() < max(growth, present) * _MEMORY_FACTOR:
             await self._part.unload()
-            self._require("memory", growth + self._part.largest * _MEMORY_FACTOR, available_memory())
+            self._require(tr("free memory"), growth + self._part.largest * _MEMORY_FACTOR, available_memory())
 
     async def take(self, id_: str, nodes: list[str]) -> dict[str, Any]:
         """Stores the snapshots of those of these servers that are on this host. A failure is part of the result."""
@@ -213,17 +218,26 @@ class _Host:
     def _require(self, what: str, needed: float, free: int) -> None:
         if needed > free:
             me = self._request["me"]
-            raise HostUnfit(f"{me} needs {human(int(needed))} of free {what} for it, and has {human(free)}")
+            raise HostUnfit(
+                tr(
+                    "{host} needs {needed} of {what} for it, and has {free}",
+                    host=me,
+                    needed=human(int(needed)),
+                    what=what,
+                    free=human(free),
+                )
+            )
 
     @contextlib.contextmanager
     def _or_unfit(self) -> Iterator[None]:
         """These errors can be caused by the host, so the operator's computer may succeed."""
+        where = tr("on {host}", host=self._request["me"])
         try:
             yield
         except (EngineError, UnreadableData) as error:
-            raise HostUnfit(f"on {self._request['me']}, {error.what}") from None
+            raise HostUnfit(f"{where}, {error.what}") from None
         except OSError as error:
-            raise HostUnfit(f"on {self._request['me']}: {error}") from None
+            raise HostUnfit(f"{where}: {error}") from None
 
 
 class _Hosts:
@@ -261,7 +275,7 @@ class _Hosts:
 
     def _end_if_cancelled(self) -> None:
         if not self._state["begun"] and self._context.told("cancel"):
-            raise JobStopped("the restore was cancelled; nothing was changed", next="redkeep restore")
+            raise JobStopped(tr("the restore was cancelled; nothing was changed"), next="redkeep restore")
 
     async def examine(self) -> Examination:
         found = sum(map(Examination.from_json, await self._team.each("examine")), Examination())
@@ -301,7 +315,7 @@ class _Hosts:
         return list(sources.values())
 
     async def save_to_file(self) -> SavedFile:
-        return SavedFile.from_json(await self._ask({"save": True}, "where the current keys are saved"))
+        return SavedFile.from_json(await self._ask({"save": True}, tr("where the current keys are saved")))
 
     async def _ask(self, question: dict[str, Any], subject: str) -> Any:
         """Waits for the answer of a command that follows this job. That command shows that it is there with ``present``."""
@@ -313,8 +327,11 @@ class _Hosts:
                 sign, deadline = latest, time.monotonic() + _ANSWER_SECONDS
             if time.monotonic() > deadline:
                 raise RefusedError(
-                    f"no computer was connected to tell the hosts {subject}; nothing was changed",
-                    next="run the same command again, and stay connected until keys are copied",
+                    tr(
+                        "no computer was connected to tell the hosts {subject}; nothing was changed",
+                        subject=subject,
+                    ),
+                    next=tr("run the same command again, and stay connected until keys are copied"),
                 )
             await asyncio.sleep(0.02)
         self._report(question=None)
@@ -340,7 +357,7 @@ class _Hosts:
         return staged
 
     async def load(self) -> Copied:
-        self._context.emit(Note("restarting the primaries, which load the backup as files"))
+        self._context.emit(Note(tr("restarting the primaries, which load the backup as files")))
         await self._team.each("hold_replicas")
         run_ids = {run_id for answer in await self._team.each("load") for run_id in answer}
         await self._own.loading.reconnect(self._target, run_ids, self._stack)

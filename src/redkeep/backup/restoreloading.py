@@ -15,6 +15,7 @@ from redkeep.backup.restorepart import Part
 from redkeep.errors import EngineError, RedkeepError, ReplyError, WireError
 from redkeep.keys.direct import connect_described, primaries_described
 from redkeep.keys.primaries import Primaries
+from redkeep.messages import tr
 from redkeep.model.events import Emit, Note
 from redkeep.planning.hostfiles.layout import Layout
 from redkeep.tasks import becomes_true
@@ -52,7 +53,12 @@ class Loading:
                 self._staged[primary] = StagedFile(file, await part.save(folder, file), self._data(primary))
             except (OSError, RedkeepError) as error:
                 why = error.what if isinstance(error, RedkeepError) else error
-                self._emit(Note(f"warning  copying the keys, because {primary} cannot get a file: {why}"))
+                warning = tr(
+                    "warning  copying the keys, because {primary} cannot get a file: {why}",
+                    primary=primary,
+                    why=why,
+                )
+                self._emit(Note(warning))
                 file.unlink(missing_ok=True)
                 return False
         await part.unload()
@@ -76,7 +82,7 @@ class Loading:
         for name in self._servers:
             whole = partial(_sees_whole_cluster, self._connect(name))
             if not await becomes_true(whole, within=START_SECONDS, poll=_POLL_SECONDS):
-                raise EngineError("the Cluster is not whole after the restart", where=name, next=AGAIN)
+                raise EngineError(tr("the Cluster is not whole after the restart"), where=name, next=AGAIN)
         await self._holds.aclose()
         await self.unstage()
 
@@ -93,7 +99,7 @@ class Loading:
         # A primary that has loaded its file early can have failed since, while the others were loading.
         if {node.info["run_id"] for node in fresh.nodes} != run_ids:
             raise EngineError(
-                "a crash or failover has interrupted the restore", where=fresh.title, next=AGAIN
+                tr("a crash or failover has interrupted the restore"), where=fresh.title, next=AGAIN
             )
         vars(target).update(vars(fresh))
 

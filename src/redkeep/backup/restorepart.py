@@ -17,6 +17,7 @@ from redkeep.keys.comparing import compare
 from redkeep.keys.copying import copy, copy_functions
 from redkeep.keys.primaries import Primaries
 from redkeep.keys.tempserver import Binary, TemporaryServer, free_memory
+from redkeep.messages import tr
 from redkeep.model.events import Emit
 from redkeep.run.progress import ProgressMeter
 
@@ -27,7 +28,7 @@ async def download_all(
     script_for: Callable[[ShardSnapshot], Script],
     emit: Emit,
 ) -> None:
-    progress = ProgressMeter("downloading", sum(snapshot.bytes for snapshot in folders), emit)
+    progress = ProgressMeter(tr("downloading"), sum(snapshot.bytes for snapshot in folders), emit)
     await asyncio.gather(
         *(
             download_snapshot(script_for(each), chosen, each, folder, progress)
@@ -78,7 +79,7 @@ class Part:
         """Copies the keys into the target, and compares them."""
         copied = Copied()
         if nodes := [node for _, source in self._loaded.values() for node in source.nodes]:
-            copied += await self._copy_and_compare(Primaries("the backup", nodes))
+            copied += await self._copy_and_compare(Primaries(tr("the backup"), nodes))
         others = [folder for folder in self.folders if folder not in self._loaded]
         await self.unload()
         for folder in others:

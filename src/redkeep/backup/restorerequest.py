@@ -13,6 +13,7 @@ from redkeep.backup.backups import Backup, Chain, ShardSnapshot, slots_of
 from redkeep.backup.expired import FOREVER
 from redkeep.backup.owners import Owner
 from redkeep.keys.comparing import Difference
+from redkeep.messages import tr
 from redkeep.model.deploymentfile.spec import Spec
 from redkeep.model.values import Value
 from redkeep.wire import replies
@@ -247,12 +248,16 @@ class Restored:
     @property
     def summary(self) -> str:
         """One line for ``redkeep status``."""
-        faults = [f"{self.different:,} keys differ"] * bool(self.different)
-        faults += [f"{self.evicted:,} keys were evicted"] * bool(self.evicted)
-        faults += ["function libraries are missing"] * bool(self.refused_libraries)
-        but = f", but {' and '.join(faults)}" if faults else ""
-        checked = "verified" if self.loaded_files else "compared"
-        return f"{self.keys:,} keys of the backup {self.id} were restored and {checked}{but}"
+        faults = [tr("{count:,} keys differ", count=self.different)] * bool(self.different)
+        faults += [tr("{count:,} keys were evicted", count=self.evicted)] * bool(self.evicted)
+        faults += [tr("function libraries are missing")] * bool(self.refused_libraries)
+        done = tr("restored and verified") if self.loaded_files else tr("restored and compared")
+        text = (
+            tr("{count:,} keys of the backup {backup} were {done}, but {faults}")
+            if faults
+            else tr("{count:,} keys of the backup {backup} were {done}")
+        )
+        return text.format(count=self.keys, backup=self.id, done=done, faults=" and ".join(faults))
 
     def as_record(self) -> dict[str, Any]:
         """The result of a job."""

@@ -24,6 +24,7 @@ from redkeep.keys.flushing import flush_all
 from redkeep.keys.primaries import Primaries, Primary
 from redkeep.keys.room import evicted_keys
 from redkeep.keys.saving import save_snapshots
+from redkeep.messages import tr
 from redkeep.model.events import Approval, Emit, Note
 
 
@@ -84,7 +85,10 @@ async def run_steps(plan: RestorePlan, target: Primaries, place: Place, emit: Em
         copied = await _copy(target, place, result)
 
     for name, refused in copied.refused_libraries.items():
-        emit(Note(f"warning  the function library {name} was not restored: {refused}"))
+        warning = tr(
+            "warning  the function library {name} was not restored: {reason}", name=name, reason=refused
+        )
+        emit(Note(warning))
     result.keys, result.different = copied.keys, copied.different
     result.differences, result.refused_libraries = list(copied.differences), list(copied.refused_libraries)
     result.left_alone = max(0, matching_before - copied.existing)
@@ -105,7 +109,12 @@ async def run_steps(plan: RestorePlan, target: Primaries, place: Place, emit: Em
 
 
 def not_recorded(error: RedkeepError) -> Note:
-    return Note(f"warning  this restore is not recorded: {error.what}. Later, run: redkeep backup claim")
+    return Note(
+        tr(
+            "warning  this restore is not recorded: {reason}. Later, run: redkeep backup claim",
+            reason=error.what,
+        )
+    )
 
 
 async def _copy(target: Primaries, place: Place, result: Restored) -> Copied:
@@ -147,8 +156,8 @@ async def _replace_all(
         await open_deployment_again(target, plan.settings, emit)
     except BaseException as error:
         if isinstance(error, WireError) and "again" not in error.next:
-            error.next = "when redkeep status reaches all servers, run the same command again"
-        emit(Note(f"warning  {STAYS_CLOSED}"))
+            error.next = tr("when redkeep status reaches all servers, run the same command again")
+        emit(Note(STAYS_CLOSED))
         raise
     return copied
 
@@ -170,7 +179,7 @@ async def _save_all_keys(plan: RestorePlan, place: Place, result: Restored, emit
 
     Raises ``RefusedError`` if there is no copy.
     """
-    emit(Note("backing up the current keys first"))
+    emit(Note(tr("backing up the current keys first")))
     if plan.has_store:
         try:
             backup = await place.back_up()
@@ -180,10 +189,17 @@ async def _save_all_keys(plan: RestorePlan, place: Place, result: Restored, emit
             problem = error.what
         else:
             if backup.verified:
-                emit(Note(f"to get them back: redkeep restore {backup.id} {plan.file_option}"))
+                note = tr(
+                    "to get them back: redkeep restore {backup} {file_option}",
+                    backup=backup.id,
+                    file_option=plan.file_option,
+                )
+                emit(Note(note))
                 return backup.id
-            problem = "their backup could not be verified"
-        emit(Note(f"warning  saving the current keys on this computer instead: {problem}"))
+            problem = tr("their backup could not be verified")
+        emit(
+            Note(tr("warning  saving the current keys on this computer instead: {problem}", problem=problem))
+        )
     saved = await place.save_to_file()
     result.server = saved.server
     return saved.path

@@ -14,6 +14,7 @@ from redkeep.errors import RedkeepError, RefusedError
 from redkeep.keys.copying import copy, copy_functions
 from redkeep.keys.primaries import Primaries
 from redkeep.keys.tempserver import Binary, LoadOptions, TemporaryServer, binary_at, run_temporary_server
+from redkeep.messages import tr
 from redkeep.model.engine import Version
 from redkeep.model.events import Emit, Note
 from redkeep.run.deployment import Deployment
@@ -39,11 +40,13 @@ async def save_to_file(
             await temporary_server.save(path)
     except RedkeepError as error:
         raise RefusedError(
-            f"the current keys cannot be saved, so nothing was changed: {error.what}",
+            tr("the current keys cannot be saved, so nothing was changed: {reason}", reason=error.what),
             where=str(path.parent),
-            next="free memory and disk space on this computer. If you do not need these keys, add --no-safety-copy",
+            next=tr(
+                "free memory and disk space on this computer. If you do not need these keys, add --no-safety-copy"
+            ),
         ) from error
-    emit(Note(f"the current keys are saved in {path}"))
+    emit(Note(tr("the current keys are saved in {path}", path=path)))
     return SavedFile(str(path), copied.written, server)
 
 

@@ -10,12 +10,13 @@ from urllib.parse import unquote_to_bytes
 from redkeep.backup.backups import Backup
 from redkeep.backup.reading import Script
 from redkeep.errors import RedkeepError, RefusedError
+from redkeep.messages import tr
 from redkeep.model.formats import Document, Format
 from redkeep.model.keypatterns import MAX_SHOWN_NAME_BYTES, shown_name
 from redkeep.model.keytally import Row, Tally
 from redkeep.model.memoryuse import LargeKey
 
-SUMMARY = Format("the summary of a backup's keys", "add --all, which measures the backup itself")
+SUMMARY = Format(tr("the summary of a backup's keys"), tr("add --all, which measures the backup itself"))
 
 
 async def read_summaries(script: Script, backups: Sequence[Backup]) -> dict[str, Tally]:
@@ -33,7 +34,11 @@ async def read_summaries(script: Script, backups: Sequence[Backup]) -> dict[str,
             total = Tally()
             for snapshot in backup.snapshots:
                 path = f"{backup.id}/{snapshot.name}"
-                total.absorb(parse_summary(texts.get(path, ""), snapshot.node, f"the backup store: {path}"))
+                total.absorb(
+                    parse_summary(
+                        texts.get(path, ""), snapshot.node, tr("the backup store: {file}", file=path)
+                    )
+                )
             tallies[backup.id] = total
     return tallies
 

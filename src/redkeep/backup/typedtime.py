@@ -14,12 +14,13 @@ from datetime import UTC, date, datetime, timedelta, timezone
 
 from redkeep.backup.chains import iso_time
 from redkeep.errors import UsageError
+from redkeep.messages import tr
 from redkeep.model.typedtext import plain
 
 _MAX_LENGTH = 100
 #: Seconds that the hosts' clocks may be ahead of this computer's.
 _MAX_AHEAD_S = 60
-_EXAMPLES = 'write --at 14:03, --at "10 minutes ago", --at "yesterday 14:03" or --at 2026-12-24T14:03:05'
+_EXAMPLES = tr('write --at 14:03, --at "10 minutes ago", --at "yesterday 14:03" or --at 2026-12-24T14:03:05')
 _CLOCK = re.compile(r"(?<![\d:+-])(\d\d?)(?::(\d\d)(?::(\d\d))?| ?(?=[ap]m\b))", re.IGNORECASE)
 _AGO = re.compile(
     r"(?:.*\bago|.*[^\d]前|now|-?(?:[\d.]+ ?(?:[smhd]|(?:sec|second|min|minute|hour|day)s?) ?)+)",
@@ -59,7 +60,7 @@ def parse_time(text: str, now: datetime) -> int:
     with suppress(ValueError, OverflowError):
         moment = _read(written, now) if len(written) <= _MAX_LENGTH else None
     if moment is None or not 1970 < moment.year < 9999:
-        raise UsageError(f"not a time: {written[:_MAX_LENGTH]}", where="--at", next=_EXAMPLES)
+        raise UsageError(tr("not a time: {text}", text=written[:_MAX_LENGTH]), where="--at", next=_EXAMPLES)
     second = int(moment.timestamp())
     # A full time with an offset may have been copied from a host whose clock is ahead.
     if second > now.timestamp() + _MAX_AHEAD_S and not (
@@ -67,9 +68,9 @@ def parse_time(text: str, now: datetime) -> int:
     ):
         day_before = int((moment - timedelta(1)).timestamp())
         raise UsageError(
-            f"{iso_time(second)} is in the future",
+            tr("{time} is in the future", time=iso_time(second)),
             where=f"--at {written}",
-            next=f"for the day before: --at {iso_time(day_before)}"
+            next=tr("for the day before: --at {time}", time=iso_time(day_before))
             if day_before < now.timestamp()
             else _EXAMPLES,
         )
@@ -102,9 +103,9 @@ def _without_own_zone(text: str) -> str:
         return text
     if name[0].upper() not in time.tzname:
         raise UsageError(
-            f"the time zone {name[0]} can mean different offsets",
+            tr("the time zone {zone} can mean different offsets", zone=name[0]),
             where="--at",
-            next=f"write the offset instead of {name[0]}, such as +08:00, or UTC",
+            next=tr("write the offset instead of {zone}, such as +08:00, or UTC", zone=name[0]),
         )
     return text.replace(name[0], "")
 

@@ -9,6 +9,7 @@ from redkeep.backup.backups import Backup, local_time, overdue
 from redkeep.backup.chains import iso_time, restorable_ranges
 from redkeep.backup.owners import Catalog, Stored
 from redkeep.cli.output import clean, table, wrapped
+from redkeep.messages import tr, tr_in
 from redkeep.model.deploymentfile.spec import Spec
 from redkeep.model.finding import listed
 from redkeep.model.sizes import human
@@ -36,19 +37,26 @@ def list_json(catalog: Catalog) -> dict[str, Any]:
 def list_text(catalog: Catalog, spec: Spec) -> str:
     parts = [overdue(catalog.own.backups, spec)]
     if catalog.backups:
-        head = ["ID (in UTC)", "Local time", "Kind", "Owner", "Keys", "Stored"]
+        head = [
+            tr("ID (in UTC)"),
+            tr("Local time"),
+            tr("Kind"),
+            tr("Owner"),
+            tr_in("count", "Keys"),
+            tr_in("backup", "Stored"),
+        ]
         rows = [
             [b.id, local_time(b.time)[5:16], b.kind, clean(b.owner), _keys(b), human(b.bytes)]
             for b in catalog.backups
         ]
         parts.append(table([head, *rows]))
     elif catalog.errors:
-        parts.append("No backup in the store can be read.")
+        parts.append(tr("No backup in the store can be read."))
     else:
-        parts.append("No backups yet: redkeep backup now")
+        parts.append(tr("No backups yet: redkeep backup now"))
     if duplicates := [b.id for b in catalog.backups if b.has_duplicate_slots]:
-        text = "old values from a former primary. Take a new backup: redkeep backup now"
-        parts.append(wrapped(f"{listed(duplicates)}: {text}"))
+        text = tr("old values from a former primary. Take a new backup: redkeep backup now")
+        parts.append(wrapped(listed(duplicates) + ": " + text))
     parts += ["\n".join(_owner_lines(catalog, o)) for o in _shown(catalog) if o.backups or o.chains]
     return "\n\n".join(filter(None, parts))
 
@@ -58,18 +66,42 @@ def _shown(catalog: Catalog) -> list[Stored]:
 
 
 def _keys(backup: Backup) -> str:
-    return "NOT VERIFIED" if backup.keys is None else f"{backup.keys:,} verified"
+    return tr("NOT VERIFIED") if backup.keys is None else tr("{count:,} verified", count=backup.keys)
 
 
 def _owner_lines(catalog: Catalog, owner: Stored) -> Iterator[str]:
     in_history = any(period.owner == owner for period in catalog.history)
-    whose = "these hosts" if owner == catalog.own else "earlier hosts" if in_history else "other hosts"
-    use = "The default of restore." if owner == catalog.history[0].owner else f"Use --owner {owner.id}."
-    yield wrapped(f"Owner {owner.id}: {whose} ({listed(owner.hosts, 3)}). {use}", "", "  ")
+    whose = (
+        tr("these hosts")
+        if owner == catalog.own
+        else tr("earlier hosts")
+        if in_history
+        else tr("other hosts")
+    )
+    use = (
+        tr("The default of restore.")
+        if owner == catalog.history[0].owner
+        else tr("Use --owner {owner}.", owner=owner.id)
+    )
+    yield wrapped(
+        tr(
+            "Owner {owner}: {whose} ({hosts}). {use}",
+            owner=owner.id,
+            whose=whose,
+            hosts=listed(owner.hosts, 3),
+            use=use,
+        ),
+        "",
+        "  ",
+    )
     ranges = restorable_ranges(owner.chains)
     for first, last in reversed(ranges[-_MAX_RANGES:]):
-        yield f"  --at from {iso_time(first)} to {iso_time(last)}"
+        yield tr("  --at from {first} to {last}", first=iso_time(first), last=iso_time(last))
     if len(ranges) > _MAX_RANGES:
-        yield f"  and {len(ranges) - _MAX_RANGES} earlier ranges, from {iso_time(ranges[0][0])}: see --json"
+        yield tr(
+            "  and {count} earlier ranges, from {time}: see --json",
+            count=len(ranges) - _MAX_RANGES,
+            time=iso_time(ranges[0][0]),
+        )
     if not ranges:
-        yield "  --at: no writes are stored"
+        yield tr("  --at: no writes are stored")

@@ -9,6 +9,8 @@ from shlex import quote
 from typing import TYPE_CHECKING
 
 from redkeep.cli.output import clean, wrapped
+from redkeep.messages import tr, trn
+from redkeep.messages.recognition import recognized
 
 if TYPE_CHECKING:
     from redkeep.backup.restorerequest import Restored, RestoreOptions
@@ -22,21 +24,46 @@ def restore_lines(result: Restored, options: RestoreOptions, file: Path) -> Iter
 
     when = local_time(result.time)
     if options.match and not (result.keys or result.expired):
-        yield wrapped(f"The backup of {when} has no key that matches {options.match}. Nothing was changed.")
+        yield wrapped(
+            tr(
+                "The backup of {when} has no key that matches {pattern}. Nothing was changed.",
+                when=when,
+                pattern=options.match,
+            )
+        )
         return
     if result.different:
-        yield f"FAILED: {result.different:,} of {result.keys:,} keys differ from the backup {clean(result.id)}"
+        yield tr(
+            "FAILED: {different:,} of {keys:,} keys differ from the backup {backup}",
+            different=result.different,
+            keys=result.keys,
+            backup=clean(result.id),
+        )
         for difference in result.differences[:_MAX_LISTED_KEYS]:
             key = clean(difference.key[:40].decode(errors="backslashreplace"))
-            yield f"  {key} in database {difference.database}: {difference.what}"
+            yield tr(
+                "  {key} in database {database}: {difference}",
+                key=key,
+                database=difference.database,
+                difference=tr(recognized(difference.what)),
+            )
     else:
-        checked = "verified" if result.loaded_files else "compared"
-        yield f"Restored and {checked} {_keys(result.keys)} from {when}, in {result.seconds:.0f} s"
+        text = (
+            tr("Restored and verified {keys} from {when}, in {seconds:.0f} s")
+            if result.loaded_files
+            else tr("Restored and compared {keys} from {when}, in {seconds:.0f} s")
+        )
+        yield text.format(keys=_keys(result.keys), when=when, seconds=result.seconds)
     yield from map(wrapped, _remarks(result, options))
     load = f"--into {quote(str(file))}"
     server = f" --server {quote(str(result.server))}" if result.server else ""
     if options.out:
-        yield f"To load them: redkeep rescue redis {quote(str(options.out))} {load}{server}"
+        yield tr(
+            "To load them: redkeep rescue redis {file} {load}{server}",
+            file=quote(str(options.out)),
+            load=load,
+            server=server,
+        )
 
     def bring_back(copy: str) -> str:
         if not copy.endswith(".rdb"):
@@ -46,33 +73,46 @@ def restore_lines(result: Restored, options: RestoreOptions, file: Path) -> Iter
         return f"redkeep rescue redis {quote(os.path.relpath(copy))} {load} --replace{server}{more}"
 
     if later := result.later_keys_copy:
-        yield wrapped(f"What applications wrote after the interruption is in {clean(later)}.")
+        yield wrapped(tr("What applications wrote after the interruption is in {copy}.", copy=clean(later)))
     if result.replaced_keys_copy.endswith(".rdb"):
-        yield "The next command brings the old values back. Keys that the restore added stay."
+        yield tr("The next command brings the old values back. Keys that the restore added stay.")
     if result.replaced_keys_copy:
-        yield f"To undo the restore: {bring_back(result.replaced_keys_copy)}"
+        yield tr("To undo the restore: {command}", command=bring_back(result.replaced_keys_copy))
 
 
 def _remarks(result: Restored, options: RestoreOptions) -> Iterator[str]:
     if result.evicted:
-        failed = "" if options.allow_eviction else "FAILED: "
-        yield f"{failed}The servers reached maxmemory during the restore, and evicted {_keys(result.evicted)}."
+        failed = "" if options.allow_eviction else tr("FAILED: ")
+        yield failed + tr(
+            "The servers reached maxmemory during the restore, and evicted {keys}.",
+            keys=_keys(result.evicted),
+        )
     elif result.different:
-        yield "Probably an application has changed these keys during the restore. Stop it, and restore again."
+        yield tr(
+            "Probably an application has changed these keys during the restore. Stop it, and restore again."
+        )
     if result.refused_libraries:
-        yield f"FAILED: These function libraries were not restored: {', '.join(result.refused_libraries)}"
+        yield tr(
+            "FAILED: These function libraries were not restored: {names}",
+            names=", ".join(result.refused_libraries),
+        )
     if result.expired:
-        yield f"Left out: {_keys(result.expired)} that expired since the backup (see --keep-expired)."
+        yield tr(
+            "Left out: {keys} that expired since the backup (see --keep-expired).", keys=_keys(result.expired)
+        )
     if result.revived:
-        yield f"Restored although expired since the backup: {_keys(result.revived)}."
+        yield tr("Restored although expired since the backup: {keys}.", keys=_keys(result.revived))
     if result.left_alone:
-        yield f"Left as they are: {_keys(result.left_alone)} that match, but are not in the backup."
+        yield tr(
+            "Left as they are: {keys} that match, but are not in the backup.", keys=_keys(result.left_alone)
+        )
     if result.unsaved_writes:
-        yield (
-            f"WARNING: Applications were writing. Up to {result.unsaved_writes:,} of their write commands came too "
-            "late for the safety copy, and were deleted with the old keys."
+        yield tr(
+            "WARNING: Applications were writing. Up to {count:,} of their write commands came too "
+            "late for the safety copy, and were deleted with the old keys.",
+            count=result.unsaved_writes,
         )
 
 
 def _keys(count: int) -> str:
-    return "1 key" if count == 1 else f"{count:,} keys"
+    return trn("{count:,} key", "{count:,} keys", count)

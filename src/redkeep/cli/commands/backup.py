@@ -13,6 +13,7 @@ from redkeep.cli.options import DEFAULT_FILE, FileOption, JsonOption, OwnerOptio
 from redkeep.cli.output import out, out_json, show, wrapped
 from redkeep.cli.running import run
 from redkeep.errors import UsageError
+from redkeep.messages import tr, trn
 
 if TYPE_CHECKING:
     from redkeep.backup.backups import Backup
@@ -41,7 +42,16 @@ def now(file: FileOption = DEFAULT_FILE, json: JsonOption = False) -> None:
     from redkeep.backup.create import take
 
     taken = run(lambda approve, emit: take(spec, file, approve=approve, emit=emit))
-    show(taken, json, lambda taken: f"{taken.backup.id}  {_summary(taken.backup)}, {taken.seconds:.0f} s")
+    show(
+        taken,
+        json,
+        lambda taken: tr(
+            "{backup}  {summary}, {seconds:.0f} s",
+            backup=taken.backup.id,
+            summary=_summary(taken.backup),
+            seconds=taken.seconds,
+        ),
+    )
 
 
 @backup.command("list")
@@ -116,7 +126,9 @@ def rehearse(
     from redkeep.backup.typedtime import parse_time
 
     if at and backup_id:
-        raise UsageError("an ID and --at cannot be combined", where=backup_id, next="leave one of them out")
+        raise UsageError(
+            tr("an ID and --at cannot be combined"), where=backup_id, next=tr("leave one of them out")
+        )
     second = parse_time(at, datetime.now(UTC)) if at else None
     result = run(
         lambda approve, emit: use_case(
@@ -142,7 +154,11 @@ def claim(yes: YesOption = False, file: FileOption = DEFAULT_FILE, json: JsonOpt
     owner = short(
         run(lambda approve, emit: use_case(spec, file, approve=approve, emit=emit), yes=yes).installation
     )
-    show({"owner": owner}, json, lambda _: f"A restore uses the backups of these hosts (owner {owner}).")
+    show(
+        {"owner": owner},
+        json,
+        lambda _: tr("A restore uses the backups of these hosts (owner {owner}).", owner=owner),
+    )
 
 
 @backup.command("key")
@@ -175,20 +191,30 @@ def _rehearsal_text(result: Rehearsal) -> str:
     from redkeep.backup.backups import local_time
     from redkeep.model.sizes import human
 
-    count = "1 key" if result.keys == 1 else f"{result.keys:,} keys"
+    count = trn("{count:,} key", "{count:,} keys", result.keys)
     details = [
-        f"Memory for the keys: {human(result.memory)}",
+        tr("Memory for the keys: {memory}", memory=human(result.memory)),
         result.databases.keys() - {0}
-        and "Keys by database: " + ", ".join(f"{number}: {n:,}" for number, n in result.databases.items()),
-        result.libraries and f"Function libraries: {result.libraries}",
-        result.expired and f"Keys that have expired since: {result.expired:,}",
-        f"Time: {result.seconds:.1f} s, with {result.download_seconds:.1f} s for the download",
+        and tr("Keys by database: ")
+        + ", ".join(f"{number}: {n:,}" for number, n in result.databases.items()),
+        result.libraries and tr("Function libraries: {libraries}", libraries=result.libraries),
+        result.expired and tr("Keys that have expired since: {expired:,}", expired=result.expired),
+        tr(
+            "Time: {seconds:.1f} s, with {download_seconds:.1f} s for the download",
+            seconds=result.seconds,
+            download_seconds=result.download_seconds,
+        ),
     ]
     return "\n".join(
         [
-            f"{count} came back, from {local_time(result.backup.time)} (owner {result.backup.owner})",
+            tr(
+                "{keys} came back, from {time} (owner {owner})",
+                keys=count,
+                time=local_time(result.backup.time),
+                owner=result.backup.owner,
+            ),
             *(wrapped(line, "  ", "    ") for line in details if isinstance(line, str)),
-            "Nothing was changed. A restore also takes time to copy the keys to the hosts.",
+            tr("Nothing was changed. A restore also takes time to copy the keys to the hosts."),
         ]
     )
 
@@ -196,7 +222,9 @@ def _rehearsal_text(result: Rehearsal) -> str:
 def _summary(result: Backup) -> str:
     from redkeep.model.sizes import human
 
-    status = f"verified, {result.keys:,} keys" if result.keys is not None else "NOT VERIFIED"
+    status = (
+        tr("verified, {count:,} keys", count=result.keys) if result.keys is not None else tr("NOT VERIFIED")
+    )
     if result.has_duplicate_slots:
-        status += ": it contains old values from a former primary. Take a new backup: redkeep backup now"
-    return f"{status}, {human(result.bytes)} stored"
+        status += tr(": it contains old values from a former primary. Take a new backup: redkeep backup now")
+    return tr("{status}, {size} stored", status=status, size=human(result.bytes))

@@ -17,6 +17,7 @@ from redkeep.cli.output import clean, err, out, out_json
 from redkeep.cli.restorereport import restore_lines
 from redkeep.cli.running import run
 from redkeep.errors import UsageError
+from redkeep.messages import tr
 from redkeep.model.sizes import parse_duration
 
 if TYPE_CHECKING:
@@ -123,27 +124,39 @@ def restore(
         if any((*others, into, output, server, here, follow and cancel)):
             option = "--follow" if follow else "--cancel"
             hint = f"redkeep restore {option} -f {quote(str(into or file))}"
-            raise UsageError(f"{option} takes no ID and no other choices", where="redkeep restore", next=hint)
+            raise UsageError(
+                tr("{option} takes no ID and no other choices", option=option),
+                where="redkeep restore",
+                next=hint,
+            )
         return _follow(spec, file, yes=yes, json=json) if follow else _cancel(spec, file, yes=yes, json=json)
     if at and backup_id:
-        raise UsageError("an ID and --at cannot be combined", where=backup_id, next="leave one of them out")
+        raise UsageError(
+            tr("an ID and --at cannot be combined"), where=backup_id, next=tr("leave one of them out")
+        )
     if into and output:
         raise UsageError(
-            "--into and --out cannot be combined", where=str(output), next="leave one of them out"
+            tr("--into and --out cannot be combined"), where=str(output), next=tr("leave one of them out")
         )
     if prefix and not keys:
-        raise UsageError("--prefix needs --keys", where=prefix, next="add --keys '*' for all keys")
+        raise UsageError(tr("--prefix needs --keys"), where=prefix, next=tr("add --keys '*' for all keys"))
     if (replace or allow_eviction) and not keys:
         option = "--replace" if replace else "--allow-eviction"
-        raise UsageError(f"{option} needs --keys", where="redkeep restore", next=f"leave {option} out")
+        raise UsageError(
+            tr("{option} needs --keys", option=option),
+            where="redkeep restore",
+            next=tr("leave {option} out", option=option),
+        )
     if output and (output.exists() or not os.access(output.parent, os.W_OK)):
         raise UsageError(
-            "the file exists, or its folder is not writable", where=str(output), next="name another file"
+            tr("the file exists, or its folder is not writable"),
+            where=str(output),
+            next=tr("name another file"),
         )
     point_in_time = parse_time(at, datetime.now(UTC)) if at else None
     if point_in_time is not None:
         moment = datetime.fromtimestamp(point_in_time, UTC)
-        err(f"--at means {moment.astimezone()} ({moment:%H:%M:%S} UTC)")
+        err(tr("--at means {local} ({moment2:%H:%M:%S} UTC)", local=moment.astimezone(), moment2=moment))
     other_deployment = (load_spec(into), into) if into else None
     options = RestoreOptions(
         *(backup_id, point_in_time, keys, prefix, other_deployment, output, server),
@@ -175,10 +188,15 @@ def _cancel(spec: Spec, file: Path, *, yes: bool, json: bool) -> int:
     if json:
         out_json({"cancelled": True, "next": command or None})
     else:
-        out("The restore is stopped.")
+        out(tr("The restore is stopped."))
         if command:
-            out("Keys may be missing, and servers that have not restarted refuse applications,")
-            out(f"until you run: {clean(command)}")
+            out(
+                tr(
+                    "Keys may be missing, and servers that have not restarted refuse applications,\nuntil you "
+                    "run: {command}",
+                    command=clean(command),
+                )
+            )
     return 0
 
 
@@ -200,7 +218,7 @@ def _lifetime_ms(text: str) -> int:
         if 1 <= (seconds := parse_duration(text)) <= _MAX_LIFETIME_S:
             return int(seconds) * 1000
     raise UsageError(
-        f"not a time to live: {text}",
+        tr("not a time to live: {text}", text=text),
         where="--keep-expired",
-        next="write 1s to 3650d, such as 1h; or forever",
+        next=tr("write 1s to 3650d, such as 1h; or forever"),
     )

@@ -17,6 +17,8 @@ from redkeep.hosts.base import Host
 from redkeep.hosts.facts import OPERATOR_LOCK
 from redkeep.hostscripts import invocation
 from redkeep.install import runtime
+from redkeep.messages import joined, tr
+from redkeep.messages.recognition import recognized
 from redkeep.model.events import Emit, Event, Note, Progress
 from redkeep.model.files import RemoteFile
 from redkeep.model.formats import MALFORMED
@@ -91,7 +93,12 @@ class Job(Value):
             self.host, state.observed.facts[self.host.name], lambda text: emit(Note(text))
         )
         id_ = os.urandom(6).hex()
-        holder = f"a job on {self.host.name} since {datetime.now(UTC):%Y-%m-%d %H:%M:%S} UTC ({self.name})"
+        holder = tr(
+            "a job on {host} since {now:%Y-%m-%d %H:%M:%S} UTC ({job})",
+            host=self.host.name,
+            now=datetime.now(UTC),
+            job=self.name,
+        )
         call = {
             "function": function,
             "request": request,
@@ -110,14 +117,16 @@ class Job(Value):
         lines = "".join(json.dumps(line) + "\n" for line in (JOB.numbered({"id": id_, "about": about}), call))
         result = await self.host.run(script, stdin=lines.encode(), timeout=120, check=False)
         if result.status == _RUNS_ALREADY:
-            what = f"the job {self.name} runs already"
-            raise LockedError(what, where=f"host {self.host.name}", next="wait for it to end")
+            what = tr("the job {job} runs already", job=self.name)
+            raise LockedError(
+                what, where=tr("host {host}", host=self.host.name), next=tr("wait for it to end")
+            )
         if not result.ok:
-            reason = (result.stderr.strip().splitlines() or ["no reason given"])[-1]
+            reason = recognized((result.stderr.strip().splitlines() or [tr("no reason given")])[-1])
             raise HostError(
-                f"the job {self.name} cannot be started: {reason}",
-                where=f"host {self.host.name}: {self.folder}",
-                next="check that the host's disk is not full, then run the same command again",
+                tr("the job {job} cannot be started: {reason}", job=self.name, reason=reason),
+                where=tr("host {host}: {folder}", host=self.host.name, folder=self.folder),
+                next=tr("check that the host's disk is not full, then run the same command again"),
             )
 
     async def look(self, *, offset: int = 0, wait: float = 0) -> JobView:
@@ -126,7 +135,7 @@ class Job(Value):
         output = (await self.host.run(script, timeout=60 + wait)).output
         if not output:
             return JobView()
-        where = f"host {self.host.name}: {self.folder}"
+        where = tr("host {host}: {folder}", host=self.host.name, folder=self.folder)
         try:
             liveness, about, state, *lines, _ = output.split(b"\n")  # the last line might be incomplete
             record = JOB.read(about, where, dict)
@@ -136,8 +145,8 @@ class Job(Value):
             error = error_from_json(ending["error"]) if "error" in ending else None
             running = liveness.startswith(b"running")
             if not (running or ending):
-                what = f"the job {self.name} was killed, or its host was restarted"
-                error = JobDied(what, where=f"{where}/log", next="run the same command again")
+                what = tr("the job {job} was killed, or its host was restarted", job=self.name)
+                error = JobDied(what, where=f"{where}/log", next=tr("run the same command again"))
             return JobView(
                 *(True, running, str(record["id"]), record["about"], current.get("reported")),
                 events=tuple(filter(None, events)),
@@ -156,8 +165,8 @@ class Job(Value):
         id_ = view.id
         while True:
             if view.id != id_ or not view.exists:
-                what = f"the job {self.name} was removed or started again by another command"
-                raise JobDied(what, where=f"host {self.host.name}", next="redkeep status")
+                what = tr("the job {job} was removed or started again by another command", job=self.name)
+                raise JobDied(what, where=tr("host {host}", host=self.host.name), next="redkeep status")
             for event in view.events:
                 emit(event)
             if view.running and view.ended:  # its process is about to exit, and may still hold a lock
@@ -208,8 +217,9 @@ def _object(line: bytes) -> dict[str, Any]:
 
 def _event(record: dict[str, Any]) -> Event | None:
     if "note" in record:
-        return Note(str(record["note"]))
+        return Note(recognized(str(record["note"])))
     if record.get("progress"):
         what, done, total, unit = record["progress"]
-        return Progress(str(what), float(done), float(total), str(unit))
+        label, *units = (tr(recognized(text)) for text in (str(what), *str(unit).split("  ")))
+        return Progress(label, float(done), float(total), joined("  ", units))
     return None

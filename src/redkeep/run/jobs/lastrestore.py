@@ -6,6 +6,8 @@ import asyncio
 import contextlib
 
 from redkeep.errors import RedkeepError
+from redkeep.messages import tr
+from redkeep.messages.recognition import recognized
 from redkeep.run.deployment import Deployment, State
 from redkeep.run.jobs.job import Job
 from redkeep.run.jobs.records import RESTORE_JOB
@@ -21,11 +23,19 @@ async def restore_lines(deployment: Deployment, state: State) -> list[str]:
         with contextlib.suppress(RedkeepError):
             view = await Job(deployment.fleet.hosts[name], layout, RESTORE_JOB).look()
             if view.running:
-                return f"the hosts are running a restore. To see its progress: {FOLLOW}"
+                return tr("the hosts are running a restore. To see its progress: {command}", command=FOLLOW)
             if view.error:
-                return f"the last restore has failed: {view.error.what}. For details: {FOLLOW}"
+                return tr(
+                    "the last restore has failed: {reason}. For details: {command}",
+                    reason=view.error.what,
+                    command=FOLLOW,
+                )
             if isinstance(view.result, dict):
-                return f"the last restore has ended: {view.result.get('summary')}. For details: {FOLLOW}"
+                return tr(
+                    "the last restore has ended: {summary}. For details: {command}",
+                    summary=recognized(str(view.result.get("summary"))),
+                    command=FOLLOW,
+                )
         return ""
 
     names = [

@@ -6,10 +6,12 @@ from typing import Any
 
 from redkeep import errors
 from redkeep.errors import RedkeepError
+from redkeep.messages import tr
+from redkeep.messages.recognition import recognized
 from redkeep.model.formats import Format
 
 #: The format of all files of a job. The file ``about`` has the number.
-JOB = Format("the record of a job", "delete that folder on the host, then run the command again")
+JOB = Format(tr("the record of a job"), tr("delete that folder on the host, then run the command again"))
 #: The name of the jobs of ``redkeep restore`` on the hosts that get the keys.
 RESTORE_JOB = "restore"
 
@@ -41,4 +43,5 @@ def error_as_json(error: RedkeepError) -> dict[str, str]:
 
 def error_from_json(document: dict[str, Any]) -> RedkeepError:
     kind = _ERRORS.get(document["kind"], RedkeepError)
-    return kind(str(document["what"]), where=str(document["where"]), next=str(document["next"]))
+    what, where, next_ = (recognized(str(document[part])) for part in ("what", "where", "next"))
+    return kind(what, where=where, next=next_)

@@ -17,6 +17,7 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Coro
 from typing import Any
 
 from redkeep.errors import NodeUnreachable, RedkeepError
+from redkeep.messages import tr
 from redkeep.model.events import Emit, Event, Note, Progress
 from redkeep.run.jobs.records import JobDied, error_as_json, error_from_json
 from redkeep.tasks import becomes_true
@@ -206,9 +207,9 @@ class Leader:
         messages = await self._board.read(self._others) if self._board else {}
         if missing := [name for name in self._others if name not in messages]:
             raise JobDied(
-                "a host has stopped working: it was restarted or cut off, or its job was killed",
+                tr("a host has stopped working: it was restarted or cut off, or its job was killed"),
                 where=", ".join(missing),
-                next="when redkeep status reaches all hosts, run the same command again",
+                next=tr("when redkeep status reaches all hosts, run the same command again"),
             )
         return messages
 
@@ -233,7 +234,8 @@ class Leader:
             elif 0 < done < total and now - self._shown_at >= _PROGRESS_SECONDS:
                 self._shown_at, self._bars[label] = now, began or now
                 left = (now - (began or now)) * (total - done) / done
-                self._emit(Progress(label, done, total, f"{bars[0][2]}  {left:.0f} s left"))
+                unit = f"{bars[0][2]}  " + tr("{seconds:.0f} s left", seconds=left)
+                self._emit(Progress(label, done, total, unit))
 
 
 @contextlib.asynccontextmanager

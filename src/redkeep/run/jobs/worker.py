@@ -27,6 +27,7 @@ from pathlib import Path
 from typing import Any
 
 from redkeep.errors import LockedError, RedkeepError
+from redkeep.messages import tr
 from redkeep.model.events import Event, Note, Progress
 from redkeep.run.jobs.records import JobStopped, error_as_json
 
@@ -93,8 +94,8 @@ def _locked(path: str, holder: str) -> Iterator[None]:
                 if time.monotonic() > deadline:
                     file.seek(0)
                     what, hint = (
-                        "another operator is working on this deployment",
-                        "wait for that command to end",
+                        tr("another operator is working on this deployment"),
+                        tr("wait for that command to end"),
                     )
                     raise LockedError(what, where=file.read(), next=hint) from None
                 time.sleep(0.01)
@@ -122,7 +123,11 @@ def main() -> None:
     root = Path.cwd()
     call = json.loads((root / "request").read_bytes().splitlines()[1])
     (root / "request").unlink()
-    context, where, again = JobContext(root), f"host {call['host']}", "run the same command again"
+    context, where, again = (
+        JobContext(root),
+        tr("host {host}", host=call["host"]),
+        tr("run the same command again"),
+    )
     ending: dict[str, Any]
     with contextlib.ExitStack() as stack:
         try:
@@ -132,11 +137,13 @@ def main() -> None:
         except RedkeepError as error:
             ending = {"error": error_as_json(error)}
         except asyncio.CancelledError:
-            ending = {"error": error_as_json(JobStopped("the work was stopped", where=where, next=again))}
+            ending = {"error": error_as_json(JobStopped(tr("the work was stopped"), where=where, next=again))}
         except Exception as error:
             traceback.print_exc()
             cause = (
-                "correct that, then " + again if isinstance(error, OSError) else "this is a bug in Redkeep"
+                tr("correct that, then run the same command again")
+                if isinstance(error, OSError)
+                else tr("this is a bug in Redkeep")
             )
             failure = RedkeepError(
                 f"{type(error).__name__}: {error}", where=f"{where}: {root}/log", next=cause
