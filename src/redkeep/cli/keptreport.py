@@ -8,6 +8,8 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from redkeep.cli.output import bullets, clean, wrapped
+from redkeep.messages import tr
+from redkeep.messages.recognition import recognized
 from redkeep.model.lossnotices import cause, clock_time, kept_command, loss_notices, missing_writes, no_files
 from redkeep.model.sizes import human
 
@@ -22,7 +24,7 @@ def losses_text(copies: Sequence[KeptCopy], file: Path) -> str:
     """Returns a paragraph to append to other text. Empty if there are no copies."""
     if not copies:
         return ""
-    lines = ["\n\nPossible loss of writes:"]
+    lines = [tr("\n\nPossible loss of writes:")]
     for notice in loss_notices(copies, str(file)):
         lines += [wrapped(f"W{notice.what[1:]}.", "  - ", "    "), wrapped(notice.files, "    ", "    ")]
         lines += [f"      {clean(place)}" for place in notice.places]
@@ -33,20 +35,27 @@ def losses_text(copies: Sequence[KeptCopy], file: Path) -> str:
 def listing_text(listing: Listing, file: Path) -> str:
     parts = [_record_text(copy) for copy in listing.copies]
     if with_files := [copy for copy in listing.copies if copy.files]:
-        parts.append(_advice("To see the keys that differ", f"show {_target(with_files)}", file))
+        parts.append(_advice(tr("To see the keys that differ"), f"show {_target(with_files)}", file))
     elif listing.copies:
-        parts.append(_advice("To end the notice", f"dismiss {_target(listing.copies)}", file))
+        parts.append(_advice(tr("To end the notice"), f"dismiss {_target(listing.copies)}", file))
+    elif listing.unreachable:
+        parts.append(tr("No reachable host has a record of missing writes."))
     else:
-        parts.append(f"No {'reachable ' if listing.unreachable else ''}host has a record of missing writes.")
+        parts.append(tr("No host has a record of missing writes."))
     return "\n\n".join([*parts, *_unreachable(listing.unreachable)])
 
 
 def _record_text(copy: KeptCopy) -> str:
     lines = [copy.id, _indented(f"W{missing_writes([copy])[1:]}: {cause(copy)}.")]
     if copy.files:
-        until = f" until {clock_time(copy.expires)}" if copy.expires else ""
+        size = human(copy.size)
+        kept = (
+            tr("Old files ({size}) are kept until {time} in:", size=size, time=clock_time(copy.expires))
+            if copy.expires
+            else tr("Old files ({size}) are kept in:", size=size)
+        )
         lines += [
-            _indented(f"Old files ({human(copy.size)}) are kept{until} in:"),
+            _indented(kept),
             f"    {copy.host}:{clean(copy.path)}",
         ]
     elif not copy.unusable:
@@ -59,13 +68,21 @@ def differences_text(result: Comparisons, request: Request, limit: int, file: Pa
     for found in result.copies:
         lines = [_record_text(found.copy), *_not_read(found)]
         if found.keys is not None:
-            which = "" if request.match == "*" else f" that match {request.match}"
-            counts = f"only in the copy: {len(found.missing):,}, other value: {len(found.changed):,}"
-            counts = counts if found.missing or found.changed else "all are the same in the deployment"
-            lines.append(_indented(f"Keys in the copy{which}: {found.keys:,}; {counts}."))
-            lines += _key_lines("Only in the copy (lost, or deleted since):", found.missing, limit)
+            counts = tr(
+                "only in the copy: {missing:,}, other value: {changed:,}",
+                missing=len(found.missing),
+                changed=len(found.changed),
+            )
+            counts = counts if found.missing or found.changed else tr("all are the same in the deployment")
+            text = (
+                tr("Keys in the copy: {count:,}; {counts}.")
+                if request.match == "*"
+                else tr("Keys in the copy that match {pattern}: {count:,}; {counts}.")
+            )
+            lines.append(_indented(text.format(pattern=request.match, count=found.keys, counts=counts)))
+            lines += _key_lines(tr("Only in the copy (lost, or deleted since):"), found.missing, limit)
             lines += _key_lines(
-                "Other value (a write is lost, or the key was changed since):", found.changed, limit
+                tr("Other value (a write is lost, or the key was changed since):"), found.changed, limit
             )
         parts.append("\n".join(lines))
     return _with_next_steps(parts, result, request, file, restored=False)
@@ -74,12 +91,14 @@ def differences_text(result: Comparisons, request: Request, limit: int, file: Pa
 def _key_lines(title: str, keys: Sequence[Difference], limit: int) -> list[str]:
     lines = [_indented(title)] if keys else []
     for difference in keys[: limit or None]:
-        remarks = [f"database {difference.database}"] if difference.database else []
-        remarks += [difference.what] if difference.what not in ("missing", "another value") else []
+        remarks = [tr("database {database}", database=difference.database)] if difference.database else []
+        remarks += (
+            [recognized(difference.what)] if difference.what not in ("missing", "another value") else []
+        )
         name = clean(difference.key.decode(errors="backslashreplace"))
         lines.append(f"    {name}" + (f"  ({', '.join(remarks)})" if remarks else ""))
     if 0 < limit < len(keys):
-        lines.append(f"    and {len(keys) - limit:,} more (--limit 0 prints all)")
+        lines.append(tr("    and {count:,} more (--limit 0 prints all)", count=len(keys) - limit))
     return lines
 
 
@@ -88,14 +107,19 @@ def restored_text(result: Comparisons, request: Request, file: Path) -> str:
     for found in result.copies:
         lines = [found.copy.id, *_not_read(found)]
         if written := found.written:
-            counts = f"Keys written back: {written.restored:,}."
+            counts = tr("Keys written back: {count:,}.", count=written.restored)
             if request.replace:
-                counts += f" Overwritten: {written.replaced:,}."
+                counts += tr(" Overwritten: {count:,}.", count=written.replaced)
             elif found.changed:
-                counts += f" Keys with another value, left as they are: {len(found.changed):,}."
+                counts += tr(
+                    " Keys with another value, left as they are: {count:,}.", count=len(found.changed)
+                )
             lines.append(_indented(counts))
             if written.saved_to:
-                lines += [_indented("The overwritten values are saved in:"), f"    {clean(written.saved_to)}"]
+                lines += [
+                    _indented(tr("The overwritten values are saved in:")),
+                    f"    {clean(written.saved_to)}",
+                ]
         elif not found.problems:
             lines.append(_indented(no_files([found.copy])))
         parts.append("\n".join(lines))
@@ -110,31 +134,38 @@ def _with_next_steps(
     options += f" --server {shlex.quote(str(request.server))}" if request.server else ""
     steps = []
     if not restored and any(found.missing for found in result.copies):
-        steps.append(_advice("To write back the missing keys", f"restore {target}{options}", file))
+        steps.append(_advice(tr("To write back the missing keys"), f"restore {target}{options}", file))
     if not request.replace and len(result.copies) == 1 and result.copies[0].changed:
         words = f"restore {result.copies[0].copy.id}{options} --replace"
-        steps.append(_advice("To overwrite the other values with the old ones", words, file))
+        steps.append(_advice(tr("To overwrite the other values with the old ones"), words, file))
     if any(not found.copy.dismissed for found in result.copies):
-        steps.append(_advice("To end the notice and delete the old files", f"dismiss {target}", file))
-    parts = parts or ["There is no kept copy with writes that may be missing."]
+        steps.append(_advice(tr("To end the notice and delete the old files"), f"dismiss {target}", file))
+    parts = parts or [tr("There is no kept copy with writes that may be missing.")]
     return "\n\n".join(filter(None, [*parts, *_unreachable(result.unreachable), "\n".join(steps)]))
 
 
 def dismissed_text(result: Dismissed) -> str:
     lines = [
-        f"{c.id}: dismissed" + (f", {human(c.size)} deleted" if c.files else "") for c in result.dismissed
+        tr("{copy}: dismissed", copy=c.id) + (tr(", {size} deleted", size=human(c.size)) if c.files else "")
+        for c in result.dismissed
     ]
-    return "\n\n".join(["\n".join(lines) or "There is no notice to end.", *_unreachable(result.unreachable)])
+    return "\n\n".join(
+        ["\n".join(lines) or tr("There is no notice to end."), *_unreachable(result.unreachable)]
+    )
 
 
 def _not_read(found: Comparison) -> list[str]:
     lines = [wrapped(problem, "    - ", "      ") for problem in found.problems]
-    return [_indented("Not everything could be read:"), *lines] if lines else []
+    return [_indented(tr("Not everything could be read:")), *lines] if lines else []
 
 
 def _unreachable(hosts: Mapping[str, str]) -> list[str]:
     lines = bullets(f"{name}: {reason}" for name, reason in hosts.items())
-    return [f"These hosts cannot be reached, and might have more copies:\n{lines}"] if hosts else []
+    return (
+        [tr("These hosts cannot be reached, and might have more copies:\n{lines}", lines=lines)]
+        if hosts
+        else []
+    )
 
 
 def _target(copies: Sequence[KeptCopy]) -> str:

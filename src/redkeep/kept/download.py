@@ -10,6 +10,7 @@ from redkeep.errors import HostError
 from redkeep.hosts.base import Host
 from redkeep.hosts.shell import as_user
 from redkeep.keys.datafiles.content import CHUNK
+from redkeep.messages import tr
 from redkeep.model.events import Emit
 from redkeep.model.kept import KeptCopy
 from redkeep.model.values import Value
@@ -32,7 +33,7 @@ async def download(
     host: Host, user: str, copy: KeptCopy, folder: Path, emit: Emit
 ) -> dict[str, DownloadedFile]:
     """Returns the files by name. Local files get numbers, because the names come from the host."""
-    progress = ProgressMeter("downloading", copy.size, emit)
+    progress = ProgressMeter(tr("downloading"), copy.size, emit)
     files = {}
     for number, (name, size) in enumerate(copy.files.items()):
         source, path = f"{copy.path}/{name}", folder / f"{number}.download"
@@ -48,9 +49,11 @@ async def download(
             await session.close()
         if missing or not modified.isdecimal():
             raise HostError(
-                "an old file could not be read completely; nothing was changed",
+                tr("an old file could not be read completely; nothing was changed"),
                 where=f"{copy.host}:{source}",
-                next="run the command again. If it fails again, look for disk errors on that host with dmesg",
+                next=tr(
+                    "run the command again. If it fails again, look for disk errors on that host with dmesg"
+                ),
             )
         files[name] = DownloadedFile(name, path, int(modified[:12]))
     progress.end()

@@ -22,6 +22,7 @@ from redkeep.keys.datafiles.loading import LoadState, load_readable
 from redkeep.keys.datafiles.rdb import remove_key_at
 from redkeep.keys.primaries import Primaries
 from redkeep.keys.tempserver import Binary, LoadFailed, LoadOptions, binary_at
+from redkeep.messages import joined, tr
 from redkeep.model.events import Emit
 from redkeep.model.kept import KeptCopy
 from redkeep.model.sizes import human
@@ -65,7 +66,11 @@ async def load_copy(
                 keys = await _load(stack, data, folder, binary, emit)
                 if keys and first:
                     added = (await copy_all(keys, first[0], emit=emit)).written
-                    data.problems += [f"{added:,} more keys were read from {_title(data)}"] if added else []
+                    data.problems += (
+                        [tr("{count:,} more keys were read from {source}", count=added, source=_title(data))]
+                        if added
+                        else []
+                    )
                 elif keys:
                     first = keys, binary
             problems += data.problems
@@ -73,16 +78,21 @@ async def load_copy(
                 break
         if first is None:
             raise UnreadableData(
-                f"no key can be read from the old files: {'; '.join(problems) or 'they are empty'}",
+                tr(
+                    "no key can be read from the old files: {reason}",
+                    reason=joined("; ", problems) or tr("they are empty"),
+                ),
                 where=f"{copy.host}:{copy.path}",
-                next="use another copy or a backup. To load the files with another program: --server PATH",
+                next=tr(
+                    "use another copy or a backup. To load the files with another program: --server PATH"
+                ),
             )
         await first[0].refresh()
         yield LoadedCopy(first[0], tuple(problems), first[1], work)
 
 
 def _title(data: DataSet) -> str:
-    return "the append-only file" if data.aof else "the snapshot dump.rdb"
+    return tr("the append-only file") if data.aof else tr("the snapshot dump.rdb")
 
 
 @contextlib.contextmanager
@@ -92,13 +102,21 @@ def _work_folder(deployment: Deployment, copy: KeptCopy) -> Iterator[Path]:
     try:
         root.mkdir(mode=0o700, parents=True, exist_ok=True)
         if (free := shutil.disk_usage(root).free) < 2 * copy.size:
-            what = f"the old files need {human(2 * copy.size)} on this computer, and {human(free)} are free"
-            raise RefusedError(what, where=str(root), next="free some disk space, then run the command again")
+            what = tr(
+                "the old files need {needed} on this computer, and {free} are free",
+                needed=human(2 * copy.size),
+                free=human(free),
+            )
+            raise RefusedError(
+                what, where=str(root), next=tr("free some disk space, then run the command again")
+            )
         with tempfile.TemporaryDirectory(prefix="kept-", dir=root) as name:
             yield Path(name)
     except OSError as error:
-        hint = "check that this folder is writable and its disk is not full, then run the command again"
-        raise RedkeepError(f"cannot work on the old files: {error}", where=str(root), next=hint) from None
+        hint = tr("check that this folder is writable and its disk is not full, then run the command again")
+        raise RedkeepError(
+            tr("cannot work on the old files: {error}", error=error), where=str(root), next=hint
+        ) from None
 
 
 async def _write_readable(data: DataSet, folder: Path) -> bool:
@@ -127,8 +145,10 @@ async def _load(
     try:
         server = await load_readable(stack, folder, binary, loading, remove_key, emit)
     except LoadFailed as failed:
-        data.problems.append(f"{_title(data)} was not loaded: {failed.what}")
+        data.problems.append(tr("{source} was not loaded: {reason}", source=_title(data), reason=failed.what))
         return None
     data.problems += loading.notes
-    data.problems += [f"the value of {r['key'][:60]} is damaged, and was left out" for r in loading.refused]
+    data.problems += [
+        tr("the value of {key} is damaged, and was left out", key=r["key"][:60]) for r in loading.refused
+    ]
     return await server.primaries()

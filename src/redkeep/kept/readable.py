@@ -12,6 +12,7 @@ from redkeep.keys.datafiles.aof import AofReader, AofSummary, KeyCounter
 from redkeep.keys.datafiles.content import Content, chunks, local_file
 from redkeep.keys.datafiles.manifest import NO_MANIFEST, listed_parts, numbered_parts
 from redkeep.keys.datafiles.rdb import VECTOR_SET, Rdb, RdbRecord, is_rdb, select_ranges, write_ranges
+from redkeep.messages import tr
 from redkeep.model.finding import listed
 
 _PARTS = "appendonlydir/"
@@ -53,7 +54,9 @@ def data_sets(files: Mapping[str, DownloadedFile]) -> list[DataSet]:
         by_number = numbered_parts(parts)
         if names and names[-1] in by_number:
             names += [name for name in by_number[by_number.index(names[-1]) + 1 :] if name not in names]
-        problems += [f"{name} is in the manifest, but is missing" for name in names if name not in parts]
+        problems += [
+            tr("{name} is in the manifest, but is missing", name=name) for name in names if name not in parts
+        ]
         found.append(DataSet(True, [parts[name] for name in names if name in parts], problems))
     elif "appendonly.aof" in files:
         found.append(DataSet(True, [files["appendonly.aof"]]))
@@ -77,7 +80,7 @@ def write_readable(data: DataSet, folder: Path, on_progress: Callable[[int], obj
                     if data.aof and rdb.reached_end:
                         reader.read(content, rdb.end, name)
                 elif name.endswith(".rdb"):
-                    data.problems.append(f"{name} is empty, or damaged from its first byte")
+                    data.problems.append(tr("{name} is empty, or damaged from its first byte", name=name))
                 else:
                     reader.read(content, 0, name)
         data.problems += _command_problems(reader.summary)
@@ -106,11 +109,20 @@ def _copy_rdb(
         copy.writelines(chunks(content, 0, rdb.end))
     if rdb.problem and not rdb.newer_format:
         data.problems.append(
-            f"{name} is damaged ({rdb.problem}); only the {sum(rdb.keys.values()):,} keys before the damage were read"
+            tr(
+                "{name} is damaged ({problem}); only the {count:,} keys before the damage were read",
+                name=name,
+                problem=rdb.problem,
+                count=sum(rdb.keys.values()),
+            )
         )
     if "module key" in left_out:
         data.problems.append(
-            f"keys of modules ({listed(sorted(rdb.modules - {VECTOR_SET}))}) in {name} were left out"
+            tr(
+                "keys of modules ({modules}) in {name} were left out",
+                modules=listed(sorted(rdb.modules - {VECTOR_SET})),
+                name=name,
+            )
         )
     data.databases = max(data.databases, max(rdb.keys, default=0) + 1)
     data.needs_redis = rdb.flavor == "redis" and rdb.version >= 12
@@ -119,16 +131,27 @@ def _copy_rdb(
 
 def _command_problems(aof: AofSummary) -> Iterator[str]:
     if aof.damaged:
-        places = listed((f"{d['file']}, bytes {d['from']} to {d['to']}" for d in aof.damaged), 3, "; ")
-        yield (
-            f"{aof.damaged_bytes:,} damaged bytes were skipped ({places}). The commands before and after them were "
-            "loaded, so a value can lack a change"
+        places = listed(
+            (
+                tr("{file}, bytes {first} to {last}", file=d["file"], first=d["from"], last=d["to"])
+                for d in aof.damaged
+            ),
+            3,
+            "; ",
+        )
+        yield tr(
+            "{count:,} damaged bytes were skipped ({places}). The commands before and after them were "
+            "loaded, so a value can lack a change",
+            count=aof.damaged_bytes,
+            places=places,
         )
     if any(d["database_unsure"] for d in aof.damaged):
-        yield "a damaged part held a SELECT, so later keys may be in the wrong database"
+        yield tr("a damaged part held a SELECT, so later keys may be in the wrong database")
     if aof.cut_tail_bytes:
-        yield "the append-only file is cut off in the middle of a command; later writes are not in it"
+        yield tr("the append-only file is cut off in the middle of a command; later writes are not in it")
     if aof.transactions_cut:
-        yield f"transactions without an end were left out: {aof.transactions_cut}"
+        yield tr("transactions without an end were left out: {count}", count=aof.transactions_cut)
     if unknown := sorted(aof.left_out.keys() - {"function", "script"}):
-        yield f"these commands were left out: {listed(name.upper() for name in unknown)}"
+        yield tr(
+            "these commands were left out: {commands}", commands=listed(name.upper() for name in unknown)
+        )

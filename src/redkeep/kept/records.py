@@ -9,6 +9,7 @@ from pathlib import Path
 
 from redkeep.errors import HostUnreachable, RefusedError, UsageError
 from redkeep.hosts.shell import as_user
+from redkeep.messages import tr
 from redkeep.model.deploymentfile.spec import Spec
 from redkeep.model.events import Approve, confirm, question
 from redkeep.model.finding import listed
@@ -72,15 +73,19 @@ def choose(state: State, ids: Sequence[str], file: Path) -> list[KeptCopy]:
     for name in ids:
         matches = [copy.id for copy in copies if name in (copy.id, copy.id.rpartition("/")[2])]
         if (host := name.partition(":")[0]) in down:
-            what = f"the host of this copy cannot be reached: {down[host]}"
-            raise HostUnreachable(what, where=name, next=f"start {host}, then run the command again")
+            what = tr("the host of this copy cannot be reached: {reason}", reason=down[host])
+            raise HostUnreachable(
+                what, where=name, next=tr("start {host}, then run the command again", host=host)
+            )
         if not matches:
             raise UsageError(
-                "there is no kept copy with this ID", where=name, next=kept_command("list", str(file))
+                tr("there is no kept copy with this ID"), where=name, next=kept_command("list", str(file))
             )
         if name not in matches and (len(matches) > 1 or down):
-            what = "several servers can have a copy of this time"
-            raise UsageError(what, where=name, next=f"give the whole ID: {listed(matches)}")
+            what = tr("several servers can have a copy of this time")
+            raise UsageError(
+                what, where=name, next=tr("give the whole ID: {matches}", matches=listed(matches))
+            )
         chosen.add(matches[0])
     return [copy for copy in reversed(copies) if copy.id in chosen]
 
@@ -89,12 +94,14 @@ def require_known_format(copy: KeptCopy) -> None:
     """Raises ``RefusedError`` unless this Redkeep can tell which files belong to the copy."""
     if copy.unusable:
         hint = (
-            "upgrade Redkeep"
+            tr("upgrade Redkeep")
             if "upgrade" in copy.problem
-            else "check the owner and the permissions of that folder"
+            else tr("check the owner and the permissions of that folder")
         )
         raise RefusedError(
-            f"cannot use this copy: {copy.problem}", where=f"{copy.host}:{copy.path}", next=hint
+            tr("cannot use this copy: {problem}", problem=copy.problem),
+            where=f"{copy.host}:{copy.path}",
+            next=hint,
         )
 
 
@@ -107,8 +114,12 @@ async def dismiss(spec: Spec, file: Path, ids: Sequence[str], *, approve: Approv
             require_known_format(copy)
         if with_files := [copy for copy in copies if copy.files]:
             size = human(sum(copy.size for copy in with_files))
-            text = f"delete the old files of {listed((c.id for c in with_files), 3)} ({size})?"
-            detail = "Writes that only these files have are then lost for good."
+            text = tr(
+                "delete the old files of {copies} ({size})?",
+                copies=listed((c.id for c in with_files), 3),
+                size=size,
+            )
+            detail = tr("Writes that only these files have are then lost for good.")
             hint = kept_command(f"show {shlex.join(ids) or '--all'}", str(file))
             await confirm(approve, question(text, detail), next=hint)
         async with deployment.locked("kept dismiss"):
@@ -116,6 +127,6 @@ async def dismiss(spec: Spec, file: Path, ids: Sequence[str], *, approve: Approv
                 command = as_user(deployment.layout.user) + shlex.join(
                     ["sh", "-c", _DISMISS, "sh", copy.path]
                 )
-                title = f"deleting the old files in {copy.path}"
+                title = tr("deleting the old files in {path}", path=copy.path)
                 await deployment.fleet.hosts[copy.host].run(command, timeout=600.0, title=title)
         return Dismissed(tuple(copies), unreachable_hosts(state))

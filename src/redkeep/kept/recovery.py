@@ -16,6 +16,7 @@ from redkeep.keys.comparing import Difference, compare
 from redkeep.keys.datafiles.content import text_of
 from redkeep.keys.primaries import Primaries, primaries_of_deployment
 from redkeep.keys.saving import save_snapshots
+from redkeep.messages import tr, trn
 from redkeep.model.deploymentfile.spec import Spec
 from redkeep.model.events import Approve, Emit, Note, confirm, question
 from redkeep.model.kept import KeptCopy
@@ -94,7 +95,7 @@ async def restore(spec: Spec, file: Path, request: Request, *, approve: Approve,
     The newest copy goes first, so a key that several copies have gets its latest value.
     """
     if request.replace and len(request.ids) != 1:
-        what = "--replace needs one ID, because copies can have different values for a key"
+        what = tr("--replace needs one ID, because copies can have different values for a key")
         raise UsageError(what, where="redkeep kept restore", next=kept_command("list", str(file)))
     async with observed_deployment(spec, file, approve) as (deployment, state):
         await begin_change(deployment, "kept restore", state)
@@ -154,17 +155,24 @@ async def _restore(
         return Written()
     await require_room(loaded.keys, live, [*found.missing, *to_replace])
     for problem in found.problems:
-        emit(Note(f"warning  {problem}"))
-    count = len(found.missing)
-    text = f"write {count:,} missing {'key' if count == 1 else 'keys'} of {found.copy.id} into {deployment.spec.name}"
-    detail = "Keys that were deleted on purpose come back too; --keys PATTERN limits the restore. "
+        emit(Note(tr("warning  {problem}", problem=problem)))
+    text = trn(
+        "write {count:,} missing key of {copy} into {deployment}",
+        "write {count:,} missing keys of {copy} into {deployment}",
+        len(found.missing),
+        copy=found.copy.id,
+        deployment=deployment.spec.name,
+    )
+    detail = tr("Keys that were deleted on purpose come back too; --keys PATTERN limits the restore. ")
     if to_replace:
-        text += f", and overwrite {len(to_replace):,} with the old values"
-        detail += "Later changes of the overwritten keys are undone. Their values are saved to a file first."
+        text += tr(", and overwrite {count:,} with the old values", count=len(to_replace))
+        detail += tr(
+            "Later changes of the overwritten keys are undone. Their values are saved to a file first."
+        )
     else:
-        detail += "No existing key is changed."
+        detail += tr("No existing key is changed.")
     hint = kept_command(f"show {found.copy.id}", str(deployment.file))
-    await confirm(approve, question(f"{text}?", detail), next=hint)
+    await confirm(approve, question(text + "?", detail), next=hint)
     saved = await save_current_values(deployment, loaded, live, to_replace, emit) if to_replace else ""
     written = await write_back(loaded.keys, live, found.missing, to_replace, emit)
     await save_snapshots(live, emit)

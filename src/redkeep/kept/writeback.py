@@ -15,6 +15,7 @@ from redkeep.keys.primaries import Primaries
 from redkeep.keys.scanning import BATCH_KEYS
 from redkeep.keys.tempserver import LoadOptions, run_temporary_server
 from redkeep.keys.values import key_infos
+from redkeep.messages import tr
 from redkeep.model.events import Emit, Note
 from redkeep.model.sizes import human
 from redkeep.model.values import Value
@@ -47,11 +48,22 @@ async def require_room(
         limit = int(node.info["maxmemory"])
         free = limit - int(node.info["used_memory"]) + int(node.info.get("mem_not_counted_for_evict", 0))
         if limit and needed[node.name] and (size := needed[node.name] + _BUFFER_BYTES) > free:
-            done = f"{written:,} keys were written before" if written else "nothing was changed"
+            done = (
+                tr("{count:,} keys were written before", count=written)
+                if written
+                else tr("nothing was changed")
+            )
             raise RefusedError(
-                f"the keys need about {human(size)}, but only {human(max(0, free))} are left below maxmemory; {done}",
+                tr(
+                    "the keys need about {size}, but only {free} are left below maxmemory; {done}",
+                    size=human(size),
+                    free=human(max(0, free)),
+                    done=done,
+                ),
                 where=node.name,
-                next="raise `maxmemory` in the deployment file and run redkeep apply, or restore fewer keys: --keys PATTERN",
+                next=tr(
+                    "raise `maxmemory` in the deployment file and run redkeep apply, or restore fewer keys: --keys PATTERN"
+                ),
             )
 
 
@@ -63,7 +75,7 @@ async def write_back(
     emit: Emit,
 ) -> Written:
     """A missing key that an application has written meanwhile stays as it is."""
-    progress = ProgressMeter("restoring", len(missing) + len(to_replace), emit, keys=True)
+    progress = ProgressMeter(tr("restoring"), len(missing) + len(to_replace), emit, keys=True)
     restored = replaced = 0
     for keys, replace in ((missing, False), (to_replace, True)):
         for start in range(0, len(keys), BATCH_KEYS):
@@ -91,7 +103,7 @@ async def save_current_values(
             for node, indexes in live.by_node(batch):
                 await copy_keys(live, saved, node, [batch[i] for i in indexes])
         await server.save(path)
-    emit(Note(f"the current values are saved in {path}"))
+    emit(Note(tr("the current values are saved in {path}", path=path)))
     return str(path)
 
 

@@ -12,6 +12,7 @@ from pathlib import Path
 from redkeep.errors import NodeUnreachable, WireError
 from redkeep.hosts.sessions import host_key_prompt
 from redkeep.keys.shards import Shard, Shards, shards_at, shards_of
+from redkeep.messages import tr, trn
 from redkeep.model.deploymentfile.hosts import LOCAL
 from redkeep.model.deploymentfile.spec import Spec
 from redkeep.model.events import Approve, Emit
@@ -85,20 +86,20 @@ async def account(title: str, found: Shards, *, every_key: bool, emit: Emit) -> 
         else Effort(sample_keys, _SAMPLE_SECONDS, thorough=True, extra_seconds=_EXTRA_SECONDS)
     )
     count = sum(database.keys for shard in shards for database in databases_in(shard.reader.info))
-    progress = ProgressMeter("measuring", count, emit, keys=True)
+    progress = ProgressMeter(tr("measuring"), count, emit, keys=True)
 
     async def measure(shard: Shard) -> Tally | NodeUnreachable:
         server, reader = shard.server, shard.reader
         if reader.info.get("loading") == "1":
             return NodeUnreachable(
-                "it is loading its data", where=reader.name, next="try again when it has loaded"
+                tr("it is loading its data"), where=reader.name, next=tr("try again when it has loaded")
             )
         elements = _REPLICA_ELEMENTS if every_key and reader is not server else _PRIMARY_ELEMENTS
         source = KeySource(server.name, reader.client, reader.info, server.client, elements)
         try:
             tally = await measure_keys(source, effort, progress.add)
         except NodeUnreachable as error:
-            error.next = "the server answered at first. To see what has happened to it, run redkeep check"
+            error.next = tr("the server answered at first. To see what has happened to it, run redkeep check")
             if reader is server or server.client.closed:
                 return error
             shard.reader = server
@@ -118,7 +119,9 @@ async def account(title: str, found: Shards, *, every_key: bool, emit: Emit) -> 
     for result in results:
         if isinstance(result, Tally):
             total.absorb(result)
-    total.not_seen += [f"the keys of {error.where}: {error.what}" for error in errors]
+    total.not_seen += [
+        tr("the keys of {node}: {reason}", node=error.where, reason=error.what) for error in errors
+    ]
     total.exact &= not errors
     total.complete &= not (errors or found.not_seen)
     if every_key:
@@ -127,12 +130,16 @@ async def account(title: str, found: Shards, *, every_key: bool, emit: Emit) -> 
     report = KeysReport(title, time, total.result(process), tuple(shard.reader.name for shard in shards))
     notes = []
     if replicas := sum(shard.reader.info.get("role") == "slave" for shard in shards):
-        notes.append(f"The keys were read from {'a replica' if replicas == 1 else f'{replicas} replicas'}.")
+        notes.append(
+            trn("The keys were read from a replica.", "The keys were read from {count} replicas.", replicas)
+        )
     if any(shard.server.info.get("role") == "slave" for shard in shards):
-        notes.append("On a replica, idle times leave out the reads of its primary.")
+        notes.append(tr("On a replica, idle times leave out the reads of its primary."))
     if any(not key.exact for key in total.largest):
         notes.append(
-            "A size with ~ comes from a part of the key's elements, because the server answers no client while it "
-            "measures. In a backup or an RDB file, all elements are measured."
+            tr(
+                "A size with ~ comes from a part of the key's elements, because the server answers no client while it "
+                "measures. In a backup or an RDB file, all elements are measured."
+            )
         )
     return replace(report, notes=tuple(notes)), total

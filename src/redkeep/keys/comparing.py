@@ -15,6 +15,7 @@ from redkeep.keys.primaries import Primaries, Primary
 from redkeep.keys.scanning import BATCH_KEYS, for_each_batch, map_databases, split_by_size
 from redkeep.keys.smallvalues import equal_small_values
 from redkeep.keys.values import HashedValue, KeyInfo, ValueFeatures, key_infos, read_values
+from redkeep.messages import tr
 from redkeep.model.engine import Capability
 from redkeep.model.events import Emit, ignore
 from redkeep.run.progress import ProgressMeter
@@ -71,7 +72,7 @@ async def compare(
     """
     mapping = await map_databases(source, target, databases)
     total = sum(source.databases.get(d, 0) for d in mapping)
-    progress = ProgressMeter("comparing", total, emit, keys=True)
+    progress = ProgressMeter(tr("comparing"), total, emit, keys=True)
     result = CompareResult()
     features = common_features(source, target)
 

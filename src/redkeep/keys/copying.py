@@ -28,6 +28,7 @@ from redkeep.keys.writing import (
     write_commands,
     write_pieces,
 )
+from redkeep.messages import tr
 from redkeep.model.engine import Capability
 from redkeep.model.events import Emit, ignore
 from redkeep.run.progress import ProgressMeter
@@ -76,7 +77,7 @@ async def copy(
     if match == "*" and not replace:
         share_of_keys = total / max(1, sum(source.databases.values()))
         require_memory(source.memory * share_of_keys, target)
-    progress = ProgressMeter("copying", total, emit, keys=True)
+    progress = ProgressMeter(tr("copying"), total, emit, keys=True)
     copier = _Copier(source, target, replace=replace)
 
     async def copy_batch(node: Primary, keys: list[bytes]) -> None:
@@ -137,10 +138,14 @@ def require_memory(memory: float, target: Primaries) -> None:
         free = limit - int(node.info.get("used_memory") or 0)
         if limit and per_node > free:
             raise RefusedError(
-                f"the keys need about {per_node / 2**20:.0f} MiB on this server, "
-                f"but only {max(0, free) / 2**20:.0f} MiB are left below maxmemory",
+                tr(
+                    "the keys need about {needed:.0f} MiB on this server, "
+                    "but only {free:.0f} MiB are left below maxmemory",
+                    needed=per_node / 2**20,
+                    free=max(0, free) / 2**20,
+                ),
                 where=node.name,
-                next="raise maxmemory, or use a deployment with more memory",
+                next=tr("raise maxmemory, or use a deployment with more memory"),
             )
 
 
@@ -326,15 +331,17 @@ async def _has_pieces(node: Primary, info: KeyInfo) -> bool:
 
 def _write_error(error: ReplyError, key: bytes) -> RedkeepError:
     hints = {
-        "OOM": "raise maxmemory on the target, and run the command again to resume",
-        "READONLY": "the target is a replica now: specify the primary, and run the command again",
-        "NOPERM": "use an account that may write all keys: --user",
-        "NOREPLICAS": "the target's replicas are behind (min-replicas-to-write): wait, and run the command again",
-        "MISCONF": "the target cannot save its data: redkeep check says why; then run the command again",
-        "LOADING": "the target is starting: run the command again in a moment",
+        "OOM": tr("raise maxmemory on the target, and run the command again to resume"),
+        "READONLY": tr("the target is a replica now: specify the primary, and run the command again"),
+        "NOPERM": tr("use an account that may write all keys: --user"),
+        "NOREPLICAS": tr(
+            "the target's replicas are behind (min-replicas-to-write): wait, and run the command again"
+        ),
+        "MISCONF": tr("the target cannot save its data: redkeep check says why; then run the command again"),
+        "LOADING": tr("the target is starting: run the command again in a moment"),
     }
     return WireError(
-        f"the target refuses the key {replies.text(key[:60])}: {error.what}",
-        where=error.where or "the target",
-        next=hints.get(error.code, "run the command again to resume"),
+        tr("the target refuses the key {key}: {reason}", key=replies.text(key[:60]), reason=error.what),
+        where=error.where or tr("the target"),
+        next=hints.get(error.code, tr("run the command again to resume")),
     )

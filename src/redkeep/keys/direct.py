@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Any
 from redkeep.errors import WireError
 from redkeep.hosts.local import LocalHost
 from redkeep.keys.primaries import Primaries, Primary, connect_all, primaries_of, read_primary
+from redkeep.messages import tr
 from redkeep.model.topology import ClusterNode
 from redkeep.wire.client import Client, Login, direct
 from redkeep.wire.tls import client_context
@@ -81,7 +82,7 @@ async def primaries_described(description: dict[str, Any]) -> AsyncIterator[Prim
             for name, server in servers.items():
                 if server["id"] == node.id:
                     return await connect(name)
-            what = "a node of the Cluster does not belong to this deployment"
+            what = tr("a node of the Cluster does not belong to this deployment")
             raise WireError(what, where=str(node.address), next="redkeep check")
 
         def connect_replicas(nodes: Sequence[Primary]) -> dict[str, Awaitable[Primary]]:
@@ -89,10 +90,10 @@ async def primaries_described(description: dict[str, Any]) -> AsyncIterator[Prim
             return {name: connect(name) for name in servers if name not in primaries}
 
         if not description["primaries"]:
-            hint = "run redkeep apply, then try again"
-            raise WireError("no primary of this deployment runs", where=description["title"], next=hint)
+            hint = tr("run redkeep apply, then try again")
+            raise WireError(tr("no primary of this deployment runs"), where=description["title"], next=hint)
         first = await connect(description["primaries"][0])
         if first.info.get("role") != "master" and first.info.get("cluster_enabled") != "1":
-            hint = "run the same command again"
-            raise WireError("this server is no longer the primary", where=first.name, next=hint)
+            hint = tr("run the same command again")
+            raise WireError(tr("this server is no longer the primary"), where=first.name, next=hint)
         yield await connect_all(description["title"], first, connect_peer, connect_replicas)

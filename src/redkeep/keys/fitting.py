@@ -15,6 +15,7 @@ from redkeep.keys.scanning import for_each_batch
 from redkeep.keys.streams import needs_payload, remove_payload_state
 from redkeep.keys.values import READ_COMMANDS, KeyInfo, field_expiries, key_infos, pieces
 from redkeep.keys.writing import BAD_PAYLOAD, NO_RESTORE, payload_for, temporary_key
+from redkeep.messages import joined, tr
 from redkeep.model.commands import command_categories
 from redkeep.model.engine import Capability
 from redkeep.model.finding import listed
@@ -22,13 +23,13 @@ from redkeep.wire import replies
 
 #: The first RDB version whose streams can have idempotent producers.
 _RDB_WITH_PRODUCERS = 13
-_TYPE_NAMES = {"vectorset": "a vector set", "array": "an array"}
+_TYPE_TEXTS = {"vectorset": tr("{key} is a vector set"), "array": tr("{key} is an array")}
 _TYPE_COMMANDS = {"vectorset": "vadd", "array": "arset"}
 #: Problem -> what to do about it in the source.
 _REMEDIES = {
-    "fields": "remove the expiry of their fields (HPERSIST)",
-    "stream": "claim their released entries (XCLAIM) and stop using XADD IDMP",
-    "type": "delete them",
+    "fields": tr("remove the expiry of their fields (HPERSIST)"),
+    "stream": tr("claim their released entries (XCLAIM) and stop using XADD IDMP"),
+    "type": tr("delete them"),
 }
 
 
@@ -40,17 +41,17 @@ class Misfit(NamedTuple):
     problem: Literal["fields", "stream", "type"]
 
     def __str__(self) -> str:
-        what = {
-            "fields": "is a hash whose fields expire",
-            "stream": "is a stream with released entries or idempotent producers",
-            "type": f"is {_TYPE_NAMES.get(self.info.kind, f'a value of the module type {self.info.kind}')}",
-        }
-        return f"{self.name} {what[self.problem]}"
+        if self.problem == "fields":
+            return tr("{key} is a hash whose fields expire", key=self.name)
+        if self.problem == "stream":
+            return tr("{key} is a stream with released entries or idempotent producers", key=self.name)
+        of_module = tr("{key} is a value of the module type {kind}")
+        return _TYPE_TEXTS.get(self.info.kind, of_module).format(key=self.name, kind=self.info.kind)
 
     @property
     def name(self) -> str:
         key = self.info.key[:60].decode(errors="backslashreplace")
-        return f"{key} (database {self.database})" if self.database else key
+        return tr("{key} (database {database})", key=key, database=self.database) if self.database else key
 
 
 async def require_storable(
@@ -66,23 +67,36 @@ async def require_storable(
     If ``functions`` is true, the target must also be able to store the source's function libraries. Changes nothing.
     """
     engine = min((node.engine for node in target.nodes), key=lambda each: each.version).name
-    other_engine = f"use a deployment with {source.nodes[0].engine.name}" if source.nodes else ""
+    other_engine = (
+        tr("use a deployment with {engine}", engine=source.nodes[0].engine.name) if source.nodes else ""
+    )
     if misfits := await find_misfits(source, target, match=match, databases=databases):
-        more = f", nor {len(misfits) - 1:,} more of the keys" if len(misfits) > 1 else ""
-        remedies = " or ".join(dict.fromkeys(_REMEDIES[misfit.problem] for misfit in misfits))
+        more = tr(", nor {count:,} more of the keys", count=len(misfits) - 1) if len(misfits) > 1 else ""
+        remedies = joined(tr(" or "), dict.fromkeys(_REMEDIES[misfit.problem] for misfit in misfits))
         raise RefusedError(
-            f"{misfits[0]}, which {engine} cannot store{more}",
+            tr("{misfit}, which {engine} cannot store{more}", misfit=misfits[0], engine=engine, more=more),
             where=f"{source.title}: {listed([misfit.name for misfit in misfits])}",
-            next=f"{other_engine} and the same modules. If these keys are on a running server, you can {remedies}",
+            next=tr(
+                "{other_engine} and the same modules. If these keys are on a running server, you can {remedies}",
+                other_engine=other_engine,
+                remedies=remedies,
+            ),
         )
     if functions and not target.supports(Capability.EXPIRETIME):  # functions came with the same version
         for node in source.nodes:
             (libraries,) = await node.client.pipeline([("FUNCTION", "LIST")])
             if isinstance(libraries, list) and libraries:
                 raise RefusedError(
-                    f"{engine} has no functions, so it cannot store the library {replies.text(libraries[0][1])}",
+                    tr(
+                        "{engine} has no functions, so it cannot store the library {library}",
+                        engine=engine,
+                        library=replies.text(libraries[0][1]),
+                    ),
                     where=source.title,
-                    next=f"{other_engine}. If the library is on a running server, you can run FUNCTION DELETE",
+                    next=tr(
+                        "{other_engine}. If the library is on a running server, you can run FUNCTION DELETE",
+                        other_engine=other_engine,
+                    ),
                 )
 
 

@@ -10,6 +10,7 @@ from pathlib import Path
 from typing import TypeVar
 
 from redkeep.errors import RefusedError, ReplyError, UsageError, WireError
+from redkeep.messages import tr
 from redkeep.model.deploymentfile.spec import Spec
 from redkeep.model.engine import Capability, Engine
 from redkeep.model.events import Approve
@@ -162,11 +163,23 @@ class Primaries:
                 await node.client.call("SELECT", database)
             except ReplyError as error:
                 if self.cluster:
-                    what = f"there are keys in database {database}, but this Cluster has only database 0"
-                    hint = "--db N copies one database into database 0; repeat it for each one if no key names overlap"
+                    what = tr(
+                        "there are keys in database {database}, but this Cluster has only database 0",
+                        database=database,
+                    )
+                    hint = tr(
+                        "--db N copies one database into database 0; repeat it for each one if no key names overlap"
+                    )
                 else:
-                    what = f"there are keys in database {database}, but this server has no such database: {error.what}"
-                    hint = f"set `databases` to more than {database} and restart the server, or copy one database: --db N"
+                    what = tr(
+                        "there are keys in database {database}, but this server has no such database: {reason}",
+                        database=database,
+                        reason=error.what,
+                    )
+                    hint = tr(
+                        "set `databases` to more than {database} and restart the server, or copy one database: --db N",
+                        database=database,
+                    )
                 raise RefusedError(what, where=node.name, next=hint) from None
             node.database = database
 
@@ -185,8 +198,10 @@ class Primaries:
                 database = seed.database
                 self.nodes, self.slots = await _slot_owners(seed, self.connect_peer, self.nodes)
                 await self.select(database)
-        what = f"the Cluster's hash slots keep moving: {last_error.what}"
-        raise WireError(what, where=self.title, next="run the command again when no hash slots are moving")
+        what = tr("the Cluster's hash slots keep moving: {reason}", reason=last_error.what)
+        raise WireError(
+            what, where=self.title, next=tr("run the command again when no hash slots are moving")
+        )
 
 
 @contextlib.asynccontextmanager
@@ -222,7 +237,10 @@ async def primaries_at_url(
         first = await connect(address)
         if write and first.info.get("role") == "slave" and first.info.get("cluster_enabled") != "1":
             host, port = first.info.get("master_host", "?"), first.info.get("master_port", "?")
-            what, hint = "that is a replica, which accepts no writes", f"specify its primary, {host}:{port}"
+            what, hint = (
+                tr("that is a replica, which accepts no writes"),
+                tr("specify its primary, {host}:{port}", host=host, port=port),
+            )
             raise UsageError(what, where=str(target.address), next=hint)
         yield await connect_all(str(target), first, connect_peer, connect_replicas)
 
@@ -234,17 +252,17 @@ async def connect_to(
     session = await stack.enter_async_context(visitor.connect(address, from_trusted=True))
     visit, name = session.visit, str(address)
     if session.client is None:
-        raise WireError(visit.detail, where=name, next="is the server running, and is that its port?")
+        raise WireError(visit.detail, where=name, next=tr("is the server running, and is that its port?"))
     # "withheld" means that sending the password was unsafe. The detail says which option allows it anyway.
     if visit.login == "withheld":
-        hint = "if you accept the risk, add the option that this error names"
+        hint = tr("if you accept the risk, add the option that this error names")
         raise RefusedError(visit.login_detail, where=name, next=hint)
     if visit.tls and not (visit.certificate and visit.certificate.trusted):
-        hint = "give the CA that signed the certificate with --ca FILE"
-        raise RefusedError("the server's certificate is not trusted", where=name, next=hint)
+        hint = tr("give the CA that signed the certificate with --ca FILE")
+        raise RefusedError(tr("the server's certificate is not trusted"), where=name, next=hint)
     if tls and not visit.tls:
-        what = "the URL asks for TLS, but the server does not use it"
-        raise RefusedError(what, where=name, next="write redis:// instead of rediss://")
+        what = tr("the URL asks for TLS, but the server does not use it")
+        raise RefusedError(what, where=name, next=tr("write redis:// instead of rediss://"))
     if visit.login == "refused":
         raise _login_error(visit.login_detail, name)
     return await read_primary(session.client, name)
@@ -275,13 +293,13 @@ async def primaries_of_deployment(deployment: Deployment, state: State) -> Async
 
         primaries = primaries_of(state)
         if not primaries:
-            hint = "run redkeep apply, then try again"
-            raise UsageError("no primary of this deployment runs", where=str(file), next=hint)
+            hint = tr("run redkeep apply, then try again")
+            raise UsageError(tr("no primary of this deployment runs"), where=str(file), next=hint)
         by_id = {view.cluster.my_id: node for node, view in _running_nodes(state) if view.cluster}
 
         async def connect_peer(node: ClusterNode) -> Primary:
             if node.id not in by_id:
-                what = "a node of the Cluster does not belong to this deployment"
+                what = tr("a node of the Cluster does not belong to this deployment")
                 raise WireError(what, where=str(node.address), next="redkeep check")
             return await connect(by_id[node.id])
 
@@ -312,9 +330,9 @@ def primaries_of(state: State) -> list[DesiredNode]:
     primaries = [(node, view) for node, view in _running_nodes(state) if view.role == "primary"]
     if len(primaries) > 1 and not any(view.cluster for _, view in primaries):
         raise RefusedError(
-            "two servers are primaries, but only one of them can have the current data",
+            tr("two servers are primaries, but only one of them can have the current data"),
             where=", ".join(node.name for node, _ in primaries),
-            next="redkeep apply makes one of them a replica",
+            next=tr("redkeep apply makes one of them a replica"),
         )
     return [node for node, _ in primaries]
 
@@ -329,20 +347,24 @@ async def primaries_of_client(title: str, client: Client) -> Primaries:
 
 
 async def primary_of_sentinel(visitor: Visitor, target: Target) -> Address:
-    hint = "specify the address of the primary instead"
+    hint = tr("specify the address of the primary instead")
     async with visitor.connect(target.address, from_trusted=True) as session:
         if session.client is None:
-            what = f"the Sentinel does not answer: {session.visit.detail}"
+            what = tr("the Sentinel does not answer: {detail}", detail=session.visit.detail)
             raise WireError(what, where=str(target), next=hint)
         try:
             address = await session.client.call("SENTINEL", "GET-MASTER-ADDR-BY-NAME", target.name)
         except ReplyError as error:
             if error.code in ("NOAUTH", "WRONGPASS"):
-                hint = "add the Sentinels' password: sentinel://:PASSWORD@HOST:PORT/NAME"
-            raise WireError(f"the Sentinel says: {error.what}", where=str(target), next=hint) from None
+                hint = tr("add the Sentinels' password: sentinel://:PASSWORD@HOST:PORT/NAME")
+            raise WireError(
+                tr("the Sentinel says: {reply}", reply=error.what), where=str(target), next=hint
+            ) from None
     if not address:
         raise UsageError(
-            f"no Sentinel watches {target.name}", where=str(target), next="correct the name in the URL"
+            tr("no Sentinel watches {name}", name=target.name),
+            where=str(target),
+            next=tr("correct the name in the URL"),
         )
     return Address(replies.text(address[0]), int(address[1]))
 
@@ -374,13 +396,13 @@ async def _info(client: Client, selected: int) -> dict[str, str]:
 
 
 def _login_error(what: str, name: str) -> LoginError:
-    hint = (
+    hint = tr(
         "give the password with redis://USER:PASSWORD@HOST, the variable REDKEEP_PASSWORD, or --password-file"
     )
     if what.startswith("NOPERM"):
-        hint = "specify a user that may access all keys and run INFO: --user"
-        return LoginError(f"the user lacks a permission: {what}", where=name, next=hint)
-    return LoginError(f"authentication failed: {what}", where=name, next=hint)
+        hint = tr("specify a user that may access all keys and run INFO: --user")
+        return LoginError(tr("the user lacks a permission: {what}", what=what), where=name, next=hint)
+    return LoginError(tr("authentication failed: {what}", what=what), where=name, next=hint)
 
 
 async def connect_all(
@@ -404,9 +426,9 @@ async def _slot_owners(
     owners = [n for n in view.nodes if n.slots]
     missing = SLOTS - sum(r.size for n in owners for r in n.slots)
     if missing or not view.state_ok:
-        what = f"{missing} slots have no owner" if missing else "cluster_state is not ok"
-        hint = "run redkeep check to see what is wrong"
-        raise WireError(f"the Cluster is not healthy: {what}", where=seed.name, next=hint)
+        what = tr("{count} slots have no owner", count=missing) if missing else tr("cluster_state is not ok")
+        hint = tr("run redkeep check to see what is wrong")
+        raise WireError(tr("the Cluster is not healthy: {what}", what=what), where=seed.name, next=hint)
     seed.id = view.my_id
     known = {n.id: n for n in (*connected, seed) if not n.client.closed}
     slots = [0] * SLOTS

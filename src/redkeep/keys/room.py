@@ -12,6 +12,7 @@ from redkeep.keys.digests import digest_mismatches
 from redkeep.keys.primaries import Primaries, Primary
 from redkeep.keys.scanning import for_each_batch, map_databases
 from redkeep.keys.values import LARGE_VALUE_BYTES, KeyInfo, key_infos
+from redkeep.messages import tr
 from redkeep.model.sizes import human
 
 #: MEMORY USAGE is an estimate by another server, and leaves out the hash table and the connection's buffers.
@@ -111,8 +112,12 @@ def _unused_backlog(node: Primary) -> int:
 def _require(node: Primary, needed: int, free: int, next: str) -> None:
     if needed > free:
         raise RefusedError(
-            f"the keys need about {human(needed)} on this server, but only {human(max(0, free))} are left below "
-            "maxmemory; nothing was changed",
+            tr(
+                "the keys need about {needed} on this server, but only {free} are left below "
+                "maxmemory; nothing was changed",
+                needed=human(needed),
+                free=human(max(0, free)),
+            ),
             where=node.name,
             next=next,
         )

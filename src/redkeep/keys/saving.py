@@ -8,6 +8,7 @@ from collections.abc import Awaitable
 
 from redkeep.errors import EngineError, RedkeepError, ReplyError
 from redkeep.keys.primaries import Primaries, Primary
+from redkeep.messages import tr
 from redkeep.model.events import Emit, Note
 from redkeep.wire import replies
 
@@ -45,8 +46,12 @@ async def save_snapshots(target: Primaries, emit: Emit) -> None:
 
 def not_saved(name: str, error: RedkeepError) -> Note:
     return Note(
-        f"warning  {name} has not saved the new keys to disk: {error.what}. "
-        "A crash before its next snapshot can lose them. To save them, run BGSAVE there as an administrator"
+        tr(
+            "warning  {node} has not saved the new keys to disk: {reason}. "
+            "A crash before its next snapshot can lose them. To save them, run BGSAVE there as an administrator",
+            node=name,
+            reason=error.what,
+        )
     )
 
 
@@ -85,7 +90,7 @@ async def catch_up(replica: Primary, target: Primaries, offsets: dict[str, int])
         if reached != furthest:
             furthest, deadline = reached, time.monotonic() + _STALL_SECONDS
         elif time.monotonic() > deadline:
-            raise EngineError("it has not received them from its primary yet", where=replica.name)
+            raise EngineError(tr("it has not received them from its primary yet"), where=replica.name)
         await asyncio.sleep(_POLL_SECONDS)
 
 
@@ -100,4 +105,4 @@ async def _save(node: Primary) -> None:
         await asyncio.sleep(_POLL_SECONDS)
         info = await _info(node)
     if info.get("rdb_last_bgsave_status") == "err":
-        raise EngineError("the snapshot failed, and the server's log says why", where=node.name)
+        raise EngineError(tr("the snapshot failed, and the server's log says why"), where=node.name)

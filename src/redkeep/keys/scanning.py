@@ -8,6 +8,7 @@ from collections.abc import Awaitable, Callable, Iterator, Mapping, Sequence
 from redkeep.errors import RefusedError
 from redkeep.keys.primaries import Primaries, Primary
 from redkeep.keys.values import KeyInfo
+from redkeep.messages import tr
 
 #: Batch size, in keys and in bytes of memory.
 BATCH_KEYS, BATCH_BYTES = 500, 4 << 20
@@ -100,6 +101,6 @@ async def map_databases(
             await source.select(source_database)
             answers = [(await node.client.pipeline([("RANDOMKEY",)]))[0] for node in source.nodes]
             if key := next((answer for answer in answers if isinstance(answer, bytes)), None):
-                error.where += f"; one such key is {key[:60].decode(errors='backslashreplace')}"
+                error.where += tr("; one such key is {key}", key=key[:60].decode(errors="backslashreplace"))
             raise
     return mapping

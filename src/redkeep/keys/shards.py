@@ -18,6 +18,7 @@ from redkeep.keys.primaries import (
     primary_of_sentinel,
     read_primary,
 )
+from redkeep.messages import tr
 from redkeep.model.checkup import TOO_MANY_CLIENTS
 from redkeep.model.finding import listed
 from redkeep.model.privateranges import is_loopback
@@ -78,9 +79,15 @@ async def _shards_at(stack: contextlib.AsyncExitStack, target: Target, visitor: 
             return await _named(await connect_to(stack, visitor, address, tls=target.tls))
         except WireError as error:
             if error.what.startswith(TOO_MANY_CLIENTS):
-                error.next = f"all connections are taken. To see how to free some: redkeep check {address}"
+                error.next = tr(
+                    "all connections are taken. To see how to free some: redkeep check {address}",
+                    address=address,
+                )
             elif (reply := error.what.removeprefix("authentication failed: ")).startswith(_NOT_NOW):
-                hint = f"try again in a moment. To see what keeps it from answering: redkeep check {address}"
+                hint = tr(
+                    "try again in a moment. To see what keeps it from answering: redkeep check {address}",
+                    address=address,
+                )
                 raise WireError(reply, where=str(address), next=hint) from None
             raise
 
@@ -106,8 +113,14 @@ async def _shards_at(stack: contextlib.AsyncExitStack, target: Target, visitor: 
 async def _only_name(sentinel: Primary, target: Target) -> str:
     names = [replies.flat_map(entry)["name"] for entry in await sentinel.client.call("SENTINEL", "MASTERS")]
     if len(names) != 1:
-        what = f"this Sentinel watches {listed(names) or 'no primary'}"
-        raise UsageError(what, where=str(target), next=f"name one: sentinel://{target.address}/NAME")
+        what = (
+            tr("this Sentinel watches {names}", names=listed(names))
+            if names
+            else tr("this Sentinel watches no primary")
+        )
+        raise UsageError(
+            what, where=str(target), next=tr("name one: sentinel://{address}/NAME", address=target.address)
+        )
     return names[0]
 
 
@@ -122,7 +135,7 @@ async def shards_of(deployment: Deployment) -> AsyncIterator[Shards]:
     servers = [n for n in state.desired.all_nodes if n.name in views and views[n.name].role != "sentinel"]
     if not servers:
         raise WireError(
-            "no server of this deployment answers", where=str(deployment.file), next="redkeep check"
+            tr("no server of this deployment answers"), where=str(deployment.file), next="redkeep check"
         )
     by_id = {cluster.my_id: node for node in servers if (cluster := views[node.name].cluster)}
     with contextlib.ExitStack() as stack:
@@ -135,7 +148,7 @@ async def shards_of(deployment: Deployment) -> AsyncIterator[Shards]:
 
         async def connect_peer(node: ClusterNode) -> Primary:
             if node.id not in by_id:
-                raise WireError("it does not answer")
+                raise WireError(tr("it does not answer"))
             return await connect(by_id[node.id])
 
         first = _primary_among(servers, views) or servers[0]
@@ -157,7 +170,7 @@ def _primary_among(servers: Sequence[DesiredNode], views: Mapping[str, NodeView]
     for node in primaries:
         if latest and node.announced == latest.address:
             return node
-    what = "two servers are primaries, but only one of them can have the current data"
+    what = tr("two servers are primaries, but only one of them can have the current data")
     raise RefusedError(what, where=listed(node.name for node in primaries), next="redkeep status")
 
 
@@ -173,8 +186,11 @@ async def _of_cluster(first: Primary, connect: Callable[[ClusterNode], Awaitable
             raise nodes
         view = replies.cluster_view(nodes, info)
     except (ReplyError, ValueError) as error:
-        reason = error.what if isinstance(error, ReplyError) else "unexpected reply"
-        return Shards([Shard(first, first)], [f"the other shards of the Cluster (CLUSTER NODES): {reason}"])
+        reason = error.what if isinstance(error, ReplyError) else tr("unexpected reply")
+        return Shards(
+            [Shard(first, first)],
+            [tr("the other shards of the Cluster (CLUSTER NODES): {reason}", reason=reason)],
+        )
     found = Shards()
 
     async def reach(node: ClusterNode) -> Primary:
@@ -192,7 +208,14 @@ async def _of_cluster(first: Primary, connect: Callable[[ClusterNode], Awaitable
             with contextlib.suppress(RedkeepError):
                 server = await replica()
                 return Shard(server, server)
-        found.not_seen.append(f"the keys of {owner.address} ({owner.slot_count:,} hash slots): {reason}")
+        found.not_seen.append(
+            tr(
+                "the keys of {address} ({count:,} hash slots): {reason}",
+                address=owner.address,
+                count=owner.slot_count,
+                reason=reason,
+            )
+        )
         return None
 
     owners = sorted((node for node in view.nodes if node.slots or node.importing), key=lambda n: n.address)

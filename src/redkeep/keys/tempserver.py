@@ -21,13 +21,14 @@ from pathlib import Path
 from redkeep.errors import EngineError, NodeUnreachable, RedkeepError, ReplyError, UnreadableData
 from redkeep.install import bundled
 from redkeep.keys.primaries import Primaries, primaries_of_client
+from redkeep.messages import tr
 from redkeep.model.engine import Capability, Engine, Flavor
 from redkeep.model.events import Emit, Note, Progress
 from redkeep.wire import replies
 from redkeep.wire.client import Client
 
 #: The name of a temporary server in errors and messages.
-SERVER_TITLE = "the temporary server"
+SERVER_TITLE = tr("the temporary server")
 _SOCKET, _LOG = "engine.sock", "log"
 #: The timeout for a reply, long enough for SAVE of a large data set.
 _TIMEOUT_SECONDS = 6 * 3600.0
@@ -64,9 +65,9 @@ async def binary_at(path: Path | None, emit: Emit, flavor: Flavor = "valkey") ->
         return Binary(Path(build.server), build.engine)
     # Do not resolve links: redis-server can link to redis-check-rdb, and the name decides what the program does.
     path = path.expanduser().absolute()  # noqa: ASYNC240
-    hint = "give the path of a redis-server with --server PATH"
+    hint = tr("give the path of a redis-server with --server PATH")
     if not path.is_file() or not os.access(path, os.X_OK):
-        raise EngineError("not an executable file", where=str(path), next=hint)
+        raise EngineError(tr("not an executable file"), where=str(path), next=hint)
     try:
         process = await asyncio.create_subprocess_exec(
             *(str(path), "--version"),
@@ -78,7 +79,9 @@ async def binary_at(path: Path | None, emit: Emit, flavor: Flavor = "valkey") ->
             banner, _ = await process.communicate()
         return Binary(path, Engine.from_banner(banner.decode(errors="replace")))
     except (OSError, TimeoutError) as error:
-        raise EngineError(f"this program does not start: {error}", where=str(path), next=hint) from None
+        raise EngineError(
+            tr("this program does not start: {error}", error=error), where=str(path), next=hint
+        ) from None
     except EngineError as error:
         raise EngineError(error.what, where=str(path), next=hint) from None
 
@@ -146,16 +149,16 @@ class TemporaryServer:
         try:
             await (await self.client()).call("SAVE")
         except ReplyError as error:
-            hint = "check that the disk is not full, and read the file `log` in that folder"
-            what = f"the temporary server cannot save: {error.what}"
+            hint = tr("check that the disk is not full, and read the file `log` in that folder")
+            what = tr("the temporary server cannot save: {reason}", reason=error.what)
             raise RedkeepError(what, where=str(self.folder), next=hint) from None
         path = self.folder / "dump.rdb"
         descriptor = os.open(path, os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK)
         try:
             info = os.fstat(descriptor)
             if not stat.S_ISREG(info.st_mode) or info.st_nlink != 1:
-                what = "the file that the temporary server saved is a link or a special file"
-                raise UnreadableData(what, where=str(path), next="run the command again")
+                what = tr("the file that the temporary server saved is a link or a special file")
+                raise UnreadableData(what, where=str(path), next=tr("run the command again"))
             if os.geteuid() == 0:
                 os.fchown(descriptor, 0, 0)
             os.fchmod(descriptor, 0o600)
@@ -175,13 +178,19 @@ class TemporaryServer:
         status = self.process.returncode or 0
         reason = _failure_reason(log)
         if status < 0:
-            what = f"the temporary server was killed by {signal.Signals(-status).name}: {reason}"
+            what = tr(
+                "the temporary server was killed by {signal}: {reason}",
+                signal=signal.Signals(-status).name,
+                reason=reason,
+            )
         elif "Out Of Memory" in log:
-            what = f"the temporary server needed more memory than this machine has free: {reason}"
+            what = tr(
+                "the temporary server needed more memory than this machine has free: {reason}", reason=reason
+            )
         else:
-            what = f"the temporary server refused the data: {reason}"
-        hint = "try another copy of the data, or the server version that wrote it: --server PATH"
-        where = f"{self.binary.engine}, log in {self.folder / _LOG}"
+            what = tr("the temporary server refused the data: {reason}", reason=reason)
+        hint = tr("try another copy of the data, or the server version that wrote it: --server PATH")
+        where = tr("{engine}, log in {path}", engine=self.binary.engine, path=self.folder / _LOG)
         offset = int(match[1]) if (match := _ERROR_OFFSET.search(log)) else None
         return LoadFailed(what, where=where, next=hint, offset=offset, reason=reason)
 
@@ -196,7 +205,9 @@ def _failure_reason(log: str) -> str:
         if match or line.startswith(("***", ">>>", "Fatal", "[offset")):
             lines.append(match[1] if match else line)
     unusual = [line for line in lines if not _ROUTINE_LINE.search(line)]
-    errors = [line for line in unusual if _ERROR_WORDS.search(line)] or unusual or ["its log gives no reason"]
+    errors = (
+        [line for line in unusual if _ERROR_WORDS.search(line)] or unusual or [tr("its log gives no reason")]
+    )
     return " ".join(errors[0].split())[:300]
 
 
@@ -326,8 +337,13 @@ async def _wait_until_loaded(server: TemporaryServer, emit: Emit) -> None:
             while info.get("loading") == "1" or info.get("async_loading") == "1":
                 with contextlib.suppress(ValueError):
                     done, total = int(info["loading_loaded_bytes"]), int(info["loading_total_bytes"])
-                    unit = f"MiB  {max(0, int(info.get('loading_eta_seconds', '0')))} s left"
-                    emit(Progress("loading", round(done / _MIB, 1), round(max(done, total) / _MIB, 1), unit))
+                    left = max(0, int(info.get("loading_eta_seconds", "0")))
+                    unit = "MiB  " + tr("{seconds:.0f} s left", seconds=left)
+                    emit(
+                        Progress(
+                            tr("loading"), round(done / _MIB, 1), round(max(done, total) / _MIB, 1), unit
+                        )
+                    )
                 await server.wait_for_exit(0.1)
                 info = replies.info(await client.call("INFO"))
             return

@@ -9,6 +9,7 @@ from typing import Any
 
 from redkeep.errors import WireError
 from redkeep.keys.values import READ_COMMANDS, HashedValue, KeyInfo, field_expiries, pieces
+from redkeep.messages import tr
 from redkeep.model.engine import Engine
 from redkeep.model.slots import hash_tag, key_slot
 from redkeep.wire.client import Client
@@ -102,9 +103,13 @@ async def write_pieces(
     """Copies a value to the key ``temporary``, piece by piece. ``fields_expire``: also copy hash field expiries."""
     if info.kind not in READ_COMMANDS:
         raise WireError(
-            f"the key {info.key[:60]!r} has the type {info.kind}, which the target does not accept",
-            where="the target",
-            next="load the same module on the target, in the same or a newer version",
+            tr(
+                "the key {key!r} has the type {kind}, which the target does not accept",
+                key=info.key[:60],
+                kind=info.kind,
+            ),
+            where=tr("the target"),
+            next=tr("load the same module on the target, in the same or a newer version"),
         )
     async for piece in pieces(source, info):
         await target.call(*_add_command(info.kind, temporary, piece))

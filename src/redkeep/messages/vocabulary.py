@@ -163,3 +163,10 @@ tr("whether to replace all keys, although {reasons}")
 tr("{count:,} keys differ and {others}")
 tr("{count:,} keys were evicted and {others}")
 tr("redkeep backup rehearse {first} or redkeep backup rehearse {second}")
+
+# How a key differs (``Difference.what``). A comparison can make millions of these, so they are marked when shown.
+tr("missing")
+tr("another value")
+tr("another expiry")
+tr("only in the target")
+tr("a {kind} instead of a {expected}")

@@ -13,6 +13,7 @@ from redkeep.cli.inputs import load_spec
 from redkeep.cli.options import DEFAULT_FILE, FileOption, JsonOption, YesOption
 from redkeep.cli.output import CommandLineError, show
 from redkeep.cli.running import INCOMPLETE, run
+from redkeep.messages import tr
 
 
 class _ListByDefault(TyperGroup):
@@ -144,10 +145,10 @@ def _chosen(command: str, ids: list[str] | None, all_: bool, keys: str = "*") ->
     where = f"redkeep kept {command}"
     if bool(ids) == all_:
         raise CommandLineError(
-            "give either the ID of a kept copy or --all", where=where, next="redkeep kept list"
+            tr("give either the ID of a kept copy or --all"), where=where, next="redkeep kept list"
         )
     if not keys:
         raise CommandLineError(
-            "the pattern of --keys is empty", where=where, next="give one, such as 'order:*'"
+            tr("the pattern of --keys is empty"), where=where, next=tr("give one, such as 'order:*'")
         )
     return ids or []

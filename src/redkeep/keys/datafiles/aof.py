@@ -18,6 +18,7 @@ from redkeep.keys.datafiles.rdb import COUNT_TIMED_OUT, RdbRecord
 from redkeep.keys.datafiles.reader import Reader, UnexpectedEnd
 from redkeep.keys.datafiles.replay import REWRITTEN_START, for_replay, words_of
 from redkeep.keys.datafiles.suspects import Suspect, add_suspect
+from redkeep.messages import tr
 from redkeep.model.commands import commands_in
 
 #: Maximum number of key hashes stored per database, at about 100 bytes each. Further keys are not counted.
@@ -31,7 +32,7 @@ _MAX_SEARCH_BYTES = 1 << 30
 #: Maximum number of flushes, and of damaged ranges, in a summary.
 _MAX_LISTED = 1000
 #: Prefix of the problem text for a file that a crash truncated but that is otherwise intact.
-TRUNCATED = "it ends in the middle of a command"
+TRUNCATED = tr("it ends in the middle of a command")
 
 #: The start of an append-only file: a command as a RESP array of strings, or a timestamp.
 _HEADER = re.compile(rb"\*[1-9]\d{0,6}\r\n\$\d{1,9}\r\n|#TS:\d+\r\n")
@@ -130,10 +131,10 @@ def commands(content: Content, begin: int, state: ParseState) -> Iterator[tuple[
                 raise ValueError
             words = [_read_word(reader) for _ in range(count)]
         except UnexpectedEnd:
-            state.problem = f"{TRUNCATED} that begins at byte {offset}"
+            state.problem = tr("{truncated} that begins at byte {offset}", truncated=TRUNCATED, offset=offset)
             return
         except ValueError:
-            state.problem = f"damaged at byte {offset}"
+            state.problem = tr("damaged at byte {offset}", offset=offset)
             return
         yield offset, reader.at, words
 
@@ -345,7 +346,7 @@ class AofReader:
             self._transaction_ranges = None
 
     def _record_damage(self, begin: int, end: int) -> None:
-        self.summary.problem = self.summary.problem or f"damaged at byte {begin}"
+        self.summary.problem = self.summary.problem or tr("damaged at byte {offset}", offset=begin)
         self.summary.damaged_bytes += end - begin
         if len(self.summary.damaged) < _MAX_LISTED:
             piece = self._content.read(begin, min(end - begin, 1 << 16)).lower()

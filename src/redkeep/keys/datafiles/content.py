@@ -9,6 +9,7 @@ from pathlib import Path
 from typing import Protocol
 
 from redkeep.errors import UnreadableData
+from redkeep.messages import tr
 
 #: Number of bytes that callers read and process at a time.
 CHUNK = 1 << 20
@@ -44,8 +45,8 @@ def chunks(content: Content, begin: int, end: int) -> Iterator[bytes]:
     while begin < end:
         data = content.read(begin, min(CHUNK, end - begin))
         if not data:
-            hint = "rescue from a copy of the disk"
-            raise UnreadableData("a file became shorter while it was read", next=hint)
+            hint = tr("rescue from a copy of the disk")
+            raise UnreadableData(tr("a file became shorter while it was read"), next=hint)
         yield data
         begin += len(data)
 

@@ -11,6 +11,7 @@ from typing import Any
 
 from redkeep.errors import UnreadableData
 from redkeep.keys.tempserver import Binary, LoadFailed, LoadOptions, TemporaryServer, run_temporary_server
+from redkeep.messages import tr
 from redkeep.model.events import Emit, Note
 
 #: Maximum number of values that the temporary server may reject. Each is dropped, and the file is loaded again.
@@ -47,12 +48,17 @@ async def load_readable(
             if "checksum" in failed.reason.lower() and loading.options.checksum:
                 loading.options = replace(loading.options, checksum=False)
                 loading.notes.append(
-                    "the checksum of the file is wrong; the file was loaded anyway, so values might be damaged"
+                    tr(
+                        "the checksum of the file is wrong; the file was loaded anyway, so values might be damaged"
+                    )
                 )
                 continue
             if "handle rdb format" in failed.reason.lower():
-                what = f"the file's RDB version is too new for the temporary server: {failed.reason}"
-                hint = "use the server that wrote it, or a later one: --server PATH"
+                what = tr(
+                    "the file's RDB version is too new for the temporary server: {reason}",
+                    reason=failed.reason,
+                )
+                hint = tr("use the server that wrote it, or a later one: --server PATH")
                 raise UnreadableData(what, where=failed.where, next=hint) from None
             if failed.offset is None or len(loading.refused) >= _MAX_REFUSED:
                 raise
@@ -61,4 +67,4 @@ async def load_readable(
                 raise
             loading.refused.append(dropped | {"why": failed.reason})
             key = dropped["key"][:60]
-            emit(Note(f"the temporary server refuses the value of {key!r}; loading without it"))
+            emit(Note(tr("the temporary server refuses the value of {key!r}; loading without it", key=key)))

@@ -18,6 +18,7 @@ from typing import IO, Any, Literal, NamedTuple
 from redkeep.keys.datafiles.content import Content, chunks, local_file, text_of
 from redkeep.keys.datafiles.reader import DamagedRdb, Reader
 from redkeep.keys.datafiles.suspects import Suspect, add_suspect
+from redkeep.messages import tr
 from redkeep.model.events import Emit
 
 #: Valkey has its own magic string since 9.0, when the formats diverged.
@@ -74,7 +75,7 @@ _KNOWN_VERSIONS = {"redis": 14, "valkey": 80}
 #: The type of vector sets. They are a module, which the bundled Redis includes.
 VECTOR_SET = "vectorset"
 
-COUNT_TIMED_OUT = "not all keys were counted, because reading took too long"
+COUNT_TIMED_OUT = tr("not all keys were counted, because reading took too long")
 
 RecordKind = Literal["key", "module key", "function", "module", "script", "database", "other"]
 
@@ -180,7 +181,7 @@ def read_rdb(
     reader = Reader(content, 0)
     header = _HEADER.fullmatch(reader.take(9))
     if header is None:
-        raise DamagedRdb("not an RDB file")
+        raise DamagedRdb(tr("not an RDB file"))
     rdb = Rdb(int(header[1] or header[2]), "redis" if header[1] else "valkey")
     try:
         _BodyParser(reader, rdb, on_record).run(time.monotonic() + seconds, find_suspects)
@@ -235,7 +236,7 @@ class _BodyParser:
             if code == _KEY_METADATA and rdb.flavor == "redis":
                 # Only modules write this. The server decides what to do with such a file.
                 rdb.unknown_feature = True
-                raise DamagedRdb(f"metadata of a module, at byte {reader.at}")
+                raise DamagedRdb(tr("metadata of a module, at byte {offset}", offset=reader.at))
             if code >= _SLOT_INFO:
                 self._read_opcode(code)
                 continue
@@ -248,7 +249,11 @@ class _BodyParser:
             elif code in self._layouts:
                 self._skip(self._layouts[code])
             else:
-                what = f"values of type {code}, whose format Redkeep does not know, at byte {reader.at}"
+                what = tr(
+                    "values of type {code}, whose format Redkeep does not know, at byte {offset}",
+                    code=code,
+                    offset=reader.at,
+                )
                 raise DamagedRdb(what)
             if code > _LAST_COMMON_TYPE:
                 rdb.flavor_types.add(code)
@@ -289,7 +294,7 @@ class _BodyParser:
                 reader.count()
             self._end_record("other")
         else:
-            raise DamagedRdb(f"an unknown opcode {code:#x}, at byte {reader.at}")
+            raise DamagedRdb(tr("an unknown opcode {code:#x}, at byte {offset}", code=code, offset=reader.at))
 
     def _read_script(self, kind: RecordKind) -> None:
         self._end_record(kind, self._reader.string(_MAX_SCRIPT_BYTES if self._on_record else 0) or b"")
@@ -322,7 +327,7 @@ class _BodyParser:
             elif tag in (0, 3):  # a long or a short string
                 reader.skip_string()
             else:
-                raise DamagedRdb(f"an invalid array element, at byte {reader.at}")
+                raise DamagedRdb(tr("an invalid array element, at byte {offset}", offset=reader.at))
 
     def _skip_module_value(self) -> str:
         """Skips a module value and returns the module's name."""
@@ -339,7 +344,7 @@ class _BodyParser:
             elif code == 5:
                 reader.skip_string()
             else:
-                raise DamagedRdb(f"an invalid module value, at byte {reader.at}")
+                raise DamagedRdb(tr("an invalid module value, at byte {offset}", offset=reader.at))
         return name
 
 

@@ -6,6 +6,7 @@ The files are untrusted, so every length in them is checked before that many byt
 from __future__ import annotations
 
 from redkeep.keys.datafiles.content import CHUNK, Content
+from redkeep.messages import tr
 
 _MAX_LINE_BYTES = 4096
 
@@ -35,11 +36,11 @@ class Reader:
     def _fill(self, begin: int, count: int) -> None:
         """Moves to the offset ``begin``, and reads at least ``count`` bytes into the buffer."""
         if begin + count > self._content.size:
-            raise UnexpectedEnd(f"it ends too early, after {self._content.size} bytes")
+            raise UnexpectedEnd(tr("it ends too early, after {size} bytes", size=self._content.size))
         self._buffer_offset, self._position = begin, 0
         self._buffer = self._content.read(begin, max(count, CHUNK)) if count else b""
         if len(self._buffer) < count:  # the rest cannot be read
-            raise UnexpectedEnd(f"it ends too early, after {begin + len(self._buffer)} bytes")
+            raise UnexpectedEnd(tr("it ends too early, after {size} bytes", size=begin + len(self._buffer)))
 
     def take(self, count: int) -> bytes:
         if self._position + count > len(self._buffer):
@@ -64,7 +65,7 @@ class Reader:
             end = self._buffer.find(b"\n")
             if end < 0:
                 error_class = UnexpectedEnd if remaining < _MAX_LINE_BYTES else DamagedRdb
-                raise error_class("a line without a line ending")
+                raise error_class(tr("a line without a line ending"))
         data = self._buffer[self._position : end]
         self._position = end + 1
         return data.rstrip(b"\r")
@@ -87,13 +88,13 @@ class Reader:
             return low_bits, True
         if first in (0x80, 0x81):  # a length of 32 or 64 bits
             return int.from_bytes(self.take(4 if first == 0x80 else 8), "big"), False
-        raise DamagedRdb(f"an invalid length at byte {self.at}")
+        raise DamagedRdb(tr("an invalid length at byte {offset}", offset=self.at))
 
     def count(self) -> int:
         """Reads a number in the RDB length encoding."""
         value, is_encoding = self.length()
         if is_encoding:
-            raise DamagedRdb(f"an invalid length at byte {self.at}")
+            raise DamagedRdb(tr("an invalid length at byte {offset}", offset=self.at))
         return value
 
     def string(self, limit: int) -> bytes | None:
@@ -107,7 +108,7 @@ class Reader:
         if size in (0, 1, 2):  # an integer of 1, 2 or 4 bytes
             return str(int.from_bytes(self.take(1 << size), "little", signed=True)).encode()
         if size != 3:  # encoding 3 is a compressed string
-            raise DamagedRdb(f"an invalid string at byte {self.at}")
+            raise DamagedRdb(tr("an invalid string at byte {offset}", offset=self.at))
         packed, unpacked = self.count(), self.count()
         if unpacked > limit or packed > limit:
             self.skip(packed)
@@ -142,5 +143,5 @@ def lzf_decompress(data: bytes, size: int) -> bytes:
             for i in range(length + 2):
                 out.append(out[begin + i])
     except IndexError:
-        raise DamagedRdb("a damaged compressed string") from None
+        raise DamagedRdb(tr("a damaged compressed string")) from None
     return bytes(out[:size])
