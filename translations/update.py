@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import ast
+import re
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
@@ -27,7 +28,7 @@ def source_texts() -> Catalog:
     texts = Catalog("zh_CN")
     for path in sorted(PACKAGE.rglob("*.py")):
         for call in marks(path):
-            name = ast.unparse(call.func)
+            name = _name(call)
             arguments = call.args[: MARKS[name]]
             if not all(isinstance(argument, ast.Constant) for argument in arguments):
                 continue
@@ -46,9 +47,14 @@ def source_texts() -> Catalog:
 def marks(path: Path) -> list[ast.Call]:
     """Returns the calls that mark a text. Unlike Babel's extractor, this finds those inside other marks and f-strings."""
     source = path.read_text(encoding="utf-8")
-    nodes = ast.walk(ast.parse(source)) if "redkeep.messages" in source else ()
-    calls = [n for n in nodes if isinstance(n, ast.Call) and getattr(n.func, "id", "") in MARKS]
+    nodes = ast.walk(ast.parse(source)) if re.search(r"\b(tr|trn|tr_in)\(", source) else ()
+    calls = [n for n in nodes if isinstance(n, ast.Call) and _name(n) in MARKS]
     return sorted(calls, key=lambda call: (call.lineno, call.col_offset))
+
+
+def _name(call: ast.Call) -> str:
+    """Returns the name of the function, or of the method: the alerts have a ``tr`` for their own language."""
+    return getattr(call.func, "id", None) or getattr(call.func, "attr", "")
 
 
 def _help_texts(command: Any) -> Iterator[str]:

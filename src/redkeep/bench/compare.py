@@ -17,6 +17,7 @@ from statistics import median
 from typing import Any, Literal
 
 from redkeep.bench.target import BenchTarget
+from redkeep.messages import tr
 from redkeep.model.events import Emit, Progress
 from redkeep.model.values import Value
 
@@ -137,23 +138,45 @@ class BenchComparison:
         verdict, metric = self.decision
         gain = interval(self.ratios(metric))
         if not self.steady:
-            return "Undecided: repeated measurements of A disagree, so the test conditions are not stable."
+            return tr(
+                "Undecided: repeated measurements of A disagree, so the test conditions are not stable."
+            )
         if verdict == "undecided" and self.lowest_utilization <= _MIN_UTILIZATION:
-            return (
-                f"Undecided: a server was busy only {self.lowest_utilization:.0%} of the time. Other programs "
-                "or the network slowed the test down. Repeat it when the hosts are idle, or from a closer host (--from)."
+            return tr(
+                "Undecided: a server was busy only {lowest_utilization:.0%} of the time. Other programs "
+                "or the network slowed the test down. Repeat it when the hosts are idle, or from a closer host (--from).",
+                lowest_utilization=self.lowest_utilization,
             )
         if verdict == "undecided":
-            return f"Undecided: B's throughput differs from A's by {gain.low:+.0f} to {gain.high:+.0f} %."
+            return tr(
+                "Undecided: B's throughput differs from A's by {low:+.0f} to {high:+.0f} %.",
+                low=gain.low,
+                high=gain.high,
+            )
         if verdict == "equal":
-            return f"Equal: the difference is below {EQUAL_PERCENT:.0f} %, in throughput and in CPU time."
+            return tr(
+                "Equal: the difference is below {equal_percent:.0f} %, in throughput and in CPU time.",
+                equal_percent=EQUAL_PERCENT,
+            )
         low, high, better, worse = gain.low, gain.high, "B", "A"
         if verdict == "a":  # convert B/A to A/B
             low, high = (100 * (1 / (1 + end / 100) - 1) for end in (gain.high, gain.low))
             better, worse = "A", "B"
         if metric == "throughput":
-            return f"{better} is better: {low:.0f} to {high:.0f} % more operations a second than {worse}."
-        return f"{better} is better: {worse} needs {low:.0f} to {high:.0f} % more CPU time for an operation."
+            return tr(
+                "{better} is better: {low:.0f} to {high:.0f} % more operations a second than {worse}.",
+                better=better,
+                low=low,
+                high=high,
+                worse=worse,
+            )
+        return tr(
+            "{better} is better: {worse} needs {low:.0f} to {high:.0f} % more CPU time for an operation.",
+            better=better,
+            worse=worse,
+            low=low,
+            high=high,
+        )
 
     def as_json(self) -> dict[str, Any]:
         verdict, metric = self.decision
@@ -187,7 +210,7 @@ async def compare(a: BenchTarget, b: BenchTarget, emit: Emit) -> BenchComparison
     rate = max(1, _LATENCY_LOAD * min(result["throughput"] for result in first_results))
     latency_seconds = min(_ROUND_SECONDS, _LATENCY_REQUESTS / rate)
     for group in range(1, CHECKPOINTS[-1] + 1):
-        emit(Progress("comparing (may end early)", group, CHECKPOINTS[-1], "rounds"))
+        emit(Progress(tr("comparing (may end early)"), group, CHECKPOINTS[-1], "rounds"))
         for side in "abba" if group % 2 else "baab":
             target = a if side == "a" else b
             at_full_load = await target.measure(_ROUND_SECONDS)

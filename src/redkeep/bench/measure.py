@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 from redkeep.bench.target import BenchTarget
+from redkeep.messages import tr
 from redkeep.model.events import Emit, Progress
 
 #: Number of load steps up to the maximum throughput.
@@ -25,7 +26,7 @@ async def measure(target: BenchTarget, emit: Emit) -> dict[str, Any]:
     steps: list[dict[str, Any]] = []
     knee, past_knee = None, False
     for number in range(1, _STEPS + 1):
-        emit(Progress("measuring under rising load", number, _STEPS))
+        emit(Progress(tr("measuring under rising load"), number, _STEPS))
         step = await target.measure(_STEP_SECONDS, max(1, round(maximum["throughput"] * number / _STEPS)))
         steps.append(step)
         if step["throughput"] < 0.95 * step["load"] or step["p99_ms"] > _KNEE_FACTOR * steps[0]["p99_ms"]:

@@ -21,6 +21,7 @@ from redkeep.hosts.sessions import host_key_prompt
 from redkeep.hostscripts import invocation
 from redkeep.install import condaforge
 from redkeep.keys.primaries import primaries_at_url
+from redkeep.messages import tr
 from redkeep.model.events import Approve, Emit, Note
 from redkeep.model.pem import pem_text
 from redkeep.model.slots import hash_tag
@@ -70,10 +71,17 @@ class BenchTarget:
         line = await self.session.line(timeout=seconds + _GRACE_SECONDS)
         reply: dict[str, Any] = json.loads(line or '{"error": "no answer"}')
         if "error" in reply:
-            what = f"the load generator on {self.source} stopped: {reply['error']}"
-            hint = f"install Python 3 on {self.source}, and open this port to that host in the security group"
+            what = tr(
+                "the load generator on {source} stopped: {error}", source=self.source, error=reply["error"]
+            )
+            hint = tr(
+                "install Python 3 on {source}, and open this port to that host in the security group",
+                source=self.source,
+            )
             if reply["error"].split(" ")[0].isupper():  # an error code of the server, such as NOPERM or OOM
-                hint = "use a server with free memory, and a user that may run GET, SET, MSET, DEL and INFO"
+                hint = tr(
+                    "use a server with free memory, and a user that may run GET, SET, MSET, DEL and INFO"
+                )
             raise WireError(what, where=self.address, next=hint)
         return reply
 
@@ -105,7 +113,15 @@ async def open_target(
                 host, PORT + index, stack, remote=bool(load_host), emit=emit
             )
             if load_host:
-                emit(Note(f"Measuring the network from {source.name} to {host.name}."))
+                emit(
+                    Note(
+                        tr(
+                            "Measuring the network from {source} to {host}.",
+                            source=source.name,
+                            host=host.name,
+                        )
+                    )
+                )
                 metrics |= await measure_network(source, host, config["host"], PORT + 10)
         python = sys.executable if source.is_local else "python3"
         session = await source.start(_START_GENERATOR.format(python=shlex.quote(python)))
@@ -145,9 +161,12 @@ async def _connect_server(
     primaries = await stack.enter_async_context(primaries_at_url(url, access, write=True, route=opener_for))
     if primaries.databases and not options.allow_keys:
         raise RefusedError(
-            f"the server has {sum(primaries.databases.values()):,} keys: the test would slow applications down",
+            tr(
+                "the server has {count:,} keys: the test would slow applications down",
+                count=sum(primaries.databases.values()),
+            ),
             where=url,
-            next="use an empty server, or add --with-data if no application needs this server now",
+            next=tr("use an empty server, or add --with-data if no application needs this server now"),
         )
     target = parse_target(url)
     index = next((i for i, node in enumerate(primaries.nodes) if node.name == str(target.address)), 0)
@@ -183,8 +202,12 @@ async def _start_server(
     architecture, addresses, *_ = (await host.run("uname -m; hostname -I", root=False)).stdout.split("\n")
     program = next((p for p in condaforge.pinned(architecture) if p.name == "valkey-server"), None)
     if program is None:
-        hint = "install and start redis-server there, then run: redkeep bench redis://HOST:6379"
-        raise EngineError(f"there is no bundled server for {architecture}", where=host.name, next=hint)
+        hint = tr("install and start redis-server there, then run: redkeep bench redis://HOST:6379")
+        raise EngineError(
+            tr("there is no bundled server for {architecture}", architecture=architecture),
+            where=host.name,
+            next=hint,
+        )
     base = ""
     if host.is_local:
         folder = str(await condaforge.fetch(program, note))
@@ -203,11 +226,18 @@ async def _start_server(
     await session.send("\n".join([*settings, "", ""]).encode())
     first_line = await session.line(timeout=20)
     if first_line != "ready":
-        what = f"the temporary server does not start: {first_line or 'no output'}"
+        what = tr("the temporary server does not start: {first_line}", first_line=first_line or "no output")
         raise EngineError(
-            what, where=host.name, next=f"if another program uses port {port} there, stop it: ss -ltnp"
+            what,
+            where=host.name,
+            next=tr("if another program uses port {port} there, stop it: ss -ltnp", port=port),
         )
-    note(f"Measuring {host.name}: CPU speed, disk latency, and how long the system pauses programs.")
+    note(
+        tr(
+            "Measuring {host}: CPU speed, disk latency, and how long the system pauses programs.",
+            host=host.name,
+        )
+    )
     metrics = await measure_host(host, f"{folder}/bin/valkey-cli")
     config = {"host": address, "port": port, "user": "default", "password": password, "tls": False}
     return str(program), {**config, "prefix": "redkeep-bench:"}, metrics

@@ -18,6 +18,7 @@ from importlib.resources import files
 from pathlib import Path
 
 from redkeep.errors import RedkeepError, RefusedError
+from redkeep.messages import tr
 from redkeep.model.values import Value
 
 #: Long enough for the first download and build on a busy machine.
@@ -100,9 +101,12 @@ def require_program(name: str) -> ClientProgram:
     program = next(p for p in PROGRAMS if p.name == name)
     if reason := program.missing():
         raise RefusedError(
-            f"the test program for {name} cannot run on this computer: {reason}",
+            tr("the test program for {name} cannot run on this computer: {reason}", name=name, reason=reason),
             where="redkeep drill --client",
-            next=f"install {', '.join(program.tools)}, or drill without --client; nothing was broken",
+            next=tr(
+                "install {tools}, or drill without --client; nothing was broken",
+                tools=", ".join(program.tools),
+            ),
         )
     return program
 
@@ -160,16 +164,20 @@ def _run(argv: Sequence[str], folder: Path) -> None:
         )
     except subprocess.TimeoutExpired:
         raise RedkeepError(
-            f"{' '.join(argv[:3])} took longer than {BUILD_TIMEOUT_S:.0f} s",
+            tr(
+                "{command} took longer than {build_timeout_s:.0f} s",
+                command=" ".join(argv[:3]),
+                build_timeout_s=BUILD_TIMEOUT_S,
+            ),
             where=str(folder),
-            next="check that the package registry is reachable, then try again (downloads are kept)",
+            next=tr("check that the package registry is reachable, then try again (downloads are kept)"),
         ) from None
     if result.returncode:
         lines = [ln for ln in (result.stdout + result.stderr).splitlines() if ln.strip()]
         raise RedkeepError(
             f"{' '.join(argv[:3])} failed: {' | '.join(lines[-4:])[:400]}",
             where=str(folder),
-            next="check that the package registry is reachable; nothing was broken",
+            next=tr("check that the package registry is reachable; nothing was broken"),
         )
 
 

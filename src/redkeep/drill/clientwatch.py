@@ -17,6 +17,7 @@ from typing import IO
 from redkeep.clients.libraries import PASSWORD_VARIABLE
 from redkeep.drill.clientprograms import BuiltProgram
 from redkeep.errors import RedkeepError
+from redkeep.messages import tr
 from redkeep.meter.load import PREFIX, AppAccess, WriteStream
 from redkeep.model.drill import ClientImpact
 from redkeep.model.values import Value
@@ -124,11 +125,17 @@ class RunningClient:
             status = self.process.poll()
             if status is not None or time.monotonic() > deadline:
                 output = " | ".join((self.errors or self.tail)[-3:])[:400]
-                why = f" within {START_S:.0f} s" if status is None else f": it ended with status {status}"
+                why = (
+                    f" within {START_S:.0f} s"
+                    if status is None
+                    else tr(": it ended with status {status}", status=status)
+                )
                 raise RedkeepError(
-                    f"{self.name} cannot write to every shard from here{why}",
+                    tr("{name} cannot write to every shard from here{why}", name=self.name, why=why),
                     where=output or "no output",
-                    next="run the drill from a computer that can reach the announced addresses; no fault was caused",
+                    next=tr(
+                        "run the drill from a computer that can reach the announced addresses; no fault was caused"
+                    ),
                 )
             await asyncio.sleep(0.1)
 

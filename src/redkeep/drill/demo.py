@@ -17,6 +17,7 @@ from redkeep.hosts.local import LocalHost
 from redkeep.hosts.ports import free_block
 from redkeep.hostscripts import invocation
 from redkeep.install import bundled
+from redkeep.messages import tr
 from redkeep.model.deploymentfile.load import load
 from redkeep.model.deploymentfile.spec import Mode
 from redkeep.model.drill import Drill
@@ -59,13 +60,28 @@ async def demo(mode: Mode, *, emit: Emit, ready: Callable[[Demo], Awaitable[None
             encoding="utf-8",
         )
         spec = load(file.read_text(encoding="utf-8"), str(file))
-        emit(Note(f"Starting a deployment on this computer: mode {mode}, ports from {spec.port}."))
+        emit(
+            Note(
+                tr(
+                    "Starting a deployment on this computer: mode {mode}, ports from {port}.",
+                    mode=mode,
+                    port=spec.port,
+                )
+            )
+        )
         started = time.monotonic()
         applied = await apply(spec, file, approve=_yes, emit=ignore, base=base)
         seconds = time.monotonic() - started
         if not applied.ok:
-            raise RedkeepError("the deployment did not become ready", where=base, next="redkeep demo -v")
-        emit(Note(f"Ready after {seconds:.1f} s. A client writes to every shard, then a primary is killed."))
+            raise RedkeepError(tr("the deployment did not become ready"), where=base, next="redkeep demo -v")
+        emit(
+            Note(
+                tr(
+                    "Ready after {seconds:.1f} s. A client writes to every shard, then a primary is killed.",
+                    seconds=seconds,
+                )
+            )
+        )
         options = DrillOptions(("primary-kill",), rate=1000)
         result = await drill(spec, file, options, approve=_yes, emit=ignore, base=base)
         async with open_deployment(spec, file, save_state=False, approve=_yes, base=base) as deployment:
@@ -89,9 +105,9 @@ async def _temporary_folder() -> AsyncIterator[Path]:
         folder = Path(tempfile.mkdtemp(prefix="redkeep-demo-"))
     except OSError as error:
         raise RedkeepError(
-            f"cannot create a folder for the demo: {error.strerror}",
+            tr("cannot create a folder for the demo: {reason}", reason=error.strerror),
             where=os.environ.get("TMPDIR", "/tmp"),
-            next="set TMPDIR to a writable folder with free space",
+            next=tr("set TMPDIR to a writable folder with free space"),
         ) from None
     cleaner = await LocalHost(sudo=False).start(invocation("drill/enddemo", FOLDER=str(folder)))
     try:

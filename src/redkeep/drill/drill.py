@@ -22,6 +22,7 @@ from redkeep.drill.clientwatch import client_load, remove_keys
 from redkeep.drill.eventlog import EventLog, record_events
 from redkeep.drill.inject import PreparedFault, prepare
 from redkeep.errors import RedkeepError, RefusedError
+from redkeep.messages import tr
 from redkeep.meter.load import Load, WriteStream, audit
 from redkeep.model.deploymentfile.spec import Spec
 from redkeep.model.drill import (
@@ -88,31 +89,56 @@ async def drill(
         what = ", ".join(dict.fromkeys(options.faults)) + f" of {targets[0].subject}"
         if options.runs > 1:
             what += f", {options.runs} times"
-        question = f"break {spec.name} on purpose: {what}?"
+        question = tr("break {deployment} on purpose: {what}?", deployment=spec.name, what=what)
         if not await approve(Approval("ordinary", question, FAULTS[options.faults[0]])):
-            raise RefusedError("nothing was broken", next="run redkeep drill again and confirm")
+            raise RefusedError(tr("nothing was broken"), next=tr("run redkeep drill again and confirm"))
         runs: list[DrillRun] = []
         began = datetime.now(UTC)
         try:
             async with deployment.locked("drill"), _crash_limit_suspended(deployment):
                 for kind in options.faults * options.runs:
                     current = await _wait_for_next_run(deployment, state) if runs else state
-                    emit(Note(f"run {len(runs) + 1} of {options.runs * len(options.faults)}: {kind}"))
+                    emit(
+                        Note(
+                            tr(
+                                "run {number} of {total}: {kind}",
+                                number=len(runs) + 1,
+                                total=options.runs * len(options.faults),
+                                kind=kind,
+                            )
+                        )
+                    )
                     target = _target(deployment, current, kind, options)
                     run = await _run_once(deployment, current, target, options, emit, client)
                     runs.append(run)
-                    summary = f"{kind} of {run.subject}: {run.window_ms:.0f} ms, {run.lost} writes lost"
+                    summary = tr(
+                        "{kind} of {subject}: {window_ms:.0f} ms, {lost} writes lost",
+                        kind=kind,
+                        subject=run.subject,
+                        window_ms=run.window_ms,
+                        lost=run.lost,
+                    )
                     deployment.journal("drill").note(summary)
         except BaseException:
             if runs:
                 saved = _save_record(deployment, state, options, runs, began)
-                emit(Note(f"stopped early; the results of {len(runs)} finished run(s) are in {saved.report}"))
+                emit(
+                    Note(
+                        tr(
+                            "stopped early; the results of {count} finished run(s) are in {report}",
+                            count=len(runs),
+                            report=saved.report,
+                        )
+                    )
+                )
             raise
         return _save_record(deployment, state, options, runs, began)
 
 
 async def _wait_for_next_run(deployment: Deployment, state: State) -> State:
-    await measure.wait_until(partial(measure.is_healthy, deployment, state), "the deployment is not healthy")
+    await measure.wait_until(
+        partial(measure.is_healthy, deployment, state), tr("the deployment is not healthy")
+    )
     # After a vote, a primary waits two node timeouts before it votes for that shard again (see
     # clusterSendFailoverAuthIfNeeded). Sentinels also wait. Without a pause, the next run would measure that wait.
     timing = deployment.spec.timing
@@ -182,7 +208,7 @@ async def _build_client(
     program = clientprograms.require_program(library.name)
     settings = await client_settings.client(spec, file, library, approve=approve)
     with tempfile.TemporaryDirectory(prefix="redkeep-client-") as folder:
-        emit(Note(f"building a program with {library.title}; the first build downloads it"))
+        emit(Note(tr("building a program with {title}; the first build downloads it", title=library.title)))
         texts = {f.name: f.text for f in settings.files}
         built = await asyncio.to_thread(program.build, texts, Path(folder) / "program")
         yield replace(built, library=program.version or library.tested_with)
@@ -270,9 +296,11 @@ async def _cause_and_undo(
         await _start_snapshots(deployment, state, target)
     else:
         for stream in affected:
-            failure = f"writes to {stream.shard} did not come back"
+            failure = tr("writes to {shard} did not come back", shard=stream.shard)
             await measure.wait_until(partial(_writes_resumed, stream, at), failure)
-    await measure.wait_until(lambda: measure.is_healthy(deployment, state), "the deployment did not recover")
+    await measure.wait_until(
+        lambda: measure.is_healthy(deployment, state), tr("the deployment did not recover")
+    )
     return at, time.monotonic() - at
 
 

@@ -11,6 +11,7 @@ from pathlib import Path
 from redkeep.drill import faults
 from redkeep.drill.faults import FaultScripts, Process, cause_script, undo_script
 from redkeep.errors import CommandFailed, HostError, RefusedError
+from redkeep.messages import tr
 from redkeep.model.drill import FaultTarget
 from redkeep.model.topology import BUS_OFFSET
 from redkeep.model.values import Value
@@ -55,12 +56,12 @@ class PreparedFault(Value):
                 raise RefusedError(
                     output.rpartition(faults.REFUSED)[2],
                     where=host,
-                    next="no fault remains; run this drill on hosts that support the fault",
+                    next=tr("no fault remains; run this drill on hosts that support the fault"),
                 ) from error
             raise HostError(
-                f"the fault could not be caused: {output}",
+                tr("the fault could not be caused: {output}", output=output),
                 where=host,
-                next="no fault remains; fix this error, then repeat the drill",
+                next=tr("no fault remains; fix this error, then repeat the drill"),
             ) from error
 
     async def undo(self) -> None:
@@ -88,9 +89,9 @@ def prepare(deployment: Deployment, state: State, target: FaultTarget) -> Prepar
         facts = state.observed.facts.get(host)
         if target.fault in ("host-loss", "partition") and facts and "nft" not in facts.tools:
             raise RefusedError(
-                f"{target.fault} needs the command nft, which is not on this host",
+                tr("{fault} needs the command nft, which is not on this host", fault=target.fault),
                 where=host,
-                next="run apt-get install nftables (or dnf install nftables) there",
+                next=tr("run apt-get install nftables (or dnf install nftables) there"),
             )
     return PreparedFault(deployment, by_host, name, target.hold)
 
@@ -116,16 +117,18 @@ def _scripts_for_host(
         case "full-disk" | "slow-disk":
             node = next((n for n in desired.on(host) if not n.sentinel), None)
             if node is None:
-                hint = "use --target to choose a host that runs a server"
-                raise RefusedError("there is no data on this host", where=host, next=hint)
+                hint = tr("use --target to choose a host that runs a server")
+                raise RefusedError(tr("there is no data on this host"), where=host, next=hint)
             if target.fault == "slow-disk":
                 units = [desired.node(n).paths.unit for n in target.nodes] if deployment.systemd else []
                 return faults.slow_disk(processes, units, node.paths.data, name=name)
             if deployment.spec.is_local and Path(node.paths.data).stat().st_dev == Path("/").stat().st_dev:
                 raise RefusedError(
-                    "the data is on the system disk of this computer, which other programs also need",
+                    tr("the data is on the system disk of this computer, which other programs also need"),
                     where=node.paths.data,
-                    next="run this drill on remote hosts, or on a deployment whose data has a disk of its own",
+                    next=tr(
+                        "run this drill on remote hosts, or on a deployment whose data has a disk of its own"
+                    ),
                 )
             return faults.full_disk(node.paths.data, name=name, user=deployment.layout.user)
 

@@ -6,6 +6,7 @@ from collections import Counter
 from collections.abc import Sequence
 
 from redkeep.errors import RefusedError, UsageError
+from redkeep.messages import tr
 from redkeep.model.deploymentfile.spec import Spec
 from redkeep.model.drill import HOST_FAULTS, LASTING_FAULTS, FaultKind, FaultTarget
 from redkeep.model.topology import Observed, Role, Unreachable
@@ -22,9 +23,11 @@ _MARGIN_S = 5.0
 def check_allowed(spec: Spec, file: str) -> None:
     if spec.drills != "allowed":
         raise RefusedError(
-            "drills are refused for this deployment",
+            tr("drills are refused for this deployment"),
             where=f"{file}: drills: {spec.drills}",
-            next="a drill causes real failures. To allow that, set `drills: allowed` in the deployment file",
+            next=tr(
+                "a drill causes real failures. To allow that, set `drills: allowed` in the deployment file"
+            ),
         )
 
 
@@ -40,19 +43,23 @@ def parse_groups(text: str, hosts: Sequence[str]) -> tuple[tuple[str, ...], tupl
     unknown = [n for group in groups for n in group if n not in hosts]
     problem = ""
     if len(groups) > 2:
-        problem = "more than two groups"
+        problem = tr("more than two groups")
     elif unknown:
-        problem = f"no such host: {unknown[0]}"
+        problem = tr("no such host: {host}", host=unknown[0])
     elif not all(groups):
-        problem = "a group has no host"
+        problem = tr("a group has no host")
     elif both := set(groups[0]) & set(groups[1]):
-        problem = f"in both groups: {min(both)}"
+        problem = tr("in both groups: {host}", host=min(both))
     if problem:
         raise UsageError(
             problem,
             where=f"redkeep drill partition --groups {text}",
-            next=f"give two groups of hosts, as in --groups {hosts[0]}/{','.join(hosts[1:3]) or 'OTHER'}; "
-            f"available: {', '.join(hosts)}",
+            next=tr(
+                "give two groups of hosts, as in --groups {host}/{others}; available: {hosts2}",
+                host=hosts[0],
+                others=",".join(hosts[1:3]) or "OTHER",
+                hosts2=", ".join(hosts),
+            ),
         )
     return groups[0], groups[1]
 
@@ -84,7 +91,11 @@ def choose_target(
         losses = [after_loss(spec, placement, side, roles) for side in sides]
         survivable = [loss.writes and loss.data for loss in losses]
         if not any(survivable):
-            problem = f"neither side can continue alone: {losses[0].why}; {losses[1].why}"
+            problem = tr(
+                "neither side can continue alone: {first}; {second}",
+                first=losses[0].why,
+                second=losses[1].why,
+            )
         # Prefer the side with fewer nodes as the target.
         hosts, other_side = reversed(sides) if survivable[1] and not survivable[0] else sides
         nodes = [n for host in hosts for n in desired.on(host)]
@@ -104,9 +115,15 @@ def choose_target(
         problem = _why_no_recovery(target, desired, observed, placement, roles)
     if problem:
         raise RefusedError(
-            f"the deployment would not survive {kind} of {target.subject} without manual help",
+            tr(
+                "the deployment would not survive {kind} of {subject} without manual help",
+                kind=kind,
+                subject=target.subject,
+            ),
             where=f"{target.subject}: {problem}",
-            next="add a host or a replica first. To see which failures the deployment survives: redkeep plan --all",
+            next=tr(
+                "add a host or a replica first. To see which failures the deployment survives: redkeep plan --all"
+            ),
         )
     return target
 
@@ -128,7 +145,9 @@ def _pick_node(
         return matches[0]
     available = ", ".join(n.name for n in candidates[:6]) or "none"
     raise UsageError(
-        f"no such {role}: {requested}" if requested else f"this deployment has no {role}",
+        tr("no such {role}: {requested}", role=tr(role), requested=requested)
+        if requested
+        else tr("this deployment has no {role}", role=tr(role)),
         where=f"redkeep drill {kind}",
         next=f"available: {available}",
     )
@@ -143,15 +162,15 @@ def _check_healthy(observed: Observed) -> None:
         if isinstance(view, Unreachable):
             reason = view.reason
         elif not view.link_up:
-            reason = "it is not in sync with its primary"
+            reason = tr("it is not in sync with its primary")
         elif view.cluster is not None and not view.cluster.state_ok:
-            reason = "cluster_state is not ok"
+            reason = tr("cluster_state is not ok")
         else:
             continue
         raise RefusedError(
-            "the deployment already has problems, so no fault was caused",
+            tr("the deployment already has problems, so no fault was caused"),
             where=f"{name}: {reason}",
-            next="repair the deployment first. To see the problems: redkeep check",
+            next=tr("repair the deployment first. To see the problems: redkeep check"),
         )
 
 
@@ -164,18 +183,22 @@ def _check_memory(desired: Desired, observed: Observed) -> None:
         used_on[node.host] += view.memory
         limit = int(view.info.get("maxmemory", "0") or 0)
         if limit and view.memory > MAX_MEMORY_USE * limit:
-            raise _memory_error(node.name, f"{view.memory / limit:.0%} of maxmemory is in use")
+            raise _memory_error(
+                node.name, tr("{share:.0%} of maxmemory is in use", share=view.memory / limit)
+            )
     for host, used in used_on.items():
         facts = observed.facts.get(host)
         if facts and facts.memory and used > MAX_MEMORY_USE * facts.memory:
-            raise _memory_error(host, f"its servers use {used / facts.memory:.0%} of its memory")
+            raise _memory_error(
+                host, tr("its servers use {share:.0%} of its memory", share=used / facts.memory)
+            )
 
 
 def _memory_error(where: str, reason: str) -> RefusedError:
     return RefusedError(
-        "too little memory is left for the keys that a drill writes",
+        tr("too little memory is left for the keys that a drill writes"),
         where=f"{where}: {reason}",
-        next="raise maxmemory in the deployment file, run redkeep apply, then repeat the drill",
+        next=tr("raise maxmemory in the deployment file, run redkeep apply, then repeat the drill"),
     )
 
 
@@ -186,28 +209,41 @@ def _why_no_recovery(
     spec = desired.spec
     match target.fault:
         case "host-loss" | "partition" if len(desired.hosts) < 2:
-            return "the whole deployment is on this one host"
+            return tr("the whole deployment is on this one host")
         case "host-loss" | "partition":
             loss = after_loss(spec, placement, target.hosts, roles)
-            return "" if loss.writes and loss.data else loss.why or "writes or data would be lost"
+            return "" if loss.writes and loss.data else loss.why or tr("writes or data would be lost")
         case "sentinel-kill":
-            return _why_no_majority(len(desired.sentinels), "Sentinels")
+            return _why_no_majority(len(desired.sentinels), tr("Sentinels"))
         case "primary-kill" if spec.mode == "standalone" and spec.replicas:
-            return "in standalone mode, no replica is promoted automatically"
+            return tr("in standalone mode, no replica is promoted automatically")
         case "primary-kill" if spec.mode == "standalone" and not spec.aof:
-            return f"the file sets `persistence: {spec.persistence}`, so a killed process loses acknowledged writes"
+            return tr(
+                "the file sets `persistence: {persistence}`, so a killed process loses acknowledged writes",
+                persistence=spec.persistence,
+            )
         case "primary-kill" | "primary-hang" if spec.mode != "standalone":
             shard = desired.node(target.nodes[0]).shard
             if not any(n.shard == shard and roles.get(n.name) == "replica" for n in desired.servers):
-                return "its shard has no replica"
+                return tr("its shard has no replica")
             if spec.mode == "cluster":
                 views = [observed.views.get(n.name) for n in desired.servers]
                 voters = sum(bool(v and v.cluster and v.cluster.me.slots) for v in views)
-                return _why_no_majority(voters, "primaries")
+                return _why_no_majority(voters, tr("primaries"))
     return ""
 
 
 def _why_no_majority(total: int, voters: str) -> str:
     """Returns why the loss of one voter would prevent a failover, or an empty string."""
     left, needed = total - 1, majority(total)
-    return f"{left} of {total} {voters} would be left, {needed} must agree" if left < needed else ""
+    return (
+        tr(
+            "{left} of {total} {voters} would be left, {needed} must agree",
+            left=left,
+            total=total,
+            voters=voters,
+            needed=needed,
+        )
+        if left < needed
+        else ""
+    )

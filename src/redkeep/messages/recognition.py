@@ -37,7 +37,9 @@ def recognized(text: str, into: str = "") -> str:
     Use it only for Redkeep's own sentences. A server's reply or a user's text might fit a template by chance.
     """
     into = into or language()
-    return text if into == ENGLISH or isinstance(text, Message) else _recognize(text, into)
+    if into == ENGLISH or isinstance(text, Message):
+        return text
+    return tr(text) if text in catalogue(into) else _recognize(text, into)
 
 
 @lru_cache(maxsize=1000)
@@ -56,7 +58,9 @@ def _recognize(text: str, into: str) -> str:
     for separator in _SEPARATORS:
         if separator in text:
             pieces = re.split(r"(?<=\.) " if separator == ". " else re.escape(separator), text)
-            return joined(separator.lstrip("."), [_recognize(piece, into) for piece in pieces])
+            # Before a colon, or in a list, a single word might be the name of a host.
+            recognize = _recognize if separator in (": ", ", ") else recognized
+            return joined(separator.lstrip("."), [recognize(piece, into) for piece in pieces])
     return joined("", (_recognize(text[:-1], into), ".")) if text.endswith(".") else text
 
 

@@ -29,15 +29,21 @@ def aftermath(
         lines.append(kept_lines(texts, copies))
     if incident.ended:  # else the message itself is about the missing replica
         if missing := sum(probe.missing_replicas or 0 for probe in probes):
-            lines.append(texts.say("replicas missing", missing, texts.status_command))
+            lines.append(
+                texts.tr(
+                    "Replicas still missing: {count}. See {command}",
+                    count=missing,
+                    command=texts.status_command,
+                )
+            )
         if not (health and health.good):
             lines.append(texts.remaining(health))
-    return "\n".join(lines) or texts.say("nothing to do") * bool(incident.ended), copies[-_MAX_COPIES:]
+    return "\n".join(lines) or texts.tr("Nothing to do.") * bool(incident.ended), copies[-_MAX_COPIES:]
 
 
 def kept_message(texts: Texts, copies: Sequence[Copy]) -> tuple[str, str]:
     """Returns the title and the text of the message about kept copies that have just appeared."""
-    return texts.say("writes missing"), kept_lines(texts, copies)
+    return texts.tr("some writes may be missing"), kept_lines(texts, copies)
 
 
 def kept_lines(texts: Texts, copies: Sequence[Copy]) -> str:
@@ -45,12 +51,33 @@ def kept_lines(texts: Texts, copies: Sequence[Copy]) -> str:
     lines = []
     for copy in copies[-_MAX_COPIES:]:
         times = [at for key in ("from", "until") if (at := _time(copy, key))]
-        known = "between" if len(times) == 2 else "before" if copy["until"] else "sometime"
         shown = [f"{datetime.fromtimestamp(at):%m-%d %H:%M:%S}" for at in sorted(times)]
-        lines.append(texts.say(f"missing {known}", copy["node"], *shown))
-        lines.append(texts.say("show kept" if copy["files"] else "no kept files", copy["id"]))
+        if len(times) == 2:
+            lines.append(
+                texts.tr(
+                    "{node}: writes between {start} and {end} may be missing.",
+                    node=copy["node"],
+                    start=shown[0],
+                    end=shown[1],
+                )
+            )
+        elif copy["until"]:
+            lines.append(
+                texts.tr("{node}: writes before {end} may be missing.", node=copy["node"], end=shown[0])
+            )
+        else:
+            lines.append(texts.tr("{node}: writes of an unknown time may be missing.", node=copy["node"]))
+        if copy["files"]:
+            lines.append(
+                texts.tr(
+                    "The old files are kept. To see the keys that differ: redkeep kept show {copy}",
+                    copy=copy["id"],
+                )
+            )
+        else:
+            lines.append(texts.tr("No old files were found. To see the record: redkeep kept list"))
     if len(copies) > _MAX_COPIES:
-        lines.append(texts.say("more kept", len(copies) - _MAX_COPIES))
+        lines.append(texts.tr("{count} older records: redkeep kept list", count=len(copies) - _MAX_COPIES))
     return "\n".join(lines)
 
 
@@ -72,10 +99,22 @@ def _unrecorded_losses(
             nodes.setdefault(outage.primary or outage.primary_after, outage.began)
     if not (nodes := {node: began for node, began in nodes.items() if node not in recorded}):
         return []
-    lines = [texts.say("maybe missing", clock_time(min(nodes.values())), texts.names(nodes))]
+    lines = [
+        texts.tr(
+            "Writes before {time} may be missing, because {nodes} may have stopped or been replaced.",
+            time=clock_time(min(nodes.values())),
+            nodes=texts.names(nodes),
+        )
+    ]
     if texts.managed:
         away = [node for node in nodes if health and node in health.silent_nodes]
-        lines.append(texts.say("known when back", texts.names(away)) if away else texts.say("known soon"))
+        lines.append(
+            texts.tr(
+                "That is not known until {nodes} is back. Then see redkeep status", nodes=texts.names(away)
+            )
+            if away
+            else texts.tr("If a host records such writes, another message follows. See redkeep status")
+        )
     return lines
 
 

@@ -6,6 +6,7 @@ import asyncio
 from pathlib import Path
 
 from redkeep.errors import RedkeepError, RefusedError
+from redkeep.messages import tr
 from redkeep.model.deploymentfile.spec import Spec
 from redkeep.model.events import Approval, Approve, Emit, Note
 from redkeep.run import measure
@@ -32,21 +33,21 @@ async def drill(spec: Spec, file: Path, *, approve: Approve, emit: Emit) -> Inci
     # The pause also blocks the hello messages that Sentinels send every two seconds, so the primary could seem down.
     if spec.mode == "sentinel" and spec.timing.detection_ms <= _PAUSE_S * 1000:
         raise RefusedError(
-            f"the Sentinels would treat a pause of {_PAUSE_S:.0f} s as a failure",
+            tr("the Sentinels would treat a pause of {pause_s:.0f} s as a failure", pause_s=_PAUSE_S),
             where=f"{file}: failover",
-            next="redkeep watch --test sends a test message, and pauses nothing",
+            next=tr("redkeep watch --test sends a test message, and pauses nothing"),
         )
     _, periods = history.read(file, spec.name, now() - MAX_SILENCE_S)
     _, last_alive = periods[-1] if periods else (0.0, 0.0)
     if now() - last_alive > MAX_SILENCE_S / 2:
         raise RefusedError(
-            "redkeep watch is not running", where=str(file), next="start it: redkeep watch --install"
+            tr("redkeep watch is not running"), where=str(file), next=tr("start it: redkeep watch --install")
         )
     if spec.alerts is None or not spec.alerts.to:
         raise RefusedError(
-            "the deployment file has no address for messages",
+            tr("the deployment file has no address for messages"),
             where=str(file),
-            next="add the key `alerts` to the file",
+            next=tr("add the key `alerts` to the file"),
         )
     async with open_deployment(spec, file, save_state=False, approve=approve) as deployment:
         state = await begin_change(deployment, "drill")
@@ -55,15 +56,26 @@ async def drill(spec: Spec, file: Path, *, approve: Approve, emit: Emit) -> Inci
         node, _ = primaries[shard]
         question = Approval(
             "ordinary",
-            f"pause all writes to {shard} of {spec.name} for {_PAUSE_S:.0f} s?",
-            "Clients wait meanwhile.",
+            tr(
+                "pause all writes to {shard} of {deployment} for {pause_s:.0f} s?",
+                shard=shard,
+                deployment=spec.name,
+                pause_s=_PAUSE_S,
+            ),
+            tr("Clients wait meanwhile."),
         )
         if not await approve(question):
-            raise RefusedError("nothing was done", next="redkeep drill alert asks again")
+            raise RefusedError(tr("nothing was done"), next=tr("redkeep drill alert asks again"))
         began = now()
         await deployment.fleet.call(node, "CLIENT", "PAUSE", int(_PAUSE_S * 1000), "WRITE")
         emit(
-            Note(f"{node.name} pauses writes for {_PAUSE_S:.0f} s; expect an alert, then a recovery message")
+            Note(
+                tr(
+                    "{node} pauses writes for {pause_s:.0f} s; expect an alert, then a recovery message",
+                    node=node.name,
+                    pause_s=_PAUSE_S,
+                )
+            )
         )
     return await _wait_for_messages(spec.name, file, [to.env for to in spec.alerts.to], began, emit)
 
@@ -81,7 +93,15 @@ async def _wait_for_messages(
             if stored.pop("time") >= began:
                 failure = failures[recipient] = Failure(**stored)
                 if not failure.lasting and failure != before.get(recipient):
-                    emit(Note(f"not delivered to {recipient}: {failure.reason}; the watch tries again"))
+                    emit(
+                        Note(
+                            tr(
+                                "not delivered to {recipient}: {reason}; the watch tries again",
+                                recipient=recipient,
+                                reason=failure.reason,
+                            )
+                        )
+                    )
         if lasting := {recipient: failure for recipient, failure in failures.items() if failure.lasting}:
             raise not_delivered(lasting)
         incidents, _ = history.read(file, name, began - 1)
@@ -95,7 +115,7 @@ async def _wait_for_messages(
     if failures:
         raise not_delivered(failures)
     raise RedkeepError(
-        f"messages did not arrive within {_TIMEOUT_S / 60:.0f} minutes",
+        tr("messages did not arrive within {minutes:.0f} minutes", minutes=_TIMEOUT_S / 60),
         where=f"alerts.to: {', '.join(missing or recipients)}",
-        next=f"see why: journalctl -u redkeep-watch-{name} -n 20; then redkeep watch --test",
+        next=tr("see why: journalctl -u redkeep-watch-{name} -n 20; then redkeep watch --test", name=name),
     )

@@ -11,6 +11,7 @@ from contextlib import suppress
 from dataclasses import asdict, replace
 from typing import Any
 
+from redkeep.messages import tr
 from redkeep.watch import clock, notify
 from redkeep.watch.aftermath import aftermath, kept_message
 from redkeep.watch.checkups import HealthReport
@@ -146,7 +147,7 @@ class Announcer:
         for topic in (topic for topic, answer in health.answers.items() if answer == "yes"):
             warned = [self._warned_at.pop(f"health {topic} {answer}", 0.0) for answer in _CONFIRM_S]
             if any(warned):
-                title, text = self.texts.say(f"{topic} yes"), self.texts.remaining(health)
+                title, text = self.texts.answer(topic, "yes"), self.texts.remaining(health)
                 self._send_warning(f"health {topic}", title, text, "success")
 
     @property
@@ -216,7 +217,7 @@ class Announcer:
         return message
 
     def _send_warning(self, topic: str, title: str, text: str, kind: str = "warning") -> None:
-        wording = Wording(self.texts.say("title", self._name, title), text, kind)
+        wording = Wording(self.texts.titled(self._name, title), text, kind)
         self._post(self._warning(topic, clock.now(), wording))
         self._save()
 
@@ -227,7 +228,8 @@ class Announcer:
                 return None
             if clock.now() - time < 60:
                 return words
-            return replace(words, text=f"{words.text}\n{self.texts.say('delayed', clock_time(time))}")
+            delay = self.texts.tr("This message has waited since {time}.", time=clock_time(time))
+            return replace(words, text=f"{words.text}\n{delay}")
 
         message = Message(topic, time, wording, lambda *_: self._save())
         self._warnings[message] = words
@@ -235,7 +237,13 @@ class Announcer:
 
     def _record_attempt(self, recipient: str, failure: Failure | None) -> None:
         if failure:
-            self._print(f"message not delivered to {recipient}: {failure.reason}")
+            self._print(
+                tr(
+                    "message not delivered to {recipient}: {reason}",
+                    recipient=recipient,
+                    reason=failure.reason,
+                )
+            )
             if failure.lasting and failure != self.failures.get(recipient):
                 self._print(f"What to do: {failure.advice}")
             self.failures[recipient], self._failed_at[recipient] = failure, clock.now()

@@ -9,6 +9,7 @@ from dataclasses import field
 from typing import Any
 
 from redkeep.errors import RedkeepError
+from redkeep.messages import tr
 from redkeep.model.values import Value
 from redkeep.watch.deployments import WatchedDeployment, run_redkeep
 
@@ -106,7 +107,11 @@ class Checkup:
                     self._command, *deployment.arguments, environment=deployment.environment
                 )
         except TimeoutError:
-            error = f"redkeep {self._command} did not end within {_TIMEOUT_S:.0f} s"
+            error = tr(
+                "redkeep {command} did not end within {timeout_s:.0f} s",
+                command=self._command,
+                timeout_s=_TIMEOUT_S,
+            )
         except RedkeepError as failure:
             error = f"redkeep {self._command} failed: {failure.what}"
         finally:

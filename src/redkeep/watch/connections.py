@@ -23,6 +23,7 @@ from redkeep.hosts.facts import OPERATOR_LOCK
 from redkeep.hosts.hostkeys import HostKeys
 from redkeep.hosts.local import LocalHost
 from redkeep.hostscripts import invocation
+from redkeep.messages import tr
 from redkeep.model.targets import Access, Target
 from redkeep.model.topology import Address
 from redkeep.model.usage import OWN_NAME
@@ -135,15 +136,15 @@ async def _probe_external(
     if not checkup.servers:
         errors = [v.login_detail or v.detail or v.ping for v in checkup.visits.values()]
         raise WireError(
-            f"cannot query any server: {next(filter(None, errors), 'no answer')}",
+            tr("cannot query any server: {error}", error=next(filter(None, errors), "no answer")),
             where=str(targets[0]),
             next=f"redkeep check {targets[0]}",
         )
     if len(checkup.primaries) > 1 and not checkup.servers[0][1].cluster:
         raise UsageError(
-            "found several primaries that are not part of a Cluster",
+            tr("found several primaries that are not part of a Cluster"),
             where=str(targets[0]),
-            next="choose the primary to watch: sentinel://HOST:PORT/NAME",
+            next=tr("choose the primary to watch: sentinel://HOST:PORT/NAME"),
         )
     initial_shards = _shards(checkup)
     # A visit is the result of one attempt to connect and log in to a server (``observe/visits.py``).

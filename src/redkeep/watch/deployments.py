@@ -18,6 +18,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from redkeep.errors import HostUnreachable, RedkeepError, RefusedError
+from redkeep.messages import tr
 from redkeep.model.targets import Access, Target
 from redkeep.model.topology import HostFacts
 from redkeep.model.values import Value
@@ -137,7 +138,7 @@ async def describe(spec: Spec, file: Path, approve: Approve) -> dict[str, Any]:
     require_applied(state.observed, "redkeep watch")
     facts = {name: host for name, host in state.observed.hosts.items() if isinstance(host, HostFacts)}
     if len(facts) == len(state.observed.hosts) and not any(host.started_folders for host in facts.values()):
-        raise RefusedError("no server has been started yet", where=str(file), next="redkeep apply")
+        raise RefusedError(tr("no server has been started yet"), where=str(file), next="redkeep apply")
     shards: dict[int, dict[str, tuple[str, int]]] = {}
     for node in state.desired.servers:
         shards.setdefault(node.shard, {})[node.name] = node.host, node.port
@@ -180,8 +181,8 @@ async def run_redkeep(
         document: dict[str, Any] = json.loads((await process.communicate())[0])
     except (OSError, ValueError) as failure:
         raise RedkeepError(
-            f"redkeep {arguments[0]} gave no result: {failure}",
-            next="check that this machine has free memory",
+            tr("redkeep {command} gave no result: {failure}", command=arguments[0], failure=failure),
+            next=tr("check that this machine has free memory"),
         ) from failure
     finally:
         if process is not None and process.returncode is None:  # cancelled

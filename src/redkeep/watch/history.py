@@ -13,6 +13,7 @@ from pathlib import Path
 from typing import Any
 
 from redkeep.errors import NewerRecord, RedkeepError, RefusedError
+from redkeep.messages import tr
 from redkeep.model.formats import MALFORMED, Format
 from redkeep.state.localstate import LocalState
 from redkeep.watch.clock import now
@@ -25,7 +26,7 @@ RETENTION_S = 30 * 86400  # of metrics only
 SUMMARY_STEP_S = 4 * 3600
 #: The format is SQLite's ``user_version``. A file in which that is 0 has format 1.
 HISTORY = Format(
-    "the history", "check that the disk is not full. If the file is damaged, rename or delete it"
+    "the history", tr("check that the disk is not full. If the file is damaged, rename or delete it")
 )
 #: The table ``period`` is a summary of the table ``minute``, so that the status page need not read every minute of 30
 #: days. The table ``watched`` has the start and end of each run of the watch. The one row of ``alerts`` belongs to
@@ -181,9 +182,9 @@ def watch_lock(file: Path, name: str) -> Iterator[None]:
             fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
         except BlockingIOError:
             raise RefusedError(
-                f"another redkeep watch already watches {name}",
+                tr("another redkeep watch already watches {name}", name=name),
                 where=str(database_path(file, name)),
-                next=f"stop it first: {os.read(lock, 200).decode()}",
+                next=tr("stop it first: {command}", command=os.read(lock, 200).decode()),
             ) from None
         # The lock file says how to stop this watch. A service needs systemctl: systemd would restart it after a kill.
         is_service = "NOTIFY_SOCKET" in os.environ
@@ -223,7 +224,9 @@ def read_raw(file: Path, name: str, since: float) -> tuple[list[Incident], list[
     path = database_path(file, name)
     if not path.exists():
         raise RedkeepError(
-            "redkeep watch has not run here yet", where=str(path), next="start it: redkeep watch --install"
+            tr("redkeep watch has not run here yet"),
+            where=str(path),
+            next=tr("start it: redkeep watch --install"),
         )
     with _reading(file, name) as database:
         rows = database.execute(  # an incident that began earlier may reach into the period
@@ -279,7 +282,7 @@ def _reading(file: Path, name: str) -> Iterator[sqlite3.Connection]:
             yield database
     except (sqlite3.Error, *MALFORMED) as error:
         raise RedkeepError(
-            f"the history cannot be used: {error}", where=str(path), next=HISTORY.repair
+            tr("the history cannot be used: {error}", error=error), where=str(path), next=HISTORY.repair
         ) from error
 
 

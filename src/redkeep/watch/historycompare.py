@@ -8,6 +8,9 @@ from math import exp, lgamma, log
 from pathlib import Path
 from typing import Any
 
+from redkeep.messages import tr
+from redkeep.messages.columns import left, right, width
+from redkeep.messages.translation import translated
 from redkeep.model.values import Value
 from redkeep.watch.clock import now
 from redkeep.watch.history import read, read_metrics
@@ -98,36 +101,45 @@ def p_value(first: OutageRecord, second: OutageRecord) -> float:
 
 def verdict(first: OutageRecord, second: OutageRecord) -> str:
     if min(first.watched, second.watched) < 86400:
-        return "Watch both for at least a day. Small differences need more time to show."
+        return tr("Watch both for at least a day. Small differences need more time to show.")
     p = p_value(first, second)
     if p >= _SIGNIFICANCE:
-        return "No difference: chance alone may explain these numbers of interruptions."
+        return tr("No difference: chance alone may explain these numbers of interruptions.")
     rates = [len(r.outages) / r.watched for r in (first, second)]
     worse = (first if rates[0] > rates[1] else second).name
-    return f"{worse} is interrupted more often.\nChance alone causes this difference in 1 of {1 / max(p, 1e-6):,.0f} cases."
+    return tr(
+        "{worse} is interrupted more often.\nChance alone causes this difference in 1 of {cases:,.0f} cases.",
+        worse=worse,
+        cases=1 / max(p, 1e-6),
+    )
 
 
 def table(first: OutageRecord, second: OutageRecord) -> str:
     records = (first, second)
     rows = [
         ("", *(r.name for r in records)),
-        ("watched", *(f"{r.watched / 86400:.1f} days" for r in records)),
-        ("interruptions of writes", *(str(len(r.outages)) for r in records)),
-        ("  a replica took over", *(str(sum(o.failover for o in r.outages)) for r in records)),
-        ("  disconnects", *(str(len(r.disconnects)) for r in records)),
-        ("  longer than a second", *(str(sum(o.seconds(now()) > 1 for o in r.outages)) for r in records)),
-        ("without writes", *(ENGLISH.duration(r.seconds_without_writes) for r in records)),
-        ("slowest write per minute, median", *(r.percentile(0.5) for r in records)),
-        ("slowest write per minute, p99", *(r.percentile(0.99) for r in records)),
+        (tr("watched"), *(tr("{days:.1f} days", days=r.watched / 86400) for r in records)),
+        (tr("interruptions of writes"), *(str(len(r.outages)) for r in records)),
+        (tr("  a replica took over"), *(str(sum(o.failover for o in r.outages)) for r in records)),
+        (tr("  disconnects"), *(str(len(r.disconnects)) for r in records)),
+        (tr("  longer than a second"), *(str(sum(o.seconds(now()) > 1 for o in r.outages)) for r in records)),
+        (tr("without writes"), *(ENGLISH.duration(r.seconds_without_writes) for r in records)),
+        (tr("slowest write per minute, median"), *(r.percentile(0.5) for r in records)),
+        (tr("slowest write per minute, p99"), *(r.percentile(0.99) for r in records)),
     ]
     first_day_row = len(rows)
     counts = [record.by_day().values() for record in records]
     for day in sorted({day for kinds in counts for kind in kinds for day in kind})[-_MAX_DAYS:]:
         rows.append((f"  {day}", *(" / ".join(str(kind[day]) for kind in kinds) for kinds in counts)))
-    widths = [max(len(row[i]) for row in rows) for i in range(3)]
-    lines = [f"{a:{widths[0]}}  {b:>{widths[1]}}  {c:>{widths[2]}}" for a, b, c in rows]
+    rows = [tuple(map(translated, row)) for row in rows]
+    widths = [max(width(row[i]) for row in rows) for i in range(3)]
+    lines = [f"{left(a, widths[0])}  {right(b, widths[1])}  {right(c, widths[2])}" for a, b, c in rows]
     if len(rows) > first_day_row:
         lines.insert(
-            first_day_row, f"\ninterruptions / disconnects / minutes with a write of {_SLOW_MS} ms or more"
+            first_day_row,
+            tr(
+                "\ninterruptions / disconnects / minutes with a write of {slow_ms} ms or more",
+                slow_ms=_SLOW_MS,
+            ),
         )
     return "\n".join([*lines, "", verdict(first, second)])

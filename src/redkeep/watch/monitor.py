@@ -17,6 +17,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Any
 
 from redkeep.errors import RedkeepError
+from redkeep.messages import tr
 from redkeep.watch import clock, notify, service
 from redkeep.watch.announcer import Announcer
 from redkeep.watch.connections import Changes, DeploymentInfo, run_probes
@@ -129,7 +130,7 @@ class Watch:
             except (RedkeepError, OSError) as error:
                 if not self._probes:
                     raise
-                self._print(f"not watching the deployment: {error}")
+                self._print(tr("not watching the deployment: {error}", error=error))
                 service.notify("WATCHDOG=1")
                 await asyncio.sleep(_RECONNECT_PAUSE_S)
 
@@ -272,7 +273,9 @@ class Watch:
                 self._report_error("", topic="file")
                 return
             except RedkeepError as error:
-                self._report_error(f"still watching the nodes from before the change: {error}", topic="file")
+                self._report_error(
+                    tr("still watching the nodes from before the change: {error}", error=error), topic="file"
+                )
                 await asyncio.sleep(_DISCOVERY_INTERVAL_S)
 
     def _track_interrupted(self, command: str | None) -> None:
@@ -378,7 +381,7 @@ class Watch:
         self._forecast_memory(clock.now())
         texts, is_full = self._announcer.texts, any(probe.full_since for probe in self._probes.values())
         if self._usage.cause_is_owed and is_full and (cause := self._usage.cause(texts)):
-            self._announcer.warn("memory cause", texts.say("memory cause"), cause)
+            self._announcer.warn("memory cause", texts.tr("what fills the memory"), cause)
         self._usage.cause_is_owed = False
 
     def _forecast_memory(self, now: float) -> None:
@@ -460,7 +463,7 @@ class Watch:
                 log = await run_redkeep("log", *self.deployment.arguments, f"--hours={hours}", "--last=0")
         except (RedkeepError, TimeoutError) as error:
             reason = error.what if isinstance(error, RedkeepError) else "no answer in time"
-            self._print(f"the logs of the incident were not read: {reason}")
+            self._print(tr("the logs of the incident were not read: {reason}", reason=reason))
             return
         events = [
             (datetime.fromisoformat(e["time"]).timestamp(), e["subject"], e["text"]) for e in log["events"]

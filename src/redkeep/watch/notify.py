@@ -16,13 +16,15 @@ from dataclasses import replace
 
 from redkeep.errors import RedkeepError, UsageError
 from redkeep.libraries import require
+from redkeep.messages import tr
+from redkeep.messages.translation import translated
 from redkeep.watch.deployments import Alerts
 from redkeep.watch.replies import Failure, heartbeat_refusal, refusal, service_of
 
 _ATTEMPT_TIMEOUT_S = 60
 #: Pauses between the attempts of ``redkeep watch --test``, if another attempt can succeed. The user is waiting.
 _TEST_RETRY_DELAYS_S = (2, 5)
-_UNREADABLE = Failure("Apprise cannot read this URL", lasting=True)
+_UNREADABLE = Failure(tr("Apprise cannot read this URL"), lasting=True)
 
 
 def urls(alerts: Alerts) -> dict[str, str]:
@@ -30,9 +32,9 @@ def urls(alerts: Alerts) -> dict[str, str]:
     for name in alerts.to:
         if not os.environ.get(name):
             raise UsageError(
-                f"the environment variable {name} is not set",
+                tr("the environment variable {name} is not set", name=name),
                 where="alerts.to",
-                next=f"set it to an Apprise URL: read -rs {name} && export {name}",
+                next=tr("set it to an Apprise URL: read -rs {name} && export {name}", name=name),
             )
     if alerts.to:
         require("apprise", "sending messages")
@@ -55,11 +57,12 @@ async def send_test(deployment: str, alerts: Alerts, sent: Callable[[str], None]
     """Sends a test message to every recipient, and calls ``sent`` for each that accepts it. Raises ``RedkeepError``."""
     if not (addresses := recipients(alerts)):
         raise UsageError(
-            "the deployment file has no address for messages",
+            tr("the deployment file has no address for messages"),
             where="alerts",
-            next="add a variable that holds an Apprise URL: alerts: {to: [{env: SHOP_ALERTS}]}",
+            next=tr("add a variable that holds an Apprise URL: alerts: {to: [{env: SHOP_ALERTS}]}"),
         )
-    text = "This is a test. redkeep watch sends a message like this when writes fail."
+    text = tr("This is a test. redkeep watch sends a message like this when writes fail.")
+    text = translated(text, alerts.language)
     failures: dict[str, Failure] = {}
     for name, url in addresses.items():
         for pause in (*_TEST_RETRY_DELAYS_S, None):
@@ -79,7 +82,7 @@ def not_delivered(failures: dict[str, Failure]) -> RedkeepError:
     """Returns one error for these recipients."""
     reasons = [f.reason if len(failures) == 1 else f"{name}: {f.reason}" for name, f in failures.items()]
     return RedkeepError(
-        f"the message was not delivered: {'; '.join(reasons)}",
+        tr("the message was not delivered: {reasons}", reasons="; ".join(reasons)),
         where=f"alerts.to: {', '.join(failures)}",
         next="; ".join(dict.fromkeys(failure.advice for failure in failures.values())),
     )
@@ -128,7 +131,7 @@ def _result(url: str, output: bytes, errors: bytes) -> Failure | None:
         result = json.loads(output)
     except ValueError:
         last_line = errors.decode(errors="replace").strip().rpartition("\n")[2]
-        return Failure(f"Apprise gave no result: {last_line or 'it was stopped'}")
+        return Failure(tr("Apprise gave no result: {last_line}", last_line=last_line or "it was stopped"))
     if "You must specify at least one server URL" in result["log"]:
         return _UNREADABLE  # Apprise's own message contains the secret URL
     service, replies = service_of(url), result["replies"]
@@ -140,7 +143,7 @@ def _result(url: str, output: bytes, errors: bytes) -> Failure | None:
         return failure
     if result["status"]:
         last_line = result["log"].strip().rpartition("\n")[2].rpartition(" - WARNING - ")[2]
-        return Failure(last_line or f"Apprise ended with status {result['status']}")
+        return Failure(last_line or tr("Apprise ended with status {status}", status=result["status"]))
     return None
 
 
@@ -172,11 +175,14 @@ async def heartbeat(variable: str) -> str:
             return heartbeat_refusal(reply.read(4096).decode(errors="replace"))
 
     if not (url := os.environ.get(variable, "").strip()):
-        return f"no heartbeat: the environment variable {variable} is not set"
+        return tr("no heartbeat: the environment variable {variable} is not set", variable=variable)
     if not re.fullmatch(r"(?i)https?://\S+", url):
-        return f"no heartbeat: {variable} must hold one URL that begins with https:// or http://"
+        return tr(
+            "no heartbeat: {variable} must hold one URL that begins with https:// or http://",
+            variable=variable,
+        )
     try:
         reason = await asyncio.to_thread(request)
     except (OSError, ValueError, HTTPException) as error:
         reason = str(error) or type(error).__name__
-    return reason and f"the heartbeat was not delivered: {_without_secrets(reason, url)}"
+    return reason and tr("the heartbeat was not delivered: {reason}", reason=_without_secrets(reason, url))

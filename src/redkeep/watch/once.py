@@ -5,6 +5,8 @@ from __future__ import annotations
 from typing import Any
 
 from redkeep.errors import RedkeepError
+from redkeep.messages import tr
+from redkeep.messages.recognition import recognized
 from redkeep.model.values import Value
 from redkeep.watch import clock, history
 from redkeep.watch.aftermath import kept_lines
@@ -13,7 +15,7 @@ from redkeep.watch.connections import run_probes
 from redkeep.watch.deployments import WatchedDeployment, run_redkeep
 from redkeep.watch.monitor import failover_possible, wait_for_probes
 from redkeep.watch.probe import Probe
-from redkeep.watch.texts import Texts, incident_json
+from redkeep.watch.texts import START_REPLICAS, Texts, incident_json
 
 
 class WatchStatus(Value):
@@ -33,7 +35,7 @@ async def _health(deployment: WatchedDeployment) -> HealthReport:
     try:
         return HealthReport.of_status(await run_redkeep("status", *deployment.arguments))
     except RedkeepError as error:
-        return HealthReport.unknown(f"redkeep status failed: {error.what}")
+        return HealthReport.unknown(tr("redkeep status failed: {what}", what=error.what))
 
 
 async def check_once(deployment: WatchedDeployment) -> WatchStatus:
@@ -50,7 +52,7 @@ async def check_once(deployment: WatchedDeployment) -> WatchStatus:
                 severity = "error"
                 cause, advice = texts.cause_and_advice(probe.outages, failover_possible=can_fail_over)
             elif probe.no_replica_since:
-                severity, cause, advice = "warning", "it has no replica in sync", texts.say("start replicas")
+                severity, cause, advice = "warning", tr("it has no replica in sync"), START_REPLICAS
             else:
                 continue
             subject = texts.shards([probe.shard])
@@ -59,10 +61,10 @@ async def check_once(deployment: WatchedDeployment) -> WatchStatus:
     down = health.state == "down" or any(p.outages for p in probes.values())
     state = "error" if down else "warning" if findings or not health.good else "ok"
     for problem in health.problems:
-        advice = texts.say("what to do", problem.command)
+        advice = texts.tr("What to do: {command}", command=problem.command)
         severity = "error" if health.state == "down" and problem.topic == "writes" else "warning"
         findings.append(
-            {"severity": severity, "subject": problem.topic, "text": problem.text, "next": advice}
+            {"severity": severity, "subject": problem.topic, "text": recognized(problem.text), "next": advice}
         )
     for copy in health.kept:
         text, _, advice = kept_lines(texts, [copy]).partition("\n")

@@ -128,7 +128,12 @@ class Outbox:
         own = {trace[0] for message in batch if (trace := message.trace())}
         traces = dict(trace for message in replaced if (trace := message.trace()) and trace[0] not in own)
         if lines := [f"{clock_time(at)} {line}" for at, line in sorted(traces.items())]:
-            earlier = [self._texts.say("earlier", len(lines)), *lines[-_MAX_EARLIER:]]
+            earlier = [
+                self._texts.tr(
+                    "Earlier incidents, whose messages were not delivered ({count}):", count=len(lines)
+                ),
+                *lines[-_MAX_EARLIER:],
+            ]
             while (
                 len(earlier) > 1 and len("\n".join([head.title, text, *earlier]).encode()) > _MAX_JOINED_BYTES
             ):

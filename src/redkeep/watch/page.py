@@ -15,6 +15,7 @@ from pathlib import Path
 from typing import Any
 
 from redkeep.errors import RedkeepError, UsageError
+from redkeep.messages import tr
 from redkeep.state.localstate import LocalState
 from redkeep.watch import history
 from redkeep.watch.aftermath import kept_lines
@@ -75,9 +76,9 @@ class StatusPage:
             self.host_names[:0] = _certificate_names(self.certificate, self.key)
         elif self.address != LOOPBACK:
             raise UsageError(
-                "the page needs TLS if other machines can reach it",
+                tr("the page needs TLS if other machines can reach it"),
                 where=f"--listen {self.address}",
-                next="add --page-cert FILE --page-key FILE",
+                next=tr("add --page-cert FILE --page-key FILE"),
             )
 
     @property
@@ -92,9 +93,18 @@ class StatusPage:
         """How to open the page. The text is logged, so it names the token's file and not the token."""
         if self.certificate:
             token = LocalState(self.file, self.name).folder / TOKEN_FILE
-            return f"The page: https://{self.host_names[0]}:{self.port}/?token=TOKEN\nTOKEN is in {token}"
+            return tr(
+                "The page: https://{host_name}:{port}/?token=TOKEN\nTOKEN is in {token}",
+                host_name=self.host_names[0],
+                port=self.port,
+                token=token,
+            )
         local = f"{LOOPBACK}:{self.port}"
-        return f"The page: http://{local}\nFrom another machine: ssh -L {self.port}:{local} THIS_MACHINE"
+        return tr(
+            "The page: http://{local}\nFrom another machine: ssh -L {port}:{local} THIS_MACHINE",
+            local=local,
+            port=self.port,
+        )
 
     def show(
         self,
@@ -115,9 +125,9 @@ class StatusPage:
 
         def reason(texts: Texts) -> str:
             if running and not (incident and incident.announced and down):
-                return texts.say("planned", running)
+                return texts.tr("{command} is running. Short interruptions are expected.", command=running)
             if interrupted and not down:
-                return f"{texts.say('sentence', texts.summary(interrupted))} {texts.situation(interrupted)}"
+                return f"{texts.sentence(texts.summary(interrupted))} {texts.situation(interrupted)}"
             if down or (health and health.good):
                 return texts.situation(incident) if incident else ""
             return texts.remaining(health)
@@ -223,7 +233,7 @@ class StatusPage:
 
         def length(texts: Texts) -> str:
             text = texts.duration(last.seconds(now()))
-            return texts.say("at least", text) if incident.cut_short else text
+            return texts.tr("at least {duration}", duration=text) if incident.cut_short else text
 
         return {"began": last.began, "length": self._translated(length)}
 
@@ -310,7 +320,7 @@ def _certificate_names(certificate: Path, key: Path | None) -> list[str]:
         return [str(name.value) for name in names]
     except (OSError, ValueError, x509.ExtensionNotFound) as error:
         raise UsageError(
-            f"the certificate or its key cannot be used: {error}",
+            tr("the certificate or its key cannot be used: {error}", error=error),
             where=str(certificate),
-            next="use PEM files: --page-cert with a subjectAltName, and --page-key without a passphrase",
+            next=tr("use PEM files: --page-cert with a subjectAltName, and --page-key without a passphrase"),
         ) from None

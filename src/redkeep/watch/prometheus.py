@@ -12,6 +12,7 @@ from typing import Any
 import yaml
 
 from redkeep.errors import UsageError
+from redkeep.messages import tr
 from redkeep.model.deploymentfile.spec import Spec
 from redkeep.model.events import Approve
 from redkeep.usecases.url import url
@@ -109,10 +110,10 @@ async def write(
     scrape_config = _yaml(_scrape_config(spec.name, targets, page_port or PORT))
     environment = "".join(f"{name}={value}\n" for name, value in login.items() if value)
     files = {
-        "prometheus.yml": (scrape_config, "start Prometheus with it, or copy its jobs"),
+        "prometheus.yml": (scrape_config, tr("start Prometheus with it, or copy its jobs")),
         "redkeep-rules.yml": (_yaml(_rules()), "alert rules"),
-        "dashboard.json": (json.dumps(_dashboard(), indent=1), "import it in Grafana"),
-        "exporter.env": (environment, "environment variables for redis_exporter; contains a password"),
+        "dashboard.json": (json.dumps(_dashboard(), indent=1), tr("import it in Grafana")),
+        "exporter.env": (environment, tr("environment variables for redis_exporter; contains a password")),
     }
     try:
         folder.mkdir(parents=True, exist_ok=True)  # noqa: ASYNC240
@@ -122,7 +123,9 @@ async def write(
             (folder / name).write_text(text, encoding="utf-8")
     except OSError as error:
         raise UsageError(
-            f"the files cannot be written: {error.strerror}", where=str(folder), next="choose another folder"
+            tr("the files cannot be written: {reason}", reason=error.strerror),
+            where=str(folder),
+            next=tr("choose another folder"),
         ) from None
     return {folder / name: purpose for name, (_, purpose) in files.items()}
 

@@ -13,11 +13,12 @@ from collections.abc import Mapping
 from dataclasses import field
 from typing import Any
 
+from redkeep.messages import tr
 from redkeep.model.values import Value
 
-_COMPARE_URL = "compare the URL with https://github.com/caronc/apprise/wiki"
-_COPY_URL = "copy the token from the robot's settings again, and check that the robot is enabled"
-_WAIT = "the service is busy, or the robot has sent too many messages: try again in 10 minutes"
+_COMPARE_URL = tr("compare the URL with https://github.com/caronc/apprise/wiki")
+_COPY_URL = tr("copy the token from the robot's settings again, and check that the robot is enabled")
+_WAIT = tr("the service is busy, or the robot has sent too many messages: try again in 10 minutes")
 #: Characters of a reply that an error quotes.
 _MAX_QUOTED = 200
 
@@ -56,8 +57,10 @@ _SERVICES = (
         6000,
         passing=(-1, 130101, 410100),
         advice={
-            310000: "in the robot's security settings, use the deployment's name as the keyword, or allow this "
-            "machine's address. With a signature, use dingtalk://SECRET@TOKEN, and check this machine's clock",
+            310000: tr(
+                "in the robot's security settings, use the deployment's name as the keyword, or allow this "
+                "machine's address. With a signature, use dingtalk://SECRET@TOKEN, and check this machine's clock"
+            ),
             **dict.fromkeys((300001, 300005, 400101, 400102, 400106), _COPY_URL),
         },
     ),
@@ -77,9 +80,11 @@ _SERVICES = (
         passing=(11232,),
         advice={
             19001: _COPY_URL,
-            19021: "in the robot's security settings, replace the signature with a keyword: the deployment's name",
-            19022: "in the robot's security settings, allow this machine's address",
-            19024: "in the robot's security settings, use the deployment's name as the keyword",
+            19021: tr(
+                "in the robot's security settings, replace the signature with a keyword: the deployment's name"
+            ),
+            19022: tr("in the robot's security settings, allow this machine's address"),
+            19024: tr("in the robot's security settings, use the deployment's name as the keyword"),
         },
     ),
     Service("ServerChan", r"schan://", ("code",)),
@@ -103,18 +108,33 @@ def refusal(service: Service, status: int, body: str, retry_after: str = "") -> 
     if re.fullmatch(r"-?[1-9]\d{0,17}", code):
         passing = int(code) in service.passing or status == 429 or status >= 500
         advice = _WAIT if passing else service.advice.get(int(code), _COMPARE_URL)
-        return Failure(f"{service.name} refused it: {quoted} (code {code})", not passing, advice, wait_s)
+        return Failure(
+            tr(
+                "{service} refused it: {quoted} (code {code})", service=service.name, quoted=quoted, code=code
+            ),
+            not passing,
+            advice,
+            wait_s,
+        )
     if status >= 300:
-        reason = f"{service.name} answered with HTTP status {status}" + (f": {quoted}" if quoted else "")
+        reason = tr("{service} answered with HTTP status {status}", service=service.name, status=status) + (
+            f": {quoted}" if quoted else ""
+        )
         passing = status in (408, 429) or status >= 500
         return Failure(reason, not passing, _WAIT if passing else _COMPARE_URL, wait_s)
     if service.code_keys and code != "0":
         return Failure(
-            f"the reply is not one of {service.name}: {quoted or 'it is empty'}",
-            advice="check whether a proxy or a firewall answers in place of the service",
+            tr(
+                "the reply is not one of {service}: {quoted}",
+                service=service.name,
+                quoted=quoted or "it is empty",
+            ),
+            advice=tr("check whether a proxy or a firewall answers in place of the service"),
         )
     if reply.get("ok") is False or reply.get("success") is False:
-        return Failure(f"{service.name} refused it: {quoted}", lasting=True)
+        return Failure(
+            tr("{service} refused it: {quoted}", service=service.name, quoted=quoted), lasting=True
+        )
     return None
 
 
@@ -124,7 +144,7 @@ def heartbeat_refusal(body: str) -> str:
     healthchecks.io answers "OK (not found)" or "OK (rate limited)". Uptime Kuma answers ``{"ok": false, "msg": ...}``.
     """
     if body.startswith("OK ("):
-        return f"the service answered {body.strip()[:_MAX_QUOTED]}"
+        return tr("the service answered {body}", body=body.strip()[:_MAX_QUOTED])
     failure = refusal(Service(), 200, body)
     return failure.reason if failure else ""
 

@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING
 
 from redkeep.errors import RedkeepError, RefusedError
 from redkeep.hosts.local import LocalHost
+from redkeep.messages import tr
 from redkeep.model.files import RemoteFile
 from redkeep.state.localstate import LocalState
 from redkeep.watch.notify import urls
@@ -41,9 +42,9 @@ async def install(spec: Spec, deployment: WatchedDeployment, page_options: Seque
     )
     if not started.ok:
         raise RedkeepError(
-            "the service for redkeep watch failed to start",
+            tr("the service for redkeep watch failed to start"),
             where=name,
-            next=f"see why: journalctl -u {name} -n 20",
+            next=tr("see why: journalctl -u {name} -n 20", name=name),
         )
     return name
 
@@ -62,7 +63,7 @@ def _files(
     if os.geteuid() or not Path("/run/systemd/system").is_dir():
         options = shlex.join([*arguments, *page_options])
         raise RefusedError(
-            "only root can install a systemd service, and only where systemd runs",
+            tr("only root can install a systemd service, and only where systemd runs"),
             where=f"user ID {os.geteuid()}",
             next=f"sudo --preserve-env {Path(sys.argv[0]).resolve()} watch --install {options}",
         )

@@ -1,4 +1,4 @@
-"""Incidents as text, in English and Chinese: what happened, and what to do."""
+"""Incidents as text, in the language of the alerts: what happened, and what to do."""
 
 from __future__ import annotations
 
@@ -9,12 +9,13 @@ from importlib.resources import files
 from pathlib import Path
 from typing import Any
 
+from redkeep.messages import tr
+from redkeep.messages.recognition import recognized
+from redkeep.messages.translation import translated
 from redkeep.model.finding import listed
 from redkeep.watch.checkups import HealthReport, Problem
-from redkeep.watch.chineselog import translate
 from redkeep.watch.clock import now
 from redkeep.watch.incidents import NO_WRITES_ALERT_S, Incident, IncidentEvent, Outage
-from redkeep.watch.phrases import PHRASES
 from redkeep.watch.probe import REPLICAS_IN_SYNC, Probe
 
 #: Maximum number of server log events in a message, and in an incident on the status page.
@@ -22,18 +23,54 @@ _LOG_LINES = 8
 #: Maximum number of problems of ``redkeep status`` in a message, and of nodes that each need a command.
 _MAX_PROBLEMS, _MAX_COMMANDS = 3, 8
 
-#: Error prefix -> keys in ``PHRASES`` of the cause and the advice (empty: advice about failover). The first match is used.
+START_REPLICAS = tr("Start stopped replicas: redkeep apply\nWhy they stopped: redkeep log --hours 1")
+_FREE_MEMORY = tr("Delete keys, or raise maxmemory in redkeep.yaml and run redkeep apply")
+_FAILOVER_EXPECTED = tr("A replica should take over by itself. If this lasts: redkeep check")
+_FAILOVER_UNCERTAIN = tr("Automatic failover might not be possible. What to do: redkeep check")
+_NO_FAILOVER = tr("No replica takes over by itself in this mode. Start stopped servers: redkeep apply")
+_LOWER_MIN_REPLICAS = tr("If redkeep.yaml sets min-replicas-to-write, lower it there. Then: redkeep apply")
+_NOT_RUNNING = tr("the server {node} is not running")
+_NO_ANSWER = tr("{node} does not answer")
+_HOST_UNREACHABLE = tr("the host of {node} cannot be reached")
+#: A cause -> the same for several nodes.
+_SEVERAL = {
+    _NOT_RUNNING: tr("the servers {node} are not running"),
+    _NO_ANSWER: tr("{node} do not answer"),
+    _HOST_UNREACHABLE: tr("the hosts of {node} cannot be reached"),
+}
+
+#: (question of ``redkeep status``, answer) -> what it means.
+_ANSWERS = {
+    ("writes", "no"): tr("not all writes are safe"),
+    ("writes", "unknown"): tr("it is not known whether all writes work"),
+    ("writes", "yes"): tr("all writes work again"),
+    ("failover", "no"): tr("a failover would not work"),
+    ("failover", "unknown"): tr("it is not known whether a failover would work"),
+    ("failover", "yes"): tr("a failover would work again"),
+    ("backups", "no"): tr("the backups need attention"),
+    ("backups", "unknown"): tr("it is not known whether the backups can be restored"),
+    ("backups", "yes"): tr("the backups are in order again"),
+}
+
+#: Error prefix -> the cause, and the advice (empty: advice about failover). The first match is used.
 _CAUSES = {
-    "OOM": ("out of memory", "free memory"),
-    "NOREPLICAS": ("needs replica", "start replicas"),
-    "MISCONF": ("cannot save", "save again"),
-    "LOADING": ("loading", "wait for loading"),
-    "BUSY": ("busy", "kill script"),
-    "WRONGPASS": ("wrong password", "rewrite users"),
-    "no server listens": ("not running", ""),
-    "no answer in time": ("no answer", ""),
-    "connection failed": ("no answer", ""),
-    "host: ": ("host unreachable", ""),
+    "OOM": (tr("the memory of {node} is full, and its eviction policy removes nothing"), _FREE_MEMORY),
+    "NOREPLICAS": (tr("{node} refuses writes while it has too few replicas in sync"), START_REPLICAS),
+    # After a failed snapshot, a server refuses writes until one succeeds, and it may not try again for an hour.
+    "MISCONF": (
+        tr("{node} cannot save its data to disk, and refuses writes until it can"),
+        tr("When that is fixed, let the server save: redkeep cli {node} BGSAVE SCHEDULE"),
+    ),
+    "LOADING": (
+        tr("{node} has been restarted and is loading its data"),
+        tr("Writes work again when loading has finished"),
+    ),
+    "BUSY": (tr("{node} is busy with a script"), tr("End the script: redkeep cli {node} SCRIPT KILL")),
+    "WRONGPASS": (tr("{node} refuses the password"), tr("Set the users and passwords again: redkeep apply")),
+    "no server listens": (_NOT_RUNNING, ""),
+    "no answer in time": (_NO_ANSWER, ""),
+    "connection failed": (_NO_ANSWER, ""),
+    "host: ": (_HOST_UNREACHABLE, ""),
 }
 
 
@@ -54,17 +91,27 @@ class Texts:
         self._memory_cause = memory_cause
         self._language, self._mode, self._check_command = language, mode, check_command
         self._chinese = language == "zh"
-        self._space = "" if self._chinese else " "
+        marks = ("", "。", "：", "；") if self._chinese else (" ", ".", ": ", "; ")
+        self._space, self._full_stop, self._colon, self._semicolon = marks
         self.managed = not check_command
         self.status_command = check_command or "redkeep status"
 
-    def say(self, key: str, *values: object) -> str:
-        """Returns a text of ``PHRASES`` in this language, with the values filled in."""
-        english, chinese = PHRASES[key]
-        return (chinese if self._chinese else english).format(*values)
+    def tr(self, template: str, /, **values: object) -> str:
+        """Marks a text like ``tr``, and translates it at once."""
+        return translated(tr(template, **values), self._language)
+
+    def quoted(self, text: str) -> str:
+        """Translates what another process said: a command of Redkeep, or the reader of the servers' logs."""
+        return translated(recognized(text, self._language), self._language)
 
     def sentence(self, text: str) -> str:
-        return self.say("sentence", capitalized(text))
+        return capitalized(text) + self._full_stop
+
+    def titled(self, title: str, text: str) -> str:
+        return title + self._colon + text
+
+    def answer(self, topic: str, answer: str) -> str:
+        return self.tr(_ANSWERS[topic, answer])
 
     def status(
         self, probes: Collection[Probe], *, unreachable: bool = False, health: HealthReport | None = None
@@ -73,19 +120,24 @@ class Texts:
         down = [probe.shard for probe in probes if probe.down]
         if down or unreachable:
             return self.sentence(self.no_writes(down, unreachable=unreachable))
-        text = self.say("all shards work", len(probes)) if len(probes) > 1 else self.say("writes work")
+        text = self.tr("writes work")
+        if len(probes) > 1:
+            text = self.tr("all {count} shards take writes", count=len(probes))
         if without_replica := [probe.shard for probe in probes if probe.no_replica_since is not None]:
-            text = self.say("but", text, self.say("no replica", self.shards(without_replica)))
+            lack = self.tr("no replica in sync for {shards}", shards=self.shards(without_replica))
+            text = self.tr("{state}, but there is {lack}", state=text, lack=lack)
         elif health and health.answers.get("writes") == "no":
-            text = self.say("writes no")
+            text = self.answer("writes", "no")
         elif health and health.answers.get("failover") == "no":
-            text = self.say("though", text, self.say("failover no"))
+            text = self.tr("{state}, but {problem}", state=text, problem=self.answer("failover", "no"))
         return self.sentence(text)
 
     def no_writes(self, shards: Collection[int], *, unreachable: bool = False) -> str:
         if unreachable:
-            return self.say("unreachable")
-        return self.say("take no writes" if len(shards) > 1 else "takes no writes", self.shards(shards))
+            return self.tr("none of its hosts can be reached")
+        if len(shards) > 1:
+            return self.tr("{shards} take no writes", shards=self.shards(shards))
+        return self.tr("{shards} takes no writes", shards=self.shards(shards))
 
     def message(
         self, name: str, incident: Incident, event: IncidentEvent, aftermath: str = ""
@@ -96,63 +148,101 @@ class Texts:
         DingTalk bot requires. ``aftermath`` is what ``aftermath.py`` says once writes work again.
         """
         began = clock_time(incident.began)
-        no_replica = self.say("no replica", self.shards(incident.without_replica))
+        no_replica = self.tr("no replica in sync for {shards}", shards=self.shards(incident.without_replica))
         if incident.interrupted and incident.ended:
-            title, text = self.say("finished", incident.interrupted), aftermath or self.remaining(None)
+            command, text = incident.interrupted, aftermath or self.remaining(None)
+            title = self.tr("the interrupted redkeep {command} is no longer pending", command=command)
         elif incident.interrupted:
             title, text = self.summary(incident), self.situation(incident)
         elif event == "no writes":
             down = incident.down
             title = self.no_writes({o.shard for o in down}, unreachable=incident.unreachable)
             cause, advice = self.cause_and_advice(down, incident.unreachable, incident.failover_possible)
-            text = self.say("down since", clock_time(min(o.began for o in down)), cause, advice)
+            text = self.tr(
+                "Since {time}: {cause}.\n{advice}",
+                time=clock_time(min(o.began for o in down)),
+                cause=cause,
+                advice=advice,
+            )
         elif event == "no replica":
-            title, text = no_replica, self.say("no replica since", began, self._advice("start replicas"))
+            title = no_replica
+            text = self.tr(
+                "Since {time}. Writes work, but one more failure would stop them and could lose data.\n{advice}",
+                time=began,
+                advice=self._advice(START_REPLICAS),
+            )
         elif event == "writes again":
-            title = self.say("writes again", self.summary(incident))
-            text = self.say("still no replica", no_replica, self._advice("start replicas"))
+            title = self.tr("writes work again. {summary}", summary=self.summary(incident))
+            text = self.tr(
+                "Still {lack}: one more failure would stop writes again.\n{advice}",
+                lack=no_replica,
+                advice=self._advice(START_REPLICAS),
+            )
             text = f"{text}\n{aftermath}".rstrip()
         else:
             advice = aftermath or self.remaining(None)
-            title = self.say("recovered", self.summary(incident))
-            text = self.say("from to", began, clock_time(incident.ended or now()), advice)
+            title = self.tr("recovered. {summary}", summary=self.summary(incident))
+            text = self.tr(
+                "From {began} to {ended}. {advice}",
+                began=began,
+                ended=clock_time(incident.ended or now()),
+                advice=advice,
+            )
             text += "".join(f"\n{clock_time(at)} {line}" for at, line in self._log(incident))
-        return self.say("title", name, title), text
+        return self.titled(name, title), text
 
     def remaining(self, health: HealthReport | None) -> str:
         """Says which problems there are, or that this is not known."""
         if health and health.good:
-            return self.say("health ok")
-        known = health and health.state != "unknown"
-        lines = [problem.text for problem in health.problems[:_MAX_PROBLEMS]] if health else []
-        return "\n".join(
-            [self.say("health problems" if known else "health unknown", self.status_command), *lines]
-        )
+            return self.tr("redkeep status finds no problem.")
+        if health and health.state != "unknown":
+            first = tr("Not everything is in order. See {command}")
+        else:
+            first = tr("It is not known yet whether everything else is in order. See {command}")
+        lines = [self.quoted(problem.text) for problem in health.problems[:_MAX_PROBLEMS]] if health else []
+        return "\n".join([self.tr(first, command=self.status_command), *lines])
 
     def health_warning(self, topic: str, answer: str, problems: Sequence[Problem]) -> tuple[str, str]:
         shown = [problem for problem in problems if problem.topic == topic][:_MAX_PROBLEMS]
-        lines = [problem.text for problem in shown]
-        if shown and (self._chinese or not shown[-1].text.endswith(shown[0].command)):
-            lines.append(self.say("what to do", shown[0].command))
-        return self.say(f"{topic} {answer}"), "\n".join(lines)
+        lines = [self.quoted(problem.text) for problem in shown]
+        if shown and not lines[-1].endswith(shown[0].command):
+            lines.append(self.tr("What to do: {command}", command=shown[0].command))
+        return self.answer(topic, answer), "\n".join(lines)
 
     def not_delivered(self, recipient: str, reason: str) -> tuple[str, str]:
-        return self.say("not delivered", recipient, reason), self.say("not delivered advice")
+        return self.tr(
+            "messages to {recipient} are not delivered: {reason}", recipient=recipient, reason=reason
+        ), self.tr("The watch keeps trying. To see what to do: redkeep watch --test")
 
     def names(self, names: Collection[str]) -> str:
         return "、".join([*names][:3]) + " 等" * (len(names) > 3) if self._chinese else listed(names, 3)
 
     def memory_full(self, shard: int, seconds_left: float) -> tuple[str, str]:
-        title = self.say("memory full", self.shards([shard]), self.duration(seconds_left))
-        return title, self.say("forecast", self._advice("free memory"))
+        title = self.tr(
+            "the memory of {shards} will be full in {duration}",
+            shards=self.shards([shard]),
+            duration=self.duration(seconds_left),
+        )
+        return title, self.tr(
+            "This assumes that usage grows as in the last day. When it is full, writes fail.\n{advice}",
+            advice=self._advice(_FREE_MEMORY),
+        )
 
     def disk_full(self, host: str, seconds_left: float) -> tuple[str, str]:
-        title = self.say("disk full", host, self.duration(seconds_left))
-        return title, self.say("forecast", self.say("free disk"))
+        title = self.tr(
+            "the disk of {host} will be full in {duration}", host=host, duration=self.duration(seconds_left)
+        )
+        return title, self.tr(
+            "This assumes that usage grows as in the last day. When it is full, writes fail.\n{advice}",
+            advice=self.tr("Make room on that host's disk"),
+        )
 
     def no_history(self, file: Path, error: str) -> tuple[str, str]:
         """Returns (title, text) of the warning that ``redkeep watch`` cannot write its history file."""
-        return self.say("no history", error), self.say("no history advice", file)
+        return self.tr("the history cannot be written: {error}", error=error), self.tr(
+            "Messages are still sent. Make room on the disk with {file}, or move this file away if it is damaged.",
+            file=file,
+        )
 
     def notice(self, title: str, text: str) -> str:
         """Joins the title and the text of a warning, for the status page."""
@@ -161,8 +251,10 @@ class Texts:
     def warning(self, findings: Sequence[dict[str, str]]) -> tuple[str, str]:
         """Returns (title, text) of one message about all findings of one rule of ``redkeep check``."""
         title = self.rule_summary(findings[0]["rule"])
-        lines = [f"{finding['subject']}: {finding['evidence']}" for finding in findings[:8]]
-        return title, "\n".join([*lines, self.say("what to do", findings[0]["fix"])])
+        lines = [f"{finding['subject']}: {self.quoted(finding['evidence'])}" for finding in findings[:8]]
+        return title, "\n".join(
+            [*lines, self.tr("What to do: {command}", command=self.quoted(findings[0]["fix"]))]
+        )
 
     def rule_summary(self, rule: str) -> str:
         """Returns the first paragraph of the help page about a rule of ``redkeep check``."""
@@ -180,10 +272,12 @@ class Texts:
         has priority over silence, because only a primary refuses a write for such a reason.
         """
         if unreachable:
-            return self.say("no host reachable"), self._advice("check network")
-        usual_advice = "failover expected" if failover_possible else "failover uncertain"
+            return self.tr("this machine reaches none of the hosts"), self._advice(
+                tr("If this machine's network works: redkeep status")
+            )
+        usual_advice = _FAILOVER_EXPECTED if failover_possible else _FAILOVER_UNCERTAIN
         if self._mode == "standalone":
-            usual_advice = "no failover in this mode"
+            usual_advice = _NO_FAILOVER
         of_primaries = [(o.primary, o.errors.get(o.primary, "")) for o in down]
         of_all = [pair for o in down for pair in o.errors.items()]
         for errors in (of_primaries, of_all):
@@ -193,58 +287,90 @@ class Texts:
                 node, error = next(iter(found.items()))
                 if prefix == "MISCONF" and self.managed:  # each server needs the command
                     nodes = [*dict.fromkeys(name for name, text in of_all if text.startswith(prefix))]
-                    commands = (self.say(advice, name) for name in nodes[:_MAX_COMMANDS])
-                    return self.say(cause, node), "\n".join([self.say("why no save"), *commands])
+                    commands = (self.tr(advice, node=name) for name in nodes[:_MAX_COMMANDS])
+                    return self.tr(cause, node=node), "\n".join(
+                        [self.tr("Find the cause, such as a full disk: redkeep check"), *commands]
+                    )
                 if counts := REPLICAS_IN_SYNC.search(error):
-                    advice = "restore min-replicas" if int(counts[1]) >= int(counts[2]) else advice
-                    return self.say("needs more replicas", node, counts[1]), self._advice(advice)
+                    advice = _LOWER_MIN_REPLICAS if int(counts[1]) >= int(counts[2]) else advice
+                    return self.tr(
+                        "{node} refuses writes: min-replicas-to-write needs more replicas "
+                        "than the {count} that it has in sync",
+                        node=node,
+                        count=counts[1],
+                    ), self._advice(advice)
                 if not advice and len(found) > 1:  # any of them might be the primary
-                    cause, node = f"{cause}, several", listed(sorted(found))
-                return self.say(cause, node), self._advice(advice or usual_advice, node)
-        return self.say("unknown cause"), self._advice(usual_advice)
+                    cause, node = _SEVERAL[cause], listed(sorted(found))
+                return self.tr(cause, node=node), self._advice(advice or usual_advice, node)
+        return self.tr("none of its servers accepts writes"), self._advice(usual_advice)
 
     def situation(self, incident: Incident) -> str:
         """Describes the current outage with cause and advice, or how to finish an interrupted command. Else empty."""
         if command := incident.interrupted:
-            return self.say("how to finish", command if command == "restore" else "apply")
+            return self.tr(
+                "It is half done. To finish it: redkeep {command}",
+                command=command if command == "restore" else "apply",
+            )
         if not (down := incident.down):
             return ""
         seconds = max(o.seconds(now()) for o in down)
         cause, advice = self.cause_and_advice(down, incident.unreachable, incident.failover_possible)
-        if seconds < NO_WRITES_ALERT_S and advice == self.say("failover uncertain"):
+        if seconds < NO_WRITES_ALERT_S and advice == self.tr(_FAILOVER_UNCERTAIN):
             advice = ""  # the replicas might not have answered yet
-        return self.say("down for", self.duration(seconds), cause, advice)
+        return self.tr(
+            "For {duration} now: {cause}. {advice}",
+            duration=self.duration(seconds),
+            cause=cause,
+            advice=advice,
+        )
 
     def summary(self, incident: Incident) -> str:
         """Describes an incident in one line."""
-        return self.say("separator").join([self.headline(incident), *self._failovers(incident)])
+        return self._semicolon.join([self.headline(incident), *self._failovers(incident)])
 
     def headline(self, incident: Incident) -> str:
         """Names the effect of an incident: an interrupted command, no replica in sync, or the time without writes."""
         if incident.interrupted:
-            return self.say("interrupted", incident.interrupted)
+            return self.tr("redkeep {command} was interrupted", command=incident.interrupted)
         if not (durations := incident.without_writes(now())):
-            return capitalized(self.say("no replica", self.shards(incident.without_replica)))
+            return capitalized(
+                self.tr("no replica in sync for {shards}", shards=self.shards(incident.without_replica))
+            )
         if incident.unreachable:
-            return capitalized(self.say("unreachable for", self.duration(max(durations.values()))))
+            return capitalized(
+                self.tr(
+                    "none of its hosts could be reached for {duration}",
+                    duration=self.duration(max(durations.values())),
+                )
+            )
         text = self.outage_durations(durations, at_least=incident.cut_short)
         count = max(sum(o.shard == shard for o in incident.outages) for shard in durations)
-        return self.say("in total", text, count) if count > 1 else text
+        return (
+            self.tr("{text} in total ({count} interruptions)", text=text, count=count) if count > 1 else text
+        )
 
     def outcome(self, incident: Incident) -> str:
         """Lists the failovers, and says whether the incident is over."""
-        sentences = [self.say("sentence", failover) for failover in self._failovers(incident)]
+        sentences = [failover + self._full_stop for failover in self._failovers(incident)]
         if incident.cut_short:
-            sentences.append(self.say("cut short"))
+            sentences.append(self.tr("The watch stopped before this ended."))
         elif incident.ended:
-            sentences.append(self.say("recovered after", self.duration(incident.ended - incident.began)))
+            sentences.append(
+                self.tr(
+                    "Recovered after {duration}.", duration=self.duration(incident.ended - incident.began)
+                )
+            )
         else:
-            sentences.append(self.say("not over"))
+            sentences.append(self.tr("Not over yet."))
         return self._space.join(sentences)
 
     def _failovers(self, incident: Incident) -> list[str]:
         moves = {o.primary: o.primary_after for o in incident.outages if o.failover}  # old -> new primary
-        return [] if incident.unreachable else [self.say("failover", new, old) for old, new in moves.items()]
+        return (
+            []
+            if incident.unreachable
+            else [self.tr("{new} took over from {old}", new=new, old=old) for old, new in moves.items()]
+        )
 
     def timeline(self, incident: Incident) -> list[tuple[float, str]]:
         """Returns (time, text) for each event of the incident, including its first server log events."""
@@ -252,50 +378,83 @@ class Texts:
         for outage in incident.outages:
             shard = self.shards([outage.shard])
             timeline.append(
-                (outage.began, self.say("outage began", shard, self.cause_and_advice([outage])[0]))
+                (
+                    outage.began,
+                    self.tr(
+                        "writes to {shards} stop: {cause}",
+                        shards=shard,
+                        cause=self.cause_and_advice([outage])[0],
+                    ),
+                )
             )
             if outage.ended and outage.primary_after and not incident.cut_short:
-                timeline.append((outage.ended, self.say("outage ended", shard, outage.primary_after)))
+                timeline.append(
+                    (
+                        outage.ended,
+                        self.tr(
+                            "{shards} takes writes again, on {node}", shards=shard, node=outage.primary_after
+                        ),
+                    )
+                )
         if incident.ended and not incident.cut_short:
             command = incident.interrupted
             timeline.append(
-                (incident.ended, self.say("finished", command) if command else self.say("replicas in sync"))
+                (
+                    incident.ended,
+                    self.tr("the interrupted redkeep {command} is no longer pending", command=command)
+                    if command
+                    else self.tr("every shard has a replica in sync"),
+                )
             )
         return sorted(timeline)
 
     def _log(self, incident: Incident) -> list[tuple[float, str]]:
-        return [
-            (at, self.say("title", node, translate(text) if self._chinese else text))
-            for at, node, text in incident.log[:_LOG_LINES]
-        ]
+        return [(at, self.titled(node, self.quoted(text))) for at, node, text in incident.log[:_LOG_LINES]]
 
     def shards(self, shards: Iterable[int]) -> str:
         """Formats shard numbers. Shard 0 stands for an unsharded deployment, and is called "the primary"."""
         numbers = [str(shard) for shard in sorted(shards)]
         if numbers == ["0"]:
-            return self.say("primary")
+            return self.tr("the primary")
         names = listed(numbers, 8)
         if self._chinese:  # a space between a digit and the Chinese character that follows
             names = "、".join(numbers[:8]) + (f" 等 {len(numbers)} 个" if len(numbers) > 8 else " ")
-        return self.say("shards" if len(numbers) > 1 else "shard", names)
+        return (
+            self.tr("shards {numbers}", numbers=names)
+            if len(numbers) > 1
+            else self.tr("shard {numbers}", numbers=names)
+        )
 
     def outage_durations(self, seconds_by_shard: dict[int, float], *, at_least: bool = False) -> str:
         """Describes the outage duration of each shard. Shards with equal durations are grouped."""
         groups: dict[str, list[int]] = {}
         for shard, seconds in seconds_by_shard.items():
-            text = self.say("at least", self.duration(seconds)) if at_least else self.duration(seconds)
+            text = (
+                self.tr("at least {duration}", duration=self.duration(seconds))
+                if at_least
+                else self.duration(seconds)
+            )
             groups.setdefault(text, []).append(shard)
-        parts = [self.say("no writes for", self.shards(group), text) for text, group in groups.items()]
-        return capitalized(self.say("separator").join(parts))
+        parts = [
+            self.tr("{shards} took no writes for {duration}", shards=self.shards(group), duration=text)
+            for text, group in groups.items()
+        ]
+        return capitalized(self._semicolon.join(parts))
 
     def duration(self, seconds: float) -> str:
         if seconds < 100:
-            return self.say("seconds", seconds)
-        return self.say("minutes", seconds / 60) if seconds < 6000 else self.say("hours", seconds / 3600)
+            return self.tr("{seconds:.1f} s", seconds=seconds)
+        return (
+            self.tr("{minutes:.0f} min", minutes=seconds / 60)
+            if seconds < 6000
+            else self.tr("{hours:.1f} h", hours=seconds / 3600)
+        )
 
-    def _advice(self, key: str, node: str = "") -> str:
-        advice = self.say("what to do", self._check_command) if self._check_command else self.say(key, node)
-        return f"{self._memory_cause(self)}\n{advice}".lstrip() if key == "free memory" else advice
+    def _advice(self, template: str, node: str = "") -> str:
+        advice = self.tr(template, node=node)
+        if self._check_command:
+            advice = self.tr("What to do: {command}", command=self._check_command)
+        return f"{self._memory_cause(self)}\n{advice}".lstrip() if template == _FREE_MEMORY else advice
 
 
 ENGLISH = Texts()

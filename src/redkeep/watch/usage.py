@@ -10,6 +10,7 @@ import time
 from collections.abc import Callable, Collection, Coroutine, Iterator, Mapping, Sequence
 from typing import TYPE_CHECKING, Any
 
+from redkeep.messages import tr
 from redkeep.model.sizes import human
 from redkeep.watch import clock
 from redkeep.watch.checkups import Checkup
@@ -37,6 +38,11 @@ _MIN_GROWTH = 0.15
 _MIN_SHARE = 0.02
 #: The number of patterns that are stored, the rows of a table on the page, and the characters of a name.
 _STORED_PATTERNS, _ROWS, _MAX_NAME = 100, 5, 80
+_LARGEST_PART = {
+    "clients": tr("Buffers of clients take most memory: {size}."),
+    "scripts": tr("Cached scripts take most memory: {size}."),
+    "replication": tr("Replication buffers take most memory: {size}."),
+}
 
 
 class UsageWatcher:
@@ -99,21 +105,31 @@ class UsageWatcher:
         process = report["process"] or {"keys": 0}
         part = max(("keys", "clients", "scripts", "replication"), key=lambda name: process.get(name, 0))
         if part != "keys" and process[part] > max(process["used"] / 2, _MIN_CHANGE_BYTES):
-            return texts.say(f"memory of {part}", human(process[part]))
+            return texts.tr(_LARGEST_PART[part], size=human(process[part]))
         patterns = {p["pattern"]: p for p in report["patterns"]}
         if self._growth:
             name, grown, since = self._growth[0]
             span = texts.duration(max(1.0, self._measured_at - since))
-            text = texts.say("pattern grew", _shown(name), human(grown), span, human(patterns[name]["bytes"]))
+            text = texts.tr(
+                "The keys {pattern} grew by {growth} in {duration}, to {size}",
+                pattern=_shown(name),
+                growth=human(grown),
+                duration=span,
+                size=human(patterns[name]["bytes"]),
+            )
         elif patterns:
             name = next(iter(patterns))
-            text = texts.say("largest pattern", _shown(name), human(patterns[name]["bytes"]))
+            text = texts.tr(
+                "The keys {pattern} take most memory: {size}",
+                pattern=_shown(name),
+                size=human(patterns[name]["bytes"]),
+            )
         else:
             return ""
         if patterns[name]["bytes"] < process.get("used", 0) * _MIN_SHARE:
             return ""
         lasting = patterns[name]["without_expiry"] == patterns[name]["keys"]
-        return texts.say("sentence", texts.say("without expiry", text) if lasting else text)
+        return texts.sentence(texts.tr("{text}, and they never expire", text=text) if lasting else text)
 
     async def _run_keys(self, deployment: WatchedDeployment) -> None:
         began, full = clock.now(), bool(self._full_since)

@@ -19,6 +19,7 @@ from starlette.requests import Request
 from starlette.responses import JSONResponse, PlainTextResponse, RedirectResponse, Response
 
 from redkeep.errors import UsageError
+from redkeep.messages import tr
 from redkeep.state.localstate import LocalState
 from redkeep.watch.page import TOKEN_FILE, StatusPage
 
@@ -64,9 +65,14 @@ def serve(page: StatusPage) -> None:
         listener = _Listener(fileno=socket.create_server((page.address, page.port)).detach())
     except OSError as error:
         raise UsageError(
-            f"the page cannot use port {page.port} of {page.address}: {error.strerror}",
+            tr(
+                "the page cannot use port {port} of {address}: {reason}",
+                port=page.port,
+                address=page.address,
+                reason=error.strerror,
+            ),
             where="redkeep watch --page",
-            next=f"choose another port: redkeep watch --page {page.port + 1}",
+            next=tr("choose another port: redkeep watch --page {port}", port=page.port + 1),
         ) from None
     app = Starlette()
     for path in ("/", "/{name}"):

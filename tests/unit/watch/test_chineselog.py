@@ -5,7 +5,9 @@ from __future__ import annotations
 import re
 
 from redkeep.model.serverlog import _SERVER_MESSAGES, _UNIT_MESSAGES
-from redkeep.watch.chineselog import translate
+from redkeep.watch.texts import Texts
+
+translate = Texts("zh").quoted
 
 
 def test_every_event_has_a_translation() -> None:
@@ -16,7 +18,5 @@ def test_every_event_has_a_translation() -> None:
 
 
 def test_each_clause_is_translated() -> None:
-    assert (
-        translate("was killed (SIGKILL); a drill caused this") == "进程被强制结束（SIGKILL）；由故障演练引起"
-    )
+    assert translate("was killed (SIGKILL); a drill caused this") == "进程被强制结束（SIGKILL）；由演练引起"
     assert "执行 EVAL（耗时 8 s" in translate("failover to b:1 during an EVAL of 8 s from 10.0.0.5")

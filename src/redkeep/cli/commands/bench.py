@@ -13,6 +13,7 @@ from redkeep.cli.options import FROM_OPTIONS, JsonOption, with_login_options
 from redkeep.cli.output import out, show
 from redkeep.cli.running import run
 from redkeep.errors import RedkeepError, UsageError
+from redkeep.messages import tr
 
 if TYPE_CHECKING:
     from redkeep.model.events import Approve, Emit
@@ -64,9 +65,9 @@ def bench(
     load_hosts = source or [""]
     if len(names) != (2 if comparing else 1) or len(load_hosts) > len(names):
         raise UsageError(
-            "compare needs two servers" if comparing else "bench needs exactly one server",
+            tr("compare needs two servers") if comparing else tr("bench needs exactly one server"),
             where="redkeep bench",
-            next="redkeep bench root@HOST, or redkeep bench compare root@A root@B",
+            next=tr("redkeep bench root@HOST, or redkeep bench compare root@A root@B"),
         )
     options = BenchOptions(access, value, writes / 100, with_data)
 
@@ -104,8 +105,8 @@ def _save(document: dict[str, Any], to_html: Callable[[dict[str, Any]], str], fo
         path.with_suffix(".json").write_text(dumps(document, indent=1), encoding="utf-8")
         path.write_text(to_html(document), encoding="utf-8")
     except OSError as error:
-        hint = "choose another folder with --into FOLDER"
+        hint = tr("choose another folder with --into FOLDER")
         raise RedkeepError(
-            f"the results cannot be saved: {error.strerror}", where=str(path), next=hint
+            tr("the results cannot be saved: {reason}", reason=error.strerror), where=str(path), next=hint
         ) from None
     return path

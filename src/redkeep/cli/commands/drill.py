@@ -15,6 +15,7 @@ from redkeep.cli.options import DEFAULT_FILE, FileOption, JsonOption, YesOption
 from redkeep.cli.output import bars, clean, out, out_json, show
 from redkeep.cli.running import run
 from redkeep.errors import UsageError
+from redkeep.messages import tr
 from redkeep.model.drill import FAULTS, SLICE_MS, ClientImpact, Drill, DrillRun, FaultKind
 
 _CHART_COLUMNS = 60
@@ -91,14 +92,14 @@ def drill(
     # "drill sequence A B" means the same as "drill A B"
     faults = [fault for fault in faults or () if fault != "sequence"]
     for unknown in set(faults) - {*FAULTS}:
-        hint = f"one of {', '.join(FAULTS)}"
-        raise UsageError(f"no such fault: {unknown}", where="redkeep drill", next=hint)
+        hint = tr("one of {faults}", faults=", ".join(FAULTS))
+        raise UsageError(tr("no such fault: {unknown}", unknown=unknown), where="redkeep drill", next=hint)
     kinds = cast("tuple[FaultKind, ...]", tuple(faults))
     if (history and kinds) or not (history or kinds):
         raise UsageError(
-            "give either a fault or --history",
+            tr("give either a fault or --history"),
             where="redkeep drill",
-            next="redkeep drill --help lists the faults. Example: redkeep drill primary-kill",
+            next=tr("redkeep drill --help lists the faults. Example: redkeep drill primary-kill"),
         )
     spec = load_spec(file)
     from redkeep.drill import drill as use_case
@@ -111,13 +112,18 @@ def drill(
         return
     if groups is not None and "partition" not in kinds:
         raise UsageError(
-            "--groups is for a partition only", where="redkeep drill --groups", next="redkeep drill partition"
+            tr("--groups is for a partition only"),
+            where="redkeep drill --groups",
+            next="redkeep drill partition",
         )
     if html is not None and not (html.parent.is_dir() and os.access(html.parent, os.W_OK)):
         raise UsageError(
-            "the report cannot be written to this path",
+            tr("the report cannot be written to this path"),
             where=f"--html {html}",
-            next=f"create the folder {html.parent}, or choose a different path; nothing was broken",
+            next=tr(
+                "create the folder {folder}, or choose a different path; nothing was broken",
+                folder=html.parent,
+            ),
         )
     request = use_case.DrillOptions(kinds, target, runs, hold, rate, keep, groups, client)
     earlier_drills = use_case.history(spec, file)
@@ -132,9 +138,9 @@ def drill(
     try:
         path.write_text(page, encoding="utf-8")
     except OSError as error:
-        hint = "the drill has finished, and its result is saved. To see it: redkeep drill --history"
+        hint = tr("the drill has finished, and its result is saved. To see it: redkeep drill --history")
         raise UsageError(
-            f"the report cannot be written: {error.strerror}", where=str(path), next=hint
+            tr("the report cannot be written: {reason}", reason=error.strerror), where=str(path), next=hint
         ) from None
     show(result.as_json() | {"report": str(path)}, json, lambda _: _text(result, str(path)))
 
@@ -151,31 +157,62 @@ def _alert_drill(file: Path, *, yes: bool, json: bool) -> None:
         out_json(incident_json(result))
         return
     for name, count in result.delivered.items():
-        out(f"{count} messages were delivered to {name}. Check that they appear there.")
+        out(
+            tr(
+                "{count} messages were delivered to {name}. Check that they appear there.",
+                count=count,
+                name=name,
+            )
+        )
 
 
 def _text(result: Drill, report: str) -> str:
     lines: list[str] = []
     for number, entry in enumerate(result.runs, 1):
-        lines += ["", f"run {number}: {entry.fault} of {entry.subject}", *_run_lines(entry)]
+        lines += [
+            "",
+            tr("run {number}: {fault} of {subject}", number=number, fault=entry.fault, subject=entry.subject),
+            *_run_lines(entry),
+        ]
     lines.append("")
     if len(result.runs) > 1:
         outages_ms = sorted(r.window_ms for r in result.runs)
         lines.append(
-            f"{len(result.runs)} runs: no writes for {result.median_window_ms:,.0f} ms (median), "
-            f"range {outages_ms[0]:,.0f} to {outages_ms[-1]:,.0f} ms; {result.lost:,} acknowledged writes lost"
+            tr(
+                "{count} runs: no writes for {median_window_ms:,.0f} ms (median), "
+                "range {shortest:,.0f} to {longest:,.0f} ms; {lost:,} acknowledged writes lost",
+                count=len(result.runs),
+                median_window_ms=result.median_window_ms,
+                shortest=outages_ms[0],
+                longest=outages_ms[-1],
+                lost=result.lost,
+            )
         )
-    lines.append(f"report: {report}")
+    lines.append(tr("report: {report}", report=report))
     return "\n".join(lines)
 
 
 def _run_lines(run: DrillRun) -> list[str]:
-    lost = f"{run.lost:,} of them LOST" if run.lost else "none of them lost"
+    lost = tr("{lost:,} of them LOST", lost=run.lost) if run.lost else tr("none of them lost")
     lines = [
         *chart_of_writes(run),
-        f"  no writes for {run.window_ms:,.0f} ms; all nodes healthy after {run.redundant_again_ms:,.0f} ms",
-        f"  {run.acknowledged:,} writes acknowledged, {lost}; {run.errors:,} errors",
-        f"  {run.stale_reads:,} of {run.reads:,} reads were stale; {run.reordered:,} had older data than an earlier read",
+        tr(
+            "  no writes for {window_ms:,.0f} ms; all nodes healthy after {redundant_again_ms:,.0f} ms",
+            window_ms=run.window_ms,
+            redundant_again_ms=run.redundant_again_ms,
+        ),
+        tr(
+            "  {acknowledged:,} writes acknowledged, {lost}; {errors:,} errors",
+            acknowledged=run.acknowledged,
+            lost=lost,
+            errors=run.errors,
+        ),
+        tr(
+            "  {stale_reads:,} of {reads:,} reads were stale; {reordered:,} had older data than an earlier read",
+            stale_reads=run.stale_reads,
+            reads=run.reads,
+            reordered=run.reordered,
+        ),
     ]
     if run.client:
         lines += _client_lines(run.client)
@@ -183,18 +220,25 @@ def _run_lines(run: DrillRun) -> list[str]:
         f"  {e.at_ms:>9,.0f} ms  {clean(e.node)}  {clean(e.what)}"[:100] for e in run.events[:_MAX_EVENTS]
     ]
     if len(run.events) > _MAX_EVENTS:
-        lines.append(f"  and {len(run.events) - _MAX_EVENTS} more events, in the report")
+        lines.append(tr("  and {count} more events, in the report", count=len(run.events) - _MAX_EVENTS))
     return lines
 
 
 def _client_lines(client: ClientImpact) -> list[str]:
     if client.window_ms is None:
-        outage = f"writes did NOT resume within {client.watched_ms / 1000:,.0f} s"
+        outage = tr("writes did NOT resume within {seconds:,.0f} s", seconds=client.watched_ms / 1000)
     elif client.window_ms:
-        outage = f"no writes for {client.window_ms:,.0f} ms"
+        outage = tr("no writes for {window_ms:,.0f} ms", window_ms=client.window_ms)
     else:
-        outage = "writes never paused for more than 250 ms"
-    lines = [f"  {client.library} with Redkeep's settings: {outage}; {client.failed:,} operations failed"]
+        outage = tr("writes never paused for more than 250 ms")
+    lines = [
+        tr(
+            "  {library} with Redkeep's settings: {outage}; {failed:,} operations failed",
+            library=client.library,
+            outage=outage,
+            failed=client.failed,
+        )
+    ]
     return lines + [f"    {clean(e)}"[:100] for e in client.errors[:3]]
 
 
@@ -218,7 +262,7 @@ def chart_of_writes(run: DrillRun) -> list[str]:
 
 def _history_text(records: list[dict[str, Any]]) -> str:
     if not records:
-        return "No drill has run yet. To start one: redkeep drill primary-kill"
+        return tr("No drill has run yet. To start one: redkeep drill primary-kill")
     lines = [f"{'when':<21}{'fault':<15}{'runs':>5}{'median ms':>11}{'longest ms':>12}{'lost':>8}"]
     for record in records:
         lines.append(

@@ -12,6 +12,7 @@ from redkeep.cli.options import DEFAULT_FILE, FileOption, JsonOption, TargetArgu
 from redkeep.cli.output import show, wrapped_lines
 from redkeep.cli.running import run
 from redkeep.errors import RedkeepError
+from redkeep.messages import tr
 
 
 def history(
@@ -61,7 +62,7 @@ def history(
         except RedkeepError as error:
             missing_logs = [error.what]
     text = history_text(spec.name, incidents, watched, days, log_events)
-    text += "".join(f"\nLogs not read: {reason}" for reason in missing_logs)
+    text += "".join(tr("\nLogs not read: {reason}", reason=reason) for reason in missing_logs)
     events = [*map(incident_json, incidents), *(event.as_json() | {"kind": "log"} for event in log_events)]
     events.sort(key=lambda event: event["time"])
     show({"events": events, "missing": missing_logs}, json, lambda _: wrap_with_units(text, wrapped_lines))

@@ -21,6 +21,7 @@ from redkeep.cli.options import (
 )
 from redkeep.cli.output import OutputError, out, out_json, show, wrapped_lines
 from redkeep.cli.running import ERRORS_FOUND, run
+from redkeep.messages import tr
 
 if TYPE_CHECKING:
     from redkeep.model.deploymentfile.spec import Spec
@@ -93,7 +94,11 @@ def watch(
         managed = None if target else run(lambda approve, emit: deployments.read_managed(file))
         watched = managed or _unmanaged_deployment(target, load_target_or_file(target, file), file, access)
         if problem := watched.description.get("unreachable"):
-            out(wrapped_lines(f"{problem['what']}. Watching the servers that the last watch knew."))
+            out(
+                wrapped_lines(
+                    tr("{what}. Watching the servers that the last watch knew.", what=problem["what"])
+                )
+            )
         _warn_without_alerts(watched, target)
         _watch_until_stopped(watched, status_page(watched.name))
         return 0
@@ -104,7 +109,11 @@ def watch(
     if test:
         from redkeep.watch.notify import send_test
 
-        run(lambda approve, emit: send_test(spec.name, Alerts.of(spec), lambda name: out(f"Sent to {name}.")))
+        run(
+            lambda approve, emit: send_test(
+                spec.name, Alerts.of(spec), lambda name: out(tr("Sent to {name}.", name=name))
+            )
+        )
         return 0
     unmanaged = _unmanaged_deployment(target, spec, file, access) if spec.adopted else None
     if prometheus:
@@ -123,7 +132,13 @@ def watch(
         )
         status = status_page(spec.name)
         unit = run(lambda approve, emit: install_service(spec, deployment, status.options if status else []))
-        out(f"A systemd service now watches {spec.name}.\nIts log: journalctl -u {unit}")
+        out(
+            tr(
+                "A systemd service now watches {deployment}.\nIts log: journalctl -u {unit}",
+                deployment=spec.name,
+                unit=unit,
+            )
+        )
         if status:
             out(status.instructions)
         _warn_without_alerts(deployment, target)
@@ -185,8 +200,8 @@ def _unmanaged_deployment(target: str, spec: Spec, file: Path, access: Access) -
 def _warn_without_alerts(deployment: WatchedDeployment, target: str) -> None:
     if not deployment.alerts.to:
         hint = (
-            f"Set {ALERTS_VARIABLE} to an Apprise URL"
+            tr("Set {variable} to an Apprise URL", variable=ALERTS_VARIABLE)
             if target
-            else "Add the key 'alerts' to the deployment file (redkeep schema describes it)"
+            else tr("Add the key 'alerts' to the deployment file (redkeep schema describes it)")
         )
-        out(f"No recipients are set, so no alerts are sent. {hint}, and run this again.")
+        out(tr("No recipients are set, so no alerts are sent. {hint}, and run this again.", hint=hint))
