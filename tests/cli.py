@@ -11,12 +11,14 @@ from __future__ import annotations
 import json
 import os
 import shutil
+import subprocess
 import sys
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
 
+from redkeep.messages.language import ENGLISH, chosen_language
 from tests import preloaded
 
 COMMAND = (sys.executable, "-m", "redkeep")
@@ -89,6 +91,20 @@ class Redkeep:
     def __call__(
         self, *arguments: str, env: Mapping[str, str] | None = None, timeout: float | None = None
     ) -> CliResult:
+        if chosen_language(self.variables(env)) != ENGLISH:  # a process chooses its language while it imports
+            command, seconds = self.argv(*arguments), timeout or self.timeout
+            if self.network:
+                command = ["nsenter", f"--net={self.network}", *command]
+            done = subprocess.run(
+                command,
+                cwd=self.folder,
+                env=self.variables(env),
+                timeout=seconds,
+                text=True,
+                stdin=subprocess.DEVNULL,
+                capture_output=True,
+            )
+            return CliResult(arguments, done.returncode, done.stdout, done.stderr)
         status_and_output = preloaded.run(
             arguments,
             cwd=self.folder,

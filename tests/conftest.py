@@ -28,6 +28,12 @@ if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:
 # Always cache bytecode. Otherwise thousands of processes would each compile all modules.
 os.environ.pop("PYTHONDONTWRITEBYTECODE", None)
 
+# Tests expect English, also on a Chinese computer.
+os.environ.pop("REDKEEP_LANG", None)
+os.environ.update(
+    {name: "C.UTF-8" for name in ("LC_ALL", "LC_MESSAGES", "LANG") if os.getenv(name, "")[:2] == "zh"}
+)
+
 # No test downloads from the makers' sites, or builds a server because Redkeep chose to.
 os.environ["REDKEEP_SOURCE_MIRROR"] = "/nonexistent/redkeep-tests"
 
