@@ -9,7 +9,7 @@ import unicodedata
 _CLOSING, _OPENING = "，。；：、）」』】》”’？！", "（「『【《“‘"
 #: What is kept on one line: a path, a short phrase in Latin letters such as a command, a word, or one other character.
 _UNIT = re.compile(
-    rf"[{_OPENING}]*(?:[~.]*/[^\s{_CLOSING}{_OPENING}]+|(?<![!-~] )[!-~][ -~]{{0,44}}(?![ -~])"
+    rf"[{_OPENING}]*(?:[~.]*/[^\s{_CLOSING}{_OPENING}]+|(?<![!-~] )[!-~](?:(?! [~.]*/)[ -~]){{0,44}}(?![ -~])"
     rf"|[!-~\xa1-\u2015]+|\S)[{_CLOSING}]* *| +"
 )
 
