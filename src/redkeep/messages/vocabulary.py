@@ -1,6 +1,6 @@
 """Texts that no call of ``tr`` spells out, listed here so that the catalogue has them. Nothing imports this file."""
 
-from redkeep.messages import tr
+from redkeep.messages import tr, tr_in
 
 # Typer's errors, for ``recognized``.
 tr("Missing command")
@@ -89,6 +89,54 @@ tr("String should have at least 1 character")
 # Events of model/serverlog.py whose reason was not logged.
 tr("cannot save its data")
 tr("cannot write its append-only file")
+
+# Words in the reports of ``redkeep rescue``.
+tr_in("disk", "directory")
+tr_in("disk", "bundle")
+tr_in("disk", "mounted")
+tr_in("disk", "error")
+tr_in("disk", "warning")
+tr_in("disk", "info")
+tr_in("disk", "unknown")
+tr_in("disk", "none")
+tr_in("disk", "set")
+tr_in("disk", "locked")
+tr_in("disk", "empty")
+tr_in("disk", "not named")
+tr_in("disk", "missing")
+tr_in("disk", "not a key")
+tr_in("disk", "encrypted")
+tr_in("disk", "on the disk")
+tr_in("disk", "settings")
+tr_in("disk", "crashed")
+tr_in("disk", "clean")
+tr_in("disk", "taken as files")
+tr_in("disk", "exact")
+tr_in("disk", "uncertain")
+tr_in("disk", "incomplete")
+tr_in("disk", "lost")
+tr_in("disk", "schemas")
+tr_in("disk", "databases")
+tr_in("disk", "views")
+tr_in("disk", "triggers")
+tr_in("disk", "routines")
+tr_in("disk", "events")
+tr_in("disk", "immutable")
+tr_in("disk", "append-only")
+
+# What rescue/disk/helper.py and the queries of rescue/databases/postgres.py say.
+tr("{program} is missing on that host: install {package}")
+tr("{program} is missing on that host: install it")
+tr("{path} is mounted on that host. Use its mount point instead: {mount_point}")
+tr("{path} has a backing file: first merge the two files with qemu-img convert")
+tr("disks of the volume group are missing: list all of them, separated by commas")
+tr("{kind} volume: run {command} on that host, then use the volume's device")
+tr("that host has no Python 3.6 or later")
+tr("install the package python3 there")
+tr("a superuser")
+tr("it reads or writes files, or builds and runs commands")
+tr("it can do anything on the host")
+tr("it runs when tables are created or changed")
 
 # Values that are shown as words, for ``tr(node.role)``, and sentences of the host scripts, for ``recognized``.
 # Values that are shown as words, for ``tr(node.role)``, and texts of other processes, for ``recognized``.

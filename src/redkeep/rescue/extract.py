@@ -14,6 +14,7 @@ from pathlib import Path
 from typing import Any
 
 from redkeep.errors import RedkeepError, UsageError
+from redkeep.messages import tr, tr_in
 from redkeep.model.events import Emit, Note
 from redkeep.rescue.disk.bundle import MANIFEST, MARKER, NOT_TAKEN, Bundle, ManifestEntry
 from redkeep.rescue.disk.helperhost import absolute_source
@@ -67,14 +68,18 @@ def extract_bundle(
     """
     kinds = [kind for wanted in only if not wanted.startswith("/") for kind in wanted.split(",")]
     if unknown := [kind for kind in kinds if kind not in _KINDS]:
-        hint = f"start the path with /, or choose one of: {', '.join(_KINDS)}"
-        raise UsageError(f"not an absolute path: {unknown[0]}", where="--only", next=hint)
+        hint = tr("start the path with /, or choose one of: {kinds}", kinds=", ".join(_KINDS))
+        raise UsageError(tr("not an absolute path: {path}", path=unknown[0]), where="--only", next=hint)
     if relative := [wanted for wanted in also if not wanted.startswith("/")]:
-        raise UsageError(f"not an absolute path: {relative[0]}", where="--also", next="start the path with /")
+        raise UsageError(
+            tr("not an absolute path: {path}", path=relative[0]),
+            where="--also",
+            next=tr("start the path with /"),
+        )
     command = ["redkeep", "rescue", "extract", *(absolute_source(Path(place)) for place in (source, bundle))]
     command += [word for wanted in only for word in ("--only", wanted)]
     with open_disk(Path(source), partition=partition) as disk:
-        refuse_inside(disk.where, Path(bundle), "bundle")
+        refuse_inside(disk.where, Path(bundle), tr_in("disk", "bundle"))
         extractor = _Extractor(disk.tree, Bundle(Path(bundle)), emit)
         for wanted in (*only, *also):
             if wanted.startswith("/"):
@@ -105,8 +110,8 @@ def _copy_and_verify(
     began, bundle = time.monotonic(), extractor.bundle
     extractor.entries.pop(b"/", None)
     if not extractor.entries:
-        hint = "redkeep rescue inspect shows what is on the disk; --only /PATH extracts any path"
-        raise UsageError("found nothing to extract", where=disk.tree.where, next=hint)
+        hint = tr("redkeep rescue inspect shows what is on the disk; --only /PATH extracts any path")
+        raise UsageError(tr("found nothing to extract"), where=disk.tree.where, next=hint)
     # Identify the disk by its file system UUIDs, or by its machine ID if the source is a directory.
     disk_id = " ".join(partition.uuid for partition in disk.partitions if partition.uuid)
     with suppress(OSError):
@@ -118,7 +123,7 @@ def _copy_and_verify(
     try:
         to_copy = extractor.files_to_copy(bundle.begin(identity))
         if is_new:  # a resumed run reuses the space of the files that the interrupted run wrote
-            hint = "choose a directory on a larger disk, or extract less with --only"
+            hint = tr("choose a directory on a larger disk, or extract less with --only")
             require_space(bundle.directory, extractor.bytes_needed(to_copy), hint)
         copied_sizes = extractor.copy(to_copy)
         bundle.finish(extractor.entries)
@@ -129,8 +134,8 @@ def _copy_and_verify(
         write_json(bundle.directory / NOT_TAKEN, not_taken)
     except OSError as error:
         is_full = error.errno in (errno.ENOSPC, errno.EDQUOT)
-        what = "the disk is full" if is_full else f"cannot write: {error_text(error)}"
-        hint = "free some disk space, then run the command again to resume"
+        what = tr("the disk is full") if is_full else tr("cannot write: {reason}", reason=error_text(error))
+        hint = tr("free some disk space, then run the command again to resume")
         raise RedkeepError(what, where=str(bundle.directory), next=hint) from None
     return {
         "source": str(disk.where),
@@ -186,7 +191,7 @@ class _Extractor:
             return
         self._add(real, entry)
         if entry.kind == "unknown":
-            self.problems.append(Skipped(path, "its inode cannot be read"))
+            self.problems.append(Skipped(path, tr("its inode cannot be read")))
         if entry.kind == "directory":
             excluded: frozenset[bytes] = frozenset() if requested else EXCLUDED_PATHS | RUNTIME_DIRS
             children = walk(tree, real, skipped=self.problems.append, enter=lambda p, _: p not in excluded)
@@ -231,7 +236,7 @@ class _Extractor:
 
     def copy(self, files: Sequence[ManifestEntry]) -> list[int]:
         """Copies the files, creates all directories, and records link targets. Returns the size of each copied file."""
-        progress = ProgressMeter("extracting", sum(map(_progress_bytes, files)), self._emit)
+        progress = ProgressMeter(tr("extracting"), sum(map(_progress_bytes, files)), self._emit)
         sizes = []
         with self.bundle.open_progress_log() as log:
             for file in files:
@@ -271,7 +276,7 @@ class _Extractor:
     def verify(self) -> None:
         """Reads every copy back. A copy that differs is reported, and the next run extracts it again."""
         files = self.copied_files()
-        progress = ProgressMeter("verifying", sum(map(_progress_bytes, files)), self._emit)
+        progress = ProgressMeter(tr("verifying"), sum(map(_progress_bytes, files)), self._emit)
         copies = directory_tree(self.bundle.files)
         differing = 0
         for file in files:
@@ -280,13 +285,13 @@ class _Extractor:
                 same = content.size == file.size and hash_content(content) == (file.hash, 0)
             if not same:
                 differing += 1
-                why = "the copy in the bundle differs from the original; run the command again"
+                why = tr("the copy in the bundle differs from the original; run the command again")
                 self.problems.append(Skipped(file.path, why))
-                self.entries[file.path] = replace(file, hash="", problem="differs in the bundle")
+                self.entries[file.path] = replace(file, hash="", problem=tr("differs in the bundle"))
             progress.add(_progress_bytes(file))
         if differing:
             self.bundle.finish(self.entries)
-            self._emit(Note(f"{differing} files in the bundle differ from their originals"))
+            self._emit(Note(tr("{count} files in the bundle differ from their originals", count=differing)))
         progress.end()
 
 
@@ -305,7 +310,9 @@ def _copy_file(tree: Tree, file: ManifestEntry, target: Path) -> ManifestEntry:
 
         digest, unreadable_bytes = hash_content(content, write)
         if unreadable_bytes and unreadable_bytes == content.size:
-            raise OSError(errno.EIO, "the whole file is unreadable")
+            raise OSError(errno.EIO, tr("the whole file is unreadable"))
         out.truncate(content.size)
-        problem = f"{unreadable_bytes:,} bytes of the file cannot be read; they are zeros in the bundle"
+        problem = tr(
+            "{count:,} bytes of the file cannot be read; they are zeros in the bundle", count=unreadable_bytes
+        )
         return replace(file, size=content.size, hash=digest, problem=problem if unreadable_bytes else "")

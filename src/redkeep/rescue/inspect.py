@@ -10,6 +10,7 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
+from redkeep.messages import tr
 from redkeep.model.events import Emit, Note
 from redkeep.rescue.disk.bundle import NOT_TAKEN, read_json
 from redkeep.rescue.disk.helperhost import absolute_source
@@ -48,7 +49,9 @@ _NO_SYSTEM = {
 def inspect_disk(disk: OldDisk, emit: Emit, yara_rules: Any = None) -> tuple[dict[str, Any], DiskScan]:
     """Returns the ``inspect --json`` document and the scan that produced it."""
     began = time.monotonic()
-    disk_index = build_index(disk.tree, lambda count: emit(Note(f"looked at {count:,} files")))
+    disk_index = build_index(
+        disk.tree, lambda count: emit(Note(tr("looked at {count:,} files", count=count)))
+    )
     scan = DiskScan(disk.tree, disk_index)
     document: dict[str, Any] = {
         "source": str(disk.where),
@@ -91,7 +94,7 @@ def _database_dumps(scan: DiskScan) -> list[dict[str, Any]]:
     rows = []
     for path, entry in sorted(scan.index.dumps, key=lambda dump: (-dump[1].size, dump[0])):
         plausible = 0 < entry.mtime < 1 << 33  # between the years 1970 and 2242
-        date = time.strftime("%Y-%m-%d", time.gmtime(entry.mtime)) if plausible else "no date"
+        date = time.strftime("%Y-%m-%d", time.gmtime(entry.mtime)) if plausible else tr("no date")
         rows.append({"path": text_of(path), "bytes": entry.size, "date": date})
     return rows
 
@@ -109,9 +112,18 @@ def try_section(scan: DiskScan, section: str, build_section: Callable[[DiskScan]
             scan.not_finished.append(text_of(scan.time_limit.current_file))
             scan.time_limit.slow_files.add(scan.time_limit.current_file)
         except _PARSE_ERRORS as error:
-            scan.not_looked_at.append(f"{section}: section skipped, {type(error).__name__}: {error}")
+            scan.not_looked_at.append(
+                tr(
+                    "{section}: section skipped, {kind}: {error}",
+                    section=section,
+                    kind=type(error).__name__,
+                    error=error,
+                )
+            )
             return fallback
-    scan.not_finished.append(f"{section}: section skipped, because too many files timed out")
+    scan.not_finished.append(
+        tr("{section}: section skipped, because too many files timed out", section=section)
+    )
     return fallback
 
 

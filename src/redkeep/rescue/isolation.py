@@ -24,6 +24,8 @@ from redkeep import errors
 from redkeep.errors import RedkeepError, UnreadableData
 from redkeep.hosts.hostkeys import refuse
 from redkeep.libraries import explain_import_error
+from redkeep.messages import tr, tr_in
+from redkeep.messages.transfer import adopt_marks, take_marks
 from redkeep.model.events import Approve, Emit, Note, Progress
 from redkeep.rescue.disk.helperhost import CONNECTION_VARIABLE, connect_helper, parse_remote
 
@@ -80,15 +82,18 @@ async def _run_child(
         process.stdin.close()
         async for line in process.stdout:
             message = json.loads(line)
+            adopt_marks(message.pop("marks", ()))
             if "result" in message:
                 return message["result"]
             if "error" in message:
                 error = message["error"]
                 error_class = getattr(errors, error["kind"], RedkeepError)
                 raise error_class(error["what"], where=error["where"], next=error["next"])
-            emit(Note(**message) if "text" in message else Progress(**message))
+            emit(Note(**message) if "text" in message else _progress(**message))
         what = _exit_reason(await process.wait(), (await stderr).decode(errors="replace"))
-        hint = "repair a copy of the disk (e2fsck, xfs_repair), or mount it on a helper host and use that directory"
+        hint = tr(
+            "repair a copy of the disk (e2fsck, xfs_repair), or mount it on a helper host and use that directory"
+        )
         raise UnreadableData(what, where=arguments.get("source", ""), next=hint)
     finally:
         if process.returncode is None:
@@ -97,15 +102,26 @@ async def _run_child(
         stderr.cancel()
 
 
+def _progress(what: str, unit: str, **numbers: Any) -> Progress:
+    """The child's marks do not include single words."""
+    return Progress(what if " " in what else tr(what), unit=tr_in("disk", unit), **numbers)
+
+
 def _exit_reason(status: int, stderr: str) -> str:
     if "MemoryError" in stderr:
-        return f"the disk is damaged or manipulated: reading it needed more than {MEMORY_LIMIT_BYTES >> 30} GiB of memory"
+        return tr(
+            "the disk is damaged or manipulated: reading it needed more than {size} GiB of memory",
+            size=MEMORY_LIMIT_BYTES >> 30,
+        )
     if status == -signal.SIGPROF:  # see inspection/timelimit.py
-        return "reading the disk timed out: one file took too long, and might be crafted to block Redkeep"
+        return tr("reading the disk timed out: one file took too long, and might be crafted to block Redkeep")
     if status < 0:
-        return f"reading the disk crashed with {signal.Signals(-status).name}: the disk is damaged or manipulated"
-    lines = stderr.strip().splitlines() or [f"exit status {status}"]
-    return f"reading the disk failed: {lines[-1]}"
+        return tr(
+            "reading the disk crashed with {signal}: the disk is damaged or manipulated",
+            signal=signal.Signals(-status).name,
+        )
+    lines = stderr.strip().splitlines() or [tr("exit status {status}", status=status)]
+    return tr("reading the disk failed: {reason}", reason=lines[-1])
 
 
 def main(function_path: str, parent_pid: int) -> None:
@@ -120,7 +136,7 @@ def main(function_path: str, parent_pid: int) -> None:
     os.dup2(2, 1)  # anything else that is printed goes to stderr, and cannot mix with the JSON
 
     def send(document: Mapping[str, Any]) -> None:
-        pipe.write(json.dumps(document) + "\n")
+        pipe.write(json.dumps({**document, "marks": take_marks()}) + "\n")
         pipe.flush()
 
     arguments = json.loads(sys.stdin.buffer.read())
@@ -136,7 +152,7 @@ def main(function_path: str, parent_pid: int) -> None:
         error = explain_import_error(error) or error
         if not isinstance(error, RedkeepError):
             what = f"{type(error).__name__}: {' '.join(str(error).split())[:300]}"
-            hint = "this is a Redkeep bug, or an unknown kind of disk damage"
+            hint = tr("this is a Redkeep bug, or an unknown kind of disk damage")
             error = UnreadableData(what, where=arguments.get("source", ""), next=hint)
         kind = type(error).__name__
         send({"error": {"kind": kind, "what": error.what, "where": error.where, "next": error.next}})

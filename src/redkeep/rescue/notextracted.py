@@ -13,6 +13,8 @@ from functools import cache
 from shlex import join, quote
 from typing import Any
 
+from redkeep.messages import tr, tr_in
+from redkeep.messages.recognition import recognized
 from redkeep.model.sizes import human
 from redkeep.rescue.disk.source import OldDisk, fstab_entries
 from redkeep.rescue.disk.tree import Tree, list_names, read_text, text_of, to_bytes, walk
@@ -48,7 +50,7 @@ _EXTERNAL_FS_TYPES = ("nfs", "nfs4", "cifs", "iso9660", "udf", "udf,iso9660", "a
 _DATA_DIRECTORY_SETTING = re.compile(
     r"^[ \t]*+(?:datadir|data_directory|dbPath)[ \t]*+[=:][ \t]*+[\"']?(/[^\"'\s#]++)", re.MULTILINE
 )
-ALL_DISKS_HINT = "Attach that disk, too, and list all disks of the old host: root@HOST:/dev/vdb,/dev/vdc"
+ALL_DISKS_HINT = tr("Attach that disk, too, and list all disks of the old host: root@HOST:/dev/vdb,/dev/vdc")
 
 
 def not_extracted(disk: OldDisk, extracted_paths: Iterable[bytes] | None) -> dict[str, Any]:
@@ -85,14 +87,18 @@ def not_extracted(disk: OldDisk, extracted_paths: Iterable[bytes] | None) -> dic
     entries = [_entry(text_of(group), "", size, counts[group]) for group, size in sizes.items()]
     for (group, kind), paths in special_files.items():
         if len(paths) > 1:
-            entries.append(_entry(text_of(group), f"{len(paths)} {kind}s, not files"))
+            entries.append(
+                _entry(text_of(group), tr("{count} {kind}s, not files", count=len(paths), kind=kind))
+            )
         else:
-            entries.append(_entry(text_of(paths[0]), f"a {kind}, not a file"))
+            entries.append(_entry(text_of(paths[0]), tr("a {kind}, not a file", kind=kind)))
     for partition in disk.partitions:
         is_boot = partition.kind in ("", "fat") and partition.size_bytes < 1 << 30
         if not partition.mounted_at and partition.kind not in ("swap", "lvm") and not is_boot:
-            what = f"{partition.kind or 'unknown'}, not examined"
-            entries.append(_entry(f"partition {partition.name}", what, partition.size_bytes))
+            what = tr("{kind}, not examined", kind=partition.kind or tr_in("disk", "unknown"))
+            entries.append(
+                _entry(tr("partition {partition}", partition=partition.name), what, partition.size_bytes)
+            )
     entries.sort(key=lambda entry: (-entry["bytes"], entry["path"]))
     entries = [*_missing_disks(disk), *_missing_databases(disk.tree), *entries]
     rest = entries[_MAX_ENTRIES:]
@@ -152,11 +158,13 @@ def _missing_disks(disk: OldDisk) -> Iterator[dict[str, Any]]:
         # in a bundle (the output of ``extract``), which is a single file system. /etc stands for the root file
         # system, because ``Tree`` reports no real device number for the root directory.
         if empty or (disk.form != "bundle" and tree.stat(path).device == tree.stat(b"/etc").device):
-            what = "a disk that is not here" if empty else "perhaps a disk that is not here"
+            what = tr("a disk that is not here") if empty else tr("perhaps a disk that is not here")
             optional = (
                 kind in _EXTERNAL_FS_TYPES or "noauto" in options.split(",") or path.startswith(b"/boot")
             )
-            entry = _entry(text_of(path), f"{what}: {device[:100]} in /etc/fstab")
+            entry = _entry(
+                text_of(path), tr("{what}: {device} in /etc/fstab", what=what, device=device[:100])
+            )
             yield entry | {"missing": empty and not optional}
 
 
@@ -178,7 +186,7 @@ def _missing_databases(tree: Tree) -> Iterator[dict[str, Any]]:
                 path = to_bytes(match[1].rstrip("/"))
                 if path not in reported and not path.startswith(b"/var/lib/") and _is_empty(tree, path):
                     reported.add(path)
-                    what = f"the databases of {text_of(file)}, which are not here"
+                    what = tr("the databases of {text_of}, which are not here", text_of=text_of(file))
                     yield _entry(text_of(path), what) | {"missing": True}
 
 
@@ -188,7 +196,7 @@ def missing_data(not_taken: Mapping[str, Any] | None) -> list[str]:
     Here and below, ``not_taken`` is the result of ``not_extracted``.
     """
     entries = (not_taken or {}).get("entries", [])
-    return [f"{entry['path']}: {entry['what']}" for entry in entries if entry.get("missing")]
+    return [entry["path"] + ": " + recognized(entry["what"]) for entry in entries if entry.get("missing")]
 
 
 def largest_entries(not_taken: Mapping[str, Any], limit: int) -> tuple[list[dict[str, Any]], int, int]:

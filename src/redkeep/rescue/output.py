@@ -12,6 +12,7 @@ from pathlib import Path
 from typing import IO, Any
 
 from redkeep.errors import LockedError, RedkeepError, RefusedError, UsageError
+from redkeep.messages import tr
 
 #: Records which rescue an output directory belongs to.
 _IDENTITY_FILE = "state.json"
@@ -55,16 +56,18 @@ def lock_output(directory: Path, identity: Mapping[str, Any], option: str) -> It
         names = {path.name for path in directory.iterdir()} - {f"{_IDENTITY_FILE}.new"}
         descriptor = os.open(directory, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
     except OSError as error:
-        what = f"the directory cannot be written to: {error.strerror}"
+        what = tr("the directory cannot be written to: {reason}", reason=error.strerror)
         raise RedkeepError(what, where=str(directory), next=hint) from None
     try:
         try:
             fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
         except BlockingIOError:
-            what = "another rescue is using this directory"
-            raise LockedError(what, where=str(directory), next=f"wait for it, or {hint}") from None
+            what = tr("another rescue is using this directory")
+            raise LockedError(
+                what, where=str(directory), next=tr("wait for it, or {hint}", hint=hint)
+            ) from None
         if names and _IDENTITY_FILE not in names:
-            what = "the directory is not empty, and was not created by a rescue"
+            what = tr("the directory is not empty, and was not created by a rescue")
             raise RefusedError(what, where=str(directory), next=hint)
         if names:
             require_same(directory / _IDENTITY_FILE, identity, hint)
@@ -80,11 +83,15 @@ def require_same(file: Path, identity: Mapping[str, Any], hint: str) -> None:
         stored = json.loads(file.read_bytes())
         differing_keys = sorted(key for key in identity if stored.get(key) != identity[key])
     except (OSError, ValueError, AttributeError):
-        what = "the state file of the earlier rescue cannot be read"
+        what = tr("the state file of the earlier rescue cannot be read")
         raise RefusedError(what, where=str(file), next=hint) from None
     if differing_keys:
-        what = f"the directory belongs to another rescue (different {', '.join(differing_keys)})"
-        raise RefusedError(what, where=str(file.parent), next=f"{hint}, or remove this directory")
+        what = tr(
+            "the directory belongs to another rescue (different {names})", names=", ".join(differing_keys)
+        )
+        raise RefusedError(
+            what, where=str(file.parent), next=tr("{hint}, or remove this directory", hint=hint)
+        )
 
 
 def refuse_inside(source: Path, output: Path, output_name: str) -> None:
@@ -93,24 +100,32 @@ def refuse_inside(source: Path, output: Path, output_name: str) -> None:
     ``output_name`` is the name of the output in error messages, such as "bundle".
     """
     if source.is_dir() and is_inside(output, source):
-        hint = "choose a directory on another disk"
+        hint = tr("choose a directory on another disk")
         raise RefusedError(
-            f"the {output_name} would be on the disk that is being rescued", where=str(output), next=hint
+            tr("the {output} would be on the disk that is being rescued", output=output_name),
+            where=str(output),
+            next=hint,
         )
     if output.exists() and not output.is_dir():
         raise UsageError(
-            f"the {output_name} is not a directory", where=str(output), next="choose a new directory"
+            tr("the {output} is not a directory", output=output_name),
+            where=str(output),
+            next=tr("choose a new directory"),
         )
 
 
 def check_report_path(source: Path, report: Path) -> None:
     """Raises ``RefusedError`` if the report would change the old disk, and ``RedkeepError`` if it cannot be written."""
     if is_inside(report, source):
-        what = "the report would be on the disk that is being rescued"
-        raise RefusedError(what, where=str(report), next="choose a file on another disk")
+        what = tr("the report would be on the disk that is being rescued")
+        raise RefusedError(what, where=str(report), next=tr("choose a file on another disk"))
     if report.is_dir() or not report.parent.is_dir():
-        why = "it is a directory" if report.is_dir() else "its directory does not exist"
-        raise RedkeepError(f"cannot write the report: {why}", where=str(report), next="choose another file")
+        why = tr("it is a directory") if report.is_dir() else tr("its directory does not exist")
+        raise RedkeepError(
+            tr("cannot write the report: {reason}", reason=why),
+            where=str(report),
+            next=tr("choose another file"),
+        )
 
 
 def write_report(file: Path, text: str) -> None:
@@ -121,15 +136,19 @@ def write_report(file: Path, text: str) -> None:
                 os.fchmod(out.fileno(), 0o600)
             out.write(text.encode("utf-8", "backslashreplace"))
     except OSError as error:
-        what = f"cannot write the report: {error.strerror}"
-        raise RedkeepError(what, where=str(file), next="choose another file") from None
+        what = tr("cannot write the report: {reason}", reason=error.strerror)
+        raise RedkeepError(what, where=str(file), next=tr("choose another file")) from None
 
 
 def require_space(directory: Path, needed_bytes: int, hint: str) -> None:
     """Raises ``RefusedError`` if fewer than ``needed_bytes`` are free on the disk of the directory."""
     free_bytes = shutil.disk_usage(directory).free
     if needed_bytes > free_bytes:
-        what = f"not enough disk space: {(needed_bytes >> 20) + 1} MiB are needed, and {free_bytes >> 20} MiB are free"
+        what = tr(
+            "not enough disk space: {needed} MiB are needed, and {free} MiB are free",
+            needed=(needed_bytes >> 20) + 1,
+            free=free_bytes >> 20,
+        )
         raise RefusedError(what, where=str(directory), next=hint)
 
 

@@ -9,6 +9,8 @@ from pathlib import Path
 from typing import Any
 
 from redkeep.errors import RedkeepError, RefusedError, UsageError
+from redkeep.messages import tr, tr_in
+from redkeep.messages.language import language
 from redkeep.model.events import Emit
 from redkeep.rescue.disk.helperhost import absolute_source
 from redkeep.rescue.disk.tree import to_bytes
@@ -16,7 +18,7 @@ from redkeep.rescue.isolation import run_isolated
 from redkeep.rescue.output import refuse_inside, write_atomic
 from redkeep.rescue.rebuild.applications import application_changes
 from redkeep.rescue.rebuild.deployments import plan_deployments
-from redkeep.rescue.rebuild.instructions import RebuildPaths, render_instructions
+from redkeep.rescue.rebuild.instructions import RebuildPaths, language_of, render_instructions
 from redkeep.rescue.rebuild.nginx import site_summary
 from redkeep.rescue.rebuild.webroot import parse_web_root
 from redkeep.rescue.runbook import SECURITY_GROUP_SCRIPTS, security_group_script
@@ -47,7 +49,7 @@ async def plan(
     new_hosts = [parse_host(text, index) for index, text in enumerate(hosts, start=1)]
     ssh_network = _parse_ssh_from(ssh_from) if ssh_from else ""
     web_root = parse_web_root(web_root) if web_root else ""
-    refuse_inside(source, out, "plan")
+    refuse_inside(source, out, tr_in("disk", "plan"))
     arguments = {"source": str(source), "partition": partition, "mount": mount, "web_root": web_root}
     facts: dict[str, Any] = await run_isolated("redkeep.rescue.rebuild.facts:read_facts", arguments, emit)
 
@@ -88,14 +90,25 @@ async def plan(
 
 def _parse_ssh_from(text: str) -> str:
     """Returns the address or range in canonical form. Raises ``UsageError`` if it is invalid or wider than /8."""
-    hint = "write the public IPv4 address of your computer, such as 203.0.113.7"
+    hint = tr("write the public IPv4 address of your computer, such as 203.0.113.7")
     try:
         network = IPv4Network(text, strict=False)
     except ValueError:
-        raise UsageError(f"not an address or range: {text[:80]}", where="--ssh-from", next=hint) from None
+        raise UsageError(
+            tr("not an address or range: {text}", text=text[:80]), where="--ssh-from", next=hint
+        ) from None
     if network.prefixlen < 8:
-        raise UsageError(f"that range is too wide: {network}", where="--ssh-from", next=hint)
+        raise UsageError(
+            tr("that range is too wide: {network}", network=network), where="--ssh-from", next=hint
+        )
     return str(network)
+
+
+def _name_in_other_language(file: Path) -> Path | None:
+    """Returns a free name for instructions in another language than the terminal's. They may have the user's notes."""
+    written_in = language_of(file.read_bytes()) if file.exists() else None
+    name = file.with_suffix(f".{written_in}.md")
+    return None if written_in in (None, language()) or name.exists() else name
 
 
 def _write_files(out: Path, texts: dict[str, str], *, force: bool) -> list[str]:
@@ -103,7 +116,7 @@ def _write_files(out: Path, texts: dict[str, str], *, force: bool) -> list[str]:
 
     If an existing file differs, nothing is written unless ``force`` is true.
     """
-    hint = "choose another directory with --out"
+    hint = tr("choose another directory with --out")
     try:
         to_write = [
             name
@@ -111,13 +124,26 @@ def _write_files(out: Path, texts: dict[str, str], *, force: bool) -> list[str]:
             if not (out / name).exists() or (out / name).read_bytes() != to_bytes(text)
         ]
         differing = [name for name in to_write if (out / name).exists()]
+        kept_as = _name_in_other_language(out / "REBUILD.md")
+        if kept_as:
+            differing.remove("REBUILD.md")
         if differing and not force:
-            what = f"{len(differing)} existing files differ from this plan: {', '.join(differing[:5])}"
-            raise RefusedError(what, where=str(out), next=f"{hint}, or replace them with --force")
+            what = tr(
+                "{count} existing files differ from this plan: {names}",
+                count=len(differing),
+                names=", ".join(differing[:5]),
+            )
+            raise RefusedError(
+                what, where=str(out), next=tr("{hint}, or replace them with --force", hint=hint)
+            )
+        if kept_as:
+            (out / "REBUILD.md").rename(kept_as)
         for name in to_write:
             for directory in reversed([parent for parent in (out / name).parents if not parent.exists()]):
                 directory.mkdir(mode=0o700)  # a plan reveals a lot about the system
             write_atomic(out / name, texts[name])
     except OSError as error:
-        raise RedkeepError(f"cannot write: {error.strerror}", where=str(out), next=hint) from None
+        raise RedkeepError(
+            tr("cannot write: {reason}", reason=error.strerror), where=str(out), next=hint
+        ) from None
     return to_write

@@ -20,6 +20,7 @@ from importlib.resources import files
 from typing import Any, Final
 
 from redkeep.errors import UsageError
+from redkeep.messages import tr
 from redkeep.model.sizes import human
 from redkeep.model.values import Value
 from redkeep.rescue.disk.layout import DiskLayout
@@ -79,12 +80,14 @@ def runbook(
     ``partition`` is passed on to the commands that read the disk.
     """
     if cloud not in CLOUDS:
-        hint = f"one of {', '.join(CLOUDS)}"
-        raise UsageError(f"no runbook for {cloud[:60]!r}", where="--cloud", next=hint)
+        hint = tr("one of {choices}", choices=", ".join(CLOUDS))
+        raise UsageError(tr("no runbook for {cloud!r}", cloud=cloud[:60]), where="--cloud", next=hint)
     for name, value in ids.items():
         if value and not _RESOURCE_ID.fullmatch(value):
-            hint = "lower-case letters, digits and hyphens, as the console shows it"
-            raise UsageError(f"invalid {name}: {value[:60]}", where=f"--{name}", next=hint)
+            hint = tr("lower-case letters, digits and hyphens, as the console shows it")
+            raise UsageError(
+                tr("invalid {name}: {value}", name=name, value=value[:60]), where=f"--{name}", next=hint
+            )
     commands: dict[str, str] = tomllib.loads(_read_runbook_file(f"{cloud}.toml"))
     placeholders = {name: value or commands[f"{name}-default"] for name, value in ids.items()}
     placeholders["partition"] = f" --partition {shlex.quote(partition)}" if partition else ""

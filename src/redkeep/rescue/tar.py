@@ -12,6 +12,7 @@ from posixpath import dirname, join, normpath
 from typing import IO, cast
 
 from redkeep.errors import UnreadableData, UsageError
+from redkeep.messages import tr
 from redkeep.rescue.disk.bundle import bundle_tree, is_bundle
 from redkeep.rescue.disk.tree import (
     Content,
@@ -33,8 +34,8 @@ def write_tar(bundle: Path, paths: Sequence[str], out: IO[bytes]) -> list[str]:
     intruder's link could make the web server publish any file. Raises ``UsageError`` and ``UnreadableData``.
     """
     if not is_bundle(bundle):
-        hint = "create one: redkeep rescue extract SOURCE BUNDLE"
-        raise UnreadableData("not a bundle", where=str(bundle), next=hint)
+        hint = tr("create one: redkeep rescue extract SOURCE BUNDLE")
+        raise UnreadableData(tr("not a bundle"), where=str(bundle), next=hint)
     tree = bundle_tree(bundle)
     roots = list(dict.fromkeys(normpath(os.fsencode(path)) for path in paths))
     entries: dict[bytes, Stat] = {}
@@ -43,19 +44,23 @@ def write_tar(bundle: Path, paths: Sequence[str], out: IO[bytes]) -> list[str]:
         where = text_of(root)
         if not root.startswith(b"/") or root == b"/":
             raise UsageError(
-                "the path must be absolute, and must not be /",
+                tr("the path must be absolute, and must not be /"),
                 where=where,
-                next="give paths on the old host, such as /var/www",
+                next=tr("give paths on the old host, such as /var/www"),
             )
         try:
             if tree.real(dirname(root)) != dirname(root):
                 raise UsageError(
-                    "the path goes through a link", where=where, next=f"use {text_of(tree.real(root))}"
+                    tr("the path goes through a link"),
+                    where=where,
+                    next=tr("use {path}", path=text_of(tree.real(root))),
                 )
             entries[root] = tree.stat(root, follow=False)
         except OSError as error:
-            hint = f"add it to the bundle with redkeep rescue extract ... --also {where}"
-            raise UsageError(f"not in the bundle: {error_text(error)}", where=where, next=hint) from None
+            hint = tr("add it to the bundle with redkeep rescue extract ... --also {path}", path=where)
+            raise UsageError(
+                tr("not in the bundle: {reason}", reason=error_text(error)), where=where, next=hint
+            ) from None
         if entries[root].kind == "directory":
             entries.update(walk(tree, root, skipped=skipped.append))
     users, groups = dict(_ids_and_names(tree, b"/etc/passwd")), dict(_ids_and_names(tree, b"/etc/group"))
@@ -74,7 +79,7 @@ def write_tar(bundle: Path, paths: Sequence[str], out: IO[bytes]) -> list[str]:
             elif entry.kind == "symlink":
                 target = tree.target(path)
                 if path not in roots and not _points_inside(path, target, roots):
-                    why = f"a link to {text_of(target)}, which is outside the given paths"
+                    why = tr("a link to {text_of}, which is outside the given paths", text_of=text_of(target))
                     skipped.append(Skipped(path, why))
                     continue
                 info.type, info.linkname = tarfile.SYMTYPE, os.fsdecode(target)

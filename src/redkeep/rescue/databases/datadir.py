@@ -10,6 +10,7 @@ from pathlib import Path
 from typing import Any
 
 from redkeep.errors import UnreadableData
+from redkeep.messages import tr
 from redkeep.model.events import Emit
 from redkeep.rescue.disk.tree import Skipped, Stat, Tree, data_chunks, error_text, text_of, walk
 from redkeep.run.progress import ProgressMeter
@@ -66,7 +67,7 @@ class DataDirectory:
             elif entry.kind == "file":
                 self.add(tree, path, name, entry)
             else:
-                self.left_out.append(Skipped(path, f"not a file but a {entry.kind}"))
+                self.left_out.append(Skipped(path, tr("not a file but a {kind}", kind=entry.kind)))
 
     def _walk_with_links(self, tree: Tree, top: bytes, prefix: bytes) -> Iterator[tuple[bytes, bytes, Stat]]:
         """Yields each entry below ``top``: its path on the disk, its name in the copy, and its metadata.
@@ -82,7 +83,7 @@ class DataDirectory:
                 real = tree.real(path)
                 target = tree.stat(real)
             except OSError as error:
-                why = f"the link's target is not on this disk: {error_text(error)}"
+                why = tr("the link's target is not on this disk: {reason}", reason=error_text(error))
                 self.left_out.append(Skipped(path, why))
                 continue
             yield real, name, target
@@ -99,20 +100,26 @@ class DataDirectory:
             self.left_out.append(Skipped(path, error_text(error)))
             return
         if entry.size > max(1 << 30, data_bytes * _MAX_SPARSE_RATIO):
-            why = f"{entry.size:,} bytes, of which only {data_bytes:,} are data (a sparse file)"
+            why = tr(
+                "{size:,} bytes, of which only {data_bytes:,} are data (a sparse file)",
+                size=entry.size,
+                data_bytes=data_bytes,
+            )
             self.left_out.append(Skipped(path, why))
             return
         self.files.append(DataFile(path, name, entry.size, data_bytes, entry.mtime))
         if len(self.files) > MAX_FILES:
-            hint = "choose another directory with --datadir PATH"
-            raise UnreadableData(f"more than {MAX_FILES:,} files", where=text_of(self.path), next=hint)
+            hint = tr("choose another directory with --datadir PATH")
+            raise UnreadableData(
+                tr("more than {count:,} files", count=MAX_FILES), where=text_of(self.path), next=hint
+            )
 
     def copy(self, tree: Tree, into: Path, emit: Emit) -> Iterator[tuple[bytes, bytes, int]]:
         """Copies the files into the new directory ``into``. Yields the file name, data and offset of each chunk."""
         into.mkdir(mode=0o700)
         for name in self.directories:
             (into / os.fsdecode(name)).mkdir(mode=0o700, parents=True, exist_ok=True)
-        progress = ProgressMeter("copying", self.size, emit)
+        progress = ProgressMeter(tr("copying"), self.size, emit)
         for file in self.files:
             target = into / os.fsdecode(file.name)
             target.parent.mkdir(mode=0o700, parents=True, exist_ok=True)

@@ -24,6 +24,7 @@ from pathlib import Path
 from typing import Any, get_args
 
 from redkeep.errors import EngineError, RedkeepError, UsageError
+from redkeep.messages import joined, tr, tr_in
 from redkeep.model.events import Emit, Note
 from redkeep.model.values import Value
 from redkeep.rescue.databases import mysql, mysqldump, postgres
@@ -74,7 +75,7 @@ def run(emit: Emit, **arguments: Any) -> dict[str, Any]:
     began, options = time.monotonic(), Options(**arguments)
     out_dir = Path(options.out).absolute()
     with open_disk(Path(options.source), partition=options.partition) as disk:
-        refuse_inside(disk.where, out_dir, "dump")
+        refuse_inside(disk.where, out_dir, tr_in("disk", "dump"))
         server_class, _ = KINDS[options.kind]
         data = _find_datadir(disk, options.datadir, server_class, emit)
         server_class.select_files(disk.tree, data)
@@ -99,7 +100,7 @@ def run(emit: Emit, **arguments: Any) -> dict[str, Any]:
                     (out_dir / name).unlink(missing_ok=True)
                 # Space for the copy and for the dumps. As text, the rows are larger, but a dump has no indexes.
                 needed = data.size * 2 + (256 << 20)
-                require_space(out_dir, needed, "choose a directory on a larger disk with --out")
+                require_space(out_dir, needed, tr("choose a directory on a larger disk with --out"))
                 report = _rescue(options, data, disk, out_dir, emit)
                 report |= {"source": str(disk.where), "datadir": identity["datadir"], "out": str(out_dir)}
                 report |= {"programs": programs, "again": False, "unreplayed_journal": disk.journal}
@@ -109,8 +110,8 @@ def run(emit: Emit, **arguments: Any) -> dict[str, Any]:
                 write_json(out_dir / RESULT, report)
                 return report
             except OSError as error:
-                what = f"cannot write: {error.strerror or error}"
-                hint = "free some disk space, then run the command again: it starts from the beginning"
+                what = tr("cannot write: {reason}", reason=error.strerror or error)
+                hint = tr("free some disk space, then run the command again: it starts from the beginning")
                 raise RedkeepError(what, where=str(out_dir), next=hint) from None
             finally:
                 shutil.rmtree(out_dir / "work", ignore_errors=True)
@@ -142,14 +143,22 @@ def _rescue(
     command += ["--datadir", options.datadir] if options.datadir else []
     server_folder, install = server_class.install_hint(description)
     command_line = f"{shlex.join(command + disk.options)} --server {server_folder}"
-    hint = f"use a server of a matching version: {install}{command_line}"
-    written_by = f"{description['flavor']} {description['version'] or '(version unknown)'} wrote these files"
+    hint = tr(
+        "use a server of a matching version: {install}{command_line}",
+        install=install,
+        command_line=command_line,
+    )
+    written_by = tr(
+        "{flavor} {version} wrote these files",
+        flavor=description["flavor"],
+        version=description["version"] or tr("(version unknown)"),
+    )
     folders = server_class.program_folders(description, options.server)
     if not folders:
         if options.server:
-            what = f"{written_by}, and this folder has no server that can read them"
+            what = tr("{written_by}, and this folder has no server that can read them", written_by=written_by)
         else:
-            what = f"{written_by}, and no installed server can read them"
+            what = tr("{written_by}, and no installed server can read them", written_by=written_by)
         raise EngineError(what, where=options.server or text_of(data.path) or "/", next=hint)
     server = server_class(out_dir / "work", data, folders, options.patience, emit)
     server.first_mode = options.first_mode
@@ -160,19 +169,24 @@ def _rescue(
         failed_modes = server.recover(disk.tree)
         version = dump(server, result, emit)
     except ServerError as error:
-        where = f"{text_of(data.path) or '/'}: {written_by} ({description['state']})"
+        where = f"{text_of(data.path) or '/'}: " + _with_state(written_by, description)
         raise EngineError(str(error), where=where, next=hint) from None
     finally:
         server.stop()
     for path, count in data.unreadable_bytes.items():
-        why = f"{count:,} bytes of this file cannot be read; they are zeros in the copy"
+        why = tr("{count:,} bytes of this file cannot be read; they are zeros in the copy", count=count)
         result.left_out.append((text_of(path), why))
     write_atomic(out_dir / "verify.sql", result.verify)
     write_atomic(out_dir / "verify.expected", result.expected)
     tables = [(schema, table) for schema in result.schemas for table in schema.tables]
     for schema, table in tables:
         if NOTE_NAME.search(os.fsencode(f"{schema.name}/{table.name}")):
-            result.to_review.append((f"table {schema.name}.{table.name}", "its name suggests a ransom note"))
+            result.to_review.append(
+                (
+                    tr("table {schema}.{table}", schema=schema.name, table=table.name),
+                    tr("its name suggests a ransom note"),
+                )
+            )
     root = disk.where / "files" if disk.form == "bundle" else disk.where
     replay = binlog_command(description["binary_logs"], str(root) if root.is_dir() else "bundle/files")
     states = [table.state for _, table in tables]
@@ -200,6 +214,10 @@ def _rescue(
     }
 
 
+def _with_state(text: str, description: dict[str, Any]) -> str:
+    return text + " (" + tr_in("disk", description["state"]) + ")"
+
+
 def _find_datadir(
     disk: OldDisk, requested: str, server_class: type[DatabaseServer], emit: Emit
 ) -> DataDirectory:
@@ -210,9 +228,9 @@ def _find_datadir(
     if description := server_class.describe(DiskScan(disk.tree, Index()), path):
         return DataDirectory(path, description)
     if requested:
-        hint = f"list the data directories: redkeep rescue inspect {shlex.quote(where)}"
-        raise UsageError(f"no data directory at {requested}", where=where, next=hint)
-    emit(Note("looking for data directories"))
+        hint = tr("list the data directories: redkeep rescue inspect {source}", source=shlex.quote(where))
+        raise UsageError(tr("no data directory at {path}", path=requested), where=where, next=hint)
+    emit(Note(tr("looking for data directories")))
     scan = DiskScan(disk.tree, build_index(disk.tree, lambda n: None))
     candidates = [
         DataDirectory(path, description)
@@ -220,10 +238,12 @@ def _find_datadir(
         if (description := server_class.describe(scan, path))
     ]
     if not candidates:
-        hint = "if you know its path on the old host, add --datadir PATH"
-        raise UsageError("no data directory was found for this kind of database", where=where, next=hint)
+        hint = tr("if you know its path on the old host, add --datadir PATH")
+        raise UsageError(tr("no data directory was found for this kind of database"), where=where, next=hint)
     if len(candidates) > 1:
-        listing = ", ".join(f"{text_of(data.path)} ({data.description['state']})" for data in candidates[:10])
-        what = f"{len(candidates)} data directories: {listing}"
-        raise UsageError(what, where=where, next="choose one with --datadir PATH")
+        listing = joined(
+            ", ", (_with_state(text_of(data.path), data.description) for data in candidates[:10])
+        )
+        what = tr("{count} data directories: {listing}", count=len(candidates), listing=listing)
+        raise UsageError(what, where=where, next=tr("choose one with --datadir PATH"))
     return candidates[0]

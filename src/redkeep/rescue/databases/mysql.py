@@ -18,6 +18,7 @@ from typing import Any
 import pymysql
 
 from redkeep.errors import EngineError
+from redkeep.messages import tr
 from redkeep.rescue.databases.datadir import DataDirectory
 from redkeep.rescue.databases.server import (
     DatabaseServer,
@@ -68,7 +69,7 @@ _SAFE_OPTIONS = [
     "--loose-log-error-verbosity=3",
 ]
 _USER = "redkeep"
-IMPORT_HINT = (
+IMPORT_HINT = tr(
     "the rows are still in the .ibd files. On a server of the same version, for each table: run its original CREATE TABLE, "
     "ALTER TABLE ... DISCARD TABLESPACE, copy the .ibd file into the schema's folder, ALTER TABLE ... IMPORT TABLESPACE"
 )
@@ -163,7 +164,9 @@ class MySQL(DatabaseServer):
                     name = f"mysql-{series}"
                     return name, f"micromamba create -y -p {name} -c conda-forge mysql={series} && "
         name = f"{flavor}-{version}"
-        return f"{name}-*/", f"unpack {name}-linux*-x86_64.tar.* from {site} here, then run: "
+        return f"{name}-*/", tr(
+            "unpack {name}-linux*-x86_64.tar.* from {site} here, then run: ", name=name, site=site
+        )
 
     @staticmethod
     def max_page_lsn(name: bytes, data: bytes, offset: int) -> int:
@@ -208,7 +211,7 @@ class MySQL(DatabaseServer):
             if not self.lacks_ibdata:
                 raise
             where = f"{text_of(self.datadir.path)}/ibdata1"
-            raise EngineError("the file is missing", where=where, next=IMPORT_HINT) from None
+            raise EngineError(tr("the file is missing"), where=where, next=IMPORT_HINT) from None
 
     def start(self) -> None:
         self._connection = None
@@ -279,7 +282,7 @@ class MySQL(DatabaseServer):
                     cursor.execute(to_bytes(query))
                     return [tuple(map(_value_text, row)) for row in cursor.fetchall()]
             except (pymysql.MySQLError, *_PROTOCOL_ERRORS) as error:
-                message = f"invalid reply from the temporary server ({type(error).__name__})"
+                message = tr("invalid reply from the temporary server ({kind})", kind=type(error).__name__)
                 if isinstance(error, pymysql.MySQLError) and len(error.args) > 1:
                     message = " ".join(_value_text(error.args[1]).split())[:300]
                 raise ServerError(self.failure_reason(message)) from None
@@ -324,7 +327,7 @@ def _value_text(value: Any) -> str:
 
 def _should_copy(name: bytes) -> bool | str:
     if name.endswith((b".isl", b".sym")):
-        return "this file points to another directory, which is not copied"
+        return tr("this file points to another directory, which is not copied")
     return bool(_DATA_FILES.fullmatch(name))
 
 

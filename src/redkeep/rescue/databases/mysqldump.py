@@ -10,6 +10,7 @@ from __future__ import annotations
 import re
 from collections import Counter
 
+from redkeep.messages import joined, tr, tr_in
 from redkeep.model.events import Emit, Progress
 from redkeep.rescue.databases.mysql import IMPORT_HINT, MySQL
 from redkeep.rescue.databases.result import (
@@ -68,21 +69,35 @@ def dump(server: MySQL, result: DumpResult, emit: Emit) -> str:
         try:
             rows = server.rows(f"SHOW FULL TABLES FROM {quoted(name)}")
         except ServerError as error:
-            result.left_out.append((f"schema {name}", str(error)))
+            result.left_out.append((tr("schema {name}", name=name), str(error)))
             continue
         # Dump sequences first, because column defaults depend on them.
         rows.sort(key=lambda row: row[1] != "SEQUENCE")
         schema.tables = [Table(table_name) for table_name, kind, *_ in rows if kind != "VIEW"]
         for table in schema.tables:
-            emit(Progress(display_name(f"dumping {name}.{table.name}"), number, len(schemas), "schemas"))
+            emit(
+                Progress(
+                    display_name(tr("dumping {schema}.{table}", schema=name, table=table.name)),
+                    number,
+                    len(schemas),
+                    "schemas",
+                )
+            )
             if (name, table.name) in partly_unreadable or None in partly_unreadable:
-                table.add_problem("part of its files cannot be read; the rest appears intact")
+                table.add_problem(tr("part of its files cannot be read; the rest appears intact"))
             try:
                 definition, options = _check_table(server, name, table, result)
                 _dump_table(server, schema, table, header, definition, options, sizes.get((name, table.name)))
             except ServerError as error:
                 table.add_problem(str(error), "lost")
-        emit(Progress(f"dumping {display_name(name)}", number + 1, len(schemas), "schemas"))
+        emit(
+            Progress(
+                tr("dumping {display_name}", display_name=display_name(name)),
+                number + 1,
+                len(schemas),
+                "schemas",
+            )
+        )
     _report_unlisted_tables(server, result)
     try:
         _dump_accounts(server, result)
@@ -102,17 +117,19 @@ def _record_recovery(server: MySQL, result: DumpResult) -> None:
     description = server.datadir.description
     if description["state"] == "unknown" and not server.recovery_level:
         if "crash recovery" in server.recovery_log:
-            description.update(state="crashed", why="the server recovered it from its redo log")
+            description.update(state="crashed", why=tr("the server recovered it from its redo log"))
         else:
-            description.update(state="clean", why="it needed no recovery")
+            description.update(state="clean", why=tr("it needed no recovery"))
     if server.lacks_ibdata and any(file.name.endswith(b".ibd") for file in server.datadir.files):
-        result.left_out.append(("InnoDB tables", f"ibdata1 is missing; {IMPORT_HINT}"))
+        result.left_out.append((tr("InnoDB tables"), tr("ibdata1 is missing; {hint}", hint=IMPORT_HINT)))
     if server.recovery_level >= 3:  # from this level on, InnoDB skips parts of its crash recovery
-        result.left_out.append(("InnoDB's crash recovery", "partly skipped: recent changes may be missing"))
+        result.left_out.append(
+            (tr("InnoDB's crash recovery"), tr("partly skipped: recent changes may be missing"))
+        )
     prepared = re.search(r"Found (\d+) prepared [Tt]ransaction", server.recovery_log)
     if prepared and (server.recovery_level or not server.binlogs):
-        why = "only the binary log shows whether they were committed, and it is missing"
-        result.left_out.append((f"the last {prepared[1]} transactions", why))
+        why = tr("only the binary log shows whether they were committed, and it is missing")
+        result.left_out.append((tr("the last {count} transactions", count=prepared[1]), why))
 
 
 def _check_table(server: MySQL, schema: str, table: Table, result: DumpResult) -> tuple[str, list[str]]:
@@ -126,15 +143,17 @@ def _check_table(server: MySQL, schema: str, table: Table, result: DumpResult) -
     if server.inconsistent:
         table.add_problem(INCONSISTENT_COPY)
     if server.recovery_level >= 3 and engine not in _CHECKED_ENGINES:
-        table.add_problem("read without a full crash recovery: recent changes may be missing or partial")
+        table.add_problem(tr("read without a full crash recovery: recent changes may be missing or partial"))
     elif server.recovery_level or engine in _CHECKED_ENGINES:
         problems = _table_problems(server, f"CHECK TABLE {name}")
         if any(_NOT_CLOSED not in problem for problem in problems):
             remaining = _table_problems(server, f"REPAIR TABLE {name}")
-            state = "damaged" if remaining else "damaged, and repaired on the copy"
-            table.add_problem(f"{state}: {'; '.join(remaining or problems)[:300]}")
+            state = tr("damaged") if remaining else tr("damaged, and repaired on the copy")
+            table.add_problem(state + ": " + "; ".join(remaining or problems)[:300])
         elif problems and server.datadir.description["state"] != "clean":
-            why = "it was open when the server stopped; it appears intact, but the last writes may be missing"
+            why = tr(
+                "it was open when the server stopped; it appears intact, but the last writes may be missing"
+            )
             table.add_problem(why)
     definition = server.rows(f"SHOW CREATE TABLE {name}")[0][1] + ";\n"
     options, period = ["--no-create-info"], ""
@@ -147,7 +166,9 @@ def _check_table(server: MySQL, schema: str, table: Table, result: DumpResult) -
         if dumps_history and not versioned_by_transaction:
             options, period = [*options, "--dump-history"], " FOR SYSTEM_TIME ALL"
         else:  # mariadb-dump cannot dump the history
-            table.add_problem("a table with system versioning: its history is not in the dump", "incomplete")
+            table.add_problem(
+                tr("a table with system versioning: its history is not in the dump"), "incomplete"
+            )
     try:
         checksum_query = _checksum_query(schema, table.name, _columns(server, schema, table.name)) + period
         ((_, count, table.contents),) = server.rows(checksum_query)
@@ -249,7 +270,7 @@ def _report_unlisted_tables(server: MySQL, result: DumpResult) -> None:
         is_internal = name.lower().startswith(("#sql", "fts_"))  # a temporary table, or a full-text index
         if schema not in _SYSTEM_SCHEMAS and not is_internal:
             path = f"{text_of(server.datadir.path)}/{schema}/{name}"
-            result.left_out.append((path, "the server does not list this table"))
+            result.left_out.append((path, tr("the server does not list this table")))
 
 
 def _dump_code(server: MySQL, result: DumpResult) -> None:
@@ -257,7 +278,7 @@ def _dump_code(server: MySQL, result: DumpResult) -> None:
     try:
         server.make_routines_visible()
     except ServerError as error:
-        result.left_out.append(("routines and events", str(error)))
+        result.left_out.append((tr("routines and events"), str(error)))
     for schema in result.schemas:
         try:
             names = {}
@@ -276,10 +297,15 @@ def _dump_code(server: MySQL, result: DumpResult) -> None:
                 words = ["--force", "--no-data", "--no-create-info", "--triggers", "--routines", "--events"]
                 server.dump(out.write, *words, "--", schema.name)
             result.to_review.append(
-                (file, ", ".join(f"{len(names[kind])} {kind}" for kind in names if names[kind]))
+                (
+                    file,
+                    joined(", ", (f"{count} " + tr_in("disk", kind) for kind, count in schema.code.items())),
+                )
             )
         except ServerError as error:
-            result.left_out.append((f"views, triggers, routines and events of {schema.name}", str(error)))
+            result.left_out.append(
+                (tr("views, triggers, routines and events of {schema}", schema=schema.name), str(error))
+            )
 
 
 def _dump_accounts(server: MySQL, result: DumpResult) -> None:
@@ -340,4 +366,6 @@ def _dump_accounts(server: MySQL, result: DumpResult) -> None:
     if accounts:
         with open_private(result.folder / "accounts.sql", "a+b") as out:
             out.write(to_bytes(_ACCOUNTS_HEADER + "".join(statements)))
-        result.to_review.append(("accounts.sql", f"{len(accounts)} accounts, locked and without passwords"))
+        result.to_review.append(
+            ("accounts.sql", tr("{count} accounts, locked and without passwords", count=len(accounts)))
+        )

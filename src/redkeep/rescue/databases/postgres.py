@@ -12,6 +12,7 @@ from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
+from redkeep.messages import tr
 from redkeep.model.events import Emit, Progress
 from redkeep.rescue.databases.datadir import DataDirectory
 from redkeep.rescue.databases.result import INCONSISTENT_COPY, DumpResult, Schema, Table, display_name
@@ -67,7 +68,7 @@ _EXCLUDED = re.compile(
 
 
 class Postgres(DatabaseServer):
-    RECOVERY_MODES = ("", "without its write-ahead log")
+    RECOVERY_MODES = ("", tr("without its write-ahead log"))
     LOAD = "psql -f data/NAME.sql postgres"
     VERIFY = "psql -X -A -t -q -f verify.sql postgres | diff verify.expected - && echo the same"
     #: the name of the first superuser, which varies between installations
@@ -280,16 +281,23 @@ def dump(server: Postgres, result: DumpResult, emit: Emit) -> str:
     lsn = "pg_current_wal_lsn()" if server.major >= 10 else "pg_current_xlog_location()"
     ((wal_end,),) = server.rows("template1", f"SELECT {lsn} - '0/0'", 1)
     databases = [name for (name,) in server.rows("template1", UNLOCK + DATABASES, 1)]
-    result.to_review += [("accounts.sql", "roles without their passwords; load it first")]
-    result.to_review += server.rows("template1", SUPERUSERS, 2)
+    result.to_review += [("accounts.sql", tr("roles without their passwords; load it first"))]
+    result.to_review += [(role, tr(why)) for role, why in server.rows("template1", SUPERUSERS, 2)]
     for number, name in enumerate(databases):
-        emit(Progress(f"dumping {display_name(name)}", number, len(databases), "databases"))
+        emit(
+            Progress(
+                tr("dumping {display_name}", display_name=display_name(name)),
+                number,
+                len(databases),
+                "databases",
+            )
+        )
         try:
             schema = _dump_database(server, name, result, inconsistent=server.max_lsn > int(wal_end))
             for what, why in server.rows(name, SUSPICIOUS_CODE, 2):
-                result.to_review.append((f"{name}: {what}", why))
+                result.to_review.append((f"{name}: {what}", tr(why)))
         except ServerError as error:
-            result.left_out.append((f"database {name}", str(error)))
+            result.left_out.append((tr("database {name}", name=name), str(error)))
             continue
         if schema.tables or name not in ("postgres", "template1"):
             result.schemas.append(schema)
@@ -297,12 +305,14 @@ def dump(server: Postgres, result: DumpResult, emit: Emit) -> str:
             schema.file(exact=True).unlink(missing_ok=True)
             schema.file(exact=False).unlink(missing_ok=True)
     if server.recovery_mode:
-        why = "it could not be replayed: recent changes are missing"
-        result.left_out.append(("the write-ahead log", why))
+        why = tr("it could not be replayed: recent changes are missing")
+        result.left_out.append((tr("the write-ahead log"), why))
     matches = [_TABLE_FILE.fullmatch(file.name) for file in server.datadir.files if file.data_bytes]
     has_table_files = any(int(match[1]) >= _FIRST_USER_TABLE for match in matches if match)
     if has_table_files and not any(schema.tables for schema in result.schemas):
-        result.left_out.append(("files of tables below base/", "the server lists no table for these files"))
+        result.left_out.append(
+            (tr("files of tables below base/"), tr("the server lists no table for these files"))
+        )
     with open_private(result.folder / "accounts.sql", "a+b") as out:
         out.write(server.dump_roles())
     return f"PostgreSQL {server.datadir.description['version']}"
@@ -312,11 +322,11 @@ def _dump_database(server: Postgres, name: str, result: DumpResult, *, inconsist
     """Checks each table and dumps the database. ``inconsistent`` is true if data pages are newer than the WAL."""
     problem = ""
     if server.recovery_mode:
-        problem = "read without the write-ahead log: recent changes may be missing or partial"
+        problem = tr("read without the write-ahead log: recent changes may be missing or partial")
     elif inconsistent:
         problem = INCONSISTENT_COPY
     elif server.datadir.unreadable_bytes:
-        problem = "part of its files cannot be read"
+        problem = tr("part of its files cannot be read")
     tables = server.rows(name, TABLES, 2)
     intact_tables = server.rows(name, STABLE_OUTPUT + CONTENTS, 3, skip_errors=True)
     error = first_error(server.errors, 0)
@@ -333,10 +343,10 @@ def _dump_database(server: Postgres, name: str, result: DumpResult, *, inconsist
         if problem:
             entry.add_problem(problem)
         if table not in checksums:
-            why = f"damaged: {error}; the damaged pages are left out"
+            why = tr("damaged: {error}; the damaged pages are left out", error=error)
             entry.add_problem(why, "uncertain" if table in readable else "lost")
         elif logged == "f" and server.datadir.description["state"] == "crashed":
-            entry.add_problem("an unlogged table: recent changes, or all of its rows, may be missing")
+            entry.add_problem(tr("an unlogged table: recent changes, or all of its rows, may be missing"))
     exact = not problem and len(checksums) == len(tables)
     options = [f"--exclude-table-data={table}" for table, _ in tables if table not in readable]
     with open_private(schema.file(exact=exact), "a+b") as out:

@@ -8,12 +8,13 @@ from dataclasses import asdict, dataclass, field
 from pathlib import Path
 from typing import Any, Literal
 
+from redkeep.messages import tr
 from redkeep.rescue.disk.tree import text_of, to_bytes
 
 #: "exact": the dump is known to have all rows, unchanged. "uncertain": it might lack changes or have uncommitted rows.
 #: "incomplete": it lacks a part of the table. "lost": it has none of the rows.
 TableState = Literal["exact", "uncertain", "incomplete", "lost"]
-INCONSISTENT_COPY = (
+INCONSISTENT_COPY = tr(
     "copied while the server wrote, so tables are from different points in time; use a disk snapshot"
 )
 

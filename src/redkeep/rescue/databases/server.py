@@ -20,6 +20,7 @@ from pathlib import Path
 from typing import IO, Any, ClassVar
 
 from redkeep.errors import EngineError
+from redkeep.messages import joined, tr
 from redkeep.model.events import Emit, Note
 from redkeep.rescue import sandbox
 from redkeep.rescue.databases.datadir import DataDirectory
@@ -77,7 +78,9 @@ class DatabaseServer(ABC):
         self, work_dir: Path, datadir: DataDirectory, folders: Sequence[Path], max_idle_s: float, emit: Emit
     ) -> None:
         if not shutil.which("bwrap"):
-            raise EngineError("bubblewrap is not installed", where="bwrap", next="apt-get install bubblewrap")
+            raise EngineError(
+                tr("bubblewrap is not installed"), where="bwrap", next="apt-get install bubblewrap"
+            )
         self.datadir, self.folders, self.recovery_mode = datadir, folders, self.RECOVERY_MODES[0]
         #: The server program, if the user named one. Otherwise it is searched in ``folders``.
         self.program: Path | None = None
@@ -144,7 +147,7 @@ class DatabaseServer(ABC):
         """Returns the path of the first of these programs that exists."""
         path = find_program(self.folders, *names)
         if path is None:
-            raise ServerError(f"there is no program {names[-1]}")
+            raise ServerError(tr("there is no program {name}", name=names[-1]))
         return str(path)
 
     def recover(self, tree: Tree) -> list[dict[str, Any]]:
@@ -162,7 +165,7 @@ class DatabaseServer(ABC):
         failed_modes: list[dict[str, Any]] = []
         for level, mode in list(enumerate(self.RECOVERY_MODES))[self.first_mode :]:
             self.recovery_mode = mode
-            self._emit(Note(f"starting a server on the copy {self.recovery_mode}".rstrip()))
+            self._emit(Note(joined(" ", filter(None, [tr("starting a server on the copy"), mode]))))
             try:
                 self.restart()
                 return failed_modes
@@ -170,8 +173,10 @@ class DatabaseServer(ABC):
                 failed_modes.append(
                     {"how": self.recovery_mode or "as it is", "level": level, "why": str(error)}
                 )
-                self._emit(Note(f"the server does not start: {error}"))
-        raise ServerError(f"the server does not start on the copy: {failed_modes[0]['why']}")
+                self._emit(Note(tr("the server does not start: {error}", error=error)))
+        raise ServerError(
+            tr("the server does not start on the copy: {reason}", reason=failed_modes[0]["why"])
+        )
 
     def restart(self) -> None:
         """Starts the server in a new sandbox."""
@@ -201,7 +206,7 @@ class DatabaseServer(ABC):
                 try:
                     self.restart()
                 except ServerError as error:
-                    self._restart_error = f"the server crashed and did not restart: {error}"
+                    self._restart_error = tr("the server crashed and did not restart: {error}", error=error)
             raise
 
     def launch(self, argv: Sequence[str], is_ready: Callable[[], bool]) -> None:
@@ -216,7 +221,8 @@ class DatabaseServer(ABC):
                 time.sleep(0.05)
                 if time.monotonic() - last_note > 5:
                     last_note = time.monotonic()
-                    self._emit(Note(f"waiting for the server: {_last_line(self.log, 'no output yet')}"))
+                    line = _last_line(self.log, tr("no output yet"))
+                    self._emit(Note(tr("waiting for the server: {line}", line=line)))
         self._check_sandbox(self.log, argv[0])
         raise ServerError(self._kill_reason or first_error(self.log, process.returncode))
 
@@ -229,9 +235,9 @@ class DatabaseServer(ABC):
     def _check_sandbox(self, stderr: str, program: str) -> None:
         """Raises ``EngineError`` if the sandbox failed before the program started."""
         if stderr.startswith(("bwrap: ", "setpriv: ")):
-            hint = "run the command with sudo, on a host that allows namespaces"
+            hint = tr("run the command with sudo, on a host that allows namespaces")
             if "exec" in stderr:
-                hint = (
+                hint = tr(
                     "use a program for this CPU type, in a directory that all users can read (chmod -R a+rX)"
                 )
             raise EngineError(_last_line(stderr), where=program, next=hint)
@@ -261,7 +267,7 @@ class DatabaseServer(ABC):
                     self._output_bytes += len(data)
                     bytes_left -= len(data)
                     if bytes_left < 0:
-                        raise ServerError("the dump was stopped: it is far larger than its data files")
+                        raise ServerError(tr("the dump was stopped: it is far larger than its data files"))
                     write(data)
                 process.wait()
         finally:
@@ -283,7 +289,7 @@ class DatabaseServer(ABC):
 
     def failure_reason(self, default: str) -> str:
         """Returns why a query failed: because the server was killed or died, or else for the reason ``default``."""
-        return self._kill_reason or ("the server died during the query" if self.has_exited() else default)
+        return self._kill_reason or (tr("the server died during the query") if self.has_exited() else default)
 
     def has_exited(self) -> bool:
         if self._process is None:
@@ -314,9 +320,11 @@ class DatabaseServer(ABC):
             if activity != last_activity:
                 last_activity, idle_since = activity, time.monotonic()
             if time.monotonic() - idle_since > self._max_idle_s:
-                self._kill_reason = f"the server did nothing for {self._max_idle_s:.0f} s and was killed"
+                self._kill_reason = tr(
+                    "the server did nothing for {seconds:.0f} s and was killed", seconds=self._max_idle_s
+                )
             elif time.monotonic() > self._deadline:
-                self._kill_reason = "the server ran far too long for this amount of data, and was killed"
+                self._kill_reason = tr("the server ran far too long for this amount of data, and was killed")
             if self._kill_reason:
                 process.kill()
                 return
@@ -345,9 +353,9 @@ def _tail(file: IO[bytes]) -> str:
     return os.pread(file.fileno(), 65536, max(0, size - 65536)).decode(errors="replace")
 
 
-def _last_line(text: str, default: str = "no reason given") -> str:
+def _last_line(text: str, default: str = "") -> str:
     lines = [line for line in text.splitlines() if line.strip()]
-    return " ".join(lines[-1].split())[:300] if lines else default
+    return " ".join(lines[-1].split())[:300] if lines else default or tr("no reason given")
 
 
 def first_error(log: str, status: int) -> str:
@@ -357,5 +365,5 @@ def first_error(log: str, status: int) -> str:
             if label in line:
                 return " ".join(line.partition(label)[2].split())[:300]
     if status > 128:  # bubblewrap reports a signal as 128 plus its number
-        return f"the program died of {signal.Signals(status - 128).name}"
+        return tr("the program died of {signal}", signal=signal.Signals(status - 128).name)
     return _last_line(log)

@@ -20,6 +20,7 @@ from pathlib import Path
 from typing import Any, TextIO
 
 from redkeep.errors import RefusedError, UnreadableData
+from redkeep.messages import tr
 from redkeep.model.formats import MALFORMED, Format
 from redkeep.rescue.disk.journal import journal_warning
 from redkeep.rescue.disk.mountedfiles import MountedFiles, call_local
@@ -28,11 +29,11 @@ from redkeep.rescue.output import write_atomic, write_json
 
 FORMAT = "redkeep rescue bundle"
 #: The format in the marker file is that of the whole bundle.
-BUNDLE = Format("the bundle's description", "extract the files again, into a new directory")
+BUNDLE = Format(tr("the bundle's description"), tr("extract the files again, into a new directory"))
 #: Manifest lines have no number. Those of format 0 also list the applications that a path belongs to.
 _ENTRY = Format(
-    "the bundle's manifest",
-    "run redkeep rescue extract again",
+    tr("the bundle's manifest"),
+    tr("run redkeep rescue extract again"),
     migrations={0: lambda entry: {key: value for key, value in entry.items() if key != "belongs"}},
     is_format_0=lambda entry: "belongs" in entry,
 )
@@ -93,15 +94,15 @@ class Bundle:
         marker, where = self.directory / MARKER, str(self.directory)
         if not marker.exists():
             if any(path.name != f"{MARKER}.new" for path in self.directory.iterdir()):
-                what = "the bundle's directory is not empty, and is not a bundle"
-                raise RefusedError(what, where=where, next="choose a new or empty directory")
+                what = tr("the bundle's directory is not empty, and is not a bundle")
+                raise RefusedError(what, where=where, next=tr("choose a new or empty directory"))
             write_json(marker, identity)
         stored = BUNDLE.read(marker.read_bytes(), str(marker), dict)
         if stored.get("disk") == "directory":  # format 0 does not identify a directory by its machine ID
             stored["disk"] = identity["disk"]
         if stored != identity:
-            what = "this bundle was made from another disk, or this disk has changed since"
-            raise RefusedError(what, where=where, next="choose a new directory")
+            what = tr("this bundle was made from another disk, or this disk has changed since")
+            raise RefusedError(what, where=where, next=tr("choose a new directory"))
         self.files.mkdir(mode=0o700, exist_ok=True)
         return _read_entries(self.directory / MANIFEST) | _read_entries(self.directory / PROGRESS)
 
@@ -197,9 +198,9 @@ def bundle_tree(bundle: Path) -> Tree:
                 entry.path: entry for entry in map(_parse_entry, lines) if entry.hash or entry.kind != "file"
             }
     except FileNotFoundError:
-        raise UnreadableData("the bundle was never finished", where=str(bundle), next=hint) from None
+        raise UnreadableData(tr("the bundle was never finished"), where=str(bundle), next=hint) from None
     except (OSError, *MALFORMED) as error:
-        what = f"the bundle's manifest cannot be read: {type(error).__name__}"
+        what = tr("the bundle's manifest cannot be read: {kind}", kind=type(error).__name__)
         raise UnreadableData(what, where=str(bundle / MANIFEST), next=hint) from None
     links_by_directory: dict[bytes, list[ManifestEntry]] = {}
     for entry in manifest.values():

@@ -24,6 +24,8 @@ from redkeep.hosts.hostkeys import Accept, HostKeys
 from redkeep.hosts.local import LocalHost
 from redkeep.hosts.sessions import offer_keys
 from redkeep.hostscripts import invocation
+from redkeep.messages import tr
+from redkeep.messages.recognition import recognized
 
 if TYPE_CHECKING:
     from redkeep.hosts.base import Host
@@ -53,7 +55,9 @@ def _host_and_paths(source: str, accept: Accept) -> tuple[Host, list[str]]:
     remote = parse_remote(source)
     if remote is None:
         if os.geteuid() != 0:
-            raise RefusedError("only root may mount", where=source, next="run the same command with sudo")
+            raise RefusedError(
+                tr("only root may mount"), where=source, next=tr("run the same command with sudo")
+            )
         return LocalHost(), [str(Path(source).resolve())]
     from redkeep.hosts.ssh import SshHost
 
@@ -110,8 +114,8 @@ class HelperConnection:
         greeting = json.loads(self._read_line())
         if "error" in greeting:
             self.close()
-            hint = greeting.get("next", "fix this on the helper host, then run the command again")
-            raise UnreadableData(greeting["error"], where=where, next=hint)
+            hint = greeting.get("next", tr("fix this on the helper host, then run the command again"))
+            raise UnreadableData(recognized(greeting["error"]), where=where, next=recognized(hint))
         self.partitions: list[dict[str, Any]] = greeting["partitions"]
         self._socket.settimeout(_REPLY_SECONDS)
 
@@ -147,7 +151,9 @@ class HelperConnection:
 
     def _connection_lost(self) -> UnreadableData:
         return UnreadableData(
-            "the program that reads the disk ended, or its host does not answer",
+            tr("the program that reads the disk ended, or its host does not answer"),
             where=self._where,
-            next="check that the login is root or has sudo without a password. Then run the command again: extract resumes",
+            next=tr(
+                "check that the login is root or has sudo without a password. Then run the command again: extract resumes"
+            ),
         )

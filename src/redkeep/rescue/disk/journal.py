@@ -7,15 +7,23 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import Any
 
+from redkeep.messages import tr
+
 
 def journal_warning(partitions: Sequence[str]) -> dict[str, Any]:
     """Returns the value of the key ``unreplayed_journal`` in the JSON output of ``redkeep rescue``."""
     return {
         "partitions": list(partitions),
-        "what": f"The journal of {', '.join(partitions)} was not replayed: this is a snapshot of a running host, or a "
-        "disk after a crash. The latest changes are not read: files and database tables might be missing, old or damaged.",
-        "next": "Unmount the disk, and mount a copy of it with -o ro, without noload and norecovery: the kernel then "
-        "replays the journal on the copy.",
+        "what": tr(
+            "The journal of {partitions} was not replayed: this is a snapshot of a running host, or a "
+            "disk after a crash. The latest changes are not read: files and database tables "
+            "might be missing, old or damaged.",
+            partitions=", ".join(partitions),
+        ),
+        "next": tr(
+            "Unmount the disk, and mount a copy of it with -o ro, without noload and norecovery: the kernel then "
+            "replays the journal on the copy."
+        ),
     }
 
 

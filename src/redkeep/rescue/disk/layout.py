@@ -11,6 +11,7 @@ from pathlib import Path
 from typing import Any
 
 from redkeep.errors import UsageError
+from redkeep.messages import tr
 from redkeep.model.events import Emit
 from redkeep.model.sizes import human
 from redkeep.model.values import Value
@@ -66,13 +67,15 @@ async def read_layout(source: Path, partition: str, emit: Emit) -> DiskLayout:
             for part in parts
         ]
     except (KeyError, TypeError, ValueError, AttributeError, OverflowError):
-        hint = "create it: redkeep rescue inspect SOURCE --json > inspect.json"
-        raise UsageError("not the JSON of an inspection", where=str(source), next=hint) from None
+        hint = tr("create it: redkeep rescue inspect SOURCE --json > inspect.json")
+        raise UsageError(tr("not the JSON of an inspection"), where=str(source), next=hint) from None
     names = [str(part["name"]) for part in parts]
     is_volume = not partition.isdecimal()  # only a mounted disk shows its LVM volumes and Btrfs subvolumes
     if names and not is_volume and partition not in names:
         raise UsageError(
-            f"no partition {partition}", where=str(source), next=f"one of {_plain(', '.join(names))}"
+            tr("no partition {partition}", partition=partition),
+            where=str(source),
+            next=tr("one of {choices}", choices=_plain(", ".join(names))),
         )
     return DiskLayout(max(size, 0), max(used, 0), tuple(map(_plain, lines)), tuple(sorted(traits)))
 
@@ -93,7 +96,9 @@ def read_report(path: str, emit: Emit) -> Any:
                 return json.loads(file.read(_MAX_JSON_BYTES))
             header, size = file.read(32), file.seek(0, os.SEEK_END)
     except OSError as error:
-        raise UsageError(f"cannot be read: {error.strerror}", where=path, next="check the path") from None
+        raise UsageError(
+            tr("cannot be read: {reason}", reason=error.strerror), where=path, next=tr("check the path")
+        ) from None
     except (ValueError, RecursionError):
         return None
     if header.startswith(b"QFI\xfb"):  # qcow2: the header has the size of the disk

@@ -15,6 +15,8 @@ from shlex import quote
 from typing import Any
 
 from redkeep.errors import EngineError, RefusedError, UnreadableData, UsageError
+from redkeep.messages import tr
+from redkeep.messages.recognition import recognized
 from redkeep.model.values import Value
 from redkeep.rescue.disk.bundle import bundle_tree, is_bundle, read_journal_warning
 from redkeep.rescue.disk.helperhost import CONNECTION_VARIABLE, HelperConnection, parse_remote
@@ -28,8 +30,8 @@ _DEVICE_NAME = re.compile(r"/dev/(?:[vsxh]+d([a-z])|nvme(\d)n1p?|mmcblk(\d)p?)(\
 _LVM_ID_PREFIX = "/dev/disk/by-id/dm-uuid-LVM-"
 #: Hints for partitions that the kernel cannot mount directly.
 _UNMOUNTABLE_HINTS = {
-    "luks": "it is encrypted: on that host, cryptsetup open DEVICE old, then use /dev/mapper/old",
-    "raid": "it is part of a RAID: on that host, mdadm --assemble /dev/md9 DEVICES, then use /dev/md9",
+    "luks": tr("it is encrypted: on that host, cryptsetup open DEVICE old, then use /dev/mapper/old"),
+    "raid": tr("it is part of a RAID: on that host, mdadm --assemble /dev/md9 DEVICES, then use /dev/md9"),
 }
 #: The inode of every Btrfs subvolume's root (BTRFS_FIRST_FREE_OBJECTID).
 _SUBVOLUME_INODE = 256
@@ -131,9 +133,16 @@ class OldDisk(Value):
 
     @property
     def notes(self) -> list[str]:
-        notes = [f"partition {part.name}: {part.note}" for part in self.partitions if part.note]
+        notes = [
+            tr("partition {partition}: {note}", partition=part.name, note=part.note)
+            for part in self.partitions
+            if part.note
+        ]
         return notes + [
-            f"partition {part.name} is not in the old host's /etc/fstab; to read it, use --partition {part.name}"
+            tr(
+                "partition {partition} is not in the old host's /etc/fstab; to read it, use --partition {partition}",
+                partition=part.name,
+            )
             for part in self.partitions
             if part.root and not part.mounted_at
         ]
@@ -158,18 +167,23 @@ def open_disk(where: Path, *, partition: str = "") -> Iterator[OldDisk]:
             else:
                 form, tree, journal = "directory", directory_tree(where), directory_journal(where)
         except OSError as error:
-            hint = "run the same command with sudo"
-            raise UsageError(f"cannot be read: {error.strerror}", where=str(where), next=hint) from None
+            hint = tr("run the same command with sudo")
+            raise UsageError(
+                tr("cannot be read: {reason}", reason=error.strerror), where=str(where), next=hint
+            ) from None
         with _mention_journal_in_errors(where, journal):
             yield OldDisk(where, form, tree, options, journal=journal)
     elif not where.exists():
-        raise UsageError("no such file or directory", where=str(where), next="check the path")
+        raise UsageError(tr("no such file or directory"), where=str(where), next=tr("check the path"))
     else:
         raise RefusedError(
-            "a disk or image has to be mounted, and a hostile file system can attack the kernel",
+            tr("a disk or image has to be mounted, and a hostile file system can attack the kernel"),
             where=str(where),
-            next=f"put it on a host that you delete afterwards, and use the source root@HOST:{quote(str(where))}. "
-            "If you will delete this computer afterwards, run the command as root with --mount",
+            next=tr(
+                "put it on a host that you delete afterwards, and use the source root@HOST:{path}. "
+                "If you will delete this computer afterwards, run the command as root with --mount",
+                path=quote(str(where)),
+            ),
         )
 
 
@@ -180,9 +194,13 @@ def _mention_journal_in_errors(where: Path, journal: dict[str, Any] | None) -> I
         yield
     except (UsageError, UnreadableData, EngineError) as error:
         if journal:
-            error.what += ", but the disk's journal was not replayed, so files may be missing or damaged"
+            error.what += tr(", but the disk's journal was not replayed, so files may be missing or damaged")
             command = f"redkeep rescue inspect {quote(str(where))}"
-            error.next = f"{command} shows how to replay the journal. If that does not help: {error.next}"
+            error.next = tr(
+                "{command} shows how to replay the journal. If that does not help: {next}",
+                command=command,
+                next=error.next,
+            )
         raise
 
 
@@ -191,7 +209,8 @@ def _combine_partitions(
 ) -> tuple[Tree, tuple[Partition, ...]]:
     """Returns the old host's tree, and all partitions with their mount points."""
     reported = [
-        Partition(**part | {"root": to_bytes(part.get("root", ""))}) for part in connection.partitions
+        Partition(**part | {"root": to_bytes(part.get("root", "")), "note": recognized(part.get("note", ""))})
+        for part in connection.partitions
     ]
     files = MountedFiles(connection.call_helper, *(part.root for part in reported if part.root))
     partitions: list[Partition] = []
@@ -224,25 +243,27 @@ def _root_partition(
     names = ", ".join(readable)
     if requested:
         if requested not in readable:
-            hint = f"available: {names or 'none'}"
-            raise UsageError(f"no readable partition {requested}", where=str(where), next=hint)
+            hint = tr("available: {names}", names=names or tr("none"))
+            raise UsageError(
+                tr("no readable partition {partition}", partition=requested), where=str(where), next=hint
+            )
         return readable[requested]
     best = max(readable.values(), key=lambda part: _root_score(files, part), default=None)
     if best and _root_score(files, best):
         return best
     for part in partitions:  # an unreadable partition might be the root
         if part.kind in _UNMOUNTABLE_HINTS or part.note:
-            what = part.note or f"{part.kind.upper()} cannot be mounted directly"
-            hint = "check that the copy is complete. On that host, try mount -o ro, or fsck on the copy"
+            what = part.note or tr("{kind} cannot be mounted directly", kind=part.kind.upper())
+            hint = tr("check that the copy is complete. On that host, try mount -o ro, or fsck on the copy")
             hint = _UNMOUNTABLE_HINTS.get(part.kind, hint)
-            hint += f". Readable partitions: --partition {names}" if names else ""
+            hint += tr(". Readable partitions: --partition {names}", names=names) if names else ""
             raise UnreadableData(what, where=f"{where}, {part.name}", next=hint)
     if not best:
         kinds = ", ".join(f"{part.name}: {part.kind or 'unknown'}" for part in partitions[:8])
-        hint = (
+        hint = tr(
             "check that it is the right disk, and complete. To list the disks, run on that host: lsblk --fs"
         )
-        raise UnreadableData("the disk has no file system", where=f"{where} ({kinds})", next=hint)
+        raise UnreadableData(tr("the disk has no file system"), where=f"{where} ({kinds})", next=hint)
     return best
 
 

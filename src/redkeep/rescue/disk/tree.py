@@ -18,6 +18,7 @@ from typing import Any
 
 from redkeep.keys.datafiles.content import chunks as chunks
 from redkeep.keys.datafiles.content import text_of as text_of
+from redkeep.messages import tr
 from redkeep.rescue.disk.mountedfiles import CHUNK as CHUNK
 from redkeep.rescue.disk.mountedfiles import Content as Content
 from redkeep.rescue.disk.mountedfiles import Kind, MountedFiles, call_local
@@ -72,7 +73,7 @@ class Tree:
         """Returns the unresolved target of a symbolic link."""
         mounted_path = self._mounted_path(path, follow=False)
         if self._files.stat(mounted_path).kind != "symlink":
-            raise OSError(errno.EINVAL, "not a symbolic link", os.fsdecode(path))
+            raise OSError(errno.EINVAL, tr("not a symbolic link"), os.fsdecode(path))
         return self._files.link_target(mounted_path)
 
     def open(self, path: bytes) -> Content:
@@ -80,7 +81,7 @@ class Tree:
         self.on_access(path)
         mounted_path = self._mounted_path(path)
         if (kind := self._files.stat(mounted_path).kind) != "file":
-            raise OSError(errno.EINVAL, f"not a file but a {kind}", os.fsdecode(path))
+            raise OSError(errno.EINVAL, tr("not a file but a {kind}", kind=kind), os.fsdecode(path))
         return self._files.open(mounted_path)
 
     def real(self, path: bytes) -> bytes:
@@ -127,7 +128,7 @@ class Tree:
                 link_count += 1
                 target = self._files.link_target(mounted_path)
                 if link_count > _MAX_LINKS or len(pending_names) > _MAX_PENDING_NAMES or not target:
-                    raise OSError(errno.ELOOP, "too many links", os.fsdecode(path))
+                    raise OSError(errno.ELOOP, tr("too many links"), os.fsdecode(path))
                 if target.startswith(b"/"):
                     del mounted_paths[1:], real_names[:]  # start again at the root
                 pending_names += _components(target)[::-1]
@@ -139,9 +140,9 @@ class Tree:
     def _child(self, directory: bytes, name: bytes, path: bytes) -> bytes:
         """Returns the mounted path of a name in a directory, following mount points. ``path`` is only for errors."""
         if self._files.stat(directory).kind != "directory":
-            raise NotADirectoryError(errno.ENOTDIR, "not a directory", os.fsdecode(path))
+            raise NotADirectoryError(errno.ENOTDIR, tr("not a directory"), os.fsdecode(path))
         if name not in self._files.children(directory):
-            raise FileNotFoundError(errno.ENOENT, "no such file", os.fsdecode(path))
+            raise FileNotFoundError(errno.ENOENT, tr("no such file"), os.fsdecode(path))
         child = directory + b"/" + name
         return self._mounts.get(child, child)
 
@@ -182,13 +183,13 @@ def walk(
                 path = directory + b"/" + name
                 yield path, entry
                 if entry.kind == "unknown":
-                    skipped(Skipped(path, "its inode cannot be read"))
+                    skipped(Skipped(path, tr("its inode cannot be read")))
                 if entry.kind != "directory" or not enter(path, entry):
                     continue
                 if (entry.device, entry.inode) in visited:
-                    skipped(Skipped(path, "a directory that was already visited"))
+                    skipped(Skipped(path, tr("a directory that was already visited")))
                 elif depth >= _MAX_DEPTH:
-                    skipped(Skipped(path, f"more than {_MAX_DEPTH} directories deep"))
+                    skipped(Skipped(path, tr("more than {depth} directories deep", depth=_MAX_DEPTH)))
                 else:
                     visited.add((entry.device, entry.inode))
                     subdirectories.append((path, depth + 1))
@@ -201,7 +202,7 @@ def read_all(tree: Tree, path: bytes, limit: int = MAX_TEXT_BYTES) -> bytes:
     """Reads a whole file. Raises ``OSError`` (EFBIG) if it is larger than ``limit``."""
     with tree.open(path) as content:
         if content.size > limit:
-            raise OSError(errno.EFBIG, f"larger than {limit} bytes", os.fsdecode(path))
+            raise OSError(errno.EFBIG, tr("larger than {limit} bytes", limit=limit), os.fsdecode(path))
         return content.read(0, limit)
 
 
@@ -260,7 +261,7 @@ def error_text(error: OSError) -> str:
 def _components(path: bytes) -> list[bytes]:
     """Splits a path into names. An embedded NUL raises ``OSError``, never ``ValueError``."""
     if b"\0" in path:
-        raise OSError(errno.EINVAL, "a NUL in a path")
+        raise OSError(errno.EINVAL, tr("a NUL in a path"))
     return [part for part in path.split(b"/") if part and part != b"."]
 
 

@@ -9,6 +9,7 @@ from collections.abc import Iterator
 from contextlib import suppress
 from typing import IO, Any, cast
 
+from redkeep.messages import tr
 from redkeep.rescue.disk.tree import Content, error_text, text_of
 from redkeep.rescue.inspection.diskscan import DiskScan, read_settings_text
 from redkeep.rescue.inspection.settings import read_settings, relevant_settings
@@ -39,7 +40,7 @@ _FILE_TO_READ = re.compile(
 def describe_applications(scan: DiskScan) -> list[dict[str, Any]]:
     apps = [jar for path, _ in scan.index.jars[:_MAX_JARS] if (jar := _describe_jar(scan, path))]
     if len(scan.index.jars) > _MAX_JARS:
-        scan.not_looked_at.append(f"{len(scan.index.jars) - _MAX_JARS} more jars")
+        scan.not_looked_at.append(tr("{count} more jars", count=len(scan.index.jars) - _MAX_JARS))
     directories: dict[bytes, list[bytes]] = {}
     for path, _ in (*scan.index.settings, *scan.index.package_jsons):
         directory = path.rpartition(b"/")[0]
@@ -113,7 +114,9 @@ class _JarReader:
         with zipfile.ZipFile(file) as archive:
             entries = archive.infolist()
             if len(entries) > _MAX_ENTRIES:
-                raise _ZipBomb(f"{len(entries)} entries, but the limit is {_MAX_ENTRIES}")
+                raise _ZipBomb(
+                    tr("{count} entries, but the limit is {limit}", count=len(entries), limit=_MAX_ENTRIES)
+                )
             for entry in entries:
                 name = entry.filename
                 is_library = _LIBRARY_JAR.match(name.rpartition("/")[2])
@@ -125,7 +128,13 @@ class _JarReader:
                 with archive.open(entry) as opened:
                     data = opened.read(limit + 1)
                 if len(data) > limit:
-                    raise _ZipBomb(f"{name} unpacks to more than {limit >> 20} MiB: not unpacked")
+                    raise _ZipBomb(
+                        tr(
+                            "{name} unpacks to more than {limit} MiB: not unpacked",
+                            name=name,
+                            limit=limit >> 20,
+                        )
+                    )
                 self._bytes_left -= len(data)
                 if nested:
                     with suppress(*_ZIP_ERRORS):

@@ -7,6 +7,7 @@ from datetime import UTC, datetime
 from itertools import zip_longest
 from typing import Any
 
+from redkeep.messages import tr
 from redkeep.rescue.disk.tree import is_file, list_names, text_of, to_bytes
 from redkeep.rescue.inspection.diskscan import DiskScan
 
@@ -43,7 +44,9 @@ def _read_certificate(scan: DiskScan, path: str) -> dict[str, Any]:
             names = extension.value.get_values_for_type(x509.DNSName)
         issuer, expires = certificate.issuer.rfc4514_string(), certificate.not_valid_after_utc
     except (ValueError, x509.InvalidVersion, x509.DuplicateExtension, x509.UnsupportedGeneralNameType):
-        problem = "not a valid certificate" if is_file(scan.tree, to_bytes(path)) else "the file is missing"
+        problem = (
+            tr("not a valid certificate") if is_file(scan.tree, to_bytes(path)) else tr("the file is missing")
+        )
         return {"names": [], "issuer": "", "expires": None, "expired": None, "problem": problem}
     expired = expires < datetime.now(UTC)
     return {

@@ -11,6 +11,7 @@ from collections.abc import Iterator
 from shlex import quote
 from typing import Any
 
+from redkeep.messages import tr
 from redkeep.rescue.disk.tree import (
     Tree,
     first_bytes,
@@ -180,7 +181,9 @@ def _mysql_state(tree: Tree, directory: bytes) -> tuple[str, str]:
     Equal LSNs (log sequence numbers) do not prove a clean shutdown: the redo log might continue after its checkpoint.
     """
     if pid_file := next((name for name in list_names(tree, directory) if name.endswith(b".pid")), b""):
-        return "crashed", f"{text_of(pid_file)} still exists: the server was not shut down"
+        return "crashed", tr(
+            "{text_of} still exists: the server was not shut down", text_of=text_of(pid_file)
+        )
     ibdata = first_bytes(tree, directory + b"/ibdata1", 64)
     log = first_bytes(tree, directory + b"/ib_logfile0", 2048)
     is_known_format = log[:4] < b"\0\0\0\x67"  # the redo log begins with the number of its format
@@ -188,8 +191,11 @@ def _mysql_state(tree: Tree, directory: bytes) -> tuple[str, str]:
         flushed = struct.unpack_from(">Q", ibdata, _FLUSHED_LSN_OFFSET)[0]
         checkpoint = max(struct.unpack_from(">Q", log, offset)[0] for offset in _CHECKPOINT_OFFSETS)
         if flushed != checkpoint:
-            return "crashed", f"the redo log continues after LSN {flushed}, the last change in the data files"
-    return "unknown", "redkeep rescue mysql finds out whether it crashed"
+            return "crashed", tr(
+                "the redo log continues after LSN {flushed}, the last change in the data files",
+                flushed=flushed,
+            )
+    return "unknown", tr("redkeep rescue mysql finds out whether it crashed")
 
 
 def _mysql_version(scan: DiskScan, directory: bytes, frm_versions: set[int]) -> tuple[str, str]:
@@ -266,7 +272,7 @@ def describe_postgres(scan: DiskScan, directory: bytes) -> dict[str, Any] | None
     except OSError:
         return None
     clean = state in _POSTGRES_CLEAN_STATES
-    why = "it had been shut down" if clean else "it was running: its log has the latest changes"
+    why = tr("it had been shut down") if clean else tr("it was running: its log has the latest changes")
     version = scan.text(directory + b"/PG_VERSION", 100).strip()
     return _describe_without_tables(
         scan, directory, "PostgreSQL", version, "clean" if clean else "crashed", why
@@ -280,7 +286,12 @@ def _other_databases(scan: DiskScan) -> Iterator[dict[str, Any]]:
             continue
         flavor, image, data_path = _OTHER_PRODUCTS[name]
         version = _other_version(scan, flavor, directory)
-        why = f"start the image {image}:{version or 'VERSION'} on a copy, mounted at {data_path}"
+        why = tr(
+            "start the image {image}:{version} on a copy, mounted at {data_path}",
+            image=image,
+            version=version or "VERSION",
+            data_path=data_path,
+        )
         yield _describe_without_tables(scan, directory, flavor, version, "taken as files", why)
 
 

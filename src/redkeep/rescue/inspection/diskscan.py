@@ -7,6 +7,7 @@ from collections.abc import Iterator
 from dataclasses import dataclass, field
 from fnmatch import fnmatchcase
 
+from redkeep.messages import tr
 from redkeep.model.sizes import human
 from redkeep.rescue.disk.tree import (
     MAX_TEXT_BYTES,
@@ -79,7 +80,9 @@ class DiskScan:
                 for _, data, _ in data_chunks(content):
                     chunks.insert(-1, data)  # before the end of the file, which was read first
                     if sum(map(len, chunks)) >= 2 * _LONG_FILE_BYTES:
-                        self.note_unread(path, f"read only the start and the end of {human(content.size)}")
+                        self.note_unread(
+                            path, tr("read only the start and the end of {size}", size=human(content.size))
+                        )
                         break
                 return list(dict.fromkeys(text_of(b"\n".join(chunks)).splitlines()))
         except OSError as error:

@@ -12,6 +12,7 @@ from typing import Any
 
 import yaml
 
+from redkeep.messages import tr
 from redkeep.rescue.disk.tree import list_names, text_of, to_bytes
 from redkeep.rescue.inspection.diskscan import DiskScan
 from redkeep.rescue.inspection.settings import masked_command, parse_yaml
@@ -71,7 +72,7 @@ def _read_containers(scan: DiskScan) -> Iterator[tuple[bytes, str, Container]]:
         with suppress(ValueError, KeyError, TypeError, AttributeError, RecursionError):
             document = json.loads(text)
             settings, labels = document["Config"], document["Config"].get("Labels") or {}
-            title = f"container {str(document.get('Name', '')).lstrip('/')}"
+            title = tr("container {name}", name=str(document.get("Name", "")).lstrip("/"))
             command = " ".join(map(str, [document.get("Path", ""), *(document.get("Args") or [])]))
             container = Container(title, str(settings.get("Image", "")), command)
             for container_path, mount in document.get("MountPoints", {}).items():
@@ -100,7 +101,10 @@ def all_containers(scan: DiskScan) -> Iterator[Container]:
                 if not (match := re.fullmatch(r"services\.([\w-]+)\.(\w+)(?:\[\d+\])?", key)):
                     continue
                 service, setting = match.groups()
-                container = services.setdefault(service, Container(f"{text_of(path)}, service {service}"))
+                container = services.setdefault(
+                    service,
+                    Container(tr("{text_of}, service {service}", text_of=text_of(path), service=service)),
+                )
                 if setting == "image":
                     container.image = value
                 elif setting == "command":

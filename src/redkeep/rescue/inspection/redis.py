@@ -12,6 +12,7 @@ from redkeep.keys.datafiles.aof import TRUNCATED, AofReader, KeyCounter
 from redkeep.keys.datafiles.rdb import is_rdb, read_rdb
 from redkeep.keys.datafiles.reader import DamagedRdb
 from redkeep.keys.datafiles.suspects import Suspect
+from redkeep.messages import tr
 from redkeep.rescue.disk.tree import Content, is_file, list_names, text_of, to_bytes
 from redkeep.rescue.inspection import docker
 from redkeep.rescue.inspection.diskscan import DiskScan
@@ -81,8 +82,10 @@ def redis_data(scan: DiskScan) -> tuple[list[dict[str, Any]], list[dict[str, Any
     largest_first = [path for _, path in sorted(scan.index.redis, reverse=True)]
     paths = list(dict.fromkeys([*configured_by, *largest_first]))
     if len(paths) > _MAX_DATA_FILES:
-        what = (
-            f"{len(paths) - _MAX_DATA_FILES} smaller Redis data files: the limit is {_MAX_DATA_FILES} files"
+        what = tr(
+            "{count} smaller Redis data files: the limit is {limit} files",
+            count=len(paths) - _MAX_DATA_FILES,
+            limit=_MAX_DATA_FILES,
         )
         scan.not_looked_at.append(what)
 
@@ -139,7 +142,9 @@ def _find_configs(scan: DiskScan) -> list[dict[str, Any]]:
     configs = []
     paths = sorted(path for path in scan.by_real_path(scan.index.redis_conf) if b"sentinel" not in path)
     if len(paths) > _MAX_CONFIGURATIONS:
-        scan.not_looked_at.append(f"{len(paths) - _MAX_CONFIGURATIONS} more Redis configuration files")
+        scan.not_looked_at.append(
+            tr("{count} more Redis configuration files", count=len(paths) - _MAX_CONFIGURATIONS)
+        )
     for path in paths[:_MAX_CONFIGURATIONS]:
         settings, files = _read_config(scan, path)
         if settings.keys() & {"port", "dir", "bind", "save", "appendonly", "dbfilename"}:
@@ -265,12 +270,16 @@ def _why_unprotected(settings: dict[str, str], users: list[str]) -> str:
     if not reachable or settings.get("port") == "0":
         return ""
     if not needs_password and settings.get("protected-mode", "yes") == "no":
-        return f"no password, protected-mode no, listening on {', '.join(reachable)}"
+        return tr("no password, protected-mode no, listening on {addresses}", addresses=", ".join(reachable))
     if not needs_password and "bind" in settings and set(reachable) & {"0.0.0.0", "*", "::"}:
-        return f"no password, listening on {', '.join(reachable)}"
+        return tr("no password, listening on {addresses}", addresses=", ".join(reachable))
     # "$" marks a variable, whose value is unknown.
     if password and len(password) < 10 and "$" not in password:
-        return f"a password of {len(password)} characters, listening on {', '.join(reachable)}"
+        return tr(
+            "a password of {count} characters, listening on {addresses}",
+            count=len(password),
+            addresses=", ".join(reachable),
+        )
     return ""
 
 

@@ -15,6 +15,8 @@ from typing import Any
 
 import yaml
 
+from redkeep.messages import tr
+
 #: A real settings file stays below these limits. A larger file is data or an attack.
 _MAX_KEYS = 5_000
 _MAX_BYTES = 1 << 20
@@ -78,10 +80,15 @@ def cloud_of(text: str) -> str:
     return next((cloud for cloud, pattern in _CLOUD_KEYS.items() if pattern.search(text)), "")
 
 
+def _hidden(secret: str) -> str:
+    """Returns what a report shows instead of a secret. Inside a URL, a mark is found only if it begins after a bracket."""
+    return "(" + tr("{count} characters)", count=len(secret))
+
+
 def _masked_urls(text: str) -> str:
     """Replaces secrets in URLs and URL parameters with their length."""
     for pattern in (_URL_PASSWORD, _URL_PARAMETER, _PASSWORD_ONLY_URL):
-        text = pattern.sub(lambda m: f"{m['before']}({len(m['secret'])} characters)", text)
+        text = pattern.sub(lambda m: m["before"] + _hidden(m["secret"]), text)
     return text
 
 
@@ -109,7 +116,7 @@ def masked_command(text: str) -> str:
     if REVEAL.get():
         return text
     for pattern in _SECRETS_IN_COMMANDS:
-        text = pattern.sub(lambda m: f"{m['before']}({len(m['secret'].strip(_QUOTES))} characters)", text)
+        text = pattern.sub(lambda m: m["before"] + _hidden(m["secret"].strip(_QUOTES)), text)
     return _masked_urls(text)
 
 

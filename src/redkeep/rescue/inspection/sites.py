@@ -10,6 +10,7 @@ from typing import Any
 
 import crossplane
 
+from redkeep.messages import tr
 from redkeep.rescue.disk.tree import is_file, text_of, to_bytes
 from redkeep.rescue.inspection.diskscan import DiskScan
 
@@ -62,7 +63,7 @@ def nginx_configurations(scan: DiskScan) -> list[NginxConfig]:
     configs = [NginxConfig(scan, main, crossplane.parse) for main in main_files]
     for config in configs:
         if config.over_limit:
-            scan.note_unread(config.main, "too many files or directives; not all were read")
+            scan.note_unread(config.main, tr("too many files or directives; not all were read"))
     return configs
 
 
@@ -117,7 +118,7 @@ class NginxConfig:
                 parsed, errors = [], [{"error": type(error).__name__}]
         if errors:
             message = str(errors[0]["error"]).replace(str(copy), "").strip()
-            self._scan.note_unread(path, f"nginx configuration with an error: {message}")
+            self._scan.note_unread(path, tr("nginx configuration with an error: {message}", message=message))
         for directive in all_directives(parsed):
             directive["file"] = text_of(path)
         return parsed

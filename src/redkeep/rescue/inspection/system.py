@@ -13,6 +13,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
+from redkeep.messages import tr
 from redkeep.rescue import sandbox
 from redkeep.rescue.disk.tree import Tree, is_file, list_names, read_all, text_of, to_bytes, walk
 from redkeep.rescue.inspection.diskscan import DiskScan
@@ -92,7 +93,7 @@ def _rpm_packages(tree: Tree, directory: bytes) -> Packages:
     """Lists packages by running the operator's rpm in the sandbox, on a copy of the old host's package database."""
     rpm = shutil.which("rpm")
     if not rpm or not shutil.which("bwrap"):
-        note = "unpackaged programs cannot be identified: install rpm and bubblewrap on this computer"
+        note = tr("unpackaged programs cannot be identified: install rpm and bubblewrap on this computer")
         return Packages("rpm", note=note)
     with tempfile.TemporaryDirectory(prefix="redkeep-rescue-") as folder:
         work_dir = Path(folder)
@@ -110,7 +111,7 @@ def _rpm_packages(tree: Tree, directory: bytes) -> Packages:
             process.kill()
     installed = sorted(text_of(line) for line in lines if not line.startswith(b" "))
     programs = _program_paths(line[1:] for line in lines if line.startswith(b" "))
-    note = "rpm cannot read the list of packages: unpackaged programs cannot be identified"
+    note = tr("rpm cannot read the list of packages: unpackaged programs cannot be identified")
     return Packages("rpm", tuple(installed), programs, "" if installed else note)
 
 
@@ -123,7 +124,7 @@ def describe_system(scan: DiskScan) -> dict[str, Any]:
         skipped_before = len(scan.not_looked_at)
         user["keys"] = [key["comment"] or key["kind"] for key in authorized_keys(scan, user["home"])]
         if len(scan.not_looked_at) > skipped_before:
-            user["keys"].append("perhaps more keys: a file could not be read completely")
+            user["keys"].append(tr("perhaps more keys: a file could not be read completely"))
         for name in (b"authorized_keys", b"authorized_keys2"):
             path = to_bytes(user["home"]) + b"/.ssh/" + name
             if list_names(scan.tree, path.rpartition(b"/")[0]) and scan.text(path):

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import signal
 
+from redkeep.messages import tr
 from redkeep.rescue.disk.tree import Tree
 
 #: CPU time for one file. After ``SKIP_SECONDS``, the file is skipped. If the parser cannot be interrupted, the kernel
@@ -34,7 +35,7 @@ class TimeLimit:
 
     def _on_access(self, path: bytes) -> None:
         if path in self.slow_files:
-            raise TimeoutError(0, f"not read: it took longer than {SKIP_SECONDS} seconds")
+            raise TimeoutError(0, tr("not read: it took longer than {seconds} seconds", seconds=SKIP_SECONDS))
         self.current_file = path or self.current_file
         if self._active:
             self._set_timers(SKIP_SECONDS, KILL_SECONDS)

@@ -7,6 +7,7 @@ from collections.abc import Iterator
 from fnmatch import fnmatchcase
 from typing import Any
 
+from redkeep.messages import tr
 from redkeep.rescue.disk.tree import first_bytes, kind_at, text_of, to_bytes
 from redkeep.rescue.inspection.diskscan import DiskScan
 from redkeep.rescue.inspection.services import cron_lines
@@ -105,7 +106,7 @@ def preloaded_libraries(
         preloads += [(path, library) for library in _PRELOADED.findall("\n".join(scan.lines(path)))]
     for path, library in preloads:
         if not any(fnmatchcase(library, pattern) for pattern in _GOOD_LIBRARIES):
-            yield Sign("preload", path, f"preloads {library}")
+            yield Sign("preload", path, tr("preloads {library}", library=library))
 
 
 def suspicious_commands(

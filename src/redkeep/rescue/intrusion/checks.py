@@ -4,17 +4,22 @@ from __future__ import annotations
 
 from typing import Any
 
+from redkeep.messages import tr
 from redkeep.rescue.disk.tree import text_of
 from redkeep.rescue.inspection.diskscan import DiskScan
 from redkeep.rescue.intrusion import autostart, knownmalware, openports, traces, yararules
 
 _NOT_CHECKED = (
-    "memory and running processes: they were lost when the host stopped",
-    "programs are not compared with their packages, so a replaced sshd, PAM module or kernel module is not detected",
-    "deleted files, and changes that are only in a file system journal",
-    "web shells among the files of websites; files of containers, except programs in their /tmp",
-    "the contents of logs: only wiped logs are reported",
-    "known malware, except some miners; after extract: clamscan -ri BUNDLE/files, or yara -r RULES BUNDLE/files",
+    tr("memory and running processes: they were lost when the host stopped"),
+    tr(
+        "programs are not compared with their packages, so a replaced sshd, PAM module or kernel module is not detected"
+    ),
+    tr("deleted files, and changes that are only in a file system journal"),
+    tr("web shells among the files of websites; files of containers, except programs in their /tmp"),
+    tr("the contents of logs: only wiped logs are reported"),
+    tr(
+        "known malware, except some miners; after extract: clamscan -ri BUNDLE/files, or yara -r RULES BUNDLE/files"
+    ),
 )
 
 

@@ -12,6 +12,7 @@ from collections.abc import Iterator
 from dataclasses import replace
 from typing import Any
 
+from redkeep.messages import tr
 from redkeep.model.privateranges import is_public
 from redkeep.rescue.disk.tree import to_bytes
 from redkeep.rescue.inspection.diskscan import DiskScan
@@ -29,7 +30,12 @@ def containers_with_host_access(containers: list[dict[str, Any]]) -> Iterator[Si
         host_root_mount = next((mount["at"] for mount in container["mounts"] if mount["from"] == "/"), "")
         command = container["command"]
         if host_root_mount and (_ENTERS_HOST.search(command) or runs_remote_code(command)):
-            what = f"{container['name']} has the host's disk in {host_root_mount} and runs {command[:200]}"
+            what = tr(
+                "{container} has the host's disk in {path} and runs {command}",
+                container=container["name"],
+                path=host_root_mount,
+                command=command[:200],
+            )
             yield Sign("container", to_bytes(container["configuration"]), what)
 
 
@@ -41,14 +47,16 @@ def open_docker_signs(scan: DiskScan, services: list[dict[str, Any]], broken_int
         if not daemon.get("tlsverify"):
             settings = [(_DAEMON_JSON, str(host)) for host in daemon.get("hosts", [])]
     except (ValueError, TypeError, AttributeError, RecursionError):
-        scan.note_unread(_DAEMON_JSON, "not JSON")
+        scan.note_unread(_DAEMON_JSON, tr("not JSON"))
     for service in services:
         if "dockerd" in service["runs"] and "--tlsverify" not in service["runs"]:
             settings.append((to_bytes(service["file"]), service["runs"]))
     for path, text in settings:
         if address := _REMOTE_LISTENER.search(text):
             why = f"The intruder might have entered here. {RULES['docker-api'][1]}"
-            sign = Sign("docker-api", path, f"the Docker API listens on {address[0]} without TLS")
+            sign = Sign(
+                "docker-api", path, tr("the Docker API listens on {address} without TLS", address=address[0])
+            )
             yield replace(sign, severity="error", why=why) if broken_into else sign
 
 
@@ -65,12 +73,15 @@ def redis_file_signs(files: list[dict[str, Any]], configs: list[dict[str, Any]])
     for file in files:
         path = to_bytes(file["path"])
         if file["strange_place"]:
-            what = f"a Redis data file among cron jobs, SSH keys, start scripts or web pages ({file['bytes']} bytes)"
+            what = tr(
+                "a Redis data file among cron jobs, SSH keys, start scripts or web pages ({size} bytes)",
+                size=file["bytes"],
+            )
             yield Sign("redis-file", path, what)
         suspects = file.get("suspects", [])
         emptied = (file["keys"] or 0) <= len(suspects)  # only suspicious keys are left
         for suspect in suspects:
-            what = f"the key {suspect['key']} holds {suspect['value'][:120]}"
+            what = tr("the key {key} holds {value}", key=suspect["key"], value=suspect["value"][:120])
             is_cron_or_ssh_line = suspect["kind"] == "file to plant"
             if (is_cron_or_ssh_line and attacked) or (suspect["kind"] == "ransom note" and emptied):
                 yield Sign("redis-data", path, what)
@@ -79,7 +90,12 @@ def redis_file_signs(files: list[dict[str, Any]], configs: list[dict[str, Any]])
             else:
                 yield Sign("redis-text", path, what)
         for flush in file.get("flushes", []):
-            what = f"{flush['name']} at byte {flush['offset']}, command {flush['command']}"
+            what = tr(
+                "{flush} at byte {offset}, command {number}",
+                flush=flush["name"],
+                offset=flush["offset"],
+                number=flush["command"],
+            )
             yield Sign("redis-flush", path, what)
 
 

@@ -14,6 +14,7 @@ from typing import Any
 
 from redkeep.keys.datafiles.rdb import is_rdb
 from redkeep.keys.datafiles.suspects import payload_in
+from redkeep.messages import joined, tr, tr_in
 from redkeep.rescue.disk.tree import first_bytes, is_file, list_names, text_of, to_bytes, walk
 from redkeep.rescue.inspection.diskscan import DiskScan
 from redkeep.rescue.inspection.system import authorized_keys
@@ -43,8 +44,12 @@ def setuid_programs(scan: DiskScan) -> Iterator[Sign]:
         is_tool = _POWERFUL_TOOLS.search(path) and not path.startswith((b"/usr/lib/", b"/usr/share/"))
         runs_as_root = entry.mode & stat.S_ISUID and entry.uid == 0
         if runs_as_root and (is_tool or path.startswith(_USER_DIRS)):
-            what = "an interpreter or tool" if is_tool else "a program"
-            yield Sign("suid", path, f"{what} that any user can run as root (mode {entry.mode:04o})")
+            what = tr("an interpreter or tool") if is_tool else tr("a program")
+            yield Sign(
+                "suid",
+                path,
+                tr("{what} that any user can run as root (mode {mode:04o})", what=what, mode=entry.mode),
+            )
 
 
 def programs_in_tmp(scan: DiskScan, containers: list[dict[str, Any]]) -> Iterator[Sign]:
@@ -58,7 +63,7 @@ def programs_in_tmp(scan: DiskScan, containers: list[dict[str, Any]]) -> Iterato
                     files.append((path, path.removeprefix(layer), entry))
     for path, inner_path, entry in files:
         if not _HARMLESS_IN_TMP.fullmatch(inner_path) and first_bytes(scan.tree, path)[:4] == b"\x7fELF":
-            what = f"a program of {entry.size} bytes in a directory that all users can write to"
+            what = tr("a program of {size} bytes in a directory that all users can write to", size=entry.size)
             if _MINERS.search(path):
                 yield Sign("program-in-tmp", path, what, "error", "A known miner has this name.")
             else:
@@ -81,14 +86,16 @@ _REPORTED_LINES = {
 def suspicious_accounts(scan: DiskScan, users: list[dict[str, Any]]) -> Iterator[Sign]:
     for user in users:
         if user["uid"] == 0 and user["name"] != "root":
-            yield Sign("root-user", b"/etc/passwd", f"{user['name']} has uid 0")
+            yield Sign("root-user", b"/etc/passwd", tr("{name} has uid 0", name=user["name"]))
         if user["password"] == "empty" and user["logs_in"]:
-            yield Sign("empty-password", b"/etc/shadow", f"{user['name']} logs in without a password")
+            yield Sign(
+                "empty-password", b"/etc/shadow", tr("{name} logs in without a password", name=user["name"])
+            )
         directory = to_bytes(f"{user['home']}/.ssh")
         for name in list_names(scan.tree, directory):
             path = directory + b"/" + name
             if name.startswith(b"authorized_keys") and is_rdb(first_bytes(scan.tree, path)):
-                yield Sign("key-by-redis", path, "it begins with an RDB header")
+                yield Sign("key-by-redis", path, tr("it begins with an RDB header"))
 
 
 def ssh_keys(scan: DiskScan, users: list[dict[str, Any]]) -> Iterator[Sign]:
@@ -96,7 +103,9 @@ def ssh_keys(scan: DiskScan, users: list[dict[str, Any]]) -> Iterator[Sign]:
     for user in users:
         for key in authorized_keys(scan, str(user["home"])):
             path = to_bytes(key["file"])
-            what = f"{user['name']} logs in with the key {key['comment'][:80] or key['kind']}"
+            what = tr(
+                "{name} logs in with the key {key}", name=user["name"], key=key["comment"][:80] or key["kind"]
+            )
             yield Sign("key", path, _with_date(scan, path, what))
 
 
@@ -112,7 +121,11 @@ def system_settings(scan: DiskScan) -> Iterator[Sign]:
 
 def _with_date(scan: DiskScan, path: bytes, what: str) -> str:
     try:
-        return f"{what} (file modified {time.strftime('%Y-%m-%d', time.gmtime(scan.tree.stat(path).mtime))})"
+        return tr(
+            "{what} (file modified {date})",
+            what=what,
+            date=time.strftime("%Y-%m-%d", time.gmtime(scan.tree.stat(path).mtime)),
+        )
     except (OSError, ValueError, OverflowError):  # invalid date
         return what
 
@@ -158,7 +171,14 @@ def immutable_files(
             paths += [directory, *scan.files(directory)]
     for path in dict.fromkeys([*paths, *filter(None, reported_paths)]):
         if flags := scan.tree.flags(path):
-            yield Sign("immutable", path, f"it is {' and '.join(sorted(flags))}")
+            yield Sign(
+                "immutable",
+                path,
+                tr(
+                    "it is {flags}",
+                    flags=joined(tr_in("disk", " and "), (tr_in("disk", flag) for flag in sorted(flags))),
+                ),
+            )
 
 
 def wiped_logs(scan: DiskScan, users: list[dict[str, Any]]) -> Iterator[Sign]:
@@ -167,14 +187,14 @@ def wiped_logs(scan: DiskScan, users: list[dict[str, Any]]) -> Iterator[Sign]:
     for path in (*logs, *histories):
         with suppress(OSError):
             if scan.tree.target(path) == b"/dev/null":
-                yield Sign("wiped-log", path, "it is a link to /dev/null")
+                yield Sign("wiped-log", path, tr("it is a link to /dev/null"))
     empty_logs = [path for path in logs if is_file(scan.tree, path) and not scan.tree.stat(path).size]
     uses_rsyslog = scan.text(b"/etc/rsyslog.conf") and not list_names(scan.tree, b"/var/log/journal")
     empty_login_logs = {b"/var/log/secure", b"/var/log/auth.log"} & set(empty_logs)
     # One empty log is normal after log rotation. Several empty logs that include the login records are not.
     if uses_rsyslog and len(empty_logs) >= 3 and b"/var/log/wtmp" in empty_logs and empty_login_logs:
         listing = ", ".join(text_of(log) for log in empty_logs)
-        yield Sign("wiped-log", b"/var/log", f"empty: {listing}", "warning")
+        yield Sign("wiped-log", b"/var/log", tr("empty: {files}", files=listing), "warning")
 
 
 def ransom_notes(scan: DiskScan, databases: list[dict[str, Any]]) -> Iterator[Sign]:
@@ -187,7 +207,9 @@ def ransom_notes(scan: DiskScan, databases: list[dict[str, Any]]) -> Iterator[Si
         if database["flavor"] == "MongoDB":
             if note := NOTE_NAME.search(_read_start(scan, data_dir + b"/_mdb_catalog.wt")):
                 yield Sign(
-                    "ransom", data_dir + b"/_mdb_catalog.wt", f"a collection named {text_of(note[0][:80])}"
+                    "ransom",
+                    data_dir + b"/_mdb_catalog.wt",
+                    tr("a collection named {name}", name=text_of(note[0][:80])),
                 )
             continue
         for schema in list_names(scan.tree, data_dir):
@@ -200,7 +222,9 @@ def ransom_notes(scan: DiskScan, databases: list[dict[str, Any]]) -> Iterator[Si
                     yield Sign("ransom", path, line)
                 elif NOTE_NAME.search(schema + b"/" + name):
                     # After a crash, the note's text might be only in the redo log, so the name alone is reported.
-                    what = "its name looks like a ransom note; to read the table, use redkeep rescue mysql"
+                    what = tr(
+                        "its name looks like a ransom note; to read the table, use redkeep rescue mysql"
+                    )
                     yield Sign("ransom", path, what)
 
 

@@ -7,6 +7,7 @@ from typing import Any
 
 from redkeep.errors import UsageError
 from redkeep.libraries import require
+from redkeep.messages import tr
 from redkeep.rescue.disk.tree import walk
 from redkeep.rescue.inspection.diskscan import DiskScan
 from redkeep.rescue.intrusion.rules import Sign
@@ -24,8 +25,10 @@ def compile_rules(file: str) -> Any:
     try:
         return yara.compile(filepath=file)
     except (yara.Error, OSError) as error:
-        hint = "give a text file with valid YARA rules"
-        raise UsageError(f"the rules cannot be used: {error}", where=file, next=hint) from None
+        hint = tr("give a text file with valid YARA rules")
+        raise UsageError(
+            tr("the rules cannot be used: {error}", error=error), where=file, next=hint
+        ) from None
 
 
 def matches(scan: DiskScan, rules: Any) -> Iterator[Sign]:
@@ -40,19 +43,24 @@ def matches(scan: DiskScan, rules: Any) -> Iterator[Sign]:
             too_large += 1
             continue
         if match_count >= _MAX_MATCHES:
-            scan.not_looked_at.append(f"YARA: stopped after {match_count:,} matches")
+            scan.not_looked_at.append(tr("YARA: stopped after {count:,} matches", count=match_count))
             break
         try:
             with scan.tree.open(path) as content:
                 found = rules.match(data=content.read(0, entry.size), timeout=_FILE_TIMEOUT_S)
         except (OSError, yara.Error) as error:
-            scan.note_unread(path, f"not matched with YARA: {error}")
+            scan.note_unread(path, tr("not matched with YARA: {error}", error=error))
             continue
         match_count += len(found)
         for match in found:
             tags = f" ({', '.join(match.tags)})" if match.tags else ""
             yield Sign(
-                "yara", path, f"matches {match.rule}{tags}", why=str(match.meta.get("description", ""))
+                "yara",
+                path,
+                tr("matches {rule}{tags}", rule=match.rule, tags=tags),
+                why=str(match.meta.get("description", "")),
             )
     if too_large:
-        scan.not_looked_at.append(f"YARA: {too_large:,} files larger than {_MAX_FILE_BYTES >> 20} MiB")
+        scan.not_looked_at.append(
+            tr("YARA: {count:,} files larger than {size} MiB", count=too_large, size=_MAX_FILE_BYTES >> 20)
+        )

@@ -9,6 +9,7 @@ from dataclasses import dataclass, field
 from typing import Any, get_args
 
 from redkeep.errors import SpecError, UsageError
+from redkeep.messages import tr
 from redkeep.model.deploymentfile.load import load
 from redkeep.model.deploymentfile.spec import Eviction
 from redkeep.model.sizes import format_size, parse_size
@@ -115,7 +116,9 @@ def plan_deployments(facts: dict[str, Any], hosts: Sequence[dict[str, str]]) -> 
         try:
             load(deployment.text, deployment.file)
         except SpecError as error:  # only the option --host can cause this
-            what = f"{deployment.file}, mode {deployment.mode}: {error.what}"
+            what = tr(
+                "{file}, mode {mode}: {what}", file=deployment.file, mode=deployment.mode, what=error.what
+            )
             raise UsageError(what, where="--host", next=error.next.split("\n")[0]) from None
     _assign_data(datasets, planned)
     return planned
@@ -137,12 +140,23 @@ def _assign_ports(
             by_port[deployment.port] = deployment
             continue
         if other and not data_bytes(deployment) and not deployment.main_config.get("container"):
-            other.notes.append(f"{path} is left out: it has no data, and also uses port {deployment.port}")
+            other.notes.append(
+                tr(
+                    "{path} is left out: it has no data, and also uses port {port}",
+                    path=path,
+                    port=deployment.port,
+                )
+            )
             continue
         if other:
             other_path = one_line(other.main_config["path"])
             deployment.notes.append(
-                f"{path} gets a new port, because {other_path} also uses {deployment.port}: update the applications"
+                tr(
+                    "{path} gets a new port, because {other_path} also uses {port}: update the applications",
+                    path=path,
+                    other_path=other_path,
+                    port=deployment.port,
+                )
             )
         deployment.new_port = next(
             port for port in range(deployment.port or 6379, 1 << 16) if port not in by_port
@@ -203,8 +217,8 @@ def _group_configurations(redis: Mapping[str, Any]) -> Iterator[RescuedDeploymen
     ungrouped = list(redis["configurations"])
     if members := [config for config in ungrouped if _last_value(config, "cluster-enabled") == "yes"]:
         notes = [
-            "3 shards with one replica each are a guess: the old nodes.conf lists the real members",
-            "one disk of a Cluster holds a part of the keys: rescue the disks of all its primaries",
+            tr("3 shards with one replica each are a guess: the old nodes.conf lists the real members"),
+            tr("one disk of a Cluster holds a part of the keys: rescue the disks of all its primaries"),
         ]
         yield RescuedDeployment("cluster", members, replicas=1, notes=notes)
     ungrouped = [config for config in ungrouped if config not in members]
@@ -216,11 +230,20 @@ def _group_configurations(redis: Mapping[str, Any]) -> Iterator[RescuedDeploymen
             if sentinel["port"] in (str(_port(config)), _primary_address(config)[1])
         ]
         ungrouped = [config for config in ungrouped if config not in monitored]
-        notes = [f"{one_line(sentinel['path'])} monitored this server: a replica and 3 Sentinels are planned"]
+        notes = [
+            tr(
+                "{one_line} monitored this server: a replica and 3 Sentinels are planned",
+                one_line=one_line(sentinel["path"]),
+            )
+        ]
         yield RescuedDeployment("sentinel", monitored, replicas=1, name=sentinel["name"], notes=notes)
     for config in ungrouped:
         host, port = _primary_address(config)
-        note = f"this server was a replica of {host} {port}, which was exposed too, and has newer data if it still runs"
+        note = tr(
+            "this server was a replica of {host} {port}, which was exposed too, and has newer data if it still runs",
+            host=host,
+            port=port,
+        )
         notes = [note] if host else []
         yield RescuedDeployment("standalone", [config], replicas=1 if host else 0, notes=notes)
 
@@ -344,11 +367,19 @@ tls: auto
 
 #: Names of settings that are not copied, separated by spaces -> the effect on applications.
 _DROPPED_SETTINGS = {
-    "requirepass": "the password was exposed: applications get a new one",
-    "aclfile user": "ACL users are not copied: applications authenticate as the user `default`, with only a password",
-    "rename-command": "renamed commands have their original names again; applications may use them if their ACL allows it",
-    "loadmodule": "modules are not loaded: an intruder might have installed them. Keys of a module's type need that module",
-    "unixsocket": "the Unix socket is gone: applications that used it must connect to the address and port",
+    "requirepass": tr("the password was exposed: applications get a new one"),
+    "aclfile user": tr(
+        "ACL users are not copied: applications authenticate as the user `default`, with only a password"
+    ),
+    "rename-command": tr(
+        "renamed commands have their original names again; applications may use them if their ACL allows it"
+    ),
+    "loadmodule": tr(
+        "modules are not loaded: an intruder might have installed them. Keys of a module's type need that module"
+    ),
+    "unixsocket": tr(
+        "the Unix socket is gone: applications that used it must connect to the address and port"
+    ),
 }
 
 
@@ -358,19 +389,30 @@ def _add_notes(deployment: RescuedDeployment, files: Sequence[Mapping[str, Any]]
     for configuration in deployment.configurations:
         where, reason = one_line(configuration["path"]), one_line(configuration["open"])
         if reason:
-            changes.append(f"{where} was open ({reason}): every connection now needs a password")
+            changes.append(
+                tr(
+                    "{where} was open ({reason}): every connection now needs a password",
+                    where=where,
+                    reason=reason,
+                )
+            )
         present = {setting["key"] for setting in configuration["settings"]}
         changes += [
             f"{where}: {text}" for keys, text in _DROPPED_SETTINGS.items() if present & set(keys.split())
         ]
         if _persistence(configuration) == "none":
-            notes.append("the old server saved nothing: set `persistence: rdb` unless it is only a cache")
+            notes.append(tr("the old server saved nothing: set `persistence: rdb` unless it is only a cache"))
         if not _maxmemory(configuration):
-            notes.append("the old server had no maxmemory: set one, to protect the host's memory")
+            notes.append(tr("the old server had no maxmemory: set one, to protect the host's memory"))
     if any(file.get("flushes") for file in files):
-        notes.append("the append-only file holds a FLUSHALL or FLUSHDB, from malware or from the application")
+        notes.append(
+            tr("the append-only file holds a FLUSHALL or FLUSHDB, from malware or from the application")
+        )
     if versions := [int(file["rdb_version"]) for file in files if file.get("rdb_version")]:
         notes.append(
-            f"the data is RDB version {max(versions)}, so the new engine must read that version; "
-            "the command `redkeep rescue redis` lists such engines"
+            tr(
+                "the data is RDB version {version}, so the new engine must read that version; "
+                "the command `redkeep rescue redis` lists such engines",
+                version=max(versions),
+            )
         )

@@ -10,6 +10,7 @@ from collections.abc import Iterator
 from contextlib import suppress
 from typing import Any
 
+from redkeep.messages import tr
 from redkeep.rescue.disk.tree import is_file, list_names, text_of, to_bytes
 from redkeep.rescue.inspection.applications import jar_entry_names
 from redkeep.rescue.inspection.databases import mysql_config_files
@@ -159,7 +160,7 @@ def _redis_secrets(scan: DiskScan, inspection: dict[str, Any]) -> Iterator[Secre
 
 def _database_secrets(scan: DiskScan, inspection: dict[str, Any]) -> Iterator[Secret]:
     for database in inspection["databases"]:
-        yield database["path"], "the database's accounts", "database password"
+        yield database["path"], tr("the database's accounts"), "database password"
     for path in mysql_config_files(scan.tree):
         if re.search(r"^[ \t]*+password[ \t]*+=[ \t]*+\S", scan.text(path), re.MULTILINE | re.IGNORECASE):
             yield text_of(path), "password", "database password"
@@ -169,21 +170,21 @@ def _web_secrets(scan: DiskScan, inspection: dict[str, Any]) -> Iterator[Secret]
     for site in inspection["sites"]:
         for key in site["keys"]:
             if "PRIVATE KEY-----" in scan.text(to_bytes(key), 1 << 20):
-                yield key, ", ".join(site["names"]) or "a certificate's key", "TLS key"
+                yield key, ", ".join(site["names"]) or tr("a certificate's key"), "TLS key"
     for directory in (b"/etc/nginx", b"/etc/httpd", b"/etc/apache2"):
         for path in scan.files(directory):
             if b"htpasswd" in path:
-                yield text_of(path), "passwords for HTTP authentication", "account password"
+                yield text_of(path), tr("passwords for HTTP authentication"), "account password"
 
 
 def _account_secrets(scan: DiskScan, inspection: dict[str, Any]) -> Iterator[Secret]:
     system = inspection["system"]
     for user in system["users"]:
         if user.get("password") == "set":
-            yield "/etc/shadow", f"the account {user['name']}", "account password"
+            yield "/etc/shadow", tr("the account {name}", name=user["name"]), "account password"
     for path in scan.files(b"/etc/ssh"):
         if re.search(rb"/ssh_host_\w+_key$", path):
-            yield text_of(path), "this host's own key", "SSH host key"
+            yield text_of(path), tr("this host's own key"), "SSH host key"
     homes = {b"/root", *(b"/home/" + name for name in list_names(scan.tree, b"/home"))}
     homes |= {to_bytes(account["home"].rstrip("/")) for account in system["users"] if account.get("logs_in")}
     for home in sorted(home for home in homes if home.count(b"/") > 0):
@@ -204,9 +205,9 @@ def _command_secrets(scan: DiskScan, inspection: dict[str, Any]) -> Iterator[Sec
         text = _script_text(scan, to_bytes(file))
         if file.endswith("/.git/config"):
             if re.search(r"://(?:[^\s:/@]*:[^\s/@]+|[^\s:/@]{20,})@", text):
-                yield file, "a password or token in a URL", "account elsewhere"
+                yield file, tr("a password or token in a URL"), "account elsewhere"
         elif any(masked_command(line[:2000]) != line[:2000] for line in text.splitlines()):
-            yield file, "a password passed to a command", "application secret"
+            yield file, tr("a password passed to a command"), "application secret"
 
 
 def _script_text(scan: DiskScan, path: bytes) -> str:
@@ -222,7 +223,7 @@ def _home_secrets(scan: DiskScan, home: bytes) -> Iterator[Secret]:
     for path in scan.files(home + b"/.ssh"):
         header = scan.text(path, 64 << 10)[:200]
         if header.startswith(("-----BEGIN", "PuTTY-User-Key-File")) and "PUBLIC" not in header:
-            yield text_of(path), "a user's private key", "SSH key"
+            yield text_of(path), tr("a user's private key"), "SSH key"
     for name, kind in _HOME_SECRETS.items():
         path = home + b"/" + name.encode()
         if is_file(scan.tree, path):
@@ -230,4 +231,4 @@ def _home_secrets(scan: DiskScan, home: bytes) -> Iterator[Secret]:
     for history in (b".bash_history", b".zsh_history", b".mysql_history", b".rediscli_history"):
         path = home + b"/" + history
         if re.search(r"pass|token|secret|-p\S", scan.text(path, 4 << 20), re.IGNORECASE):
-            yield text_of(path), "passwords in the command history", "account password"
+            yield text_of(path), tr("passwords in the command history"), "account password"

@@ -1,4 +1,4 @@
-"""Renders REBUILD.md, the instructions for a new host, from the template of the same name in this folder.
+"""Renders REBUILD.md, the instructions for a new host, in the language of the terminal.
 
 Names from the old disk are untrusted, and must not be able to add Markdown. So each name is written as inline code.
 Commands are indented code blocks, and omit any name that cannot be printed on one line.
@@ -14,6 +14,10 @@ from shlex import quote
 from typing import Any
 
 from redkeep.clients.template import render
+from redkeep.messages import joined, tr
+from redkeep.messages.language import CHINESE, ENGLISH, language
+from redkeep.messages.recognition import recognized
+from redkeep.messages.translation import translated
 from redkeep.model.sizes import human
 from redkeep.rescue.disk.tree import shorten
 from redkeep.rescue.inspection.databases import binlog_command
@@ -31,26 +35,50 @@ from redkeep.usecases.init import one_line
 
 #: How to replace each kind of secret that ``exposedsecrets.py`` finds, most urgent first.
 _ADVICE_BY_KIND: dict[str, str] = {
-    "cloud key": "It gives access to the whole account: disable it in the console now (CAM, RAM, IAM), and check\n"
-    "in the audit log what it was used for. Create the new key for a user with few rights.",
-    "payment key": "It can move money. Replace it now in the merchant console (WeChat Pay, Alipay, Stripe), and\n"
-    "check the latest refunds and transfers.",
-    "account elsewhere": "Revoke it where it is used (Git host, registry, cluster), and check the latest logins there.",
-    "SSH key": "Make a new pair. Remove the old public key from every authorized_keys file and every Git host.",
-    "VPN key": "Revoke the peer at the other end of the tunnel: the key gives access to your network.",
-    "private key": "Find out what trusts this key, give it a new one, and have the old one revoked.",
-    "TLS key": "Make a new key with the new certificate, and have the old certificate revoked by its issuer.",
-    "TLS account": "Register a new account with the issuer (certbot, acme.sh); deactivate the old one.",
-    "SSH host key": "The new system has its own host key. Remove the old one on each client: ssh-keygen -R HOST.",
-    "account password": "Use keys for SSH. Change the password wherever it was used, too.",
-    "database password": "Make new accounts with new passwords and only the rights that they need.",
-    "Redis password": "redkeep makes a new one on the first apply; redkeep client prints the application's settings.",
-    "mail password": "Change it at the mail provider. Check whether mail was sent in your name.",
-    "password of another service": "Change it in that service. Also check whether the service is open to the internet.",
-    "application secret": "Change it. Until then, an intruder can forge sessions, tokens and signed links.",
+    tr("cloud key"): tr(
+        "It gives access to the whole account: disable it in the console now (CAM, RAM, IAM), and check\n"
+        "in the audit log what it was used for. Create the new key for a user with few rights."
+    ),
+    tr("payment key"): tr(
+        "It can move money. Replace it now in the merchant console (WeChat Pay, Alipay, Stripe), and\n"
+        "check the latest refunds and transfers."
+    ),
+    tr("account elsewhere"): tr(
+        "Revoke it where it is used (Git host, registry, cluster), and check the latest logins there."
+    ),
+    tr("SSH key"): tr(
+        "Make a new pair. Remove the old public key from every authorized_keys file and every Git host."
+    ),
+    tr("VPN key"): tr(
+        "Revoke the peer at the other end of the tunnel: the key gives access to your network."
+    ),
+    tr("private key"): tr("Find out what trusts this key, give it a new one, and have the old one revoked."),
+    tr("TLS key"): tr(
+        "Make a new key with the new certificate, and have the old certificate revoked by its issuer."
+    ),
+    tr("TLS account"): tr(
+        "Register a new account with the issuer (certbot, acme.sh); deactivate the old one."
+    ),
+    tr("SSH host key"): tr(
+        "The new system has its own host key. Remove the old one on each client: ssh-keygen -R HOST."
+    ),
+    tr("account password"): tr("Use keys for SSH. Change the password wherever it was used, too."),
+    tr("database password"): tr("Make new accounts with new passwords and only the rights that they need."),
+    tr("Redis password"): tr(
+        "redkeep makes a new one on the first apply; redkeep client prints the application's settings."
+    ),
+    tr("mail password"): tr("Change it at the mail provider. Check whether mail was sent in your name."),
+    tr("password of another service"): tr(
+        "Change it in that service. Also check whether the service is open to the internet."
+    ),
+    tr("application secret"): tr(
+        "Change it. Until then, an intruder can forge sessions, tokens and signed links."
+    ),
 }
 #: Secrets that give access beyond the old host.
-_URGENT_KINDS = ("cloud key", "payment key", "account elsewhere", "SSH key", "VPN key")
+_URGENT_KINDS = (tr("cloud key"), tr("payment key"), tr("account elsewhere"), tr("SSH key"), tr("VPN key"))
+#: Language -> its template in this folder. All templates have the same commands and section numbers.
+_TEMPLATES = {ENGLISH: "REBUILD.md", CHINESE: "REBUILD.zh.md"}
 #: Maximum number of items in a list of REBUILD.md.
 _MAX_LINES = 40
 #: Cron jobs of Debian, Ubuntu and CentOS packages, which a new system already has.
@@ -96,11 +124,11 @@ def render_instructions(
     quoted_site_dirs = " ".join(quote(paths.web_root + path) for path in site_dirs["linked"])
     script_filter = "-type f -iregex '.*\\.\\(php[0-9]*\\|phtml\\|phar\\|jsp\\|sh\\|py\\|pl\\)'"
     values = {
-        "hostname": _inline_code(str(system.get("hostname") or "the old host")),
+        "hostname": _inline_code(str(system.get("hostname") or translated(tr("the old host")))),
         "source": _inline_code(paths.source),
-        "system": _inline_code(str(system.get("name") or "no known system")),
+        "system": _inline_code(str(system.get("name") or translated(tr("no known system")))),
         "signs": [
-            f"{_inline_code(sign['subject'])}: {_escaped(sign['evidence'][:200])}"
+            f"{_inline_code(sign['subject'])}: {_escaped(translated(sign['evidence'])[:200])}"
             for sign in signs[:_MAX_LINES]
         ],
         "more_signs": max(0, len(signs) - _MAX_LINES),
@@ -112,7 +140,7 @@ def render_instructions(
         "bundle_name": _inline_code(paths.bundle),
         "source_to_extract": "" if paths.is_bundle else quote(one_line(paths.source)),
         "urgent": [
-            f"{secret['kind']}: {_secret_location(secret)}"
+            translated(tr(secret["kind"]) + ": " + _secret_location(secret))
             for secret in exposed
             if secret["kind"] in _URGENT_KINDS
         ][:50],
@@ -131,7 +159,7 @@ def render_instructions(
         ],
         "jobs": list(_job_lines(inspection["services"])),
         "exposed": [
-            {"kind": kind, "count": len(places), "how": advice, "places": places}
+            {"kind": translated(kind), "count": len(places), "how": translated(advice), "places": places}
             for kind, advice in _ADVICE_BY_KIND.items()
             if (places := [_secret_location(secret) for secret in exposed if secret["kind"] == kind])
         ],
@@ -140,8 +168,17 @@ def render_instructions(
         **_site_values(facts["nginx"], inspection["sites"], paths),
         **_not_extracted_values(inspection["not_taken"], paths),
     }
-    template = files("redkeep.rescue.rebuild").joinpath("REBUILD.md").read_text(encoding="utf-8")
-    return render(template, values).rstrip("\n") + "\n"
+    return render(_template(language()), values).rstrip("\n") + "\n"
+
+
+def language_of(instructions: bytes) -> str | None:
+    """Returns the language of an existing REBUILD.md by its title, or ``None`` for another file."""
+    titles = {name: _template(name).partition("{{")[0].encode() for name in _TEMPLATES}
+    return next((name for name, title in titles.items() if instructions.startswith(title)), None)
+
+
+def _template(name: str) -> str:
+    return files("redkeep.rescue.rebuild").joinpath(_TEMPLATES[name]).read_text(encoding="utf-8")
 
 
 def _inline_code(text: str) -> str:
@@ -153,12 +190,13 @@ def _inline_code(text: str) -> str:
 
 
 def _escaped(text: str) -> str:
-    """Escapes Markdown and HTML in a sentence that contains text from the disk."""
-    return re.sub(r"([\\`*_{}\[\]<>#|~&!])", r"\\\1", one_line(text))
+    """Translates a sentence that contains text from the disk, and escapes Markdown and HTML in it."""
+    return re.sub(r"([\\`*_{}\[\]<>#|~&!])", r"\\\1", one_line(translated(text)))
 
 
 def _secret_location(secret: dict[str, str]) -> str:
-    return _inline_code(secret["where"]) + (f": {_inline_code(secret['what'])}" if secret["what"] else "")
+    what = translated(secret["what"])
+    return _inline_code(secret["where"]) + (f": {_inline_code(what)}" if what else "")
 
 
 def _deployment_values(
@@ -173,14 +211,16 @@ def _deployment_values(
         words += ["--without-intruders"] if data.suspects else []
         words += [f"--work rescued-redis-{number}"] if len(deployment.data) > 1 else []
         import_commands.append(" ".join([*words, f"--into {deployment.file}"]))
-    heading = f"{deployment.file}: {deployment.mode}, port {deployment.port}"
+    heading = tr(
+        "{file}: {mode}, port {port}", file=deployment.file, mode=deployment.mode, port=deployment.port
+    )
     return {
-        "heading": heading if deployment_count > 1 else "",
+        "heading": translated(heading) if deployment_count > 1 else "",
         "file": deployment.file,
         "file_option": "" if deployment.file == "redkeep.yaml" else f" -f {deployment.file}",
         "imports": import_commands,
-        "undecided": [_inline_code(data.title) for data in deployment.undecided],
-        "data": [_inline_code(data.title) for data in deployment.data],
+        "undecided": [_inline_code(translated(data.title)) for data in deployment.undecided],
+        "data": [_inline_code(translated(data.title)) for data in deployment.data],
         "notes": list(map(_escaped, deployment.changes + deployment.notes)),
     }
 
@@ -202,7 +242,9 @@ def _database_values(inspection: dict[str, Any], paths: RebuildPaths) -> dict[st
         databases.append(
             {
                 "path": _inline_code(path),
-                "about": f"{product}, which had crashed" if crashed else product,
+                "about": translated(tr("{product}, which had crashed", product=product))
+                if crashed
+                else product,
                 "files": "" if subcommand else paths.in_bundle(path),
                 "why": _escaped(database["why"]),
                 "dump": dump if subcommand and path.isprintable() else "",
@@ -212,20 +254,29 @@ def _database_values(inspection: dict[str, Any], paths: RebuildPaths) -> dict[st
         )
     for container in inspection["containers"][:50]:
         line = f"{_inline_code(container['name'])}: {_inline_code(container['image'])}"
-        line += "".join(
-            f", {_inline_code(mount['at'])} is {_inline_code(mount['from'])}"
-            for mount in container["mounts"][:20]
+        line += joined(
+            "",
+            [
+                tr(
+                    ", {inside} is {outside}",
+                    inside=_inline_code(mount["at"]),
+                    outside=_inline_code(mount["from"]),
+                )
+                for mount in container["mounts"][:20]
+            ],
         )
         if container["files"]:
-            line += f"; files that it wrote elsewhere are in {paths.in_bundle(container['files'])}"
-        containers.append(line)
+            line += tr(
+                "; files that it wrote elsewhere are in {path}", path=paths.in_bundle(container["files"])
+            )
+        containers.append(translated(line))
     compose_files = dict.fromkeys(
         container["compose"] for container in inspection["containers"] if container["compose"]
     )
     return {
         "databases": databases,
         "dumps": [
-            f"{_inline_code(file['path'])}: {human(file['bytes'])}, {file['date']}"
+            f"{_inline_code(file['path'])}: {human(file['bytes'])}, {translated(file['date'])}"
             for file in inspection["dumps"][:20]
         ],
         "containers": containers,
@@ -281,9 +332,11 @@ def _site_values(
     certbot = _on_new_host(" ".join(["certbot --nginx", *(f"-d {name}" for name in domains[:50])]))
     review_lines, module_commands, site_lines = [], [], []
     for note in nginx["look_at"]:
-        line = f" line {note['line']}" if note["line"] else ""
+        place = _inline_code(note["file"])
+        if note["line"]:
+            place = translated(tr("{file} line {number}", file=place, number=note["line"]))
         directive = f": {_inline_code(note['directive'])}" if note["directive"] else ""
-        review_lines.append(f"{_inline_code(note['file'])}{line}{directive}: {_escaped(note['why'])}")
+        review_lines.append(f"{place}{directive}: {_escaped(note['why'])}")
     if nginx["modules"]:
         packages = " ".join(f"libnginx-mod-{name}" for name in nginx["modules"])
         module_commands.append(_on_new_host(f"apt-get install -y nginx {packages}"))
@@ -295,10 +348,19 @@ def _site_values(
     for site in sites:
         title, ports = (", ".join(map(_inline_code, site[key][:10])) for key in ("names", "listens"))
         backends = dict.fromkeys(server for proxy in site["proxies"] for server in proxy["servers"])
-        proxies_to = f", in front of {', '.join(map(_inline_code, list(backends)[:20]))}" if backends else ""
-        site_lines.append(
-            f"{title or 'no name'} on {ports or '80'}{proxies_to}; defined in {_inline_code(site['file'])}"
+        proxies_to = (
+            tr(", in front of {servers}", servers=", ".join(map(_inline_code, list(backends)[:20])))
+            if backends
+            else ""
         )
+        line = tr(
+            "{names} on {ports}{proxies_to}; defined in {file}",
+            names=title or tr("no name"),
+            ports=ports or "80",
+            proxies_to=proxies_to,
+            file=_inline_code(site["file"]),
+        )
+        site_lines.append(translated(line))
     return {
         "apache": _copy_command(apache_files, paths) if apache_files else "",
         "nginx": list(_nginx_install_commands(nginx, paths)) if nginx["files"] else [],
@@ -328,17 +390,25 @@ def _not_extracted_values(not_taken: dict[str, Any] | None, paths: RebuildPaths)
     lines of the command that extracts the largest items.
     """
     if not_taken is None:
-        what = "Everything that is not in the bundle. To get a list, run `extract` again."
-        return {"not_extracted": [what], "extract_more": []}
+        what = tr("Everything that is not in the bundle. To get a list, run `extract` again.")
+        return {"not_extracted": [translated(what)], "extract_more": []}
     shown, rest_count, rest_bytes = largest_entries(not_taken, _MAX_LINES)
     checklist = []
     for entry in shown:
-        details = filter(None, [human(entry["bytes"]) if entry["bytes"] else "", _escaped(entry["what"])])
+        details = filter(
+            None, [human(entry["bytes"]) if entry["bytes"] else "", _escaped(recognized(entry["what"]))]
+        )
         checklist.append(f"{_inline_code(entry['path'])}: {', '.join(details)}")
     if rest_count:
-        where = "`not-taken.json` of the bundle" if paths.is_bundle else "`redkeep rescue inspect --json`"
-        checklist.append(f"{rest_count:,} more, {human(rest_bytes)} in all: listed in {where}")
+        where = tr("`not-taken.json` of the bundle") if paths.is_bundle else "`redkeep rescue inspect --json`"
+        rest = tr(
+            "{count:,} more, {size} in all: listed in {where}",
+            count=rest_count,
+            size=human(rest_bytes),
+            where=where,
+        )
+        checklist.append(translated(rest))
     if not_taken["installed"]:
-        what = "Programs, logs, caches, temporary files and container images"
-        checklist.append(f"{what}: {_escaped(excluded_summary(not_taken))}")
+        what = tr("Programs, logs, caches, temporary files and container images")
+        checklist.append(f"{translated(what)}: {_escaped(excluded_summary(not_taken))}")
     return {"not_extracted": checklist, "extract_more": extract_command(not_taken)}

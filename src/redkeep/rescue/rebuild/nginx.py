@@ -14,6 +14,7 @@ from pathlib import PurePosixPath
 from posixpath import dirname, join, normpath
 from typing import Any
 
+from redkeep.messages import tr
 from redkeep.rescue.disk.tree import Tree, is_directory, text_of, to_bytes, walk
 from redkeep.rescue.inspection.diskscan import DiskScan
 from redkeep.rescue.inspection.sites import Directive, NginxConfig, all_directives, nginx_configurations
@@ -70,25 +71,31 @@ _TEMP_OR_HIDDEN = re.compile(r"/(?:tmp|var/tmp|dev/shm)(?:/|$)|/\.")
 
 #: Pattern for a directive with its arguments, and why it needs review.
 _REVIEW_RULES = (
-    (r"load_module .*", "a module is a program inside nginx: take it from the distribution only"),
-    (r"(\w+_by_lua|lua_|js_|perl).*", "a program inside nginx, which the intruder might have written"),
-    (r"env .*", "an environment variable of nginx, such as LD_PRELOAD"),
-    (r"user root.*", "an intruder who takes over nginx gets root access: use another user"),
-    (r"(sub_filter|add_before_body|add_after_body) .*", "it changes pages on their way to visitors"),
-    (r"mirror /.*", "it sends a copy of each request elsewhere"),
-    (r"dav_methods (?!off).*", "visitors can write and delete files"),
-    (r"autoindex on", "visitors see the list of files"),
+    (r"load_module .*", tr("a module is a program inside nginx: take it from the distribution only")),
+    (r"(\w+_by_lua|lua_|js_|perl).*", tr("a program inside nginx, which the intruder might have written")),
+    (r"env .*", tr("an environment variable of nginx, such as LD_PRELOAD")),
+    (r"user root.*", tr("an intruder who takes over nginx gets root access: use another user")),
+    (r"(sub_filter|add_before_body|add_after_body) .*", tr("it changes pages on their way to visitors")),
+    (r"mirror /.*", tr("it sends a copy of each request elsewhere")),
+    (r"dav_methods (?!off).*", tr("visitors can write and delete files")),
+    (r"autoindex on", tr("visitors see the list of files")),
     (
         r"fastcgi_pass unix:.*",
-        "this socket needs a program, usually PHP: install php-fpm, and use its socket",
+        tr("this socket needs a program, usually PHP: install php-fpm, and use its socket"),
     ),
-    (r"auth_basic_user_file .*", "the passwords in that file were exposed: write new ones"),
-    (r"\w+_param PHP_(ADMIN_)?VALUE .*", "a setting of PHP; auto_prepend_file runs a program on every page"),
-    (r"proxy_set_header (Proxy-)?Authorization .*", "a password that was exposed"),
-    (r"pid (?!(/var)?/run/nginx\.pid).*", "the new host's service expects /run/nginx.pid: use that path"),
+    (r"auth_basic_user_file .*", tr("the passwords in that file were exposed: write new ones")),
+    (
+        r"\w+_param PHP_(ADMIN_)?VALUE .*",
+        tr("a setting of PHP; auto_prepend_file runs a program on every page"),
+    ),
+    (r"proxy_set_header (Proxy-)?Authorization .*", tr("a password that was exposed")),
+    (r"pid (?!(/var)?/run/nginx\.pid).*", tr("the new host's service expects /run/nginx.pid: use that path")),
     (
         r"(root|alias) [^/$].*",
-        f"the new nginx looks for this directory below {_NGINX_PREFIX}: use an absolute path",
+        tr(
+            "the new nginx looks for this directory below {prefix}: use an absolute path",
+            prefix=_NGINX_PREFIX,
+        ),
     ),
 )
 
@@ -173,9 +180,9 @@ def _skip_reason(scan: DiskScan, path: bytes) -> str:
     name = text_of(path)
     is_ordinary = not _TEMP_OR_HIDDEN.search(name) and ".." not in name
     if not (_may_be_copied(name) or (is_ordinary and _NGINX_CONFIG_PATHS.match(name))):
-        return "not copied: nginx configuration does not belong there; remove the line that includes it"
+        return tr("not copied: nginx configuration does not belong there; remove the line that includes it")
     if scan.tree.stat(scan.tree.real(path)).mode & stat.S_IWOTH:
-        return "not copied: all users had write access to it; remove the line that includes it"
+        return tr("not copied: all users had write access to it; remove the line that includes it")
     return ""
 
 
@@ -328,17 +335,20 @@ def _review_reason(directive: Directive, parent: str, own_names: set[str]) -> st
         if re.fullmatch(pattern, text, re.DOTALL):
             return why
     if name == "alias" and text.endswith("/") and parent.startswith("/") and not parent.endswith("/"):
-        return f"visitors can read the parent directory with the URL {parent}../, so write location {parent}/"
+        return tr(
+            "visitors can read the parent directory with the URL {parent}../, so write location {parent}/",
+            parent=parent,
+        )
     has_fixed_start = not text.partition("$")[0].endswith(" ")  # the path does not begin with a variable
     if name in ("root", "alias") and has_fixed_start and not _may_be_copied(args[0].partition("$")[0]):
-        return "visitors would see files of the system, or of every user"
+        return tr("visitors would see files of the system, or of every user")
     targets = []
     if name.endswith("_pass") or (name == "server" and parent == "upstream"):
         targets = args[:1]
     elif name in ("return", "rewrite", "error_page"):
         targets = [arg for arg in args if "://" in arg]
     if any(_is_external(target, own_names) for target in targets):
-        return "it sends visitors or their requests to another host: check that this host is yours"
+        return tr("it sends visitors or their requests to another host: check that this host is yours")
     return ""
 
 

@@ -7,6 +7,7 @@ from collections.abc import Iterable, Iterator
 from typing import Any
 
 from redkeep.errors import UsageError
+from redkeep.messages import tr
 from redkeep.rescue.inspection.sites import Directive
 
 #: The path becomes part of nginx's configuration and of shell commands.
@@ -15,8 +16,10 @@ _PLAIN_PATH = re.compile(r"(?:/[\w.-]+)+/?", re.ASCII)
 
 def parse_web_root(text: str) -> str:
     if not _PLAIN_PATH.fullmatch(text) or ".." in text.split("/"):
-        hint = "use only letters, digits, dots and hyphens, such as /srv/rescued"
-        raise UsageError(f"not a plain absolute path: {text[:80]}", where="--web-root", next=hint)
+        hint = tr("use only letters, digits, dots and hyphens, such as /srv/rescued")
+        raise UsageError(
+            tr("not a plain absolute path: {text}", text=text[:80]), where="--web-root", next=hint
+        )
     return text.rstrip("/")
 
 
@@ -44,5 +47,8 @@ def move_sites(
                 done.add((file, name, args[0]))
                 continue
         if name not in ("location", "include") and any(map(mentions.search, args)):
-            why = f"it names the old place of a site's files: if it means these files, put {web_root} before the path"
+            why = tr(
+                "it names the old place of a site's files: if it means these files, put {web_root} before the path",
+                web_root=web_root,
+            )
             yield {"file": file, "line": directive["line"], "directive": name, "why": why}

@@ -20,6 +20,7 @@ from redkeep.errors import UnreadableData, UsageError
 from redkeep.keys.datafiles.aof import is_aof
 from redkeep.keys.datafiles.manifest import NO_MANIFEST, PART_NAME, listed_parts, numbered_parts
 from redkeep.keys.datafiles.rdb import is_rdb, read_rdb
+from redkeep.messages import tr
 from redkeep.rescue.disk.tree import (
     Content,
     Tree,
@@ -73,11 +74,13 @@ class DataSet:
     @property
     def title(self) -> str:
         if not self.modified:
-            return f"{self.path} (cannot be read)"
+            return tr("{path} (cannot be read)", path=self.path)
         when = time.strftime("%Y-%m-%d %H:%M", time.gmtime(self.modified))
-        flushed = " before a flush" if self.flushed else ""
-        at_least = "" if self.whole else "at least "
-        return f"{self.path} ({at_least}{self.recoverable:,} keys{flushed}, {when} UTC)"
+        count = self.recoverable
+        keys = tr("{count:,} keys", count=count) if self.whole else tr("at least {count:,} keys", count=count)
+        if self.flushed:
+            keys = tr("{keys} before a flush", keys=keys)
+        return tr("{path} ({keys}, {when} UTC)", path=self.path, keys=keys, when=when)
 
     def as_json(self) -> dict[str, Any]:
         return {name: value for name, value in vars(self).items() if name not in ("files", "notes")}
@@ -117,8 +120,10 @@ def choose(datasets: Iterable[DataSet]) -> list[DataSet]:
 def default_dataset(datasets: Sequence[DataSet], where: str) -> DataSet:
     """Returns the user's data set when no path is given. Raises ``UsageError`` if the user must choose."""
     if not datasets:
-        hint = "redkeep rescue inspect shows what is on the disk. To use a specific file: redkeep rescue redis SOURCE /PATH"
-        raise UsageError("no data of Redis or Valkey was found", where=where, next=hint)
+        hint = tr(
+            "redkeep rescue inspect shows what is on the disk. To use a specific file: redkeep rescue redis SOURCE /PATH"
+        )
+        raise UsageError(tr("no data of Redis or Valkey was found"), where=where, next=hint)
     chosen = choose(datasets)
     configurations = {d.configuration for d in datasets if d.recoverable and not d.strange_place} - {""}
     if len(configurations) > 1:  # the disk has the data of several servers
@@ -126,16 +131,24 @@ def default_dataset(datasets: Sequence[DataSet], where: str) -> DataSet:
     if len(chosen) > 1:
         titles = ", ".join(d.title for d in chosen[:9])
         raise UsageError(
-            f"found {len(chosen)} data sets, from different servers or times: {titles}",
+            tr(
+                "found {count} data sets, from different servers or times: {titles}",
+                count=len(chosen),
+                titles=titles,
+            ),
             where=where,
-            next=f"choose one, for example: redkeep rescue redis {quote(where)} {quote(chosen[0].path)}",
+            next=tr(
+                "choose one, for example: redkeep rescue redis {source} {path}",
+                source=quote(where),
+                path=quote(chosen[0].path),
+            ),
         )
     return chosen[0]
 
 
 def unreadable(tree: Tree, path: bytes, error: OSError) -> UnreadableData:
-    what, where = f"cannot be read: {error_text(error)}", f"{tree.where}: {text_of(path)}"
-    return UnreadableData(what, where=where, next="repair a copy of the file system")
+    what, where = tr("cannot be read: {reason}", reason=error_text(error)), f"{tree.where}: {text_of(path)}"
+    return UnreadableData(what, where=where, next=tr("repair a copy of the file system"))
 
 
 def _dataset(kind: str, path: bytes, files: Iterable[bytes], notes: Iterable[str] = ()) -> DataSet:
@@ -156,17 +169,19 @@ def dataset_at(tree: Tree, path: bytes) -> DataSet:
     """Returns the data set at a path: an RDB or append-only file, a manifest, or their directory."""
     path = b"/" + path.strip(b"/")
     where = f"{tree.where}: {text_of(path)}"
-    hint = "redkeep rescue inspect shows what is on the disk"
+    hint = tr("redkeep rescue inspect shows what is on the disk")
     try:
         kind = tree.stat(path).kind
     except OSError as error:
-        raise UsageError(f"no such path on the disk: {error_text(error)}", where=where, next=hint) from None
+        raise UsageError(
+            tr("no such path on the disk: {reason}", reason=error_text(error)), where=where, next=hint
+        ) from None
     if kind == "directory":
         datasets = list(_from_directory(tree, path))
         if len(datasets) > 1:
             paths = ", ".join(d.path for d in datasets[:8]) + (" ..." if len(datasets) > 8 else "")
-            what = f"found {len(datasets)} data sets, from different servers or times"
-            raise UsageError(what, where=where, next=f"choose one: {paths}")
+            what = tr("found {count} data sets, from different servers or times", count=len(datasets))
+            raise UsageError(what, where=where, next=tr("choose one: {paths}", paths=paths))
         return default_dataset(datasets, where)
     if path.endswith(b".manifest"):
         return _from_manifest(tree, path)
@@ -177,15 +192,19 @@ def dataset_at(tree: Tree, path: bytes) -> DataSet:
     except OSError as error:
         raise unreadable(tree, path, error) from None
     if not size:
-        hint = "use another file, or an older copy of this one"
-        raise UnreadableData("the file is empty", where=where, next=hint)
+        hint = tr("use another file, or an older copy of this one")
+        raise UnreadableData(tr("the file is empty"), where=where, next=hint)
     if append_only and (is_rdb(header) or is_aof(header)):
-        note = "this is one part of a data set of several files; give the path of its manifest or directory to get all parts"
+        note = tr(
+            "this is one part of a data set of several files; give the path of its manifest or directory to get all parts"
+        )
         return _dataset("aof", path, [path], [note] if _is_aof_part(path) else [])
     if is_rdb(header):
         return _dataset("rdb", path, [path])
-    what = "neither an RDB nor an append-only file of Redis or Valkey"
-    raise UnreadableData(what, where=where, next=f"{hint}; a compressed backup must be unpacked first")
+    what = tr("neither an RDB nor an append-only file of Redis or Valkey")
+    raise UnreadableData(
+        what, where=where, next=tr("{hint}; a compressed backup must be unpacked first", hint=hint)
+    )
 
 
 def _is_aof_part(path: bytes) -> bool:
@@ -243,17 +262,20 @@ def _from_manifest(tree: Tree, path: bytes) -> DataSet:
     try:
         names, notes = listed_parts(read_text(tree, path, 1 << 20))
     except OSError as error:
-        names, notes = [], [f"the manifest cannot be read: {error_text(error)}"]
+        names, notes = [], [tr("the manifest cannot be read: {reason}", reason=error_text(error))]
     files = [directory + b"/" + to_bytes(name) for name in names]
     missing = [f for f in files if not is_file(tree, f)]
-    notes += [f"{text_of(f)} is in the manifest but not on the disk: its data is lost" for f in missing]
+    notes += [
+        tr("{file} is in the manifest but not on the disk: its data is lost", file=text_of(f))
+        for f in missing
+    ]
     files = [f for f in files if f not in missing]
     if files:
         return _dataset("aof", path, files, notes)
     if data := _from_parts(tree, directory):
         return _dataset("aof", path, data.files, (*notes, *data.notes))
-    where, hint = f"{tree.where}: {text_of(path)}", "give the path of the RDB file, if there is one"
-    raise UnreadableData("none of the manifest's files exists", where=where, next=hint)
+    where, hint = f"{tree.where}: {text_of(path)}", tr("give the path of the RDB file, if there is one")
+    raise UnreadableData(tr("none of the manifest's files exists"), where=where, next=hint)
 
 
 def _from_parts(tree: Tree, directory: bytes) -> DataSet | None:

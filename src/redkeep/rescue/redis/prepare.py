@@ -26,6 +26,7 @@ from redkeep.errors import RedkeepError, UnreadableData, UsageError
 from redkeep.keys.datafiles.aof import SCRIPT_COMMANDS, AofReader, AofSummary, KeyCounter
 from redkeep.keys.datafiles.rdb import VECTOR_SET, Rdb, RdbRecord, is_rdb, select_ranges, write_ranges
 from redkeep.keys.datafiles.reader import DamagedRdb
+from redkeep.messages import tr
 from redkeep.model.events import Emit, Note
 from redkeep.rescue.disk.source import open_disk
 from redkeep.rescue.disk.tree import Content, Tree, chunks, error_text, text_of, to_bytes
@@ -70,24 +71,29 @@ def prepare_copy(
     with open_disk(where, partition=partition) as disk:
         tree = disk.tree
         if not single_file:
-            refuse_inside(disk.where, Path(work), "working directory")
+            refuse_inside(disk.where, Path(work), tr("working directory"))
         configurations: list[dict[str, Any]] = []
         files: list[dict[str, Any]] = []
         datasets: list[DataSet] = []
         if not data_path or (find_attack and path):
-            emit(Note("looking for data of Redis"))
-            disk_index = build_index(tree, lambda n: emit(Note(f"looked at {n:,} files")))
+            emit(Note(tr("looking for data of Redis")))
+            disk_index = build_index(tree, lambda n: emit(Note(tr("looked at {count:,} files", count=n))))
             configurations, files, datasets = redis_data(DiskScan(tree, disk_index))
         if data_path:
             data, others = dataset_at(tree, os.fsencode(data_path)), []
         else:
             data = default_dataset(datasets, tree.where)
             others = sorted((d for d in datasets if d is not data), key=lambda d: -d.recoverable)
-        notes = [*data.notes, *(f"there is also {d.title}; pass that path to use it" for d in others[:5])]
+        notes = [
+            *data.notes,
+            *(tr("there is also {data}; pass that path to use it", data=d.title) for d in others[:5]),
+        ]
         if data.kind == "rdb" and not data_path and any(c["appendonly"] == "yes" for c in configurations):
             notes.append(
-                "the old configuration has `appendonly yes`: a server with that setting and only an RDB file starts empty. "
-                "Start the server with `appendonly no`, then run CONFIG SET appendonly yes"
+                tr(
+                    "the old configuration has `appendonly yes`: a server with that setting and only an RDB file "
+                    "starts empty. Start the server with `appendonly no`, then run CONFIG SET appendonly yes"
+                )
             )
         preparation = _Preparation(tree, data, Path(work), with_scripts, with_modules, notes)
         try:
@@ -95,8 +101,10 @@ def prepare_copy(
         except OSError as error:
             if error.errno not in (errno.ENOSPC, errno.EDQUOT, errno.EROFS):
                 raise
-            hint = "free some disk space, or choose another directory with --work"
-            raise RedkeepError(f"cannot write: {error_text(error)}", where=work, next=hint) from None
+            hint = tr("free some disk space, or choose another directory with --work")
+            raise RedkeepError(
+                tr("cannot write: {reason}", reason=error_text(error)), where=work, next=hint
+            ) from None
         return prepared | {
             "unreplayed_journal": disk.journal,
             "other_data": [other.as_json() for other in others],
@@ -146,24 +154,29 @@ class _Preparation:
     def run(self, flush: int, emit: Emit) -> dict[str, Any]:
         if flush and self.data.kind == "rdb":
             raise UsageError(
-                "an RDB file does not contain the keys from before a flush",
+                tr("an RDB file does not contain the keys from before a flush"),
                 where=self.data.path,
-                next="use an append-only file or an older RDB file, or remove --before-flush",
+                next=tr("use an append-only file or an older RDB file, or remove --before-flush"),
             )
         with ExitStack() as stack:
             contents = [(text_of(p), stack.enter_context(self._open(p))) for p in self.data.files]
             total = sum(content.size for _, content in contents)
-            self._progress = ProgressMeter("copying", total, emit)
+            self._progress = ProgressMeter(tr("copying"), total, emit)
             # Space for the copy and for the file that the temporary server saves. Each is about as large as the original.
             needed = total * 2 + (16 << 20)
-            require_space(self.work, needed, "choose a directory on a larger disk with --work")
+            require_space(self.work, needed, tr("choose a directory on a larger disk with --work"))
             with open_private(self.work / SCRIPTS) as self._scripts:
                 document = self._copy(contents, flush)
             for path, content in contents:
                 if content.problem:
                     document["damaged"] = True
                     self.notes.append(
-                        f"{path} cannot be read from byte {content.size:,} on ({content.problem}): the rest is lost"
+                        tr(
+                            "{path} cannot be read from byte {offset:,} on ({problem}): the rest is lost",
+                            path=path,
+                            offset=content.size,
+                            problem=content.problem,
+                        )
                     )
             return document | {
                 "kind": self.data.kind,
@@ -191,7 +204,10 @@ class _Preparation:
             self.module_keys += [text_of(key[:60]) for name, key in self.first_keys.items() if "." in name]
         if self.module_keys:
             self.notes.append(
-                f"keys of modules that are missing, among others: {', '.join(self.module_keys[:8])}"
+                tr(
+                    "keys of modules that are missing, among others: {keys}",
+                    keys=", ".join(self.module_keys[:8]),
+                )
             )
         # An RDB file in a newer format may only seem damaged. It was copied unchanged, so the server can decide.
         rdb_damaged = rdb is not None and bool(rdb.problem) and (append_only or not rdb.newer_format)
@@ -199,9 +215,9 @@ class _Preparation:
         databases = max(16, highest_in_rdb + 1, aof.databases if aof else 0)
         if databases > _MAX_DATABASES:
             raise UnreadableData(
-                f"the data uses database {databases - 1}, which is implausibly high",
-                where="the data",
-                next="the file is damaged: try an older copy",
+                tr("the data uses database {number}, which is implausibly high", number=databases - 1),
+                where=tr("the data"),
+                next=tr("the file is damaged: try an older copy"),
             )
         suspects = dict.fromkeys((s.database, s.key) for part in (rdb, aof) if part for s in part.suspects)
         return {
@@ -257,8 +273,8 @@ class _Preparation:
         try:
             rdb, kept = select_ranges(content, keep)
         except DamagedRdb as error:
-            what, where = f"not an RDB file: {error}", f"{self.tree.where}: {path}"
-            raise UnreadableData(what, where=where, next="choose another file") from None
+            what, where = tr("not an RDB file: {error}", error=error), f"{self.tree.where}: {path}"
+            raise UnreadableData(what, where=where, next=tr("choose another file")) from None
         if rdb.newer_format and not rdb.reached_end:
             file.writelines(chunks(content, 0, content.size))
         elif not rdb.reached_end or any(dropped.values()):
@@ -267,15 +283,25 @@ class _Preparation:
             file.writelines(chunks(content, 0, rdb.end))
         if rdb.problem and not rdb.newer_format:
             declared = sum(rdb.declared_keys.values())
-            of_all = f" of {declared:,}" if declared else ""
+            of_all = tr(" of {declared:,}", declared=declared) if declared else ""
             self.notes.append(
-                f"{path} is damaged ({rdb.problem}): {sum(rdb.keys.values()):,}{of_all} keys were read before "
-                "the damaged part; the rest is lost"
+                tr(
+                    "{path} is damaged ({problem}): {count:,}{of_all} keys were read before "
+                    "the damaged part; the rest is lost",
+                    path=path,
+                    problem=rdb.problem,
+                    count=sum(rdb.keys.values()),
+                    of_all=of_all,
+                )
             )
         if dropped["module keys"]:
             self.notes.append(
-                f"{dropped['module keys']:,} keys of modules ({', '.join(sorted(rdb.modules - {VECTOR_SET}))}) "
-                "are not in the copy: only a server with that module reads them (--server)"
+                tr(
+                    "{dropped:,} keys of modules ({modules}) "
+                    "are not in the copy: only a server with that module reads them (--server)",
+                    dropped=dropped["module keys"],
+                    modules=", ".join(sorted(rdb.modules - {VECTOR_SET})),
+                )
             )
         return rdb
 
@@ -303,8 +329,12 @@ class _Preparation:
         largest = max(aof.flushes, key=lambda f: f.keys, default=None)
         flush = largest if number < 0 else next((f for f in aof.flushes if f.number == number), None)
         if flush is None:
-            what = f"the file has no flush {number}" if aof.flushes else "the file has no FLUSHALL or FLUSHDB"
-            raise UsageError(what, where=self.data.path, next="remove --before-flush or --flush")
+            what = (
+                tr("the file has no flush {number}", number=number)
+                if aof.flushes
+                else tr("the file has no FLUSHALL or FLUSHDB")
+            )
+            raise UsageError(what, where=self.data.path, next=tr("remove --before-flush or --flush"))
         aof.commands_after_the_cut = aof.commands - flush.commands
         aof.cut_tail_bytes = 0
         del aof.damaged[flush.damaged :]
@@ -315,34 +345,62 @@ def _aof_notes(aof: AofSummary, with_scripts: bool) -> Iterator[str]:
     """Yields a note for each kind of content that is not in the copy."""
     if aof.damaged:
         listing = ", ".join(f"{p['file']} {p['from']}-{p['to']}" for p in aof.damaged[:5])
-        yield (
-            f"{len(aof.damaged)} damaged pieces, {aof.damaged_bytes:,} bytes, are not in the copy ({listing}); "
-            "the changes in them are lost"
+        yield tr(
+            "{count} damaged pieces, {size:,} bytes, are not in the copy ({listing}); "
+            "the changes in them are lost",
+            count=len(aof.damaged),
+            size=aof.damaged_bytes,
+            listing=listing,
         )
         if any(p["database_unsure"] for p in aof.damaged):
-            yield "a damaged piece held a SELECT: the keys after it may be in the wrong database"
+            yield tr("a damaged piece held a SELECT: the keys after it may be in the wrong database")
     if aof.cut_tail_bytes:
-        yield f"the file ends in the middle of a command: the last {aof.cut_tail_bytes:,} bytes are not in the copy"
+        yield tr(
+            "the file ends in the middle of a command: the last {size:,} bytes are not in the copy",
+            size=aof.cut_tail_bytes,
+        )
     if aof.transactions_cut:
-        yield f"{aof.transactions_cut} transactions without an end are not in the copy"
+        yield tr("{count} transactions without an end are not in the copy", count=aof.transactions_cut)
     if aof.commands_after_the_cut:
-        yield f"cut before the flush: {aof.commands_after_the_cut:,} commands from there on are not in the copy"
+        yield tr(
+            "cut before the flush: {count:,} commands from there on are not in the copy",
+            count=aof.commands_after_the_cut,
+        )
     elif aof.flushes:
         flushes = []
         for f in aof.flushes[:5]:
-            at = f" at {time.strftime('%Y-%m-%d %H:%M:%S', time.gmtime(f.at))} UTC" if f.at else ""
-            flushes.append(f"number {f.number}, {f.name}{at}, about {f.keys:,} keys")
+            at = (
+                tr(" at {time} UTC", time=time.strftime("%Y-%m-%d %H:%M:%S", time.gmtime(f.at)))
+                if f.at
+                else ""
+            )
+            flushes.append(
+                tr(
+                    "number {number}, {command}{at}, about {count:,} keys",
+                    number=f.number,
+                    command=f.name,
+                    at=at,
+                    count=f.keys,
+                )
+            )
         listing = "; ".join(flushes)
-        yield f"the data was flushed: {listing}. --before-flush undoes the flush that removed the most keys"
+        yield tr(
+            "the data was flushed: {listing}. --before-flush undoes the flush that removed the most keys",
+            listing=listing,
+        )
     unexpected = [
         f"{re.sub(r'[^a-z0-9_.|-]', '?', name).upper()} {count:,}"
         for name, count in aof.left_out.items()
         if name not in SCRIPT_COMMANDS
     ]
     if unexpected:
-        yield f"unexpected commands and commands of modules are not in the copy: {', '.join(unexpected[:8])}"
+        yield tr(
+            "unexpected commands and commands of modules are not in the copy: {commands}",
+            commands=", ".join(unexpected[:8]),
+        )
     if aof.scripts_and_functions and not with_scripts:
-        yield (
-            f"{aof.scripts_and_functions:,} scripts and functions were not run, so their writes may be missing "
-            "(--with-functions runs them)"
+        yield tr(
+            "{count:,} scripts and functions were not run, so their writes may be missing "
+            "(--with-functions runs them)",
+            count=aof.scripts_and_functions,
         )

@@ -33,6 +33,7 @@ from redkeep.keys.tempserver import (
     TemporaryServer,
     binary_at,
 )
+from redkeep.messages import tr
 from redkeep.model.commands import command_categories
 from redkeep.model.engine import Capability, Engine, Version, oldest_that_reads
 from redkeep.model.events import Emit, Note
@@ -77,9 +78,16 @@ def _plan_load(prepared: dict[str, Any], engine: Engine) -> LoadState:
     rdb = prepared["rdb"]
     for command, key in _unknown_commands(prepared, engine).items():
         raise UnreadableData(
-            f"the key {key} needs the command {command.upper()}, which {engine.name} does not have",
+            tr(
+                "the key {key} needs the command {command}, which {engine} does not have",
+                key=key,
+                command=command.upper(),
+                engine=engine.name,
+            ),
             where=prepared["files"][0]["path"],
-            next="use the server that wrote it, or a later one: --server PATH (without --server, a bundled one is used)",
+            next=tr(
+                "use the server that wrote it, or a later one: --server PATH (without --server, a bundled one is used)"
+            ),
         )
     if rdb is None:
         return loading
@@ -87,17 +95,36 @@ def _plan_load(prepared: dict[str, Any], engine: Engine) -> LoadState:
     max_version = engine.reads_rdb_of(Engine(rdb["flavor"], Version(0)))  # only the flavor matters here
     if rdb["rdb_version"] <= max_version:
         return loading
-    origin = f"RDB version {rdb['rdb_version']}, written by {flavor} {rdb['written_by'] or '(unknown)'}"
+    origin = tr(
+        "RDB version {number}, written by {flavor} {version}",
+        number=rdb["rdb_version"],
+        flavor=flavor,
+        version=rdb["written_by"] or tr("(unknown)"),
+    )
     only_known_types = not prepared["flavor_types"] and not prepared["damaged"] and rdb["keys_exact"]
     if only_known_types and engine.supports(Capability.RELAXED_RDB):
-        note = f"{origin}, is newer than {engine.name} supports, but uses no new features; it was loaded"
+        note = tr(
+            "{origin}, is newer than {engine} supports, but uses no new features; it was loaded",
+            origin=origin,
+            engine=engine.name,
+        )
         return LoadState(replace(loading.options, relaxed=True), notes=[note])
     oldest = oldest_that_reads(rdb["flavor"], rdb["rdb_version"])
-    suitable = f"{flavor} {oldest.major}.{oldest.minor} or later" if oldest else "the one that wrote it"
-    hint = f"use a server that reads it, {suitable}: --server PATH"
+    suitable = (
+        tr("{flavor} {major}.{minor} or later", flavor=flavor, major=oldest.major, minor=oldest.minor)
+        if oldest
+        else tr("the one that wrote it")
+    )
+    hint = tr("use a server that reads it, {suitable}: --server PATH", suitable=suitable)
     if oldest:
-        hint += " (or remove --server: the bundled server reads it)"
-    what = f"{origin}: {engine.name} reads {flavor} files up to version {max_version}"
+        hint += tr(" (or remove --server: the bundled server reads it)")
+    what = tr(
+        "{origin}: {engine} reads {flavor} files up to version {max_version}",
+        origin=origin,
+        engine=engine.name,
+        flavor=flavor,
+        max_version=max_version,
+    )
     raise UnreadableData(what, where=prepared["files"][0]["path"], next=hint)
 
 
@@ -161,11 +188,13 @@ async def rescue_redis(
     """
     began = time.monotonic()
     if not options.source.exists() and not parse_remote(str(options.source)):
-        raise UsageError("no such file or directory", where=str(options.source), next="check the path")
+        raise UsageError(
+            tr("no such file or directory"), where=str(options.source), next=tr("check the path")
+        )
     if options.data and is_redis_file(options.source):
-        what = "PATH cannot be used if the source is a single Redis file"
-        raise UsageError(what, where=str(options.source), next="remove PATH")
-    refuse_inside(options.source, options.work, "working directory")
+        what = tr("PATH cannot be used if the source is a single Redis file")
+        raise UsageError(what, where=str(options.source), next=tr("remove PATH"))
+    refuse_inside(options.source, options.work, tr("working directory"))
     binary = await binary_at(options.server, emit)
     async with contextlib.AsyncExitStack() as stack:
         # Connect first, so that a wrong password fails before an hour of loading.
@@ -177,9 +206,9 @@ async def rescue_redis(
             write_atomic(options.work / REPORT, json.dumps(report, indent=1) + "\n")
         except OSError as error:
             # This is a problem with our own files, because only ``prepare.py`` reads the old disk.
-            hint = "free some disk space, then run the command again"
+            hint = tr("free some disk space, then run the command again")
             raise RedkeepError(
-                f"cannot write: {error_text(error)}", where=str(options.work), next=hint
+                tr("cannot write: {reason}", reason=error_text(error)), where=str(options.work), next=hint
             ) from None
         return report
 
@@ -282,9 +311,11 @@ async def _import_keys(
     await source.refresh()
     available = sorted(source.databases)
     if missing := sorted(set(options.databases) - set(available)):
-        listing = ", ".join(map(str, available)) or "none"
-        what = f"no keys in database {missing[0]}"
-        raise UsageError(what, where=str(options.source), next=f"there are keys in: {listing}")
+        listing = ", ".join(map(str, available)) or tr("none")
+        what = tr("no keys in database {number}", number=missing[0])
+        raise UsageError(
+            what, where=str(options.source), next=tr("there are keys in: {listing}", listing=listing)
+        )
     databases = {d: d for d in options.databases or available}
     # A single chosen database goes into a Cluster's database 0.
     if target.cluster and len(options.databases) == 1:
@@ -295,12 +326,17 @@ async def _import_keys(
         with_functions = options.with_functions and not options.allow_loss
         await require_storable(source, target, databases=databases, functions=with_functions)
     except RefusedError as error:
-        error.next = f"import into {source.nodes[0].engine.name}, or add --allow-loss to import what the target can store"
+        error.next = tr(
+            "import into {engine}, or add --allow-loss to import what the target can store",
+            engine=source.nodes[0].engine.name,
+        )
         raise
     if not options.allow_eviction:
         demand = Demand()
         await demand.add(source, target, databases=databases)
-        await demand.require_room(target, next="raise maxmemory of the target. For a cache: --allow-eviction")
+        await demand.require_room(
+            target, next=tr("raise maxmemory of the target. For a cache: --allow-eviction")
+        )
     copied = await copy(source, target, databases=databases, replace=options.replace, emit=emit)
     # "differing" keys should be equal but are not. "conflicts" are keys that the target already had with another value.
     listed: dict[str, list[dict[str, Any]]] = {"differing": [], "conflicts": []}
@@ -320,12 +356,12 @@ async def _import_keys(
 
         compared = await compare(source, target, databases=databases, extra=False, each=record, emit=emit)
     if copied.same:
-        emit(Note(f"{copied.same:,} keys were there already, with the same value"))
+        emit(Note(tr("{count:,} keys were there already, with the same value", count=copied.same)))
     report = {
         "target": target.title,
         "engine": ", ".join(sorted({str(n.engine) for n in target.nodes})),
         "nodes": [n.name for n in target.nodes],
-        "method": "RESTORE" if copied.restore_allowed else "type by type",
+        "method": "RESTORE" if copied.restore_allowed else tr("type by type"),
         "runs": _earlier_imports(options.work, target.title) + 1,
         "copied_now": copied.written + copied.replaced,
         "already_there": copied.same,
@@ -378,7 +414,9 @@ def _build_report(
     missing = list(_missing_key_notes(options, prepared, keys + left_out + expired))
     notes = [*missing, *prepared["notes"], *loading.notes]
     if not engine.supports(Capability.SANITIZE):
-        notes.append(f"{engine.name} does not check values when it loads them; 6.2 and later do")
+        notes.append(
+            tr("{engine} does not check values when it loads them; 6.2 and later do", engine=engine.name)
+        )
     damaged = bool(missing or prepared["damaged"] or loading.refused or prepared["unreplayed_journal"])
     return {
         "source": str(options.source),
@@ -431,22 +469,38 @@ def _missing_key_notes(options: RescueOptions, prepared: dict[str, Any], keys: i
     flushes = prepared["aof"]["flushes"] if prepared["aof"] else []
     most_flushed = max((flush["keys"] for flush in flushes), default=0)
     if most_flushed > keys and not options.flush and not options.flush_intended:
-        yield (
-            f"a flush removed about {most_flushed:,} keys, and {keys:,} are left. To recover the removed keys, add "
-            "--before-flush --work NEW-DIRECTORY. If the application flushed on purpose, add --flush 0 --work NEW-DIRECTORY"
+        yield tr(
+            "a flush removed about {most_flushed:,} keys, and {keys:,} are left. To recover the removed keys, add "
+            "--before-flush --work NEW-DIRECTORY. If the application flushed on purpose, add --flush 0 --work NEW-DIRECTORY",
+            most_flushed=most_flushed,
+            keys=keys,
         )
     for data in (DataSet(**fields) for fields in prepared["other_data"]):
         if data.kind == "rdb" and data.recoverable > keys:
-            yield f"the result has {keys:,} keys, and there are more in {data.title}; pass that path to use it"
+            yield tr(
+                "the result has {count:,} keys, and there are more in {data}; pass that path to use it",
+                count=keys,
+                data=data.title,
+            )
 
 
 def _compatible_servers(engine: Engine) -> str:
     """Describes the servers that can load the RDB files of this server version."""
     flavor = engine.flavor.capitalize()
     if engine.rdb_version <= 11:  # the last RDB version that Redis and Valkey share
-        return f"{flavor} {engine.version.major}.{engine.version.minor} and later, Valkey 7.2 and later"
+        return tr(
+            "{flavor} {major}.{minor} and later, Valkey 7.2 and later",
+            flavor=flavor,
+            major=engine.version.major,
+            minor=engine.version.minor,
+        )
     oldest = oldest_that_reads(engine.flavor, engine.rdb_version) or engine.version
-    return f"{flavor} {oldest.major}.{oldest.minor} and later; for others, use --into"
+    return tr(
+        "{flavor} {major}.{minor} and later; for others, use --into",
+        flavor=flavor,
+        major=oldest.major,
+        minor=oldest.minor,
+    )
 
 
 def default_work(source: Path) -> Path:

@@ -12,6 +12,10 @@ from redkeep.cli.options import JsonOption, MountOption, PartitionOption, Source
 from redkeep.cli.output import clean, show
 from redkeep.cli.running import INCOMPLETE
 from redkeep.errors import UsageError
+from redkeep.messages import joined, tr, tr_in
+from redkeep.messages.columns import left, width
+from redkeep.messages.recognition import recognized
+from redkeep.messages.translation import translated
 from redkeep.model.sizes import human
 
 #: Maximum number of lines per list. ``--json`` has all entries.
@@ -74,7 +78,7 @@ def mysql(
     """
     if server and mysqld:
         raise UsageError(
-            "--mysqld cannot be combined with --server", where="--mysqld", next="use only --server"
+            tr("--mysqld cannot be combined with --server"), where="--mysqld", next=tr("use only --server")
         )
     options = {"out": str(out), "datadir": datadir, "patience": patience, "again": again}
     options |= {"kind": "mysql", "server": server or mysqld, "first_mode": force_recovery}
@@ -112,24 +116,25 @@ def _text(document: dict[str, Any]) -> str:
     """Formats the result. Names come from an untrusted disk and are escaped."""
     from redkeep.cli.commands.rescue.report import binary_logs_text, missing_data_text, paragraphs
 
-    advice = [f"{clean(document['out'])} has the dumps, and this report in rescue.json."]
+    document = _recognized(document) if document["again"] else document
+    advice = [tr("{out} has the dumps, and this report in rescue.json.", out=clean(document["out"]))]
     if any(schema["dump"] for schema in document["schemas"]):
         advice += [
-            "Load each file in data/ into the new server, then verify it there:",
+            tr("Load each file in data/ into the new server, then verify it there:"),
             f"  {document['load']}",
             f"  {document['verify']}",
         ]
     if any(schema["uncertain_dump"] for schema in document["schemas"]):
         advice.append(
-            "Tables in uncertain/ might have missing or wrong rows: check them before you load them."
+            tr("Tables in uncertain/ might have missing or wrong rows: check them before you load them.")
         )
     parts = [
         missing_data_text(document),
         _heading(document),
         *map(_schema_text, document["schemas"]),
-        _titled_list("LEFT OUT", document["left_out"]),
+        _titled_list(tr("LEFT OUT"), document["left_out"]),
         _titled_list(
-            "READ BEFORE YOU LOAD: an intruder might have added or changed these", document["look_at"]
+            tr("READ BEFORE YOU LOAD: an intruder might have added or changed these"), document["look_at"]
         ),
         binary_logs_text([document["binary_logs"]]),
         "\n".join(advice),
@@ -137,29 +142,54 @@ def _text(document: dict[str, Any]) -> str:
     return paragraphs(parts)
 
 
+def _recognized(value: Any, key: str = "") -> Any:
+    """Makes the sentences in the stored report of an earlier run translatable."""
+    if isinstance(value, dict):
+        return {name: _recognized(item, name) for name, item in value.items()}
+    if isinstance(value, list):
+        return list(map(_recognized, value))
+    return recognized(value) if key in ("what", "why", "hint") else value
+
+
 def _heading(document: dict[str, Any]) -> str:
     original = document["was"]  # describes the server that wrote the files
     tables_by_state = document["tables"]
     total = sum(tables_by_state.values())
     # "way" says how Redkeep had to start the server, for example with which recovery level
-    server = f"{clean(document['server'])} {document['way']}".rstrip()
+    server = joined(" ", filter(None, [clean(document["server"]), tr(document["way"])]))
     lines = [
-        f"{clean(document['datadir'])}: written by {original['flavor']} {clean(original['version'])}, "
-        f"{original['state']} ({clean(original['why'])})",
-        f"read by {server}; {human(original['bytes'])}; {document['seconds']:.1f} s",
+        tr(
+            "{datadir}: written by {flavor} {version}, {state} ({reason})",
+            datadir=clean(document["datadir"]),
+            flavor=original["flavor"],
+            version=clean(original["version"]),
+            state=tr_in("disk", original["state"]),
+            reason=clean(original["why"]),
+        ),
+        tr(
+            "read by {server}; {size}; {seconds:.1f} s",
+            server=server,
+            size=human(original["bytes"]),
+            seconds=document["seconds"],
+        ),
     ]
     reasons = dict.fromkeys(attempt["why"] for attempt in document["refused"])
-    lines += [f"  the server did not start at a lower recovery level: {clean(why)}" for why in reasons]
-    summary = f"all {total} tables are exact" if total else "no table was found"
+    lines += [
+        tr("  the server did not start at a lower recovery level: {reason}", reason=clean(why))
+        for why in reasons
+    ]
+    summary = tr("all {count} tables are exact", count=total) if total else tr("no table was found")
     if document["complete"]:
-        lines.append(f"COMPLETE: {summary}")
+        lines.append(tr("COMPLETE: {summary}", summary=summary))
     elif tables_by_state["exact"] == total:
-        lines.append(f"PARTIAL: {summary}, but other data could not be read (see below)")
+        lines.append(tr("PARTIAL: {summary}, but other data could not be read (see below)", summary=summary))
     else:
-        states = ", ".join(f"{number} {state}" for state, number in tables_by_state.items() if number)
-        lines.append(f"PARTIAL: {total} tables: {states}")
-    lines += [f"hint: {clean(document['hint'])}"] if document["hint"] else []
-    lines += ["this dump exists already; use --again to make a new one"] if document["again"] else []
+        states = joined(
+            ", ", (f"{number} " + tr_in("disk", state) for state, number in tables_by_state.items() if number)
+        )
+        lines.append(tr("PARTIAL: {count} tables: {states}", count=total, states=states))
+    lines += [tr("hint: {hint}", hint=clean(document["hint"]))] if document["hint"] else []
+    lines += [tr("this dump exists already; use --again to make a new one")] if document["again"] else []
     return "\n".join(lines)
 
 
@@ -167,12 +197,19 @@ def _schema_text(schema: dict[str, Any]) -> str:
     """Lists the tables of one database. The "exact" tables (known to be complete and unchanged) come last."""
     tables = sorted(schema["tables"], key=lambda table: table["state"] == "exact")
     exact_rows = sum(table["rows"] or 0 for table in tables if table["state"] == "exact")
-    lines = [f"{clean(schema['name'])}: {len(tables)} tables, {exact_rows:,} rows in exact tables"]
-    width = min(max((len(clean(table["name"])) for table in tables), default=0), 40)
+    lines = [
+        tr(
+            "{schema}: {count} tables, {rows:,} rows in exact tables",
+            schema=clean(schema["name"]),
+            count=len(tables),
+            rows=exact_rows,
+        )
+    ]
+    columns = min(max((width(clean(table["name"])) for table in tables), default=0), 40)
     for table in tables[:_MAX_LINES]:
-        rows = "" if table["rows"] is None else f"  {table['rows']:,} rows"
-        name = clean(table["name"]).ljust(width)
-        lines.append(f"  {name}  {table['state']}{rows}  {clean(table['why'])}".rstrip())
+        rows = "" if table["rows"] is None else tr("  {count:,} rows", count=table["rows"])
+        name, state = left(clean(table["name"]), columns), translated(tr_in("disk", table["state"]))
+        lines.append(f"  {name}  {state}{rows}  {clean(table['why'])}".rstrip())
     return "\n".join(lines + _more_line(len(tables)))
 
 
@@ -182,4 +219,8 @@ def _titled_list(title: str, items: list[dict[str, str]]) -> str:
 
 
 def _more_line(count: int) -> list[str]:
-    return [f"  and {count - _MAX_LINES} more, in --json and rescue.json"] if count > _MAX_LINES else []
+    return (
+        [tr("  and {count} more, in --json and rescue.json", count=count - _MAX_LINES)]
+        if count > _MAX_LINES
+        else []
+    )

@@ -12,6 +12,7 @@ from redkeep.cli.options import JsonOption, MountOption, PartitionOption, Source
 from redkeep.cli.output import clean, err, show
 from redkeep.cli.running import ERRORS_FOUND, INCOMPLETE, run
 from redkeep.errors import UsageError
+from redkeep.messages import tr
 
 
 def run_job(function: str, source: Path, partition: str, mount: bool, **arguments: object) -> Any:
@@ -121,9 +122,11 @@ def tar(
     from redkeep.rescue.tar import write_tar
 
     if sys.stdout.isatty():
-        hint = "add > files.tar, or | ssh HOST tar -x -C /"
-        raise UsageError("cannot write a tar archive to a terminal", where="standard output", next=hint)
+        hint = tr("add > files.tar, or | ssh HOST tar -x -C /")
+        raise UsageError(
+            tr("cannot write a tar archive to a terminal"), where=tr("standard output"), next=hint
+        )
     skipped = write_tar(bundle, paths, sys.stdout.buffer)
     for line in skipped:
-        err(f"left out: {clean(line)}")
+        err(tr("left out: {line}", line=clean(line)))
     return INCOMPLETE if skipped else 0

@@ -10,6 +10,7 @@ import typer
 from redkeep.cli.options import JsonOption, LanguageOption, MountOption, PartitionOption
 from redkeep.cli.output import clean, show
 from redkeep.cli.running import ERRORS_FOUND, INCOMPLETE, run
+from redkeep.messages import tr
 
 if TYPE_CHECKING:
     from redkeep.rescue.runbook import Runbook
@@ -135,17 +136,42 @@ def runbook(
 def _plan_summary(plan: dict[str, Any]) -> str:
     from redkeep.cli.commands.rescue.report import missing_data_text, paragraphs
 
-    written = f"{len(plan['written'])} written" if plan["written"] else "all of them were there already"
-    lines = [f"{clean(plan['out'])}: {len(plan['files'])} files ({written}); begin with REBUILD.md"]
+    written = (
+        tr("{count} written", count=len(plan["written"]))
+        if plan["written"]
+        else tr("all of them were there already")
+    )
+    lines = [
+        tr(
+            "{out}: {count} files ({written}); begin with REBUILD.md",
+            out=clean(plan["out"]),
+            count=len(plan["files"]),
+            written=written,
+        )
+    ]
     for deployment in plan["redis"]:
-        data = f", data from {', '.join(deployment['data'])}" if deployment["data"] else ""
-        lines.append(f"{deployment['file']}: {deployment['mode']}, port {deployment['port']}{clean(data)}")
+        data = tr(", data from {paths}", paths=", ".join(deployment["data"])) if deployment["data"] else ""
+        lines.append(
+            tr(
+                "{file}: {mode}, port {port}{data}",
+                file=deployment["file"],
+                mode=deployment["mode"],
+                port=deployment["port"],
+                data=clean(data),
+            )
+        )
         if deployment["undecided"]:
-            lines.append("  STOP: choose the data first (REBUILD.md, section 4):")
+            lines.append(tr("  STOP: choose the data first (REBUILD.md, section 4):"))
             lines += [f"    {clean(path)}" for path in deployment["undecided"]]
-    lines.append(f"nginx lines to review: {len(plan['look_at'])}. Secrets to replace: {len(plan['rotate'])}.")
+    lines.append(
+        tr(
+            "nginx lines to review: {lines}. Secrets to replace: {secrets}.",
+            lines=len(plan["look_at"]),
+            secrets=len(plan["rotate"]),
+        )
+    )
     if plan["not_finished"]:
-        lines.append("Reading these files took too long, so their settings and data are not in the plan:")
+        lines.append(tr("Reading these files took too long, so their settings and data are not in the plan:"))
         lines += [f"  {clean(file)}" for file in plan["not_finished"]]
     return paragraphs([missing_data_text(plan), "\n".join(lines)])
 

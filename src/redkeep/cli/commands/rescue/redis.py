@@ -13,6 +13,8 @@ from redkeep.cli.options import FROM_OPTIONS, JsonOption, MountOption, Partition
 from redkeep.cli.output import clean, show
 from redkeep.cli.running import INCOMPLETE, run
 from redkeep.errors import UsageError
+from redkeep.messages import tr
+from redkeep.messages.translation import translated
 from redkeep.model.sizes import human
 
 if TYPE_CHECKING:
@@ -24,10 +26,12 @@ if TYPE_CHECKING:
 _MAX_LINES = 20
 #: Key in the result of ``--into`` -> the line to show if its value is not zero.
 _COPY_NOTES = {
-    "replaced": "{:,} existing keys with a different value were replaced",
-    "expired_meanwhile": "{:,} expired meanwhile",
-    "field_expiry_lost": "hash fields will not expire: the target does not support field expiry",
-    "pending_entries_lost": "{:,} pending entries for deleted stream messages could not be recreated",
+    "replaced": tr("{count:,} existing keys with a different value were replaced"),
+    "expired_meanwhile": tr("{count:,} expired meanwhile"),
+    "field_expiry_lost": tr("hash fields will not expire: the target does not support field expiry"),
+    "pending_entries_lost": tr(
+        "{count:,} pending entries for deleted stream messages could not be recreated"
+    ),
 }
 
 
@@ -131,11 +135,13 @@ def redis(
 
     where = "redkeep rescue redis"
     if before_flush and flush is not None:
-        what = "--before-flush and --flush cannot be combined"
-        raise UsageError(what, where=where, next="remove one of them")
+        what = tr("--before-flush and --flush cannot be combined")
+        raise UsageError(what, where=where, next=tr("remove one of them"))
     if not into and (replace or db or allow_loss):
-        what = f"{'--replace' if replace else '--db' if db else '--allow-loss'} needs a target"
-        raise UsageError(what, where=where, next="add --into TARGET")
+        what = tr(
+            "{option} needs a target", option="--replace" if replace else "--db" if db else "--allow-loss"
+        )
+        raise UsageError(what, where=where, next=tr("add --into TARGET"))
     options = RescueOptions(
         source,
         data,
@@ -179,55 +185,87 @@ def _text(document: dict[str, Any]) -> str:
 
     file = document["result"]
     result = f"{clean(file['rdb'])}: {human(file['bytes'])}, sha256 {file['sha256']}"
-    result += f"\n  can be loaded by {file['loads_on']} (with appendonly no)"
+    result += tr("\n  can be loaded by {servers} (with appendonly no)", servers=file["loads_on"])
     parts = [_heading(document), _contents(document), _losses(document), _intruders(document)]
     return paragraphs([missing_data_text(document), *parts, result, _copy_result(document)])
 
 
 def _heading(document: dict[str, Any]) -> str:
     files = ", ".join(f"{f['path']} ({human(f['bytes'])})" for f in document["files"][:4])
-    more = f" and {len(document['files']) - 4} more" if len(document["files"]) > 4 else ""
-    kind = {"rdb": "RDB file", "aof": "append-only file"}[document["kind"]]
+    if len(document["files"]) > 4:
+        files = tr("{names} and {count} more", names=files, count=len(document["files"]) - 4)
+    kind = {"rdb": tr("RDB file"), "aof": tr("append-only file")}[document["kind"]]
     origin = ""
     if rdb := document["written_by"]:
         writer = f", {rdb['flavor'].capitalize()} {clean(rdb['written_by'])}" if rdb["written_by"] else ""
-        origin = f"written as RDB version {rdb['rdb_version']}{writer}; "
-    return f"{clean(document['source'])}: {kind} {clean(files)}{more}\n{origin}read with {document['engine']}"
+        origin = tr("written as RDB version {version}{writer}; ", version=rdb["rdb_version"], writer=writer)
+    return tr(
+        "{source}: {kind} {files}\n{origin}read with {engine}",
+        source=clean(document["source"]),
+        kind=kind,
+        files=clean(files),
+        origin=origin,
+        engine=document["engine"],
+    )
 
 
 def _contents(document: dict[str, Any]) -> str:
     contents = document["contents"]
-    lines = [f"{contents['keys']:,} keys"]
+    lines = [tr("{count:,} keys", count=contents["keys"])]
     for number, counts in contents["databases"].items():
-        lines.append(f"  database {number}: {counts['keys']:,} keys, {counts['expiring']:,} with an expiry")
+        lines.append(
+            tr(
+                "  database {number}: {keys:,} keys, {expiring:,} with an expiry",
+                number=number,
+                keys=counts["keys"],
+                expiring=counts["expiring"],
+            )
+        )
     if document["expired_at_load"]:
-        lines.append(f"  {document['expired_at_load']:,} keys had already expired and were not loaded")
+        lines.append(
+            tr("  {count:,} keys had already expired and were not loaded", count=document["expired_at_load"])
+        )
     if document["scripts"]:
-        state = "loaded, as asked" if document["scripts_loaded"] else "not loaded"
-        lines.append(f"  {document['scripts']:,} functions and scripts in scripts.jsonl, {state}")
+        state = tr("loaded, as asked") if document["scripts_loaded"] else tr("not loaded")
+        lines.append(
+            tr(
+                "  {count:,} functions and scripts in scripts.jsonl, {state}",
+                count=document["scripts"],
+                state=state,
+            )
+        )
     return "\n".join(lines)
 
 
 def _losses(document: dict[str, Any]) -> str:
-    lines = [] if document["complete"] else ["INCOMPLETE: data is missing or damaged"]
-    lines += [f"note: {clean(note)}" for note in document["notes"]]
+    lines = [] if document["complete"] else [tr("INCOMPLETE: data is missing or damaged")]
+    lines += [tr("note: {note}", note=clean(note)) for note in document["notes"]]
     for entry in document["refused_values"][:_MAX_LINES]:
-        lines.append(f"left out: {_key_text(entry)}: {clean(entry['why'])}")
+        lines.append(tr("left out: {key}: {reason}", key=_key_text(entry), reason=clean(entry["why"])))
     return "\n".join(lines)
 
 
 def _intruders(document: dict[str, Any]) -> str:
     lines = []
     if document["intruder_count"]:
-        state = "STILL IN THE RESULT; --without-intruders leaves them out"
+        state = tr("STILL IN THE RESULT; --without-intruders leaves them out")
         if document["intruders_left_out"]:
-            state = "left out"
-        lines = [f"Keys of an intruder: {document['intruder_count']:,} ({state}; values in intruders.jsonl):"]
+            state = tr("left out")
+        lines = [
+            tr(
+                "Keys of an intruder: {count:,} ({state}; values in intruders.jsonl):",
+                count=document["intruder_count"],
+                state=state,
+            )
+        ]
         lines += map(_suspect_key_line, document["intruders"][:_MAX_LINES])
     if document["look_at_count"]:  # keys that are only suspicious
         lines.append(
-            f"Check whether an intruder wrote these keys ({document['look_at_count']:,}). They are in the result; "
-            "intruders.jsonl has their values:"
+            tr(
+                "Check whether an intruder wrote these keys ({count:,}). They are in the result; "
+                "intruders.jsonl has their values:",
+                count=document["look_at_count"],
+            )
         )
         lines += map(_suspect_key_line, document["look_at"][:_MAX_LINES])
     return "\n".join(lines)
@@ -238,7 +276,9 @@ def _suspect_key_line(entry: dict[str, Any]) -> str:
 
 
 def _key_text(entry: dict[str, Any], max_length: int | None = None) -> str:
-    return f"{clean(entry['key'][:max_length])} in database {entry['database']}"
+    return tr(
+        "{key} in database {database}", key=clean(entry["key"][:max_length]), database=entry["database"]
+    )
 
 
 def _copy_result(document: dict[str, Any]) -> str:
@@ -246,28 +286,47 @@ def _copy_result(document: dict[str, Any]) -> str:
     if not into:
         return ""
     lines = [
-        f"{clean(into['target'])} ({into['engine']}, primaries: {len(into['nodes'])}): {into['equal']:,} keys compared "
-        f"and equal",
-        f"  {into['copied_now']:,} written in this run ({into['method']})",
+        tr(
+            "{target} ({engine}, primaries: {primaries}): {count:,} keys compared and equal",
+            target=clean(into["target"]),
+            engine=into["engine"],
+            primaries=len(into["nodes"]),
+            count=into["equal"],
+        ),
+        tr("  {count:,} written in this run ({method})", count=into["copied_now"], method=into["method"]),
     ]
-    lines += [f"  {note.format(into[key])}" for key, note in _COPY_NOTES.items() if into[key]]
+    lines += [f"  {note.format(count=into[key])}" for key, note in _COPY_NOTES.items() if into[key]]
     if count := into["not_storable_count"]:
-        lines.append(f"CHANGED OR LEFT OUT: {count:,} keys that the target cannot store as they are:")
+        lines.append(
+            tr("CHANGED OR LEFT OUT: {count:,} keys that the target cannot store as they are:", count=count)
+        )
         lines += [f"  {clean(text)}" for text in into["not_storable"][:_MAX_LINES]]
     for function in into.get("functions", []):
         lines.append(
-            f"  function library {clean(function['library'])}: {clean(function['refused']) or 'loaded'}"
+            tr(
+                "  function library {name}: {result}",
+                name=clean(function["library"]),
+                result=clean(function["refused"]) or tr("loaded"),
+            )
         )
     if count := into["conflict_count"]:
         lines.append(
-            f"NOT COPIED: {count:,} keys already exist with a different value (conflicts.jsonl; --replace replaces them):"
+            tr(
+                "NOT COPIED: {count:,} keys already exist with a different value "
+                "(conflicts.jsonl; --replace replaces them):",
+                count=count,
+            )
         )
         lines += [f"  {_key_text(entry, 80)}" for entry in into["conflicts"][:_MAX_LINES]]
     if count := into["differing_count"]:
         lines.append(
-            f"DIFFERENT after copying: {count:,} keys; is an application already writing to the target?"
+            tr(
+                "DIFFERENT after copying: {count:,} keys; is an application already writing to the target?",
+                count=count,
+            )
         )
         lines += [
-            f"  {_key_text(entry, 80)}: {entry['difference']}" for entry in into["differing"][:_MAX_LINES]
+            f"  {_key_text(entry, 80)}: {translated(tr(entry['difference']))}"
+            for entry in into["differing"][:_MAX_LINES]
         ]
     return "\n".join(lines)
