@@ -9,7 +9,6 @@ from typing import TYPE_CHECKING
 
 from redkeep.cli.output import bullets, clean, wrapped
 from redkeep.messages import tr
-from redkeep.messages.recognition import recognized
 from redkeep.model.lossnotices import cause, clock_time, kept_command, loss_notices, missing_writes, no_files
 from redkeep.model.sizes import human
 
@@ -92,9 +91,7 @@ def _key_lines(title: str, keys: Sequence[Difference], limit: int) -> list[str]:
     lines = [_indented(title)] if keys else []
     for difference in keys[: limit or None]:
         remarks = [tr("database {database}", database=difference.database)] if difference.database else []
-        remarks += (
-            [recognized(difference.what)] if difference.what not in ("missing", "another value") else []
-        )
+        remarks += [difference.description] if difference.what not in ("missing", "another value") else []
         name = clean(difference.key.decode(errors="backslashreplace"))
         lines.append(f"    {name}" + (f"  ({', '.join(remarks)})" if remarks else ""))
     if 0 < limit < len(keys):

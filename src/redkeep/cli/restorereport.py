@@ -10,7 +10,6 @@ from typing import TYPE_CHECKING
 
 from redkeep.cli.output import clean, wrapped
 from redkeep.messages import tr, trn
-from redkeep.messages.recognition import recognized
 
 if TYPE_CHECKING:
     from redkeep.backup.restorerequest import Restored, RestoreOptions
@@ -45,7 +44,7 @@ def restore_lines(result: Restored, options: RestoreOptions, file: Path) -> Iter
                 "  {key} in database {database}: {difference}",
                 key=key,
                 database=difference.database,
-                difference=tr(recognized(difference.what)),
+                difference=difference.description,
             )
     else:
         text = (

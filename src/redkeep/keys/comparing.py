@@ -16,6 +16,7 @@ from redkeep.keys.scanning import BATCH_KEYS, for_each_batch, map_databases, spl
 from redkeep.keys.smallvalues import equal_small_values
 from redkeep.keys.values import HashedValue, KeyInfo, ValueFeatures, key_infos, read_values
 from redkeep.messages import tr
+from redkeep.messages.recognition import recognized
 from redkeep.model.engine import Capability
 from redkeep.model.events import Emit, ignore
 from redkeep.run.progress import ProgressMeter
@@ -34,6 +35,11 @@ class Difference:
     key: bytes
     #: "missing", "another value", "another expiry", "only in the target", or a text such as "a list instead of a hash"
     what: str
+
+    @property
+    def description(self) -> str:
+        """``what``, marked for translation."""
+        return tr(recognized(self.what))
 
 
 @dataclass

@@ -8,6 +8,7 @@ from __future__ import annotations
 import contextlib
 
 from redkeep.errors import RedkeepError
+from redkeep.messages import tr
 from redkeep.migrate.control import is_primary
 from redkeep.migrate.link import stop_reconnecting
 from redkeep.migrate.migration import Sides
@@ -35,15 +36,20 @@ async def abandon(deployment: Deployment, state: State, approve: Approve, emit: 
                 await close_tunnels(sides)
                 await stop_reconnecting(sides)
     except RedkeepError as error:
-        emit(
-            Note(
-                f"warning: the old server {source} might still replicate from this deployment ({error.what}). "
-                "It would lose its keys to the next deployment at this address. Before redkeep apply, send it "
-                "REPLICAOF NO ONE and CONFIG REWRITE, or delete the line replicaof from its configuration file"
-            )
+        warning = tr(
+            "warning: the old server {source} might still replicate from this deployment ({reason}). "
+            "It would lose its keys to the next deployment at this address. Before redkeep apply, send it "
+            "REPLICAOF NO ONE and CONFIG REWRITE, or delete the line replicaof from its configuration file",
+            source=source,
+            reason=error.what,
         )
+        emit(Note(warning))
     if migration.copied and migration.phase == "moved":
-        emit(Note(f"The old server {source} has its keys of the cut-over, and might still refuse writes."))
+        note = tr(
+            "The old server {source} has its keys of the cut-over, and might still refuse writes.",
+            source=source,
+        )
+        emit(Note(note))
 
 
 async def _detach(sides: Sides) -> None:
@@ -52,9 +58,9 @@ async def _detach(sides: Sides) -> None:
     if sides.migration.primary:  # its Sentinels follow the deployment, and would attach it again
         await remove_monitor(sides)
     await become_replica(sides.old, NOWHERE.host, NOWHERE.port)
-    sides.emit(
-        Note(
-            f"The old server {sides.old.name} does not replicate from this deployment any more. It keeps its keys, "
-            "and refuses writes until you send it REPLICAOF NO ONE."
-        )
+    note = tr(
+        "The old server {source} does not replicate from this deployment any more. It keeps its keys, "
+        "and refuses writes until you send it REPLICAOF NO ONE.",
+        source=sides.old.name,
     )
+    sides.emit(Note(note))

@@ -12,6 +12,7 @@ from typing import Any, get_args
 
 from redkeep.errors import RefusedError, UsageError
 from redkeep.keys.primaries import Primary
+from redkeep.messages import tr
 from redkeep.migrate.checks import missing_modules
 from redkeep.migrate.compatibility import used_commands
 from redkeep.migrate.migration import Sides
@@ -31,28 +32,28 @@ from redkeep.wire import replies
 
 #: Setting -> what it decides for applications.
 _SETTINGS = {
-    "maxmemory-policy": "which keys are evicted when memory is full",
-    "notify-keyspace-events": "which events subscribers get, such as expired keys",
-    "timeout": "when idle connections are closed",
-    "lua-time-limit": "when other clients get BUSY during a script",
-    "client-output-buffer-limit": "when slow readers and subscribers are disconnected",
-    "maxmemory-clients": "when clients that use much memory are disconnected",
-    "maxmemory-samples": "how exactly keys are chosen for eviction",
-    "lfu-log-factor": "which keys count as frequently used",
-    "lfu-decay-time": "which keys count as frequently used",
-    "active-expire-effort": "how soon expired keys are deleted and announced",
-    "tracking-table-max-keys": "how many keys client-side caches can hold",
-    "stop-writes-on-bgsave-error": "whether writes fail while snapshots fail",
-    "min-replicas-to-write": "whether writes fail without replicas",
-    "min-replicas-max-lag": "when a replica counts as missing",
-    "appendfsync": "how many writes a power cut loses",
+    "maxmemory-policy": tr("which keys are evicted when memory is full"),
+    "notify-keyspace-events": tr("which events subscribers get, such as expired keys"),
+    "timeout": tr("when idle connections are closed"),
+    "lua-time-limit": tr("when other clients get BUSY during a script"),
+    "client-output-buffer-limit": tr("when slow readers and subscribers are disconnected"),
+    "maxmemory-clients": tr("when clients that use much memory are disconnected"),
+    "maxmemory-samples": tr("how exactly keys are chosen for eviction"),
+    "lfu-log-factor": tr("which keys count as frequently used"),
+    "lfu-decay-time": tr("which keys count as frequently used"),
+    "active-expire-effort": tr("how soon expired keys are deleted and announced"),
+    "tracking-table-max-keys": tr("how many keys client-side caches can hold"),
+    "stop-writes-on-bgsave-error": tr("whether writes fail while snapshots fail"),
+    "min-replicas-to-write": tr("whether writes fail without replicas"),
+    "min-replicas-max-lag": tr("when a replica counts as missing"),
+    "appendfsync": tr("how many writes a power cut loses"),
 }
 #: Limits. Applications notice only one that is lower than before.
 _LIMITS = {
-    "databases": "SELECT of a higher database fails",
-    "maxclients": "further connections are refused",
-    "proto-max-bulk-len": "larger values are refused",
-    "client-query-buffer-limit": "larger requests are refused",
+    "databases": tr("SELECT of a higher database fails"),
+    "maxclients": tr("further connections are refused"),
+    "proto-max-bulk-len": tr("larger values are refused"),
+    "client-query-buffer-limit": tr("larger requests are refused"),
 }
 #: Setting -> the field of INFO that shows it, for servers that refuse CONFIG.
 _IN_INFO = {
@@ -82,8 +83,13 @@ class Change(Value):
 
     @property
     def text(self) -> str:
-        return (
-            f"{self.name}: {self.old or 'none'} on the old server, {self.new or 'none'} here ({self.effect})"
+        old, new = (value or tr("none") for value in (self.old, self.new))
+        return tr(
+            "{name}: {old} on the old server, {new} here ({effect})",
+            name=self.name,
+            old=old,
+            new=new,
+            effect=self.effect,
         )
 
     @property
@@ -105,9 +111,12 @@ async def changed_settings(sides: Sides) -> list[Change]:
             pending.append("application")
         if pending:
             raise RefusedError(
-                f"the deployment file has settings of the old server that the servers lack: {listed(pending)}",
+                tr(
+                    "the deployment file has settings of the old server that the servers lack: {names}",
+                    names=listed(pending),
+                ),
                 where=str(sides.deployment.file),
-                next="redkeep apply, then repeat this command",
+                next=tr("redkeep apply, then repeat this command"),
             )
     return changes
 
@@ -139,7 +148,7 @@ def _compare(sides: Sides, old: Mapping[str, str], new: Mapping[str, str]) -> It
         if name == "maxmemory-policy" and before not in get_args(Eviction):
             path = ()
         if name == "min-replicas-to-write" and int(before) > spec.replicas:
-            path, effect = (), f"{effect}; the deployment has too few replicas for it"
+            path, effect = (), tr("{effect}; the deployment has too few replicas for it", effect=effect)
         yield Change(
             name,
             before,
@@ -149,7 +158,7 @@ def _compare(sides: Sides, old: Mapping[str, str], new: Mapping[str, str]) -> It
             yaml_value(before),
         )
     if old.get("unixsocket"):
-        yield Change("unixsocket", old["unixsocket"], "", "applications must connect by TCP")
+        yield Change("unixsocket", old["unixsocket"], "", tr("applications must connect by TCP"))
 
 
 def _is_noticed(name: str, old: Mapping[str, str], new: str) -> bool:
@@ -179,12 +188,14 @@ def _memory(sides: Sides, old: str, new: str) -> Iterator[Change]:
     )
     if before == after:
         return
-    old, new = (format_size(size) if size else "no limit" for size in (before, after))
+    old, new = (format_size(size) if size else tr("no limit") for size in (before, after))
     if not before or before < after:
-        effect = "the limit is higher" if before else "at the limit, keys are evicted or writes fail"
+        effect = tr("the limit is higher") if before else tr("at the limit, keys are evicted or writes fail")
         yield Change("maxmemory", old, new, effect)
     else:
-        effect = "the limit is reached sooner" if after else "memory grows until the host has none left"
+        effect = (
+            tr("the limit is reached sooner") if after else tr("memory grows until the host has none left")
+        )
         yield Change("maxmemory", old, new, effect, path_of("maxmemory"), old)
 
 
@@ -192,11 +203,11 @@ def _persistence(spec: Spec, old: Mapping[str, str], new: Mapping[str, str]) -> 
     """Only less persistence is noticed."""
     path = path_of("appendonly")
     if old.get("appendonly") == "yes" and new["appendonly"] != "yes":
-        effect = "a crash loses the writes since the last snapshot"
+        effect = tr("a crash loses the writes since the last snapshot")
         yield Change("appendonly", "yes", "no", effect, path, persistence_of(new["save"], "yes"))
     elif old.get("save") and not new["save"] and not spec.aof:
         yield Change(
-            "save", old["save"], "", "a restart loses all keys", path, persistence_of(old["save"], "no")
+            "save", old["save"], "", tr("a restart loses all keys"), path, persistence_of(old["save"], "no")
         )
 
 
@@ -230,12 +241,19 @@ async def _denied_commands(sides: Sides) -> list[Change]:
             hidden += sorted({name.partition("|")[0] for name in usable} - allowed - set(hidden))
     if not hidden:
         return []
-    names, effect = listed((name.upper() for name in hidden), 12), "hidden, renamed or forbidden there"
+    names, effect = listed((name.upper() for name in hidden), 12), tr("hidden, renamed or forbidden there")
     if not sides.new.engine.supports(Capability.ACL_SUBCOMMANDS):
-        return [Change(names, "unusable", "usable", f"{effect}; only version 7.0 and later can deny them")]
+        return [
+            Change(
+                names,
+                tr("unusable"),
+                tr("usable"),
+                tr("{effect}; only version 7.0 and later can deny them", effect=effect),
+            )
+        ]
     value = f"[{', '.join(map(yaml_value, (*application.deny, *hidden)))}]"
-    effect += "; a renamed command has no other name here"
-    return [Change(names, "unusable", "usable", effect, ("application", "deny"), value)]
+    effect += "; " + tr("a renamed command has no other name here")
+    return [Change(names, tr("unusable"), tr("usable"), effect, ("application", "deny"), value)]
 
 
 async def behaviour_warnings(sides: Sides) -> list[str]:
@@ -245,36 +263,55 @@ async def behaviour_warnings(sides: Sides) -> list[str]:
     main = ("maxmemory", "maxmemory-policy", "notify-keyspace-events", "appendonly", "databases", "timeout")
     if unknown := [name for name in (*main, "proto-max-bulk-len") if name not in known]:
         warnings.append(
-            f"the old server does not show all settings with CONFIG GET or INFO. Compare them yourself, in its "
-            f"configuration file or your provider's console, above all: {', '.join(unknown)}"
+            tr(
+                "the old server does not show all settings with CONFIG GET or INFO. Compare them yourself, in its "
+                "configuration file or your provider's console, above all: {names}",
+                names=", ".join(unknown),
+            )
         )
     if await missing_commands(old, ["get"]) is None:
         warnings.append(
-            "the old server refuses COMMAND INFO, so its hidden or renamed commands are not known"
+            tr("the old server refuses COMMAND INFO, so its hidden or renamed commands are not known")
         )
     if old.engine.version >= Version(6) and await optional(old.client, "ACL", "USERS") is None:
         warnings.append(
-            f"the old server does not list its users, which are not copied: applications must log in as {APP}"
+            tr(
+                "the old server does not list its users, which are not copied: applications must log in as {user}",
+                user=APP,
+            )
         )
     if modules := await missing_modules(sides):
-        warnings.append(f"modules are not copied, so their commands fail: {', '.join(modules)}")
+        warnings.append(
+            tr("modules are not copied, so their commands fail: {modules}", modules=", ".join(modules))
+        )
     if known.get("notify-keyspace-events") and sides.into_cluster and not sides.old_primaries.cluster:
         warnings.append(
-            "in a Cluster, each primary announces only its own keys: subscribe to keyspace events on all"
+            tr("in a Cluster, each primary announces only its own keys: subscribe to keyspace events on all")
         )
     calls = await command_calls(old) or {}
     absent = await missing_commands(sides.new, sorted({name.partition("|")[0] for name in calls})) or []
     if used := used_commands(calls, absent):
-        warnings.append(f"{sides.new.engine.name} lacks commands that the old server has received: {used}")
+        warnings.append(
+            tr(
+                "{engine} lacks commands that the old server has received: {commands}",
+                engine=sides.new.engine.name,
+                commands=used,
+            )
+        )
     if used := used_commands(
         calls, [name for name in _ADMIN_COMMANDS if name not in _application_commands(sides)]
     ):
         warnings.append(
-            f"applications may not run these commands, which some client sent to the old server: {used}"
+            tr(
+                "applications may not run these commands, which some client sent to the old server: {commands}",
+                commands=used,
+            )
         )
     if old.info.get("number_of_cached_scripts") != "0" or calls.get("evalsha"):
         warnings.append(
-            "cached Lua scripts are not copied: EVALSHA fails with NOSCRIPT until applications load them again"
+            tr(
+                "cached Lua scripts are not copied: EVALSHA fails with NOSCRIPT until applications load them again"
+            )
         )
     return warnings
 
@@ -297,5 +334,5 @@ def write_settings(file: Path, changes: Sequence[Change]) -> None:
     except OSError as error:
         with contextlib.suppress(OSError):
             temporary.unlink()
-        what = f"cannot write the deployment file: {error.strerror}"
-        raise UsageError(what, where=str(file), next="correct that, or add the lines by hand") from None
+        what = tr("cannot write the deployment file: {reason}", reason=error.strerror)
+        raise UsageError(what, where=str(file), next=tr("correct that, or add the lines by hand")) from None

@@ -15,6 +15,7 @@ from dataclasses import dataclass, field
 
 from redkeep.errors import ReplyError, WireError
 from redkeep.keys.primaries import Primaries, Primary
+from redkeep.messages import tr
 from redkeep.migrate.oldserver import optional
 from redkeep.model.commands import command_categories
 from redkeep.model.engine import Capability
@@ -72,9 +73,9 @@ async def watch_changes(
     for node in side.nodes:
         # From the same version on, CLIENT LIST shows where reports go, and the statistics count failed calls.
         if not node.engine.supports(Capability.PAUSE_WRITES):
-            raise MissedChanges(f"{node.engine.name} does not report which keys change")
+            raise MissedChanges(tr("{engine} does not report which keys change", engine=node.engine.name))
         if not node.info.get("run_id") or node.info["run_id"] not in by_process:
-            raise MissedChanges(f"INFO of {node.name} does not identify one server process")
+            raise MissedChanges(tr("INFO of {node} does not identify one server process", node=node.name))
         server = _Server(node, by_process[node.info["run_id"]], feed.changes, own_commands)
         await server.subscribe()
         feed.servers.append(server)
@@ -96,7 +97,7 @@ class ChangeFeed:
         Each write that was acknowledged before this call is included. Raises ``MissedChanges``.
         """
         if [id(node) for node in self._side.nodes] != [id(server.node) for server in self.servers]:
-            raise MissedChanges(f"the primaries of {self._side.title} have changed")
+            raise MissedChanges(tr("the primaries of {side} have changed", side=self._side.title))
         for outcome in await asyncio.gather(*(s.catch_up() for s in self.servers), return_exceptions=True):
             if isinstance(outcome, BaseException):
                 raise outcome
@@ -136,7 +137,7 @@ class _Server:
         try:
             number = await self._listener.call("CLIENT", "ID")
             if not isinstance(number, int):
-                raise MissedChanges(f"{name} has no CLIENT ID")
+                raise MissedChanges(tr("{node} has no CLIENT ID", node=name))
             # RESP2 carries reports only as Pub/Sub messages. The tracking connection itself subscribes to them.
             await self._listener.call("CLIENT", "TRACKING", "ON", "REDIRECT", number, "BCAST")
             await self._listener.call("SUBSCRIBE", _CHANNEL)
@@ -145,9 +146,13 @@ class _Server:
                 replies.text(await self.node.client.call("CLIENT", "LIST", "ID", number)).strip()
             )
         except WireError as error:
-            raise MissedChanges(f"{name} does not allow CLIENT TRACKING ({error.what[:80]})") from None
+            raise MissedChanges(
+                tr("{node} does not allow CLIENT TRACKING ({reason})", node=name, reason=error.what[:80])
+            ) from None
         if not set("PtB") <= set(entry.get("flags", "")) or entry.get("redir") != str(number):
-            raise MissedChanges(f"{name} accepts CLIENT TRACKING, but does not list the tracking connection")
+            raise MissedChanges(
+                tr("{node} accepts CLIENT TRACKING, but does not list the tracking connection", node=name)
+            )
         self.calls, self._created_groups = await self._statistics()
         self.first_calls, self._slots = self.calls, await self._own_slots()
 
@@ -158,18 +163,22 @@ class _Server:
                     case [b"message", _, list(keys)]:
                         self._changes.keys.update(keys)
                         if len(self._changes.keys) > _MAX_NAMES:
-                            self._failure = f"more than {_MAX_NAMES:,} changed keys were waiting"
+                            self._failure = tr(
+                                "more than {count:,} changed keys were waiting", count=_MAX_NAMES
+                            )
                     case [b"message", _, None]:
-                        self._failure = f"a database of {self.node.name} was flushed"
+                        self._failure = tr("a database of {node} was flushed", node=self.node.name)
                     case [b"pong", bytes(token)]:
                         self._last_pong = token
                     case None:
                         continue
                     case _:
-                        self._failure = f"{self.node.name} sent something other than a report of changes"
+                        self._failure = tr(
+                            "{node} sent something other than a report of changes", node=self.node.name
+                        )
                 self._received.set()
         except WireError:
-            self._failure = f"the connection on which {self.node.name} reports changes was lost"
+            self._failure = tr("the connection on which {node} reports changes was lost", node=self.node.name)
         self._listener.close()
         self._received.set()
 
@@ -177,7 +186,7 @@ class _Server:
         """Waits until all earlier changes are recorded."""
         await self._check_statistics()
         if await self._own_slots() != self._slots:
-            raise MissedChanges(f"hash slots of {self.node.name} have moved")
+            raise MissedChanges(tr("hash slots of {node} have moved", node=self.node.name))
         # A server sends its reports at the end of a cycle of its event loop, after the replies of that cycle (beforeSleep
         # in server.c). So only the second PONG is sure to follow them.
         await self._ping()
@@ -196,14 +205,14 @@ class _Server:
                     await self.node.client.call("PING")
                     await asyncio.wait_for(self._received.wait(), _SILENCE_SECONDS)
         except (WireError, TimeoutError):
-            self._failure = self._failure or f"{self.node.name} has stopped reporting changes"
+            self._failure = self._failure or tr("{node} has stopped reporting changes", node=self.node.name)
         if self._failure:
             raise MissedChanges(self._failure)
 
     def check_identity(self) -> None:
         info = self.node.info
         if (info.get("run_id"), info.get("role")) != self._identity:
-            raise MissedChanges(f"{self.node.name} is another process, or has another role")
+            raise MissedChanges(tr("{node} is another process, or has another role", node=self.node.name))
 
     async def _statistics(self) -> tuple[dict[str, int], int]:
         """Returns command -> calls, and the number of groups created. Many clients try that at each start, and fail."""
@@ -216,19 +225,25 @@ class _Server:
                 if name in _CREATE_GROUPS:
                     created += calls[name] - int(fields.get("failed_calls", 0))
         if not calls.get("subscribe"):  # Redkeep has called it
-            raise MissedChanges(f"{self.node.name} has no command statistics, or they were reset")
+            raise MissedChanges(
+                tr("{node} has no command statistics, or they were reset", node=self.node.name)
+            )
         return calls, created
 
     async def _check_statistics(self) -> None:
         calls, created = await self._statistics()
         if any(calls.get(name, 0) < count for name, count in self.calls.items()):
-            raise MissedChanges(f"the command statistics of {self.node.name} were reset")
+            raise MissedChanges(tr("the command statistics of {node} were reset", node=self.node.name))
         used = {name for name, count in calls.items() if count > self.calls.get(name, 0)}
         for name in sorted(used):
             if name in self._unreported or await self._is_unknown_write(name):
                 command = name.replace("|", " ").upper()
                 raise MissedChanges(
-                    f"{self.node.name} ran {command}, which does not report the keys that it changes"
+                    tr(
+                        "{node} ran {command}, which does not report the keys that it changes",
+                        node=self.node.name,
+                        command=command,
+                    )
                 )
         # A blocked XREADGROUP has created its consumer, but is counted only when it returns.
         blocked = self.node.info.get("blocked_clients") != "0"
@@ -253,5 +268,7 @@ class _Server:
         try:
             lines = replies.cluster_nodes(await self.node.client.call("CLUSTER", "NODES"))
         except ReplyError as error:
-            raise MissedChanges(f"{self.node.name} does not list its hash slots ({error.what})") from None
+            raise MissedChanges(
+                tr("{node} does not list its hash slots ({reason})", node=self.node.name, reason=error.what)
+            ) from None
         return [(n.slots, n.config_epoch, n.migrating, n.importing) for n in lines if "myself" in n.flags]

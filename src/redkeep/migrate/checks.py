@@ -6,6 +6,7 @@ import shlex
 
 from redkeep.errors import RefusedError
 from redkeep.keys.primaries import Primary, primaries_of
+from redkeep.messages import tr
 from redkeep.migrate.control import config_get
 from redkeep.migrate.keywork import require_storable
 from redkeep.migrate.migration import Sides
@@ -30,19 +31,22 @@ def check_address(sides: Sides) -> None:
     old, new = sides.old, sides.new
     if old.info.get("run_id") == new.info.get("run_id"):
         raise RefusedError(
-            "this address leads to the new server, not the old one",
+            tr("this address leads to the new server, not the old one"),
             where=old.name,
-            next="give the address of the old server",
+            next=tr("give the address of the old server"),
         )
     if old.info.get("redis_mode") == "sentinel":
         raise RefusedError(
-            "the node at this address is a Sentinel",
+            tr("the node at this address is a Sentinel"),
             where=old.name,
-            next=f"redkeep migrate sentinel://{old.name}/NAME (NAME: the primary's name in SENTINEL MASTERS)",
+            next=tr(
+                "redkeep migrate sentinel://{address}/NAME (NAME: the primary's name in SENTINEL MASTERS)",
+                address=old.name,
+            ),
         )
     if old.info.get("role") == "slave":
         raise RefusedError(
-            "the old server is a replica", where=old.name, next="give the address of its primary"
+            tr("the old server is a replica"), where=old.name, next=tr("give the address of its primary")
         )
 
 
@@ -58,11 +62,16 @@ async def check_still_primary(sides: Sides) -> None:
             sides.reached = "unknown"
             finds_primary = sides.old_primaries.cluster or sides.migration.source.startswith("sentinel")
             raise RefusedError(
-                f"the old server has become a replica of {primary}, so applications write to another server",
+                tr(
+                    "the old server has become a replica of {primary}, so applications write to another server",
+                    primary=primary,
+                ),
                 where=node.name,
-                next="repeat the command"
+                next=tr("repeat the command")
                 if finds_primary
-                else "make it the primary again; or run redkeep migrate --cancel, and migrate from its primary",
+                else tr(
+                    "make it the primary again; or run redkeep migrate --cancel, and migrate from its primary"
+                ),
             )
 
 
@@ -72,10 +81,16 @@ async def check_no_open_slots(sides: Sides) -> None:
         for line in replies.cluster_nodes(await node.client.call("CLUSTER", "NODES")):
             if slots := sorted({*line.migrating, *line.importing}):
                 raise RefusedError(
-                    f"the old Cluster has hash slots whose move is not complete: {listed(slots)}",
+                    tr(
+                        "the old Cluster has hash slots whose move is not complete: {slots}",
+                        slots=listed(slots),
+                    ),
                     where=node.name,
-                    next="wait until its resharding has ended, and repeat the command. "
-                    f"If it was interrupted: redis-cli --cluster fix {node.name}",
+                    next=tr(
+                        "wait until its resharding has ended, and repeat the command. "
+                        "If it was interrupted: redis-cli --cluster fix {node}",
+                        node=node.name,
+                    ),
                 )
 
 
@@ -97,17 +112,28 @@ async def check_room(sides: Sides, *, back: bool) -> None:
     full_already = 0 < current_limit <= limit and current_used >= current_limit * _FULL
     if sides.accept_loss or full_already or not 0 < limit < used:
         return
-    effect = "refuse writes" if policy == "noeviction" else "evict keys"
+    server = tr("the old server") if back else tr("the new server")
+    effect = tr("refuse writes") if policy == "noeviction" else tr("evict keys")
     hint = (
-        f"if it has the memory, send it CONFIG SET maxmemory {(used * 5 // 4 >> 20) + 1}mb, and repeat the command"
+        tr(
+            "if it has the memory, send it CONFIG SET maxmemory {size}mb, and repeat the command",
+            size=(used * 5 // 4 >> 20) + 1,
+        )
         if back
-        else "redkeep migrate --cancel, raise maxmemory in the deployment file, run redkeep apply, and start again"
+        else tr(
+            "redkeep migrate --cancel, raise maxmemory in the deployment file, run redkeep apply, and start again"
+        )
     )
     raise RefusedError(
-        f"the {'old' if back else 'new'} server would {effect} as the primary: "
-        f"it needs {human(used)}, and its maxmemory is {human(limit)}",
+        tr(
+            "{server} would {effect} as the primary: it needs {used}, and its maxmemory is {limit}",
+            server=server,
+            effect=effect,
+            used=human(used),
+            limit=human(limit),
+        ),
         where=replica.name,
-        next=f"{hint}. To go on with this limit, add --accept-loss",
+        next=tr("{hint}. To go on with this limit, add --accept-loss", hint=hint),
     )
 
 
@@ -117,13 +143,16 @@ async def check_before_start(sides: Sides, *, by_copy: bool) -> str:
     Raises ``RefusedError`` if the migration cannot work. Changes nothing.
     """
     old = sides.old
-    copy_reason = "you gave --copy" if by_copy else await _why_no_replication(sides)
+    copy_reason = tr("you gave --copy") if by_copy else await _why_no_replication(sides)
     copy_reason = copy_reason or _check_memory(sides)
     if not copy_reason and sides.into_cluster and len(sides.old_address.host) > _MAX_ADDRESS_LENGTH:
         raise RefusedError(
-            f"for a Cluster, the old server's name can have at most {_MAX_ADDRESS_LENGTH} characters",
+            tr(
+                "for a Cluster, the old server's name can have at most {limit} characters",
+                limit=_MAX_ADDRESS_LENGTH,
+            ),
             where=old.name,
-            next="give its IP address instead",
+            next=tr("give its IP address instead"),
         )
     await check_databases(sides)
     await check_empty(sides)
@@ -138,13 +167,16 @@ async def _why_no_replication(sides: Sides) -> str:
     """Returns why the new server cannot replicate from the old server, or an empty string."""
     old, new = sides.old.engine, sides.new.engine
     if sides.old_primaries.cluster:
-        return "it is a Cluster"
+        return tr("it is a Cluster")
     if not old.supports(Capability.REPLICA_NAMES):
-        return f"{old.name} is too old"
+        return tr("{engine} is too old", engine=old.name)
     if not new.loads_from(old):
-        return f"{new.name} cannot read snapshots of {old.name}"
+        return tr("{new} cannot read snapshots of {old}", new=new.name, old=old.name)
     if renamed := await renamed_writes(sides.old):
-        return f"clients write with renamed commands ({listed(renamed).upper()}), which the new server would skip"
+        return tr(
+            "clients write with renamed commands ({commands}), which the new server would skip",
+            commands=listed(renamed).upper(),
+        )
     return await replication_refusal(sides.old)
 
 
@@ -163,9 +195,9 @@ async def missing_modules(sides: Sides) -> list[str]:
 async def _check_modules(sides: Sides) -> None:
     if missing := await missing_modules(sides):
         raise RefusedError(
-            f"the old server has modules that the new one lacks: {', '.join(missing)}",
+            tr("the old server has modules that the new one lacks: {modules}", modules=", ".join(missing)),
             where=sides.old.name,
-            next="install them on the new hosts, or, if no key uses them, add --copy",
+            next=tr("install them on the new hosts, or, if no key uses them, add --copy"),
         )
 
 
@@ -177,16 +209,27 @@ async def check_databases(sides: Sides) -> None:
     if needed > count:
         await sides.old_primaries.select(needed - 1)
         keys = [await optional(node.client, "RANDOMKEY") for node in sides.old_primaries.nodes]
-        example = next((f", such as {replies.text(key)}" for key in keys if key), "")
+        example = next((tr(", such as {text}", text=replies.text(key)) for key in keys if key), "")
         hint = (
-            "a Cluster has database 0 only: move those keys there, or use `mode: sentinel`"
+            tr("a Cluster has database 0 only: move those keys there, or use `mode: sentinel`")
             if sides.into_cluster
-            else f"add `settings: {{{name}: {needed}}}` to the deployment file, then run redkeep apply"
+            else tr(
+                "add `settings: {{{name}: {needed}}}` to the deployment file, then run redkeep apply",
+                name=name,
+                needed=needed,
+            )
         )
         raise RefusedError(
-            f"the old server has keys in database {needed - 1}{example}, and the new one has databases 0 to {count - 1}",
+            tr(
+                "the old server has keys in database {database}{example}, and the new one has databases 0 to {last}",
+                database=needed - 1,
+                example=example,
+                last=count - 1,
+            ),
             where=str(sides.deployment.file),
-            next=f"redkeep migrate --cancel; before you start again: {hint}" if sides.resumed else hint,
+            next=tr("redkeep migrate --cancel; before you start again: {hint}", hint=hint)
+            if sides.resumed
+            else hint,
         )
 
 
@@ -201,11 +244,17 @@ def _check_memory(sides: Sides) -> str:
         return ""
     if used > (total := limit * len(primaries_of(sides.state))):
         raise RefusedError(
-            f"the data takes {used >> 20:,} MB, and the deployment has room for {total >> 20:,} MB",
+            tr(
+                "the data takes {used:,} MB, and the deployment has room for {total:,} MB",
+                used=used >> 20,
+                total=total >> 20,
+            ),
             where=str(sides.deployment.file),
-            next="use hosts with more memory, or raise maxmemory in the deployment file",
+            next=tr("use hosts with more memory, or raise maxmemory in the deployment file"),
         )
-    return f"its {used >> 20:,} MB do not fit on one new server ({limit >> 20:,} MB)"
+    return tr(
+        "its {used:,} MB do not fit on one new server ({limit:,} MB)", used=used >> 20, limit=limit >> 20
+    )
 
 
 async def check_empty(sides: Sides) -> None:
@@ -227,9 +276,13 @@ async def _check_no_keys(sides: Sides, name: str, client: Client) -> None:
         cursor, keys = await client.call("SCAN", cursor or 0, "COUNT", 1000)
         if any(not key.startswith(PROBE_PREFIX) for key in keys):
             raise RefusedError(
-                "the deployment has keys already, which would be lost",
+                tr("the deployment has keys already, which would be lost"),
                 where=file,
-                next=f"migrate into an empty deployment. To delete all keys of {name}: {flush}",
+                next=tr(
+                    "migrate into an empty deployment. To delete all keys of {node}: {command}",
+                    node=name,
+                    command=flush,
+                ),
             )
 
 
@@ -237,7 +290,10 @@ async def _check_sentinels(sides: Sides) -> None:
     """Requires a sentinel:// URL if Sentinels monitor the old server: they would start a failover after the cutover."""
     if not sides.migration.source.startswith("sentinel") and (host := await watching_sentinel(sides.old)):
         raise RefusedError(
-            "Sentinels watch this server, so the migration needs their address",
+            tr("Sentinels watch this server, so the migration needs their address"),
             where=sides.old.name,
-            next=f"redkeep migrate sentinel://{host}:26379/NAME (NAME: the primary's name in SENTINEL MASTERS)",
+            next=tr(
+                "redkeep migrate sentinel://{host}:26379/NAME (NAME: the primary's name in SENTINEL MASTERS)",
+                host=host,
+            ),
         )

@@ -6,6 +6,7 @@ from dataclasses import replace
 from pathlib import Path
 
 from redkeep.errors import RefusedError
+from redkeep.messages import tr
 from redkeep.migrate.bycopy import delete_copy
 from redkeep.migrate.control import delete_all, is_primary, replication_info
 from redkeep.migrate.crashes import remove_append_only_file, write_to_disk
@@ -40,38 +41,46 @@ async def finish(
             await _finish_after_cutover(sides)
         elif old_answers and sides.migration.phase != "following":
             raise RefusedError(
-                "a change of roles was interrupted",
+                tr("a change of roles was interrupted"),
                 where=source,
-                next="redkeep migrate --cut-over completes it; redkeep migrate --back undoes it"
+                next=tr("redkeep migrate --cut-over completes it; redkeep migrate --back undoes it")
                 if sides.migration.phase == "cut-over"
-                else "redkeep migrate --back completes it; redkeep migrate --cut-over undoes it",
+                else tr("redkeep migrate --back completes it; redkeep migrate --cut-over undoes it"),
             )
         elif old_answers:
             if not (loss := await _only_in_copy(sides)):
                 raise RefusedError(
-                    "applications still use the old server",
+                    tr("applications still use the old server"),
                     where=source,
-                    next="first run redkeep migrate --cut-over; or cancel the migration: redkeep migrate --cancel",
+                    next=tr(
+                        "first run redkeep migrate --cut-over; or cancel the migration: redkeep migrate --cancel"
+                    ),
                 )
             changes = [
-                "they must use the deployment, which lacks what they wrote after the old server lost its keys"
+                tr(
+                    "they must use the deployment, which lacks what they wrote after the old server lost its keys"
+                )
             ]
             await _keep_copy(sides, loss, changes)
-            async with sides.only_warn("the old server still accepts writes"):
+            async with sides.only_warn(tr("the old server still accepts writes")):
                 await stop_writes(sides, await choose_fence(sides), undo=False)
                 await save_fence(sides)
         elif (await replication_info(sides.new)).get("master_link_status") == "up":
             raise RefusedError(
-                "this address does not answer, but the old server still runs: the deployment replicates from it",
+                tr(
+                    "this address does not answer, but the old server still runs: the deployment replicates from it"
+                ),
                 where=source,
-                next="start its Sentinel, then redkeep migrate --cut-over; or stop the old server, then try again",
+                next=tr(
+                    "start its Sentinel, then redkeep migrate --cut-over; or stop the old server, then try again"
+                ),
             )
         else:  # without the old server, neither --cut-over nor --back can resume
-            changes = ["they must not use the old server again: if it comes back, it accepts writes too"]
+            changes = [tr("they must not use the old server again: if it comes back, it accepts writes too")]
             await _keep_copy(sides, sides.old_failure, changes)
         result = MigrationResult("finished", source, way_back=False, copied=sides.migration.copied)
         if old_answers:
-            async with sides.only_warn("it is not proven that the old server refuses writes"):
+            async with sides.only_warn(tr("it is not proven that the old server refuses writes")):
                 result = replace(result, blocked=await blocked_writes(sides))
         await _clean_up(sides)
         return result
@@ -80,22 +89,22 @@ async def finish(
 async def _finish_after_cutover(sides: Sides) -> None:
     old_answers, copied = bool(sides.old_primaries.nodes), sides.migration.copied
     if not old_answers:
-        sides.emit(
-            Note(
-                f"warning: {sides.old_failure}, so the old server was not checked for writes since --cut-over"
-            )
+        warning = tr(
+            "warning: {reason}, so the old server was not checked for writes since --cut-over",
+            reason=sides.old_failure,
         )
+        sides.emit(Note(warning))
     elif problem := await late_writes(sides):
         if not sides.accept_loss:
             raise await late_writes_error(sides, problem)
-        sides.emit(Note(f"warning: {problem}"))
+        sides.emit(Note(tr("warning: {problem}", problem=problem)))
     if old_answers:
         await warn_about_old_members(sides)
-    detail = "The old server keeps its data. There is no way back to it after this."
-    await sides.confirm(f"end the migration from {sides.migration.source}?", detail)
+    detail = tr("The old server keeps its data. There is no way back to it after this.")
+    await sides.confirm(tr("end the migration from {source}?", source=sides.migration.source), detail)
     if copied:
         if old_answers and await blocked_writes(sides) != "all":
-            async with sides.only_warn("the old server still accepts writes"):
+            async with sides.only_warn(tr("the old server still accepts writes")):
                 await stop_writes(sides, await choose_fence(sides), undo=False)
                 await save_fence(sides)
         return
@@ -123,19 +132,32 @@ async def _keep_copy(sides: Sides, reason: str, changes: list[str]) -> None:
         count = sum(copy.databases.values())
     if count * 2 < sides.migration.keys and not sides.accept_loss:
         raise RefusedError(
-            f"the copy has only {count:,} of the old server's {sides.migration.keys:,} keys",
+            tr(
+                "the copy has only {count:,} of the old server's {keys:,} keys",
+                count=count,
+                keys=sides.migration.keys,
+            ),
             where=sides.migration.source,
-            next="bring the old server back, or end the migration with these keys: redkeep migrate --finish --accept-loss",
+            next=tr(
+                "bring the old server back, or end the migration with these keys: redkeep migrate --finish --accept-loss"
+            ),
         )
     if count < sides.migration.keys:
-        had = f"the old server had {sides.migration.keys:,} at the last redkeep migrate"
-        sides.emit(Note(f"warning: the copy has {count:,} keys, but {had}"))
+        had = tr("the old server had {keys:,} at the last redkeep migrate", keys=sides.migration.keys)
+        sides.emit(Note(tr("warning: the copy has {count:,} keys, but {had}", count=count, had=had)))
     if sides.migration.copied:
-        sides.emit(Note("warning: the copy lacks all writes since the last redkeep migrate that copied keys"))
-    text = f"end the migration from {sides.migration.source}, and keep the copy of its {count:,} keys?"
-    await sides.confirm(
-        text, f"{reason[0].upper()}{reason[1:]}. The deployment accepts writes from then on.", changes
+        sides.emit(
+            Note(tr("warning: the copy lacks all writes since the last redkeep migrate that copied keys"))
+        )
+    text = tr(
+        "end the migration from {source}, and keep the copy of its {count:,} keys?",
+        source=sides.migration.source,
+        count=count,
     )
+    detail = tr(
+        "{reason}. The deployment accepts writes from then on.", reason=reason[0].upper() + reason[1:]
+    )
+    await sides.confirm(text, detail, changes)
     await sides.job.stop()
     if not sides.migration.copied:
         await stop_replicating(sides)
@@ -161,29 +183,36 @@ async def cancel(
         before_cutover = sides.migration.phase == "following"
         if not old_answers and not (accept_loss and before_cutover):
             raise RefusedError(
-                f"{sides.old_failure}, and the deployment may have the only copy of its keys",
+                tr(
+                    "{reason}, and the deployment may have the only copy of its keys",
+                    reason=sides.old_failure,
+                ),
                 where=source,
-                next="redkeep migrate --finish keeps the keys"
-                + (". To delete them: redkeep migrate --cancel --accept-loss" if before_cutover else ""),
+                next=tr("redkeep migrate --finish keeps the keys")
+                + (tr(". To delete them: redkeep migrate --cancel --accept-loss") if before_cutover else ""),
             )
         if sides.migration.copied and sides.migration.phase == "cut-over":
             await allow_writes(sides)
         if sides.migration.phase != "following":
             raise RefusedError(
-                "the new deployment may have writes that the old server lacks",
+                tr("the new deployment may have writes that the old server lacks"),
                 where=source,
-                next="redkeep migrate --back returns to the old server; then --cancel cancels the migration",
+                next=tr(
+                    "redkeep migrate --back returns to the old server; then --cancel cancels the migration"
+                ),
             )
         if not accept_loss and (loss := await _only_in_copy(sides)):
             raise RefusedError(
                 loss,
                 where=source,
-                next="redkeep migrate --finish keeps the copy. To delete it: redkeep migrate --cancel --accept-loss",
+                next=tr(
+                    "redkeep migrate --finish keeps the copy. To delete it: redkeep migrate --cancel --accept-loss"
+                ),
             )
-        detail = "Applications keep using the old server."
+        detail = tr("Applications keep using the old server.")
         if not old_answers:
-            detail = f"This might be the only copy: {sides.old_failure}."
-        text = f"cancel the migration from {source}, and delete the copy of its keys?"
+            detail = tr("This might be the only copy: {reason}.", reason=sides.old_failure)
+        text = tr("cancel the migration from {source}, and delete the copy of its keys?", source=source)
         await sides.confirm(text, detail)
         if sides.migration.copied:
             await delete_copy(sides)
@@ -193,8 +222,11 @@ async def cancel(
                 await reset_old_settings(sides)
                 await enable_failover(sides)
             elif changed := [*sides.migration.settings, *sides.migration.sentinels]:
-                text = f"these settings and Sentinels of the old server stay as --cut-over left them: {', '.join(changed)}"
-                emit(Note(f"warning: {text}"))
+                text = tr(
+                    "these settings and Sentinels of the old server stay as --cut-over left them: {names}",
+                    names=", ".join(changed),
+                )
+                emit(Note(tr("warning: {text}", text=text)))
             if not await is_primary(sides.new):  # a primary keeps its keys: applications might use it
                 await promote(sides, sides.new)
                 await delete_all(sides.new.client)

@@ -10,6 +10,7 @@ import time
 from collections.abc import Sequence
 
 from redkeep.keys.primaries import Primary, primaries_at_url
+from redkeep.messages import tr
 from redkeep.migrate.migration import Sides
 from redkeep.migrate.oldserver import command_calls, optional
 from redkeep.model.finding import listed
@@ -29,12 +30,13 @@ _MULTI_KEY_COMMANDS = (
     "zunionstore zintercard zrangestore geosearchstore lmpop blmpop zmpop bzmpop blpop brpop bzpopmin bzpopmax "
     f"xread xreadgroup multi {_SCRIPT_COMMANDS}"
 )
-_NO_CLUSTER = "cannot use a Cluster: use a deployment with `mode: sentinel`"
+_HASH_TAG = "{hash tag}"
+_NO_CLUSTER = tr("cannot use a Cluster: use a deployment with `mode: sentinel`")
 #: Job queue framework -> why it fails in a Cluster.
 _FRAMEWORKS = {
     "Celery": _NO_CLUSTER,
     "Sidekiq": _NO_CLUSTER,
-    "BullMQ": "needs a hash tag in its prefix or queue names, such as {bull}",
+    "BullMQ": tr("needs a hash tag in its prefix or queue names, such as {bull}"),
 }
 #: A sample ends after this number of commands, because MONITOR slows a busy server down.
 _MAX_SAMPLE = 20_000
@@ -50,10 +52,18 @@ async def application_warnings(sides: Sides, sample_seconds: float) -> list[str]
     old, warnings = sides.old, []
     users = {replies.text(name) for name in await optional(old.client, "ACL", "USERS") or ()} - {APP}
     if users:
-        warnings.append(f"users are not copied ({listed(sorted(users))}): applications must log in as {APP}")
+        warnings.append(
+            tr(
+                "users are not copied ({users}): applications must log in as {user}",
+                users=listed(sorted(users)),
+                user=APP,
+            )
+        )
     if old.info.get("config_file") == "":
         warnings.append(
-            "the old server has no configuration file: if it restarts after --cut-over, it accepts writes again"
+            tr(
+                "the old server has no configuration file: if it restarts after --cut-over, it accepts writes again"
+            )
         )
     if not sides.into_cluster or sides.old_primaries.cluster:
         return warnings
@@ -62,24 +72,46 @@ async def application_warnings(sides: Sides, sample_seconds: float) -> list[str]
     for database in sides.old_primaries.databases:
         await sides.old_primaries.select(database)
         names = [name for name in await job_queues(old.client) if name in _FRAMEWORKS]
-        warnings += [f"keys {QUEUES[name]} indicate {name}, which {_FRAMEWORKS[name]}" for name in names]
+        warnings += [
+            tr(
+                "keys {pattern} indicate {name}, which {problem}",
+                pattern=QUEUES[name],
+                name=name,
+                problem=_FRAMEWORKS[name],
+            )
+            for name in names
+        ]
     calls = [(b"", entry[3]) for entry in await optional(old.client, "SLOWLOG", "GET", "1024") or ()]
     if sample_seconds:
         calls += await _sample(sides, sample_seconds)
     examples = await _refused_calls(sides.new, calls)
     warnings += examples.values()
     if used := used_commands(stats, [name for name in _MULTI_KEY_COMMANDS.split() if name not in examples]):
-        hint = "" if sample_seconds else "; add --sample 10 to watch the traffic for examples"
-        warnings.append(f"these commands fail unless all their keys have the same {{hash tag}}: {used}{hint}")
+        text = tr(
+            "these commands fail unless all their keys have the same {tag}: {commands}",
+            tag=_HASH_TAG,
+            commands=used,
+        )
+        hint = tr("add --sample 10 to watch the traffic for examples")
+        warnings.append(text if sample_seconds else text + "; " + hint)
     if used := used_commands(stats, ["select", "move", "swapdb"]):
-        warnings.append(f"most Cluster clients have only database 0, so use key prefixes instead of: {used}")
+        warnings.append(
+            tr(
+                "most Cluster clients have only database 0, so use key prefixes instead of: {commands}",
+                commands=used,
+            )
+        )
     return list(dict.fromkeys(warnings))
 
 
 def used_commands(stats: dict[str, int], names: Sequence[str]) -> str:
     """Lists the commands that were used, most frequent first: ``MGET (1,200 calls)``."""
     counts = [(stats.get(name, 0), name.replace("|", " ")) for name in names]
-    return ", ".join(f"{n.upper()} ({count:,} calls)" for count, n in sorted(counts, reverse=True) if count)
+    return ", ".join(
+        tr("{command} ({count:,} calls)", command=n.upper(), count=count)
+        for count, n in sorted(counts, reverse=True)
+        if count
+    )
 
 
 async def _sample(sides: Sides, seconds: float) -> list[_Call]:
@@ -117,7 +149,9 @@ async def _refused_calls(node: Primary, calls: Sequence[_Call]) -> dict[str, str
         if client == b"lua":
             if undeclared := [key for key in keys if key_slot(key) not in declared_slots]:
                 key = replies.text(undeclared[0])
-                examples["lua"] = f"a script uses the key {key} without declaring it: pass it in KEYS"
+                examples["lua"] = tr(
+                    "a script uses the key {key} without declaring it: pass it in KEYS", key=key
+                )
             continue
         if name == "multi" and client:  # the slow log has only parts of transactions
             transactions[client] = []
@@ -126,8 +160,12 @@ async def _refused_calls(node: Primary, calls: Sequence[_Call]) -> dict[str, str
         elif client in transactions:
             transactions[client] += keys
         if other := next((key for key in keys if key_slot(key) != key_slot(keys[0])), None):
-            examples[name] = (
-                f"{name.upper()} with {replies.text(keys[0])} and {replies.text(other)} fails in a Cluster: "
-                "put the same {hash tag} into both names, or use one key at a time"
+            examples[name] = tr(
+                "{command} with {key} and {other} fails in a Cluster: put the same {tag} into both names, or "
+                "use one key at a time",
+                command=name.upper(),
+                key=replies.text(keys[0]),
+                other=replies.text(other),
+                tag=_HASH_TAG,
             )
     return examples

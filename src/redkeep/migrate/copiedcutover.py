@@ -8,6 +8,7 @@ from dataclasses import replace
 
 from redkeep.errors import RedkeepError
 from redkeep.keys.primaries import Primaries
+from redkeep.messages import tr
 from redkeep.migrate.bycopy import pause_seconds, save_copy
 from redkeep.migrate.checks import check_databases, check_no_open_slots, check_still_primary
 from redkeep.migrate.crashes import write_to_disk
@@ -37,8 +38,10 @@ from redkeep.wire import replies
 #: The user is asked again if the estimated pause has become this many times as long, and longer by as many seconds.
 _MUCH_LONGER = 2
 _UNBLOCKED = {
-    "none": "they must be stopped before this change: the old server cannot be made to refuse writes",
-    "commands": "those that write in Lua scripts must be stopped before this change: the old server cannot refuse that",
+    "none": tr("they must be stopped before this change: the old server cannot be made to refuse writes"),
+    "commands": tr(
+        "those that write in Lua scripts must be stopped before this change: the old server cannot refuse that"
+    ),
 }
 
 
@@ -49,7 +52,7 @@ async def cut_over_copied(sides: Sides) -> MigrationResult:
             result = replace(result, blocked=await _check_again(sides))
         else:
             result = await _stop_writes_and_copy(sides, target, result)
-        async with sides.only_warn("the old server's clients were not disconnected"):
+        async with sides.only_warn(tr("the old server's clients were not disconnected")):
             result = replace(result, client_details=await disconnect_clients(sides))
         await warn_about_old_members(sides)
         await save_copy(sides, target)
@@ -78,13 +81,13 @@ async def _stop_writes_and_copy(sides: Sides, target: Primaries, result: Migrati
                 await cancel_undo(sides, "redkeep migrate --cut-over")
         except RedkeepError:
             reached = sides.reached
-            async with sides.only_warn("the old server might still refuse writes"):
+            async with sides.only_warn(tr("the old server might still refuse writes")):
                 await allow_writes(sides)
             sides.reached = reached
             raise
         pause_ms = None if blocked == "none" else int((time.monotonic() - started) * 1000)
         await sides.store(phase="moved", mark=copied["mark"])
-        sides.emit(Note("The deployment has all keys, and applications can use it from now on."))
+        sides.emit(Note(tr("The deployment has all keys, and applications can use it from now on.")))
     await save_fence(sides)
     return replace(
         result,
@@ -112,8 +115,10 @@ async def _copy_and_confirm(sides: Sides, target: Primaries, work: KeyWork) -> F
     await write_to_disk(sides)
     fence = await choose_fence(sides)
     if not sides.migration.settings and await blocked_writes(sides) == "all":
-        text = "the old server refuses writes already. If another migration did that, its deployment has the newer keys"
-        sides.emit(Note(f"warning: {text}"))
+        text = tr(
+            "the old server refuses writes already. If another migration did that, its deployment has the newer keys"
+        )
+        sides.emit(Note(tr("warning: {text}", text=text)))
     while True:
         await _confirm(sides, fence, copied)
         await check_still_primary(sides)  # the question might have waited for long
@@ -129,12 +134,16 @@ async def _copy_and_confirm(sides: Sides, target: Primaries, work: KeyWork) -> F
 
 async def _confirm(sides: Sides, fence: Fence, copied: Json) -> None:
     seconds = await pause_seconds(sides, copied) + (0 if fence.blocks == "all" else QUIET_SECONDS)
-    duration = f"about {max(1, round(seconds))} s"
-    detail = f"Writes fail for {duration}, until the last changes are copied."
-    changes = ["they cannot return to the old server, which does not get their new writes"]
+    seconds = max(1, round(seconds))
+    detail = tr("Writes fail for about {seconds} s, until the last changes are copied.", seconds=seconds)
+    changes = [tr("they cannot return to the old server, which does not get their new writes")]
     if fence.blocks != "all":
-        duration = f" in {duration}" if copied["follows"] else ""
-        detail = f"The last changes are copied{duration}. If a write arrives meanwhile, the primary does not change."
+        detail = (
+            tr("The last changes are copied in about {seconds} s. ", seconds=seconds)
+            if copied["follows"]
+            else tr("The last changes are copied. ")
+        )
+        detail += tr("If a write arrives meanwhile, the primary does not change.")
         changes.insert(0, _UNBLOCKED[fence.blocks])
     await sides.confirm_cutover(detail, changes)
 

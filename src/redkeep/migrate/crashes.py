@@ -11,6 +11,7 @@ import asyncio
 import shlex
 
 from redkeep.errors import EngineError, RefusedError
+from redkeep.messages import tr
 from redkeep.migrate.control import replication_info
 from redkeep.migrate.link import stop_reconnecting
 from redkeep.migrate.migration import Sides
@@ -46,10 +47,10 @@ async def write_to_disk(sides: Sides) -> None:
             await (await fleet.client(node)).pipeline([("BGSAVE", "SCHEDULE")])
             info = await wait(node)
         if {info["rdb_last_bgsave_status"], info["aof_last_bgrewrite_status"]} != {"ok"}:
-            hint = (
+            hint = tr(
                 "redkeep status names the cause and its repair, such as a full disk; then repeat the command"
             )
-            raise EngineError("the server cannot write its keys to disk", where=node.name, next=hint)
+            raise EngineError(tr("the server cannot write its keys to disk"), where=node.name, next=hint)
 
     running_nodes = sides.state.observed.views
     await asyncio.gather(*(write(node) for node in sides.state.desired.servers if node.name in running_nodes))
@@ -88,7 +89,8 @@ async def recover_new_server(sides: Sides) -> None:
         primary = node if old_stays_primary else desired.node(best)
         host, port = local_addresses(sides)[0] if old_stays_primary else primary.announced
         newest = sides.old.name if old_stays_primary else best
-        sides.emit(Note(f"{node.name} was restarted. The newest writes are on {newest}."))
+        note = tr("{node} was restarted. The newest writes are on {newest}.", node=node.name, newest=newest)
+        sides.emit(Note(note))
         await sides.save_settings(sides.replica_settings if old_stays_primary else {})
         set_role = (
             f"sed -i '/^replicaof /d' node.conf && echo replicaof {shlex.quote(host)} {port} >>node.conf"
@@ -111,9 +113,11 @@ async def recover_new_server(sides: Sides) -> None:
 def two_primaries_error(sides: Sides, name: str) -> RefusedError:
     sides.reached = "unknown"
     return RefusedError(
-        "both servers accept writes, and a change of roles would delete the writes of one of them",
+        tr("both servers accept writes, and a change of roles would delete the writes of one of them"),
         where=f"{sides.old.name}, {name}",
-        next="stop your applications, and decide which data to keep. Then, on the other server: REPLICAOF 127.0.0.1 1",
+        next=tr(
+            "stop your applications, and decide which data to keep. Then, on the other server: REPLICAOF 127.0.0.1 1"
+        ),
     )
 
 

@@ -14,6 +14,8 @@ from pathlib import Path
 
 from redkeep.errors import EngineError, RedkeepError, RefusedError
 from redkeep.hostscripts import script
+from redkeep.messages import tr
+from redkeep.messages.recognition import recognized
 from redkeep.migrate.checks import check_databases, check_room, check_still_primary
 from redkeep.migrate.control import (
     IMPOSSIBLE_REPLICA_COUNT,
@@ -77,7 +79,9 @@ _CHANGED_SETTINGS = (
 )
 #: With these settings, the old server refuses writes as a replica, and its keys can be compared.
 _AS_REPLICA = {"replica-read-only": "yes", "replica-serve-stale-data": "yes"}
-_SWAP_DETAIL = "Writes fail for a moment. No acknowledged write is lost. The current primary becomes a read-only replica."
+_SWAP_DETAIL = tr(
+    "Writes fail for a moment. No acknowledged write is lost. The current primary becomes a read-only replica."
+)
 #: Timeout for cutover.sh. The timeouts inside the script are shorter.
 _TIMEOUT_S = 60.0
 
@@ -120,15 +124,15 @@ async def cut_over(
             pause_ms = await _swap_roles(sides, back=False, skipped=skipped)
         result = replace(result, phase="cut-over", writes_held_ms=pause_ms, way_back=False)
         await _complete_cutover(sides)
-        async with sides.only_warn("the old server does not replicate from the deployment"):
+        async with sides.only_warn(tr("the old server does not replicate from the deployment")):
             result = replace(result, way_back=await replicate_from_new(sides))
-        async with sides.only_warn("it is not proven that the old server refuses writes"):
+        async with sides.only_warn(tr("it is not proven that the old server refuses writes")):
             await config_set(sides.old.client, _AS_REPLICA)
             result = replace(result, blocked=await blocked_writes(sides))
             await sides.store(mark=await take_mark(sides.old_primaries, with_keys=False))
         await warn_about_old_members(sides)
         clients = []
-        async with sides.only_warn("the old server's clients were not disconnected"):
+        async with sides.only_warn(tr("the old server's clients were not disconnected")):
             clients = await disconnect_clients(sides)
         return replace(result, client_details=clients)
 
@@ -138,7 +142,7 @@ async def _complete_cutover(sides: Sides) -> None:
         await reset_new_settings(sides)
         await sides.store(phase="moved")
     except RedkeepError as error:
-        error.next += "; then complete the new server's settings: redkeep migrate --cut-over"
+        error.next += tr("; then complete the new server's settings: redkeep migrate --cut-over")
         raise
 
 
@@ -147,9 +151,9 @@ async def _refuse_second_primary(sides: Sides) -> None:
     if problem := await late_writes(sides):
         raise await late_writes_error(sides, problem)
     raise RefusedError(
-        "the old server is a primary again, and accepts writes; it has received none yet",
+        tr("the old server is a primary again, and accepts writes; it has received none yet"),
         where=sides.old.name,
-        next="redkeep migrate --finish makes it refuse writes. There is no way back to it",
+        next=tr("redkeep migrate --finish makes it refuse writes. There is no way back to it"),
     )
 
 
@@ -165,9 +169,9 @@ async def go_back(
         if sides.migration.copied:
             if sides.migration.phase == "moved":
                 raise RefusedError(
-                    "the old server does not have the writes of the new deployment",
+                    tr("the old server does not have the writes of the new deployment"),
                     where=result.source,
-                    next="there is no way back: redkeep migrate --finish",
+                    next=tr("there is no way back: redkeep migrate --finish"),
                 )
             await allow_writes(sides)
             return result
@@ -208,9 +212,9 @@ async def _compare_and_swap_back(sides: Sides) -> tuple[Repair, int]:
     if not await replicate_from_new(sides) and (why_incompatible(sides) or not can_full_sync(sides)):
         raise RefusedError(
             why_incompatible(sides)
-            or "the old server has missed too much data, and cannot load a snapshot from a newer version",
+            or tr("the old server has missed too much data, and cannot load a snapshot from a newer version"),
             where=sides.old.name,
-            next="there is no way back: redkeep migrate --finish",
+            next=tr("there is no way back: redkeep migrate --finish"),
         )
     try:
         await wait_for_sync(sides.old, sides.new, sides.emit)
@@ -221,9 +225,12 @@ async def _compare_and_swap_back(sides: Sides) -> tuple[Repair, int]:
     await config_set(sides.old.client, _AS_REPLICA)
     repair, started = Repair([], await skipped_commands(sides.old)), time.monotonic()
     equal = await old_server_is_equal(sides) and repair.skipped == await skipped_commands(sides.old)
-    detail = (
-        f"{sides.old.engine.name} could not run some writes of {sides.new.engine.name}. Writes fail until those keys "
-        f"are copied to it, for at least {max(1, round(time.monotonic() - started))} s. No acknowledged write is lost."
+    detail = tr(
+        "{old} could not run some writes of {new}. Writes fail until those keys "
+        "are copied to it, for at least {seconds} s. No acknowledged write is lost.",
+        old=sides.old.engine.name,
+        new=sides.new.engine.name,
+        seconds=max(1, round(time.monotonic() - started)),
     )
     await sides.confirm_cutover(_SWAP_DETAIL if equal else detail, [], back=True)
     await check_room(sides, back=True)  # the question might have waited for long
@@ -242,11 +249,13 @@ async def _compare_and_swap_back(sides: Sides) -> tuple[Repair, int]:
 async def _confirm_cutover(sides: Sides) -> None:
     detail, changes = _SWAP_DETAIL, []
     if reason := await why_no_rollback(sides):
-        changes.append(f"they cannot return to the old server: {reason}")
+        changes.append(tr("they cannot return to the old server: {reason}", reason=reason))
     elif not can_full_sync(sides):
-        detail += (
-            f" {sides.old.engine.name} cannot load a snapshot from {sides.new.engine.name}:"
-            " if replication is interrupted for long, there is no way back."
+        detail += tr(
+            " {old} cannot load a snapshot from {new}:"
+            " if replication is interrupted for long, there is no way back.",
+            old=sides.old.engine.name,
+            new=sides.new.engine.name,
         )
     await sides.confirm_cutover(detail, changes)
 
@@ -266,7 +275,9 @@ async def _check_no_failover(sides: Sides) -> None:
     if others:
         await sides.store(phase="moved")
         raise RefusedError(
-            "another server has become the primary meanwhile", where=others[0], next="redkeep migrate --back"
+            tr("another server has become the primary meanwhile"),
+            where=others[0],
+            next="redkeep migrate --back",
         )
 
 
@@ -334,15 +345,20 @@ async def _swap_roles(sides: Sides, *, back: bool, skipped: str = "") -> int:
             await enable_failover(sides)
             await start_reconnecting(sides)
         raise RefusedError(
-            f"the primary was not changed: {rest}",
+            tr("the primary was not changed: {reason}", reason=recognized(rest)),
             where=sides.new_node.name,
-            next="repeat the command, which compares the keys again; if possible, when there are fewer writes",
+            next=tr(
+                "repeat the command, which compares the keys again; if possible, when there are fewer writes"
+            ),
         )
     sides.reached = "unknown"
     raise EngineError(
-        f"it is not certain which server is the primary: {rest or result.stderr.strip()}",
+        tr(
+            "it is not certain which server is the primary: {reason}",
+            reason=recognized(rest) or result.stderr.strip(),
+        ),
         where=f"{sides.old.name}, {sides.new_node.name}",
-        next="make sure that both servers run, then repeat the command to finish the change",
+        next=tr("make sure that both servers run, then repeat the command to finish the change"),
     )
 
 

@@ -11,6 +11,7 @@ import contextlib
 
 from redkeep.errors import RedkeepError, RefusedError
 from redkeep.keys.primaries import Primaries
+from redkeep.messages import tr
 from redkeep.migrate.migration import Sides
 from redkeep.migrate.oldserver import optional
 from redkeep.planning.desired import DesiredNode
@@ -29,9 +30,9 @@ async def require_old_replica(sides: Sides, name: str, client: Client) -> None:
     if info.get("role") == "master" and info.get("run_id") not in copied:
         sides.reached = "unknown"
         raise RefusedError(
-            "a replica of the old server has become a primary, so applications might write there",
+            tr("a replica of the old server has become a primary, so applications might write there"),
             where=name,
-            next="wait until that failover has ended, then repeat the command",
+            next=tr("wait until that failover has ended, then repeat the command"),
         )
 
 
@@ -43,9 +44,11 @@ async def wait_for_new_replicas(sides: Sides, copy: Primaries) -> None:
 
     def failed_over(name: str) -> RefusedError:
         return RefusedError(
-            "the deployment had a failover during this command, and its new primary might lack the last changes",
+            tr(
+                "the deployment had a failover during this command, and its new primary might lack the last changes"
+            ),
             where=name,
-            next="wait until redkeep status shows no problem, then repeat redkeep migrate --cut-over",
+            next=tr("wait until redkeep status shows no problem, then repeat redkeep migrate --cut-over"),
         )
 
     await copy.refresh()

@@ -14,6 +14,7 @@ from typing import Literal
 
 from redkeep.errors import RedkeepError, RefusedError, ReplyError
 from redkeep.keys.primaries import Primaries, Primary
+from redkeep.messages import tr
 from redkeep.migrate.control import REFUSE_WRITES, config_get
 from redkeep.migrate.failovers import require_old_replica
 from redkeep.migrate.migration import Sides
@@ -195,8 +196,11 @@ async def save_fence(sides: Sides) -> None:
     except RedkeepError as error:
         unsaved = [error.where]
     if unsaved:
-        text = f"{', '.join(unsaved)} cannot save its configuration: after a restart, it accepts writes again"
-        sides.emit(Note(f"warning: {text}"))
+        text = tr(
+            "{nodes} cannot save its configuration: after a restart, it accepts writes again",
+            nodes=", ".join(unsaved),
+        )
+        sides.emit(Note(tr("warning: {text}", text=text)))
 
 
 async def allow_writes(sides: Sides) -> None:
@@ -241,6 +245,8 @@ async def _each_old_server(sides: Sides, *, warn: bool = False) -> AsyncIterator
                     yield address, contact.client
                     continue
         if warn:
-            sides.emit(
-                Note(f"warning: cannot log in to the old replica {address}; if promoted, it accepts writes")
+            warning = tr(
+                "warning: cannot log in to the old replica {address}; if promoted, it accepts writes",
+                address=address,
             )
+            sides.emit(Note(warning))

@@ -18,6 +18,7 @@ from typing import Any
 
 from redkeep.keys.direct import connect_described, primaries_described
 from redkeep.keys.primaries import Primaries, primaries_of_client
+from redkeep.messages import tr
 from redkeep.migrate.control import name_connections
 from redkeep.migrate.keysteps import Json, key_steps
 from redkeep.migrate.oldlogin import connect_again
@@ -89,9 +90,9 @@ async def _guard(request: Json) -> str:
     while True:
         await asyncio.sleep(_GUARD_POLL_SECONDS)
         if (now := _phase(Path(request["record"]))) != phase and now in ("", "moved"):
-            return "the migration has ended, or the deployment has become the primary"
+            return tr("the migration has ended, or the deployment has become the primary")
         if not request["call"]["last"] and _is_free(Path(request["lock"])):
-            return "the command that started this work has ended"
+            return tr("the command that started this work has ended")
 
 
 def _phase(record: Path) -> Any:

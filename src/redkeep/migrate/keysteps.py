@@ -15,6 +15,7 @@ from redkeep.keys.comparing import CompareResult, Difference, compare
 from redkeep.keys.fitting import require_storable
 from redkeep.keys.primaries import Primaries
 from redkeep.keys.saving import save_snapshots
+from redkeep.messages.recognition import recognized
 from redkeep.migrate.changes import MissedChanges
 from redkeep.migrate.fence import Blocked
 from redkeep.migrate.lastcopy import copy_until_quiet
@@ -151,8 +152,9 @@ def _as_json(result: CompareResult) -> Json:
 def compare_result(answer: Json) -> CompareResult:
     """Returns the result of a step that compares keys. Raises ``SyncFailed``."""
     if "sync_failed" in answer:
-        what, where, next_, started = answer["sync_failed"]
-        error = SyncFailed(str(what), where=str(where), next=str(next_))
+        *texts, started = answer["sync_failed"]
+        what, where, next_ = (recognized(str(text)) for text in texts)
+        error = SyncFailed(what, where=where, next=next_)
         error.started = bool(started)
         raise error
     differences = [

@@ -18,6 +18,7 @@ from redkeep.keys.direct import describe_servers
 from redkeep.keys.fitting import might_not_fit
 from redkeep.keys.fitting import require_storable as require_storable_here
 from redkeep.keys.primaries import Primaries, primaries_of_deployment
+from redkeep.messages import tr
 from redkeep.migrate.control import name_connections
 from redkeep.migrate.keysteps import Json, KeySteps, key_steps
 from redkeep.migrate.migration import Sides
@@ -54,7 +55,7 @@ async def check_keys(sides: Sides, step: str, **arguments: Any) -> Json:
             return await work.run(step, last=True, **arguments)
         finally:
             if work.on_host:
-                async with sides.only_warn("the files of a job were not deleted"):
+                async with sides.only_warn(tr("the files of a job were not deleted")):
                     await job.remove()
 
 
@@ -98,7 +99,7 @@ class KeyWork:
                     return dict(view.result)
                 if view.state and view.state["number"] == self._number:
                     return dict(view.state["answer"])
-        raise JobStopped("the job has ended early", where=self._job.folder, next="repeat the command")
+        raise JobStopped(tr("the job has ended early"), where=self._job.folder, next=tr("repeat the command"))
 
     async def _start(self, call: Json) -> None:
         sides, state = self._sides, self._sides.state
@@ -116,8 +117,9 @@ class KeyWork:
                 return
             except NoRuntime as error:
                 sides.no_jobs = True
-                text = (
-                    f"warning: the keys pass through this computer, which must stay connected: {error.what}"
+                text = tr(
+                    "warning: the keys pass through this computer, which must stay connected: {reason}",
+                    reason=error.what,
                 )
                 sides.emit(Note(text))
         if self._about:
@@ -159,12 +161,14 @@ class KeyWork:
         )
         self._views = self._job.watch(sides.emit)
         if self._about:
-            sides.emit(
-                Note(f"This work runs on {sides.new_node.host}, and goes on if you interrupt this command.")
+            note = tr(
+                "This work runs on {host}, and goes on if you interrupt this command.",
+                host=sides.new_node.host,
             )
+            sides.emit(Note(note))
         if not call["last"]:
             self._stack.push_async_callback(self._end_job)
 
     async def _end_job(self) -> None:
-        async with self._sides.only_warn("the job that copies keys was not removed"):
+        async with self._sides.only_warn(tr("the job that copies keys was not removed")):
             await self._job.remove()

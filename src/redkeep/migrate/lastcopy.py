@@ -8,6 +8,7 @@ from collections.abc import Awaitable, Callable
 from redkeep.errors import RefusedError
 from redkeep.keys.comparing import CompareResult
 from redkeep.keys.primaries import Primaries
+from redkeep.messages import tr
 from redkeep.migrate.changes import MissedChanges
 from redkeep.migrate.fence import Blocked
 from redkeep.migrate.marks import Mark, take_mark, was_written
@@ -50,26 +51,34 @@ async def _until_quiet(
         before = after
     if blocked == "all":
         raise RefusedError(
-            "the old server accepted writes again during the last copy; perhaps this computer lost its connection",
+            tr(
+                "the old server accepted writes again during the last copy; perhaps this computer lost its connection"
+            ),
             where=old.nodes[0].name,
             next="redkeep migrate --cut-over",
         )
-    how = " in Lua scripts" if blocked == "commands" else ""
+    what = (
+        tr("applications still write to the old server in Lua scripts, and Redkeep cannot block those writes")
+        if blocked == "commands"
+        else tr("applications still write to the old server, and Redkeep cannot block those writes")
+    )
     raise RefusedError(
-        f"applications still write to the old server{how}, and Redkeep cannot block those writes",
+        what,
         where=old.nodes[0].name,
-        next="stop your applications, then try again",
+        next=tr("stop your applications, then try again"),
     )
 
 
 def _require_equal(result: CompareResult, target: Primaries) -> None:
     if result.different:
+        what = tr("{count:,} keys cannot be copied exactly", count=result.different)
         evicts = any(node.info.get("evicted_keys", "0") != "0" for node in target.nodes)
         raise RefusedError(
-            f"{result.different:,} keys cannot be copied exactly"
-            + (": the deployment evicts keys" if evicts else ""),
+            what + ": " + tr("the deployment evicts keys") if evicts else what,
             where=examples(result),
-            next="redkeep migrate --cancel, then raise maxmemory in the deployment file, and run redkeep apply"
+            next=tr(
+                "redkeep migrate --cancel, then raise maxmemory in the deployment file, and run redkeep apply"
+            )
             if evicts
-            else "write these keys again on the old server, or delete them, then try again",
+            else tr("write these keys again on the old server, or delete them, then try again"),
         )

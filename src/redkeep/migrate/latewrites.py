@@ -5,6 +5,8 @@ from __future__ import annotations
 import contextlib
 
 from redkeep.errors import RedkeepError, RefusedError
+from redkeep.messages import tr
+from redkeep.messages.recognition import recognized
 from redkeep.migrate.fence import blocked_writes
 from redkeep.migrate.keysteps import compare_result
 from redkeep.migrate.keywork import check_keys
@@ -18,7 +20,7 @@ from redkeep.wire import replies
 async def late_writes(sides: Sides) -> str:
     """Says that the old server has, or might have, accepted writes since the cutover. Empty if it has not."""
     if sides.migration.late_writes:
-        return sides.migration.late_writes
+        return recognized(sides.migration.late_writes)
     before, blocked = sides.migration.mark, await blocked_writes(sides)
     if not sides.migration.copied and blocked == "all":  # its counters include the writes that it replicates
         return ""
@@ -30,13 +32,15 @@ async def late_writes(sides: Sides) -> str:
         written = None
     if written is None and not before and sides.migration.copied:  # an earlier release cut over
         sides.emit(
-            Note("warning: it is not known whether the old server has accepted writes since --cut-over")
+            Note(tr("warning: it is not known whether the old server has accepted writes since --cut-over"))
         )
         return ""
     if written is None and blocked != "all":
-        return "the old server accepts writes, and might have some since --cut-over that the deployment lacks"
+        return tr(
+            "the old server accepts writes, and might have some since --cut-over that the deployment lacks"
+        )
     return (
-        "the old server has accepted writes since --cut-over, and the deployment lacks them"
+        tr("the old server has accepted writes since --cut-over, and the deployment lacks them")
         if written
         else ""
     )
@@ -52,11 +56,17 @@ async def late_writes_error(sides: Sides, what: str) -> RefusedError:
     with contextlib.suppress(RedkeepError):
         found = compare_result(await check_keys(sides, "compare_once", from_old=True)).differences
         if found := sorted(found, key=lambda difference: difference.what != "missing"):
-            keys = listed(f"{replies.text(d.key)} ({d.what})" for d in found)
-            where = f"keys of {where} that differ in the deployment, through writes on either side: {keys}"
+            keys = listed(replies.text(d.key) + " (" + d.description + ")" for d in found)
+            where = tr(
+                "keys of {source} that differ in the deployment, through writes on either side: {keys}",
+                source=where,
+                keys=keys,
+            )
     return RefusedError(
         what,
         where=where,
-        next="move the remaining applications, and repeat their writes in the deployment. "
-        "Then, or to give up these writes: redkeep migrate --finish --accept-loss",
+        next=tr(
+            "move the remaining applications, and repeat their writes in the deployment. "
+            "Then, or to give up these writes: redkeep migrate --finish --accept-loss"
+        ),
     )

@@ -14,6 +14,7 @@ from collections.abc import Awaitable, Callable, Mapping
 
 from redkeep.errors import RedkeepError, WireError
 from redkeep.keys.primaries import Primary
+from redkeep.messages import tr
 from redkeep.migrate.control import config_get, config_set
 from redkeep.migrate.migration import INVALID_LOGIN, Sides
 from redkeep.migrate.record import Migration
@@ -89,7 +90,9 @@ async def wait_for_sync(
             attempts, counted, asked_at = attempts + (accepted > counted), accepted, None
         elif state == "connect" and asked_at is None:  # no attempt is under way
             if attempts >= _MAX_ATTEMPTS:
-                raise sync_failure(replica, primary, f"broke off {attempts} times", started=True)
+                raise sync_failure(
+                    replica, primary, tr("broke off {count} times", count=attempts), started=True
+                )
             if allow_login:
                 await allow_login(True)
             asked_at, goal = loop.time(), None
@@ -98,7 +101,7 @@ async def wait_for_sync(
             if offset >= goal:
                 return
         if done:
-            emit(Progress("copying", round(done / 2**20, 1), round(max(done, total) / 2**20, 1), "MiB"))
+            emit(Progress(tr("copying"), round(done / 2**20, 1), round(max(done, total) / 2**20, 1), "MiB"))
         loading = "1" in (info.get("loading"), info.get("async_loading"))
         saving = primary.info.get("rdb_bgsave_in_progress") == "1" and any(
             line.state == "wait_bgsave" for line in replies.replica_lines(primary.info)
@@ -106,10 +109,13 @@ async def wait_for_sync(
         if (done, offset) != last_bytes or loading or saving:
             last_progress, last_bytes = loop.time(), (done, offset)
         if asked_at is not None and loop.time() - asked_at > _ACCEPT_SECONDS:
-            raise sync_failure(replica, primary, "did not begin", started=False)
+            raise sync_failure(replica, primary, tr("did not begin"), started=False)
         if loop.time() - last_progress > _STALL_SECONDS:
             raise sync_failure(
-                replica, primary, f"sent no data for {_STALL_SECONDS:.0f} s", started=bool(attempts)
+                replica,
+                primary,
+                tr("sent no data for {seconds:.0f} s", seconds=_STALL_SECONDS),
+                started=bool(attempts),
             )
         await asyncio.sleep(0.05 if asked_at is not None or state == "connected" else 0.1)
 
@@ -121,9 +127,14 @@ async def _accepted_requests(primary: Primary) -> int:
 
 def sync_failure(replica: Primary, primary: Primary, what: str, *, started: bool) -> SyncFailed:
     error = SyncFailed(
-        f"the replication from {primary.name} to {replica.name} {what}",
+        tr(
+            "the replication from {primary} to {replica} {what}",
+            primary=primary.name,
+            replica=replica.name,
+            what=what,
+        ),
         where=primary.name,
-        next="the logs of both servers show why; then repeat the command",
+        next=tr("the logs of both servers show why; then repeat the command"),
     )
     error.started = started
     return error
@@ -132,26 +143,32 @@ def sync_failure(replica: Primary, primary: Primary, what: str, *, started: bool
 async def explain(sides: Sides, error: SyncFailed) -> None:
     """Adds the cause to a failure of the new server's replication, as far as the two servers show it."""
     await sides.old_primaries.refresh()
-    old, by_copy = sides.old, f"Or copy key by key: redkeep migrate {sides.migration.source} --copy"
+    old, by_copy = (
+        sides.old,
+        tr("Or copy key by key: redkeep migrate {source} --copy", source=sides.migration.source),
+    )
     log = shlex.quote(f"{sides.new_node.paths.data}/server.log")
     lines = (
         await sides.context().run_as_server_user(sides.new_node, f"tail -n 300 {log}")
     ).stdout.splitlines()
     causes = [line.split(" ", 6)[-1] for line in lines if any(cause in line for cause in _LOG_CAUSES)]
-    logged = f"{sides.new.name} logs: {causes[-1]}" if causes else old.name
+    logged = tr("{node} logs: {line}", node=sides.new.name, line=causes[-1]) if causes else old.name
     name = "client-output-buffer-limit"
     limits = (await config_get(old.client, [name])).get(name, "").replace("slave", "replica").split()
     limit = limits[limits.index("replica") :][:4] if "replica" in limits else []
     if not error.started:
         error.where = logged
-        error.next = (
-            f"check that {sides.new_node.host} can reach the old server, and that the user has "
-            f"+psync +replconf +ping. {by_copy}"
+        error.next = tr(
+            "check that {host} can reach the old server, and that the user has "
+            "+psync +replconf +ping. {by_copy}",
+            host=sides.new_node.host,
+            by_copy=by_copy,
         )
     elif old.info.get("rdb_last_bgsave_status") == "err":
-        error.what += ": the old server cannot write a snapshot"
-        error.next = (
-            f"give it free memory and disk space (its log says which), then repeat the command. {by_copy}"
+        error.what += tr(": the old server cannot write a snapshot")
+        error.next = tr(
+            "give it free memory and disk space (its log says which), then repeat the command. {by_copy}",
+            by_copy=by_copy,
         )
     elif limit[1:3] in ([], ["0", "0"]) or any(
         word in logged for word in ("Can't handle", "rite error", "temp file")
@@ -159,14 +176,19 @@ async def explain(sides: Sides, error: SyncFailed) -> None:
         error.where = logged
         error.next += f". {by_copy}"
     else:
-        error.what += (
-            f": most likely, the writes during the copy exceed the old server's {name} ({' '.join(limit)})"
+        error.what += tr(
+            ": most likely, the writes during the copy exceed the old server's {name} ({limit})",
+            name=name,
+            limit=" ".join(limit),
         )
-        error.where = f'the log of {old.name} then says "overcoming of output buffer limits"'
+        error.where = tr('the log of {node} then says "overcoming of output buffer limits"', node=old.name)
         larger = max(1 << 30, 4 * int(limit[1]))
-        error.next = (
-            f'if it has the memory, send it CONFIG SET {name} "replica {larger} 0 0", '
-            f"and repeat the command. {by_copy}"
+        error.next = tr(
+            'if it has the memory, send it CONFIG SET {name} "replica {larger} 0 0", '
+            "and repeat the command. {by_copy}",
+            name=name,
+            larger=larger,
+            by_copy=by_copy,
         )
 
 

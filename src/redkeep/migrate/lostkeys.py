@@ -11,6 +11,7 @@ from typing import NamedTuple
 
 from redkeep.errors import RefusedError
 from redkeep.keys.primaries import Primaries, Primary
+from redkeep.messages import tr
 from redkeep.migrate.checks import PROBE_PREFIX
 from redkeep.migrate.keysteps import compare_result
 from redkeep.migrate.keywork import check_keys
@@ -56,10 +57,20 @@ async def lost_keys(sides: Sides, copy: Primaries) -> Loss | None:
     if not migration.copied and copy.nodes[0].info["role"] == "master":  # it holds no copy yet
         return None
     if not follows and (migration.keys or not migration.seen) and old_keys * TIMES_IN_COPY < copied_keys:
-        return Loss(f"the old server has only {old_keys:,} keys left, and the copy has {copied_keys:,}")
+        return Loss(
+            tr(
+                "the old server has only {left:,} keys left, and the copy has {copied:,}",
+                left=old_keys,
+                copied=copied_keys,
+            )
+        )
     if old_keys * _TIMES_BEFORE < migration.keys:
         return Loss(
-            f"the old server had {migration.keys:,} keys, and has only {old_keys:,} left",
+            tr(
+                "the old server had {keys:,} keys, and has only {left:,} left",
+                keys=migration.keys,
+                left=old_keys,
+            ),
             not follows and copied_keys > old_keys,
         )
     if follows or not migration.seen or all(_continues(sides, node, copy) for node in old.nodes):
@@ -72,8 +83,12 @@ async def lost_keys(sides: Sides, copy: Primaries) -> Loss | None:
     if not lost:
         return None
     return Loss(
-        "the old server was restarted or replaced, and might have older data than the copy: "
-        f"{result.different:,} keys differ, such as {replies.text(lost[0].key)}"
+        tr(
+            "the old server was restarted or replaced, and might have older data than the copy: "
+            "{count:,} keys differ, such as {text}",
+            count=result.different,
+            text=replies.text(lost[0].key),
+        )
     )
 
 
@@ -94,11 +109,11 @@ async def refuse_lost_keys(sides: Sides, copy: Primaries) -> None:
     """Raises ``RefusedError`` if the old server has lost keys, unless the user accepts that."""
     if sides.accept_loss or not (loss := await lost_keys(sides, copy)):
         return
-    hint = "find out why, and restore the old server's keys if they are needed"
+    hint = tr("find out why, and restore the old server's keys if they are needed")
     if loss.copy_has_more:
-        hint = "to keep the copy and make it the primary: redkeep migrate --finish"
+        hint = tr("to keep the copy and make it the primary: redkeep migrate --finish")
     raise RefusedError(
         loss.what,
         where=sides.migration.source,
-        next=f"{hint}. To go on with what the old server has now, add --accept-loss",
+        next=tr("{hint}. To go on with what the old server has now, add --accept-loss", hint=hint),
     )

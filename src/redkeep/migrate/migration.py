@@ -20,6 +20,8 @@ from redkeep.keys.primaries import (
     primaries_of_client,
     primaries_of_file,
 )
+from redkeep.messages import tr
+from redkeep.messages.recognition import recognized
 from redkeep.migrate.control import kept_alive, name_connections
 from redkeep.migrate.record import Migration, store_migration
 from redkeep.model.events import Approval, Approve, Emit, Note, confirm, question
@@ -73,7 +75,7 @@ class Sides:
     #: the phase that the servers are in, while ``migration.phase`` is still that of the swap
     reached: str = ""
     #: why ``old_primaries`` is empty
-    old_failure: str = "the old server does not answer"
+    old_failure: str = tr("the old server does not answer")
     #: whether this command has replaced the stored TLS files
     new_certificates: bool = False
     #: whether the new server's host has turned out to be unable to run jobs
@@ -179,7 +181,13 @@ class Sides:
         try:
             yield
         except RedkeepError as error:
-            self.emit(Note(f"warning: {consequence}: {error.what} ({error.where})"))
+            warning = tr(
+                "warning: {consequence}: {what} ({where})",
+                consequence=consequence,
+                what=error.what,
+                where=error.where,
+            )
+            self.emit(Note(warning))
 
     def script_folder(self, name: str) -> str:
         return f"{self.deployment.layout.base}/{name}"
@@ -219,18 +227,23 @@ class Sides:
         ``applications`` lists what the user's applications must change.
         """
         approval = question(text, detail, applications=applications)
-        await confirm(self.ask, approval, next="run the command again")
+        await confirm(self.ask, approval, next=tr("run the command again"))
 
     async def confirm_cutover(self, detail: str, changes: Sequence[str], *, back: bool = False) -> None:
         """Lists what applications must change, and asks the user. In ``changes``, "they" are the applications."""
         source, name = self.migration.source, self.deployment.spec.name
         text = (
-            f"make {source} the primary again?" if back else f"make {name} the primary instead of {source}?"
+            tr("make {source} the primary again?", source=source)
+            if back
+            else tr("make {name} the primary instead of {source}?", name=name, source=source)
         )
-        first = "they must use the new primary: prepare their new settings, and restart them right after this change"
+        first = tr(
+            "they must use the new primary: prepare their new settings, and restart them right after this change"
+        )
         if self.into_cluster and not self.old_primaries.cluster and not back:
-            changes = [*changes, "they must use a Cluster client"]
-        await self.confirm(text, detail, [first, *changes, *(() if back else self.migration.warnings)])
+            changes = [*changes, tr("they must use a Cluster client")]
+        warnings = () if back else [recognized(text) for text in self.migration.warnings]
+        await self.confirm(text, detail, [first, *changes, *warnings])
 
     async def run_step(self, step: Step) -> None:
         """Runs one plan step, as ``apply`` would."""
@@ -261,9 +274,9 @@ class Sides:
             return direct(ip, port)
         if is_loopback(ip):
             raise RefusedError(
-                f"{host.name} cannot reach the old server by this address",
+                tr("{host} cannot reach the old server by this address", host=host.name),
                 where=f"{ip}:{port}",
-                next="give the old server's network address, not a loopback address",
+                next=tr("give the old server's network address, not a loopback address"),
             )
         return lambda: host.connect(ip, port, timeout=_CONNECT_SECONDS)
 

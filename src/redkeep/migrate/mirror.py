@@ -20,6 +20,7 @@ from redkeep.keys.copying import copy, copy_described, copy_functions
 from redkeep.keys.primaries import Primaries, Primary
 from redkeep.keys.scanning import BATCH_KEYS, for_each_batch
 from redkeep.keys.values import KeyInfo, key_infos
+from redkeep.messages import tr
 from redkeep.migrate.changes import ChangeFeed, MissedChanges, watch_changes
 from redkeep.migrate.control import kept_alive
 from redkeep.migrate.verify import compare_all, copy_again, diff_keys
@@ -145,19 +146,28 @@ class Mirror:
         """Ends the following. Raises ``RefusedError`` if another pass would delete most of the copy."""
         if not self.follows:
             self._passes_left = 0
-            self._emit(Note(f"Redkeep cannot follow changes, so the cut-over compares all keys: {missed}."))
+            note = tr(
+                "Redkeep cannot follow changes, so the cut-over compares all keys: {reason}.", reason=missed
+            )
+            self._emit(Note(note))
             return
         await self.stop_watching()
         await asyncio.gather(self.source.refresh(), self.target.refresh())
         left, copied = _count(self.source), _count(self.target)
         if left * TIMES_IN_COPY < copied and not self._accept_loss:
             raise RefusedError(
-                f"the old server has only {left:,} keys left, and the copy has {copied:,}",
+                tr(
+                    "the old server has only {left:,} keys left, and the copy has {copied:,}",
+                    left=left,
+                    copied=copied,
+                ),
                 where=self.source.title,
-                next="to keep the copy and make it the primary: redkeep migrate --finish. "
-                "To go on with what the old server has now, add --accept-loss",
+                next=tr(
+                    "to keep the copy and make it the primary: redkeep migrate --finish. "
+                    "To go on with what the old server has now, add --accept-loss"
+                ),
             )
-        self._emit(Note(f"All keys are compared again, because {missed}."))
+        self._emit(Note(tr("All keys are compared again, because {reason}.", reason=missed)))
 
     async def stop_watching(self) -> None:
         self._feeds = []
@@ -186,7 +196,7 @@ class Mirror:
         if self.source.fields_expire:  # then a hash without an expiry of its own can vanish at any moment
             return
         if _lasting(self.source) != _lasting(self.target):
-            raise MissedChanges("the two sides have different numbers of keys")
+            raise MissedChanges(tr("the two sides have different numbers of keys"))
 
     @contextlib.asynccontextmanager
     async def following(self) -> AsyncIterator[asyncio.Task[None]]:
@@ -241,7 +251,12 @@ class Mirror:
         """A proxy for several servers might pass CLIENT and INFO to only one. That one has not seen most of the pass."""
         if self._feeds[0].calls_since_start("type") < compared:
             await self.stop_watching()
-            raise MissedChanges(f"{self.source.title} has more keys than the server that reports its changes")
+            raise MissedChanges(
+                tr(
+                    "{source} has more keys than the server that reports its changes",
+                    source=self.source.title,
+                )
+            )
 
     async def _compare(self, source: Primaries, target: Primaries) -> CompareResult:
         await asyncio.gather(source.refresh(), target.refresh())
@@ -357,7 +372,10 @@ class Mirror:
     async def _copy_functions(self) -> None:
         for name, refused in (await copy_functions(self.source, self.target, replace=True)).items():
             if refused:
-                self._emit(Note(f"the new servers refuse the function library {name}: {refused}"))
+                note = tr(
+                    "the new servers refuse the function library {name}: {reason}", name=name, reason=refused
+                )
+                self._emit(Note(note))
 
 
 def _count(side: Primaries) -> int:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from redkeep.messages import tr
 from redkeep.migrate.migration import Sides
 from redkeep.migrate.oldserver import optional
 from redkeep.model.events import Note
@@ -29,7 +30,9 @@ async def disconnect_clients(sides: Sides) -> list[OldClient]:
     for node in sides.old_primaries.nodes:
         listing = await optional(node.client, "CLIENT", "LIST")  # Redis 4 has no option TYPE
         if listing is None:
-            sides.emit(Note("warning: the old server does not list its clients, so some might still use it"))
+            sides.emit(
+                Note(tr("warning: the old server does not list its clients, so some might still use it"))
+            )
         for info in map(replies.client_fields, replies.text(listing or b"").splitlines()):
             name, idle = info.get("name", ""), info.get("idle", "")
             replicates = set(info.get("flags", "")) & {"M", "S"}

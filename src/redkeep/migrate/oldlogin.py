@@ -8,6 +8,7 @@ from typing import Any
 
 from redkeep.errors import RefusedError
 from redkeep.keys.primaries import Primaries, primaries_at_url
+from redkeep.messages import tr
 from redkeep.migrate.control import name_connections
 from redkeep.model.targets import Access, parse_target
 from redkeep.observe.visits import Route, resolve_host
@@ -51,8 +52,10 @@ async def connect_again(
         young = any(int(node.info.get("uptime_in_seconds", 0)) < _YOUNG_SECONDS for node in old.nodes)
         replaced = description["processes"] not in (None, _processes(old)) and (young or old.cluster)
         if replaced or sum(old.databases.values()) * 2 + _FEW_KEYS < description["keys"]:
-            what = "the old server was restarted or replaced, or has lost keys, during this command"
-            raise RefusedError(what, where=old.title, next="repeat the command, which checks what was lost")
+            what = tr("the old server was restarted or replaced, or has lost keys, during this command")
+            raise RefusedError(
+                what, where=old.title, next=tr("repeat the command, which checks what was lost")
+            )
         yield old
 
 

@@ -15,6 +15,7 @@ import contextlib
 from collections.abc import AsyncIterator
 
 from redkeep.errors import EngineError, ReplyError, WireError
+from redkeep.messages import tr
 from redkeep.migrate.migration import Sides
 from redkeep.model.events import Note
 from redkeep.model.targets import parse_target
@@ -79,8 +80,8 @@ async def _wait_for_primary_role(client: Client, name: str, address: Address) ->
         return (await _sentinel_master(client, name))["role-reported"] == "master"
 
     if not await becomes_true(is_listed_as_primary, within=30):
-        what = "a Sentinel still lists the old server as a replica, so its failover stays disabled"
-        raise EngineError(what, where=str(address), next="repeat the command")
+        what = tr("a Sentinel still lists the old server as a replica, so its failover stays disabled")
+        raise EngineError(what, where=str(address), next=tr("repeat the command"))
 
 
 async def _announce_old_primary(sides: Sides, name: str) -> None:
@@ -104,7 +105,7 @@ async def _announce_old_primary(sides: Sides, name: str) -> None:
             return
         await asyncio.sleep(1)
     raise WireError(
-        "the old server's Sentinels do not find each other", where=str(old), next="repeat the command"
+        tr("the old server's Sentinels do not find each other"), where=str(old), next=tr("repeat the command")
     )
 
 
@@ -126,7 +127,7 @@ async def warn_about_old_members(sides: Sides) -> None:
     if not target.sentinel:
         return
     members: list[dict[str, str]] = []
-    async with sides.only_warn("the old Sentinels' other servers were not checked"):
+    async with sides.only_warn(tr("the old Sentinels' other servers were not checked")):
         async for _, client in _each_sentinel(sides):
             with contextlib.suppress(ReplyError):  # it does not monitor any more
                 members += map(replies.flat_map, await client.call("SENTINEL", "SLAVES", target.name))
@@ -134,12 +135,19 @@ async def warn_about_old_members(sides: Sides) -> None:
     problems = {}
     for member in members:
         if "disconnected" in member["flags"] or "s_down" in member["flags"]:
-            problems[member["name"]] = "does not answer, and might accept writes when it returns"
+            problems[member["name"]] = tr("does not answer, and might accept writes when it returns")
         elif member["role-reported"] == "master":
-            problems[member["name"]] = "is a primary, and accepts writes"
+            problems[member["name"]] = tr("is a primary, and accepts writes")
     for name in sorted(problems.keys() - own - {sides.old.name}):
-        text = f"{name}, another server of the old Sentinels, {problems[name]}. Such writes do not reach the deployment"
-        sides.emit(Note(f"warning: {text}: stop that server for good, or send it REPLICAOF 127.0.0.1 1"))
+        text = tr(
+            "{name}, another server of the old Sentinels, {problem}. Such writes do not reach the deployment",
+            name=name,
+            problem=problems[name],
+        )
+        warning = tr(
+            "warning: {text}: stop that server for good, or send it REPLICAOF 127.0.0.1 1", text=text
+        )
+        sides.emit(Note(warning))
 
 
 async def _sentinel_master(client: Client, name: str) -> dict[str, str]:
@@ -161,11 +169,16 @@ async def _each_sentinel(sides: Sides) -> AsyncIterator[tuple[Address, Client]]:
         async with visitor.connect(address, from_trusted=True) as contact:
             if contact.client is None or contact.visit.login in ("refused", "withheld"):
                 raise WireError(
-                    f"a Sentinel of the old server does not answer: {contact.visit.detail or contact.visit.login_detail}",
+                    tr(
+                        "a Sentinel of the old server does not answer: {detail}",
+                        detail=contact.visit.detail or contact.visit.login_detail,
+                    ),
                     where=str(address),
-                    next="start that Sentinel, then try again"
+                    next=tr("start that Sentinel, then try again")
                     if sides.migration.primary
-                    else "start that Sentinel, or run SENTINEL RESET on the other Sentinels, then try again",
+                    else tr(
+                        "start that Sentinel, or run SENTINEL RESET on the other Sentinels, then try again"
+                    ),
                 )
             if address == target.address and not sides.migration.primary:
                 others = await contact.client.call("SENTINEL", "SENTINELS", target.name)

@@ -11,6 +11,7 @@ from typing import Any
 
 from redkeep.errors import ReplyError
 from redkeep.keys.primaries import Primary
+from redkeep.messages import tr
 from redkeep.model.commands import commands_in
 from redkeep.model.engine import Capability
 from redkeep.wire import replies
@@ -39,7 +40,7 @@ async def refusal_of(client: Client, commands: Sequence[Sequence[str]]) -> str:
     """Returns the first refusal of one of these commands, or an empty string. Runs none of them."""
     (reply,) = await client.pipeline([("MULTI",)])
     if reply != b"OK":
-        return f"it refuses MULTI ({reply})"
+        return tr("it refuses MULTI ({reply})", reply=reply)
     *answers, _ = await client.pipeline([*commands, ("DISCARD",)])
     # A full server queues no command. It says so only after it has checked the name and the permissions.
     refused = (
@@ -47,7 +48,13 @@ async def refusal_of(client: Client, commands: Sequence[Sequence[str]]) -> str:
         for command, answer in zip(commands, answers, strict=True)
         if answer != b"QUEUED" and not (isinstance(answer, ReplyError) and answer.code == "OOM")
     )
-    return next((f"it refuses {command[0]} ({_first_words(answer)})" for command, answer in refused), "")
+    return next(
+        (
+            tr("it refuses {command} ({reply})", command=command[0], reply=_first_words(answer))
+            for command, answer in refused
+        ),
+        "",
+    )
 
 
 async def replication_refusal(old: Primary) -> str:
@@ -55,16 +62,16 @@ async def replication_refusal(old: Primary) -> str:
     names = ("PSYNC", "REPLICAOF", "CONFIG")
     for name, answer in zip(names, await old.client.pipeline([(name,) for name in names]), strict=True):
         if "wrong number of arguments" not in str(answer):
-            return f"it refuses {name} ({_first_words(answer)})"
+            return tr("it refuses {command} ({reply})", command=name, reply=_first_words(answer))
     if missing := [name for name in _REPLICATION_FIELDS if name not in old.info]:
-        return f"its INFO lacks {missing[0]}"
+        return tr("its INFO lacks {field}", field=missing[0])
     # A server checks the number of arguments before the user's permissions, so those need a second test.
     if not old.engine.supports(Capability.ACL_SUBCOMMANDS):
         return await refusal_of(old.client, [("PSYNC", "?", "-1"), *_NEEDED_COMMANDS])
     # From 7.0 on, a transaction cannot hold PSYNC, but an invalid offset ends it early (syncCommand in replication.c).
     (answer,) = await old.client.pipeline([("PSYNC", "?", "test")])
     if "not an integer" not in str(answer):
-        return f"it refuses PSYNC ({_first_words(answer)})"
+        return tr("it refuses PSYNC ({reply})", reply=_first_words(answer))
     return await refusal_of(old.client, _NEEDED_COMMANDS)
 
 

@@ -14,6 +14,7 @@ from redkeep.keys.primaries import (
     Primaries,
     primaries_at_url,
 )
+from redkeep.messages import tr
 from redkeep.migrate.control import name_connections
 from redkeep.migrate.migration import Sides
 from redkeep.migrate.record import CERTIFICATES, Migration, forget_migration, stored_access, stored_migration
@@ -30,11 +31,13 @@ from redkeep.state.unfinished import MIGRATE
 
 #: Phase -> the end of every error message, which says where applications can write.
 _SIDES = {
-    "following": "The old server is still the primary",
-    "moved": "The cut-over is done: the deployment is the primary",
-    "returned": "The return is done: the old server is the primary",
-    "cut-over": "The cut-over is not complete, and writes might fail: repeat redkeep migrate --cut-over at once",
-    "back": "The return is not complete, and writes might fail: repeat redkeep migrate --back at once",
+    "following": tr("The old server is still the primary"),
+    "moved": tr("The cut-over is done: the deployment is the primary"),
+    "returned": tr("The return is done: the old server is the primary"),
+    "cut-over": tr(
+        "The cut-over is not complete, and writes might fail: repeat redkeep migrate --cut-over at once"
+    ),
+    "back": tr("The return is not complete, and writes might fail: repeat redkeep migrate --back at once"),
 }
 
 
@@ -69,8 +72,8 @@ async def open_sides(
         async with deployment.locked("migrate"), contextlib.AsyncExitStack() as stack:
             migration = stored = stored_migration(deployment)
             if stored is None and not url:
-                hint = "to begin one: redkeep migrate redis://HOST:6379"
-                raise UsageError("no migration is under way", where=str(file), next=hint)
+                hint = tr("to begin one: redkeep migrate redis://HOST:6379")
+                raise UsageError(tr("no migration is under way"), where=str(file), next=hint)
             node = await _new_server(deployment, state, stored, ending=ending)
             if url:
                 requested = _requested_migration(url, access or Access(), node.name)
@@ -134,19 +137,21 @@ async def _connect(
         refuses_login = isinstance(error, LoginError)
         if sides.resumed and not refuses_login:
             advice = error.next if error.next.endswith("?") else f"{error.next}."
-            error.next = f"{advice} If its keys are gone, keep their copy: redkeep migrate --finish"
+            error.next = tr(
+                "{advice} If its keys are gone, keep their copy: redkeep migrate --finish", advice=advice
+            )
         if ending and refuses_login and not without_old:
             if migration.phase != "moved":
                 raise
             if not sides.accept_loss:
-                error.next += (
+                error.next += tr(
                     ". To end without a check for lost writes: redkeep migrate --finish --accept-loss"
                 )
                 raise
         if not ending:
             raise
         if refuses_login:
-            sides.old_failure = "the old server refuses the login"
+            sides.old_failure = tr("the old server refuses the login")
     running = node.name in sides.state.observed.views
     if start and not running:  # an interrupted run left it stopped
         await sides.run_step(Step("start", "start", node.host, node.name))
@@ -154,12 +159,14 @@ async def _connect(
         await sides.connect_new()
     if sides.resumed and _leads_to_deployment(sides):
         sides.old_primaries = Primaries(migration.source, [])
-        sides.old_failure = "the old server's address leads to the deployment"
+        sides.old_failure = tr("the old server's address leads to the deployment")
         if not ending:
             raise RefusedError(
                 sides.old_failure,
                 where=migration.source,
-                next="make this name resolve to the old server on the new hosts (/etc/hosts), and repeat the command",
+                next=tr(
+                    "make this name resolve to the old server on the new hosts (/etc/hosts), and repeat the command"
+                ),
             )
 
 
@@ -213,16 +220,19 @@ def _require_all_hosts(deployment: Deployment, state: State) -> None:
     except HostUnreachable as error:
         stored = stored_migration(deployment)
         if stored and stored.phase in ("cut-over", "back"):
-            error.what = f"a host does not answer, and perhaps no server accepts writes: {error.where}"
+            error.what = tr(
+                "a host does not answer, and perhaps no server accepts writes: {where}", where=error.where
+            )
             limit = stored.settings.get("min-replicas-to-write", 0)
             undo = f"CONFIG SET min-replicas-to-write {limit}" if stored.copied else "REPLICAOF NO ONE"
             if "min-slaves-to-write" in stored.settings:
                 undo = f"CONFIG SET min-slaves-to-write {stored.settings['min-slaves-to-write']}"
             undo = "; ".join([undo, *map(" ".join, next(iter(stored.reverts.values()), ()))])
             error.where = stored.source
-            error.next = (
+            error.next = tr(
                 "start the host, then repeat the command. Only if no application writes to the new deployment, "
-                f"you can send this to the old primary meanwhile: {undo}"
+                "you can send this to the old primary meanwhile: {command}",
+                command=undo,
             )
         elif stored:
             error.what = f"{error.what.rstrip('.')}. {_SIDES[stored.phase]}"
@@ -239,15 +249,17 @@ async def _new_server(
             if (view := state.observed.views.get(node.name)) and view.role == "primary":
                 return node
         raise UsageError(
-            "no primary of this deployment runs", where=where, next="redkeep apply, then try again"
+            tr("no primary of this deployment runs"), where=where, next=tr("redkeep apply, then try again")
         )
     if stored.node in {n.name for n in state.desired.servers}:
         return state.desired.node(stored.node)
-    hint = "redkeep migrate --cancel cancels the migration"
+    hint = tr("redkeep migrate --cancel cancels the migration")
     if ending:
         await forget_migration(deployment)
-        hint = "the migration has ended; if the old server refuses writes, send it this command: REPLICAOF NO ONE"
-    what = f"{stored.node}, the target of the migration, is not in the deployment file any more"
+        hint = tr(
+            "the migration has ended; if the old server refuses writes, send it this command: REPLICAOF NO ONE"
+        )
+    what = tr("{node}, the target of the migration, is not in the deployment file any more", node=stored.node)
     raise RefusedError(what, where=where, next=hint)
 
 
@@ -278,8 +290,8 @@ def _read_certificates(access: Access) -> dict[str, str]:
             try:
                 certificates[name] = pem_text(path.read_bytes())
             except (OSError, ValueError) as error:
-                what = f"cannot read this file: {error}"
-                raise UsageError(what, where=str(path), next="give a file in PEM format") from None
+                what = tr("cannot read this file: {error}", error=error)
+                raise UsageError(what, where=str(path), next=tr("give a file in PEM format")) from None
     return certificates
 
 
@@ -287,9 +299,9 @@ def _with_credentials(stored: Migration, requested: Migration, file: Path) -> Mi
     """Replaces the stored credentials with newly given ones. Raises ``RefusedError`` if the source differs."""
     if requested.source != stored.source:
         raise RefusedError(
-            f"a migration from {stored.source} is under way",
+            tr("a migration from {source} is under way", source=stored.source),
             where=str(file),
-            next="redkeep migrate --finish ends it; before --cut-over: redkeep migrate --cancel",
+            next=tr("redkeep migrate --finish ends it; before --cut-over: redkeep migrate --cancel"),
         )
     if requested.password:
         stored = replace(

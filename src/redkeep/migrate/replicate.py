@@ -10,6 +10,7 @@ from dataclasses import replace
 from redkeep.errors import RefusedError, ReplyError
 from redkeep.keys.comparing import CompareResult
 from redkeep.keys.primaries import Primary
+from redkeep.messages import tr
 from redkeep.migrate.checks import check_empty
 from redkeep.migrate.control import REFUSE_WRITES, config_set, replication_info
 from redkeep.migrate.intocluster import promote_in_cluster, replicate_in_cluster
@@ -54,9 +55,10 @@ async def replica_result(sides: Sides, answer: Json) -> MigrationResult:
         result = compare_result(answer)
         following = following_result(sides, result, await wait_for_offset(sides.old, sides.new))
     if result.different and await skipped_commands(sides.new) not in ("", "0"):
-        cause = (
-            f"{sides.new.name} could not run some of the old server's commands, such as renamed ones; "
-            "redkeep log names them"
+        cause = tr(
+            "{node} could not run some of the old server's commands, such as renamed ones; "
+            "redkeep log names them",
+            node=sides.new.name,
         )
         return replace(following, cause=cause)
     return following
@@ -97,9 +99,12 @@ async def _make_replica(sides: Sides) -> None:
         and (why := await replication_refusal(sides.old))
     ):
         raise RefusedError(
-            f"the new server cannot replicate from the old server: {why}",
+            tr("the new server cannot replicate from the old server: {why}", why=why),
             where=sides.old.name,
-            next=f"allow that again, or copy key by key: redkeep migrate {sides.migration.source} --copy",
+            next=tr(
+                "allow that again, or copy key by key: redkeep migrate {source} --copy",
+                source=sides.migration.source,
+            ),
         )
     await stop_monitoring(sides)
     if info["role"] == "master":  # applications might have written to the new server since the first check
@@ -134,11 +139,11 @@ async def _detached_on_failure(sides: Sides) -> AsyncIterator[None]:
     try:
         yield
     except SyncFailed as error:
-        async with sides.only_warn("the cause is not known"):
+        async with sides.only_warn(tr("the cause is not known")):
             await explain(sides, error)
         await stop_reconnecting(sides)
         await _point_to(sides, NOWHERE)
-        error.what += ". The new server has stopped trying"
+        error.what += tr(". The new server has stopped trying")
         raise
 
 

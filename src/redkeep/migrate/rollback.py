@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 
 from redkeep.errors import ReplyError
+from redkeep.messages import tr
 from redkeep.migrate.control import config_set, replication_info
 from redkeep.migrate.migration import INVALID_LOGIN, Sides
 from redkeep.migrate.replicate import become_replica, replicates_from
@@ -27,9 +28,13 @@ def can_full_sync(sides: Sides) -> bool:
 def why_incompatible(sides: Sides) -> str:
     """Returns why the old server can never replicate from the new one, or an empty string."""
     if sides.old_uses_tls and not sides.new_uses_tls:  # passwords would cross the network in the clear
-        return "the old server has TLS, and the new one does not"
+        return tr("the old server has TLS, and the new one does not")
     if not sides.old.engine.supports(Capability.SET_AT):
-        return f"{sides.old.engine.name} does not have all commands that {sides.new.engine.name} sends to replicas"
+        return tr(
+            "{old} does not have all commands that {new} sends to replicas",
+            old=sides.old.engine.name,
+            new=sides.new.engine.name,
+        )
     return ""
 
 
@@ -57,14 +62,15 @@ async def why_no_rollback(sides: Sides) -> str:
         await client.call("MIGRATE", address.host, address.port, key, 0, _TIMEOUT_MS, "COPY")
     except ReplyError as error:
         if "tls" in error.what.lower():
-            return f"the old server cannot use TLS for its connections: {error.what}"
+            return tr("the old server cannot use TLS for its connections: {reason}", reason=error.what)
         if error.code == "IOERR":
             if sides.old_uses_tls:
-                return (
-                    f"the old server cannot reach {address}, or does not trust its CA "
-                    "(add .redkeep/*/pki/ca.crt to its tls-ca-cert-file)"
+                return tr(
+                    "the old server cannot reach {address}, or does not trust its CA "
+                    "(add .redkeep/*/pki/ca.crt to its tls-ca-cert-file)",
+                    address=address,
                 )
-            return f"the old server cannot reach {address}"
+            return tr("the old server cannot reach {address}", address=address)
     finally:
         if sides.old_uses_tls:
             await client.call("CONFIG", "SET", "tls-cluster", "no")

@@ -14,6 +14,7 @@ from typing import NamedTuple
 from redkeep.errors import RedkeepError, RefusedError
 from redkeep.keys.primaries import Primaries, Primary
 from redkeep.keys.scanning import map_databases
+from redkeep.messages import tr
 from redkeep.migrate.control import IMPOSSIBLE_REPLICA_COUNT, config_set
 from redkeep.migrate.keysteps import compare_result
 from redkeep.migrate.keywork import check_keys, require_storable
@@ -40,7 +41,7 @@ else
 end"""
 #: Not ``IMPOSSIBLE_REPLICA_COUNT`` itself, with which a Cluster primary counts as a replica.
 _REFUSE_FOR_NOW = {"min-replicas-max-lag": "10", "min-replicas-to-write": str(IMPOSSIBLE_REPLICA_COUNT - 1)}
-_WAY_OUT = "or stay with the deployment: redkeep migrate --finish"
+_WAY_OUT = tr("or stay with the deployment: redkeep migrate --finish")
 
 
 class Repair(NamedTuple):
@@ -61,7 +62,10 @@ async def _require_storable(sides: Sides) -> None:
         await map_databases(sides.new_as_source, sides.old_primaries, None)
         await require_storable(sides, sides.new_as_source, back=True)
     except RefusedError as error:
-        error.next = f"change or delete that in the deployment, and repeat redkeep migrate --back; {_WAY_OUT}"
+        error.next = tr(
+            "change or delete that in the deployment, and repeat redkeep migrate --back; {way_out}",
+            way_out=_WAY_OUT,
+        )
         raise
 
 
@@ -85,9 +89,12 @@ async def stop_writes_and_repair(sides: Sides) -> Repair:
         result = await compare_all(new, old, sides.emit, repair)
         if result.different:
             raise RefusedError(
-                f"{result.different:,} keys cannot be copied back to the old server",
+                tr("{count:,} keys cannot be copied back to the old server", count=result.different),
                 where=examples(result),
-                next=f"write these keys again or delete them, and repeat redkeep migrate --back; {_WAY_OUT}",
+                next=tr(
+                    "write these keys again or delete them, and repeat redkeep migrate --back; {way_out}",
+                    way_out=_WAY_OUT,
+                ),
             )
         await cancel_undo(sides, "redkeep migrate --back")
     except RedkeepError:
@@ -118,6 +125,8 @@ async def send_to_old_replicas(sides: Sides, keys: list[tuple[int, bytes]]) -> N
     for database, key in keys:
         await sides.old_primaries.select(database)
         if await optional(sides.old.client, "EVAL", f"{_REWRITE_SCRIPT} return 1", 1, key) is None:
-            text = "replicas of the old server lack the repaired keys, if it has any: give them a full synchronization"
-            sides.emit(Note(f"warning: {text}"))
+            text = tr(
+                "replicas of the old server lack the repaired keys, if it has any: give them a full synchronization"
+            )
+            sides.emit(Note(tr("warning: {text}", text=text)))
             return

@@ -7,6 +7,7 @@ from pathlib import Path
 from typing import Literal
 
 from redkeep.errors import RefusedError
+from redkeep.messages import tr
 from redkeep.migrate.behaviour import Change, behaviour_warnings, changed_settings, write_settings
 from redkeep.migrate.bycopy import pause_seconds
 from redkeep.migrate.checks import check_address, check_before_start, check_databases, check_no_open_slots
@@ -50,9 +51,11 @@ async def migrate(
         if sides.migration.phase != "following":
             await sides.store()  # the user might have given a new password
             raise RefusedError(
-                "--cut-over has already run, or --cut-over or --back was interrupted",
+                tr("--cut-over has already run, or --cut-over or --back was interrupted"),
                 where=source,
-                next="redkeep migrate --cut-over continues, and redkeep migrate --back returns to the old server",
+                next=tr(
+                    "redkeep migrate --cut-over continues, and redkeep migrate --back returns to the old server"
+                ),
             )
         check_address(sides)
         await check_no_open_slots(sides)
@@ -69,7 +72,7 @@ async def migrate(
                 *await behaviour_warnings(sides),
             ]
             for warning in warnings:
-                emit(Note(f"warning: {warning}"))
+                emit(Note(tr("warning: {text}", text=warning)))
             sides.migration = replace(sides.migration, warnings=[*warnings, *(c.text for c in changes)])
         if not sides.resumed:
             await _confirm(sides, why_no_replication)
@@ -82,19 +85,23 @@ async def _offer_settings(sides: Sides, changes: list[Change], choices: Choices)
     """Lists the settings that differ. Returns whether the command ends here, because of the deployment file."""
     file, writable = sides.deployment.file, [change for change in changes if change.line]
     if changes:
-        lines = [f"Applications will notice these differences. The indented lines are for {file}:"]
+        lines = [
+            tr("Applications will notice these differences. The indented lines are for {file}:", file=file)
+        ]
         for change in changes:
             lines += [f"  {change.text}", *([f"      {change.line}"] if change.line else [])]
         sides.emit(
             Note(
-                "\n".join(lines if writable else ["Applications will notice these differences:", *lines[1:]])
+                "\n".join(
+                    lines if writable else [tr("Applications will notice these differences:"), *lines[1:]]
+                )
             )
         )
     wanted = choices.write_settings == "yes"
     if writable and choices.write_settings == "ask" and not sides.resumed:
-        wanted = await sides.ask(question(f"write these lines into {file}?"))
+        wanted = await sides.ask(question(tr("write these lines into {file}?", file=file)))
     elif writable and not wanted:
-        sides.emit(Note("To write these lines into the file, run this command with --write-settings."))
+        sides.emit(Note(tr("To write these lines into the file, run this command with --write-settings.")))
     if wanted:
         write_settings(file, writable)
     return wanted
@@ -103,16 +110,20 @@ async def _offer_settings(sides: Sides, changes: list[Change], choices: Choices)
 async def _confirm(sides: Sides, why_no_replication: str) -> None:
     sides.migration = replace(sides.migration, copied=bool(why_no_replication))
     count = sum(sides.old_primaries.databases.values())
-    text = f"copy {count:,} keys from {sides.migration.source}, and keep the copy up to date?"
-    detail = "Applications are not affected. The old server sends one full copy, as to any replica."
+    text = tr(
+        "copy {count:,} keys from {source}, and keep the copy up to date?",
+        count=count,
+        source=sides.migration.source,
+    )
+    detail = tr("Applications are not affected. The old server sends one full copy, as to any replica.")
     if why_no_replication:
-        sides.emit(
-            Note(
-                f"Keys are copied one by one, without replication from the old server: {why_no_replication}."
-            )
+        note = tr(
+            "Keys are copied one by one, without replication from the old server: {reason}.",
+            reason=why_no_replication,
         )
-        text = f"copy {count:,} keys from {sides.migration.source}?"
-        detail = (
+        sides.emit(Note(note))
+        text = tr("copy {count:,} keys from {source}?", count=count, source=sides.migration.source)
+        detail = tr(
             "Applications are not affected. Later, writes must stop while --cut-over copies the last changes."
         )
     await sides.confirm(text, detail)
@@ -121,9 +132,9 @@ async def _confirm(sides: Sides, why_no_replication: str) -> None:
 async def _change_to_copying(sides: Sides) -> None:
     if sides.into_cluster:
         raise RefusedError(
-            "the new Cluster was taken apart for replication, so --copy needs a new start",
+            tr("the new Cluster was taken apart for replication, so --copy needs a new start"),
             where=str(sides.deployment.file),
-            next="redkeep migrate --cancel, then redkeep apply, then repeat this command",
+            next=tr("redkeep migrate --cancel, then redkeep apply, then repeat this command"),
         )
     await refuse_lost_keys(sides, sides.new_as_source)
     await stop_replicating(sides)
@@ -156,6 +167,9 @@ async def _follow_earlier_run(sides: Sides) -> Json | None:
     if not view.running or view.about != FIRST_STEP:
         return None
     await sides.store()  # the user might have given a new password
-    sides.emit(Note(f"An earlier command has begun this work, and it still runs on {sides.new_node.host}."))
+    note = tr(
+        "An earlier command has begun this work, and it still runs on {host}.", host=sides.new_node.host
+    )
+    sides.emit(Note(note))
     async with sides.kept_alive():
         return dict(await sides.job.follow(sides.emit))

@@ -16,6 +16,7 @@ from typing import Any
 
 from redkeep.errors import EngineError
 from redkeep.hostscripts import invocation
+from redkeep.messages import joined, tr
 from redkeep.migrate.migration import Sides
 from redkeep.migrate.record import CERTIFICATES
 from redkeep.model.files import RemoteFile
@@ -82,10 +83,12 @@ async def open_tunnels(sides: Sides, *, restart: bool) -> None:
     if not restart and not sides.new_certificates and await listens():
         return
     await close_tunnels(sides)
-    port_numbers = " and ".join(str(port["listen"][1]) for port in ports)
+    port_numbers = joined(tr(" and "), (str(port["listen"][1]) for port in ports))
     if not await becomes_true(ports_are_free, within=_TIMEOUT_S):
         raise EngineError(
-            f"port {port_numbers} is in use", where=sides.new_node.host, next="stop the program that uses it"
+            tr("port {ports} is in use", ports=port_numbers),
+            where=sides.new_node.host,
+            next=tr("stop the program that uses it"),
         )
     texts = {**sides.migration.certificates, "ports": json.dumps(ports)}
     texts["program"] = files("redkeep.migrate").joinpath("tunnel.py").read_text(encoding="utf-8")
@@ -94,9 +97,9 @@ async def open_tunnels(sides: Sides, *, restart: bool) -> None:
     await host.run(invocation("migrate/tunnel", FOLDER=folder, WITH_SYSTEMD=systemd))
     if not await becomes_true(listens, within=_TIMEOUT_S):
         raise EngineError(
-            f"the TLS tunnel does not listen on port {port_numbers}",
+            tr("the TLS tunnel does not listen on port {ports}", ports=port_numbers),
             where=sides.new_node.host,
-            next="journalctl -n 50 on that host shows why",
+            next=tr("journalctl -n 50 on that host shows why"),
         )
 
 

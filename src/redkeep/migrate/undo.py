@@ -7,6 +7,7 @@ from collections.abc import Iterable, Sequence
 
 from redkeep.errors import RefusedError
 from redkeep.hosts.facts import OPERATOR_LOCK
+from redkeep.messages import tr
 from redkeep.migrate.migration import Sides
 from redkeep.migrate.tls import local_addresses
 from redkeep.model.topology import Address
@@ -36,7 +37,7 @@ async def cancel_undo(sides: Sides, again: str) -> None:
     folder = sides.script_folder("unfence")
     if not (await sides.new_host.run(f"rm {folder}/settings && rm -r {folder}", check=False)).ok:
         raise RefusedError(
-            "the connection to a host was lost, so writes were allowed again",
+            tr("the connection to a host was lost, so writes were allowed again"),
             where=sides.new_node.host,
             next=again,
         )

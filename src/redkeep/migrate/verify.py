@@ -16,6 +16,7 @@ from redkeep.keys.copying import copy_keys
 from redkeep.keys.primaries import Primaries, Primary
 from redkeep.keys.scanning import BATCH_KEYS, split_by_size
 from redkeep.keys.values import key_infos
+from redkeep.messages import joined, tr
 from redkeep.migrate.control import replication_info
 from redkeep.migrate.link import sync_failure
 from redkeep.model.engine import Capability
@@ -42,10 +43,12 @@ async def wait_for_offset(old: Primary, new: Primary) -> float:
     offset = int((await replication_info(old))["master_repl_offset"])
     while int((info := await replication_info(new))["master_repl_offset"]) < offset:
         if info.get("master_link_status") == "down":
-            raise sync_failure(new, old, "broke off", started=True)
+            raise sync_failure(new, old, tr("broke off"), started=True)
         if loop.time() - started > _CATCH_UP_SECONDS:
-            what = f"the replica is still behind after {_CATCH_UP_SECONDS:.0f} s"
-            raise WireError(what, where=new.name, next="wait until there are fewer writes, then try again")
+            what = tr("the replica is still behind after {seconds:.0f} s", seconds=_CATCH_UP_SECONDS)
+            raise WireError(
+                what, where=new.name, next=tr("wait until there are fewer writes, then try again")
+            )
         await asyncio.sleep(0.001)
     return (loop.time() - started) * 1000
 
@@ -77,7 +80,9 @@ async def compare_all(source: Primaries, target: Primaries, emit: Emit, recheck:
 
 
 def examples(result: CompareResult) -> str:
-    return "; ".join(f"{d.key.decode(errors='replace')}: {d.what}" for d in result.differences[:10])
+    return joined(
+        "; ", (d.key.decode(errors="replace") + ": " + d.description for d in result.differences[:10])
+    )
 
 
 async def compare_live(source: Primaries, target: Primaries, emit: Emit) -> CompareResult:
@@ -119,7 +124,10 @@ async def _recheck_paused(source: Primaries, target: Primaries, keys: list[bytes
         await asyncio.sleep(seconds)  # lets applications catch up before the next pause
         if not (keys := list(reasons)) or seconds < _MAX_WRITE_PAUSE_MS / 1000:
             return reasons
-    return {key: f"{what}, or it changed while it was read" for key, what in reasons.items()}
+    return {
+        key: tr("{difference}, or it changed while it was read", difference=tr(what))
+        for key, what in reasons.items()
+    }
 
 
 async def diff_keys(source: Primaries, target: Primaries, keys: list[bytes]) -> dict[bytes, str]:

@@ -22,6 +22,7 @@ from redkeep.cli.options import (
 from redkeep.cli.output import clean, show, wrapped, wrapped_lines
 from redkeep.cli.running import run
 from redkeep.errors import UsageError
+from redkeep.messages import joined, tr
 
 if TYPE_CHECKING:
     from redkeep.migrate.oldclients import OldClient
@@ -32,9 +33,13 @@ if TYPE_CHECKING:
 _MAX_LIST_LINES = 10
 #: ``MigrationResult.blocked`` -> the warning.
 _UNBLOCKED = {
-    "none": "The old server still accepts writes, and they do not reach the deployment. Keep applications away from it.",
-    "commands": "Lua scripts can still write to the old server, and those writes do not reach the deployment. "
-    "Keep applications away from it.",
+    "none": tr(
+        "The old server still accepts writes, and they do not reach the deployment. Keep applications away from it."
+    ),
+    "commands": tr(
+        "Lua scripts can still write to the old server, and those writes do not reach the deployment. "
+        "Keep applications away from it."
+    ),
 }
 
 
@@ -109,15 +114,16 @@ def migrate(
     """
     if [bool(source), cut_over, back, finish, cancel].count(True) != 1:
         raise UsageError(
-            "give exactly one of: the old server, --cut-over, --back, --finish or --cancel",
+            tr("give exactly one of: the old server, --cut-over, --back, --finish or --cancel"),
             where="redkeep migrate",
-            next="to start: redkeep migrate redis://HOST:6379",
+            next=tr("to start: redkeep migrate redis://HOST:6379"),
         )
     if (copy or write_settings) and not source:
+        option = "--copy" if copy else "--write-settings"
         raise UsageError(
-            f"{'--copy' if copy else '--write-settings'} belongs to the first step, which needs the old server",
+            tr("{option} belongs to the first step, which needs the old server", option=option),
             where="redkeep migrate",
-            next=f"redkeep migrate redis://HOST:6379 {'--copy' if copy else '--write-settings'}",
+            next=f"redkeep migrate redis://HOST:6379 {option}",
         )
     spec = load_spec(into)
     from redkeep.migrate import cleanup, cutover, start
@@ -145,55 +151,98 @@ def migrate(
 
 
 def _text(result: MigrationResult, into_option: str, *, cluster: bool) -> str:
-    pause = "" if result.writes_held_ms is None else f" Writes stopped for {result.writes_held_ms:,} ms."
+    pause = (
+        ""
+        if result.writes_held_ms is None
+        else tr(" Writes stopped for {pause:,} ms.", pause=result.writes_held_ms)
+    )
     file_option = into_option.replace("--into", "--file")
     # If the keys came by replication, only one server of the new Cluster took part in the migration.
     needs_apply = cluster and not result.copied
-    unblocked = [wrapped(f"WARNING: {_UNBLOCKED[result.blocked]}")] if result.blocked in _UNBLOCKED else []
+    unblocked = (
+        [wrapped(tr("WARNING: {text}", text=_UNBLOCKED[result.blocked]))]
+        if result.blocked in _UNBLOCKED
+        else []
+    )
     match result.phase:
         case "cancelled":
-            text = f"The migration was cancelled. Applications keep using {result.source}."
+            text = tr("The migration was cancelled. Applications keep using {source}.", source=result.source)
             if needs_apply:
-                text += f"\nTo use the new deployment for something else, run redkeep apply{file_option}"
+                text += tr(
+                    "\nTo use the new deployment for something else, run redkeep apply{file_option}",
+                    file_option=file_option,
+                )
             return text
         case "finished":
-            text = "\n".join([f"The migration from {result.source} has ended.", *unblocked])
+            text = "\n".join([tr("The migration from {source} has ended.", source=result.source), *unblocked])
             if needs_apply:
-                text += f"\nAdd the other servers:      redkeep apply{file_option}"
-                text += f"\nSpread the keys over them:  redkeep reshard --rebalance{file_option}"
+                text += tr(
+                    "\nAdd the other servers:      redkeep apply{file_option}", file_option=file_option
+                )
+                text += tr(
+                    "\nSpread the keys over them:  redkeep reshard --rebalance{file_option}",
+                    file_option=file_option,
+                )
             return text
         case "back":
             if result.repaired:
-                pause += (
-                    f"\nKeys that it had not replicated correctly were copied to it: {result.repaired:,}."
+                pause += tr(
+                    "\nKeys that it had not replicated correctly were copied to it: {count:,}.",
+                    count=result.repaired,
                 )
-            return f"{result.source} is the primary.{pause}\nTo cut over again: redkeep migrate --cut-over{into_option}"
+            return tr(
+                "{source} is the primary.{pause}\nTo cut over again: redkeep migrate --cut-over{into_option}",
+                source=result.source,
+                pause=pause,
+                into_option=into_option,
+            )
         case "following":
             return _before_cutover_text(result, into_option, cluster=cluster)
     lines = [
-        f"The new deployment is the primary.{pause}",
+        tr("The new deployment is the primary.{pause}", pause=pause),
         *unblocked,
-        f"Restart your applications with the new address: redkeep url --reveal{file_option}",
-        "Cached Lua scripts are gone: applications must load them again (NOSCRIPT).",
+        tr(
+            "Restart your applications with the new address: redkeep url --reveal{file_option}",
+            file_option=file_option,
+        ),
+        tr("Cached Lua scripts are gone: applications must load them again (NOSCRIPT)."),
     ]
     if clients := result.client_details:
-        lines += [f"Clients of the old server ({len(clients)}):"]
+        lines += [tr("Clients of the old server ({count}):", count=len(clients))]
         lines += [wrapped(_client_text(client), "  ", "    ") for client in clients[:_MAX_LIST_LINES]]
         if len(clients) > _MAX_LIST_LINES:
-            lines.append("  (--json lists all)")
-    lines.append(f"List the old server's clients:      redkeep migrate --cut-over{into_option}")
+            lines.append(tr("  (--json lists all)"))
+    lines.append(
+        tr(
+            "List the old server's clients:      redkeep migrate --cut-over{into_option}",
+            into_option=into_option,
+        )
+    )
     if result.way_back:
-        lines.append(f"Return to the old server:           redkeep migrate --back{into_option}")
+        lines.append(
+            tr(
+                "Return to the old server:           redkeep migrate --back{into_option}",
+                into_option=into_option,
+            )
+        )
     else:
-        lines.append("There is no way back to the old server: it does not replicate from the new one.")
-    return "\n".join([*lines, f"End the migration:                  redkeep migrate --finish{into_option}"])
+        lines.append(tr("There is no way back to the old server: it does not replicate from the new one."))
+    return "\n".join(
+        [
+            *lines,
+            tr(
+                "End the migration:                  redkeep migrate --finish{into_option}",
+                into_option=into_option,
+            ),
+        ]
+    )
 
 
 def _client_text(client: OldClient) -> str:
-    parts = [str(client), client.user and f"user {client.user}"]
+    parts = [str(client), client.user and tr("user {user}", user=client.user)]
     if client.last_command:
-        ago = "" if client.idle_seconds is None else f" {client.idle_seconds:,} s ago"
-        parts.append(f"last command {client.last_command}{ago}")
+        ago = "" if client.idle_seconds is None else tr(" {seconds:,} s ago", seconds=client.idle_seconds)
+        parts.append(tr("last command {command}{ago}", command=client.last_command, ago=ago))
     return ", ".join(filter(None, parts))
 
 
@@ -201,47 +250,70 @@ def _settings_text(result: MigrationResult, into_option: str, url: str, access: 
     apply = f"redkeep apply{into_option.replace('--into', '--file')}"
     count = sum(bool(change.line) for change in result.settings)
     done = (
-        f"Settings written into the deployment file: {count}."
+        tr("Settings written into the deployment file: {count}.", count=count)
         if count
-        else "The deployment file needs no new line."
+        else tr("The deployment file needs no new line.")
     )
     if result.under_way:
         return wrapped_lines(
-            f"{done} They take effect with {apply}, which must wait for the end of the migration. To have them at "
-            f"the cut-over, run redkeep migrate --cancel{into_option}, apply them, and start again."
+            tr(
+                "{done} They take effect with {apply}, which must wait for the end of the migration. To have them at "
+                "the cut-over, run redkeep migrate --cancel{into_option}, apply them, and start again.",
+                done=done,
+                apply=apply,
+                into_option=into_option,
+            )
         )
-    steps = [f"Apply them:     {apply}"] if count else []
+    steps = [tr("Apply them:     {command}", command=apply)] if count else []
     values = {"--user": access.user, "--ca": access.ca, "--cert": access.cert, "--key": access.key}
     flags = {"--allow-clear-text": access.allow_clear_text, "--copy": copy}
     words = [word for option, value in values.items() if value for word in (option, str(value))]
     words += [option for option, given in flags.items() if given]
-    steps.append(f"Copy the keys:  redkeep migrate {shlex.join([result.source, *words])}{into_option}")
+    steps.append(
+        tr(
+            "Copy the keys:  redkeep migrate {arguments}{into_option}",
+            arguments=shlex.join([result.source, *words]),
+            into_option=into_option,
+        )
+    )
     if access.password or "@" in url:
-        steps.append("For that, give the old server's password in the same way as this time.")
-    return "\n".join([f"{done} No key was copied.", *steps])
+        steps.append(tr("For that, give the old server's password in the same way as this time."))
+    return "\n".join([tr("{done} No key was copied.", done=done), *steps])
 
 
 def _before_cutover_text(result: MigrationResult, into_option: str, *, cluster: bool) -> str:
     if not result.keys:
         summary = wrapped(
-            f"WARNING: {result.source} has no keys, so nothing was copied. Is it the right server?"
+            tr(
+                "WARNING: {source} has no keys, so nothing was copied. Is it the right server?",
+                source=result.source,
+            )
         )
     elif result.copied:
-        summary = (
-            f"{result.keys:,} keys are copied. --cut-over copies the latest changes.\nFor that, writes must stop for about "
-            f"{max(1, round(result.behind_ms / 1000))} s."
+        summary = tr(
+            "{keys:,} keys are copied. --cut-over copies the latest changes.\nFor that, writes must stop for about "
+            "{seconds} s.",
+            keys=result.keys,
+            seconds=max(1, round(result.behind_ms / 1000)),
         )
     elif result.different:
-        lines = [f"FAILED: {result.different:,} of {result.keys:,} keys differ from {result.source}"]
+        lines = [
+            tr(
+                "FAILED: {different:,} of {keys:,} keys differ from {source}",
+                different=result.different,
+                keys=result.keys,
+                source=result.source,
+            )
+        ]
         lines += [
-            f"  {clean(d.key.decode(errors='replace'))}: {d.what}"
+            f"  {clean(d.key.decode(errors='replace'))}: " + d.description
             for d in result.differences[:_MAX_LIST_LINES]
         ]
         if result.cause:
-            lines.append(wrapped(f"Cause: {result.cause}."))
+            lines.append(wrapped(tr("Cause: {cause}.", cause=result.cause)))
         lines += [
-            "The old server is still the primary. To list every difference, add --json.",
-            "If they still differ when you repeat the command, copy key by key:",
+            tr("The old server is still the primary. To list every difference, add --json."),
+            tr("If they still differ when you repeat the command, copy key by key:"),
         ]
         if cluster:
             lines += [
@@ -249,13 +321,18 @@ def _before_cutover_text(result: MigrationResult, into_option: str, *, cluster: 
                 f"  redkeep apply{into_option.replace('--into', '--file')}",
             ]
         lines.append(f"  redkeep migrate {result.source} --copy{into_option}")
-        return "\n".join(lines)
+        return joined("\n", lines)
     else:
         behind = max(1, round(result.behind_ms))
-        summary = (
-            f"All {result.keys:,} keys are copied and equal. New writes are replicated within {behind} ms."
+        summary = tr(
+            "All {keys:,} keys are copied and equal. New writes are replicated within {behind} ms.",
+            keys=result.keys,
+            behind=behind,
         )
-    return (
-        f"{summary}\nPrepare your applications:  redkeep url --reveal{into_option.replace('--into', '--file')}\n"
-        f"Then cut over:              redkeep migrate --cut-over{into_option}"
+    return tr(
+        "{summary}\nPrepare your applications:  redkeep url --reveal{file_option}\nThen cut over: "
+        "             redkeep migrate --cut-over{into_option}",
+        summary=summary,
+        file_option=into_option.replace("--into", "--file"),
+        into_option=into_option,
     )
